@@ -181,12 +181,12 @@ importers:
       '@kvd/log':
         specifier: workspace:*
         version: link:../log
+      '@kvd/log-directory':
+        specifier: workspace:*
+        version: link:../log-directory
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
-      '@kvd/processes':
-        specifier: workspace:*
-        version: link:../processes
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../protocol
@@ -260,6 +260,39 @@ importers:
         specifier: ^1.1.2
         version: 1.1.2
 
+  packages/host:
+    dependencies:
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
+      '@kvd/log-directory':
+        specifier: workspace:*
+        version: link:../log-directory
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
+      '@kvd/socket':
+        specifier: workspace:*
+        version: link:../socket
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../storage
+      '@kvd/transport':
+        specifier: workspace:*
+        version: link:../transport
+      '@peculiar/asn1-schema':
+        specifier: ^3.1.1
+        version: 3.1.1(asn1js@4.1.0)
+      '@peculiar/asn1-x509':
+        specifier: ^3.1.1
+        version: 3.1.1(@peculiar/asn1-schema@3.1.1(asn1js@4.1.0))(asn1js@4.1.0)
+      valibot:
+        specifier: ^1.5.0
+        version: 1.5.0(typescript@6.0.3)
+
   packages/kvctl:
     dependencies:
       '@kvd/checker':
@@ -329,6 +362,9 @@ importers:
       '@kvd/etcd':
         specifier: workspace:*
         version: link:../etcd
+      '@kvd/host':
+        specifier: workspace:*
+        version: link:../host
       '@kvd/log':
         specifier: workspace:*
         version: link:../log
@@ -356,12 +392,6 @@ importers:
       '@kvd/transport':
         specifier: workspace:*
         version: link:../transport
-      '@peculiar/asn1-schema':
-        specifier: ^3.1.1
-        version: 3.1.1(asn1js@4.1.0)
-      '@peculiar/asn1-x509':
-        specifier: ^3.1.1
-        version: 3.1.1(@peculiar/asn1-schema@3.1.1(asn1js@4.1.0))(asn1js@4.1.0)
       pino:
         specifier: ^10.4.0
         version: 10.4.0
@@ -421,6 +451,24 @@ importers:
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../protocol
+
+  packages/log-directory:
+    dependencies:
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../paxos
+      '@kvd/processes':
+        specifier: workspace:*
+        version: link:../processes
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../storage
 
   packages/machine:
     dependencies:

@@ -12,6 +12,7 @@ export const CHECKOUT_PROGRAMS = {
   kvctl: 'packages/kvctl/dist/main.js',
   'kvd-embedded': 'packages/kvd/dist/embed/main.js',
   'kvd-manual-clock': 'packages/kvd/dist/manual-clock/main.js',
+  'verify-log-main': 'packages/log-directory/dist/verify/verify-log-main.js',
   'verify-main': 'packages/data-directory/dist/verify/verify-main.js',
   'password-thread': 'packages/kvd/dist/auth/password-thread.js',
   'end-orphans': 'packages/kvctl/dist/program/end-orphans.js',

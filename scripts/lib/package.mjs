@@ -25,6 +25,7 @@ const PROGRAMS = {
   'kvd-embedded': 'packages/kvd/dist/embed/main.js',
   'kvd-manual-clock': 'packages/kvd/dist/manual-clock/main.js',
   health: 'packages/kvd/dist/health.js',
+  'verify-log-main': 'packages/log-directory/dist/verify/verify-log-main.js',
   'verify-main': 'packages/data-directory/dist/verify/verify-main.js',
   'inspect-main': 'packages/recovery/dist/recover/inspect-main.js',
   'password-thread': 'packages/kvd/dist/auth/password-thread.js',

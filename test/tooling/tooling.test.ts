@@ -50,7 +50,9 @@ const arrows: Record<string, readonly string[]> = {
     'recovery',
     'transport',
     'etcd',
+    'host',
   ],
+  host: ['log', 'log-directory', 'paxos', 'protocol', 'socket', 'storage', 'transport'],
   etcd: ['protocol', 'replica'],
   sim: ['paxos', 'protocol', 'log', 'replica', 'client', 'storage', 'state', 'data-directory', 'checker'],
   console: ['diagnostics', 'protocol', 'log'],
@@ -59,7 +61,8 @@ const arrows: Record<string, readonly string[]> = {
   client: ['protocol', 'socket'],
   transport: ['paxos', 'protocol', 'log', 'socket'],
   recovery: ['paxos', 'protocol', 'log', 'replica', 'storage', 'state', 'data-directory'],
-  'data-directory': ['paxos', 'processes', 'protocol', 'log', 'replica', 'storage', 'state'],
+  'data-directory': ['paxos', 'log-directory', 'protocol', 'log', 'replica', 'storage', 'state'],
+  'log-directory': ['log', 'paxos', 'processes', 'protocol', 'storage'],
   state: ['paxos', 'protocol', 'log', 'replica', 'storage'],
   machine: ['paxos', 'protocol', 'log', 'storage'],
   storage: ['paxos', 'protocol', 'log'],
@@ -74,7 +77,7 @@ const arrows: Record<string, readonly string[]> = {
 };
 
 /** The packages of the replicated log. They know nothing of the key-value service. */
-const LOG_PACKAGES = ['paxos', 'log', 'storage', 'transport', 'machine'];
+const LOG_PACKAGES = ['host', 'log-directory', 'paxos', 'log', 'storage', 'transport', 'machine'];
 
 /** Packages that must behave alike on real and on simulated machines, with the builtins that each may use. */
 const deterministic: Record<string, readonly string[]> = {

@@ -8,8 +8,7 @@ import type { Done } from '@kvd/log';
 import type { Purger, PurgeTarget } from '@kvd/replica';
 import { type KvState, purgeState } from '@kvd/state';
 import { asPromise, asStoreError, type OrderedLogStore, StoreError } from '@kvd/storage';
-import type { DirectoryDisk } from './directory-disk.js';
-import { checksumOf } from './identity-file.js';
+import { type DirectoryDisk, checksumOf } from '@kvd/log-directory';
 
 /** The content of the file `purged`. */
 interface PurgeRecord {

@@ -6,9 +6,13 @@
  */
 import { damaged, type LoadedLog, loadFrom, type OrderedStore, writeAll } from '@kvd/storage';
 import { initialStateOps, freshState, type LoadedState, loadState } from '@kvd/state';
-import type { DirectoryDisk } from './directory-disk.js';
-import { recordRepair } from './repairs.js';
-import { damageReasonOf, readMarkerFile, openDatabase } from './open-helpers.js';
+import {
+  type DirectoryDisk,
+  recordRepair,
+  damageReasonOf,
+  readMarkerFile,
+  openDatabase,
+} from '@kvd/log-directory';
 
 /**
  * Prefix of the text in `state-condemned` once the corrupt state has been moved away. Whatever is in state/ then is an
@@ -16,12 +20,20 @@ import { damageReasonOf, readMarkerFile, openDatabase } from './open-helpers.js'
  */
 const DROPPED_PREFIX = 'dropped: ';
 
+/** A disk that can hold the key-value state. */
+export interface StateDisk extends DirectoryDisk {
+  /** If there is a state, moves state/ and values/ to state-dropped/, replacing any earlier one. */
+  dropState(): void;
+  /** @throws StoreError */
+  openState(createIfMissing: boolean): Promise<OrderedStore>;
+}
+
 export interface OpenedState {
   readonly store: OrderedStore;
   readonly loaded: LoadedState;
 }
 
-export async function createState(disk: DirectoryDisk): Promise<OpenedState> {
+export async function createState(disk: StateDisk): Promise<OpenedState> {
   // Values of an earlier state must not be mistaken for this one's.
   disk.remove(['values']);
   const store = await openDatabase(disk, () => disk.openState(true));
@@ -34,7 +46,7 @@ export async function createState(disk: DirectoryDisk): Promise<OpenedState> {
  * the log or from another replica. `damage` is what verification found. A dropped state is reported in `notices`.
  */
 export async function openState(
-  disk: DirectoryDisk,
+  disk: StateDisk,
   notices: string[],
   damage: string | null,
   log: LoadedLog,

@@ -1,24 +1,22 @@
-/** @kvd/data-directory: opens, formats and verifies a replica's data directory, which holds its log and its state. */
-export type { OpenedDirectory } from './directory.js';
-export {
-  FileDisk,
-  levelDbOptions,
-  makeDirectory,
-  openDirectory,
-  openStateStore,
-  SHARED_DIRECTORY,
-} from './file-disk.js';
+/** @kvd/data-directory: a data directory of kvd. It extends @kvd/log-directory with the key-value state. */
 export {
   decodeIdentity,
   type DirectoryIdentity,
+  type DiskWaitListener,
+  type DiskWaitOptions,
   encodeIdentity,
   FORMAT_OF_CLUSTER_VERSION_0,
   FORMAT_VERSION,
-} from './identity-file.js';
+  makeDirectory,
+  probeDisk,
+  type Repair,
+  runReaderProcess,
+  serviceOf,
+  SHARED_DIRECTORY,
+  Verification,
+  verifyLogPart,
+} from '@kvd/log-directory';
+export type { OpenedDirectory } from './kv-directory.js';
+export { FileDisk, levelDbOptions, openDirectory, openStateStore } from './kv-file-disk.js';
 export { createMemoryLog, MemoryDisk, type MemoryProcessPorts, openMemoryDirectory } from './memory-disk.js';
-export type { Repair } from './repairs.js';
-export { probeDisk } from './verify/probe-disk.js';
-export { type DiskWaitListener, type DiskWaitOptions, runReaderProcess } from './verify/reader-process.js';
-export { Verification } from './verify/verification.js';
-export { checkTablesInChild, verifyInChild, waitUntilDiskResponds } from './verify/verify-child.js';
-export { verifyLogPart } from './verify/verify-parts.js';
+export { checkTablesInChild, verifyInChild } from './verify/state-checks.js';

@@ -29,10 +29,18 @@ import {
   type StoreOp,
   type WalFile,
 } from '@kvd/storage';
-import { type CheckOutcome, type PartCheckReport, Verification } from './verify/verification.js';
-import { verifyLogPart, verifyStatePart } from './verify/verify-parts.js';
-import type { DirectoryDisk, DataDirectoryPart, StorePart, VerificationResult } from './directory-disk.js';
-import { type OpenDirectoryOptions, type OpenedDirectory, openOnDisk } from './directory.js';
+import {
+  type CheckOutcome,
+  type PartCheckReport,
+  Verification,
+  verifyLogPart,
+  type DataDirectoryPart,
+  type StorePart,
+  type VerificationResult,
+} from '@kvd/log-directory';
+import { verifyStatePart } from './verify/verify-state.js';
+import type { StateDisk } from './directory-state.js';
+import { type OpenDirectoryOptions, type OpenedDirectory, openOnDisk } from './kv-directory.js';
 
 /** `log`, `state`, or `values`, which holds the state's large values (state-store.ts). */
 export type MemoryDatabaseName = StorePart | 'values';
@@ -163,7 +171,7 @@ function isDatabase(part: DataDirectoryPart): part is MemoryDatabaseName {
 }
 
 /** A simulated process that has a MemoryDisk open. Its methods are documented in directory-disk.ts. */
-class MemoryProcess implements DirectoryDisk {
+class MemoryProcess implements StateDisk {
   readonly name = 'the memory disk';
   /** The stores that this process has opened. They crash with it. */
   private readonly opened: MemoryStore[] = [];

@@ -26,8 +26,8 @@ import {
   scratch,
   text,
 } from '../../state/test/helpers.js';
-import type { OpenedDirectory } from '../src/directory.js';
-import { openDirectory } from '../src/file-disk.js';
+import type { OpenedDirectory } from '../src/kv-directory.js';
+import { openDirectory } from '../src/kv-file-disk.js';
 import { verifyInProcess } from './disk-stubs.js';
 import t, { type Test, test } from 'tap';
 

@@ -2,9 +2,6 @@
  * Data directories on a real file system: formatting, reopening, rejection, and every kind of corruption that startup
  * must detect.
  */
-import type { RecoveredLog } from '@kvd/paxos';
-import { type Command, type Entry, CLUSTER_VERSION } from '@kvd/protocol';
-import { type Done, WitnessState } from '@kvd/log';
 import { spawn } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';
@@ -27,6 +24,9 @@ import {
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { crc32 } from 'node:zlib';
+import type { RecoveredLog } from '@kvd/paxos';
+import { type Command, type Entry, CLUSTER_VERSION } from '@kvd/protocol';
+import { type Done, WitnessState } from '@kvd/log';
 import {
   DirectoryError,
   DiskAckFile,
@@ -38,10 +38,10 @@ import {
   type StoreOp,
 } from '@kvd/storage';
 import { ALL_VALUES, generationPrefix, kvKey, LAST_VALUE_KEY, type LoadedState, loadState } from '@kvd/state';
-import { type OpenDirectoryOptions, type OpenedDirectory, openOnDisk } from '../src/directory.js';
-import { FileDisk, levelDbOptions, openDirectory } from '../src/file-disk.js';
-import { decodeIdentity, encodeIdentity } from '../src/identity-file.js';
-import { verifyInChild } from '../src/verify/verify-child.js';
+import { decodeIdentity, encodeIdentity } from '@kvd/log-directory';
+import { type OpenDirectoryOptions, type OpenedDirectory, openOnDisk } from '../src/kv-directory.js';
+import { FileDisk, levelDbOptions, openDirectory } from '../src/kv-file-disk.js';
+import { verifyInChild } from '../src/verify/state-checks.js';
 import {
   kvStateOf,
   BALLOT,
@@ -913,8 +913,8 @@ async function keysOf(path: string): Promise<number> {
 async function crashInChild(path: string, method: keyof FileDisk): Promise<void> {
   const store = new URL('../dist/', import.meta.url).href;
   const script = `
-    const { FileDisk } = await import('${store}file-disk.js');
-    const { openOnDisk } = await import('${store}directory.js');
+    const { FileDisk } = await import('${store}kv-file-disk.js');
+    const { openOnDisk } = await import('${store}kv-directory.js');
     const disk = new FileDisk(${JSON.stringify(path)});
     disk[${JSON.stringify(method)}] = () => process.kill(process.pid, 'SIGKILL');
     await openOnDisk(disk, { replicaId: 1, initialCluster: null });`;

@@ -7,11 +7,10 @@ import { join } from 'node:path';
 import type { Test } from 'tap';
 import { DEFAULT_STATE_OPTIONS } from '@kvd/state';
 import { asPromise, DiskAckFile, LevelStore, StoreError } from '@kvd/storage';
+import { type StorePart, probeDisk, verifyLogPart } from '@kvd/log-directory';
 import { overrideProperty, wrap } from '../../sim/src/bugs/patch.js';
-import type { StorePart } from '../src/directory-disk.js';
-import { FileDisk, levelDbOptions, openStateStore } from '../src/file-disk.js';
-import { probeDisk } from '../src/verify/probe-disk.js';
-import { verifyLogPart, verifyStatePart } from '../src/verify/verify-parts.js';
+import { FileDisk, levelDbOptions, openStateStore } from '../src/kv-file-disk.js';
+import { verifyStatePart } from '../src/verify/verify-state.js';
 
 /**
  * Until `t` ends, a state has a cache of 1 MiB. The index of the default cache takes 24 MiB, and allocating that for

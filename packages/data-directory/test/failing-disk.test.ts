@@ -6,9 +6,9 @@ import { spawnSync } from 'node:child_process';
 import { appendFileSync, existsSync, renameSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'tap';
-import { openOnDisk } from '../src/directory.js';
-import { FileDisk, levelDbOptions, openDirectory } from '../src/file-disk.js';
 import { LevelStore, StoreError } from '@kvd/storage';
+import { openOnDisk } from '../src/kv-directory.js';
+import { FileDisk, levelDbOptions, openDirectory } from '../src/kv-file-disk.js';
 import { INITIAL_CLUSTER, scratch } from '../../state/test/helpers.js';
 
 const REQUEST = { replicaId: 1, initialCluster: INITIAL_CLUSTER };

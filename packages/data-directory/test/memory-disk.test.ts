@@ -3,7 +3,7 @@
  * one.
  */
 import { test } from 'tap';
-import type { OpenDirectoryOptions, OpenedDirectory } from '../src/directory.js';
+import type { OpenDirectoryOptions, OpenedDirectory } from '../src/kv-directory.js';
 import { MemoryDisk, openMemoryDirectory } from '../src/memory-disk.js';
 import { SMALL_CACHE } from '../../state/test/fresh-store.js';
 import {

@@ -15,10 +15,9 @@ import {
 } from 'node:fs';
 import { basename, join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
-import t, { type Test, test } from 'tap';
-import { BadSectors, noBadSectors } from '../../../test/durability/support/bad-sectors.js';
-import { openDirectory } from '../src/file-disk.js';
 import { withReadRetries } from '@kvd/storage';
+import { BadSectors, noBadSectors } from '../../../test/durability/support/bad-sectors.js';
+import { openDirectory } from '../src/kv-file-disk.js';
 import {
   kvStateOf,
   BALLOT,
@@ -31,6 +30,7 @@ import {
   run,
   scratch,
 } from '../../state/test/helpers.js';
+import t, { type Test, test } from 'tap';
 
 const skip = noBadSectors;
 const REQUEST = { replicaId: 1, initialCluster: INITIAL_CLUSTER };

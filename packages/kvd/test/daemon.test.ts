@@ -1,13 +1,13 @@
 import { chmodSync } from 'node:fs';
-import { createLog } from '../src/log/log.js';
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 import type { Trace } from '@kvd/replica';
 import { test } from 'tap';
+import { bindPort } from '@kvd/host';
+import { createLog } from '../src/log/log.js';
 import { freePorts } from '../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon/daemon.js';
-import { bindPort } from '../src/network/bind-port.js';
 import { readEmbeddedOptions } from '../src/embed/embedded-options.js';
 import { optionsFrom, optionsOf, ports, untilReady } from './daemons.js';
 

@@ -1,4 +1,4 @@
-import type { Clock } from '../src/time/clock.js';
+import type { Clock } from '@kvd/host';
 
 /** A clock that the test advances manually. */
 export class FakeClock implements Clock {

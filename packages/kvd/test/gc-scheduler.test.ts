@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { test } from 'tap';
-import { systemClock } from '../src/time/clock.js';
+import { systemClock } from '@kvd/host';
 import { createGarbageCollector } from '../src/process/garbage-collector.js';
 import { scheduleGarbageCollection } from '../src/process/gc-scheduler.js';
 import { FakeClock } from './fake-clock.js';

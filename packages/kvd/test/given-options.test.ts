@@ -1,7 +1,8 @@
 import { join } from 'node:path';
 import { test } from 'tap';
+import type { OptionSpec } from '@kvd/host';
 import { flagsToCamelCase, readEmbeddedOptions } from '../src/embed/embedded-options.js';
-import { OPTION_NAMES, OPTION_TABLE, type OptionSpec } from '../src/options/option-table.js';
+import { OPTION_NAMES, OPTION_TABLE } from '../src/options/option-table.js';
 
 /** Sample values for options that take more than a number or a path. */
 const TEXTS: Readonly<Record<string, unknown>> = {

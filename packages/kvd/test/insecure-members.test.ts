@@ -1,9 +1,9 @@
 /** Tests that members that could be impersonated are detected by probing them without TLS. */
 import path from 'node:path';
 import { test } from 'tap';
+import { Certificates } from '@kvd/host';
 import { TestAuthority } from '../../../test/security/support/certificates.js';
 import { insecureMembers } from '../src/auth/insecure-members.js';
-import { Certificates } from '../src/tls/certificates.js';
 import { serve } from './serve.js';
 
 test('a member is insecure if it accepts connections without TLS, or cannot be probed', async (t) => {

@@ -5,11 +5,10 @@ import { Writable } from 'node:stream';
 import type { Trace } from '@kvd/replica';
 import { pino } from 'pino';
 import { test, type Test } from 'tap';
+import { findCluster, RivalClusterDetector } from '@kvd/host';
 import { freePorts } from '../../../test/support/ports.js';
 import type { Daemon, DaemonPorts } from '../src/daemon/daemon-types.js';
 import { startDaemon } from '../src/daemon/daemon.js';
-import { findCluster } from '../src/network/discovery.js';
-import { RivalClusterDetector } from '../src/network/rival-cluster-detector.js';
 import { optionsFrom, ports, untilReady } from './daemons.js';
 import { FakeReplica } from './fake-replica.js';
 
@@ -84,7 +83,7 @@ test('a replica yields only to a cluster that has a leader without it, and only 
     const status = new FakeReplica().status();
     const rival = new RivalClusterDetector({
       status: () => ({ ...status, id: 1, members: own as typeof status.members }),
-      certificates: null,
+      asker: { service: 'kvd', certificates: null },
       yieldToCluster: () => (isTold = true),
     });
     const said = {

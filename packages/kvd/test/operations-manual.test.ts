@@ -1,15 +1,15 @@
 /** Tests that the tables in the manual match the code: options, exit codes, metrics, HTTP statuses and limits. */
 import { readFileSync, writeFileSync } from 'node:fs';
-import path from 'node:path';
-import * as protocol from '@kvd/protocol';
 import { test } from 'tap';
+import { EXIT } from '@kvd/host';
 import { DEFAULT_HTTP_LIMITS } from '../src/http/http-limits.js';
 import { Metrics } from '../src/metrics/metrics.js';
 import { RequestMeter } from '../src/metrics/request-meter.js';
 import { OPTION_NAMES } from '../src/options/option-table.js';
 import { parseCommandLine } from '../src/options/options.js';
-import { EXIT } from '../src/process/exit-codes.js';
 import { FakeReplica } from './fake-replica.js';
+import path from 'node:path';
+import * as protocol from '@kvd/protocol';
 
 const pageOf = (name: string): string =>
   readFileSync(new URL(`../../../docs/${name}.md`, import.meta.url), 'utf8');

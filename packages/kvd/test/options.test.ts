@@ -1,10 +1,10 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test, type Test } from 'tap';
+import { StartError } from '@kvd/host';
 import type { KvdOptions } from '../src/options/kvd-options.js';
 import { OPTION_NAMES, type OptionName } from '../src/options/option-table.js';
 import { parseCommandLine } from '../src/options/options.js';
-import { StartError } from '../src/process/exit-codes.js';
 
 const PEERS = '1=127.0.0.1:15000,2=127.0.0.1:15001,3=127.0.0.1:15002';
 const REQUIRED = ['--id', '1', '--peers', PEERS, '--data', 'data/replica-1'];

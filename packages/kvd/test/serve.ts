@@ -1,6 +1,7 @@
 /** Starts an HTTP server with a FakeReplica. It is closed when the test ends. */
 import type { PeerStats } from '@kvd/transport';
 import type { Test } from 'tap';
+import { systemClock, type Certificates } from '@kvd/host';
 import { LogReaders } from '../src/archive/log-readers.js';
 import { Chaos } from '../src/faults/chaos.js';
 import { DEFAULT_HTTP_LIMITS, type HttpLimits } from '../src/http/http-limits.js';
@@ -21,8 +22,6 @@ import { Metrics } from '../src/metrics/metrics.js';
 import { RequestMeter } from '../src/metrics/request-meter.js';
 import { RequesterCache } from '../src/requests/requester-cache.js';
 import type { Requester } from '../src/requests/requester.js';
-import { systemClock } from '../src/time/clock.js';
-import type { Certificates } from '../src/tls/certificates.js';
 import { FakeReplica } from './fake-replica.js';
 
 const PEER: PeerStats = {

@@ -1,7 +1,7 @@
 import { StoreError } from '@kvd/storage';
 import { test } from 'tap';
+import { StorageGuard } from '@kvd/host';
 import { DiskSpaceMonitor } from '../src/storage/disk-space.js';
-import { StorageGuard } from '../src/storage/storage-guard.js';
 import { FakeClock } from './fake-clock.js';
 import { FakeReplica } from './fake-replica.js';
 

@@ -3,19 +3,19 @@
  */
 import { X509Certificate } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
-import path from 'node:path';
 import { describeWrongEndpoint, describeCertificateError } from '@kvd/protocol';
 import { type Test, test } from 'tap';
-import { TestAuthority } from '../../../test/security/support/certificates.js';
-import { StartError } from '../src/process/exit-codes.js';
-import { Certificates } from '../src/tls/certificates.js';
 import {
+  StartError,
+  Certificates,
   expiryOf,
   certificateProblemsOf,
   parseCredentials,
   type TlsPaths,
   replicaCertificateProblemOf,
-} from '../src/tls/credentials.js';
+} from '@kvd/host';
+import { TestAuthority } from '../../../test/security/support/certificates.js';
+import path from 'node:path';
 
 const DAY_MS = 86_400_000;
 

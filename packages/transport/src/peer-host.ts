@@ -49,6 +49,8 @@ export type PeerLimits = Readonly<Record<keyof typeof DEFAULT_PEER_LIMITS, numbe
 export interface PeerHost {
   readonly limits: PeerLimits;
   readonly liveness: LivenessCheck;
+  /** The path at which peers accept WebSockets. */
+  readonly path: string;
   /** Null if TLS is not used. */
   readonly tls: PeerTls | null;
   /** True if this replica was started with --hold-upgrade. */

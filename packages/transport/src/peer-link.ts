@@ -224,7 +224,7 @@ export class PeerLink {
           ...(this.host.holdsUpgrade && { [HOLD_UPGRADE_HEADER]: '1' }),
         },
       };
-      ws = dialWebSocket(this.address, '/peer', options, tls?.connectionOptions() ?? null);
+      ws = dialWebSocket(this.address, this.host.path, options, tls?.connectionOptions() ?? null);
     } catch (error) {
       deadline.clear();
       this.host.log('error', 'peer-address-invalid', this.address, {

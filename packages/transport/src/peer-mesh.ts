@@ -53,6 +53,8 @@ export interface PeerMeshOptions {
   readonly supportedVersion?: number;
   /** Tells the peers that this replica was started with --hold-upgrade. Default: false. */
   readonly holdsUpgrade?: boolean;
+  /** The path at which peers accept WebSockets. Default: `/peer`. */
+  readonly path?: string;
   readonly handler: TransportHandler;
   readonly trace: Trace;
   readonly limits?: Partial<PeerLimits>;
@@ -307,6 +309,7 @@ export class PeerMesh implements Transport {
     return {
       limits: this.limits,
       liveness: this.liveness,
+      path: this.options.path ?? '/peer',
       random,
       tls,
       holdsUpgrade,

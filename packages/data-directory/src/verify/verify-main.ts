@@ -1,41 +1,10 @@
-/**
- * The child process that checks a data directory for corruption: `node verify-main.js DIRECTORY TASK [log] [state]`.
- * verify-child.ts starts it. `log` is the LevelDB database of the Paxos log; `state` is the key-value data, in the
- * databases state/ and values/. It prints a verdict on each of these parts as a line of JSON, such as
- * `{"part":"log","kind":"ok"}` (verification.ts), and must never create or repair anything. TASK is one of:
- *
- *     start     reads the files, then opens each database and checks it. LevelDB may crash the process
- *     records   opens each database and checks every record, regardless of the condition of the files
- *     files     opens no database, and verifies the checksums of all table blocks
- *     tables    like `files`, for a state that a replica has open, at low priority
- *     disk      reports whether the disk responds at all
- */
+/** The program that verifies the log and the key-value state of a data directory (verifier.ts in @kvd/log-directory). */
 import { existsSync, readdirSync, statSync } from 'node:fs';
-import { constants, setPriority } from 'node:os';
-import { join, relative } from 'node:path';
-import { setImmediate } from 'node:timers/promises';
-import type { StorePart } from '../directory-disk.js';
-import { levelDbOptions, openStateStore } from '../file-disk.js';
-import {
-  asPromise,
-  asStoreError,
-  checkReadable,
-  checkTables,
-  DiskAckFile,
-  DiskWalFile,
-  isUnreadable,
-  LevelStore,
-  liveTables,
-  liveLevelLogFiles,
-  mustCheckState,
-  markStateChecked,
-  StoreError,
-} from '@kvd/storage';
-import { RESOURCE_EXHAUSTION } from './reader-process.js';
-import { probeDisk } from './probe-disk.js';
-import type { VerifyTask } from './verify-child.js';
-import type { PartCheckReport } from './verification.js';
-import { verifyLogPart, verifyStatePart } from './verify-parts.js';
+import { join } from 'node:path';
+import { asPromise, mustCheckState, markStateChecked } from '@kvd/storage';
+import { type VerifyTask, checkFiles, checkLog, reportReading, verifierMain } from '@kvd/log-directory';
+import { openStateStore } from '../kv-file-disk.js';
+import { verifyStatePart } from './verify-state.js';
 
 /**
  * A state up to this size is checked record by record at every startup. For a larger one, only the table checksums are
@@ -43,101 +12,27 @@ import { verifyLogPart, verifyStatePart } from './verify-parts.js';
  * is checked record by record once, whatever its size (`mustCheckState`).
  */
 const FULL_CHECK_BYTES_MAX = 16 * 1024 * 1024;
-const HEARTBEAT_MS = 5_000;
-/**
- * The pause after each table, as a multiple of the time that it took to read. This leaves the disk to the running
- * replica for four fifths of the time.
- */
-const PAUSE_FACTOR = 4;
-/**
- * File system errors that indicate damage: a file is missing, is not a regular file, or is shorter than LevelDB expects
- * (reading a mapped table past its end is an invalid argument). All other errors concern the disk or its limits. An
- * exhausted disk quota must not count as damage, or the replica would quarantine its log and lose its vote.
- */
-const DAMAGE_MESSAGES = /no such file|invalid argument|is a directory|not a directory/i;
 
-const [directory, task, ...parts] = process.argv.slice(2) as [string, VerifyTask, ...StorePart[]];
-
-// Stdin closes when the parent exits. Exit too, because a restarted replica may be waiting for the directory's lock.
-const onOrphaned = (): void => process.exit(1);
-process.stdin.on('close', onOrphaned).resume();
-// Ctrl-C reaches the whole process group. The parent decides when the child exits.
-process.on('SIGINT', () => {});
-
-/** Prints a verdict, the path that is read next (`at`), or an empty object as a heartbeat for the parent's watchdog. */
-function report(line: PartCheckReport | { readonly at?: string }): void {
-  process.stdout.write(`${JSON.stringify(line)}\n`);
-}
-
-/** Reports the path that is read next, in case the read takes long. */
-function reportReading(path: string): void {
-  report({ at: relative(directory, path) });
-}
-
-async function verifyPart(part: StorePart): Promise<void> {
-  const databasePath = join(directory, part);
-  if (task === 'files' || task === 'tables') return checkFiles(part);
+async function checkState(directory: string, task: VerifyTask): Promise<void> {
+  if (task === 'files' || task === 'tables') return checkStateFiles(directory, task);
+  const databasePath = join(directory, 'state');
   // A full check reads every record of the state.
-  const isFullCheck =
-    part === 'state' && (task === 'records' || mustCheckState(databasePath) || isStateSmall());
-  if (task === 'start') await checkFiles(part);
-  reportReading(databasePath);
-  const store = await (part === 'state'
-    ? openStateStore(directory, { createIfMissing: false, mayCreate: false })
-    : LevelStore.open(databasePath, levelDbOptions('log')));
-  await asPromise<void>((done) => {
-    if (part === 'state') verifyStatePart(store, isFullCheck, done);
-    else verifyLogPart(store, { read: readAckFile }, new DiskWalFile(databasePath), done);
-  });
+  const isFullCheck = task === 'records' || mustCheckState(databasePath) || isStateSmall(directory);
+  if (task === 'start') await checkStateFiles(directory, task);
+  reportReading('state');
+  const store = await openStateStore(directory, { createIfMissing: false, mayCreate: false });
+  await asPromise<void>((done) => verifyStatePart(store, isFullCheck, done));
   await new Promise<void>((resolve) => store.close(() => resolve()));
   if (isFullCheck) markStateChecked(databasePath);
 }
 
-/**
- * Reads all files before LevelDB opens the database. On an unreadable page, LevelDB crashes the process or silently
- * drops the rest of the file.
- */
-async function checkFiles(part: StorePart): Promise<void> {
-  const isOpenInReplica = task === 'tables';
-  const pauseFactor = isOpenInReplica ? PAUSE_FACTOR : 0;
-  for (const databaseName of part === 'log' ? [part] : [part, 'values']) {
-    const databasePath = join(directory, databaseName);
-    // Directories from early releases have no values/. Every LevelDB database has a file CURRENT.
-    if (databaseName === 'values' && !existsSync(join(databasePath, 'CURRENT'))) continue;
-    reportReading(join(databasePath, 'CURRENT'));
-    // At startup, the log's tables only have to be readable, and their checksums are skipped. A flipped bit there
-    // matters only if it is in a log record, and those have checksums of their own, which are checked next.
-    const isLogAtStartup = part === 'log' && task === 'start';
-    if (!isLogAtStartup)
-      await checkTables(databasePath, pauseFactor, (table) => reportReading(join(databasePath, table)));
-    // The WAL files of an open database may be created and deleted at any time.
-    const walFiles = isOpenInReplica ? [] : liveLevelLogFiles(databasePath);
-    for (const file of [...(isLogAtStartup ? liveTables(databasePath) : []), ...walFiles]) {
-      reportReading(join(databasePath, file));
-      checkReadable(`${databaseName}/${file}`, join(databasePath, file));
-      // Yield, so that the heartbeat timer can fire.
-      await setImmediate();
-    }
-  }
+async function checkStateFiles(directory: string, task: VerifyTask): Promise<void> {
+  await checkFiles(directory, task, 'state');
+  // Directories from early releases have no values/. Every LevelDB database has a file CURRENT.
+  if (existsSync(join(directory, 'values', 'CURRENT'))) await checkFiles(directory, task, 'values');
 }
 
-/** Returns the number of the last log write that the replica acknowledged. */
-function readAckFile(): number {
-  reportReading(join(directory, 'acknowledged'));
-  const ackFile = new DiskAckFile(join(directory, 'acknowledged'));
-  try {
-    return ackFile.read();
-  } finally {
-    ackFile.close();
-  }
-}
-
-/** True if the error was thrown by our own code for a malformed record, not by the disk or LevelDB. */
-function isDecodeError(error: unknown): boolean {
-  return !(error instanceof StoreError) && error instanceof Error && !('errno' in error);
-}
-
-function isStateSmall(): boolean {
+function isStateSmall(directory: string): boolean {
   return sizeOf(join(directory, 'state')) + sizeOf(join(directory, 'values')) <= FULL_CHECK_BYTES_MAX;
 }
 
@@ -146,31 +41,6 @@ function sizeOf(path: string): number {
   return readdirSync(path).reduce((sum, name) => sum + statSync(join(path, name)).size, 0);
 }
 
-async function main(): Promise<void> {
-  const heartbeat = setInterval(() => report({}), HEARTBEAT_MS);
-  if (task === 'tables') setPriority(constants.priority.PRIORITY_LOW);
-  for (const part of parts) {
-    reportReading(join(directory, part));
-    try {
-      const triesSyncedWrite = true;
-      if (task === 'disk') probeDisk(directory, triesSyncedWrite);
-      else await verifyPart(part);
-      report({ part, kind: 'ok' });
-    } catch (error) {
-      const failure = asStoreError(error);
-      const { kind, message } = failure;
-      // These errors prove nothing about the data. Exit without a verdict, so that the parent checks again.
-      if (kind === 'io' && (RESOURCE_EXHAUSTION.test(message) || isUnreadable(failure))) throw error;
-      const isDamage =
-        kind === 'damaged' || (kind === 'io' && (DAMAGE_MESSAGES.test(message) || isDecodeError(error)));
-      report({ part, kind: isDamage ? 'damaged' : kind, reason: message });
-      // A damaged log is quarantined (moved aside) together with the state, so the state need not be checked.
-      if (part === 'log') break;
-    }
-  }
-  clearInterval(heartbeat);
-}
-
-if (parts.length > 0) await main();
-// An explicit exit, once the reports are written: in Deno, a pending read of stdin keeps the process alive.
-process.stdout.write('', () => process.exit(0));
+await verifierMain((directory, task, part) =>
+  part === 'log' ? checkLog(directory, task) : checkState(directory, task),
+);

@@ -22,9 +22,9 @@ import {
 } from '@kvd/recovery';
 import type { KvState } from '@kvd/state';
 import { ArchiveError } from '@kvd/storage';
+import { type Clock, every, type Timer } from '@kvd/host';
 import type { Fields } from '../log/fields.js';
 import { readLog } from '../storage/read-log.js';
-import { type Clock, every, type Timer } from '../time/clock.js';
 import type { LogReaders } from './log-readers.js';
 import { type LogSource, encodeOriginBlock } from './log-source.js';
 

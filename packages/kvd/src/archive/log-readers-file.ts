@@ -4,7 +4,7 @@
  */
 import { readFileSync } from 'node:fs';
 import { rename, writeFile } from 'node:fs/promises';
-import { type Clock, every, type Timer } from '../time/clock.js';
+import { type Clock, every, type Timer } from '@kvd/host';
 import type { LogReaders, ReaderReport } from './log-readers.js';
 
 const WRITE_INTERVAL_MS = 5_000;

@@ -4,7 +4,6 @@
  * file, registers the id as the token named `admin`, and overwrites the file with the response.
  */
 import { readFile, writeFile } from 'node:fs/promises';
-import path from 'node:path';
 import {
   NO_ORIGIN,
   ADMIN_RECOVERY_FILE,
@@ -13,10 +12,11 @@ import {
   type Response,
 } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
-import * as v from 'valibot';
+import { every, systemClock, type Timer } from '@kvd/host';
 import type { Requester } from '../requests/requester.js';
-import { every, systemClock, type Timer } from '../time/clock.js';
 import { idempotentWrite, WHO_AM_I } from './auth-requests.js';
+import path from 'node:path';
+import * as v from 'valibot';
 
 const POLL_MS = 1_000;
 

@@ -21,8 +21,8 @@ import {
   type Response,
   type TokenId,
 } from '@kvd/protocol';
+import { withTimeout } from '@kvd/host';
 import { CapacityLimiter } from '../flow-control/capacity-limiter.js';
-import { withTimeout } from '../time/timeout.js';
 
 interface AuthorizerPorts {
   readonly isWitness: boolean;

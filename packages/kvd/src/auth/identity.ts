@@ -2,12 +2,12 @@
  * Authentication: identifies the sender of a request by the token in its header, or by the client certificate of its
  * connection. Either is mapped to a TokenId, under which the permissions are looked up; NO_TOKEN means anonymous.
  */
-import { bearerOf, datedCertificateIdOf, isForServers, NO_TOKEN, type TokenId } from '@kvd/protocol';
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
+import { bearerOf, datedCertificateIdOf, isForServers, NO_TOKEN, type TokenId } from '@kvd/protocol';
+import { clientNameOf } from '@kvd/host';
 import { isLoopback } from '../network/loopback.js';
-import { clientNameOf } from '../tls/credentials.js';
 
 /** The identity established by the certificate of a connection. */
 interface ConnectionIdentity {

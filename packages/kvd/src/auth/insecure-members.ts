@@ -2,12 +2,10 @@
  * Finds members that accept connections without TLS. Anyone who can reach such a member can pose as another replica,
  * and so bypass authentication by tokens.
  */
-import { errorMessage } from '@kvd/protocol';
 import { isIP } from 'node:net';
-import { httpGet } from '../network/http-get.js';
+import { errorMessage } from '@kvd/protocol';
+import { httpGet, parseAddress, type PeerAddress, TLS_REQUIRED_MESSAGE } from '@kvd/host';
 import { isLocalhost, isLoopback } from '../network/loopback.js';
-import { parseAddress, type PeerAddress } from '../options/addresses.js';
-import { TLS_REQUIRED_MESSAGE } from '../tls/tls-port.js';
 
 const RESPONSE_TIMEOUT_MS = 2_000;
 

@@ -4,12 +4,12 @@
  */
 import type { Replica } from '@kvd/replica';
 import type { PeerMesh } from '@kvd/transport';
+import type { StorageGuard } from '@kvd/host';
 import type { Chaos } from '../faults/chaos.js';
 import type { HttpServer } from '../http/http-server.js';
 import type { LocalRoutes } from '../http/routes/console/local-routes.js';
 import type { Metrics } from '../metrics/metrics.js';
-import type { DirectoryMarkers } from '../storage/directory-markers.js';
-import type { StorageGuard } from '../storage/storage-guard.js';
+import type { StateMarkers } from '../storage/state-markers.js';
 import type { TableScrubber } from '../storage/table-scrubber.js';
 import { type AccessControl, createAccessControl } from './create-access-control.js';
 import { type Archive, createArchive } from './create-archive.js';
@@ -25,7 +25,7 @@ import { createWebSocketClients, type WebSocketClients } from './create-websocke
 
 export interface Components {
   /** Writes files that tell the next start about the cluster id, corruption, or this replica's removal. */
-  readonly markers: DirectoryMarkers;
+  readonly markers: StateMarkers;
   /** The connections to the other replicas. */
   readonly mesh: PeerMesh;
   readonly meters: ReplicaMeters;

@@ -4,14 +4,11 @@
  */
 import type { HostClock, Trace } from '@kvd/replica';
 import type { KvState } from '@kvd/state';
+import type { DiscoveredCluster, HostPort, ExitCode, Certificates } from '@kvd/host';
 import type { EtcdListener } from '../etcd/etcd-listener.js';
 import type { DaemonInfo } from '../http/routes/admin-routes.js';
-import type { DiscoveredCluster } from '../network/discovery.js';
-import type { HostPort, PeerAddress } from '../options/addresses.js';
 import type { KvdOptions } from '../options/kvd-options.js';
-import type { ExitCode } from '../process/exit-codes.js';
-import type { DataDirectory } from '../storage/data-directory.js';
-import type { Certificates } from '../tls/certificates.js';
+import type { DataDirectory } from '../storage/daemon-directory.js';
 
 /** Everything that is known once the data directory is open. */
 export interface DaemonContext {
@@ -56,11 +53,3 @@ export interface Lifecycle {
  * such callback runs before the replica is started.
  */
 export type Later<T> = () => T;
-
-/**
- * The replicas to connect to, and to direct clients to, until the membership is known: the cluster's initial members
- * and the seed peers (the other known replicas). For the same id, the seed peer wins.
- */
-export function startupPeersOf({ initialMembers, seedPeers }: DataDirectory): readonly PeerAddress[] {
-  return [...new Map([...(initialMembers ?? []), ...seedPeers].map((peer) => [peer.id, peer])).values()];
-}

@@ -3,11 +3,10 @@ import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import type { Replica } from '@kvd/replica';
 import type { KvState } from '@kvd/state';
+import { freeBytes, systemClock } from '@kvd/host';
 import { ArchiveSpool } from '../archive/archive-spool.js';
 import { LogReaders } from '../archive/log-readers.js';
 import type { LogSource } from '../archive/log-source.js';
-import { freeBytes } from '../storage/disk-space.js';
-import { systemClock } from '../time/clock.js';
 import type { DaemonContext } from './context.js';
 
 export interface Archive {

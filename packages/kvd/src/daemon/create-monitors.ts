@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import type { Replica } from '@kvd/replica';
 import type { PeerMesh } from '@kvd/transport';
+import { SlownessMeter, systemClock, Ticker } from '@kvd/host';
 import { statusJson } from '../http/routes/admin-routes.js';
 import { HourStatsCollector } from '../live/hour-stats-collector.js';
 import { LiveHub } from '../live/live-hub.js';
@@ -12,13 +13,10 @@ import { StepRecorder } from '../live/step-recorder.js';
 import { LoopLag } from '../metrics/loop-lag.js';
 import type { Metrics } from '../metrics/metrics.js';
 import { RequestMeter } from '../metrics/request-meter.js';
-import { SlownessMeter } from '../metrics/slowness.js';
 import { PeerPoller } from '../network/peer-poller.js';
 import { DirectorySize } from '../storage/directory-size.js';
 import { DiskSpaceMonitor } from '../storage/disk-space.js';
 import { AgreedClock } from '../time/agreed-clock.js';
-import { systemClock } from '../time/clock.js';
-import { Ticker } from '../time/ticker.js';
 import { SYSTEM_CLOCKS, WallClock } from '../time/wall-clock.js';
 import type { Archive } from './create-archive.js';
 import type { DaemonContext, Later } from './context.js';
@@ -115,7 +113,13 @@ export function createMonitors(context: DaemonContext, dependencies: MonitorDepe
   const agreedMs = (): number => manualClock?.peekMs() ?? agreedClock.nowMs();
   const tickMeters = [slowness, loopLag, wallClock, hourStats];
   const logClock = manualClock ?? agreedClock;
-  const ticker = new Ticker(options.tickMs, replica, tickMeters, agreedMs, logClock);
+  const ticked = {
+    get isIdle() {
+      return replica.isIdle;
+    },
+    tick: (wallMs: number) => replica.tick(wallMs, agreedMs(), logClock),
+  };
+  const ticker = new Ticker(options.tickMs, ticked, tickMeters);
   return { peerPoller, slotTimes, live, requestMeter, diskSpace, hourStats, ticker, logClock };
 }
 

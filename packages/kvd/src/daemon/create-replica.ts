@@ -4,18 +4,16 @@ import { Replica } from '@kvd/replica';
 import { exactSteadyMs } from '@kvd/socket';
 import { isUnreadable } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';
+import { type DirectoryMarkers, ObservedLog, type StorageGuard, logOptionsOf } from '@kvd/host';
 import type { SlowLog } from '../faults/slow-log.js';
 import type { Metrics } from '../metrics/metrics.js';
 import { daemonPurger } from '../storage/daemon-purger.js';
-import type { DirectoryMarkers } from '../storage/directory-markers.js';
-import { ObservedLog, stateListener, type StorageObserver } from '../storage/observed-storage.js';
+import { stateListener, type StorageObserver } from '../storage/observed-storage.js';
 import { createStalenessClock } from '../time/staleness-clock.js';
-import type { StorageGuard } from '../storage/storage-guard.js';
 import type { TableScrubber } from '../storage/table-scrubber.js';
 import type { DaemonContext, Later } from './context.js';
 import type { Archive } from './create-archive.js';
 import type { Monitors, ReplicaMeters } from './create-monitors.js';
-import { replicaOptions } from './replica-options.js';
 
 interface ReplicaDependencies {
   /** Writes files that tell the next start about the cluster id, corruption, or this replica's removal. */
@@ -46,7 +44,7 @@ export function createReplica(
   /** Whether the disk was full at the last failure of the state store. Such a failure is not corruption. */
   let stateFailedOnFullDisk = false;
 
-  return new Replica(replicaOptions(options, directory), {
+  return new Replica(logOptionsOf(options, directory), {
     log: new ObservedLog(slowLog ?? opened.log, observer),
     state: opened.state,
     purger: daemonPurger(opened.purger, () => later().archive.spool),

@@ -1,22 +1,24 @@
 /** Wires up the components that watch the data directory and handle its failures. */
 import { checkTablesInChild } from '@kvd/data-directory';
 import type { Replica } from '@kvd/replica';
-import { EXIT } from '../process/exit-codes.js';
-import { DirectoryMarkers } from '../storage/directory-markers.js';
-import { type DiskSpaceMonitor, freeBytes } from '../storage/disk-space.js';
-import { StorageGuard } from '../storage/storage-guard.js';
+import { EXIT, freeBytes, StorageGuard, systemClock } from '@kvd/host';
+import { StateMarkers } from '../storage/state-markers.js';
+import type { DiskSpaceMonitor } from '../storage/disk-space.js';
 import { TableScrubber } from '../storage/table-scrubber.js';
-import { systemClock } from '../time/clock.js';
 import type { DaemonContext, Later } from './context.js';
 
 /** Marker files tell the next start about the cluster id, corruption, or this replica's removal. */
 export function createMarkers(
   { options, directory, trace, lifecycle }: DaemonContext,
   later: Later<{ readonly replica: Replica }>,
-): DirectoryMarkers {
-  return new DirectoryMarkers(directory.opened, {
+): StateMarkers {
+  return new StateMarkers(directory.opened, {
     dataDirectory: options.dataDirectory,
     status: () => later().replica.status(),
+    isUnused() {
+      const { revision, needsToken } = later().replica.status();
+      return revision === 0 && !needsToken;
+    },
     isStopping: () => lifecycle.isStopping(),
     trace,
     shutDown: (reason, exitCode) => lifecycle.shutDownAfterFailure(reason, exitCode),
@@ -25,7 +27,7 @@ export function createMarkers(
 
 interface StorageGuardDependencies {
   readonly replica: Replica;
-  readonly markers: DirectoryMarkers;
+  readonly markers: StateMarkers;
   readonly diskSpace: DiskSpaceMonitor;
 }
 
@@ -49,7 +51,7 @@ export function createStorageGuard(
 /** The scrubber verifies the LevelDB checksums once a day. Returns null for a witness, which keeps no state. */
 export function createTableScrubber(
   { options, state, log }: DaemonContext,
-  markers: DirectoryMarkers,
+  markers: StateMarkers,
 ): TableScrubber | null {
   if (state === null) return null;
   return new TableScrubber({

@@ -1,12 +1,13 @@
 /** Wires the listener for WebSocket clients (/client, the native protocol) to the replica. */
 import type { Replica } from '@kvd/replica';
+import { startupPeersOf } from '@kvd/host';
 import { ClientListener } from '../clients/client-listener.js';
 import { tokenOf } from '../auth/identity.js';
 import type { UpgradeHandler } from '../http/http-server.js';
 import { SocketBytes } from '../metrics/socket-bytes.js';
 import { welcomeOf } from '../network/welcome.js';
 import type { AccessControl } from './create-access-control.js';
-import { type DaemonContext, startupPeersOf } from './context.js';
+import type { DaemonContext } from './context.js';
 import type { Monitors } from './create-monitors.js';
 
 export interface WebSocketClients {

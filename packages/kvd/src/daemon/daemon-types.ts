@@ -5,13 +5,11 @@
 import type { DiskWaitListener } from '@kvd/data-directory';
 import type { HostClock, Replica, ReplicaStatus } from '@kvd/replica';
 import type { KvState } from '@kvd/state';
+import type { JoinWaitListener, HostPort, ExitCode } from '@kvd/host';
 import type { UpgradeHandler } from '../http/http-server.js';
 import type { Fields } from '../log/fields.js';
 import type { DaemonLog } from '../log/log.js';
-import type { JoinWaitListener } from '../network/discovery.js';
-import type { HostPort } from '../options/addresses.js';
 import type { KvdOptions } from '../options/kvd-options.js';
-import type { ExitCode } from '../process/exit-codes.js';
 
 export interface DaemonPorts {
   readonly log: DaemonLog;

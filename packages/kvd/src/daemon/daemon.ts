@@ -13,6 +13,21 @@ import { ANY_TOKEN, INTERNAL_TOKEN } from '@kvd/protocol';
 import type { ReplicaStatus, Trace } from '@kvd/replica';
 import { KvState } from '@kvd/state';
 import { DURABILITY } from '@kvd/storage';
+import {
+  warnAndPrint,
+  bindPort,
+  type HostPort,
+  NO_ADDRESS,
+  parseAddress,
+  badUsage,
+  EXIT,
+  type ExitCode,
+  systemClock,
+  type Timer,
+  withTimeout,
+  Certificates,
+  startupPeersOf,
+} from '@kvd/host';
 import { persistLogReaders } from '../archive/log-readers-file.js';
 import { watchAdminRecovery } from '../auth/admin-recovery.js';
 import type { EtcdListener } from '../etcd/etcd-listener.js';
@@ -22,23 +37,16 @@ import { type DaemonInfo, statusJson } from '../http/routes/admin-routes.js';
 import { StartupListener } from '../http/startup-listener.js';
 import type { Fields } from '../log/fields.js';
 import { traceTo } from '../log/log.js';
-import { warnAndPrint } from '../log/warn.js';
-import { bindPort } from '../network/bind-port.js';
 import { exposureWarningOf, worldAccessWarning } from '../network/exposure.js';
 import { loopbackOnlyWarning } from '../network/loopback-only.js';
 import { isLoopback } from '../network/loopback.js';
 import { welcomeOf } from '../network/welcome.js';
-import { type HostPort, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import type { KvdOptions } from '../options/kvd-options.js';
-import { badUsage, EXIT, type ExitCode } from '../process/exit-codes.js';
 import { scheduleGarbageCollection } from '../process/gc-scheduler.js';
 import { globalPackageOf } from '../process/global-installation.js';
-import { type DataDirectory, openDataDirectory } from '../storage/data-directory.js';
-import { systemClock, type Timer } from '../time/clock.js';
-import { withTimeout } from '../time/timeout.js';
-import { Certificates } from '../tls/certificates.js';
+import { type DataDirectory, openDataDirectory } from '../storage/daemon-directory.js';
 import { type Components, createComponents } from './components.js';
-import { type DaemonContext, type Lifecycle, startupPeersOf } from './context.js';
+import type { DaemonContext, Lifecycle } from './context.js';
 import type { Daemon, DaemonPorts } from './daemon-types.js';
 import { openEtcdListener } from './create-etcd-listener.js';
 import { tlsStatusOf } from './create-metrics.js';

@@ -1,8 +1,8 @@
 /** Starts a daemon whose data directory may still be locked briefly by another process. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { DirectoryError } from '@kvd/storage';
+import type { StartError } from '@kvd/host';
 import type { KvdOptions } from '../options/kvd-options.js';
-import type { StartError } from '../process/exit-codes.js';
 import { STOP_DEADLINE_MS } from '../process/process-setup.js';
 import type { Daemon, DaemonPorts } from './daemon-types.js';
 import { startDaemon } from './daemon.js';

@@ -9,7 +9,7 @@
 import { createServer, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import { parseRecordJson } from '@kvd/protocol';
-import { listen } from '../network/listen.js';
+import { listen } from '@kvd/host';
 import type { FromReplica, ToReplica } from './messages.js';
 
 export interface SharedReplica {

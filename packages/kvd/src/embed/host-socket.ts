@@ -7,10 +7,10 @@ import { createHash } from 'node:crypto';
 import { mkdirSync, realpathSync, rmSync, utimes } from 'node:fs';
 import { createServer, type Server } from 'node:http';
 import { tmpdir } from 'node:os';
-import path from 'node:path';
 import { messageOf } from '@kvd/protocol';
+import { listen } from '@kvd/host';
 import type { UpgradeHandler } from '../http/http-server.js';
-import { listen } from '../network/listen.js';
+import path from 'node:path';
 
 /** A socket path is limited to 103 bytes on macOS and 107 on Linux. */
 const PATH_BYTES_MAX = 100;

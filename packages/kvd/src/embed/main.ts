@@ -8,12 +8,10 @@ import { createHash } from 'node:crypto';
 import type { DiskWaitListener } from '@kvd/data-directory';
 import { messageOf } from '@kvd/protocol';
 import { DirectoryError } from '@kvd/storage';
+import { NO_ADDRESS, EXIT, type ExitCode, StartError, requireReplicaPlatform } from '@kvd/host';
 import type { Daemon } from '../daemon/daemon-types.js';
 import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
 import { createLog } from '../log/log.js';
-import { NO_ADDRESS } from '../options/addresses.js';
-import { EXIT, type ExitCode, StartError } from '../process/exit-codes.js';
-import { requireReplicaPlatform } from '../process/platform.js';
 import {
   buildVersion,
   exitOnUncaughtError,

@@ -5,13 +5,13 @@
 import { existsSync, readFileSync, realpathSync, rmSync, writeFileSync } from 'node:fs';
 import { lstat } from 'node:fs/promises';
 import { connect } from 'node:net';
-import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { makeDirectory, SHARED_DIRECTORY } from '@kvd/data-directory';
 import { messageOf } from '@kvd/protocol';
 import { asStoreError, LevelStore } from '@kvd/storage';
-import { EXIT, StartError } from '../process/exit-codes.js';
+import { EXIT, StartError } from '@kvd/host';
 import { STOP_DEADLINE_MS } from '../process/process-setup.js';
+import path from 'node:path';
 
 const POLL_MS = 50;
 const LOCK_OPTIONS = { createIfMissing: true, writeBufferBytes: 65_536, cacheBytes: 0, compression: false };

@@ -8,9 +8,9 @@
  */
 import type { LogEvent, ReplicaApi } from '@kvd/replica';
 import type { PaxosRole, Random } from '@kvd/log';
+import type { Clock, Timer } from '@kvd/host';
 import type { Fields } from '../log/fields.js';
 import type { ChaosSettings } from '../options/kvd-options.js';
-import type { Clock, Timer } from '../time/clock.js';
 
 interface ChaosPorts {
   readonly replica: Pick<ReplicaApi, 'killRole' | 'restoreRole' | 'campaign'>;

@@ -10,7 +10,7 @@ import type { Identity, ReplicaId } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol';
 import type { Trace } from '@kvd/replica';
 import type { TransportHandler } from '@kvd/log';
-import { systemClock } from '../time/clock.js';
+import { systemClock } from '@kvd/host';
 import path from 'node:path';
 
 type DelayTable = Readonly<Record<ReplicaId, Readonly<Record<ReplicaId, number>>>>;

@@ -4,7 +4,7 @@
  */
 import type { ReplicaId } from '@kvd/paxos';
 import type { PeerMesh } from '@kvd/transport';
-import type { Clock, Timer } from '../time/clock.js';
+import type { Clock, Timer } from '@kvd/host';
 
 export class LinkFaults {
   readonly #mesh: Pick<PeerMesh, 'blockedPeers'>;

@@ -8,8 +8,8 @@ import { createInterface } from 'node:readline';
 import type { Readable, Writable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
 import { KvdError } from '@kvd/protocol';
+import type { Clock, Timer } from '@kvd/host';
 import type { Fields } from '../log/fields.js';
-import type { Clock, Timer } from '../time/clock.js';
 
 const KVCTL = fileURLToPath(new URL('../../../../bin/kvctl', import.meta.url));
 /** The idle time after which the kvctl process exits. */

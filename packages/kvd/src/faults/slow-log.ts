@@ -5,7 +5,7 @@
  */
 import type { Persist, RecoveredLog } from '@kvd/paxos';
 import type { Done, LogStore } from '@kvd/log';
-import type { Clock } from '../time/clock.js';
+import type { Clock } from '@kvd/host';
 
 export class SlowLog implements LogStore {
   readonly #log: LogStore;

@@ -6,10 +6,8 @@
 import { createServer } from 'node:http';
 import type { DiskWaitListener } from '@kvd/data-directory';
 import type { Trace } from '@kvd/replica';
-import { type HostPort, NO_ADDRESS, parseAddress } from '../options/addresses.js';
+import { type HostPort, NO_ADDRESS, parseAddress, type Certificates, TlsPort } from '@kvd/host';
 import type { KvdOptions } from '../options/kvd-options.js';
-import type { Certificates } from '../tls/certificates.js';
-import { TlsPort } from '../tls/tls-port.js';
 import { sendRawError, refusePlaintext } from './refuse.js';
 import { type HttpResponse, jsonResponse, OK, sendResponse } from './respond.js';
 

@@ -5,7 +5,7 @@
  * `sendToHost`, a best-effort message to another replica's process, outside of Paxos.
  */
 import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
-import type { Clock } from '../time/clock.js';
+import type { Clock } from '@kvd/host';
 import { HourStats, type HourJson, type HourRow, type HourSources, ROWS_PER_HOUR } from './hour-stats.js';
 import { ScatterGather } from './scatter-gather.js';
 import type { Leadership } from './step-recorder.js';

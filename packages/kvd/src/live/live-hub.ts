@@ -9,8 +9,8 @@
  * them with `sendToHost`, a best-effort message to another replica's process, outside of Paxos.
  */
 import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
+import type { Clock, Timer } from '@kvd/host';
 import type { Fields } from '../log/fields.js';
-import type { Clock, Timer } from '../time/clock.js';
 import type { StepRecorder } from './step-recorder.js';
 
 /** The connection of one watcher. It must not block, and may drop events that it cannot send. */

@@ -4,7 +4,7 @@
  * `sendToHost`: a best-effort message to another replica's process, outside of Paxos.
  */
 import type { ReplicaApi } from '@kvd/replica';
-import type { Clock } from '../time/clock.js';
+import type { Clock } from '@kvd/host';
 
 /** The message topics under which requests and responses are sent. */
 interface Topics {

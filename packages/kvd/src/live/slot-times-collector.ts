@@ -4,7 +4,7 @@
  * respond in time is reported without times.
  */
 import type { ReplicaApi } from '@kvd/replica';
-import type { Clock } from '../time/clock.js';
+import type { Clock } from '@kvd/host';
 import { ScatterGather } from './scatter-gather.js';
 import { type SlotTimes, STAGES, stageTimes, type StageTimes } from './slot-times.js';
 

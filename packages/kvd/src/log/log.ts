@@ -1,4 +1,5 @@
 /** Creates the log of a daemon: JSON lines on stderr (log-sink.ts), or readable lines on a terminal. */
+import type { HostTrace } from '@kvd/host';
 import type { Trace } from '@kvd/replica';
 import { constants, openSync } from 'node:fs';
 import { type Logger, pino, stdTimeFunctions } from 'pino';
@@ -57,8 +58,9 @@ async function prettyLines(): Promise<(line: string) => string> {
  * Returns a Trace, the logging interface of replica, store and transport, that writes to `logger`. The field `event` of
  * each line holds the event's stable name.
  */
-export function traceTo(logger: Logger): Trace {
+export function traceTo(logger: Logger): Trace & HostTrace {
   return {
+    printWarning: (text) => void process.stderr.write(`kvd: WARNING: ${text}\n`),
     event(level, name, fields) {
       // Every line names the replica already.
       if (logger.isLevelEnabled(level)) logger[level]({ event: name, ...fields, replica: undefined }, name);

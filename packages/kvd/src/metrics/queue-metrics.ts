@@ -13,7 +13,7 @@ import {
 } from '@kvd/protocol';
 import type { QueueStatistics } from '@kvd/state';
 import { Counter, Gauge, Registry } from 'prom-client';
-import { withTimeout } from '../time/timeout.js';
+import { withTimeout } from '@kvd/host';
 import { RevisionTimes } from './revision-times.js';
 
 export interface QueueMetricSources {

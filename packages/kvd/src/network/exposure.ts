@@ -1,7 +1,6 @@
 /** Security warnings: determines whether unauthenticated clients can use a replica or read its data. */
 import { statSync } from 'node:fs';
-import type { HostPort } from '../options/addresses.js';
-import type { TlsSettings } from '../tls/tls-settings.js';
+import type { HostPort, TlsSettings } from '@kvd/host';
 import { isLoopback } from './loopback.js';
 
 /**

@@ -4,7 +4,7 @@
  */
 import { lookup } from 'node:dns/promises';
 import { isIP, isIPv6 } from 'node:net';
-import { formatAddress, type HostPort, parseAddress, type PeerAddress } from '../options/addresses.js';
+import { formatAddress, type HostPort, parseAddress, type PeerAddress } from '@kvd/host';
 import { isLocalhost, isLoopback } from './loopback.js';
 
 /**

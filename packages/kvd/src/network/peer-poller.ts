@@ -5,9 +5,9 @@
  * keys. The size is used to estimate how long a snapshot transfer will take. The positions tell this replica how much
  * log to retain, in case an archiver connects here next.
  */
+import type { Clock, Timer } from '@kvd/host';
 import type { LogReaders, ReaderReport } from '../archive/log-readers.js';
 import { type ClockSample, medianOf, type PeerClocks } from '../time/agreed-clock.js';
-import type { Clock, Timer } from '../time/clock.js';
 import type { Clocks } from '../time/wall-clock.js';
 
 interface PeerPollerPorts {

@@ -4,7 +4,7 @@
  */
 import { PROTOCOL_VERSION, type Welcome } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';
-import type { PeerAddress } from '../options/addresses.js';
+import type { PeerAddress } from '@kvd/host';
 
 /** `seedPeers` are listed until the members are known. */
 export function welcomeOf(status: ReplicaStatus, seedPeers: readonly PeerAddress[]): Welcome {

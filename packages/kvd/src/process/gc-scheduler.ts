@@ -6,8 +6,8 @@
  * next requests still find their code optimized (garbage-collector.ts).
  */
 import { getHeapStatistics } from 'node:v8';
+import { type Clock, every, type Timer } from '@kvd/host';
 import { MIB } from '../options/units.js';
-import { type Clock, every, type Timer } from '../time/clock.js';
 import { createGarbageCollector, type GarbageCollector } from './garbage-collector.js';
 
 const CHECK_MS = 1_000;

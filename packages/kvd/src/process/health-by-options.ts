@@ -2,8 +2,7 @@
  * Sends the HTTP request of the Docker health check (health.ts). It finds kvd's address as kvd itself does: from its
  * flags, environment and configuration file.
  */
-import { httpGet } from '../network/http-get.js';
-import { formatAddress, type HostPort, isWildcard, parseAddress } from '../options/addresses.js';
+import { httpGet, formatAddress, type HostPort, isWildcard, parseAddress } from '@kvd/host';
 import { parseCommandLine } from '../options/options.js';
 
 const TIMEOUT_MS = 2_500;

@@ -5,14 +5,13 @@
  */
 import { constants } from 'node:os';
 import { messageOf } from '@kvd/protocol';
+import { EXIT, type ExitCode, StartError, requireReplicaPlatform } from '@kvd/host';
 import type { Daemon, ManualClockPort } from '../daemon/daemon-types.js';
 import { startDaemon } from '../daemon/daemon.js';
 import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
 import { createLog, type DaemonLog } from '../log/log.js';
 import type { KvdOptions } from '../options/kvd-options.js';
 import { parseCommandLine } from '../options/options.js';
-import { EXIT, type ExitCode, StartError } from './exit-codes.js';
-import { requireReplicaPlatform } from './platform.js';
 import { buildVersion, exitOnUncaughtError, configureHeapGrowth, STOP_DEADLINE_MS } from './process-setup.js';
 import { EphemeralData } from '../storage/ephemeral-data.js';
 

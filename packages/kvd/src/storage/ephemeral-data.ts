@@ -3,8 +3,8 @@
  * permanent data is never deleted.
  */
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
+import { EXIT, StartError } from '@kvd/host';
 import path from 'node:path';
-import { EXIT, StartError } from '../process/exit-codes.js';
 
 export class EphemeralData {
   readonly #directory: string;

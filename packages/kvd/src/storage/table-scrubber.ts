@@ -7,7 +7,7 @@
 import type { LogEvent } from '@kvd/replica';
 import type { Random } from '@kvd/log';
 import { StoreError } from '@kvd/storage';
-import type { Clock } from '../time/clock.js';
+import type { Clock } from '@kvd/host';
 
 const DAY_MS = 86_400_000;
 

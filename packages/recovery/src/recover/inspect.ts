@@ -20,6 +20,7 @@ import {
   type DirectoryIdentity,
   type DiskWaitOptions,
   FileDisk,
+  serviceOf,
   verifyInChild,
 } from '@kvd/data-directory';
 import { loadState, type StateHead } from '@kvd/state';
@@ -69,6 +70,8 @@ export async function inspect(
 ): Promise<Survivor> {
   try {
     const identityFile = readIdentity(copy);
+    if (identityFile !== null && serviceOf(identityFile) !== 'kvd')
+      throw new DirectoryError('foreign', 'it belongs to kvd/log, not to kvd');
     const logFields = await inspectLog(copy, identityFile, waitOptions);
     const stateFields = await inspectState(copy, waitOptions);
     const clusterId =

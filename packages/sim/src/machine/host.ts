@@ -609,7 +609,7 @@ export class Host implements NetworkNode {
         for (let ticks = wasDoubleInterval && isIdle ? 2 : 1; ticks > 0; ticks -= 1)
           this.runEvent(() => replica.tick(wallMs, agreedMs, this.agreedClock));
       }
-      // Like the daemon's ticker (kvd/src/time/ticker.ts), wake an idle replica half as often. If it is still idle
+      // Like the daemon's ticker (host/src/time/ticker.ts), wake an idle replica half as often. If it is still idle
       // then, the loop above gives it two ticks.
       this.scheduleTick(processNumber, ((isIdle ? 2 : 1) * world.plan.tickMs) / this.clockRate, isIdle);
     });

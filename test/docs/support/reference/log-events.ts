@@ -17,7 +17,7 @@ export interface LoggedEvent extends EventDescription {
 }
 
 /** The packages that run in a replica and have a log. */
-const PACKAGES = ['kvd', 'log', 'machine', 'replica', 'transport', 'etcd'];
+const PACKAGES = ['kvd', 'host', 'log', 'machine', 'replica', 'transport', 'etcd'];
 const LEVELS = ['debug', 'info', 'warn', 'error', 'fatal'];
 /** The functions that take an event name as an argument. */
 const LOG_FUNCTION = /\b(?:event|log|logEvent|logConnection|warnAndPrint)$/;

@@ -8,14 +8,13 @@
 import type { Repair } from '@kvd/data-directory';
 import type { ReplicaStatus } from '@kvd/replica';
 import type { DuplicateIncarnationReport } from '@kvd/transport';
-import * as v from 'valibot';
+import { integerIn, type TlsStatus } from '@kvd/host';
 import type { Chaos } from '../../faults/chaos.js';
 import type { Fields } from '../../log/fields.js';
-import { integerIn } from '../../options/integer-schema.js';
 import { CHAOS_MS_MAX, PAXOS_ROLES } from '../../options/option-table.js';
-import type { TlsStatus } from '../../tls/tls-settings.js';
 import { type HttpCall, validateBody } from '../call.js';
 import { httpErrorResponse, type HttpResponse, jsonResponse, OK } from '../respond.js';
+import * as v from 'valibot';
 
 /** The daemon's information about itself. Most fields appear in GET /v1/status under these names. */
 export interface DaemonInfo {

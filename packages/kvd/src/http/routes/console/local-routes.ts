@@ -10,17 +10,17 @@ import type { ServerResponse } from 'node:http';
 import { createInterface } from 'node:readline';
 import { KvdError } from '@kvd/protocol';
 import type { PeerMesh } from '@kvd/transport';
-import * as v from 'valibot';
+import { integerIn } from '@kvd/host';
 import type { Chaos } from '../../../faults/chaos.js';
 import type { LinkFaults } from '../../../faults/link-faults.js';
 import type { LocalCluster } from '../../../faults/local-cluster.js';
 import type { SlowLog } from '../../../faults/slow-log.js';
 import type { Fields } from '../../../log/fields.js';
-import { integerIn } from '../../../options/integer-schema.js';
 import { PAXOS_ROLES } from '../../../options/option-table.js';
 import { type HttpCall, validateBody } from '../../call.js';
 import { isThirdPartyRequest } from '../../origin-check.js';
 import { COMMON_HEADERS, type HttpResponse, jsonResponse, OK } from '../../respond.js';
+import * as v from 'valibot';
 
 const SLOW_MS_MAX = 60_000;
 /** How long a drill (a scripted failure scenario, `kvctl drill run`) injects its faults by default. */

@@ -1,0 +1,47 @@
+/**
+ * Creates the connections to the other replicas. A *duplicate* is a second process that runs on a copy of a replica's
+ * data directory.
+ */
+import { DEFAULT_PEER_LIMITS, PeerMesh, type PeerMeshOptions } from '@kvd/transport';
+import { RivalClusterDetector } from '../network/rival-cluster-detector.js';
+import { startupPeersOf, type ReplicaDirectory } from '../storage/replica-directory.js';
+import type { HostOptions } from '../options/host-options.js';
+import type { RivalClusterDetectorPorts } from './rival-cluster-detector.js';
+import { SERVICE_PATHS } from './services.js';
+
+type MeshPorts = RivalClusterDetectorPorts &
+  Pick<PeerMeshOptions, 'handler' | 'trace' | 'holdsUpgrade' | 'onAuthenticated'>;
+
+/**
+ * The host clears `isIsolated` once it has bound its port. A clone of a machine that cannot bind the address must not
+ * vote in place of the original.
+ */
+export function createIsolatedMesh(
+  options: HostOptions,
+  directory: ReplicaDirectory,
+  ports: MeshPorts,
+): PeerMesh {
+  // Detects that this replica bootstrapped a new cluster by mistake, although it is a member of another one.
+  const rivalDetector = new RivalClusterDetector(ports);
+  const { identity, clusterId, initialCluster } = directory.opened;
+  const mesh = new PeerMesh({
+    ...ports,
+    identity,
+    address: directory.address,
+    clusterId,
+    initialCluster,
+    path: SERVICE_PATHS[ports.asker.service].peer,
+    tls: ports.asker.certificates,
+    limits: {
+      // After a duplicate, the remaining process is accepted again once it has been alone for this long.
+      duplicateAloneMs: Math.max(DEFAULT_PEER_LIMITS.duplicateAloneMs, 3 * options.electionTimeoutMs),
+    },
+    onForeignCluster: (handshake) => void rivalDetector.onRivalConnected(handshake),
+  });
+  mesh.isIsolated = true;
+  // These addresses are used until the replica learns a configuration.
+  mesh.setPeers(
+    startupPeersOf(directory).map((peer) => options.dialOverrides.find(({ id }) => id === peer.id) ?? peer),
+  );
+  return mesh;
+}

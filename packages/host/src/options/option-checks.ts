@@ -1,0 +1,73 @@
+/** Validates the command-line options of kvd that depend on each other. Every error is a StartError (exit code 2). */
+import { whyInvalid } from '@kvd/paxos';
+import { badUsage } from '../exit-codes.js';
+import { formatPeers, formatAddress, type InitialMember } from './addresses.js';
+import type { HostOptions } from './host-options.js';
+
+/** `alpha` is the delay, in slots, after which a membership change takes effect. It limits the slots in flight. */
+export function checkCombinations(options: HostOptions): void {
+  const { tickMs, heartbeatMs, electionTimeoutMs, alpha, inFlightSlots } = options;
+
+  checkUsage(
+    tickMs <= heartbeatMs,
+    `--tick-ms (${tickMs}) must not be above --heartbeat-ms (${heartbeatMs})`,
+  );
+  checkUsage(
+    heartbeatMs < electionTimeoutMs,
+    `--heartbeat-ms (${heartbeatMs}) must be below --election-timeout-ms (${electionTimeoutMs})`,
+  );
+  checkUsage(
+    inFlightSlots <= alpha,
+    `--in-flight-slots (${inFlightSlots}) must not be above --alpha (${alpha})`,
+  );
+  if (options.peers !== null) checkBootstrap(options, options.peers);
+  if (options.join !== null) checkJoining(options, options.join);
+}
+
+function checkUsage(condition: boolean, message: string): void {
+  if (!condition) throw badUsage(message);
+}
+
+/** Checks the options of a replica that bootstraps a cluster with --peers. A witness votes but stores no keys. */
+function checkBootstrap(
+  { id, join, witness, alpha, acceptQuorum }: HostOptions,
+  peers: readonly InitialMember[],
+): void {
+  checkUsage(join === null, '--peers founds a cluster and --join joins one: only one of them can be given');
+  const ownEntry = peers.find((peer) => peer.id === id);
+  checkUsage(
+    ownEntry !== undefined,
+    `--peers does not list this replica (--id ${id}): ${formatPeers(peers)}`,
+  );
+  checkUsage(
+    witness === (ownEntry?.role === 'witness'),
+    `--witness: the entry of replica ${id} in --peers does not end in /witness`,
+  );
+  const members = peers.map(({ id: replicaId, address, role }) => ({
+    replicaId,
+    incarnation: '',
+    address,
+    role,
+  }));
+  // Validate the would-be first configuration. Fields that are not known yet have empty placeholders.
+  const reason = whyInvalid({ clusterId: '', alpha, replaces: 0, members, acceptQuorum });
+  checkUsage(reason === '', `invalid initial cluster configuration: ${reason}`);
+}
+
+/** Checks the options of a replica that joins a cluster. An `acceptQuorum` of 0 means that the flag was not given. */
+function checkJoining({ address, listen, acceptQuorum }: HostOptions, join: readonly string[]): void {
+  checkUsage(
+    join.length > 0,
+    '--join lists only this replica itself: specify another replica of the cluster',
+  );
+  checkUsage(
+    address !== null,
+    listen === null
+      ? '--join needs --advertise or --listen, so that peers and clients can reach this replica'
+      : `--listen ${formatAddress(listen)} is an address to bind, and not one that peers can reach: specify --advertise too`,
+  );
+  checkUsage(
+    acceptQuorum === 0,
+    '--accept-quorum takes effect only when a cluster is founded; use kvctl member quorum to change a running cluster',
+  );
+}

@@ -1,0 +1,57 @@
+/** Validates each option against its entry in a table, and applies the fixed defaults. */
+import { badUsage } from '../exit-codes.js';
+import { withFreePort } from './free-port.js';
+import type { OptionSpec } from './option-spec.js';
+import * as v from 'valibot';
+
+/** A raw option value, and where it came from, for error messages. */
+export interface OptionSource {
+  readonly value: unknown;
+  readonly origin: string;
+}
+
+/** Looks an option up by the name of its flag. */
+export type OptionSources = (name: string) => OptionSource | undefined;
+export type OptionTable = Readonly<Record<string, OptionSpec>>;
+export type ValuesOf<Table extends OptionTable> = {
+  [Name in keyof Table]?: v.InferOutput<Table[Name]['schema']>;
+};
+
+/** @throws StartError (exit 2) */
+export async function readValues<Table extends OptionTable>(
+  table: Table,
+  sourceOf: OptionSources,
+): Promise<ValuesOf<Table>> {
+  // New values for the address options in which port 0 was replaced by a free port.
+  const valuesWithFreePort = await withFreePort(sourceOf);
+  const entries = Object.entries(table).map(([name, spec]) => {
+    const value = valuesWithFreePort.get(name);
+    const source = value === undefined ? sourceOf(name) : { value, origin: 'with a free port' };
+    return [name, source === undefined ? spec.defaultValue : parseValue(name, spec, source)];
+  });
+  return Object.fromEntries(entries) as ValuesOf<Table>;
+}
+
+function parseValue(name: string, spec: OptionSpec, source: OptionSource): unknown {
+  const result = v.safeParse(spec.schema, source.value);
+  if (!result.success) {
+    const issue = result.issues[0];
+    // A `raw_transform` issue comes from one of kvd's own parsers, whose message is meant for the user.
+    const reason =
+      issue.type === 'raw_transform' ? `${issue.message}` : `not ${JSON.stringify(source.value)}`;
+    throw badUsage(`--${name} must be ${spec.allowed}: ${reason} (${source.origin})`);
+  }
+  return result.output;
+}
+
+/** @throws StartError if the option was not given, and has no default */
+export function required<Values, Name extends keyof Values & string>(
+  values: Values,
+  name: Name,
+  allowed = 'it has no default',
+): NonNullable<Values[Name]> {
+  const value = values[name];
+  if (value === undefined || value === null)
+    throw badUsage(`--${name} is missing: ${allowed}; see kvd --help`);
+  return value;
+}

@@ -1,0 +1,86 @@
+/**
+ * Writes marker files that record in the data directory what the next start must know: the cluster that it belongs to,
+ * corruption, and the removal of this replica. After corruption or removal, the replica also stops.
+ */
+import type { LogDirectory } from '@kvd/log-directory';
+import type { LogStatus, Trace } from '@kvd/log';
+import { DirectoryError } from '@kvd/storage';
+import type { DiscoveredCluster } from '../network/discovery.js';
+import { EXIT, type ExitCode } from '../exit-codes.js';
+
+export interface DirectoryMarkersPorts {
+  readonly dataDirectory: string;
+  status(): Pick<LogStatus, 'id' | 'address' | 'clusterId'>;
+  /** True if no client has ever written anything, so that nothing is lost by discarding this cluster. */
+  isUnused(): boolean;
+  readonly trace: Trace;
+  /** Stops the replica. */
+  shutDown(reason: string, exitCode: ExitCode): void;
+}
+
+export class DirectoryMarkers {
+  readonly #directory: LogDirectory;
+  readonly #ports: DirectoryMarkersPorts;
+
+  constructor(directory: LogDirectory, ports: DirectoryMarkersPorts) {
+    this.#directory = directory;
+    this.#ports = ports;
+  }
+
+  /** Records the cluster's id. Stops the replica if the directory belongs to another cluster, or the write fails. */
+  recordClusterId(clusterId: string): void {
+    try {
+      this.#directory.setClusterId(clusterId);
+    } catch (error) {
+      const isForeign = error instanceof DirectoryError && error.kind === 'foreign';
+      this.#ports.shutDown(String(error), isForeign ? EXIT.directory : EXIT.storage);
+    }
+  }
+
+  /** Makes the next start quarantine the data (move it aside). The caller stops the replica. */
+  markLogCorrupt(reason: string): void {
+    this.writeMarker(() => this.#directory.markLogCorrupt(reason));
+  }
+
+  /** Records the removal, so that the next start exits immediately without disturbing the cluster. */
+  onRemoved(slot: number): void {
+    const { replicaId } = this.#directory.identity;
+    const message = `replica ${replicaId} was removed from the cluster (configuration of slot ${slot})`;
+    this.writeMarker(() => this.#directory.recordRemoval(message));
+    this.#ports.shutDown(message, EXIT.removed);
+  }
+
+  /**
+   * Stops this replica because it bootstrapped its own cluster by mistake, although it is a member of the given one.
+   * Returns true if the next start rejoins that cluster. If clients have written data here, it returns false, and the
+   * operator must decide what happens to the data.
+   */
+  yieldToCluster({ clusterId, members }: DiscoveredCluster): boolean {
+    const { id, address, clusterId: ownClusterId } = this.#ports.status();
+    const otherAddresses = members.filter((member) => member.id !== id).map((member) => member.address);
+    const problem = `replica ${id} founded cluster ${ownClusterId} on an empty directory, but it is a member of cluster ${clusterId}`;
+    if (this.#ports.isUnused()) {
+      this.writeMarker(() => this.#directory.leaveCluster(problem));
+      this.#ports.shutDown(`${problem}: rejoining that cluster`, EXIT.removed);
+      return true;
+    }
+    const path = this.#ports.dataDirectory;
+    const message = `${problem}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with --join ${otherAddresses.join()}. To keep using this data instead, delete ${this.#directory.name}/removed and start on an address other than ${address}`;
+    this.writeMarker(() => this.#directory.recordRemoval(message));
+    this.#ports.shutDown(message, EXIT.removed);
+    return false;
+  }
+
+  /**
+   * Runs `write`, which writes a marker file. Releases the reserve file (preallocated disk space) first, so that this
+   * works on a full disk. If the write still fails, the next start detects the condition again.
+   */
+  protected writeMarker(write: () => void): void {
+    try {
+      this.#directory.setReserve(false);
+      write();
+    } catch (error) {
+      this.#ports.trace.event('warn', 'not-noted', { reason: String(error) });
+    }
+  }
+}

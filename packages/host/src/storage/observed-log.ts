@@ -1,0 +1,62 @@
+/** Reports the writes and failures of the Paxos log to the host. */
+import { performance } from 'node:perf_hooks';
+import type { Persist, RecoveredLog } from '@kvd/paxos';
+import type { Done, LogStore } from '@kvd/log';
+
+export interface LogObserver {
+  /** A write of the log begins. onLogWritten() or onFailure() follows. */
+  onLogWriteStart(): void;
+  onLogWritten(entries: number, bytes: number, seconds: number): void;
+  onFailure(part: 'log', error: Error): void;
+}
+
+/** Wraps the log store and passes every call through, timing the writes. */
+export class ObservedLog implements LogStore {
+  readonly #log: LogStore;
+  readonly #observer: LogObserver;
+
+  constructor(log: LogStore, observer: LogObserver) {
+    this.#log = log;
+    this.#observer = observer;
+  }
+
+  get recovered(): RecoveredLog {
+    return this.#log.recovered;
+  }
+
+  write(batch: Persist, done: Done<number>): void {
+    const startMs = performance.now();
+    this.#observer.onLogWriteStart();
+    this.#log.write(batch, (error, marker) => {
+      if (error === null)
+        this.#observer.onLogWritten(batch.entries.length, valueBytes(batch), secondsSince(startMs));
+      else this.#observer.onFailure('log', error);
+      done(error, marker);
+    });
+  }
+
+  read(...args: Parameters<LogStore['read']>): void {
+    this.#log.read(...args);
+  }
+
+  reload(done: Done<RecoveredLog>): void {
+    this.#log.reload((error, recovered) => {
+      if (error !== null) this.#observer.onFailure('log', error);
+      done(error, recovered);
+    });
+  }
+
+  close(done: Done<void>): void {
+    this.#log.close(done);
+  }
+}
+
+export function secondsSince(startMs: number): number {
+  return (performance.now() - startMs) / 1e3;
+}
+
+function valueBytes(batch: Persist): number {
+  let bytes = 0;
+  for (const { value } of batch.entries) if (value.type === 'batch') bytes += value.bytes.length;
+  return bytes;
+}

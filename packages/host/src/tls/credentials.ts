@@ -1,0 +1,172 @@
+/**
+ * Parses the certificate, key and CA of a replica, and determines why other replicas and clients would reject them.
+ * Keeps no state and logs nothing.
+ */
+import {
+  certificatesIn,
+  commonNameIn,
+  isForClients,
+  isForServers,
+  matchesHost,
+  parseAltNames,
+} from '@kvd/protocol/base';
+import { createPrivateKey, X509Certificate } from 'node:crypto';
+
+/** The options --tls-cert, --tls-key, --tls-ca and --tls-crl: paths of PEM files. */
+export interface TlsPaths {
+  readonly cert: string;
+  readonly key: string;
+  readonly ca: string;
+  /** Absent if there is no certificate revocation list. */
+  readonly crl?: string;
+}
+
+/** The contents, not the paths, of the `cert`, `key` and `ca` files. */
+export type Pems = Omit<TlsPaths, 'crl'>;
+
+export interface Credentials {
+  readonly pems: Pems;
+  /** The replica's certificate first, then the intermediate certificates. */
+  readonly chain: readonly [X509Certificate, ...X509Certificate[]];
+  /** The trusted CA certificates, from --tls-ca. */
+  readonly authorities: readonly X509Certificate[];
+}
+
+/** A reason why others reject a certificate. */
+export interface CertificateProblem {
+  readonly kind: 'dates' | 'issuer' | 'purpose' | 'host';
+  readonly reason: string;
+}
+
+/** The most certificates followed in a chain of issuers. It also stops a cycle. */
+const CHAIN_LENGTH_MAX = 10;
+/** `kvctl cert` writes the name of a client after this URI prefix. */
+const CLIENT_URI = 'urn:kvd:client:';
+
+/**
+ * @throws Error naming the option whose file holds no certificate or key, or a key that does not match the certificate
+ */
+export function parseCredentials(pems: Pems, paths: TlsPaths): Credentials {
+  const [leaf, ...intermediates] = readCertificates('cert', pems, paths);
+  const authorities = readCertificates('ca', pems, paths);
+  if (leaf === undefined || authorities.length === 0) throw new Error('no certificate');
+  let keyMatches: boolean;
+  try {
+    keyMatches = leaf.checkPrivateKey(createPrivateKey(pems.key));
+  } catch {
+    throw new Error(`--tls-key: ${paths.key} contains no unencrypted private key in PEM format`);
+  }
+  if (!keyMatches)
+    throw new Error(`--tls-key: ${paths.key} is not the key of the certificate in ${paths.cert}`);
+  return { pems, chain: [leaf, ...intermediates], authorities };
+}
+
+function readCertificates(part: 'cert' | 'ca', pems: Pems, paths: TlsPaths): X509Certificate[] {
+  try {
+    const certificates = certificatesIn(pems[part]).map((pem) => new X509Certificate(pem));
+    if (certificates.length > 0) return certificates;
+  } catch {
+    // The error below covers that.
+  }
+  throw new Error(`--tls-${part}: ${paths[part]} contains no certificate in PEM format`);
+}
+
+/** Returns the problems that make others reject this replica's certificate when it advertises `host`. */
+export function certificateProblemsOf(
+  credentials: Credentials,
+  host: string,
+  nowMs: number,
+): readonly CertificateProblem[] {
+  const [leaf] = credentials.chain;
+  const problems: CertificateProblem[] = [];
+  const add = (kind: CertificateProblem['kind'], reason: string) => problems.push({ kind, reason });
+  const { notBeforeMs, notAfterMs } = validityOf(credentials);
+  if (nowMs >= notAfterMs) add('dates', `the certificate expired at ${new Date(notAfterMs).toISOString()}`);
+  else if (nowMs < notBeforeMs)
+    add('dates', `the certificate is not valid before ${new Date(notBeforeMs).toISOString()}`);
+  if (issuerOf(credentials) === null) add('issuer', 'the certificate was not issued by the CA in --tls-ca');
+  // A replica is a TLS server when it accepts connections, and a TLS client when it connects to peers.
+  if (!isForServers(leaf) || !isForClients(leaf))
+    add('purpose', 'the certificate must be for servers and for clients (extended key usage)');
+  if (!matchesHost(leaf, host)) add('host', hostMismatchMessage(leaf, host));
+  return problems;
+}
+
+/**
+ * Returns why a certificate issued by the CA does not prove that its holder is a replica at `host`, or null if it does.
+ */
+export function replicaCertificateProblemOf(certificate: X509Certificate, host: string): string | null {
+  if (!isForServers(certificate)) return 'its certificate is for clients only';
+  // The message is about a peer, so "the certificate" becomes "its certificate".
+  return matchesHost(certificate, host) ? null : hostMismatchMessage(certificate, host).replace('the', 'its');
+}
+
+/**
+ * Returns the client name in a certificate: from its CLIENT_URI alternative name, or else its common name. Null if it
+ * names none or is also a server certificate.
+ */
+export function clientNameOf(certificate: X509Certificate): string | null {
+  if (isForServers(certificate)) return null;
+  const clientUri = parseAltNames(certificate.subjectAltName).find((name) => name.startsWith(CLIENT_URI));
+  return clientUri?.slice(CLIENT_URI.length) ?? commonNameIn(certificate.subject);
+}
+
+/** When the certificate and the CA that issued it expire, in ms since 1970. */
+export function expiryOf(credentials: Credentials): { readonly certMs: number; readonly caMs: number } {
+  const expiries = credentials.authorities.map(({ validTo }) => Date.parse(validTo));
+  const issuer = issuerOf(credentials);
+  return {
+    certMs: validityOf(credentials).notAfterMs,
+    caMs: issuer === null ? Math.max(...expiries) : Date.parse(issuer.validTo),
+  };
+}
+
+/** The period in which all certificates of the chain are valid. */
+function validityOf({ chain }: Credentials): { readonly notBeforeMs: number; readonly notAfterMs: number } {
+  return {
+    notBeforeMs: Math.max(...chain.map(({ validFrom }) => Date.parse(validFrom))),
+    notAfterMs: Math.min(...chain.map(({ validTo }) => Date.parse(validTo))),
+  };
+}
+
+/** Whether a peer's certificate was issued by a CA that is currently trusted. */
+export function isTrusted(
+  certificate: X509Certificate,
+  authorities: readonly X509Certificate[],
+  nowMs: number,
+): boolean {
+  const chain: [X509Certificate, ...X509Certificate[]] = [certificate];
+  for (
+    let ancestor = certificate.issuerCertificate;
+    ancestor !== undefined && chain.length < CHAIN_LENGTH_MAX;
+    ancestor = ancestor.issuerCertificate
+  )
+    chain.push(ancestor);
+  const issuer = issuerOf({ chain, authorities });
+  return issuer !== null && Date.parse(issuer.validTo) > nowMs;
+}
+
+/** Returns the CA at the end of the chain, or null if it is not among the authorities. */
+function issuerOf({
+  chain,
+  authorities,
+}: Pick<Credentials, 'chain' | 'authorities'>): X509Certificate | null {
+  let next: X509Certificate | undefined = chain[0];
+  for (let i = 0; i < CHAIN_LENGTH_MAX && next !== undefined; i++) {
+    const current: X509Certificate = next;
+    const issuer = authorities.find(
+      (ca) => ca.fingerprint256 === current.fingerprint256 || isIssuedBy(current, ca),
+    );
+    if (issuer !== undefined) return issuer;
+    next = chain.find((other) => other !== current && isIssuedBy(current, other));
+  }
+  return null;
+}
+
+function isIssuedBy(certificate: X509Certificate, issuer: X509Certificate): boolean {
+  return certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey);
+}
+
+function hostMismatchMessage({ subjectAltName = 'no host' }: X509Certificate, host: string): string {
+  return `the certificate names ${subjectAltName}, and not ${host}`;
+}

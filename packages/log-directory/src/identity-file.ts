@@ -1,0 +1,113 @@
+/**
+ * Encodes and decodes `identity.json`, which says which replica and cluster a data directory belongs to, and which
+ * on-disk format the directory has. The file is written last when the directory is formatted. It has a checksum, so
+ * that a flipped bit is not mistaken for another replica's identity.
+ *
+ * Formats before 6 were never released, and are rejected. But release 0.1.0 relabeled such directories as format 6
+ * without rewriting their content. So a directory of format 6 may be an **older directory**, with
+ *
+ * - old versions of keys that are sorted by key alone, not grouped into spans of revisions (version-spans.ts)
+ * - large values stored among the state's records (state-store.ts), or no separate values database (file-disk.ts)
+ * - command batches, and head (metadata) records of the state and the log, that lack their last fields (wire/batch.ts
+ *   in replica, state-records.ts, log-records.ts). In new directories too, the state's head at first names no leader.
+ *
+ * The code in those files that reads these older layouts must stay.
+ */
+import type { ClusterId, Identity } from '@kvd/paxos';
+import { crc32 } from 'node:zlib';
+import { damaged } from '@kvd/storage';
+
+export const FORMAT_VERSION = 7;
+/**
+ * The format of a directory while its cluster version (the number of the feature set that all members support) is 0.
+ * Release 0.1.0 can open this format. When the cluster version rises, the format becomes FORMAT_VERSION.
+ */
+export const FORMAT_OF_CLUSTER_VERSION_0 = 6;
+
+/** What runs on a log: the key-value store, or an application's own state machine. */
+export type Service = 'kvd' | 'kvd/log';
+
+/**
+ * The formats of each service, for a new directory and once the cluster version has risen. Those of kvd/log are above
+ * kvd's, so that releases which do not know kvd/log refuse its directories too.
+ */
+export const FORMATS = {
+  kvd: { initial: FORMAT_OF_CLUSTER_VERSION_0, latest: FORMAT_VERSION },
+  'kvd/log': { initial: 1001, latest: 1001 },
+} as const;
+
+export function serviceOf({ format }: DirectoryIdentity): Service {
+  return format >= FORMATS['kvd/log'].initial ? 'kvd/log' : 'kvd';
+}
+
+export interface DirectoryIdentity extends Identity {
+  readonly format: number;
+  /** Empty until it is known. */
+  readonly clusterId: ClusterId;
+  /**
+   * The initial members as `ID=HOST:PORT,…` sorted by id, as given when the directory was formatted. Empty
+   * if the replica joined an existing cluster.
+   */
+  readonly founding: string;
+  /**
+   * True if the replica may take part in bootstrapping a cluster. False once the directory has been
+   * quarantined (its damaged files moved aside), and for a replica that joined an existing cluster.
+   */
+  readonly mayFound: boolean;
+  /** True if the replica votes but stores no key-value data. Only written if it is true. */
+  readonly witness: boolean;
+  /**
+   * The cluster version that a release must support to open the log (PROTOCOL, "Cluster versions"). Only
+   * written if above 0.
+   */
+  readonly level: number;
+}
+
+type Field = keyof DirectoryIdentity;
+
+/** The fields, in the order in which they are written, with their types. */
+const FIELDS: Readonly<Record<Field, string>> = {
+  format: 'number',
+  replicaId: 'number',
+  incarnation: 'string',
+  clusterId: 'string',
+  founding: 'string',
+  mayFound: 'boolean',
+  witness: 'boolean',
+  level: 'number',
+};
+/** Default values, which are omitted so that older releases find the file in the form that they expect. */
+const DEFAULTS: Readonly<Record<string, unknown>> = { witness: false, level: 0 };
+
+export function encodeIdentity(identity: DirectoryIdentity): string {
+  const storedFields = Object.fromEntries(
+    fieldsOf(identity).filter(([name, value]) => value !== DEFAULTS[name]),
+  );
+  return `${JSON.stringify({ ...storedFields, check: checksumOf(storedFields) })}\n`;
+}
+
+/** @throws StoreError damaged. A newer format is returned as far as it can be read. */
+export function decodeIdentity(text: string): DirectoryIdentity {
+  let parsed: unknown;
+  try {
+    parsed = JSON.parse(text);
+  } catch {
+    throw damaged('the identity file is not JSON');
+  }
+  if (typeof parsed !== 'object' || parsed === null) throw damaged('the identity file is not a JSON object');
+  const { check, ...storedFields }: { check?: unknown } = parsed;
+  const fields = fieldsOf({ ...DEFAULTS, ...storedFields });
+  if (fields.some(([name, value]) => typeof value !== FIELDS[name]))
+    throw damaged('the identity file lacks a field');
+  if (check !== checksumOf(storedFields)) throw damaged('the identity file fails its checksum');
+  return Object.fromEntries(fields) as unknown as DirectoryIdentity;
+}
+
+function fieldsOf(identity: Partial<Record<Field, unknown>>): (readonly [Field, unknown])[] {
+  return (Object.keys(FIELDS) as Field[]).map((name) => [name, identity[name]]);
+}
+
+/** The checksum of all fields in order. Later formats must keep this rule, so that corruption can be detected. */
+export function checksumOf(storedFields: object): string {
+  return crc32(JSON.stringify(storedFields)).toString(16).padStart(8, '0');
+}

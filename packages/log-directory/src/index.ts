@@ -1,0 +1,13 @@
+/** @kvd/log-directory: opens, formats and verifies the directory of a replica's log. It knows nothing about keys. */
+export * from './directory-disk.js';
+export * from './directory.js';
+export * from './file-disk.js';
+export * from './identity-file.js';
+export * from './open-helpers.js';
+export * from './repairs.js';
+export * from './verify/probe-disk.js';
+export * from './verify/reader-process.js';
+export * from './verify/verification.js';
+export * from './verify/verifier.js';
+export * from './verify/verify-child.js';
+export * from './verify/verify-log.js';
