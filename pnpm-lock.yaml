@@ -488,6 +488,33 @@ importers:
         specifier: ^3.1.3
         version: 3.1.3
 
+  packages/open-log:
+    dependencies:
+      '@kvd/host':
+        specifier: workspace:*
+        version: link:../host
+      '@kvd/log':
+        specifier: workspace:*
+        version: link:../log
+      '@kvd/log-directory':
+        specifier: workspace:*
+        version: link:../log-directory
+      '@kvd/machine':
+        specifier: workspace:*
+        version: link:../machine
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
+      '@kvd/socket':
+        specifier: workspace:*
+        version: link:../socket
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../storage
+      '@kvd/transport':
+        specifier: workspace:*
+        version: link:../transport
+
   packages/otel:
     dependencies:
       '@kvd/client':

@@ -2,6 +2,7 @@
 //
 //   kvd-VERSION.tgz          the commands kvd and kvctl, the client, and the modules kvd/…
 //   kvd-client-VERSION.tgz   @kvd/client alone, which has no dependencies
+//   package/                 the contents of the first, unless --out is given
 //
 // These two are private, because their names are not ours in the public registry. --scope adds a copy of each that can
 // be published, as @SCOPE/kvd and @SCOPE/kvd-client (docs/INSTALL.md, "Publishing to a registry").
@@ -43,7 +44,9 @@ async function stageAndPack(stage, nameInScope) {
     addInstallationToReadme(home, manifest.name, name);
     pack(home, { ...manifest, name });
   }
-  fs.rmSync(home, { recursive: true });
+  // The `exports` of the checkout's package.json point there.
+  if (stage === stageAll && out === undefined) fs.renameSync(home, path.join(destination, 'package'));
+  else fs.rmSync(home, { recursive: true });
 }
 
 /** A registry shows the README, whose examples import `alias`. */

@@ -29,7 +29,8 @@ const urlRelativeToBundle = (location) => new URL(location, bundlePathToUrl(type
  * into the replica's process, so a function that is never called names what that process needs.
  */
 export function tracingFooter(name) {
-  if (name !== 'replica') return '';
+  // kvd/log starts a process too, which verifies its directory.
+  if (name !== 'replica' && name !== 'log') return '';
   return `function filesOfTheReplicaProcess() {
   const path = require('node:path');
   return [path.join(__dirname, '../bin'), path.join(__dirname, '../packages/console/page'), require('classic-level')];

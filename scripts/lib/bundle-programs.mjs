@@ -57,7 +57,7 @@ const urlRelativeToBundle = (location) => new URL(location, import.meta.url);`,
 export function originalPathsPlugin({ programs, outdir }) {
   const programFile = (location) => {
     const found = Object.entries(programs).find(([, file]) => path.join(root, file) === location);
-    return found === undefined ? undefined : path.join(outdir, `${found[0]}.mjs`);
+    return found === undefined ? undefined : path.join(root, `bin/dist/${found[0]}.mjs`);
   };
   const from = (location) => `urlRelativeToBundle(${JSON.stringify(path.relative(outdir, location))})`;
   return {

@@ -36,12 +36,14 @@ const PROGRAMS = {
 };
 /** Packages that `lib/core.cjs` contains for all entry points, so that each class exists only once. */
 const CORE = ['client', 'protocol', 'socket'];
+/** Packages that do not load the client. Their KvdError is a copy, which `instanceof` recognizes. */
+const STANDALONE = ['open-log'];
 
 const EXAMPLES = 'packages/client/examples';
 
 const { version, license, engines } = readJson('package.json');
 
-/** The commands kvd and kvctl, the client, and the modules kvd/level, kvd/otel, kvd/replica and kvd/test. */
+/** The commands kvd and kvctl, the client, and the modules kvd/level, kvd/log, kvd/otel, kvd/replica and kvd/test. */
 export async function stageAll(home) {
   fs.rmSync(home, { recursive: true, force: true });
   fs.mkdirSync(path.join(home, 'bin/dist'), { recursive: true });
@@ -59,7 +61,14 @@ export async function stageAll(home) {
   for (const file of fs.readdirSync(path.join(root, EXAMPLES)).map((name) => `${EXAMPLES}/${name}`))
     write(home, file, read(file).replaceAll('@kvd/client', 'kvd').replaceAll('@kvd/embed', 'kvd/replica'));
   write(home, 'README.md', read('scripts/lib/package-readme.md'));
-  await library(home, { index: 'client', level: 'level', otel: 'otel', replica: 'embed', test: 'test' });
+  await library(home, {
+    index: 'client',
+    level: 'level',
+    log: 'open-log',
+    otel: 'otel',
+    replica: 'embed',
+    test: 'test',
+  });
   const manifest = {
     name: 'kvd',
     description: 'A replicated key-value store on Multi-Paxos: replicas, command line, client',
@@ -67,6 +76,7 @@ export async function stageAll(home) {
     exports: {
       ...entry('.', 'index'),
       ...entry('./level', 'level'),
+      ...entry('./log', 'log'),
       ...entry('./otel', 'otel'),
       ...entry('./replica', 'replica'),
       ...entry('./test', 'test'),
@@ -76,6 +86,7 @@ export async function stageAll(home) {
     typesVersions: {
       '*': {
         level: ['lib/level.d.cts'],
+        log: ['lib/log.d.cts'],
         otel: ['lib/otel.d.cts'],
         replica: ['lib/replica.d.cts'],
         test: ['lib/test.d.cts'],
@@ -133,7 +144,13 @@ async function library(home, entries) {
   for (const [name, source] of Object.entries(entries)) {
     if (CORE.includes(source))
       write(lib, `${name}.cjs`, `module.exports = require('./core.cjs').${source};\n`);
-    else await bundleCommonJs(`export * from '@kvd/${source}';`, lib, name, [sharedCorePlugin]);
+    else
+      await bundleCommonJs(
+        `export * from '@kvd/${source}';`,
+        lib,
+        name,
+        STANDALONE.includes(source) ? [] : [sharedCorePlugin],
+      );
   }
   write(lib, 'package.json', json({ type: 'commonjs' }));
   for (const [name, source] of Object.entries(entries)) {
@@ -175,7 +192,7 @@ async function bundleCommonJs(contents, lib, name, plugins) {
     plugins: [
       ...plugins,
       builtinModulesPlugin,
-      originalPathsPlugin({ programs: {}, outdir: path.join(root, 'lib') }),
+      originalPathsPlugin({ programs: PROGRAMS, outdir: path.join(root, 'lib') }),
     ],
     banner: { js: LOCATION_BANNER },
     footer: { js: tracingFooter(name) },
@@ -222,8 +239,8 @@ async function declarations(lib, entries) {
 const workspaceTypesPlugin = {
   name: 'workspace-types',
   resolveId: (id) => {
-    const [, name] = /^@kvd\/(\w+)$/.exec(id) ?? [];
-    return name === undefined ? null : path.join(root, 'packages', name, 'dist/index.d.ts');
+    const [, name, file = 'index'] = /^@kvd\/([\w-]+)(?:\/(\w+))?$/.exec(id) ?? [];
+    return name === undefined ? null : path.join(root, 'packages', name, `dist/${file}.d.ts`);
   },
 };
 

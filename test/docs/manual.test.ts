@@ -21,6 +21,7 @@ import {
 const ENTRY_POINTS = {
   '.': 'client',
   './level': 'level',
+  './log': 'open-log',
   './otel': 'otel',
   './replica': 'embed',
   './test': 'test',

@@ -37,3 +37,10 @@ t.test("the README's program runs", async (t) => {
   writeFileSync(path.join(project, 'hello.mjs'), codeContaining('README.md', 'startReplica'));
   t.equal(await sh('node hello.mjs'), 'hello, world');
 });
+
+t.test('kvd/log opens a new directory, and verifies a used one', async (t) => {
+  const program = `const machine = { apply: (_, { index }) => index, snapshot: () => [], restore() {} };
+    require('kvd/log').openLog({ data: 'log', machine }).then((log) => log.submit(0).then(console.log).then(() => log.close()));`;
+  writeFileSync(path.join(project, 'log.cjs'), program);
+  t.equal(await sh('node log.cjs && node log.cjs'), '1\n2');
+});

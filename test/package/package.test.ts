@@ -29,6 +29,7 @@ const OTHER_RUNTIMES = [
 const PROGRAM = `
 import { connect, type KvdClient, KvdError } from 'kvd';
 import { KvdLevel } from 'kvd/level';
+import { type Log, openLog } from 'kvd/log';
 import { type Replica, startReplica } from 'kvd/replica';
 import { startCluster } from 'kvd/test';
 export function work<T>(kv: KvdClient, handle: (data: T) => void): void {
@@ -44,6 +45,9 @@ export async function main(): Promise<string | undefined> {
   const own: KvdClient = await replica.connect({ principal: (await replica.status()).clusterId });
   kv.queue<{ at: Date }>('q').work(async (job) => job.data.at.toUpperCase() + (await job.fail('internal')));
   await own.close();
+  const log = await openLog({ data: 'log', machine: { apply: (text: string) => text.length, snapshot: () => [], restore() {} } });
+  const typed: Log<string, number> = log.on('error', (error) => error.code);
+  (await typed.submit('a', { id: 'b' })).toFixed();
   try {
     await connect({ endpoints: 'a:1', token: () => 't', tls: { ca: 'ca.pem' } });
   } catch (error) {

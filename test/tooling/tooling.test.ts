@@ -52,6 +52,7 @@ const arrows: Record<string, readonly string[]> = {
     'etcd',
     'host',
   ],
+  'open-log': ['host', 'log', 'log-directory', 'machine', 'protocol', 'socket', 'storage', 'transport'],
   host: ['log', 'log-directory', 'paxos', 'protocol', 'socket', 'storage', 'transport'],
   etcd: ['protocol', 'replica'],
   sim: ['paxos', 'protocol', 'log', 'replica', 'client', 'storage', 'state', 'data-directory', 'checker'],
@@ -77,7 +78,7 @@ const arrows: Record<string, readonly string[]> = {
 };
 
 /** The packages of the replicated log. They know nothing of the key-value service. */
-const LOG_PACKAGES = ['host', 'log-directory', 'paxos', 'log', 'storage', 'transport', 'machine'];
+const LOG_PACKAGES = ['open-log', 'host', 'log-directory', 'paxos', 'log', 'storage', 'transport', 'machine'];
 
 /** Packages that must behave alike on real and on simulated machines, with the builtins that each may use. */
 const deterministic: Record<string, readonly string[]> = {

@@ -5,6 +5,7 @@ import { CommentTag, Converter, makeRecursiveVisitor, ReflectionKind } from 'typ
 export const MODULES = {
   client: 'kvd',
   embed: 'kvd/replica',
+  'open-log': 'kvd/log',
   test: 'kvd/test',
   level: 'kvd/level',
   otel: 'kvd/otel',

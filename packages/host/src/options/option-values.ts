@@ -32,7 +32,8 @@ export async function readValues<Table extends OptionTable>(
   return Object.fromEntries(entries) as ValuesOf<Table>;
 }
 
-function parseValue(name: string, spec: OptionSpec, source: OptionSource): unknown {
+/** @throws StartError (exit 2) */
+export function parseValue(name: string, spec: OptionSpec, source: OptionSource): unknown {
   const result = v.safeParse(spec.schema, source.value);
   if (!result.success) {
     const issue = result.issues[0];

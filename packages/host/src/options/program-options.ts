@@ -9,7 +9,7 @@ import { isWildcard, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import { expandHome } from '../options/home-path.js';
 import { badUsage, type StartError } from '../exit-codes.js';
 import { HOST_OPTION_TABLE } from './host-option-table.js';
-import type { OptionSources, OptionTable } from './option-values.js';
+import { type OptionSources, type OptionTable, parseValue } from './option-values.js';
 import type { OptionSpec } from './option-spec.js';
 import path from 'node:path';
 
@@ -106,6 +106,13 @@ function addStandaloneOptions(
   const listen = options.get('listen');
   const advertise = options.get('advertise');
   if (!isStringOrUndefined(listen) || !isStringOrUndefined(advertise)) return;
+  // Otherwise the error would name `peers`, which the program has not given.
+  for (const [name, value] of [
+    ['listen', listen],
+    ['advertise', advertise],
+  ] as const)
+    if (value !== undefined && !value.endsWith(':0'))
+      parseValue(name, HOST_OPTION_TABLE[name], { value, origin: 'given by the program' });
   const address = advertise ?? (listen === undefined || isWildcardAddress(listen) ? undefined : listen);
   if (address !== undefined) options.set('advertise', address);
   if (!isNewDirectory) return;

@@ -1,0 +1,104 @@
+/** Implements MachineFiles, the store of a machine's snapshots, in a directory of the file system. */
+import { randomUUID } from 'node:crypto';
+import { appendFileSync } from 'node:fs';
+import { type FileHandle, open, readdir, rename, rm } from 'node:fs/promises';
+import { dirname, join } from 'node:path';
+import { makeDirectory } from '@kvd/log-directory';
+import type { DraftFile, MachineFiles, ReadableFile } from '@kvd/machine';
+import { syncDirectory } from '@kvd/storage';
+
+const DRAFT_PREFIX = '.draft-';
+/** A large file is synced in steps. One sync of all of it would hold up the syncs of the log on the same disk. */
+const UNSYNCED_BYTES_MAX = 16 * 1024 * 1024;
+
+export class DiskFiles implements MachineFiles {
+  private constructor(private readonly directory: string) {}
+
+  /** Creates the directory if necessary, and removes the drafts that a crash has left. */
+  static async open(directory: string): Promise<DiskFiles> {
+    makeDirectory(directory);
+    for (const name of await readdir(directory))
+      if (name.startsWith(DRAFT_PREFIX)) await rm(join(directory, name), { force: true });
+    // A killed process may have named a file without syncing that. The log is about to rely on it.
+    syncDirectory(directory);
+    return new DiskFiles(directory);
+  }
+
+  async list(): Promise<readonly string[]> {
+    return (await readdir(this.directory)).filter((name) => !name.startsWith(DRAFT_PREFIX));
+  }
+
+  async open(name: string): Promise<ReadableFile> {
+    const file = await open(join(this.directory, name), 'r');
+    const close = (): Promise<void> => file.close().catch(() => undefined);
+    try {
+      const { size } = await file.stat();
+      return {
+        size,
+        read: (position, length) => readFully(file, position, Math.max(0, Math.min(length, size - position))),
+        close,
+      };
+    } catch (error) {
+      await close();
+      throw error;
+    }
+  }
+
+  async createDraft(): Promise<DraftFile> {
+    const path = join(this.directory, DRAFT_PREFIX + randomUUID());
+    return new DiskDraft(path, await open(path, 'ax'));
+  }
+
+  async remove(name: string): Promise<void> {
+    await rm(join(this.directory, name), { force: true });
+    syncDirectory(this.directory);
+  }
+
+  appendUnsynced(name: string, bytes: Uint8Array): void {
+    try {
+      appendFileSync(join(this.directory, name), bytes);
+    } catch {
+      // The caller does not rely on these bytes.
+    }
+  }
+}
+
+class DiskDraft implements DraftFile {
+  #unsyncedBytes = 0;
+
+  constructor(
+    private readonly path: string,
+    private readonly file: FileHandle,
+  ) {}
+
+  async append(bytes: Uint8Array): Promise<void> {
+    await this.file.appendFile(bytes);
+    this.#unsyncedBytes += bytes.length;
+    if (this.#unsyncedBytes < UNSYNCED_BYTES_MAX) return;
+    this.#unsyncedBytes = 0;
+    await this.file.datasync();
+  }
+
+  async commit(name: string): Promise<void> {
+    const directory = dirname(this.path);
+    await this.file.sync();
+    await this.file.close();
+    await rename(this.path, join(directory, name));
+    syncDirectory(directory);
+  }
+
+  async discard(): Promise<void> {
+    await Promise.allSettled([this.file.close(), rm(this.path, { force: true })]);
+  }
+}
+
+async function readFully(file: FileHandle, position: number, length: number): Promise<Buffer> {
+  const buffer = Buffer.allocUnsafe(length);
+  let filled = 0;
+  while (filled < length) {
+    const { bytesRead } = await file.read(buffer, filled, length - filled, position + filled);
+    if (bytesRead === 0) break;
+    filled += bytesRead;
+  }
+  return buffer.subarray(0, filled);
+}

@@ -1,0 +1,296 @@
+/** Runs a MachineReplica on a real disk, network and clock: the order of its startup and shutdown, and its failures. */
+import { setTimeout as sleep } from 'node:timers/promises';
+import {
+  type Asker,
+  createIsolatedMesh,
+  DirectoryMarkers,
+  type DiscoveredCluster,
+  EXIT,
+  freeBytes,
+  type HostOptions,
+  logOptionsOf,
+  NO_ADDRESS,
+  ObservedLog,
+  parseAddress,
+  type ReplicaDirectory,
+  SlownessMeter,
+  StorageGuard,
+  systemClock,
+  Ticker,
+} from '@kvd/host';
+import { type ReplicaFailure, type TransportHandler, WitnessState } from '@kvd/log';
+import { type Machine, type MachinePorts, MachineReplica } from '@kvd/machine';
+import { KvdError } from '@kvd/protocol/base';
+import { exactSteadyMs } from '@kvd/socket';
+import { asStoreError, DURABILITY } from '@kvd/storage';
+import type { PeerMesh } from '@kvd/transport';
+import { asKvdError, hostError } from './errors.js';
+import type { EventOutput } from './event-output.js';
+import type { MachineDirectory } from './machine-directory.js';
+import { PeerPort } from './peer-port.js';
+
+/** How long a sole voter may need to elect itself, in addition to ten election timeouts. */
+const SOLE_ELECTION_MS = 30_000;
+const LEADERSHIP_POLL_MS = 5;
+const REPLAY_MS_MAX = 3_600_000;
+
+/** What is open before the host is created. The host closes it. */
+export interface HostContext {
+  readonly options: HostOptions;
+  readonly directory: ReplicaDirectory<MachineDirectory>;
+  readonly asker: Asker;
+  readonly trace: EventOutput;
+}
+
+export class LogHost<Command, Result> {
+  /** Called inside the main loop, when the leader or the members may have changed. */
+  onChange: () => void = () => undefined;
+  /** Resolves once the directory and the port are released, with the failure that caused it, if there was one. */
+  readonly ended: Promise<KvdError | null>;
+  readonly #context: HostContext;
+  readonly #mesh: PeerMesh;
+  readonly #port: PeerPort;
+  readonly #markers: DirectoryMarkers;
+  readonly #slowness = new SlownessMeter((slowMs) => {
+    this.replica.log.slowMs = slowMs;
+  });
+  #replica: MachineReplica<Command, Result> | null = null;
+  #guard: StorageGuard | null = null;
+  #ticker: Ticker | null = null;
+  /** The first reason for which the replica stopped by itself. */
+  #stopReason: KvdError | null = null;
+  #isRemoved = false;
+  /** The cluster that this replica really belongs to, if it has bootstrapped another by mistake. */
+  #rival: DiscoveredCluster | null = null;
+  #isClosing = false;
+  #beginShutdown: () => void = () => undefined;
+
+  constructor(context: HostContext) {
+    this.#context = context;
+    const { options, directory, asker, trace } = context;
+    this.#markers = new DirectoryMarkers(directory.opened, {
+      dataDirectory: options.dataDirectory,
+      trace,
+      status: () => this.replica.log.status(),
+      isUnused: () => this.replica.status().index === 0,
+      shutDown: (reason, exitCode) => this.#stopBecause(hostError(exitCode, reason)),
+    });
+    this.#mesh = createIsolatedMesh(options, directory, {
+      asker,
+      trace,
+      handler: this.#transportHandler(),
+      status: () => this.replica.log.status(),
+      yieldToCluster: (cluster) => {
+        this.#rival = cluster;
+        this.close();
+      },
+    });
+    this.#port = new PeerPort({
+      mesh: this.#mesh,
+      certificates: asker.certificates,
+      trace,
+      cluster: () => this.#cluster(),
+    });
+    // As a promise reaction, the shutdown never runs inside the main loop, from which failures are reported.
+    this.ended = new Promise<void>((resolve) => {
+      this.#beginShutdown = resolve;
+    }).then(() => this.#shutDown());
+  }
+
+  get replica(): MachineReplica<Command, Result> {
+    if (this.#replica === null) throw new Error('the replica has not been opened');
+    return this.#replica;
+  }
+
+  get address(): string | null {
+    const { address } = this.#context.directory;
+    return address === NO_ADDRESS ? null : address;
+  }
+
+  get isLeader(): boolean {
+    return !this.#isClosing && this.replica.isLeader;
+  }
+
+  /** If this rejects, everything is closed. */
+  async start(machine: Machine<Command, Result>): Promise<void> {
+    try {
+      await this.#listen();
+      await this.#recover(machine);
+      this.#throwIfInterrupted();
+      this.#ticker = new Ticker(this.#context.options.tickMs, this.replica.log, [this.#slowness]);
+      this.#ticker.start();
+      this.#mesh.isIsolated = false;
+      await this.#leadIfSoleVoter();
+      this.#throwIfInterrupted();
+    } catch (error) {
+      if (!this.#isClosing) this.#stopBecause(asKvdError(error));
+      await this.ended;
+      throw this.#stopReason ?? error;
+    }
+  }
+
+  /** Begins the shutdown. */
+  close(): void {
+    this.#isClosing = true;
+    this.#beginShutdown();
+    this.onChange();
+  }
+
+  async #listen(): Promise<void> {
+    const { options, asker, trace } = this.#context;
+    if (this.address === null) return;
+    await this.#port.listen(options.listen ?? parseAddress(this.address));
+    asker.certificates?.startWatching(options.id, this.address, trace, (pems) =>
+      this.#port.renewCertificates(pems),
+    );
+  }
+
+  async #recover(machine: Machine<Command, Result>): Promise<void> {
+    const { options, directory, trace } = this.#context;
+    const { opened } = directory;
+    if (DURABILITY.warning !== null) trace.event('warn', 'sync-not-durable', { reason: DURABILITY.warning });
+    if (this.address === null && !opened.mayBootstrap) {
+      const problem = `the log in ${options.dataDirectory} was damaged, and has no other replica`;
+      throw new KvdError(
+        'KVD_STORAGE',
+        `${problem}; its files were moved to kvd-log/set-aside: restore the directory from a backup`,
+      );
+    }
+    this.#replica = await MachineReplica.open(
+      machine,
+      logOptionsOf(options, directory),
+      this.#machinePorts(),
+    );
+    this.#guard = new StorageGuard({
+      replica: this.#replica.log,
+      setReserve: (isHeld) => opened.setReserve(isHeld),
+      markLogCorrupt: (reason) => this.#markers.markLogCorrupt(reason),
+      freeBytes: () => freeBytes(options.dataDirectory),
+      freeBytesOnReserve: () => (opened.hasReserve() ? null : freeBytes(options.dataDirectory)),
+      clock: systemClock,
+      log: trace.event,
+      shutDown: (reason) => this.#stopBecause(hostError(EXIT.storage, reason)),
+    });
+    await Promise.race([this.#replica.start(), this.ended]);
+  }
+
+  /**
+   * A sole voter may have acknowledged commands that its log does not yet record as chosen. It learns them by leading,
+   * which needs nobody else, so the application sees all of them as soon as the log is open.
+   */
+  async #leadIfSoleVoter(): Promise<void> {
+    const {
+      options,
+      asker: { signal },
+    } = this.#context;
+    if (!this.#isSoleVoter()) return;
+    // A new replica with a port first listens for a cluster of which it was a member before it lost its disk.
+    if (this.address === null || this.replica.status().members.length > 0) this.replica.log.campaign();
+    const deadlineMs = exactSteadyMs() + SOLE_ELECTION_MS + 10 * options.electionTimeoutMs;
+    while (!this.replica.isLeader) {
+      await sleep(LEADERSHIP_POLL_MS);
+      this.#throwIfInterrupted();
+      if (!this.#isSoleVoter()) return;
+      if (exactSteadyMs() > deadlineMs)
+        throw new KvdError(
+          'KVD_UNAVAILABLE',
+          `the only voter did not become the leader: ${this.replica.status().reason}`,
+        );
+    }
+    await this.replica.read(() => undefined, { timeoutMs: REPLAY_MS_MAX, ...(signal && { signal }) });
+  }
+
+  #isSoleVoter(): boolean {
+    const { initialMembers, opened } = this.#context.directory;
+    const { members } = this.replica.log.status();
+    if (members.length === 0) return opened.mayBootstrap && initialMembers?.length === 1;
+    return members.every(
+      ({ role, incarnation }) => role === 'learner' || incarnation === opened.identity.incarnation,
+    );
+  }
+
+  #throwIfInterrupted(): void {
+    this.#context.asker.signal?.throwIfAborted();
+    if (this.#isClosing) throw new KvdError('KVD_CLOSED', 'the replica stopped while it was starting');
+  }
+
+  #machinePorts(): MachinePorts {
+    const {
+      directory: { opened },
+      trace,
+    } = this.#context;
+    const log = new ObservedLog(opened.log, {
+      onLogWriteStart: () => this.#slowness.onWriteStart(),
+      onLogWritten: () => {
+        this.#slowness.onWriteEnd();
+        this.#guard?.onLogWritten();
+      },
+      onFailure: (_part, error) => {
+        this.#slowness.onWriteEnd();
+        this.#guard?.onStoreError(error);
+      },
+    });
+    return {
+      log,
+      files: opened.files,
+      ...(opened.isWitness && { witnessState: new WitnessState(opened.log) }),
+      transport: this.#mesh,
+      trace,
+      random: Math.random,
+      steadyMs: exactSteadyMs,
+      wallMs: () => Date.now(),
+      endOfTurn: (task) => void setImmediate(task),
+      onMachineFailure: (error) => this.#stopBecause(error),
+      listeners: {
+        onChange: () => this.onChange(),
+        onCluster: (clusterId) => this.#markers.recordClusterId(clusterId),
+        onFailure: (failure) => this.#onFailure(failure),
+      },
+    };
+  }
+
+  /** The mesh is created before the replica, and stays isolated until that has started. */
+  #transportHandler(): TransportHandler {
+    return {
+      onPeerFrame: (from, bytes) => this.replica.log.onPeerFrame(from, bytes),
+      onPeerConnected: (...peer) => this.replica.log.onPeerConnected(...peer),
+      onPeerDisconnected: (from) => this.replica.log.onPeerDisconnected(from),
+      isLeading: () => this.replica.log.isLeading(),
+      onDuplicateGone: (from) => this.replica.log.onDuplicateGone(from),
+    };
+  }
+
+  #cluster(): DiscoveredCluster | null {
+    if (this.#mesh.isIsolated) return null;
+    const { clusterId, ready, members } = this.replica.log.status();
+    return { clusterId, ready, members };
+  }
+
+  #onFailure(failure: ReplicaFailure): void {
+    if (failure.kind === 'state') this.#guard?.onStoreError(asStoreError(failure.error));
+    if (failure.kind !== 'removed') return this.#guard?.onFailure(failure);
+    this.#isRemoved ||= this.#stopReason === null;
+    this.#markers.onRemoved(failure.slot);
+  }
+
+  #stopBecause(reason: KvdError): void {
+    if (this.#stopReason !== null) return;
+    this.#stopReason = reason;
+    this.#context.trace.event('error', 'giving-up', { reason: reason.message });
+    this.close();
+  }
+
+  async #shutDown(): Promise<KvdError | null> {
+    const { directory, asker, trace } = this.#context;
+    this.#guard?.stop();
+    asker.certificates?.stop();
+    await this.#replica?.stop(this.#stopReason ?? undefined);
+    // Only now is it certain whether a command was applied here.
+    if (this.#rival !== null) this.#markers.yieldToCluster(this.#rival);
+    this.#ticker?.stop();
+    this.#mesh.close();
+    await Promise.allSettled([this.#port.close(), directory.opened.close()]);
+    trace.close();
+    return this.#isRemoved ? null : this.#stopReason;
+  }
+}

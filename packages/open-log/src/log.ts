@@ -1,0 +1,152 @@
+/** The object that an application holds: the calls and the events of its replica. */
+import { EventEmitter } from 'node:events';
+import type { CallOptions, MachineStatus, SubmitOptions } from '@kvd/machine';
+import type { KvdError } from '@kvd/protocol/base';
+
+/** The events of a {@link Log}. Listeners run outside the log's main loop, so they may call any of its methods. */
+export interface LogEvents {
+  /**
+   * This replica has become the leader, or has ceased to be it. The values alternate, beginning with true. A replica
+   * that already leads when `openLog()` resolves reports that in the next turn of the event loop.
+   */
+  leadership: [isLeader: boolean];
+  /**
+   * The replica has stopped, because its machine or its disk failed. Its directory and port are already released, so the
+   * listener may open the log again, with a new machine. Without a listener, the error becomes a process warning.
+   */
+  error: [error: KvdError];
+  /** The last event. It follows `close()`, an `error`, or the removal of this replica from the cluster. */
+  close: [];
+}
+
+/** What a Log needs from log-host.ts. It is declared here to keep the internals out of the published types. */
+interface RunningHost<Command, Result> {
+  readonly replica: Pick<
+    Log<Command, Result>,
+    'submit' | 'read' | 'addMember' | 'removeMember' | 'transferLeadership'
+  > & { status(): MachineStatus };
+  readonly address: string | null;
+  readonly isLeader: boolean;
+  readonly ended: Promise<KvdError | null>;
+  onChange: () => void;
+  close(): void;
+}
+
+/**
+ * One replica of a replicated log, as returned by {@link openLog}. Its methods work at any replica, not only at the leader.
+ * Once it is closed, all but `status()` and `close()` fail with KVD_CLOSED.
+ */
+export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEvents> {
+  /** The id of this replica. */
+  readonly id: number;
+  /** The HOST:PORT at which peers reach this replica, or null if it has no port. */
+  readonly address: string | null;
+  readonly #host: RunningHost<Command, Result>;
+  readonly #closed: Promise<void>;
+  #wasLeader = false;
+
+  /** @internal */
+  constructor(host: RunningHost<Command, Result>) {
+    super();
+    this.#host = host;
+    this.id = host.replica.status().id;
+    this.address = host.address;
+    this.#closed = host.ended.then((failure) => this.#reportEnd(failure));
+    host.onChange = () => this.#reportLeadership();
+    this.#reportLeadership();
+  }
+
+  /**
+   * Whether this replica believes that it leads. During a network partition, two replicas may believe so for a moment.
+   * Use it to avoid duplicate work, and let a command decide whatever must happen only once.
+   */
+  get isLeader(): boolean {
+    return this.#host.isLeader;
+  }
+
+  /**
+   * Appends a command to the log. Resolves with the result of `apply()` once a quorum has the command on disk and this
+   * replica has applied it. Commands that are submitted at one replica are applied in that order, each at most once.
+   *
+   * Commands and results are what MessagePack carries, including `Uint8Array`. `apply()` receives a copy.
+   *
+   * @throws KvdError KVD_REJECTED: `apply()` threw a Rejection. KVD_OUTCOME_UNKNOWN: the command may have been applied,
+   *   or may still be; if it has an `id`, submit it again. KVD_RESULT_LOST: it was applied, but a crash lost its result.
+   *   Nothing was done after KVD_UNAVAILABLE (no leader), KVD_OVERLOADED (too many pending commands), KVD_TOO_LARGE,
+   *   KVD_BAD_REQUEST or KVD_IDEMPOTENCY_CONFLICT.
+   */
+  submit(command: Command, options?: SubmitOptions): Promise<Result> {
+    return this.#host.replica.submit(command, options);
+  }
+
+  /**
+   * A linearizable read, which writes nothing. Waits until this replica has applied every command that was acknowledged
+   * before the call, then calls `reader` and resolves with its result. `reader` must not change the state. If it awaits
+   * anything, later commands may be applied meanwhile.
+   *
+   * @throws KvdError if no quorum confirms the read in time; or whatever `reader` throws
+   */
+  read<T>(reader: () => T, options?: CallOptions): Promise<Awaited<T>> {
+    return this.#host.replica.read(reader, options);
+  }
+
+  /** This replica's view of the cluster. It asks no other replica, so it also works without a quorum. */
+  async status(): Promise<MachineStatus> {
+    return this.#host.replica.status();
+  }
+
+  /**
+   * Adds the replica `id`, which was opened with `join`. Resolves once it has caught up and votes.
+   *
+   * @throws KvdError KVD_MEMBERS_REFUSED: the change is not possible now, and the message says why
+   */
+  addMember(id: number, options?: CallOptions): Promise<void> {
+    return this.#host.replica.addMember(id, options);
+  }
+
+  /**
+   * Removes the member `id`, which may be down. Its log closes itself, and its directory cannot be opened again.
+   *
+   * @throws KvdError KVD_MEMBERS_REFUSED: the cluster would lose its quorum, or another change must finish first
+   */
+  removeMember(id: number, options?: CallOptions): Promise<void> {
+    return this.#host.replica.removeMember(id, options);
+  }
+
+  /**
+   * Makes the voter `id` the leader. Resolves when it leads, at once if it does already.
+   *
+   * @throws KvdError if `id` is not a voter, or does not take over in time
+   */
+  transferLeadership(id: number, options?: CallOptions): Promise<void> {
+    return this.#host.replica.transferLeadership(id, options);
+  }
+
+  /**
+   * Stops this replica, which remains a member. A leader first hands over its leadership. Resolves once the directory
+   * and the port are released, after which the machine is not called. It never rejects, and may be called again.
+   */
+  close(): Promise<void> {
+    this.#host.close();
+    return this.#closed;
+  }
+
+  #reportLeadership(): void {
+    const { isLeader } = this;
+    if (isLeader === this.#wasLeader) return;
+    this.#wasLeader = isLeader;
+    setImmediate(() => this.emit('leadership', isLeader));
+  }
+
+  /** Each event has a callback of its own, so that a listener that throws cannot suppress what follows. */
+  #reportEnd(failure: KvdError | null): Promise<void> {
+    if (failure !== null) setImmediate(() => this.#reportFailure(failure));
+    setImmediate(() => this.emit('close'));
+    return new Promise((resolve) => setImmediate(resolve));
+  }
+
+  #reportFailure(failure: KvdError): void {
+    if (this.listenerCount('error') > 0) this.emit('error', failure);
+    else process.emitWarning(failure);
+  }
+}

@@ -1,0 +1,100 @@
+/** The entry point of `kvd/log`. */
+import { existsSync } from 'node:fs';
+import {
+  type Asker,
+  badUsage,
+  Certificates,
+  openReplicaDirectory,
+  queryAll,
+  requireReplicaPlatform,
+} from '@kvd/host';
+import { LOG_VERIFIER } from '@kvd/log-directory';
+import { KvdError, withCause } from '@kvd/protocol/base';
+import { asKvdError } from './errors.js';
+import { EventOutput } from './event-output.js';
+import { type HostContext, LogHost } from './log-host.js';
+import { Log } from './log.js';
+import { openMachineDirectory } from './machine-directory.js';
+import type { OpenLogOptions } from './options.js';
+import { readOptions } from './read-options.js';
+
+/**
+ * Starts a replica of a replicated log in this process. It keeps the process alive until it is closed.
+ *
+ * Resolves once the machine has been recovered from this replica's disk, also without a quorum. It may still lack the
+ * latest commands, for which `read()` waits. The only voter of a cluster already leads, and has applied every command.
+ *
+ * @example
+ * let total = 0;
+ * const log = await openLog({
+ *   data: 'data/counter',
+ *   machine: {
+ *     apply: (amount: number) => (total += amount),
+ *     snapshot: () => [Buffer.from(String(total))],
+ *     restore: async (chunks) => void (total = Number(await text(chunks))),
+ *   },
+ * });
+ * await log.submit(5);
+ *
+ * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid. KVD_STORAGE: the directory is in use, is unusable,
+ *   or belongs to kvd or to another replica or cluster. KVD_WRONG_CLUSTER: `join` names a replica of kvd.
+ *   KVD_UNAVAILABLE: the port is in use, or the replica was removed from its cluster. KVD_CLOSED: `signal` fired. If the
+ *   machine fails during recovery, its exception is the error's `cause`. Nothing stays open after any of these.
+ */
+export async function openLog<Command = unknown, Result = unknown>(
+  options: OpenLogOptions<Command, Result>,
+): Promise<Log<Command, Result>> {
+  try {
+    const host = new LogHost<Command, Result>(await openContext(options));
+    await host.start(options.machine);
+    return new Log(host);
+  } catch (error) {
+    // JavaScript callers may pass no options at all.
+    if (options?.signal?.aborted)
+      throw withCause(
+        new KvdError('KVD_CLOSED', 'openLog() was canceled by its signal'),
+        options.signal.reason,
+      );
+    throw asKvdError(error);
+  }
+}
+
+async function openContext<Command, Result>(given: OpenLogOptions<Command, Result>): Promise<HostContext> {
+  requireReplicaPlatform();
+  // Only a restart needs this program, but that would be a bad time to miss it.
+  if (!existsSync(LOG_VERIFIER))
+    throw badUsage(
+      `${LOG_VERIFIER} is missing; if this program is bundled, mark the package kvd as external`,
+    );
+  const options = await readOptions(given);
+  const { signal } = given;
+  const certificates = options.tls === null ? null : new Certificates(options.tls);
+  await certificates?.loadRevocations();
+  const asker: Asker = { service: 'kvd/log', certificates, signal };
+  const trace = new EventOutput(given.log, options);
+  try {
+    const directory = await openReplicaDirectory(options, {
+      trace,
+      asker,
+      open: (request) => openMachineDirectory(options.dataDirectory, request, { signal }),
+    });
+    const context = { options, directory, asker, trace };
+    await refuseOtherCluster(context);
+    return context;
+  } catch (error) {
+    trace.close();
+    throw error;
+  }
+}
+
+/** A member needs no discovery. But if `join` leads to another cluster, `data` is probably the wrong directory. */
+async function refuseOtherCluster({ options, directory: { opened }, asker }: HostContext): Promise<void> {
+  if (options.join === null || opened.clusterId === '') return;
+  const found = await queryAll(options.join, () => undefined, asker);
+  if (found === null || found.clusterId === opened.clusterId) return;
+  await opened.close();
+  throw new KvdError(
+    'KVD_STORAGE',
+    `${options.dataDirectory} belongs to cluster ${opened.clusterId}, but join leads to cluster ${found.clusterId}`,
+  );
+}

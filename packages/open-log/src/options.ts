@@ -1,0 +1,88 @@
+/** Declares and documents the options of openLog(). read-options.ts validates them. */
+import type { Machine } from '@kvd/machine';
+
+/** The options of {@link openLog}. With only `data` and `machine`, the log is a cluster of one without a port. */
+export interface OpenLogOptions<Command = unknown, Result = unknown> {
+  /** The state machine. Every replica of a cluster must run the same one. */
+  readonly machine: Machine<Command, Result>;
+  /**
+   * The data directory, which is created if necessary. The log keeps everything in the subdirectory `kvd-log`, so the
+   * machine may keep files of its own beside that.
+   */
+  readonly data: string;
+  /** The replica id, unique in the cluster. Default: the id stored in `data`, or 1 without `peers` and `join`. */
+  readonly id?: number | undefined;
+  /**
+   * The initial members, which bootstrap a cluster together: `{ 1: '10.0.0.1:17000', 2: … }`, or
+   * `'1=10.0.0.1:17000,2=…'`. The address of a witness ends in `/witness`. On later starts, only the addresses are used.
+   */
+  readonly peers?: Readonly<Record<number, string>> | string | undefined;
+  /**
+   * HOST:PORT of replicas of an existing cluster. The first `openLog()` waits until one of them responds. The replica
+   * becomes a member with `addMember()`. It also needs `listen` or `advertise`.
+   */
+  readonly join?: readonly string[] | string | undefined;
+  /** HOST:PORT to bind. Port 0 selects a free port. Default: the advertised address. If there is none, no port is opened. */
+  readonly listen?: string | undefined;
+  /** HOST:PORT at which peers reach this replica. Default: its own address in `peers`, or else `listen`. */
+  readonly advertise?: string | undefined;
+  /** Overrides the addresses of other replicas, for example to go through a proxy or a tunnel. */
+  readonly dial?: Readonly<Record<number, string>> | string | undefined;
+  /**
+   * A PEM file with this replica's certificate, which must name its advertised host. Enables mutual TLS. Without it,
+   * anyone who can reach the port can act as a replica. The TLS files are reloaded when they change.
+   */
+  readonly tlsCert?: string | undefined;
+  /** A PEM file with the private key of the certificate. */
+  readonly tlsKey?: string | undefined;
+  /** A PEM file with the CA of the cluster. */
+  readonly tlsCa?: string | undefined;
+  /** A PEM file with a certificate revocation list (CRL). */
+  readonly tlsCrl?: string | undefined;
+  /** `accept` also allows connections without TLS, for migrating a cluster. Default: `require`, with a certificate. */
+  readonly tls?: 'require' | 'accept' | undefined;
+  /** Whether reading the list of members from the port needs a certificate. Peers always need one. Default: `required`. */
+  readonly tlsClients?: 'optional' | 'required' | undefined;
+  /**
+   * Run as a witness, which votes, but never calls its machine and never leads. Takes effect only when the directory is
+   * created. Default: false.
+   */
+  readonly witness?: boolean | undefined;
+  /** The replica's site, such as a data center or an availability zone. Default: none. */
+  readonly site?: string | undefined;
+  /**
+   * How long a leader may be silent before another one is elected, in ms. The log shares the application's event loop,
+   * so this should be longer than the application ever blocks it. Default: 400.
+   */
+  readonly electionTimeoutMs?: number | undefined;
+  /** The leader's heartbeat interval in ms. Default: a quarter of `electionTimeoutMs`, at most 100. */
+  readonly heartbeatMs?: number | undefined;
+  /** The interval at which timeouts are checked, in ms. Default: half of `heartbeatMs`, at most 50. */
+  readonly tickMs?: number | undefined;
+  /** A leader that is much slower than the others for this many ms transfers leadership. 0: never. Default: 5,000. */
+  readonly slowLeaderMs?: number | undefined;
+  /** The number of votes that commit a command. Used only when the cluster is bootstrapped. Default: a majority. */
+  readonly acceptQuorum?: number | undefined;
+  /** The number of slots after which a change of members takes effect. Used only at the bootstrap. Default: 256. */
+  readonly alpha?: number | undefined;
+  /** The number of slots that may be proposed concurrently. A slot holds a batch of commands. Default: 8. */
+  readonly inFlightSlots?: number | undefined;
+  /** The maximum total size of the commands in one slot, in bytes. Default: 1 MiB. */
+  readonly batchBytes?: number | undefined;
+  /** The maximum number of commands in one slot. Default: 4,096. */
+  readonly batchCommands?: number | undefined;
+  /**
+   * A snapshot is due after this many slots, or 16 MiB of commands. It is postponed until the log has grown by a quarter
+   * of the last snapshot's size. Default: 10,000.
+   */
+  readonly snapshotSlots?: number | undefined;
+  /**
+   * Where diagnostic events go, as JSON lines (docs/LOG-EVENTS.md): the path of a file to append to, or a function that
+   * receives each line. Default: they are discarded.
+   */
+  readonly log?: string | ((line: string) => void) | undefined;
+  /** The minimum level of those events. Default: `info`. */
+  readonly logLevel?: 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal' | 'silent' | undefined;
+  /** Cancels `openLog()`, which then fails with KVD_CLOSED. It has no effect once the log is open. */
+  readonly signal?: AbortSignal | undefined;
+}

@@ -1,0 +1,122 @@
+/** The port of a log. It accepts the WebSockets of peers, and tells a joining replica the cluster and its members. */
+import { createServer, type IncomingMessage, type Server, STATUS_CODES } from 'node:http';
+import type { Socket } from 'node:net';
+import type { Duplex } from 'node:stream';
+import {
+  bindError,
+  type Certificates,
+  type DiscoveredCluster,
+  type HostPort,
+  listen,
+  type Pems,
+  SERVICE_PATHS,
+  TlsPort,
+  withTimeout,
+} from '@kvd/host';
+import type { Trace } from '@kvd/log';
+import type { PeerMesh } from '@kvd/transport';
+
+const PATHS = SERVICE_PATHS['kvd/log'];
+const HANDSHAKE_MS = 5_000;
+/** The file descriptors are the application's too. */
+const CONNECTIONS_MAX = 512;
+/** How long the other end has to close its connection. */
+const CLOSE_MS = 500;
+
+interface PeerPortOptions {
+  readonly mesh: PeerMesh;
+  readonly certificates: Certificates | null;
+  readonly trace: Trace;
+  /** Null until the replica has started. */
+  cluster(): DiscoveredCluster | null;
+}
+
+export class PeerPort {
+  readonly #options: PeerPortOptions;
+  readonly #server: Server;
+  readonly #tls: TlsPort | null;
+  readonly #sockets = new Set<Socket>();
+
+  constructor(options: PeerPortOptions) {
+    this.#options = options;
+    const { certificates, trace } = options;
+    this.#server = createServer({
+      noDelay: true,
+      requestTimeout: HANDSHAKE_MS,
+      connectionsCheckingInterval: HANDSHAKE_MS,
+    });
+    this.#server.maxConnections = CONNECTIONS_MAX;
+    this.#server.on('request', (request) => this.#onRequest(request));
+    this.#server.on('upgrade', (request, socket, head) => this.#onUpgrade(request, socket, head));
+    this.#tls =
+      certificates === null
+        ? null
+        : new TlsPort({
+            certificates,
+            handshakeMs: HANDSHAKE_MS,
+            log: (level, event, fields) => trace.event(level, event, fields),
+            refuse: (socket, message) => respond(socket, 400, { message }),
+          });
+    this.#tls?.attachTo(this.#server);
+    this.#server.on('connection', (socket: Socket) => {
+      this.#sockets.add(socket);
+      socket.once('close', () => this.#sockets.delete(socket));
+    });
+  }
+
+  /** @throws StartError */
+  async listen(address: HostPort): Promise<void> {
+    try {
+      // Without `exclusive`, workers of node:cluster would share the port, and each would get some of the peers.
+      await listen(this.#server, { ...address, exclusive: true });
+    } catch (error) {
+      throw bindError(error, (error as NodeJS.ErrnoException).code ?? '', address);
+    }
+    this.#server.on('error', (error) =>
+      this.#options.trace.event('error', 'server-socket-failed', { reason: error.message }),
+    );
+  }
+
+  renewCertificates(pems: Pems): void {
+    this.#tls?.renew(pems);
+  }
+
+  async close(): Promise<void> {
+    await withTimeout(CLOSE_MS, new Promise((resolve) => this.#server.close(resolve)));
+    for (const socket of this.#sockets) socket.destroy();
+  }
+
+  #onRequest({ method, url, socket }: IncomingMessage): void {
+    const refusal = this.#tls?.certificateRefusalOf(socket);
+    if (refusal) return respond(socket, 401, { message: refusal.message });
+    if (method !== 'GET' || url !== PATHS.status) return refuseStranger(socket);
+    const cluster = this.#options.cluster();
+    if (cluster === null) respond(socket, 503, { message: 'the replica is starting' });
+    else respond(socket, 200, cluster);
+  }
+
+  #onUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
+    // Only browsers send an origin. A web page must not reach a replica on the visitor's machine or network.
+    if (request.url !== PATHS.peer || request.headers.origin !== undefined) refuseStranger(socket);
+    else this.#options.mesh.handleUpgrade(request, socket, head);
+  }
+}
+
+function refuseStranger(socket: Duplex): void {
+  respond(socket, 404, { message: 'this port serves only the replicas of a kvd/log cluster' });
+}
+
+/** Sends the only response of a connection. */
+function respond(socket: Duplex, status: number, fields: object): void {
+  if (!socket.writable) return;
+  const body = JSON.stringify({ service: 'kvd/log', ...fields });
+  const head = [
+    `HTTP/1.1 ${status} ${STATUS_CODES[status]}`,
+    'Content-Type: application/json',
+    `Content-Length: ${Buffer.byteLength(body)}`,
+    'Connection: close',
+  ];
+  socket.on('error', () => socket.destroy());
+  socket.end([...head, '', body].join('\r\n'));
+  setTimeout(() => socket.destroy(), CLOSE_MS).unref();
+}
