@@ -93,6 +93,7 @@ const TIERS = {
     'test/keys/history-bounds.test.ts',
     'test/kvctl/kvctl-cluster.test.ts',
     'test/kvctl/load.test.ts',
+    'test/log',
     'test/membership/operations.test.ts',
     'test/monitoring/metric-names.test.ts',
     'test/package/install.test.ts',
@@ -114,6 +115,7 @@ const TIERS = {
     'packages/recovery/test/recover',
     'packages/storage/test/leveldb',
     'test',
+    'test/log/large-snapshot.test.ts',
   ],
 };
 

@@ -1,0 +1,124 @@
+/** Drills of docs/examples on the installed package. Every acknowledged command must be applied exactly once. */
+import { spawnSync } from 'node:child_process';
+import path from 'node:path';
+import t, { type Test } from 'tap';
+import { freePorts } from '../support/ports.js';
+import { scaled } from '../support/scale.js';
+import { ExampleCluster, installProject } from './support/example-cluster.js';
+import { ExampleLoad } from './support/example-load.js';
+
+const project = installProject(t, 'node-sqlite3-wasm@0.8');
+const FLAGS = ['--snapshotSlots=20'];
+const WRITERS = 6;
+
+/** How often a replica has applied each command. */
+type Counts = Record<string, number>;
+
+async function drill(
+  t: Test,
+  cluster: ExampleCluster,
+  load: ExampleLoad,
+  countsAt: (id: number) => Promise<Counts>,
+): Promise<void> {
+  for (let round = 0; round < scaled(1, 5); round++) {
+    t.comment('kill -9 of the leader, and then of all replicas');
+    await load.untilMore(200);
+    const leader = await cluster.untilVoting();
+    await cluster.kill(leader);
+    await load.untilMore(200);
+    await cluster.start(leader);
+    await load.untilMore(100);
+    await cluster.kill(1, 2, 3);
+    await cluster.start(1, 2, 3);
+  }
+
+  await load.untilMore(200);
+  const wiped = await cluster.untilVoting();
+  await cluster.kill(wiped);
+  cluster.wipe(wiped);
+  await cluster.start(wiped);
+  await cluster.untilVoting();
+  t.match(cluster.events(wiped), 'snapshot-installed', 'a wiped replica gets a snapshot, and votes again');
+
+  const [replaced = 0, last = 0] = [1, 2, 3].filter((id) => id !== wiped);
+  await cluster.start(4);
+  await cluster.call(wiped, '/members/add', { id: 4 });
+  t.match(cluster.events(4), 'snapshot-installed', 'so does a new member');
+  await cluster.call(4, '/members/remove', { id: replaced });
+  await cluster.until(() => !cluster.running.includes(replaced), 'the removed replica to exit');
+
+  t.comment('the two replicas that were built from snapshots carry on alone');
+  await cluster.kill(last);
+  await load.untilMore(100);
+  await cluster.start(last);
+  await load.stop();
+  await cluster.untilVoting();
+
+  for (const id of cluster.running) {
+    const counts = await countsAt(id);
+    t.strictSame(
+      [...load.acknowledged.keys()].filter((name) => counts[name] !== 1),
+      [],
+      `nothing is lost or repeated at replica ${id}`,
+    );
+    t.equal(Object.keys(counts).length, load.acknowledged.size);
+  }
+  const indexes = [...load.acknowledged.values()].filter((index) => index !== null);
+  t.equal(new Set(indexes).size, indexes.length, 'each command has its own index');
+  t.strictSame(load.unexpectedErrors, []);
+  t.equal(cluster.stderr, '');
+}
+
+t.test('the library changes nothing in its process, prints nothing, and lets it exit', async (t) => {
+  const args = ['guest.mjs', ...(await freePorts(2)).map(String)];
+  const { status, stdout, stderr } = spawnSync(process.execPath, args, {
+    cwd: project,
+    encoding: 'utf8',
+    timeout: 60_000,
+  });
+  t.strictSame({ status, stdout, stderr }, { status: 0, stdout: '', stderr: '' });
+});
+
+t.test('the ledger survives crashes, a wiped disk and a replaced member', async (t) => {
+  const cluster = await ExampleCluster.start(t, path.join(project, 'ledger.mjs'), FLAGS);
+  const load = new ExampleLoad(cluster, '/entries', (to) => ({ to, cents: 1 }), WRITERS);
+  await drill(t, cluster, load, (id) => cluster.call(id, '/balances'));
+  t.match(await cluster.call(4, '/entries', { to: 'c0', cents: 1 }, 'c0'), {
+    index: load.acknowledged.get('c0'),
+    balance: 1,
+  });
+  const transfer = { from: 'c0', to: 'c1', cents: 1 };
+  t.match(await cluster.call(4, '/entries', transfer), { balance: 2 });
+  for (const entry of [transfer, null, { to: 'a', cents: 0.5 }])
+    await t.rejects(cluster.call(4, '/entries', entry), { status: 409 });
+});
+
+t.test('the SQLite database survives crashes, a wiped disk and a replaced member', async (t) => {
+  const cluster = await ExampleCluster.start(t, path.join(project, 'sqlite.mjs'), FLAGS);
+  await cluster.call(1, '/execute', [['CREATE TABLE notes (name NOT NULL)']]);
+  const insert = (name: string | null) => ['INSERT INTO notes VALUES (?)', name];
+  for (const failing of [
+    insert(null),
+    ['INSERT OR ROLLBACK INTO notes VALUES (NULL)'],
+    ['INSERT nonsense'],
+    [...insert('a'), 'b'],
+  ])
+    await t.rejects(cluster.call(2, '/execute', [insert('rolled back'), failing]), { status: 409 });
+  for (const sql of ['COMMIT', 'INSERT INTO notes VALUES (random())', 'DROP TABLE _applied', 5])
+    await t.rejects(cluster.call(2, '/execute', [[sql]]), { status: 400 });
+  await t.rejects(
+    cluster.call(3, '/query', ['WITH one AS (SELECT 1) INSERT INTO notes SELECT * FROM one']),
+    /readonly/,
+  );
+
+  const load = new ExampleLoad(cluster, '/execute', (name) => [insert(name)], WRITERS);
+  await drill(t, cluster, load, async (id) => {
+    t.strictSame(await cluster.call(id, '/query', ['SELECT * FROM pragma_integrity_check']), [
+      { integrity_check: 'ok' },
+    ]);
+    const rows = await cluster.call<{ name: string; n: number }[]>(id, '/query', [
+      'SELECT name, count(*) AS n FROM notes GROUP BY name',
+    ]);
+    return Object.fromEntries(rows.map(({ name, n }) => [name, n]));
+  });
+});

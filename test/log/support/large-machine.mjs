@@ -1,0 +1,48 @@
+// A counter whose snapshots are padded to 1 GiB. The padding is generated, so that only the log can hold it in memory.
+import assert from 'node:assert/strict';
+import { randomBytes } from 'node:crypto';
+import { crc32 } from 'node:zlib';
+import { openLog } from 'kvd/log';
+import { readFlags, serve } from './serve.mjs';
+
+const NOISE = randomBytes(1024 * 1024);
+/** The CRC-32 of any bytes that are followed by their own CRC-32. */
+const CRC_RESIDUE = 0x2144df1c;
+let count = 0;
+let restoredBytes = 0;
+
+function* chunksOf(countAtSnapshot) {
+  let crc = 0;
+  for (let i = 0; i < 1024; i++) {
+    const chunk = Buffer.from(NOISE);
+    chunk.writeUInt32LE(countAtSnapshot + i);
+    crc = crc32(chunk, crc);
+    yield chunk;
+  }
+  const trailer = Buffer.alloc(4);
+  trailer.writeUInt32LE(crc);
+  yield trailer;
+}
+
+const machine = {
+  apply: () => ({ index: ++count }),
+  snapshot: () => chunksOf(count),
+  async restore(chunks) {
+    let crc = 0;
+    restoredBytes = 0;
+    for await (const chunk of chunks) {
+      if (restoredBytes === 0) count = Buffer.from(chunk).readUInt32LE();
+      restoredBytes += chunk.length;
+      crc = crc32(chunk, crc);
+    }
+    assert.equal(crc, CRC_RESIDUE);
+  },
+};
+
+const { http, ...options } = readFlags();
+const log = await openLog({ ...options, machine });
+serve(log, http, {
+  'POST /count': (command, { id }) => log.submit(command, { id, timeoutMs: 250 }),
+  'GET /report': () =>
+    log.read(() => ({ count, restoredBytes, peakMib: process.resourceUsage().maxRSS / 1024 })),
+});
