@@ -210,6 +210,14 @@ export function commonOptionsOf({ timeoutMs, signal, principal, reason }: Mutati
   return { timeoutMs, signal, principal, reason } as MutationOptions;
 }
 
+const ID_BYTES_MAX = 256;
+
+/** Validates the option `id`, an idempotency key. */
+export function checkId(id: string | undefined): void {
+  if (id !== undefined && (typeof id !== 'string' || id === '' || Buffer.byteLength(id) > ID_BYTES_MAX))
+    throw badRequest(`id: expected a string of 1 to ${ID_BYTES_MAX} bytes`);
+}
+
 /** Rejects values that are not objects, which callers in plain JavaScript may pass. */
 export function checkObject<T extends object>(name: string, input: T): T {
   if (typeof input === 'object' && input !== null) return input;

@@ -90,7 +90,7 @@ export type { EraseOptions, EraseResult, EraseTarget, ErasureReport, ErasuresOpt
 export type { Fenced } from './ownership/fenced.js';
 export type { GrantOptions, Lease, Leases, LeaseStatus } from './lease.js';
 export type { Lock, LockOptions, Locks } from './ownership/lock.js';
-export type { Journal } from './journal/journal.js';
+export type { AppendOptions, Journal } from './journal/journal.js';
 export type { JournalEntry } from './journal/journal-entry.js';
 export type { JournalState } from './journal/list-journals.js';
 export type { JournalReadOptions } from './journal/read-journal.js';

@@ -107,6 +107,8 @@ const CAPABILITIES = {
   'trace-context': 8,
 
   // Release 0.7.0
+  /** An append to a journal can require a last index. */
+  'conditional-append': 9,
   /** A job's signals are ordered by their positions in the log, not by the leader's clock. */
   'log-ordered-signals': 9,
 } as const;

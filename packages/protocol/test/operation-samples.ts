@@ -170,6 +170,11 @@ export const SAMPLES: {
         bytes: '93 07 a16a c40131',
         level: 5,
       },
+      {
+        operation: { type: 'append', journal: 'j', value: utf8('1'), ifLast: 3 },
+        bytes: '94 25 a16a c40131 03',
+        level: 9,
+      },
     ],
     results: [{ result: { type: 'appended', index: 3 }, json: { append: 3 }, bytes: '92 05 03' }],
     any: () => record({ type: ofType('append'), journal: fc.constantFrom('a', 'b'), value }),

@@ -6,6 +6,7 @@
  */
 import { Fifo, KvdError } from '@kvd/protocol';
 import type { Operation } from './operation.js';
+import { isWrite } from './task.js';
 
 export interface BacklogBounds {
   readonly queueMax: number;
@@ -71,6 +72,6 @@ export class Backlog {
   }
 
   private queueOf(operation: Operation): Fifo<Operation> {
-    return operation.isMutation ? this.mutations : this.reads;
+    return isWrite(operation.task) ? this.mutations : this.reads;
   }
 }

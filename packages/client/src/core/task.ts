@@ -29,8 +29,8 @@ export type IdempotentTask =
   /** An empty transaction. It keeps the session alive, and acknowledges the responses received so far. */
   | { readonly type: 'keep-alive'; readonly origin: Origin }
   | { readonly type: 'close-session'; readonly session: SessionId }
-  /** Any other idempotent command, already encoded. */
-  | { readonly type: 'repeatable'; readonly command: Uint8Array };
+  /** Any other idempotent command, already encoded. `isKeyed`: it is a write under an idempotency key. */
+  | { readonly type: 'repeatable'; readonly command: Uint8Array; readonly isKeyed?: true };
 
 /** Omits `timeoutMs` from each member of a union. */
 type WithoutTimeout<R> = R extends unknown ? Omit<R, 'timeoutMs'> : never;
@@ -39,3 +39,8 @@ export type ReadTask = WithoutTimeout<Exclude<Request, MutateRequest>>;
 
 /** The request to the cluster, without the fields that each attempt sets anew. */
 export type Task = SequencedTask | IdempotentTask | ReadTask;
+
+/** True for the application's writes, which are sent in the order of their calls, and which close() waits for. */
+export function isWrite(task: Task): boolean {
+  return 'note' in task || 'isKeyed' in task;
+}

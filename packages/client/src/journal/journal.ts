@@ -13,7 +13,7 @@ import {
   TXN_OPERATIONS_MAX,
 } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
-import { badRequest, checkFields, checkObject, checkNonNegativeInteger } from '../checks.js';
+import { badRequest, checkFields, checkId, checkObject, checkNonNegativeInteger } from '../checks.js';
 import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from '../requests/caller.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';
@@ -22,6 +22,17 @@ import { asDone, type DeleteResult } from '../results.js';
 import { op } from '../txn.js';
 import type { JournalEntry } from './journal-entry.js';
 import { type JournalReadOptions, readJournal } from './read-journal.js';
+
+/** Options of a journal's append() and appendAll(). */
+export interface AppendOptions extends MutationOptions {
+  /**
+   * An idempotency key of up to 256 bytes. For an hour, the same call from any process with the same token returns the
+   * first result, and appends nothing. The journal, the entries, `ifLast`, `principal` and `reason` must be the same.
+   */
+  readonly id?: string;
+  /** Appends only if this is the index of the last entry ever appended, or 0 if there is none. */
+  readonly ifLast?: number;
+}
 
 /**
  * `kv.journal(name)`: a log whose entries are numbered from 1, without gaps or duplicates. Only a restore from a backup
@@ -44,9 +55,10 @@ export class Journal {
   /**
    * Appends an entry: text or bytes, up to 1 MiB.
    *
-   * @throws KvdError KVD_OVERLOADED: the journal is new, and there are too many journals
+   * @throws KvdError KVD_OVERLOADED: the journal is new, and there are too many journals. KVD_CONDITION_FALSE:
+   *   `ifLast` is not the last index. KVD_IDEMPOTENCY_CONFLICT: `id` was used for a different request
    */
-  async append(value: Bytes, options?: MutationOptions): Promise<{ readonly index: number }> {
+  async append(value: Bytes, options?: AppendOptions): Promise<{ readonly index: number }> {
     return this.add([value], asIndex, options);
   }
 
@@ -57,7 +69,7 @@ export class Journal {
    */
   async appendAll(
     values: readonly Bytes[],
-    options?: MutationOptions,
+    options?: AppendOptions,
   ): Promise<{ readonly first: number; readonly last: number }> {
     if (!Array.isArray(values) || values.length === 0) throw badRequest('appendAll needs a list of entries');
     if (values.length > TXN_OPERATIONS_MAX)
@@ -134,10 +146,19 @@ export class Journal {
   private add<T>(
     values: readonly Bytes[],
     interpret: (response: Response) => T,
-    options: MutationOptions | undefined,
+    options: AppendOptions | undefined,
   ): Promise<T> {
-    const success = values.map((value) => op.append(this.name, value));
-    return this.caller.mutate({ type: 'txn', compares: [], success, failure: [] }, interpret, options);
+    const { id, ifLast, ...common } = options ?? {};
+    checkId(id);
+    if (ifLast !== undefined) checkNonNegativeInteger('ifLast', ifLast);
+    const success = values.map((value, i) => {
+      const append = op.append(this.name, value);
+      return i === 0 && ifLast !== undefined ? { ...append, ifLast } : append;
+    });
+    const txn = { type: 'txn', compares: [], success, failure: [] } as const;
+    return id === undefined
+      ? this.caller.mutate(txn, interpret, common)
+      : this.caller.mutateWithId(id, txn, interpret, common);
   }
 
   /** Reads up to `limit` entries, starting at index `from`. With `from` 0 it starts at the oldest retained entry. */

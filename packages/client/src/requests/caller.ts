@@ -20,8 +20,8 @@ import {
 } from '@kvd/protocol';
 import { queueMicrotask } from '@kvd/socket';
 import { Operation, REFUSALS_BY_APPLY, usesNearest } from '../core/operation.js';
-import type { Task } from '../core/task.js';
-import { utf8 } from '../bytes.js';
+import { isWrite, type Task } from '../core/task.js';
+import { toBytes, utf8 } from '../bytes.js';
 import type { SenderDriver } from './sender-driver.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
 import {
@@ -106,6 +106,31 @@ export class Caller {
     return clusterVersionOfCommand(bytes) === 0 ? result : result.catch(rethrowAsVersionTooLow);
   }
 
+  /**
+   * Like mutate(), but the cluster recognizes a retry by `id`, an idempotency key. The command has no session, so that
+   * it has the same bytes whichever process sends it.
+   */
+  mutateWithId<T>(
+    id: string,
+    command: SequencedCommand,
+    interpret: (response: Response) => T,
+    options: MutationOptions,
+  ): Promise<T> {
+    const note = noteOf(options);
+    const principal = note?.principal || this.settings.principal;
+    const reason = note?.reason ?? '';
+    const plain = encodeOrReject({ origin: NO_ORIGIN, ...command });
+    const noted =
+      principal + reason === ''
+        ? plain
+        : encodeOrReject({ type: 'noted', principal, reason, command: plain });
+    const keyed = encodeOrReject({ type: 'keyed', idempotencyKey: toBytes(id, 'id'), command: noted });
+    const task = { type: 'repeatable', command: keyed, isKeyed: true } as const;
+    return this.submit(task, interpret, options, NO_EXTRA_OPTIONS, command.type).catch(
+      rethrowAsVersionTooLow,
+    );
+  }
+
   submitIdempotent<T>(
     command: IdempotentCommand,
     interpret: (response: Response) => T,
@@ -135,9 +160,9 @@ export class Caller {
     const signal = checkSignal(options?.signal);
     const key = keyOf(task);
     const boundedTask = this.withBounds(task, options);
-    // finishWrites() waits for the mutations that began before it was called. Only mutations have a `note`.
+    // finishWrites() waits for the mutations that began before it was called.
     const isFinishingWrites = this.onWritesFinished !== null;
-    const blocksFinishWrites = 'note' in task && !isFinishingWrites;
+    const blocksFinishWrites = isWrite(task) && !isFinishingWrites;
     // The promise is rejected by resolving it with a rejected promise. See withCallerStack().
     const begin = (resolve: (result: T | Promise<T>) => void): void => {
       const settle = (result: T | Promise<T>): void => {

@@ -389,6 +389,7 @@ const TYPES: readonly (CommandType | undefined)[] = [
   defineType('txn', 'session', txnCodec(versionOf('erasure-guards')), versionOf('erasure-guards')),
   defineType('forget-erasures', 'session', { origin, through: erasureIdCodec }, versionOf('erasure-guards')),
   defineType('rewind-expiry-clock', 'safe', { fromMs: uint('time') }, versionOf('expiry-clock-rewind')),
+  defineType('txn', 'session', txnCodec(versionOf('conditional-append')), versionOf('conditional-append')),
 ];
 /** The type number of the newest, most expressive form of a command. */
 const newestTypeNumber = (name: Command['type']): number =>

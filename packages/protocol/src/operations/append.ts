@@ -21,6 +21,8 @@ export interface Append {
   readonly journal: string;
   /** The value of the new entry. */
   readonly value: Uint8Array;
+  /** @internal The transaction fails with KVD_CONDITION_FALSE unless this is the journal's last index. */
+  readonly ifLast?: number;
 }
 
 /** The result of `op.append()`. */
@@ -41,6 +43,12 @@ const result: ResultDescription<AppendDone> = {
 
 export const append = {
   encodings: [
+    {
+      number: 37,
+      clusterVersion: versionOf('conditional-append'),
+      fields: { journal: journalName, value: valueCodec, ifLast: uint('last index') },
+      matches: ({ ifLast }) => ifLast !== undefined,
+    },
     { number: 7, clusterVersion: versionOf('journals'), fields: { journal: journalName, value: valueCodec } },
   ],
   requiredPermissions: ({ journal }) => [newKeyPermission(journalPrefix(journal))],

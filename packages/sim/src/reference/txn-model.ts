@@ -154,6 +154,8 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
     }
     case 'append': {
       const prefix = `kvd/journal/${utf8(operation.journal)}/`;
+      const last = branch.numbers.get(prefix) ?? branch.context.lastNumber(prefix);
+      if (operation.ifLast !== undefined && operation.ifLast !== last) return 'KVD_CONDITION_FALSE';
       const index = nextNumber(branch, prefix, digits);
       const key = prefix + digits(index);
       if (changed.has(key)) return 'KVD_BAD_REQUEST';

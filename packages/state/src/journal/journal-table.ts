@@ -124,6 +124,14 @@ export class JournalTable {
     return Math.max((this.find(prefix) ?? released)?.last ?? 0, this.floor);
   }
 
+  /**
+   * True if `number` is the journal's last. Between a restore and the next append, two numbers are: the floor, which
+   * lastOf() reports, and the number of the last entry (0 if there is none), which readers see.
+   */
+  isLast(prefix: string, number: number): boolean {
+    return number === (this.find(prefix)?.last ?? 0) || number === this.lastOf(prefix);
+  }
+
   get floor(): number {
     return this.base.floor;
   }

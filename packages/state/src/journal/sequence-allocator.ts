@@ -45,6 +45,12 @@ export class SequenceAllocator {
     return number;
   }
 
+  /** True if `number` is the last one under the prefix, counting those that this command has allocated. */
+  isLast(prefix: string, number: number): boolean {
+    const allocated = this.last.get(prefix);
+    return allocated === undefined ? this.table.isLast(prefix, number) : number === allocated;
+  }
+
   commit(now: ClusterMs): void {
     for (const [prefix, last] of this.last) this.table.recordAllocated(prefix, last, this.quotaOwner, now);
   }

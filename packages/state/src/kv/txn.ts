@@ -238,8 +238,13 @@ class TxnBranch implements JobBranch {
     );
   }
 
-  private append({ journal, value }: OperationOf<'append'>): ErrorResult | null {
+  private append({ journal, value, ifLast }: OperationOf<'append'>): ErrorResult | null {
     const prefix = journalPrefix(journal);
+    if (ifLast !== undefined && !this.context.numbers.isLast(prefix, ifLast))
+      return errorResult(
+        'KVD_CONDITION_FALSE',
+        `the last index of journal '${journal}' is not ${ifLast}; nothing was appended`,
+      );
     const keyOf = (number: number): string => toKeyString(prefix + sortableDigits(number));
     const index = this.context.numbers.next(prefix, (number) => !this.isStored(keyOf(number)));
     if (typeof index !== 'number') return index;

@@ -294,6 +294,18 @@ t.test(
   },
 );
 
+t.test('after a restore, a conditional append may name the last entry or the new floor', async (t) => {
+  const state = await bootstrapped(9);
+  await numbersOf(state, append('a', 'one'), append('b', 'one'));
+  await flush(state);
+  const copy = await restored(t, state);
+  for (const [journal, ifLast] of Object.entries({ a: 1, b: 1 + RESTORE_STEP, new: 0 })) {
+    const operation = { type: 'append', journal, value: bytes('next'), ifLast } as const;
+    t.same(await numbersOf(copy, operation), [2 + RESTORE_STEP]);
+    await t.rejects(numbersOf(copy, operation), /KVD_CONDITION_FALSE/);
+  }
+});
+
 t.test('a restored cluster never reuses a number', async (t) => {
   const state = await bootstrapped();
   await numbersOf(state, append('a', 'one'), append('a', 'two'));

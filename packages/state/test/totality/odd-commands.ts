@@ -110,7 +110,10 @@ const OPERATIONS: Record<TxnOperation['type'], fc.Arbitrary<TxnOperation>> = {
   add: operationOf('add', { key: anyKey, delta: one(0n, 1n, -1n, 2n ** 53n, 2n ** 63n - 1n, -(2n ** 63n)) }),
   delete: operationOf('delete', { key: anyKey }),
   'delete-range': operationOf('delete-range', range),
-  append: operationOf('append', { journal, value }),
+  append: fc.oneof(
+    operationOf('append', { journal, value }),
+    operationOf('append', { journal, value, ifLast: uint }),
+  ),
   enqueue: fc.oneof(
     operationOf('enqueue', job),
     operationOf('enqueue', { ...job, terms }),
