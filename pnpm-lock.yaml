@@ -145,6 +145,7 @@ importers:
       '@kvd/socket':
         specifier: workspace:*
         version: link:../socket
+    devDependencies:
       immer:
         specifier: ^11.2.15
         version: 11.2.15

@@ -127,7 +127,12 @@ const CLASSES: readonly (readonly [file: string, name: string, instance: object,
     { get: ['k', X], entries: [X], changes: [X], sync: [X], close: [X] },
   ],
   ['client/src/watch/watch.ts', 'Watch', kv.watch({ key: 'k' }), { batches: [X], close: [X] }],
-  ['client/src/replicate/replicated.ts', 'Replicated', copy, { do: [1, X], sync: [X], close: [X] }],
+  [
+    'client/src/replicate/replicated.ts',
+    'Replicated',
+    copy,
+    { do: [1, X], select: null, onChange: null, sync: [X], close: [X] },
+  ],
   [
     'client/src/journal/journal.ts',
     'Journal',

@@ -49,6 +49,15 @@ t.test('a snapshot never replaces a newer one', async (t) => {
   t.equal(wrote(places.manifest), 1);
 });
 
+t.test('a large state is saved only when the log has grown in proportion', async (t) => {
+  const { caretaker, head, wrote } = setUp(0);
+  for (const marks of [0, 0, 1]) {
+    for (let i = 0; i < 1_000; i += 1) caretaker.countAppliedEntry(100);
+    await caretaker.saveIfDue({ ...head, bytes: 1_000_000 });
+    t.equal(wrote('append'), marks);
+  }
+});
+
 t.test('an instance that skipped its own snapshot marker still takes later snapshots', async (t) => {
   const { caretaker, head: manifest, wrote } = setUp(0);
   const countThousand = async (): Promise<void> => {

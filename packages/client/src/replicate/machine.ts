@@ -5,12 +5,12 @@
  * of the commands, so they are identical in every process. No I/O.
  */
 import { createHash } from 'node:crypto';
-import { isPromise } from 'node:util/types';
+import { isNativeError, isPromise } from 'node:util/types';
 import { crc32 } from 'node:zlib';
-import { messageOf, writeJson } from '@kvd/protocol';
-import { Immer } from 'immer';
+import { KvdError, messageOf, withCause, writeJson } from '@kvd/protocol';
 import { type ApplyResult, ApplyResultCache, type ApplyResultCacheJson } from './result-cache.js';
-import { freezeState } from './freeze-state.js';
+import { freezeTree, isNode } from './json-tree.js';
+import { StateTransaction } from './state-transaction.js';
 
 /** The third argument of a replicated object's apply(). It is the same in every process. */
 export interface ApplyContext {
@@ -34,9 +34,17 @@ export interface CommandJson {
   readonly id?: string;
 }
 
-/** What all instances must agree on at one log position. The state is frozen, so retaining it costs nothing. */
+/** The result of a command. If apply() has just thrown, `thrown` is what it threw; the cache does not keep that. */
+export type CommandOutcome = ApplyResult & { readonly thrown?: unknown };
+
+/** A snapshot, and the hash by which instances compare their states. */
+export interface SerializedMachine {
+  readonly text: string;
+  readonly hash: string;
+}
+
+/** What all instances must agree on at one log position, besides the state. */
 export interface ObjectCheckpoint {
-  readonly state: object;
   readonly version: number;
   readonly index: number;
   /** A running hash of all results so far. Snapshots store it under this name. */
@@ -44,35 +52,46 @@ export interface ObjectCheckpoint {
 }
 
 interface MachineJson extends ObjectCheckpoint {
+  readonly state: object;
   /** The result cache, which deduplicates commands. Snapshots store it under this name. */
   readonly answers: ApplyResultCacheJson;
 }
 
-// freezeState() freezes the state. If Immer did so, freezeState() could not tell what is new.
-const immer = new Immer({ autoFreeze: false });
-
 export class ObjectStateMachine {
   private constructor(
     private readonly apply: Apply<object, unknown, unknown>,
+    /** Partly mutable (json-tree.ts), so the application must not see it before it is frozen. */
+    private state: object,
     private current: ObjectCheckpoint,
     private readonly results: ApplyResultCache,
   ) {}
 
   /** @throws KvdError KVD_REJECTED: the state is not JSON */
   static create(apply: Apply<object, unknown, unknown>, state: object, version: number): ObjectStateMachine {
-    freezeState(state);
-    return new ObjectStateMachine(apply, { state, version, index: 0, trail: 0 }, new ApplyResultCache());
+    const validated = new StateTransaction().commit(state);
+    return new ObjectStateMachine(apply, validated, { version, index: 0, trail: 0 }, new ApplyResultCache());
   }
 
-  /** Restores a state machine from a snapshot, which toText() wrote. */
+  /** Restores a state machine from a snapshot, which serialize() wrote. */
   static parse(apply: Apply<object, unknown, unknown>, text: string): ObjectStateMachine {
-    const { answers: resultCacheJson, ...checkpoint } = JSON.parse(text) as MachineJson;
-    freezeState(checkpoint.state);
-    return new ObjectStateMachine(apply, checkpoint, new ApplyResultCache(resultCacheJson));
+    const { answers: resultCacheJson, state, ...checkpoint } = JSON.parse(text) as MachineJson;
+    if (!isNode(state)) throw new TypeError('the snapshot has no state');
+    return new ObjectStateMachine(apply, state, checkpoint, new ApplyResultCache(resultCacheJson));
   }
 
   get checkpoint(): ObjectCheckpoint {
     return this.current;
+  }
+
+  /** Returns the state as a value that never changes. Later commands copy the nodes that they change. */
+  frozenState(): object {
+    return freezeTree(this.state);
+  }
+
+  /** Returns a JSON copy of what `selector` returns for the state. Whatever it changes is discarded. */
+  select(selector: (state: object) => unknown): unknown {
+    const selected = selector(new StateTransaction().draft(this.state));
+    return isNode(selected) ? JSON.parse(writeJson(selected, 'selection')) : selected;
   }
 
   /** Returns the result of a command, or undefined if it was not applied or is no longer cached. */
@@ -81,41 +100,57 @@ export class ObjectStateMachine {
   }
 
   /** Applies the command, unless its id has been seen before. */
-  applyCommand({ call: requestId, command, wallMs, id }: CommandJson): ApplyResult {
-    return this.results.applyOnce(requestId, id, wallMs, () => this.run(command, wallMs));
+  applyCommand({ call: requestId, command, wallMs, id }: CommandJson): CommandOutcome {
+    let rejection: CommandOutcome | undefined;
+    const result = this.results.applyOnce(requestId, id, wallMs, () => {
+      try {
+        return this.run(command, wallMs);
+      } catch (thrown) {
+        this.current = { ...this.current, trail: crc32('refused', this.current.trail) };
+        const errorName = isNativeError(thrown) ? thrown.name : 'Error';
+        const cached = { code: 'KVD_REJECTED', text: messageOf(thrown), errorName } as const;
+        rejection = { ...cached, thrown };
+        return cached;
+      }
+    });
+    return rejection ?? result;
   }
 
   setVersion(version: number): void {
     this.current = { ...this.current, version };
   }
 
-  toText(): string {
-    return JSON.stringify({ ...this.current, answers: this.results.toJson() } satisfies MachineJson);
+  serialize(): SerializedMachine {
+    // The state may be large, so it is converted only once for both.
+    const stateText = JSON.stringify(this.state);
+    const rest: Omit<MachineJson, 'state'> = { ...this.current, answers: this.results.toJson() };
+    return { text: `{"state":${stateText},${JSON.stringify(rest).slice(1)}`, hash: this.hash(stateText) };
   }
 
-  /** Runs apply() on an Immer draft, so that the state is unchanged if apply() throws. */
+  /** All releases must compute the same hash. */
+  hash(stateText = JSON.stringify(this.state)): string {
+    const { version, index, trail } = this.current;
+    return createHash('sha256').update(`[${version},${index},${trail},${stateText}]`).digest('hex');
+  }
+
+  /** Runs apply() in a transaction, so that the state is unchanged if this throws. */
   private run(command: unknown, wallMs: number): ApplyResult {
-    const { state, version, trail: resultHash } = this.current;
+    const { version, trail } = this.current;
     const index = this.current.index + 1;
-    this.current = { ...this.current, index };
-    try {
-      const draft = immer.createDraft(state);
-      const result = this.apply(draft, command, { index, wallMs, version });
-      if (isPromise(result)) {
-        result.catch(() => undefined);
-        throw new TypeError('apply() must not be asynchronous');
-      }
-      // Serialize before the draft is finished, because the result may be a part of it.
-      const text = (JSON.stringify(result) as string | undefined) ?? null;
-      const problem = problemOf(result);
-      const next = immer.finishDraft(draft);
-      freezeState(next, state);
-      this.current = { state: next, version, index, trail: crc32(text ?? '', resultHash) };
-      return { code: 'done', text, ...(problem !== undefined && { problem }) };
-    } catch (error) {
-      this.current = { ...this.current, trail: crc32('refused', resultHash) };
-      return { code: 'KVD_REJECTED', text: messageOf(error) };
+    this.current = { version, index, trail };
+    const transaction = new StateTransaction();
+    const draft = transaction.draft(this.state);
+    const result = this.apply(draft, command, { index, wallMs, version });
+    if (isPromise(result)) {
+      result.catch(() => undefined);
+      throw new TypeError('apply() must not be asynchronous');
     }
+    // Serialize before the commit, because the result may be a part of the draft.
+    const text = (JSON.stringify(result) as string | undefined) ?? null;
+    const problem = problemOf(result);
+    this.state = transaction.commit(draft);
+    this.current = { version, index, trail: crc32(text ?? '', trail) };
+    return { code: 'done', text, ...(problem !== undefined && { problem }) };
   }
 }
 
@@ -132,10 +167,21 @@ function problemOf(result: unknown): string | undefined {
   }
 }
 
-/** Hashes a checkpoint. Instances compare these hashes to detect an apply() that is not deterministic. */
-export function hashOf(checkpoint: ObjectCheckpoint): string {
-  const { state, version, index, trail: resultHash } = checkpoint;
-  return createHash('sha256')
-    .update(JSON.stringify([version, index, resultHash, state]))
-    .digest('hex');
+/**
+ * Returns what do() resolves with.
+ * @throws KvdError KVD_REJECTED, KVD_OVERLOADED, KVD_BAD_REQUEST
+ */
+export function resultOf(outcome: CommandOutcome): unknown {
+  const { code, text, problem, errorName = 'Error' } = outcome;
+  if (code !== 'done') {
+    const error = new KvdError(code, text ?? '', 'not-done');
+    if (code !== 'KVD_REJECTED') throw error;
+    throw withCause(
+      error,
+      'thrown' in outcome ? outcome.thrown : Object.assign(new Error(error.message), { name: errorName }),
+    );
+  }
+  if (problem !== undefined)
+    throw new KvdError('KVD_BAD_REQUEST', `the command was applied, but its ${problem}`, 'unknown');
+  return text === null ? undefined : JSON.parse(text);
 }

@@ -8,11 +8,18 @@ import { randomBytes } from 'node:crypto';
 import { sortableDigits, journalPrefix, KvdError, op, type TxnOperation, writeJson } from '@kvd/protocol';
 import type { CommandJson } from './machine.js';
 
+/** The hash that the state had, shortly before a version entry, in the instance that wrote it. Earlier releases omit it. */
+export interface StateHash {
+  /** The index of the last log entry that the state includes. */
+  readonly through: number;
+  readonly hash: string;
+}
+
 /** An entry of the log. */
 export type LogEntry =
   | ({ readonly type: 'command' } & CommandJson)
   /** This version of the application's apply() function is in effect from here on. */
-  | { readonly type: 'version'; readonly version: number }
+  | { readonly type: 'version'; readonly version: number; readonly before?: StateHash }
   /**
    * A snapshot marker. The instance with the id `writer` takes a snapshot at this position. Every instance remembers
    * its own state here, to compare it with that snapshot.
@@ -27,7 +34,7 @@ export interface SnapshotManifest {
   /** The number of values that the snapshot is split into. */
   readonly parts: number;
   readonly bytes: number;
-  /** hashOf() of the state in it. */
+  /** The hash of the state in it. */
   readonly hash: string;
 }
 

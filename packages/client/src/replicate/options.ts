@@ -15,11 +15,17 @@ export interface ReplicateOptions<State extends object, Command, Result> extends
    * running processes support it; apply() sees the one in effect as `context.version`.
    */
   readonly version: number;
+  /**
+   * The oldest version whose rules apply() still has. Set it when you remove old rules: the program then fails with
+   * KVD_LEVEL_TOO_LOW instead of applying a command that needs them. Default: 1.
+   */
+  readonly oldestVersion?: number;
   /** Returns the initial state of a new object. */
   readonly initial: () => State;
   /**
    * Mutates the state in place and returns a result. If it throws, the state is unchanged. It must be deterministic and
-   * depend only on its arguments: no clock, no randomness, no external input. State, commands and results are JSON.
+   * depend only on its arguments: no clock, no randomness, no external input. State, commands and results are JSON:
+   * a `Date` in a command arrives as a string.
    */
   apply(state: State, command: Command, context: ApplyContext): Result;
   /** The TTL in ms, after which an unreachable process no longer blocks a version upgrade. Default: 10,000. */
@@ -35,27 +41,21 @@ export interface DoOptions extends MutationOptions {
   readonly id?: string;
 }
 
-const ID_BYTES_MAX = 256;
-
 /** @throws KvdError KVD_BAD_REQUEST */
 export function checkReplicateOptions<State extends object, Command, Result>(
   options: ReplicateOptions<State, Command, Result>,
 ): void {
-  const { version, signal } = checkObject('options', options);
+  const { version, oldestVersion = 1, signal } = checkObject('options', options);
   if (!Number.isSafeInteger(version) || version < 1)
     throw badRequest(`version: ${version} is not a positive integer`);
+  if (!Number.isSafeInteger(oldestVersion) || oldestVersion <= 0 || oldestVersion > version)
+    throw badRequest(`oldestVersion: ${oldestVersion} is not an integer from 1 to version ${version}`);
   if (typeof options.initial !== 'function' || typeof options.apply !== 'function')
     throw badRequest('initial and apply: expected functions');
   checkSignal(signal);
   // Check the remaining, general options. Functions are exempt: they may be helpers that apply() calls through `this`.
   const shared = Object.entries(options).filter(
-    ([name, value]) => name !== 'version' && name !== 'ttlMs' && typeof value !== 'function',
+    ([name, value]) => !['version', 'oldestVersion', 'ttlMs'].includes(name) && typeof value !== 'function',
   );
   checkOptions(Object.fromEntries(shared));
-}
-
-/** @throws KvdError KVD_BAD_REQUEST */
-export function checkId(id: string | undefined): void {
-  if (id !== undefined && (typeof id !== 'string' || id === '' || Buffer.byteLength(id) > ID_BYTES_MAX))
-    throw badRequest(`id: expected a string of 1 to ${ID_BYTES_MAX} bytes`);
 }

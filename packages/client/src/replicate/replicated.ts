@@ -15,9 +15,9 @@
  * The test that catches a violation: replicate.test.ts replays what processes did while they were killed and paused,
  * and compares their states at equal log positions.
  */
-import { closeTimeoutOf, journalIndex, KvdError } from '@kvd/protocol';
-import { performance, setTimeout } from '@kvd/socket';
-import { badRequest, checkObject } from '../checks.js';
+import { closeTimeoutOf, Fifo, journalIndex, KvdError } from '@kvd/protocol';
+import { performance, queueMicrotask, setTimeout } from '@kvd/socket';
+import { badRequest, checkId, checkObject } from '../checks.js';
 import { randomBytes } from 'node:crypto';
 import type { Entry } from '../entry.js';
 import { Membership } from '../groups/membership.js';
@@ -26,12 +26,12 @@ import type { CloseOptions, MutationOptions, OperationOptions } from '../options
 import type { ClientContext } from '../client-context.js';
 import { settlesWithin } from '../timeouts.js';
 import { compare, op } from '../txn.js';
-import type { ApplyResult } from './result-cache.js';
+import { TimeSlice } from './time-slice.js';
 import { ObjectSnapshotter } from './snapshotter.js';
 import { ClusterClock } from './cluster-clock.js';
-import { type Apply, hashOf, ObjectStateMachine } from './machine.js';
+import { type Apply, type CommandOutcome, ObjectStateMachine, resultOf } from './machine.js';
 import { withDeadline } from './with-deadline.js';
-import { checkId, checkReplicateOptions, type DoOptions, type ReplicateOptions } from './options.js';
+import { checkReplicateOptions, type DoOptions, type ReplicateOptions } from './options.js';
 import {
   type SnapshotManifest,
   type LogEntry,
@@ -48,11 +48,20 @@ interface PendingRequest {
   /** The command's index in the log, once it is known. */
   logIndex: number | null;
   /** Called with null if the result is no longer available. */
-  readonly resolve: (applyResult: ApplyResult | null) => void;
+  readonly resolve: (applyResult: CommandOutcome | null) => void;
+}
+
+/** An entry of the log that waits to be applied. */
+interface QueuedEntry {
+  readonly logIndex: number;
+  readonly logEntry: LogEntry;
+  readonly bytes: number;
 }
 
 const DEFAULT_REGISTRATION_TTL_MS = 10_000;
 const RETRY_MS = 100;
+/** An instance that falls further behind than this skips ahead to the latest snapshot. */
+const BACKLOG_BYTES_MAX = 64 * 1024 * 1024;
 
 /**
  * This process's instance of a replicated state machine, as `kv.replicate()` returns it. Read its `state` locally, and
@@ -78,8 +87,23 @@ export class Replicated<State extends object, Command, Result> {
   private manifest: SnapshotManifest | null = null;
   /** True while the state hash in a changed manifest has not been compared with this instance's state. */
   private isManifestNew = false;
-  /** Entries that have not been applied yet, by index. */
-  private unappliedEntries = new Map<number, Entry>();
+  /** The entries that the mirror has delivered, in any order, and that are not in the backlog yet. */
+  private readonly receivedEntries = new Map<number, Entry>();
+  /** The entries to apply, in log order. */
+  private readonly backlog = new Fifo<QueuedEntry>();
+  private backlogBytes = 0;
+  /** The highest index that has entered the backlog. */
+  private lastQueuedIndex = -1;
+  private readonly slice = new TimeSlice(() => this.onLogUpdate());
+  /** The state hashes that the version entries in the backlog record, by log index. */
+  private readonly expectedHashes = new Map<number, string>();
+  /** Called once, after the next slice of the backlog has been applied or the instance has ended. */
+  private readonly progressCallbacks: (() => void)[] = [];
+  private readonly listeners = new Set<(index: number) => void>();
+  /** The object's `index` when the listeners were last called. */
+  private notifiedIndex = 0;
+  /** True once the commands from before this instance joined have been applied. */
+  private hasReplayed = false;
   /** The highest log index that was seen deleted. Infinity if the manifest was deleted or moved backward. */
   private highestDeletedIndex = 0;
   /**
@@ -97,9 +121,6 @@ export class Replicated<State extends object, Command, Result> {
   /** Mirrors the log's entries and the manifest key. */
   private log: Mirror | null = null;
   private snapshotter: ObjectSnapshotter | null = null;
-  private markStarted = (): void => undefined;
-  /** Resolves when this instance has first caught up with the log, or has ended. */
-  private readonly started = new Promise<void>((resolve) => (this.markStarted = resolve));
 
   private constructor(
     private readonly context: ClientContext,
@@ -126,7 +147,13 @@ export class Replicated<State extends object, Command, Result> {
     try {
       const timeoutError = (reason: string): KvdError =>
         new KvdError('KVD_TIMEOUT', `${instance.description} ${reason}`);
+      const startedMs = performance.now();
       await withDeadline(instance.start(limits), limits, timeoutError);
+      // The client's timeout is for the cluster's responses. Only the caller's own limits cut a replay short.
+      await withDeadline(instance.replay(limits), options, timeoutError, startedMs);
+      // The object is usable without this snapshot, so a slow one does not fail the call.
+      const upgradeSaved = instance.snapshotter?.upgradeSaved ?? Promise.resolve();
+      await withDeadline(upgradeSaved, limits, timeoutError, startedMs).catch(() => undefined);
       return instance;
     } catch (error) {
       void instance.shutDown(error as KvdError);
@@ -134,9 +161,37 @@ export class Replicated<State extends object, Command, Result> {
     }
   }
 
-  /** The current state. It is frozen: later commands produce a new state object. */
+  /**
+   * The current state. It is frozen: later commands produce a new state object. For that, each object and array that
+   * changes between two reads is copied once. select() avoids this cost.
+   */
   get state(): Readonly<State> {
-    return this.requireMachine().checkpoint.state as State;
+    return this.requireMachine().frozenState() as State;
+  }
+
+  /**
+   * Returns a copy of what `selector` picks from the current state. It costs only what the selector reads, so use it
+   * for frequent reads of a large state. The selector must be synchronous, and must not keep its argument.
+   *
+   * @throws KvdError KVD_BAD_REQUEST: the selector returned an object that is not JSON
+   */
+  select<T>(selector: (state: Readonly<State>) => T): T {
+    if (typeof selector !== 'function') throw badRequest('select: expected a function');
+    return this.requireMachine().select((state) => selector(state as State)) as T;
+  }
+
+  /**
+   * Calls `listener` with the new `index` after commands have been applied to this instance. One call may cover several
+   * commands. An exception in the listener is an uncaught exception, and does not affect the object.
+   *
+   * @returns the function that unsubscribes
+   */
+  onChange(listener: (index: number) => void): () => void {
+    if (typeof listener !== 'function') throw badRequest('onChange: expected a function');
+    this.requireMachine();
+    const subscription = (index: number): void => listener(index);
+    this.listeners.add(subscription);
+    return () => void this.listeners.delete(subscription);
   }
 
   /** The number of commands passed to apply(). Instances with the same index have the same state. */
@@ -152,7 +207,7 @@ export class Replicated<State extends object, Command, Result> {
   /**
    * Applies a command exactly once, and resolves with the result of apply().
    *
-   * @throws KvdError KVD_REJECTED: apply() threw; the error has its message. Nothing has changed. KVD_BAD_REQUEST: the
+   * @throws KvdError KVD_REJECTED: apply() threw; that is the error's `cause`. Nothing has changed. KVD_BAD_REQUEST: the
    *   command is not JSON; or, with outcome 'unknown', the command was applied but its result is not JSON.
    *   KVD_OUTCOME_UNKNOWN: the result did not arrive in time, or this process was paused for too long. Retry with the
    *   same id.
@@ -174,10 +229,10 @@ export class Replicated<State extends object, Command, Result> {
     const startedMs = performance.now();
     const outcomeUnknownError = (reason: string): KvdError =>
       new KvdError('KVD_OUTCOME_UNKNOWN', `the result of ${this.description} ${reason}`);
-    const resultPromise = new Promise<ApplyResult | null>((resolve) => {
+    const resultPromise = new Promise<CommandOutcome | null>((resolve) => {
       this.pendingRequests.set(requestId, { id, logIndex: null, resolve });
     });
-    const waitForResult = (): Promise<ApplyResult | null> =>
+    const waitForResult = (): Promise<CommandOutcome | null> =>
       withDeadline(resultPromise, limits, outcomeUnknownError, startedMs);
     try {
       // The write enforces the timeout and the signal itself, and its error says whether anything was sent. So the
@@ -188,15 +243,7 @@ export class Replicated<State extends object, Command, Result> {
       );
       const applyResult = await Promise.race([resultPromise, resultAfterWrite]);
       if (applyResult === null) throw outcomeUnknownError('is no longer available');
-      if (applyResult.code !== 'done')
-        throw new KvdError(applyResult.code, applyResult.text ?? '', 'not-done');
-      if (applyResult.problem !== undefined)
-        throw new KvdError(
-          'KVD_BAD_REQUEST',
-          `the command was applied, but its ${applyResult.problem}`,
-          'unknown',
-        );
-      return (applyResult.text === null ? undefined : JSON.parse(applyResult.text)) as Result;
+      return resultOf(applyResult) as Result;
     } finally {
       this.pendingRequests.delete(requestId);
     }
@@ -205,6 +252,7 @@ export class Replicated<State extends object, Command, Result> {
   /** Resolves when this instance has applied every command that completed before this call. */
   async sync(options: OperationOptions = {}): Promise<void> {
     this.requireMachine();
+    const startedMs = performance.now();
     // The log mirror closes when this instance ends, but only the instance has the real cause.
     await this.log?.sync(options).catch((error: unknown) => {
       throw this.endError ?? error;
@@ -216,6 +264,7 @@ export class Replicated<State extends object, Command, Result> {
       { timeoutMs: this.context.timeoutMs, ...options },
       timeoutError,
     );
+    await withDeadline(this.waitForBacklog(), options, timeoutError, startedMs);
     this.requireMachine();
   }
 
@@ -254,7 +303,7 @@ export class Replicated<State extends object, Command, Result> {
     }
   }
 
-  /** Registers this instance, opens the mirrors, creates the object if it is new, and catches up with the log. */
+  /** Registers this instance, opens the mirrors, creates the object if it is new, and loads its snapshot. */
   private async join(limits: OperationOptions): Promise<void> {
     const { context, keys } = this;
     const { version, ttlMs = DEFAULT_REGISTRATION_TTL_MS } = this.options;
@@ -277,16 +326,32 @@ export class Replicated<State extends object, Command, Result> {
       await this.createObject(this.snapshotter, limits);
     this.onLogUpdate();
     await this.waitForSnapshotLoad();
-    const { checkpoint } = this.requireMachine();
+  }
+
+  /** Applies the commands that follow the snapshot, and activates this program's version if it can. */
+  private async replay(limits: OperationOptions): Promise<void> {
+    await this.waitForBacklog();
+    this.hasReplayed = true;
+    const snapshotter = this.snapshotter as ObjectSnapshotter;
+    const { oldestVersion = 1 } = this.options;
+    const deadlineMs = performance.now() + (limits.timeoutMs ?? 0);
     // The log was read after this call began, so only a version that takes effect now can be missing from it.
-    if (this.snapshotter.commonVersion <= checkpoint.version) return;
-    await this.snapshotter.raiseVersion(checkpoint.version);
-    await log.sync(limits);
-    this.requireMachine();
+    while (this.version < snapshotter.commonVersion) {
+      // A program without the rules in effect cannot wait for the oldest instance. It retries if another one joins.
+      if (snapshotter.isOldestInstance || this.version < oldestVersion)
+        await withDeadline(
+          snapshotter.raiseVersion(this.requireMachine(), this.lastAppliedIndex),
+          limits,
+          (reason) => new KvdError('KVD_TIMEOUT', `${this.description} ${reason}`),
+        );
+      await this.sync(limits);
+      if (this.version >= oldestVersion || performance.now() > deadlineMs) break;
+    }
+    if (this.version < oldestVersion) throw this.missingRulesError();
   }
 
   private async mirrorInstances(limits: OperationOptions): Promise<Mirror> {
-    const onUpdate = (): void => this.raiseVersion();
+    const onUpdate = (): void => this.onInstancesUpdate();
     this.instances = await Mirror.open(
       this.context,
       { prefix: this.keys.instances, ...limits },
@@ -300,7 +365,7 @@ export class Replicated<State extends object, Command, Result> {
       this.context,
       { prefix: this.keys.log, ...limits },
       {
-        onChange: (_, before, entry) => this.onChange(before, entry),
+        onChange: (_, before, entry) => this.onKeyChange(before, entry),
         onReplaced: () => (this.mayHaveGap = true),
         onUpdate: () => this.onLogUpdate(),
       },
@@ -315,8 +380,9 @@ export class Replicated<State extends object, Command, Result> {
     const machine = ObjectStateMachine.create(this.applyFunction, state, snapshotter.commonVersion);
     // The initial state is stored as a snapshot that includes no log entries.
     const id = keys.newSnapshotId(0);
-    const size = await writeSnapshot(context, keys, id, machine.toText(), limits);
-    const manifest: SnapshotManifest = { id, through: 0, ...size, hash: hashOf(machine.checkpoint) };
+    const { text, hash } = machine.serialize();
+    const size = await writeSnapshot(context, keys, id, text, limits);
+    const manifest: SnapshotManifest = { id, through: 0, ...size, hash };
     const created = await context.writes.transact(
       {
         compares: [compare.absent(keys.manifest), snapshotter.noInstanceJoined],
@@ -336,15 +402,23 @@ export class Replicated<State extends object, Command, Result> {
 
   /** Resolves when no snapshot load is pending, or when this instance has ended. */
   private async waitForSnapshotLoad(): Promise<void> {
-    await this.started;
-    while (this.mayHaveGap && this.endError === null)
-      await new Promise((resolve) => setTimeout(resolve, RETRY_MS));
+    while (this.mayHaveGap && this.endError === null) await this.nextProgress();
+  }
+
+  /** Resolves when the entries that are in the backlog now have been applied, or when this instance has ended. */
+  private async waitForBacklog(): Promise<void> {
+    const { lastQueuedIndex } = this;
+    while (this.lastAppliedIndex < lastQueuedIndex && this.endError === null) await this.nextProgress();
+  }
+
+  private nextProgress(): Promise<void> {
+    return new Promise((resolve) => this.progressCallbacks.push(resolve));
   }
 
   // The log
 
   /** Records the change of one key in the log mirror: the manifest, or a log entry. onLogUpdate() then acts on it. */
-  private onChange(before: Entry | undefined, entry: Entry | undefined): void {
+  private onKeyChange(before: Entry | undefined, entry: Entry | undefined): void {
     const { key = '' } = entry ?? before ?? {};
     if (key === this.keys.manifest) {
       const manifest = entry === undefined ? null : parseManifest(entry.text());
@@ -359,7 +433,7 @@ export class Replicated<State extends object, Command, Result> {
     const logIndex = journalIndex(this.keys.log, key);
     if (logIndex === null) return;
     if (entry === undefined) this.highestDeletedIndex = Math.max(this.highestDeletedIndex, logIndex);
-    else if (before === undefined) this.unappliedEntries.set(logIndex, entry);
+    else if (before === undefined) this.receivedEntries.set(logIndex, entry);
   }
 
   /** Catches up: loads a snapshot if entries are missing, applies the new entries, and checks for divergence. */
@@ -367,15 +441,15 @@ export class Replicated<State extends object, Command, Result> {
     const { log, manifest, snapshotter } = this;
     if (this.endError !== null || log === null || snapshotter === null || manifest === null) return;
     if (log.signal.aborted) return this.fail(log.signal.reason as KvdError);
+    if (this.backlogBytes > BACKLOG_BYTES_MAX) this.mayHaveGap = true;
     if (this.mayHaveGap) {
       if (this.isLoading) return;
       if (manifest.through > this.lastAppliedIndex) return void this.loadSnapshot(manifest);
       this.mayHaveGap = false;
     }
-    const entries = [...this.unappliedEntries].sort(([a], [b]) => a - b);
-    this.unappliedEntries.clear();
-    for (const [logIndex, entry] of entries)
-      if (logIndex > this.lastAppliedIndex) this.applyEntry(logIndex, entry);
+    this.queueReceivedEntries();
+    while (this.backlog.length > 0 && this.endError === null && this.slice.hasTime())
+      this.applyEntry(this.backlog.shift() as QueuedEntry);
     if (this.endError !== null) return;
     // Entries are trimmed only once a snapshot includes them, so something else deleted these.
     if (this.highestDeletedIndex > manifest.through)
@@ -386,37 +460,73 @@ export class Replicated<State extends object, Command, Result> {
           'not-done',
         ),
       );
-    if (this.isManifestNew && !snapshotter.verifyManifest(manifest))
-      return this.fail(
-        new KvdError(
-          'KVD_STATE_DIVERGED',
-          `${this.description} has diverged from the other copies: apply() is not deterministic`,
-        ),
-      );
-    this.isManifestNew = false;
-    this.markStarted();
-    void snapshotter.saveIfDue(manifest);
+    if (this.isManifestNew && manifest.through <= this.lastAppliedIndex) {
+      this.isManifestNew = false;
+      if (!snapshotter.verifyManifest(manifest)) return this.failAsDiverged();
+    }
+    this.saveAfterUpgrade();
+    if (!this.isManifestNew) void snapshotter.saveIfDue(manifest);
+    for (const callback of this.progressCallbacks.splice(0)) callback();
+    this.notifyListeners();
+  }
+
+  private queueReceivedEntries(): void {
+    const entries = [...this.receivedEntries].sort(([a], [b]) => a - b);
+    this.receivedEntries.clear();
+    for (const [logIndex, entry] of entries) {
+      if (logIndex <= Math.max(this.lastAppliedIndex, this.lastQueuedIndex)) continue;
+      let logEntry: LogEntry;
+      try {
+        logEntry = parseEntry(entry.text());
+      } catch (error) {
+        return this.fail(error as KvdError);
+      }
+      // A program that does not state its oldest version may have dropped rules that it is about to need.
+      if (logEntry.type === 'version' && logEntry.before && this.options.oldestVersion === undefined)
+        this.expectedHashes.set(logEntry.before.through, logEntry.before.hash);
+      this.backlog.push({ logIndex, logEntry, bytes: entry.value.length });
+      this.backlogBytes += entry.value.length;
+      this.lastQueuedIndex = logIndex;
+    }
   }
 
   /** Applies an entry of the log: a command, a snapshot marker ('mark', see snapshotter.ts), or a new version. */
-  private applyEntry(logIndex: number, entry: Entry): void {
+  private applyEntry({ logIndex, logEntry, bytes }: QueuedEntry): void {
     const { machine, snapshotter } = this;
-    if (machine === null || snapshotter === null || this.endError !== null) return;
+    this.backlogBytes -= bytes;
+    // A snapshot may have been loaded since the entry was queued.
+    if (machine === null || snapshotter === null || logIndex <= this.lastAppliedIndex) return;
+    const expectedHash = this.expectedHashes.get(this.lastAppliedIndex);
+    if (expectedHash !== undefined && expectedHash !== machine.hash()) return this.failAsDiverged();
     this.lastAppliedIndex = logIndex;
-    let logEntry: LogEntry;
-    try {
-      logEntry = parseEntry(entry.text());
-    } catch (error) {
-      return this.fail(error as KvdError);
-    }
-    snapshotter.countAppliedEntry(entry.value.length);
+    snapshotter.countAppliedEntry(bytes);
     if (logEntry.type === 'command') {
-      const applyResult = machine.applyCommand(logEntry);
-      this.pendingRequests.get(logEntry.call)?.resolve(applyResult);
+      const { oldestVersion = 1 } = this.options;
+      if (machine.checkpoint.version < oldestVersion) return this.fail(this.missingRulesError());
+      const outcome = machine.applyCommand(logEntry);
+      this.pendingRequests.get(logEntry.call)?.resolve(outcome);
     } else if (logEntry.type === 'mark') snapshotter.onSnapshotMarker(logIndex, logEntry.writer, machine);
     else if (logEntry.version > machine.checkpoint.version) {
       machine.setVersion(logEntry.version);
+      // An earlier release, whose entry has no hash, takes no snapshot. An instance that was running must do it instead.
+      snapshotter.onVersion(logIndex, this.hasReplayed && logEntry.before === undefined);
       this.checkVersion(machine);
+    }
+  }
+
+  private notifyListeners(): void {
+    const { index } = this;
+    if (index === this.notifiedIndex) return;
+    this.notifiedIndex = index;
+    // A listener may subscribe or unsubscribe others.
+    for (const listener of Array.from(this.listeners)) {
+      try {
+        if (this.listeners.has(listener)) listener(index);
+      } catch (error) {
+        queueMicrotask(() => {
+          throw error;
+        });
+      }
     }
   }
 
@@ -460,10 +570,27 @@ export class Replicated<State extends object, Command, Result> {
   }
 
   /** Called when instances join or leave. Activates a newer version if all of them now support it. */
-  private raiseVersion(): void {
-    const { machine, snapshotter, instances } = this;
-    if (machine === null || this.endError !== null || instances?.signal.aborted !== false) return;
-    void snapshotter?.raiseVersion(machine.checkpoint.version);
+  private onInstancesUpdate(): void {
+    const { machine, snapshotter } = this;
+    if (machine === null || !this.hasReplayed || this.endError !== null || !snapshotter?.isOldestInstance)
+      return;
+    void snapshotter.raiseVersion(machine, this.lastAppliedIndex);
+    this.saveAfterUpgrade();
+  }
+
+  private saveAfterUpgrade(): void {
+    const { manifest, machine } = this;
+    // A state that has yet to be compared with the current snapshot must not replace it.
+    if (manifest === null || machine === null || this.endError !== null || this.isManifestNew) return;
+    this.snapshotter?.saveAfterUpgrade(manifest, machine, this.lastAppliedIndex, () =>
+      this.saveAfterUpgrade(),
+    );
+  }
+
+  private missingRulesError(): KvdError {
+    const { version, index } = this;
+    const message = `${this.description} needs the rules of version ${version} for command ${index + 1}, but this program's oldestVersion is ${this.options.oldestVersion}. Stop the programs of version ${version}, and open the object once with a program that has both the old and the new rules`;
+    return new KvdError('KVD_LEVEL_TOO_LOW', message, 'not-done');
   }
 
   // Pending requests
@@ -495,6 +622,11 @@ export class Replicated<State extends object, Command, Result> {
 
   // Shutdown
 
+  private failAsDiverged(): void {
+    const message = `${this.description} has diverged from the other copies: apply() is not deterministic, or the rules of a version were changed or removed while commands still needed them`;
+    this.fail(new KvdError('KVD_STATE_DIVERGED', message));
+  }
+
   private failAsEdited(reason: string): void {
     const message = `${this.description} cannot be read: ${reason}. Were its keys edited by hand? Restore or delete them`;
     this.fail(new KvdError('KVD_STATE_DIVERGED', message, 'not-done'));
@@ -509,10 +641,14 @@ export class Replicated<State extends object, Command, Result> {
   /** Ends everything. Never rejects. */
   private async shutDown(error: KvdError): Promise<void> {
     this.endError ??= error;
-    this.markStarted();
+    for (const callback of this.progressCallbacks.splice(0)) callback();
+    this.listeners.clear();
     this.log?.close();
     this.instances?.close();
     for (const pendingRequest of this.pendingRequests.values()) pendingRequest.resolve(null);
-    await this.membership?.leave().catch(() => undefined);
+    await Promise.all([
+      this.membership?.leave().catch(() => undefined),
+      this.snapshotter && settlesWithin(this.snapshotter.upgradeSaved, this.context.timeoutMs),
+    ]);
   }
 }

@@ -14,6 +14,8 @@ export interface ApplyResult {
   readonly text: string | null;
   /** Why the result of an applied command cannot be returned. */
   readonly problem?: string;
+  /** The name of the error that apply() threw. Earlier releases do not record it. */
+  readonly errorName?: string;
 }
 
 /** How long the result for an idempotency key is kept. */

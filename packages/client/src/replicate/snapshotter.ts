@@ -8,7 +8,7 @@
  * - The manifest is one key that points to the current snapshot. It holds the index of the last log entry that the
  *   snapshot includes (`through`), and a hash of the state.
  * - A snapshot marker is a log entry of type 'mark' that names one instance as its `writer`. When the writer applies
- *   that entry, it saves its state as a snapshot. Every instance remembers its own state at that entry, and later
+ *   that entry, it saves its state as a snapshot. Every instance hashes its own state at that entry, and later
  *   compares it with the hash in the manifest, to detect an apply() that is not deterministic.
  *
  * Versions. Rule: a version takes effect at one log entry, which is written only if all running instances support that
@@ -17,18 +17,24 @@
  *   instance that joins later, or resumes after a pause, reaches the entry in log order, and stops there if it does not
  *   support the version.
  *
+ * Old rules. A version entry is followed by a snapshot, so that later programs need not replay what precedes it. If the
+ *   writer dies first, the next oldest instance takes that snapshot. Until then, `oldestVersion` stops a program that has
+ *   dropped the old rules. A program without that option must reproduce the state hash in the version entry.
+ *
  * Snapshots. Rule: the manifest points to a complete snapshot, and every entry after it is in the log.
  * Why it holds: the manifest is written after the snapshot's parts, and only replaces an older manifest that already
  *   existed. Entries and older snapshots are deleted after that.
  * The test that catches a violation: snapshotter.test.ts.
  */
 import { sortableDigits, type TxnParts } from '@kvd/protocol';
+import { setTimeout } from '@kvd/socket';
 import type { Entry } from '../entry.js';
 import type { Membership } from '../groups/membership.js';
 import type { Mirror } from '../mirror/mirror.js';
 import type { ClientContext } from '../client-context.js';
+import { TIMER_MS_MAX } from '../timeouts.js';
 import { compare, op } from '../txn.js';
-import { hashOf, type ObjectStateMachine, type ObjectCheckpoint } from './machine.js';
+import type { ObjectStateMachine, SerializedMachine } from './machine.js';
 import type { SnapshotManifest, ObjectKeys } from './object-keys.js';
 import { deleteSnapshots, writeSnapshot } from './snapshots.js';
 
@@ -38,6 +44,13 @@ import { deleteSnapshots, writeSnapshot } from './snapshots.js';
  */
 const SNAPSHOT_INTERVAL_ENTRIES = 1_000;
 const SNAPSHOT_INTERVAL_BYTES_MIN = 1024 * 1024;
+/**
+ * In either case the new entries must have this fraction of the last snapshot's size, so that the cost of snapshots per
+ * command does not grow with the state.
+ */
+const SNAPSHOT_LOG_FRACTION_MIN = 0.25;
+/** The first delay before the snapshot after a version entry is tried again. It doubles with each failure. */
+const UPGRADE_RETRY_MS = 100;
 /** The number of snapshot markers that are remembered. A marker whose writer died never gets a snapshot. */
 const SNAPSHOT_MARKERS_MAX = 4;
 const REQUEST_TIMEOUT_MS = 60_000;
@@ -50,7 +63,7 @@ interface LogUsage {
 
 /** What this instance remembers of the moment when it applied a snapshot marker. */
 interface StateAtMarker {
-  readonly checkpoint: ObjectCheckpoint;
+  readonly hash: string;
   readonly appliedUsage: LogUsage;
 }
 
@@ -70,7 +83,13 @@ export class ObjectSnapshotter {
   private snapshottedUsage: LogUsage = { entries: 0, bytes: 0 };
   /** True from when this instance appends a snapshot marker until its snapshot is saved or given up. */
   private isSaving = false;
-  private isRaisingVersion = false;
+  private raisingVersion: Promise<void> | null = null;
+  /** The last version entry that was applied. `isMine`: this instance takes its snapshot even if it is not the oldest. */
+  private upgrade = { logIndex: 0, isMine: false, failures: 0 };
+  /** Resolves when the snapshot after a version entry has been saved or given up. */
+  upgradeSaved: Promise<void> = Promise.resolve();
+  /** True while that snapshot is being saved, or waits for its next attempt. */
+  private isSavingUpgrade = false;
 
   constructor(
     private readonly context: ClientContext,
@@ -94,7 +113,7 @@ export class ObjectSnapshotter {
   }
 
   /** True if this instance is the one that joined first. */
-  private get isOldestInstance(): boolean {
+  get isOldestInstance(): boolean {
     if (this.instances.signal.aborted) return false;
     const oldestCreateRevision = lowest(this.runningInstances.map(({ createRevision }) => createRevision));
     return (
@@ -117,15 +136,51 @@ export class ObjectSnapshotter {
     return compare.modRevision(joinMarker, '=', this.instances.get(joinMarker)?.modRevision ?? 0);
   }
 
-  /** Activates a higher version if all instances support one. Never rejects. */
-  async raiseVersion(currentVersion: number): Promise<void> {
-    if (this.isRaisingVersion || !this.isOldestInstance) return;
+  /** Activates a higher version if all instances support one. `machine` is at log index `through`. Never rejects. */
+  async raiseVersion(machine: ObjectStateMachine, through: number): Promise<void> {
+    if (this.raisingVersion !== null) return this.raisingVersion;
     const version = this.commonVersion;
-    if (!(version > currentVersion) || !Number.isFinite(version)) return;
-    this.isRaisingVersion = true;
-    const success = [this.keys.append({ type: 'version', version })];
-    await this.tryTransact({ compares: [this.noInstanceJoined], success });
-    this.isRaisingVersion = false;
+    if (!(version > machine.checkpoint.version) || !Number.isFinite(version)) return;
+    const success = [
+      this.keys.append({ type: 'version', version, before: { through, hash: machine.hash() } }),
+    ];
+    this.raisingVersion = this.tryTransact({ compares: [this.noInstanceJoined], success }).then(() => {
+      this.raisingVersion = null;
+    });
+    return this.raisingVersion;
+  }
+
+  /** Records that a version took effect at `logIndex`. */
+  onVersion(logIndex: number, isMine: boolean): void {
+    this.upgrade = { logIndex, isMine, failures: 0 };
+  }
+
+  /**
+   * Saves `machine`, which is at log index `through`, if the current snapshot is older than the version in effect. It
+   * needs no marker, so it can finish while the instance closes. `recheck` is called when another attempt may be due.
+   */
+  saveAfterUpgrade(
+    manifest: SnapshotManifest,
+    machine: ObjectStateMachine,
+    through: number,
+    recheck: () => void,
+  ): void {
+    const { upgrade } = this;
+    if (upgrade.logIndex <= manifest.through || this.isSavingUpgrade) return;
+    if (!upgrade.isMine && !this.isOldestInstance) return;
+    this.isSavingUpgrade = true;
+    const snapshot = machine.serialize();
+    this.remember(through, snapshot.hash);
+    const next = (): void => {
+      this.isSavingUpgrade = false;
+      recheck();
+    };
+    this.upgradeSaved = this.saveSnapshot(through, snapshot).then((isSaved) => {
+      if (isSaved) {
+        upgrade.logIndex = 0;
+        next();
+      } else setTimeout(next, Math.min(UPGRADE_RETRY_MS * 2 ** upgrade.failures++, TIMER_MS_MAX)).unref();
+    });
   }
 
   /** Counts an applied entry. */
@@ -137,7 +192,8 @@ export class ObjectSnapshotter {
   async saveIfDue(manifest: SnapshotManifest): Promise<void> {
     const newEntries = this.appliedUsage.entries - this.snapshottedUsage.entries;
     const newBytes = this.appliedUsage.bytes - this.snapshottedUsage.bytes;
-    if (this.isSaving) return;
+    if (this.isSaving || this.isSavingUpgrade || newBytes < manifest.bytes * SNAPSHOT_LOG_FRACTION_MIN)
+      return;
     if (
       newEntries < SNAPSHOT_INTERVAL_ENTRIES &&
       newBytes < Math.max(SNAPSHOT_INTERVAL_BYTES_MIN, manifest.bytes)
@@ -151,12 +207,17 @@ export class ObjectSnapshotter {
 
   /** Handles log entry `logIndex`, which is a snapshot marker. */
   onSnapshotMarker(logIndex: number, writer: string, machine: ObjectStateMachine): void {
-    const { checkpoint } = machine;
-    this.stateAtMarkers.set(logIndex, { checkpoint, appliedUsage: this.appliedUsage });
+    if (writer !== this.membership.id) return this.remember(logIndex, machine.hash());
+    const snapshot = machine.serialize();
+    this.remember(logIndex, snapshot.hash);
+    void this.saveSnapshot(logIndex, snapshot).then(() => (this.isSaving = false));
+  }
+
+  private remember(logIndex: number, hash: string): void {
+    this.stateAtMarkers.set(logIndex, { hash, appliedUsage: this.appliedUsage });
     const [oldestLogIndex] = this.stateAtMarkers.keys();
     if (this.stateAtMarkers.size > SNAPSHOT_MARKERS_MAX && oldestLogIndex !== undefined)
       this.stateAtMarkers.delete(oldestLogIndex);
-    if (writer === this.membership.id) void this.saveSnapshot(logIndex, checkpoint, machine.toText());
   }
 
   /**
@@ -176,15 +237,14 @@ export class ObjectSnapshotter {
     // This instance never applied that marker, or has forgotten it, so there is nothing to compare.
     if (stateAtMarker === undefined) return true;
     this.snapshottedUsage = stateAtMarker.appliedUsage;
-    return hashOf(stateAtMarker.checkpoint) === manifest.hash;
+    return stateAtMarker.hash === manifest.hash;
   }
 
-  /** Writes the snapshot, points the manifest to it with a compare-and-swap, and trims the log. Never rejects. */
-  private async saveSnapshot(
-    lastIncludedIndex: number,
-    checkpoint: ObjectCheckpoint,
-    serializedState: string,
-  ): Promise<void> {
+  /**
+   * Writes the snapshot, points the manifest to it with a compare-and-swap, and trims the log. Returns whether all of
+   * that succeeded. Never rejects.
+   */
+  private async saveSnapshot(lastIncludedIndex: number, { text, hash }: SerializedMachine): Promise<boolean> {
     const { context, keys, log } = this;
     const id = keys.newSnapshotId(lastIncludedIndex);
     try {
@@ -195,13 +255,13 @@ export class ObjectSnapshotter {
         previousManifest === undefined ||
         (JSON.parse(previousManifest.text()) as SnapshotManifest).through >= lastIncludedIndex
       )
-        return;
-      const size = await writeSnapshot(context, keys, id, serializedState, { timeoutMs: REQUEST_TIMEOUT_MS });
+        return false;
+      const size = await writeSnapshot(context, keys, id, text, { timeoutMs: REQUEST_TIMEOUT_MS });
       const manifest: SnapshotManifest = {
         id,
         through: lastIncludedIndex,
         ...size,
-        hash: hashOf(checkpoint),
+        hash,
       };
       const outcome = await this.tryTransact({
         compares: [compare.modRevision(keys.manifest, '=', previousManifest.modRevision)],
@@ -210,10 +270,10 @@ export class ObjectSnapshotter {
       if (outcome === 'succeeded') await this.trim(id, lastIncludedIndex);
       // If the outcome is unknown, the manifest may point to this snapshot, so the snapshot must stay.
       else if (outcome === 'compare-failed') await deleteSnapshots(context, keys, { only: id });
+      return outcome === 'succeeded';
     } catch {
       // The next snapshot deletes what is left of this one.
-    } finally {
-      this.isSaving = false;
+      return false;
     }
   }
 
