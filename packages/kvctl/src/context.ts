@@ -13,7 +13,7 @@ import {
   tlsFor,
   type TlsOptions,
 } from '@kvd/client';
-import { PRINCIPAL_BYTES_MAX } from '@kvd/protocol';
+import { PRINCIPAL_BYTES_MAX, reasonOf } from '@kvd/protocol';
 import { once } from 'node:events';
 import { createConnection } from 'node:net';
 import { hostname, userInfo } from 'node:os';
@@ -282,8 +282,7 @@ function asFlag(message: string): string {
 
 /** Adds a hint to the error if nothing listens at the default address, or if a token is missing. */
 export function withHint(error: unknown, context: Context): unknown {
-  // This is the cluster's message for a missing or invalid token (auth/authorize.ts in @kvd/protocol).
-  if (error instanceof KvdError && error.message.includes('asks for a token'))
+  if (error instanceof KvdError && reasonOf(error) === 'token-required')
     error.message = `${error.message}; pass one with --token-file or KVCTL_TOKEN`;
   const isConnectionRefused = error instanceof Error && /ECONNREFUSED|connection refused/.test(error.message);
   if (isConnectionRefused && context.args.endpoints === DEFAULT_ENDPOINT)

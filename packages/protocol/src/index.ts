@@ -3,6 +3,7 @@
  * and JSON encodings. It does no I/O and depends on no other kvd package, so a client pulls in no server code.
  */
 export * from './base.js';
+export * from './error-reasons.js';
 export * from './journal/journal-gap.js';
 export * from './journal/journals.js';
 export type * from './erasure/erasures.js';

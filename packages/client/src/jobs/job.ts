@@ -10,8 +10,8 @@ import {
   jobDataOf,
   type JsonText,
   KvdError,
+  reasonOf,
   type TxnOperation,
-  UNREAD_SIGNALS,
   type WaitTarget,
   writeJson,
 } from '@kvd/protocol';
@@ -312,11 +312,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
         await this.#finish(resultJsonOf(result), operations, true);
         isFinished = true;
       } catch (error) {
-        const hasSignals =
-          error instanceof KvdError &&
-          error.code === 'KVD_CONDITION_FALSE' &&
-          error.message.includes(UNREAD_SIGNALS);
-        if (!hasSignals) throw error;
+        if (reasonOf(error) !== 'unread-signals') throw error;
       }
       return isFinished;
     };

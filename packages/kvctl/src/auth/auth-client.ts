@@ -3,11 +3,12 @@
  * also be reset through a file in a replica's data directory.
  */
 import {
+  ADMIN_RECOVERY_FILE,
+  type AdminRecoveryRequest,
+  type AdminRecoveryResponse,
   type JsonFields,
   KvdError,
-  ADMIN_RECOVERY_FILE,
-  type AdminRecoveryResponse,
-  type AdminRecoveryRequest,
+  reasonOf,
   TOKEN_PREFIX,
   tokenHeaders,
   type TokenId,
@@ -20,9 +21,6 @@ import { fieldsIn, parseObject } from '../http.js';
 import { requestCluster, type ClusterAccess } from '../replicas.js';
 import { pollUntil } from '../stop.js';
 
-/** How a replica of a release without erasure rejects the permission to erase, as a prefix and as a range. */
-const ERASE_IS_UNKNOWN = /\.erase: unknown field|\.access: must be read, write or write-only/;
-
 export function newToken(): string {
   return `${TOKEN_PREFIX}${randomBytes(32).toString('base64url')}`;
 }
@@ -34,7 +32,7 @@ export async function changeAuth(access: ClusterAccess, body: unknown): Promise<
       'idempotency-key': randomUUID(),
     });
   } catch (error) {
-    if (!(error instanceof Error && ERASE_IS_UNKNOWN.test(error.message))) throw error;
+    if (reasonOf(error) !== 'unknown-permission') throw error;
     throw new KvdError(
       'KVD_LEVEL_TOO_LOW',
       'the replica runs an older release, which has no permission to erase; upgrade all replicas first',

@@ -145,7 +145,7 @@ function errorOf(response: HttpCallResponse, address: string): KvdError {
   try {
     const error = readErrorJson(JSON.parse(response.body));
     // A replica of an older release rejects a type of change that it does not know as malformed.
-    if (error?.code === 'KVD_BAD_REQUEST' && /type: must be one of/.test(error.message))
+    if (error?.reason === 'unknown-member-change')
       return new KvdError(
         'KVD_LEVEL_TOO_LOW',
         `the replica at ${address} runs an older release, which does not support this change; upgrade all replicas first`,

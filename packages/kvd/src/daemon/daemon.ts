@@ -296,10 +296,7 @@ class RunningDaemon implements Daemon {
     const welcome = welcomeOf(this.status(), startupPeersOf(directory));
     if (welcome.leaderId !== 0 && welcome.leaderId !== this.#lastLeader) {
       this.#lastLeader = welcome.leaderId;
-      const { leader, why: reason } = meters.recorder.leadership;
-      // True if this replica won an election that was not a leadership transfer. After a transfer, the reason contains
-      // "handed over" (peer-inbox.ts in @kvd/replica).
-      metrics.onLeaderChange(leader === options.id && !reason.includes('handed over'));
+      metrics.onLeaderChange(meters.recorder.hasWonElection);
       // Deferred, because this is called from within the replica.
       setImmediate(() => access.authorizer.refreshAuthEnabled());
     }

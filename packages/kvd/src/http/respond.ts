@@ -5,7 +5,7 @@
  */
 import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from 'node:http';
 import { TLSSocket } from 'node:tls';
-import { ERRORS, type ErrorCode, KvdError, MESSAGE_TEXT_BYTES_MAX } from '@kvd/protocol';
+import { type ErrorCode, ERRORS, KvdError, MESSAGE_TEXT_BYTES_MAX, reasonOf } from '@kvd/protocol';
 
 /**
  * When a request is rejected before its body has arrived, the body is still read and discarded, for at most this time
@@ -50,7 +50,7 @@ export function httpErrorResponse(code: ErrorCode, message: string, headers: Hea
   const retry: Record<string, string> = status === 429 || status === 503 ? { 'Retry-After': '1' } : {};
   return jsonResponse(
     status,
-    { code, message: message.slice(0, MESSAGE_TEXT_BYTES_MAX) },
+    { code, message: message.slice(0, MESSAGE_TEXT_BYTES_MAX), reason: reasonOf({ code, message }) },
     { ...retry, ...headers },
   );
 }

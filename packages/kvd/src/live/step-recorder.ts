@@ -47,6 +47,8 @@ export class StepRecorder implements Recorder {
   isRecording = false;
   readonly times = new SlotTimes();
   leadership: Leadership = { leader: 0, since: 0, why: '' };
+  /** True if this replica leads, and not because of a leadership transfer. */
+  hasWonElection = false;
   readonly #replicaId: number;
   readonly #nowMs: () => number;
   readonly #onNewSteps: () => void;
@@ -95,8 +97,8 @@ export class StepRecorder implements Recorder {
   }
 
   step(step: Step): void {
-    if (step.type === 'leading') this.#setLeader(this.#replicaId, step.why);
-    if (step.type === 'following') this.#setLeader(step.leader, '');
+    if (step.type === 'leading') this.#setLeader(this.#replicaId, step.why, step.campaign === 'election');
+    if (step.type === 'following') this.#setLeader(step.leader, '', false);
     if (ELECTION_STEPS.has(step.type))
       this.#electionSteps = [
         ...this.#electionSteps.slice(1 - ELECTION_STEPS_KEPT),
@@ -152,7 +154,8 @@ export class StepRecorder implements Recorder {
     this.#onNewSteps();
   }
 
-  #setLeader(leader: number, why: string): void {
+  #setLeader(leader: number, why: string, hasWonElection: boolean): void {
+    this.hasWonElection = hasWonElection;
     this.leadership = { leader, since: this.#nowMs(), why };
   }
 }

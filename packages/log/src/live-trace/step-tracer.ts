@@ -21,7 +21,7 @@ import {
 import type { Recorder } from '../ports.js';
 import type { PendingRequest } from '../requests/pending-request.js';
 import { decodeBatch } from '../wire/batch.js';
-import type { RequestName, Step, RequestSummarizer } from './step.js';
+import type { CampaignKind, RequestName, Step, RequestSummarizer } from './step.js';
 import { VoteTracker } from './vote-tracker.js';
 
 interface Proposal {
@@ -44,6 +44,7 @@ export class StepTracer {
   private lastProbedBallot = '';
   /** The reason for the next campaign, if there is a more specific one than the leader's silence. */
   private nextCampaignReason = '';
+  private nextCampaignKind: CampaignKind = 'election';
   private hadLeader = false;
 
   /** @param recorder if omitted, nothing is ever recorded */
@@ -194,8 +195,9 @@ export class StepTracer {
   // Elections. They are recorded even without an observer, so that one who connects later sees how the leader won.
 
   /** Sets the reason for the next campaign. */
-  setCampaignReason(reason: string): void {
+  setCampaignReason(reason: string, kind: CampaignKind = 'election'): void {
     this.nextCampaignReason = reason;
+    this.nextCampaignKind = kind;
   }
 
   /** Called when the leader changes. `leader` is 0 if none is known. */
@@ -205,12 +207,13 @@ export class StepTracer {
         type: 'leading',
         ballot,
         why: this.campaignReason,
+        campaign: this.nextCampaignKind,
         votes: this.votes.promisesFor(ballot),
       });
     else this.recorder?.step({ type: 'following', leader });
     if (leader === 0) return;
     this.hadLeader = true;
-    this.nextCampaignReason = '';
+    this.setCampaignReason('');
   }
 
   private get campaignReason(): string {

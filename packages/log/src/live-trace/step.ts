@@ -73,6 +73,7 @@ export type Step =
       readonly type: 'leading';
       readonly ballot: string;
       readonly why: string;
+      readonly campaign: CampaignKind;
       readonly votes: readonly ReplicaId[];
     }
   /** The promise is on disk, and is sent. */
@@ -105,3 +106,6 @@ export function stepJson(replica: ReplicaId, at: number, step: Step): Readonly<R
   const { from: _from, to: _to, ...summary } = about;
   return { ...where, ...rest, key: null, operation: null, ...summary };
 }
+
+/** In a `transfer`, the former leader has asked the replica to campaign. */
+export type CampaignKind = 'election' | 'transfer';

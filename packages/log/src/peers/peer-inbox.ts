@@ -96,8 +96,8 @@ export class PeerInbox {
   /** Handles a message of the Paxos protocol itself. */
   private stepCore(from: Identity, marker: MarkerNumber, message: Message): void {
     const { steps, stateManager, node, membership, notifier, freshness } = this.deps;
-    // The daemon recognizes a leadership transfer by the words "handed over", for its metrics.
-    if (message.type === 'take-over') steps.setCampaignReason(`replica ${from.replicaId} handed over to it`);
+    if (message.type === 'take-over')
+      steps.setCampaignReason(`replica ${from.replicaId} handed over to it`, 'transfer');
     stateManager.onPeerMessage(from.replicaId, message);
     steps.onMessage(from.replicaId, message);
     node.step({ type: 'message', from, marker, message });

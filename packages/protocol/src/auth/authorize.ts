@@ -8,6 +8,7 @@
  */
 import { CLUSTER_VERSION, supports } from '../cluster-version.js';
 import type { LeaseId, SessionId } from '../commands/base-types.js';
+import { REASON_TEXTS } from '../error-reasons.js';
 import type { ErrorCode } from '../errors.js';
 import { prefixEnd } from '../prefix.js';
 import type { RequiredPermission } from './required-permission.js';
@@ -59,10 +60,10 @@ export interface Refusal {
   readonly message: string;
 }
 
-/** There is no valid token. kvctl matches on this message's text. */
+/** There is no valid token. */
 const UNAUTHENTICATED: Refusal = {
   code: 'KVD_UNAUTHENTICATED',
-  message: 'this cluster asks for a token, and none came that is valid',
+  message: `${REASON_TEXTS['token-required']}, and none came that is valid`,
 };
 
 const ALL_KEYS = new KeyRanges([rangeOfPrefix(new Uint8Array(0))]);

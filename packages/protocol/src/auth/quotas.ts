@@ -1,4 +1,5 @@
 /** Quotas: limits on how much a token may store and write (AUTH.md, "Quotas"). */
+import { reasonOf } from '../error-reasons.js';
 import { KvdError } from '../errors.js';
 import { type Decoded, optional, record, uint } from '../msgpack/codec.js';
 
@@ -30,16 +31,13 @@ export function updatedQuota(before: Quota, update: QuotaUpdate | undefined): Qu
 export const storageUsageCodec = record('use', { keys: uint('keys'), bytes: uint('bytes') });
 export type TokenStorageUsage = Decoded<typeof storageUsageCodec>;
 
-/** The prefix of a quota error's message. Its code is KVD_FORBIDDEN, because 0.3.0 clients cannot decode a new code. */
-export const QUOTA_EXCEEDED = 'quota exceeded';
-
-/** True if `thrown` is a quota error. */
+/** True if `thrown` is a quota error. Its code is KVD_FORBIDDEN, because 0.3.0 clients cannot decode a new code. */
 export function isQuotaError(thrown: unknown): boolean {
   return thrown instanceof KvdError && isOverQuota(thrown);
 }
 
-export function isOverQuota({ code, message }: Pick<KvdError, 'code' | 'message'>): boolean {
-  return code === 'KVD_FORBIDDEN' && message.startsWith(QUOTA_EXCEEDED);
+export function isOverQuota(error: Pick<KvdError, 'code' | 'message'>): boolean {
+  return reasonOf(error) === 'quota-exceeded';
 }
 
 export const UNCHANGED_QUOTA: QuotaUpdate = { maxKeys: null, maxBytes: null, rateBytes: null };

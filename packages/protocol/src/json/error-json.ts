@@ -1,9 +1,11 @@
 /** The JSON encoding of an error in an HTTP response: {"code": "KVD_…", "message": "…"}. */
+import { type ErrorReason, reasonOf } from '../error-reasons.js';
 import { ERROR_CODES, type ErrorCode } from '../errors.js';
 
 export interface ErrorJson {
   readonly code: ErrorCode;
   readonly message: string;
+  readonly reason?: ErrorReason;
 }
 
 /** Parses a kvd error from JSON. Returns null for anything else. */
@@ -11,5 +13,6 @@ export function readErrorJson(json: unknown): ErrorJson | null {
   if (typeof json !== 'object' || json === null) return null;
   const { code, message } = json as Readonly<Record<string, unknown>>;
   const known = ERROR_CODES.find((each) => each === code);
-  return known === undefined ? null : { code: known, message: String(message) };
+  const reason = reasonOf(json);
+  return known === undefined ? null : { code: known, message: String(message), ...(reason && { reason }) };
 }

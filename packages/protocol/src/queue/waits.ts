@@ -70,9 +70,6 @@ export function deadlineMsOf(wait: { readonly sinceMs?: number; readonly untilMs
 /** A request to cancel a job is stored as an ended wait with this name, and so has a place in the job's history. */
 export const CANCEL_REQUEST = 'kvd:cancel';
 
-/** The error of a completion with `ifSignalsRead` contains this text. Clients match it. */
-export const UNREAD_SIGNALS = 'has unread signals';
-
 /** Parses the fields of a WaitRecord that precede `value`, which comes last. A malformed record has none. */
 export function waitWithoutValue(record: Uint8Array): Readonly<Record<string, unknown>> {
   const head = Buffer.from(record.buffer, record.byteOffset, Math.min(record.length, QUEUE_RECORD_BYTES_MAX));

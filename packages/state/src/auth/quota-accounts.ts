@@ -13,19 +13,19 @@
  *   totals are part of the replicated state. They are therefore identical on every replica and after a restart.
  */
 import {
-  type Principal,
   bin,
   type Decoded,
   encodeAs,
   KEY_BYTES_MAX,
   OWNER_BYTES_MAX,
-  QUOTA_EXCEEDED,
+  type Principal,
   RANGE_END_BYTES_MAX,
+  REASON_TEXTS,
   record,
   str,
   supports,
-  uint,
   type TokenStorageUsage,
+  uint,
 } from '@kvd/protocol';
 import { decodeRecord } from '@kvd/storage';
 import { isWorkerWrittenKey } from '../queue/job-changes.js';
@@ -152,7 +152,7 @@ export class QuotaAccounts {
       const records = this.erasureUsageOf(principal.owner).keys;
       return errorResult(
         'KVD_FORBIDDEN',
-        `${QUOTA_EXCEEDED}: the token ${principal.name} has ${used[unit]} ${unit}, this adds ${increase}, and --max-${unit} is ${max}. ` +
+        `${REASON_TEXTS['quota-exceeded']}: the token ${principal.name} has ${used[unit]} ${unit}, this adds ${increase}, and --max-${unit} is ${max}. ` +
           'Nothing was changed. Delete keys, or let an admin raise the quota' +
           (records === 0 ? '' : ` or remove the token's ${records} erasure records`),
       );

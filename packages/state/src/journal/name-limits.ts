@@ -4,7 +4,7 @@
  *
  * In clusters without capability `reusable-names`, it counts every name that was ever used.
  */
-import { JOURNALS_MAX, QUOTA_EXCEEDED, supports, UsageByOwner } from '@kvd/protocol';
+import { JOURNALS_MAX, REASON_TEXTS, supports, UsageByOwner } from '@kvd/protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
 import { QUEUES_PREFIX } from '../queue/queue-keys.js';
@@ -64,7 +64,7 @@ export class NameLimits {
     if (this.all.byOwner.get(quotaOwner.owner) + pending < namesMax) return null;
     return errorResult(
       'KVD_FORBIDDEN',
-      `${QUOTA_EXCEEDED}: this token has ${namesMax} journals and queues. Let an admin raise --max-keys above that`,
+      `${REASON_TEXTS['quota-exceeded']}: this token has ${namesMax} journals and queues. Let an admin raise --max-keys above that`,
     );
   }
 

@@ -9,7 +9,7 @@ import {
   type JobChanged,
   type JobEventOperation,
   type MoveJob,
-  UNREAD_SIGNALS,
+  REASON_TEXTS,
   VALUE_BYTES_MAX,
   waitKey,
 } from '@kvd/protocol';
@@ -91,7 +91,7 @@ export class JobEvents {
       const exists = this.branch.exists(target.jobKey);
       const hasSignals =
         operation.type === 'complete-job' && operation.ifSignalsRead && this.jobs.signalCount(target) > 0;
-      if (hasSignals) return requirementFailed(operation, UNREAD_SIGNALS);
+      if (hasSignals) return requirementFailed(operation, REASON_TEXTS['unread-signals']);
       return requirementFailed(
         operation,
         exists ? 'is in another state, or has another claim' : 'does not exist',

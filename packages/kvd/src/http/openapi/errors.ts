@@ -11,6 +11,7 @@ export const ERROR = component(
   object(
     { code: { ...string('Such as `KVD_NOT_FOUND`.'), pattern: '^KVD_[A-Z_]+$' }, message: string() },
     {
+      reason: string('Tells apart some errors with the same code, such as `quota-exceeded`.'),
       resumeRevision: integer('For a watch: the first revision from which a new watch can start.'),
       starting: boolean('True while the replica is starting.'),
     },

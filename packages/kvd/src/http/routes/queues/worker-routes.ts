@@ -15,8 +15,8 @@
  * Why: a job dispatched to it later would never be delivered, which would cost the job an attempt.
  */
 import {
-  type AttemptEnd,
   attemptEnd,
+  type AttemptEnd,
   type AttemptReference,
   attemptTimeoutMessage,
   countedAttempt,
@@ -31,10 +31,10 @@ import {
   moveOf,
   op,
   parseRecordJson,
+  reasonOf,
   RETRY_STEP,
   stateAfter,
   type StoredJob,
-  UNREAD_SIGNALS,
   WORKER_PAGE,
   type WorkerRecord,
   writeJson,
@@ -256,7 +256,7 @@ export async function finishJob(queue: QueueCall): Promise<HttpResponse> {
   });
   return endAttempt(queue, await requireClaimedJob(queue), complete).catch((error: unknown) => {
     const isRefused = error instanceof KvdError && error.code === 'KVD_CONDITION_FALSE';
-    throw isRefused && !error.message.includes(UNREAD_SIGNALS) ? claimLostError(queue) : error;
+    throw isRefused && reasonOf(error) !== 'unread-signals' ? claimLostError(queue) : error;
   });
 }
 

@@ -1,0 +1,43 @@
+/**
+ * Reasons tell apart errors that have the same code. Code branches on reasonOf(), never on a message.
+ *
+ * HTTP errors carry their reason. Those of older releases do not, and neither does the binary protocol, whose errors every
+ * released client must decode. This file is the only place that recognizes a reason by its message.
+ */
+import type { ErrorCode } from './errors.js';
+
+/** The part of a message that stands for a reason. Released clients match these too, so they never change. */
+export const REASON_TEXTS = {
+  'quota-exceeded': 'quota exceeded',
+  'unread-signals': 'has unread signals',
+  'token-required': 'this cluster asks for a token',
+} as const;
+
+const MATCHERS = {
+  'quota-exceeded': ['KVD_FORBIDDEN', new RegExp(`^${REASON_TEXTS['quota-exceeded']}`)],
+  // The message begins with the job's id, which may be any text.
+  'unread-signals': [
+    'KVD_CONDITION_FALSE',
+    new RegExp(`${REASON_TEXTS['unread-signals']}; nothing was changed$`),
+  ],
+  'token-required': ['KVD_UNAUTHENTICATED', new RegExp(REASON_TEXTS['token-required'])],
+  'unknown-member-change': ['KVD_BAD_REQUEST', /type: must be one of/],
+  // Only a release without erasure says this.
+  'unknown-permission': [
+    'KVD_BAD_REQUEST',
+    /(create|update)\.erase: unknown field|\.access: must be read, write or write-only/,
+  ],
+} as const satisfies Record<string, readonly [ErrorCode, RegExp]>;
+
+export type ErrorReason = keyof typeof MATCHERS;
+
+export const ERROR_REASONS = Object.keys(MATCHERS) as readonly ErrorReason[];
+
+/** The reason of a KvdError, an error result or an HTTP error. Undefined if it has none, or is anything else. */
+export function reasonOf(error: unknown): ErrorReason | undefined {
+  const { code, message, reason } = Object(error) as Readonly<Record<string, unknown>>;
+  return ERROR_REASONS.find((each) => {
+    const [expectedCode, pattern] = MATCHERS[each];
+    return code === expectedCode && (reason === undefined ? pattern.test(String(message)) : reason === each);
+  });
+}
