@@ -23,6 +23,7 @@ const TIERS = {
     'test/erasure/erased-values.test.ts',
     'test/erasure/erasure-api.test.ts',
     'test/http/openapi.test.ts',
+    'test/http/write-routes.test.ts',
     'test/jobs/queue-observability.test.ts',
     'test/jobs/results.test.ts',
     'test/jobs/tracing.test.ts',

@@ -10,6 +10,8 @@ import { EventSource } from 'eventsource';
 import type { Entry, WatchMessage, WatchRequest } from '@kvd/protocol';
 import type { WatchSink } from '@kvd/replica';
 import { test, type Test } from 'tap';
+import type { TableRoute } from '../src/http/route.js';
+import { parseHead } from '../src/http/router.js';
 import { FakeReplica } from './fake-replica.js';
 import { freePorts } from '../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon/daemon.js';
@@ -19,7 +21,6 @@ import { optionsOf, ports, untilReady } from './daemons.js';
 import { call } from './http-call.js';
 import { Requester } from '../src/requests/requester.js';
 import { HttpCall } from '../src/http/call.js';
-import { Query } from '../src/http/query.js';
 import { matchRoute } from '../src/http/route-table.js';
 import { tokenOf } from '../src/auth/identity.js';
 
@@ -58,9 +59,9 @@ async function serve(t: Test, streamsMax?: number) {
   const server: Server = createServer((request, response) => {
     try {
       const requester = new Requester(new FakeReplica(), tokenOf(request));
-      const schemas = matchRoute('GET', '/v1/watch')?.route?.querySchemas ?? {};
-      const query = new Query((request.url ?? '').split('?')[1] ?? '', schemas);
-      streams.serve(new HttpCall(request, response, false, requester, '', query));
+      const route = matchRoute('GET', '/v1/watch')?.route as TableRoute;
+      const input = parseHead(route, request, '', (request.url ?? '').split('?')[1] ?? '');
+      streams.serve(new HttpCall(request, response, requester, input));
     } catch (error) {
       sendResponse(request, response, exceptionResponse(error));
     }

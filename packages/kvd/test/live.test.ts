@@ -6,6 +6,9 @@ import { ZERO_BALLOT } from '@kvd/paxos';
 import { test } from 'tap';
 import { freePorts } from '../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon/daemon.js';
+import { matchRoute } from '../src/http/route-table.js';
+import type { TableRoute } from '../src/http/route.js';
+import { parseHead } from '../src/http/router.js';
 import { LiveStreams } from '../src/http/routes/console/live-routes.js';
 import { LiveHub } from '../src/live/live-hub.js';
 import { alignTimelines } from '../src/live/align-timelines.js';
@@ -19,7 +22,6 @@ import { FakeReplica } from './fake-replica.js';
 import { call } from './http-call.js';
 import { linesOf } from './one-replica.js';
 import { HttpCall } from '../src/http/call.js';
-import { Query } from '../src/http/query.js';
 import { Requester } from '../src/requests/requester.js';
 
 interface Step {
@@ -173,7 +175,12 @@ test('a client that does not read uses a bounded amount of memory, and is droppe
   // Nothing written to this response is ever sent.
   const response = new ServerResponse(request);
   new LiveStreams(hub, 1, () => null).serve(
-    new HttpCall(request, response, false, new Requester(new FakeReplica()), '', new Query('', {})),
+    new HttpCall(
+      request,
+      response,
+      new Requester(new FakeReplica()),
+      parseHead(matchRoute('GET', '/v1/live')?.route as TableRoute, request, '', ''),
+    ),
   );
   const body = Buffer.from(JSON.stringify('x'.repeat(100_000)));
   for (let i = 0; i < 100; i += 1) hub.onHostMessage(2, 'steps', body);

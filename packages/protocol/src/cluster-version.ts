@@ -109,6 +109,8 @@ const CAPABILITIES = {
   // Release 0.7.0
   /** An append to a journal can require a last index. */
   'conditional-append': 9,
+  /** An idempotency key can belong to an HTTP request instead of one command, and can store its response. */
+  'keyed-requests': 9,
   /** A job's signals are ordered by their positions in the log, not by the leader's clock. */
   'log-ordered-signals': 9,
 } as const;

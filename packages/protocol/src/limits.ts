@@ -49,6 +49,8 @@ export const SESSION_IN_FLIGHT_MAX = 16_384;
 export const SESSION_TTL_MS = 600_000;
 /** How long the result under an Idempotency-Key is kept, on the cluster's clock. */
 export const IDEMPOTENCY_TTL_MS = 3_600_000;
+/** The size of an HTTP response that an Idempotency-Key can store. */
+export const STORED_RESPONSE_BYTES_MAX = 64 * 1024;
 /** The disk space for one token's Idempotency-Keys and idle sessions. Beyond it, a new key gets KVD_OVERLOADED. */
 export const STORED_RESULTS_BYTES_MAX = 4 * 1024 ** 3;
 /** Idempotency-Keys that a cluster without capability `stored-idempotency-keys` keeps at once. */

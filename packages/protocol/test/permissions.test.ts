@@ -111,6 +111,7 @@ const COMMANDS = {
   ],
   outcome: [{ type: 'outcome', session: 8, sequence: 1 }, 'admin'],
   'keyed-outcome': [{ type: 'keyed-outcome', idempotencyKey: utf8('k') }, ANY_TOKEN],
+  'store-response': [{ type: 'store-response', text: '{}' }, ANY_TOKEN],
   keyed: [{ type: 'keyed', idempotencyKey: utf8('k'), command: encodeCommand(put('a/1')) }, 'writer admin'],
   noted: [
     { type: 'noted', principal: 'admin', reason: '', command: encodeCommand(put('a/1')) },

@@ -112,6 +112,7 @@ export class FakeCluster {
         return this.outcome(command.session, command.sequence);
       case 'keyed':
       case 'keyed-outcome':
+      case 'store-response':
       case 'expire-leases':
       case 'expire-keys':
       case 'rewind-expiry-clock':

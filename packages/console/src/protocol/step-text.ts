@@ -43,6 +43,7 @@ const KINDS: Readonly<Record<string, string>> = {
   'expire-keys': 'expire keys',
   'rewind-expiry-clock': 'set the expiry clock back',
   outcome: 'outcome query',
+  'store-response': 'response under an idempotency key',
   'keyed-outcome': 'outcome query',
 };
 

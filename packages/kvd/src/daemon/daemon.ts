@@ -288,7 +288,7 @@ class RunningDaemon implements Daemon {
 
   /** Called when the leader, the members or the readiness have changed. */
   #onChange(): void {
-    const { options, directory } = this.#context;
+    const { directory } = this.#context;
     const { monitors, meters, metrics, access, clients } = this.#components;
     monitors.live.onChange();
     monitors.hourStats.onChange();

@@ -1,28 +1,15 @@
 /**
- * HttpCall, the context that the router passes to each HTTP route handler. It holds the request's query, parses its body,
+ * HttpCall, the context that the router passes to each HTTP route handler. It holds the parsed query, headers and body,
  * sends reads to the replica with the client's auth token, and sends the response.
  */
+import { createHash } from 'node:crypto';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import {
-  ERRORS,
-  JsonObject,
-  KvdError,
-  messageOf,
-  parseJson,
-  readPlainText,
-  type Request,
-  type Response,
-  TextError,
-  type TokenId,
-} from '@kvd/protocol';
-import * as v from 'valibot';
+import { ERRORS, KvdError, type Request, type Response, type TokenId } from '@kvd/protocol';
 import type { Requester } from '../requests/requester.js';
-import { readBody } from './body.js';
-import { badRequest, type Query, timeoutOf } from './query.js';
+import { percentDecode, type Query } from './query.js';
+import type { RequestHeaders } from './request-headers.js';
 import { type HttpResponse, sendResponse } from './respond.js';
-
-const SMALL_BODY_BYTES_MAX = 64 * 1024;
 
 type SuccessResponse = Exclude<Response, { type: 'error' }>;
 
@@ -35,23 +22,41 @@ type Read<R = Request> = R extends Request ? Omit<R, 'timeoutMs' | 'consistency'
 /** How a list is sent: as JSON lines, or as one JSON object (json-lines.ts). */
 export type ListFormat = 'lines' | 'object';
 
-export class HttpCall {
+/** A request, as the declaration of its route has parsed it. */
+export interface RequestInput<Body = unknown> {
+  readonly operationId: string;
+  readonly listFormat: ListFormat;
+  /** The key or id from the path, still percent-encoded. */
+  readonly rawKey: string;
+  readonly query: Query;
+  readonly headers: RequestHeaders;
+  readonly body: Body;
+  readonly rawBody: Uint8Array;
+}
+
+export class HttpCall<Body = unknown> {
   /** The response omits the keys that expire at or before this time (X4). Set by point-in-time.ts; 0 omits none. */
   expiredMs = 0;
+  readonly rawKey: string;
+  readonly query: Query;
+  readonly headers: RequestHeaders;
+  readonly body: Body;
+  readonly listFormat: ListFormat;
+  #clusterVersion: Promise<number> | undefined;
 
   constructor(
     readonly request: IncomingMessage,
     readonly response: ServerResponse,
-    /** The client sent "Expect: 100-continue". */
-    readonly expectsContinue: boolean,
     /** Sends requests to the replica with the token of this request. */
     readonly requester: Requester,
-    /** The key or id from the path, still percent-encoded. */
-    readonly rawKey: string,
-    /** The query, whose names have been checked against the declaration of the route. */
-    readonly query: Query,
-    readonly listFormat: ListFormat = 'lines',
-  ) {}
+    private readonly input: RequestInput<Body>,
+  ) {
+    this.rawKey = input.rawKey;
+    this.query = input.query;
+    this.headers = input.headers;
+    this.body = input.body;
+    this.listFormat = input.listFormat;
+  }
 
   get token(): TokenId {
     return this.requester.token;
@@ -62,28 +67,28 @@ export class HttpCall {
   }
 
   get timeoutMs(): number {
-    return timeoutOf(this.request);
+    return this.headers.timeoutMs;
   }
 
-  body(bytesMax: number): Promise<Buffer> {
-    return readBody(this.request, this.response, bytesMax, this.expectsContinue);
+  /** A hash that is the same for every attempt of this request. The timeout and the trace context may differ. */
+  fingerprint(): Buffer {
+    const { operationId, rawKey, query, headers, rawBody } = this.input;
+    const path = rawKey.split('/').map((segment) => percentDecode(segment).toString('hex'));
+    const parameters = query.names.sort().map((name) => [name, query.bytes(name)?.toString('hex')]);
+    const head = JSON.stringify([operationId, path, parameters, headers.principal, headers.reason]);
+    return createHash('sha256').update(head).update(rawBody).digest();
   }
 
-  /** @throws KvdError KVD_BAD_REQUEST if the body is not JSON; otherwise as readBody() */
-  async json(bytesMax = SMALL_BODY_BYTES_MAX, parse = parseJson): Promise<unknown> {
-    const body = await this.body(bytesMax);
-    try {
-      return parse(readPlainText(body));
-    } catch (error) {
-      throw badRequest(
-        `${error instanceof TextError ? 'the body' : 'the body is not JSON'}: ${messageOf(error)}`,
-      );
-    }
-  }
-
-  /** Reads the body, which must be a JSON object. Errors call it "the body", and name its fields without a prefix. */
-  async fields(): Promise<JsonObject> {
-    return new JsonObject(await this.json(), 'the body', '');
+  /** The cluster version, or 0 if it is too old to report it. It is read once for each request. */
+  clusterVersion(): Promise<number> {
+    this.#clusterVersion ??= this.read('cluster-version', { type: 'cluster-version' }).then(
+      ({ version }) => version,
+      (error: unknown) => {
+        if (error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW') return 0;
+        throw error;
+      },
+    );
+    return this.#clusterVersion;
   }
 
   /**
@@ -103,14 +108,6 @@ export class HttpCall {
   send(httpResponse: HttpResponse): void {
     sendResponse(this.request, this.response, httpResponse);
   }
-}
-
-/** Checks a parsed body against a valibot schema. `hint` is appended to the error message. */
-export function validateBody<T>(schema: v.GenericSchema<unknown, T>, body: unknown, hint = ''): T {
-  const parsed = v.safeParse(schema, body);
-  if (parsed.success) return parsed.output;
-  const [issue] = parsed.issues;
-  throw badRequest(`${v.getDotPath(issue) ?? 'the body'}: ${issue.message}${hint}`);
 }
 
 /**

@@ -12,6 +12,7 @@ import {
   type Command,
   type CommandResult,
   encodeCommand,
+  type ErrorCode,
   ERRORS,
   KvdError,
   type MutateRequest,
@@ -22,13 +23,15 @@ import {
   type Revision,
 } from '@kvd/protocol';
 import { expectResponse, type HttpCall } from './call.js';
-import { badRequest, idempotencyKeyOf, noteOf, timeoutOf } from './query.js';
+import { badRequest } from './query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from './respond.js';
 import { submitTraced } from './trace-headers.js';
 
 /** Converts a successful result to a response. */
 export type ResultRenderer = (result: SuccessResult) => HttpResponse;
 export type SuccessResult = Exclude<CommandResult, { type: 'error' }>;
+export type TxnResult = Extract<CommandResult, { type: 'txn' }>;
+export type CommandKey = Omit<Extract<Command, { type: 'keyed' }>, 'type' | 'command'>;
 /** A command without its origin (session and sequence number), which is added here. */
 export type Mutation = WithoutOrigin<Command>;
 type WithoutOrigin<C> = C extends { readonly origin: Origin } ? Omit<C, 'origin'> : never;
@@ -37,38 +40,22 @@ const renderFullResult: ResultRenderer = (result) =>
   jsonResponse(200, result.type === 'done' ? { status: 'ok' } : resultJson(result));
 
 /**
- * Validates the headers of a write before its body is read, and returns a function that submits the command. That
+ * Rejects a conditional request, and returns a function that submits the command. That
  * function's `render` converts a successful result to a response; errors are converted here.
  * @param reasonOf maps the client's Kvd-Reason header to the reason that the history records for the change
  * @param usesIdempotencyKey false for the preliminary writes of a request, because a key identifies only one command
  */
 export function prepareMutation(
-  { requester, request }: HttpCall,
+  call: HttpCall,
   reasonOf = (clientReason: string): string => clientReason,
   usesIdempotencyKey = true,
 ): (command: Mutation, render?: ResultRenderer) => Promise<HttpResponse> {
-  rejectConditionalHeaders(request);
-  const timeoutMs = timeoutOf(request);
-  const idempotencyKey = idempotencyKeyOf(request);
-  const { principal, reason: clientReason } = noteOf(request);
-  const reason = reasonOf(clientReason);
-  const clientSocket = request.socket;
-  const submit = (mutation: Mutation): Promise<Response> => {
-    const encode = (origin: Origin): Uint8Array => {
-      // A `noted` command wraps the write with its author (`principal`) and reason, if the client gave either.
-      const command = encodeCommand({ origin, ...mutation });
-      return principal + reason === ''
-        ? command
-        : encodeCommand({ type: 'noted', principal, reason, command });
-    };
-    if (idempotencyKey === undefined || !usesIdempotencyKey)
-      return requester.session.mutate(timeoutMs, encode, clientSocket);
-    // A `keyed` command wraps the write with its idempotency key, so the write needs no session (NO_ORIGIN).
-    const command = encodeCommand({ type: 'keyed', idempotencyKey, command: encode(NO_ORIGIN) });
-    return requester.request({ type: 'mutate', timeoutMs, command }, clientSocket);
-  };
+  rejectConditionalHeaders(call.request);
+  const { idempotencyKey } = call.headers;
+  const key = usesIdempotencyKey && idempotencyKey !== undefined ? { idempotencyKey } : undefined;
+  const reason = reasonOf(call.headers.reason);
   return async (mutation, render = renderFullResult) =>
-    renderOutcome(await submitTraced(request, mutation, submit), render);
+    renderOutcome(await sendMutation(call, mutation, key, reason), render);
 }
 
 /**
@@ -77,22 +64,14 @@ export function prepareMutation(
  * @param parameters if given, only attempts with the same parameters count
  * @throws KvdError
  */
-export async function revisionOfFirstAttempt(
-  { requester, timeoutMs, request }: HttpCall,
-  parameters = '',
-): Promise<Revision> {
-  const key = idempotencyKeyOf(request);
+export async function revisionOfFirstAttempt(call: HttpCall, parameters = ''): Promise<Revision> {
+  const key = call.headers.idempotencyKey;
   if (key === undefined) return Number.POSITIVE_INFINITY;
-  const command = encodeCommand({
+  const result = await sendQuery(call, {
     type: 'keyed',
     idempotencyKey: createHash('sha256').update(`first attempt of ${parameters}`).update(key).digest(),
     command: encodeCommand({ type: 'txn', origin: NO_ORIGIN, compares: [], success: [], failure: [] }),
   });
-  const { result } = expectResponse(
-    await requester.request({ type: 'mutate', timeoutMs, command }, request.socket),
-    'result',
-  );
-  if (result.type === 'error') throw new KvdError(result.code, result.message);
   if (result.type !== 'txn') throw new Error(`unexpected result of a transaction: "${result.type}"`);
   return result.revision;
 }
@@ -102,31 +81,51 @@ export async function revisionOfFirstAttempt(
  * If there is none, the key can no longer be used, so ask only after a sign that it has been.
  * @throws KvdError
  */
-export async function storedResultOf({
-  requester,
-  timeoutMs,
-  request,
-}: HttpCall): Promise<CommandResult | null> {
-  const idempotencyKey = idempotencyKeyOf(request);
+export async function storedResultOf(call: HttpCall): Promise<CommandResult | null> {
+  const { idempotencyKey } = call.headers;
   if (idempotencyKey === undefined) return null;
-  const command = encodeCommand({ type: 'keyed-outcome', idempotencyKey });
-  const { result } = expectResponse(
-    await requester.request({ type: 'mutate', timeoutMs, command }, request.socket),
-    'result',
-  );
-  if (result.type === 'error') throw new KvdError(result.code, result.message);
+  const result = await sendQuery(call, { type: 'keyed-outcome', idempotencyKey });
   if (result.type !== 'outcome') throw new Error(`unexpected result of an outcome query: "${result.type}"`);
   return result.outcome.status === 'applied' ? result.outcome.result : null;
 }
 
-/** Submits a command, deduplicated by a sequence number in this process's session. */
-export function sendMutation(
+/** Submits a command that concerns only an idempotency key, and so fails like a read. @throws KvdError */
+export async function sendQuery(
   { requester, timeoutMs, request }: HttpCall,
+  command: Command,
+): Promise<SuccessResult> {
+  const mutateRequest: MutateRequest = { type: 'mutate', timeoutMs, command: encodeCommand(command) };
+  return successOf(expectResponse(await requester.request(mutateRequest, request.socket), 'result'));
+}
+
+/** Submits a write with its author and reason. It is deduplicated by `key`, or else by this process's session. */
+export function sendMutation(
+  { requester, request, headers }: HttpCall,
   mutation: Mutation,
+  key?: CommandKey,
+  reason = headers.reason,
 ): Promise<Response> {
-  return submitTraced(request, mutation, (each) =>
-    requester.session.mutate(timeoutMs, (origin) => encodeCommand({ ...each, origin }), request.socket),
-  );
+  const { timeoutMs, principal } = headers;
+  return submitTraced(headers.trace, mutation, (traced) => {
+    const encode = (origin: Origin): Uint8Array => {
+      const command = encodeCommand({ origin, ...traced });
+      return principal + reason === ''
+        ? command
+        : encodeCommand({ type: 'noted', principal, reason, command });
+    };
+    if (key === undefined) return requester.session.mutate(timeoutMs, encode, request.socket);
+    const command = encodeCommand({ type: 'keyed', ...key, command: encode(NO_ORIGIN) });
+    return requester.request({ type: 'mutate', timeoutMs, command }, request.socket);
+  });
+}
+
+/** @throws KvdError if the write was not executed, or its outcome is unknown */
+export function successOf(response: Response): SuccessResult {
+  if (response.type === 'error')
+    throw new KvdError(writeErrorCodeOf(response), response.message, response.outcome);
+  if (response.type !== 'result') throw new Error(`unexpected response to a write: "${response.type}"`);
+  if (response.result.type === 'error') throw new KvdError(response.result.code, response.result.message);
+  return response.result;
 }
 
 /** Rejects conditional headers. Ignoring one would perform a write that the client did not intend. */
@@ -147,13 +146,12 @@ export async function sendIdempotent(
 }
 
 /** Converts the error of a write to a response, which indicates if the outcome is unknown. */
-export function writeErrorResponse({
-  code,
-  message,
-  outcome,
-}: Extract<Response, { type: 'error' }>): HttpResponse {
-  const isOutcomeUnknown = outcome === 'unknown' && ERRORS[code].httpStatus === 503;
-  return httpErrorResponse(isOutcomeUnknown ? 'KVD_OUTCOME_UNKNOWN' : code, message);
+export function writeErrorResponse(error: Extract<Response, { type: 'error' }>): HttpResponse {
+  return httpErrorResponse(writeErrorCodeOf(error), error.message);
+}
+
+function writeErrorCodeOf({ code, outcome }: Extract<Response, { type: 'error' }>): ErrorCode {
+  return outcome === 'unknown' && ERRORS[code].httpStatus === 503 ? 'KVD_OUTCOME_UNKNOWN' : code;
 }
 
 function renderOutcome(response: Response, render: ResultRenderer): HttpResponse {

@@ -1,27 +1,20 @@
 /**
- * Parses query parameters and request headers. Parsing is strict: unknown names, duplicate names and invalid values are
+ * Parses query parameters. Parsing is strict: unknown names, duplicate names and invalid values are
  * errors, so that a misspelled `consistency` never silently reads stale data.
  */
 import { isUtf8 } from 'node:buffer';
-import type { IncomingMessage } from 'node:http';
 import {
   type Consistency,
-  IDEMPOTENCY_KEY_BYTES_MAX,
   KvdError,
   type LeaseId,
   parseLease,
   prefixEnd,
-  PRINCIPAL_BYTES_MAX,
   rangeOfKey,
-  REASON_BYTES_MAX,
   type ReadBounds,
   type Revision,
   type ScanRequest,
-  TIMEOUT_MS_MAX,
 } from '@kvd/protocol';
-import type { Properties } from './openapi/json-schema.js';
-
-const DEFAULT_TIMEOUT_MS = 5_000;
+import type { Properties, Schema } from './openapi/json-schema.js';
 
 /** The fields of a read request that say how current its result must be. */
 export interface ReadConsistency {
@@ -140,8 +133,7 @@ export class Query {
   integer(name: string): number | undefined {
     const value = this.text(name);
     if (value === undefined) return undefined;
-    const { minimum = 0, maximum = Number.MAX_SAFE_INTEGER } = this.#schemas[name] ?? {};
-    return parseInteger(name, value, Number(minimum), Number(maximum));
+    return parseInteger(name, value, this.#schemas[name] ?? {});
   }
 
   /** Reads a parameter whose value must be an identifier: letters, digits, - and _. */
@@ -224,69 +216,13 @@ export function leaseOf(value: string): LeaseId {
   return lease;
 }
 
-function parseInteger(name: string, value: string, min: number, max: number): number {
+export function parseInteger(name: string, value: string, schema: Schema): number {
+  const [min, max] = [Number(schema.minimum ?? 0), Number(schema.maximum ?? Number.MAX_SAFE_INTEGER)];
   const number = /^\d{1,16}$/.test(value) ? Number(value) : Number.NaN;
   if (number >= min && number <= max) return number;
   throw badRequest(
     `${name} must be an integer from ${min} to ${max}, not ${JSON.stringify(value.slice(0, 64))}`,
   );
-}
-
-function singleHeader(request: IncomingMessage, name: string): string | undefined {
-  // `headersDistinct` is built on first use, and most requests have none of these headers.
-  if (request.headers[name] === undefined) return undefined;
-  const values = request.headersDistinct[name];
-  if (values === undefined) return undefined;
-  if (values.length > 1) throw badRequest(`header ${name} is given ${values.length} times`);
-  return values[0];
-}
-
-/** Reads Kvd-Timeout-Ms. */
-export function timeoutOf(request: IncomingMessage): number {
-  const value = singleHeader(request, 'kvd-timeout-ms');
-  return value === undefined ? DEFAULT_TIMEOUT_MS : parseInteger('Kvd-Timeout-Ms', value, 1, TIMEOUT_MS_MAX);
-}
-
-/** Reads Last-Event-ID: the revision after which server-sent events continue. */
-export function lastEventIdOf(request: IncomingMessage): Revision | undefined {
-  const value = singleHeader(request, 'last-event-id');
-  return value === undefined
-    ? undefined
-    : parseInteger('Last-Event-ID', value, 0, Number.MAX_SAFE_INTEGER - 1);
-}
-
-/** Reads the bytes of Idempotency-Key. */
-export function idempotencyKeyOf(request: IncomingMessage): Uint8Array | undefined {
-  const value = singleHeader(request, 'idempotency-key');
-  if (value === undefined) return undefined;
-  // Node.js decodes headers as latin1, so this recovers the bytes that were sent.
-  const bytes = Buffer.from(value, 'latin1');
-  if (bytes.length < 1 || bytes.length > IDEMPOTENCY_KEY_BYTES_MAX) {
-    throw badRequest(
-      `Idempotency-Key must have 1 to ${IDEMPOTENCY_KEY_BYTES_MAX} bytes, not ${bytes.length}`,
-    );
-  }
-  return bytes;
-}
-
-/**
- * Reads Kvd-Principal and Kvd-Reason: who makes the change, and why. The history stores both with the change, as its
- * "note". Each is empty when not given.
- */
-export function noteOf(request: IncomingMessage): { readonly principal: string; readonly reason: string } {
-  return {
-    principal: textHeader(request, 'Kvd-Principal', PRINCIPAL_BYTES_MAX),
-    reason: textHeader(request, 'Kvd-Reason', REASON_BYTES_MAX),
-  };
-}
-
-/** Reads a header that contains UTF-8. */
-function textHeader(request: IncomingMessage, name: string, bytesMax: number): string {
-  const bytes = Buffer.from(singleHeader(request, name.toLowerCase()) ?? '', 'latin1');
-  if (bytes.length > bytesMax)
-    throw badRequest(`${name} must have at most ${bytesMax} bytes, not ${bytes.length}`);
-  if (!isUtf8(bytes)) throw badRequest(`${name} is not valid UTF-8`);
-  return bytes.toString('utf8');
 }
 
 /**

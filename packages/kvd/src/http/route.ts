@@ -1,6 +1,6 @@
 /**
  * Route, the declaration of one method on one path of the HTTP API. The declarations are in api/. Each one drives
- * routing, authorization, the checking of query parameters and the OpenAPI document.
+ * routing, authorization, the parsing of the query, the headers and the body, and the OpenAPI document.
  *
  * A client authenticates with a token. A route requires NO_PERMISSIONS (open to all), ANY_TOKEN (any valid token),
  * ANY_WRITE (write access to some key), BACKUP or ADMIN.
@@ -16,9 +16,10 @@ import type { Chaos } from '../faults/chaos.js';
 import type { HourStatsCollector } from '../live/hour-stats-collector.js';
 import type { RequesterCache } from '../requests/requester-cache.js';
 import type { HttpCall, ListFormat } from './call.js';
-import type { Body, Success } from './openapi/content.js';
+import type { Success } from './openapi/content.js';
 import type { Properties, Schema } from './openapi/json-schema.js';
 import type { Tag } from './openapi/overview.js';
+import type { RequestBody } from './request-body.js';
 import type { HttpResponse } from './respond.js';
 import type { DaemonInfo } from './routes/admin-routes.js';
 import type { LogStreams } from './routes/backup/log-routes.js';
@@ -31,13 +32,13 @@ import type { WatchStreams } from './routes/kv/watch-routes.js';
 /** Routes by method and path, such as `GET /v1/kv/{key}`. */
 export type Routes = Readonly<Record<string, Route>>;
 
-export interface Route {
+export interface Route<Parsed = unknown> {
   /** Generated clients name their functions after it, so it must not change. */
   readonly operationId: string;
   readonly tag: Tag;
   readonly summary: string;
   readonly description?: string;
-  readonly handler: RouteHandler;
+  readonly handler: RouteHandler<NoInfer<Parsed>>;
 
   /** One for each placeholder in the path. */
   readonly pathParameters?: Properties;
@@ -47,8 +48,9 @@ export interface Route {
   readonly query?: Properties;
   /** The query is ignored instead, because probes and scrapers add parameters of their own. */
   readonly ignoresQuery?: true;
+  /** Others are ignored. A route that declares Idempotency-Key writes with prepareMutation() or once(). */
   readonly headers?: Properties;
-  readonly body?: Body;
+  readonly body?: RequestBody<Parsed>;
   readonly responses: Readonly<Record<number, Success>>;
   /** What an error status means for this route. The errors that any route may return are added. */
   readonly errors?: Readonly<Record<number, string>>;
@@ -90,9 +92,14 @@ export interface Route {
   readonly hint?: string;
 }
 
+/** Declares a route with a body. The compiler checks that the handler accepts what the declaration parses. */
+export function withBody<Parsed>(route: Route<Parsed>): Route {
+  return route as Route;
+}
+
 /** Returns the response, or nothing if it has sent the response itself. */
-export type RouteHandler = (
-  call: HttpCall,
+export type RouteHandler<Parsed = unknown> = (
+  call: HttpCall<Parsed>,
   targets: RouteTargets,
 ) => Promise<HttpResponse | void> | HttpResponse | void;
 

@@ -1,4 +1,4 @@
-/** route() finds the declaration of a request's route, authorizes the request, checks its query and calls its handler. */
+/** route() finds the declaration of a request's route, authorizes the request, parses it and calls its handler. */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import {
   ADMIN,
@@ -10,14 +10,17 @@ import {
   type TokenId,
 } from '@kvd/protocol';
 import { tokenOf } from '../auth/identity.js';
-import { HttpCall } from './call.js';
+import { readBody } from './body.js';
+import { HttpCall, type RequestInput } from './call.js';
 import { Query, splitKey } from './query.js';
+import { parseHeaders } from './request-headers.js';
 import { type HttpResponse, httpErrorResponse, sendResponse } from './respond.js';
-import type { Route, RouteTargets } from './route.js';
+import type { Route, RouteTargets, TableRoute } from './route.js';
 import { matchRoute, type Resource } from './route-table.js';
 import { pageResponse } from './routes/console/page-routes.js';
 import { hasTime, resolveTimesToRevisions } from './routes/kv/point-in-time.js';
 
+const NO_BODY = new Uint8Array(0);
 const VALIDATION_ERROR_CODES: readonly ErrorCode[] = ['KVD_BAD_REQUEST', 'KVD_TOO_LARGE'];
 
 /** The concurrency limits that apply to a request. */
@@ -77,18 +80,14 @@ export async function route(
     return sendResponse(request, response, notAllowed('HEAD', resource));
 
   try {
-    const query = new Query(selected.ignoresQuery ? '' : remainingQuery, selected.querySchemas);
-    const requester = targets.requesters.forToken(token);
-    const call = new HttpCall(
-      request,
-      response,
-      expectsContinue,
-      requester,
-      rawKey,
-      query,
-      selected.listFormat,
-    );
-    if (hasTime(query)) await resolveTimesToRevisions(call);
+    let input = parseHead(selected, request, rawKey, remainingQuery);
+    if (selected.body !== undefined) {
+      const rawBody = await readBody(request, response, selected.body.bytesMax, expectsContinue);
+      const body = selected.body.parse(rawBody, request.headers['content-type'] ?? '', input.query);
+      input = { ...input, rawBody, body };
+    }
+    const call = new HttpCall(request, response, targets.requesters.forToken(token), input);
+    if (hasTime(call.query)) await resolveTimesToRevisions(call);
     const httpResponse = await selected.handler(call, targets);
     if (httpResponse !== undefined) call.send(httpResponse);
   } catch (error) {
@@ -101,6 +100,19 @@ export async function route(
       ? new KvdError(writeRefusal.code, writeRefusal.message)
       : error;
   }
+}
+
+/** Parses all of a request but its body. @throws KvdError KVD_BAD_REQUEST */
+export function parseHead(
+  declared: TableRoute,
+  request: IncomingMessage,
+  rawKey: string,
+  rawQuery: string,
+): RequestInput {
+  const { operationId, listFormat } = declared;
+  const query = new Query(declared.ignoresQuery ? '' : rawQuery, declared.querySchemas);
+  const headers = parseHeaders(request, declared.headers);
+  return { operationId, listFormat, rawKey, query, headers, body: undefined, rawBody: NO_BODY };
 }
 
 function admissionOf(route: Route | undefined, rawQuery: string): Admission {

@@ -1,22 +1,20 @@
 /** Stores a request's `traceparent` and `tracestate` headers in the jobs that it adds. They never make it fail. */
-import type { IncomingMessage } from 'node:http';
 import {
   addsJob,
   KvdError,
   mayBeDueToTraceContext,
-  parseTraceContext,
   type Response,
+  type TraceContext,
   type TxnOperation,
   type TxnParts,
   withTraceContext,
 } from '@kvd/protocol';
 
 export function submitTraced<Command extends { readonly type: string }>(
-  { headers }: IncomingMessage,
+  trace: TraceContext | undefined,
   command: Command,
   submit: (command: Command) => Promise<Response>,
 ): Promise<Response> {
-  const trace = parseTraceContext(headers['traceparent'], headers['tracestate']);
   if (trace === undefined || command.type !== 'txn') return submit(command);
   const { success, failure } = command as Command & TxnParts;
   if (![...success, ...failure].some(addsJob)) return submit(command);

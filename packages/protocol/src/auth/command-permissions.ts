@@ -73,6 +73,7 @@ const RULES: Rules = {
   outcome: ({ session }) => [{ type: 'token' }, ...sessionPermissions(session)],
   // Each token has its own idempotency keys, so it can query only its own changes.
   'keyed-outcome': () => ANY_TOKEN,
+  'store-response': () => ANY_TOKEN,
   // Wrappers need the permissions of the command inside. `keyed` adds an idempotency key, `noted` an author and a
   // reason, and `guarded` preconditions.
   keyed: ({ command }) => [{ type: 'token' }, ...requiredPermissionsOfCommand(decodeCommand(command))],

@@ -25,9 +25,10 @@ import {
   KEY_BYTES_MAX,
   LOGIN_KEY_BYTES,
   PRINCIPAL_BYTES_MAX,
+  QUEUE_TIMERS_PER_COMMAND_MAX,
   REASON_BYTES_MAX,
   REQUEST_BYTES_MAX,
-  QUEUE_TIMERS_PER_COMMAND_MAX,
+  STORED_RESPONSE_BYTES_MAX,
   VALUE_BYTES_MAX,
 } from '../limits.js';
 import {
@@ -390,6 +391,22 @@ const TYPES: readonly (CommandType | undefined)[] = [
   defineType('forget-erasures', 'session', { origin, through: erasureIdCodec }, versionOf('erasure-guards')),
   defineType('rewind-expiry-clock', 'safe', { fromMs: uint('time') }, versionOf('expiry-clock-rewind')),
   defineType('txn', 'session', txnCodec(versionOf('conditional-append')), versionOf('conditional-append')),
+  defineType(
+    'keyed',
+    'safe',
+    {
+      idempotencyKey,
+      command: innerCommandExcept('keyed', 'asked'),
+      fingerprint: boundedBytes('fingerprint', 32),
+    },
+    versionOf('keyed-requests'),
+  ),
+  defineType(
+    'store-response',
+    'safe',
+    { text: optional(boundedText('response', STORED_RESPONSE_BYTES_MAX)) },
+    versionOf('keyed-requests'),
+  ),
 ];
 /** The type number of the newest, most expressive form of a command. */
 const newestTypeNumber = (name: Command['type']): number =>
@@ -505,6 +522,8 @@ export function typeOfNumber(number: number): CommandType | undefined {
 /** The number of the oldest form that can express the command. */
 function typeNumberOf(command: Command): number {
   if (command.type === 'open-session' && command.principal) return OPEN_SESSION_WITH_PRINCIPAL;
+  if (command.type === 'keyed' && command.fingerprint)
+    return typeNumberAt('keyed', versionOf('keyed-requests'));
   if (command.type === 'txn') return typeNumberOfTxn(command);
   if (command.type === 'lease-grant' && (command.id ?? command.leftMs) !== undefined)
     return LEASE_GRANT_WITH_ID;

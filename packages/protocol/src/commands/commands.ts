@@ -195,7 +195,18 @@ type UnguardedCommand =
   /** Queries the outcome of the write with this idempotency key. */
   | { readonly type: 'keyed-outcome'; readonly idempotencyKey: Uint8Array }
   /** Applies `command` once for all requests with this idempotency key. `command` is not itself keyed. */
-  | { readonly type: 'keyed'; readonly idempotencyKey: Uint8Array; readonly command: Uint8Array }
+  | {
+      readonly type: 'keyed';
+      readonly idempotencyKey: Uint8Array;
+      readonly command: Uint8Array;
+      /** Identifies the request instead of `command`, which may then differ between its attempts. */
+      readonly fingerprint?: Uint8Array;
+    }
+  /**
+   * Returns `text`, so that an enclosing `keyed` stores it. With null it fails with KVD_NOT_FOUND, which stores nothing, and so
+   * only asks what the key holds.
+   */
+  | { readonly type: 'store-response'; readonly text: string | null }
   /** Applies `command`, a mutation, and records the author and reason in the history. Empty means not given. */
   | {
       readonly type: 'noted';
@@ -307,6 +318,7 @@ export type CommandResult =
   | { readonly type: 'deleted'; readonly revision: Revision; readonly deleted: number }
   | { readonly type: 'session'; readonly session: SessionId }
   | { readonly type: 'done' }
+  | { readonly type: 'response'; readonly text: string }
   /** `revision` is the one that the transaction made, or the current one when it changed nothing. */
   | {
       readonly type: 'txn';

@@ -4,17 +4,18 @@
  * applying the command again (safety rule S8 in PROTOCOL.md: exactly once). This is therefore also an on-disk format,
  * and type numbers never change.
  */
-import { TXN_OPERATIONS_MAX } from '../limits.js';
+import { STORED_RESPONSE_BYTES_MAX, TXN_OPERATIONS_MAX } from '../limits.js';
 import {
   bool,
-  type Codec,
   codec,
+  type Codec,
   decodeAs,
   encodeAs,
   list,
+  str,
+  stringEnum,
   uint,
   Union,
-  stringEnum,
 } from '../msgpack/codec.js';
 import {
   hasChanged,
@@ -83,6 +84,7 @@ const plainResults = {
   // The result of a guarded command (one with preconditions, for the etcd API) that creates no revision.
   applied: [9, { revision, lease: uint('lease') }],
   erased: [10, { id: uint('erasure id'), revision, erased: uint('erased') }],
+  response: [11, { text: str('response', STORED_RESPONSE_BYTES_MAX) }],
 } as const;
 
 /** Any result but `outcome`. An `outcome` contains one of these, so results nest only one level deep. */

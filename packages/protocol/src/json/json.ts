@@ -81,6 +81,7 @@ export function resultJson(result: Exclude<CommandResult, { type: 'error' }>): J
     case 'session':
       return { session: String(result.session) };
     case 'done':
+    case 'response':
       return {};
   }
 }

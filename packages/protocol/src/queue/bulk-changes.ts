@@ -56,9 +56,13 @@ export interface QueueAccess {
 
 /**
  * Removes the jobs in one state, or all jobs, and returns their number. Jobs that are added after the call has begun
- * stay, which also makes it end while producers are active.
+ * stay, which also makes it end while producers are active. So do those that were added after `lastRevision`.
  */
-export async function clearJobs(access: QueueAccess, state: JobState | undefined): Promise<number> {
+export async function clearJobs(
+  access: QueueAccess,
+  state: JobState | undefined,
+  lastRevision = Infinity,
+): Promise<number> {
   if (state !== undefined && !REMOVAL_ORDER.includes(state))
     throw new KvdError(
       'KVD_BAD_REQUEST',
@@ -77,7 +81,8 @@ export async function clearJobs(access: QueueAccess, state: JobState | undefined
           cursor,
           limit: REMOVE_BATCH_SIZE,
         });
-        addedByRevision ??= page.revision;
+        addedByRevision ??= Math.min(page.revision, lastRevision);
+        if (addedByRevision === 0) return 0;
         const removal = {
           type: 'remove-job',
           queue: access.queue,

@@ -243,7 +243,7 @@ export class ReferenceModel {
 
   private runKeyed(command: CommandOf<'keyed'>, context: ModelCommandContext): CommandResult {
     const key = this.scopedKey(text(command.idempotencyKey), context);
-    const encodedCommand = text(command.command);
+    const encodedCommand = text(command.fingerprint ?? command.command);
     const stored = this.idempotentResults.get(key);
     if (stored !== undefined)
       return stored.command === null || stored.command === encodedCommand
@@ -311,6 +311,8 @@ export class ReferenceModel {
       }
       case 'outcome':
         return this.outcome(command.session, command.sequence);
+      case 'store-response':
+        return command.text === null ? error('KVD_NOT_FOUND') : { type: 'response', text: command.text };
       case 'keyed-outcome': {
         const unscoped = text(command.idempotencyKey);
         const key = this.scopedKey(unscoped, context);
@@ -723,7 +725,8 @@ export class ReferenceModel {
   /** Like outcome(), for a write with an idempotency key. */
   private keyedOutcome(key: string): CommandResult {
     const stored = this.idempotentResults.get(key);
-    if (stored !== undefined) return outcomeOfResult(stored.result);
+    if (stored !== undefined)
+      return outcomeOfResult(stored.result.type === 'response' ? DONE : stored.result);
     this.idempotentResults.set(key, {
       createdMs: this.clusterMs,
       command: null,

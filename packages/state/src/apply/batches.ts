@@ -43,8 +43,9 @@ export type DecodedCommand =
   | {
       readonly type: 'keyed';
       readonly idempotencyKey: Uint8Array;
-      /** The inner command, still encoded, without what may differ in a retry. */
+      /** The inner command, still encoded, without what may differ in a retry. Or the request's fingerprint. */
       readonly bytes: Uint8Array;
+      readonly requiredVersion: number;
       readonly inner: DecodedCommand;
     }
   | { readonly type: 'error'; readonly result: ErrorResult };
@@ -141,7 +142,7 @@ export function requiredVersionAt({ commands, tokens }: DecodedBatch, index: num
 }
 
 function requiredVersionOf(decoded: DecodedCommand | undefined): number {
-  if (decoded?.type === 'keyed') return requiredVersionOf(decoded.inner);
+  if (decoded?.type === 'keyed') return Math.max(decoded.requiredVersion, requiredVersionOf(decoded.inner));
   return decoded?.type === 'plain' ? decoded.requiredVersion : 0;
 }
 
@@ -183,9 +184,15 @@ export function decodeSlotCommand(bytes: Uint8Array, principal = '', reason = ''
     // The decoder limits nesting to this order: `asked`, `keyed`, `noted`, plain command.
     if (command.type === 'asked') return decodeSlotCommand(command.command);
     if (command.type === 'keyed') {
-      const { idempotencyKey, command: inner } = command;
+      const { idempotencyKey, command: inner, fingerprint } = command;
       const decoded = decodeSlotCommand(inner);
-      return { type: 'keyed', idempotencyKey, bytes: untracedBytesOf(decoded) ?? inner, inner: decoded };
+      return {
+        type: 'keyed',
+        idempotencyKey,
+        bytes: fingerprint ?? untracedBytesOf(decoded) ?? inner,
+        inner: decoded,
+        requiredVersion: fingerprint === undefined ? 0 : versionOf('keyed-requests'),
+      };
     }
     if (command.type === 'noted')
       return decodeSlotCommand(command.command, command.principal, command.reason);

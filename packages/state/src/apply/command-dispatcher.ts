@@ -103,6 +103,10 @@ export class CommandDispatcher {
         return this.exactlyOnce.outcome(command.session, command.sequence, context);
       case 'keyed-outcome':
         return this.exactlyOnce.keyedOutcome(command.idempotencyKey, context);
+      case 'store-response':
+        return command.text === null
+          ? errorResult('KVD_NOT_FOUND', 'no response is stored')
+          : { type: 'response', text: command.text };
       default:
         // Session 0 means no session, so there is no sequence number to deduplicate by.
         return command.origin.session === 0

@@ -338,6 +338,8 @@ function outcomeOf(outcome: Outcome): CommandResult {
 
 function outcomeFromStored(stored: StoredResult): CommandResult {
   if (isRedacted(stored)) return outcomeOf({ status: 'answered' });
+  // Released clients cannot decode a stored response.
+  if (stored.type === 'response') return outcomeOf({ status: 'applied', result: DONE });
   const fenced = stored.type === 'error' && stored.code === 'KVD_FENCED';
   return outcomeOf(fenced ? { status: 'never' } : { status: 'applied', result: withoutCounterKeys(stored) });
 }

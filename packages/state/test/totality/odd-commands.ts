@@ -276,6 +276,7 @@ const COMMANDS: Record<
   'complete-erasures': commandOf('complete-erasures', { through: uint }),
   outcome: commandOf('outcome', { session, sequence: positive }),
   'keyed-outcome': commandOf('keyed-outcome', { idempotencyKey }),
+  'store-response': commandOf('store-response', { text: fc.option(text(64 * 1024)) }),
   'token-create': commandOf('token-create', {
     origin,
     name: tokenName,

@@ -13,10 +13,12 @@ import {
   object,
   oneProperty,
   string,
+  tolerant,
 } from '../openapi/json-schema.js';
 import { CONSISTENCY, TIMEOUT_HEADER, WRITE_HEADERS } from '../openapi/parameters.js';
 import { OK } from '../openapi/schemas/common.js';
-import type { Routes } from '../route.js';
+import { jsonBody } from '../request-body.js';
+import { type Routes, withBody } from '../route.js';
 import { getAuth, postAuth } from '../routes/auth-routes.js';
 
 const NAME = { name: string('The name of the token.') };
@@ -44,7 +46,7 @@ const PREFIX_PERMISSION = component(
 
 /** The fields that requests and responses share. */
 const TOKEN_FIELDS = {
-  admin: boolean('Whether the token may do everything.'),
+  admin: tolerant(boolean('Whether the token may do everything.'), (value) => value === true),
   ranges: arrayOf(RANGE_PERMISSION),
   roles: arrayOf(string()),
   rate: integer('The limit on requests per second. 0: none.', 0, TOKEN_RATE_MAX),
@@ -123,16 +125,16 @@ export const AUTH_ROUTES: Routes = {
     isRateLimitedByReplica: true,
     handler: getAuth,
   },
-  'POST /v1/auth': {
+  'POST /v1/auth': withBody({
     operationId: 'changeAuth',
     tag: 'auth',
     summary: 'Manage tokens, or enable or disable authentication',
     description: 'The client generates each secret, and sends only its hash. Requires an admin token.',
     headers: WRITE_HEADERS,
-    body: json('The change.', AUTH_CHANGE),
+    body: jsonBody('The change.', AUTH_CHANGE),
     responses: OK,
     errors: { 404: 'The token does not exist.' },
     writePermissions: ADMIN,
     handler: (call, { replica }) => postAuth(call, replica.status()),
-  },
+  }),
 };

@@ -1,11 +1,12 @@
 /** Declares the routes for membership and backups. */
-import { ADMIN, BACKUP, INTERNAL_TOKEN } from '@kvd/protocol';
+import { ADMIN, BACKUP, INTERNAL_TOKEN, MEMBERS_JSON_BYTES_MAX, readMembersQuery } from '@kvd/protocol';
 import { binary, json } from '../openapi/content.js';
 import { boolean, integer, object, string } from '../openapi/json-schema.js';
-import { CONSISTENCY, REVISION_HEADER, TIMEOUT_HEADER } from '../openapi/parameters.js';
+import { CONSISTENCY, RETRY_HEADERS, REVISION_HEADER, TIMEOUT_HEADER } from '../openapi/parameters.js';
 import { MEMBERS_REPORT, MEMBERS_REQUEST } from '../openapi/schemas/members.js';
-import type { Routes } from '../route.js';
-import { serveMembers } from '../routes/member-routes.js';
+import { protocolBody } from '../request-body.js';
+import { type Routes, withBody } from '../route.js';
+import { changeMembers, listMembers } from '../routes/member-routes.js';
 
 const READER = {
   ...string('A name under which the replica retains the entries that this client still needs.'),
@@ -19,20 +20,22 @@ export const CLUSTER_ROUTES: Routes = {
     summary: 'List the members of the cluster',
     headers: TIMEOUT_HEADER,
     responses: { 200: json('The members.', MEMBERS_REPORT) },
-    handler: serveMembers,
+    handler: listMembers,
   },
-  'POST /v1/members': {
+  'POST /v1/members': withBody({
     operationId: 'changeMembers',
     tag: 'cluster',
     summary: 'Change the membership, the leader, its preferred sites or the cluster version',
     description: 'A change requires an admin token.',
-    headers: TIMEOUT_HEADER,
-    body: json('The change.', MEMBERS_REQUEST),
+    headers: RETRY_HEADERS,
+    body: protocolBody('The change.', MEMBERS_REQUEST, readMembersQuery, {
+      bytesMax: MEMBERS_JSON_BYTES_MAX,
+    }),
     responses: { 200: json('The members after the change.', MEMBERS_REPORT) },
     errors: { 409: 'The change would lose the quorum, or another change must finish first.' },
     writePermissions: ADMIN,
-    handler: serveMembers,
-  },
+    handler: changeMembers,
+  }),
   'GET /v1/snapshot': {
     operationId: 'downloadSnapshot',
     tag: 'cluster',

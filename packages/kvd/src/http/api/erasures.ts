@@ -12,7 +12,8 @@ import {
   string,
 } from '../openapi/json-schema.js';
 import { limit, TIMEOUT_HEADER, WRITE_HEADERS } from '../openapi/parameters.js';
-import type { Routes } from '../route.js';
+import { jsonBody } from '../request-body.js';
+import { type Routes, withBody } from '../route.js';
 import { listErasures, postErase } from '../routes/kv/erasure-routes.js';
 
 const TARGET = {
@@ -86,7 +87,7 @@ const ERASURE = component(
 );
 
 export const ERASURE_ROUTES: Routes = {
-  'POST /v1/erase': {
+  'POST /v1/erase': withBody({
     operationId: 'erase',
     tag: 'history',
     summary: 'Erase keys, a job or a journal entry, with all past values',
@@ -94,10 +95,10 @@ export const ERASURE_ROUTES: Routes = {
       'Requires the permission to erase. The values cannot be read from then on, and the replicas purge them from ' +
       'their files in the background. This cannot be undone.',
     headers: WRITE_HEADERS,
-    body: json('What to erase.', ERASE_REQUEST),
+    body: jsonBody('What to erase.', ERASE_REQUEST),
     responses: { 200: json('The erasure was applied, or the dry run is finished.', ERASE_RESULT) },
     handler: postErase,
-  },
+  }),
   'GET /v1/erasures': {
     operationId: 'listErasures',
     tag: 'history',

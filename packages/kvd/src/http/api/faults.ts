@@ -7,6 +7,7 @@
  * properties, and `integer(description, minimum)`. `component(name, description, schema)` defines a named schema.
  */
 import { ADMIN } from '@kvd/protocol';
+import { CHAOS_MS_MAX, PAXOS_ROLES } from '../../options/option-table.js';
 import { either, json, jsonLines } from '../openapi/content.js';
 import {
   arrayOf,
@@ -19,21 +20,26 @@ import {
   number,
   object,
   string,
+  tolerant,
 } from '../openapi/json-schema.js';
 import { OK, PAXOS_ROLE, STATUS_OK } from '../openapi/schemas/common.js';
+import { jsonBody } from '../request-body.js';
 import { OK as OK_RESPONSE } from '../respond.js';
-import type { Route, Routes } from '../route.js';
+import { type Route, type Routes, withBody } from '../route.js';
 import { chaosResponse, setChaos } from '../routes/admin-routes.js';
+import { ACTIONS, PARTITION_SECONDS_MAX } from '../routes/console/local-routes.js';
 
+const SLOW_MS_MAX = 60_000;
+const DRILL_SECONDS_MAX = 600;
 const DOWN = { down: arrayOf(PAXOS_ROLE, 'The roles that are down now.') };
 const REPLICA_IDS = arrayOf(integer(undefined, 1));
 const NOT_LOCAL = { 404: 'The replica is not part of a local cluster, or other machines can reach it.' };
 
 const CHAOS_FIELDS = {
   failRate: { ...number('The probability of a failure in each interval.'), minimum: 0, maximum: 1 },
-  intervalMs: integer('The length of the interval.', 10),
-  downMs: integer('How long a failed role stays down.', 1),
-  roles: arrayOf(PAXOS_ROLE, 'The roles that may fail.'),
+  intervalMs: integer('The length of the interval.', 10, CHAOS_MS_MAX),
+  downMs: integer('How long a failed role stays down.', 1, CHAOS_MS_MAX),
+  roles: { ...arrayOf(PAXOS_ROLE, 'The roles that may fail.'), minItems: 1, maxItems: PAXOS_ROLES.length },
 };
 const CHAOS_SETTINGS = component(
   'ChaosSettings',
@@ -64,20 +70,29 @@ const LOCAL_CLUSTER = component(
     cuts: arrayOf(object({ between: REPLICA_IDS, endsInMs: number() }), 'The network links that are cut.'),
   }),
 );
-const PROCESS_ACTIONS = ['kill', 'restart', 'pause', 'resume', 'cut-off', 'reconnect', 'wipe'];
 const LOCAL_ACTION = component(
   'LocalAction',
   'Either an action (`do`) or a `drill`.',
   closedObject(
     {},
     {
-      do: enumOf([...PROCESS_ACTIONS, 'kill-role', 'restore-role', 'slow-disk', 'cut', 'mend']),
+      do: enumOf(ACTIONS),
       replica: integer('The replica, for all actions except `cut` and `mend`.', 1),
       role: { ...PAXOS_ROLE, description: 'For `kill-role` and `restore-role`.' },
-      ms: integer('For `slow-disk`: the delay of each write to the log.'),
-      sides: arrayOf(REPLICA_IDS, 'For `cut`: the sides of the network partition.'),
-      drill: string('The name of a drill, which runs on a separate cluster.'),
-      seconds: integer('The duration of a partition (default: 30) or a drill (default: 10).', 1),
+      ms: integer('For `slow-disk`: the delay of each write to the log.', 0, SLOW_MS_MAX),
+      sides: {
+        ...arrayOf({ ...REPLICA_IDS, minItems: 1 }, 'For `cut`: the sides of the network partition.'),
+        minItems: 2,
+      },
+      drill: {
+        ...string('The name of a drill, which runs on a separate cluster.'),
+        pattern: '^[a-z0-9][a-z0-9-]*$',
+      },
+      seconds: integer(
+        'The duration of a partition (default: 30) or a drill (default: 10).',
+        1,
+        DRILL_SECONDS_MAX,
+      ),
     },
   ),
 );
@@ -91,7 +106,7 @@ const DRILL_LINE = component(
 );
 
 const CUT_OFF = { cutOff: boolean('Whether the replica is isolated from the other replicas.') };
-const SLOW_DISK = { slowDiskMs: integer('The delay of each write to the log.') };
+const SLOW_DISK = { slowDiskMs: integer('The delay of each write to the log.', 0, SLOW_MS_MAX) };
 const FAULTS = component(
   'Faults',
   'The faults that a replica injects into itself.',
@@ -104,7 +119,10 @@ const FAULT_CHANGES = component(
     {},
     {
       ...CUT_OFF,
-      cut: closedObject({ from: REPLICA_IDS, ms: integer('The time until the links heal.', 1) }),
+      cut: closedObject({
+        from: REPLICA_IDS,
+        ms: integer('The time until the links heal.', 1, PARTITION_SECONDS_MAX * 1000),
+      }),
       mend: { ...boolean('Heal all cut links.'), const: true },
       ...SLOW_DISK,
       kill: PAXOS_ROLE,
@@ -112,6 +130,9 @@ const FAULT_CHANGES = component(
     },
   ),
 );
+
+/** Some languages encode an empty map as `[]`. */
+const emptyArrayAsObject = (body: unknown): unknown => (Array.isArray(body) && body.length === 0 ? {} : body);
 
 /** Whether this replica belongs to a development cluster that only this machine can reach. */
 const isLocal: Route['isAvailable'] = (response, { local }) => local?.isAvailableFor(response) ?? false;
@@ -126,18 +147,18 @@ export const FAULT_ROUTES: Routes = {
     ignoresQuery: true,
     handler: (_, { chaos, replica }) => chaosResponse(chaos, replica.status()),
   },
-  'PUT /v1/chaos': {
+  'PUT /v1/chaos': withBody({
     operationId: 'setChaos',
     tag: 'debugging',
     summary: 'Make roles of the replica fail at random',
-    body: json('The settings to change.', CHAOS_SETTINGS),
+    body: jsonBody('The settings to change.', tolerant(CHAOS_SETTINGS, emptyArrayAsObject)),
     responses: { 200: json('The new settings.', CHAOS_STATUS) },
     requiredPermissions: ADMIN,
-    handler: async (call, { chaos, replica }) => {
-      await setChaos(chaos, call);
+    handler: ({ body }, { chaos, replica }) => {
+      setChaos(chaos, body);
       return chaosResponse(chaos, replica.status());
     },
-  },
+  }),
   'POST /v1/chaos/campaign': {
     operationId: 'startElection',
     tag: 'debugging',
@@ -161,11 +182,11 @@ export const FAULT_ROUTES: Routes = {
     ignoresQuery: true,
     handler: (_, { local }) => local?.show(),
   },
-  'POST /v1/local': {
+  'POST /v1/local': withBody({
     operationId: 'runLocalAction',
     tag: 'debugging',
     summary: 'Inject a fault into the local cluster, or run a drill',
-    body: json('The action.', LOCAL_ACTION),
+    body: jsonBody('The action.', LOCAL_ACTION),
     responses: {
       200: either(
         json('The action is complete.', STATUS_OK),
@@ -177,7 +198,7 @@ export const FAULT_ROUTES: Routes = {
     isAvailable: isLocal,
     ignoresQuery: true,
     handler: (call, { local }) => local?.runAction(call),
-  },
+  }),
   'GET /v1/local/faults': {
     operationId: 'getLocalFaults',
     tag: 'debugging',
@@ -189,16 +210,16 @@ export const FAULT_ROUTES: Routes = {
     ignoresQuery: true,
     handler: (_, { local }) => local?.showFaults(),
   },
-  'PUT /v1/local/faults': {
+  'PUT /v1/local/faults': withBody({
     operationId: 'setLocalFaults',
     tag: 'debugging',
     summary: 'Set the faults of a replica in a local cluster',
-    body: json('The faults to change.', FAULT_CHANGES),
+    body: jsonBody('The faults to change.', tolerant(FAULT_CHANGES, emptyArrayAsObject)),
     responses: { 200: json('The new faults.', FAULTS) },
     errors: NOT_LOCAL,
     requiredPermissions: ADMIN,
     isAvailable: isLocal,
     ignoresQuery: true,
-    handler: (call, { local }) => local?.setFaults(call),
-  },
+    handler: (call, { local }) => local?.setFaults(call.body),
+  }),
 };

@@ -12,6 +12,7 @@ import {
   integer,
   object,
   string,
+  tolerant,
 } from '../openapi/json-schema.js';
 import {
   CONSISTENCY,
@@ -23,7 +24,8 @@ import {
   WRITE_HEADERS,
 } from '../openapi/parameters.js';
 import { EVENT, EVENT_DETAILS, EVENT_TYPE, leaseId, OK, WRITE_REVISION } from '../openapi/schemas/common.js';
-import type { Routes } from '../route.js';
+import { jsonBody } from '../request-body.js';
+import { type Routes, withBody } from '../route.js';
 import { getHistory, postCompact } from '../routes/kv/history-routes.js';
 import { restore } from '../routes/kv/restore-routes.js';
 
@@ -69,11 +71,14 @@ const RESTORE_REQUEST = component(
       ...bytes('prefix', 'Restore all keys with this prefix.'),
       revision: integer('Restore the state at this revision.', 1),
       at: dateTime('Restore the state at this time.'),
-      plan: boolean('A dry run: only list what would change.'),
+      plan: tolerant(boolean('A dry run: only list what would change.'), (value) => value ?? false),
       ifUnchangedSince: integer(
         'Only if no key has changed since this revision. Required with an `Idempotency-Key`.',
       ),
-      parts: boolean('Allow several transactions if the restore is too large for one.'),
+      parts: tolerant(
+        boolean('Allow several transactions if the restore is too large for one.'),
+        (value) => value ?? false,
+      ),
     },
   ),
 );
@@ -130,7 +135,13 @@ export const HISTORY_ROUTES: Routes = {
       from_revision: integer('Start at this revision. Default: only changes from now on.', 1),
       previous: boolean('Include the previous entry in each event.'),
     },
-    headers: { 'Last-Event-ID': integer('Continue after this revision. Overrides `from_revision`.') },
+    headers: {
+      'Last-Event-ID': integer(
+        'Continue after this revision. Overrides `from_revision`.',
+        0,
+        Number.MAX_SAFE_INTEGER - 1,
+      ),
+    },
     responses: {
       200: {
         ...eventStream('An endless stream of events.', { anyOf: [EVENT, WATCH_PROGRESS, ERROR] }),
@@ -176,14 +187,14 @@ export const HISTORY_ROUTES: Routes = {
     jsonList: { name: 'RevisionList' },
     handler: getHistory,
   },
-  'POST /v1/restore': {
+  'POST /v1/restore': withBody({
     operationId: 'restoreKeys',
     tag: 'history',
     summary: 'Restore keys to an earlier state',
     description:
       'Keys that were created later are deleted. The restore is one transaction, unless `parts` is set.',
     headers: WRITE_HEADERS,
-    body: json('What to restore.', RESTORE_REQUEST),
+    body: jsonBody('What to restore.', RESTORE_REQUEST),
     responses: {
       200: {
         ...either(
@@ -212,16 +223,16 @@ export const HISTORY_ROUTES: Routes = {
       },
     },
     handler: restore,
-  },
-  'POST /v1/compact': {
+  }),
+  'POST /v1/compact': withBody({
     operationId: 'compactHistory',
     tag: 'history',
     summary: 'Compact the history, or set its retention',
     description: 'Requires an admin token.',
     headers: WRITE_HEADERS,
-    body: json('What to retain.', COMPACT_REQUEST),
+    body: jsonBody('What to retain.', COMPACT_REQUEST),
     responses: OK,
     writePermissions: ADMIN,
     handler: postCompact,
-  },
+  }),
 };

@@ -1,11 +1,12 @@
 /** Declares the routes for journals. */
 import { VALUE_BYTES_MAX, journalPermission } from '@kvd/protocol';
-import { binary, json, jsonLines } from '../openapi/content.js';
+import { json, jsonLines } from '../openapi/content.js';
 import { boolean, component, dateTime, integer, object, string } from '../openapi/json-schema.js';
 import { CONSISTENCY, limit, REVISION_HEADER, TIMEOUT_HEADER, WRITE_HEADERS } from '../openapi/parameters.js';
 import { VALUE } from '../openapi/schemas/common.js';
 import { percentDecode } from '../query.js';
-import type { Routes } from '../route.js';
+import { binaryBody } from '../request-body.js';
+import { type Routes, withBody } from '../route.js';
 import { appendEntry, listJournals, readEntries } from '../routes/journal-routes.js';
 
 const NAME = { journal: string('The name of the journal.') };
@@ -54,17 +55,17 @@ export const JOURNAL_ROUTES: Routes = {
     jsonList: { name: 'JournalList' },
     handler: listJournals,
   },
-  'POST /v1/journals/{journal}': {
+  'POST /v1/journals/{journal}': withBody({
     operationId: 'appendToJournal',
     tag: 'journals',
     summary: 'Append an entry to a journal',
     pathParameters: NAME,
     headers: WRITE_HEADERS,
-    body: { ...binary(`The entry, at most ${VALUE_BYTES_MAX} bytes.`), required: false },
+    body: binaryBody('The entry', VALUE_BYTES_MAX),
     responses: { 200: json('The entry is appended.', APPEND_RESULT) },
     writePermissions: (name) => [journalPermission('write', percentDecode(name).toString())],
     handler: appendEntry,
-  },
+  }),
   'GET /v1/journals/{journal}': {
     operationId: 'readJournal',
     tag: 'journals',

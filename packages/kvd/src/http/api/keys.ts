@@ -26,7 +26,8 @@ import {
   WRITE_REVISION,
 } from '../openapi/schemas/common.js';
 import { percentDecode } from '../query.js';
-import type { Routes } from '../route.js';
+import { binaryBody } from '../request-body.js';
+import { type Routes, withBody } from '../route.js';
 import { deleteKey, deletePrefix, getKey, putKey } from '../routes/kv/kv-routes.js';
 
 const KEY_IN_PATH = {
@@ -76,7 +77,7 @@ export const KEY_ROUTES: Routes = {
     errors: { 404: 'The key does not exist.', ...COMPACTED, 413: 'The key is too long.' },
     handler: getKey,
   },
-  'PUT /v1/kv/{key}': {
+  'PUT /v1/kv/{key}': withBody({
     operationId: 'putKey',
     tag: 'keys',
     summary: 'Store a value',
@@ -92,12 +93,12 @@ export const KEY_ROUTES: Routes = {
       expires_ms: PUT_EXPIRY.expiresMs,
     },
     headers: WRITE_HEADERS,
-    body: { ...binary(`The value, at most ${VALUE_BYTES_MAX} bytes.`), required: false },
+    body: binaryBody('The value', VALUE_BYTES_MAX),
     responses: { 200: json('The value is stored.', PUT_RESULT) },
     errors: { 404: 'The lease does not exist.', ...CONDITION_FALSE },
     writePermissions: mayWriteKey,
     handler: putKey,
-  },
+  }),
   'DELETE /v1/kv/{key}': {
     operationId: 'deleteKey',
     tag: 'keys',

@@ -4,7 +4,8 @@ import { json, jsonLines } from '../openapi/content.js';
 import { arrayOf, boolean, closedObject, component, integer, object } from '../openapi/json-schema.js';
 import { CONSISTENCY, REVISION_HEADER, TIMEOUT_HEADER, WRITE_HEADERS } from '../openapi/parameters.js';
 import { KEY, leaseId } from '../openapi/schemas/common.js';
-import type { Routes } from '../route.js';
+import { jsonBody } from '../request-body.js';
+import { type Routes, withBody } from '../route.js';
 import { grantLease, keepLeaseAlive, listLeases, revokeLease, showLease } from '../routes/lease-routes.js';
 import { DELETE_RESULT } from './keys.js';
 
@@ -31,17 +32,17 @@ const LEASE_STATUS = component(
 );
 
 export const LEASE_ROUTES: Routes = {
-  'POST /v1/leases': {
+  'POST /v1/leases': withBody({
     operationId: 'grantLease',
     tag: 'leases',
     summary: 'Grant a lease',
     headers: WRITE_HEADERS,
-    body: json('The lease.', LEASE_REQUEST),
+    body: jsonBody('The lease.', LEASE_REQUEST),
     responses: { 200: json('The new lease.', LEASE) },
     errors: { 409: 'A lease with this id exists.' },
     writePermissions: ANY_TOKEN,
     handler: grantLease,
-  },
+  }),
   'GET /v1/leases': {
     operationId: 'listLeases',
     tag: 'leases',

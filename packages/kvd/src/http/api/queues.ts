@@ -18,15 +18,15 @@ import {
   JOB_FIELDS,
   JOB_IN_PATH,
   JOB_STATE,
-  jobBody,
   jobParameters,
   QUEUE_IN_PATH,
 } from '../openapi/schemas/job.js';
-import type { Routes } from '../route.js';
+import { jobBody } from '../request-body.js';
+import { type Routes, withBody } from '../route.js';
 import { getJobHistory } from '../routes/queues/job-history.js';
 import { ENQUEUE_PARAMETERS } from '../routes/queues/job-options.js';
 import { listQueues } from '../routes/queues/list-queues.js';
-import { onQueue } from '../routes/queues/queue-call.js';
+import { onQueue, onQueueOnce } from '../routes/queues/queue-call.js';
 import {
   addJob,
   clearQueue,
@@ -89,7 +89,7 @@ export const QUEUE_ROUTES: Routes = {
     jsonList: { name: 'QueueList' },
     handler: listQueues,
   },
-  'POST /v1/queues/{queue}': {
+  'POST /v1/queues/{queue}': withBody({
     operationId: 'addJob',
     tag: 'queues',
     summary: 'Add a job',
@@ -100,7 +100,7 @@ export const QUEUE_ROUTES: Routes = {
     responses: { 200: json('The job is in the queue.', ADDED_JOB) },
     writePermissions: ANY_WRITE,
     handler: onQueue(addJob),
-  },
+  }),
   'GET /v1/queues/{queue}': {
     operationId: 'listJobs',
     tag: 'queues',
@@ -174,10 +174,10 @@ export const QUEUE_ROUTES: Routes = {
     tag: 'queues',
     summary: 'Retry all failed jobs of a queue',
     pathParameters: QUEUE_IN_PATH,
-    headers: TIMEOUT_HEADER,
+    headers: WRITE_HEADERS,
     responses: { 200: json('The jobs are waiting again.', RETRY_RESULT) },
     writePermissions: ANY_WRITE,
-    handler: onQueue(retryAll),
+    handler: onQueueOnce(retryAll),
   },
   'POST /v1/queues/{queue}/clear': {
     operationId: 'clearQueue',
@@ -186,7 +186,7 @@ export const QUEUE_ROUTES: Routes = {
     description: 'Unfinished jobs are canceled. Jobs that are added during the request stay.',
     pathParameters: QUEUE_IN_PATH,
     query: { state: { ...JOB_STATE, description: 'Only jobs in this state.' } },
-    headers: TIMEOUT_HEADER,
+    headers: WRITE_HEADERS,
     responses: {
       200: json(
         'The jobs are removed.',
@@ -198,7 +198,7 @@ export const QUEUE_ROUTES: Routes = {
       ),
     },
     writePermissions: ANY_WRITE,
-    handler: onQueue(clearQueue),
+    handler: onQueueOnce(clearQueue),
   },
   'POST /v1/queues/{queue}/pause': {
     operationId: 'pauseQueue',

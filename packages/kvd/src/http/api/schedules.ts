@@ -3,8 +3,9 @@ import { ANY_WRITE, JOB_DELAY_MS_MAX } from '@kvd/protocol';
 import { json } from '../openapi/content.js';
 import { anyJson, arrayOf, component, integer, nullable, object, string } from '../openapi/json-schema.js';
 import { CONSISTENCY, TIMEOUT_HEADER, WRITE_HEADERS } from '../openapi/parameters.js';
-import { ID_RESULT, jobBody, jobParameters, QUEUE_IN_PATH } from '../openapi/schemas/job.js';
-import type { Routes } from '../route.js';
+import { ID_RESULT, jobParameters, QUEUE_IN_PATH } from '../openapi/schemas/job.js';
+import { jobBody } from '../request-body.js';
+import { type Routes, withBody } from '../route.js';
 import { SCHEDULE_PARAMETERS } from '../routes/queues/job-options.js';
 import { onQueue } from '../routes/queues/queue-call.js';
 import { deleteSchedule, listSchedules, putSchedule } from '../routes/queues/queue-routes.js';
@@ -33,7 +34,7 @@ const SCHEDULE = component(
 );
 
 export const SCHEDULE_ROUTES: Routes = {
-  'PUT /v1/schedules/{queue}/{id}': {
+  'PUT /v1/schedules/{queue}/{id}': withBody({
     operationId: 'putSchedule',
     tag: 'schedules',
     summary: 'Create or update a schedule',
@@ -45,7 +46,7 @@ export const SCHEDULE_ROUTES: Routes = {
     responses: { 200: json('The schedule is stored.', ID_RESULT) },
     writePermissions: ANY_WRITE,
     handler: onQueue(putSchedule),
-  },
+  }),
   'GET /v1/schedules/{queue}': {
     operationId: 'listSchedules',
     tag: 'schedules',

@@ -11,6 +11,7 @@ import {
   object,
   string,
 } from '../openapi/json-schema.js';
+import { TIMEOUT_HEADER } from '../openapi/parameters.js';
 import { SLOT } from '../openapi/schemas/slot.js';
 import { jsonResponse } from '../respond.js';
 import type { Routes } from '../route.js';
@@ -90,6 +91,7 @@ export const TRACING_ROUTES: Routes = {
       key: string('The slot that last changed this key.'),
       operation: string('The slot of the write with this operation id.'),
     },
+    headers: TIMEOUT_HEADER,
     responses: { 200: jsonLines('One line per slot, oldest first.', SLOT) },
     errors: { 404: 'The key, revision or operation is not known.' },
     requiredPermissions: ADMIN,

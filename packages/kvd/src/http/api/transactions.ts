@@ -1,4 +1,5 @@
 /** Declares the routes for transactions and the outcomes of writes. */
+import { readTxnJson } from '@kvd/protocol';
 import { json } from '../openapi/content.js';
 import { ERROR } from '../openapi/errors.js';
 import {
@@ -14,7 +15,8 @@ import {
 import { TIMEOUT_HEADER, TRACE_HEADERS, WRITE_HEADERS } from '../openapi/parameters.js';
 import { leaseId, WRITE_REVISION } from '../openapi/schemas/common.js';
 import { OPERATION_RESULTS, TRANSACTION } from '../openapi/schemas/transaction.js';
-import type { Routes } from '../route.js';
+import { jsonBody, protocolBody, TXN_FORMAT } from '../request-body.js';
+import { type Routes, withBody } from '../route.js';
 import { postOutcome, postTxn } from '../routes/kv/txn-routes.js';
 
 const TXN_FIELDS = {
@@ -65,24 +67,29 @@ const OUTCOME = component(
 );
 
 export const TRANSACTION_ROUTES: Routes = {
-  'POST /v1/txn': {
+  'POST /v1/txn': withBody({
     operationId: 'runTransaction',
     tag: 'transactions',
     summary: 'Run a transaction',
     headers: { ...WRITE_HEADERS, ...TRACE_HEADERS },
-    body: json('The transaction. It must have at least one operation.', TRANSACTION),
+    body: protocolBody(
+      'The transaction. It must have at least one operation.',
+      TRANSACTION,
+      readTxnJson,
+      TXN_FORMAT,
+    ),
     responses: { 200: json('One of the two branches ran.', TXN_RESULT) },
     errors: { 404: 'A lease does not exist.', 409: 'The value to add to is not an integer.' },
     handler: postTxn,
-  },
-  'POST /v1/outcome': {
+  }),
+  'POST /v1/outcome': withBody({
     operationId: 'resolveOutcome',
     tag: 'transactions',
     summary: 'Find out whether a write was applied',
     description: 'A write that has not been applied yet is canceled, so the answer is final.',
     headers: TIMEOUT_HEADER,
-    body: json('The write.', OUTCOME_REQUEST),
+    body: jsonBody('The write.', OUTCOME_REQUEST),
     responses: { 200: json('The outcome of the write.', OUTCOME) },
     handler: postOutcome,
-  },
+  }),
 };

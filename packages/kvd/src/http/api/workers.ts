@@ -2,7 +2,7 @@
 import { ANY_WRITE, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, TIMEOUT_MS_MAX } from '@kvd/protocol';
 import { json } from '../openapi/content.js';
 import { arrayOf, boolean, component, integer, number, object, string } from '../openapi/json-schema.js';
-import { TIMEOUT_HEADER } from '../openapi/parameters.js';
+import { RETRY_HEADERS, TIMEOUT_HEADER } from '../openapi/parameters.js';
 import {
   CANCEL_REQUESTED,
   ID_RESULT,
@@ -11,18 +11,20 @@ import {
   JOB_FIELDS,
   JOB_IN_PATH,
   JOB_STATE,
-  jobBody,
   QUEUE_IN_PATH,
   UNREAD_SIGNALS,
 } from '../openapi/schemas/job.js';
-import type { Routes } from '../route.js';
-import { onQueue } from '../routes/queues/queue-call.js';
+import { jobBody } from '../request-body.js';
+import { type Routes, withBody } from '../route.js';
+import { onQueue, onQueueOnce } from '../routes/queues/queue-call.js';
 import {
+  endedResponse,
   failJob,
   finishJob,
   keepJobAlive,
   releaseJob,
   setJobProgress,
+  storedResponse,
   storeJobStep,
   takeJob,
 } from '../routes/queues/worker-routes.js';
@@ -70,7 +72,7 @@ export const CLAIMED = {
   tag: 'workers',
   pathParameters: JOB_IN_PATH,
   requiredQuery: CLAIM,
-  headers: TIMEOUT_HEADER,
+  headers: RETRY_HEADERS,
   writePermissions: ANY_WRITE,
   errors: { 409: 'The worker has lost the job: its claim expired, or the job was canceled.' },
 } as const;
@@ -90,12 +92,13 @@ export const WORKER_ROUTES: Routes = {
       ),
       history: boolean('Include the `history` of the job.'),
     },
-    headers: TIMEOUT_HEADER,
+    headers: RETRY_HEADERS,
     responses: { 200: json('The job.', CLAIMED_JOB), 204: { description: 'No job is available.' } },
+    errors: { 409: 'The request is a repetition, and the claim that it returned has ended.' },
     writePermissions: ANY_WRITE,
     handler: onQueue(takeJob),
   },
-  'POST /v1/queues/{queue}/{id}/finish': {
+  'POST /v1/queues/{queue}/{id}/finish': withBody({
     ...CLAIMED,
     operationId: 'finishJob',
     summary: 'Finish a job',
@@ -105,19 +108,19 @@ export const WORKER_ROUTES: Routes = {
     errors: {
       409: `${CLAIMED.errors[409]} Or, with the code KVD_CONDITION_FALSE, the job has unread signals and keeps running.`,
     },
-    handler: onQueue(finishJob),
-  },
-  'POST /v1/queues/{queue}/{id}/fail': {
+    handler: onQueueOnce(finishJob, endedResponse),
+  }),
+  'POST /v1/queues/{queue}/{id}/fail': withBody({
     ...CLAIMED,
     operationId: 'failJob',
     summary: 'Fail the current attempt',
     query: { permanent: boolean('Fail the job without further attempts.') },
-    body: jobBody('The error.'),
+    body: jobBody('The error.', () => true),
     responses: {
       200: json('The job will be retried, or has failed if this was its last attempt.', ENDED_ATTEMPT),
     },
-    handler: onQueue(failJob),
-  },
+    handler: onQueueOnce(failJob, endedResponse),
+  }),
   'POST /v1/queues/{queue}/{id}/release': {
     ...CLAIMED,
     operationId: 'releaseJob',
@@ -126,25 +129,26 @@ export const WORKER_ROUTES: Routes = {
       delay_ms: { ...number('The job does not start again for this many ms. Default: 0.'), minimum: 0 },
     },
     responses: { 200: json('The job is waiting or delayed.', ENDED_ATTEMPT) },
-    handler: onQueue(releaseJob),
+    handler: onQueueOnce(releaseJob, endedResponse),
   },
   'POST /v1/queues/{queue}/{id}/keep-alive': {
     ...CLAIMED,
     operationId: 'keepJobAlive',
     summary: 'Renew the claim on a job',
+    headers: TIMEOUT_HEADER,
     responses: { 200: json('The claim has its full TTL again.', RENEWED_CLAIM) },
     errors: { ...CLAIMED.errors, 404: 'The lease of the claim has just expired.' },
     handler: onQueue(keepJobAlive),
   },
-  'POST /v1/queues/{queue}/{id}/progress': {
+  'POST /v1/queues/{queue}/{id}/progress': withBody({
     ...CLAIMED,
     operationId: 'setJobProgress',
     summary: 'Report the progress of a job',
     body: jobBody('The progress.'),
     responses: { 200: json('The progress is stored.', ID_RESULT) },
-    handler: onQueue(setJobProgress),
-  },
-  'POST /v1/queues/{queue}/{id}/step': {
+    handler: onQueueOnce(setJobProgress, storedResponse),
+  }),
+  'POST /v1/queues/{queue}/{id}/step': withBody({
     ...CLAIMED,
     operationId: 'storeJobStep',
     summary: 'Store the result of a step',
@@ -152,8 +156,8 @@ export const WORKER_ROUTES: Routes = {
       'Later attempts receive the result with the job. The first result stored under a name is kept.',
     requiredQuery: { ...CLAIM, name: string('The name of the step.') },
     query: { failed: boolean('The step has failed, and the body is its error.'), ...AFTER },
-    body: jobBody('The result of the step.'),
+    body: jobBody('The result of the step.', (query) => query.flag('failed')),
     responses: { 200: json('The step is stored.', ID_RESULT) },
-    handler: onQueue(storeJobStep),
-  },
+    handler: onQueueOnce(storeJobStep, storedResponse),
+  }),
 };

@@ -1,5 +1,5 @@
 /** Declares the routes that run and control workflows. */
-import { ANY_WRITE, JOB_DELAY_MS_MAX, TXN_OPERATIONS_MAX } from '@kvd/protocol';
+import { ANY_WRITE, JOB_DELAY_MS_MAX, readOperationsJson, TXN_OPERATIONS_MAX } from '@kvd/protocol';
 import { json } from '../openapi/content.js';
 import {
   arrayOf,
@@ -12,16 +12,10 @@ import {
   string,
 } from '../openapi/json-schema.js';
 import { CONSISTENCY, TIMEOUT_HEADER, TRACE_HEADERS, WRITE_HEADERS } from '../openapi/parameters.js';
-import {
-  ID_RESULT,
-  JOB_IN_PATH,
-  JOB_WAIT,
-  jobBody,
-  jobParameters,
-  QUEUE_IN_PATH,
-} from '../openapi/schemas/job.js';
+import { ID_RESULT, JOB_IN_PATH, JOB_WAIT, jobParameters, QUEUE_IN_PATH } from '../openapi/schemas/job.js';
 import { OPERATION, OPERATION_RESULTS } from '../openapi/schemas/transaction.js';
-import type { Routes } from '../route.js';
+import { jobBody, protocolBody, TXN_FORMAT } from '../request-body.js';
+import { type Routes, withBody } from '../route.js';
 import {
   getConcurrency,
   requestCancel,
@@ -30,13 +24,17 @@ import {
   signalJob,
 } from '../routes/queues/control-routes.js';
 import { CHILD_PARAMETERS } from '../routes/queues/job-options.js';
-import { onQueue } from '../routes/queues/queue-call.js';
+import { onQueue, onQueueOnce } from '../routes/queues/queue-call.js';
+import { endedResponse } from '../routes/queues/worker-routes.js';
 import {
   addJobWait,
   callChildJob,
   suspendJob,
+  transactedResponse,
   transactJobStep,
+  waitResponse,
   withdrawJobWait,
+  withdrawnResponse,
 } from '../routes/queues/workflow-routes.js';
 import { AFTER, CLAIM, CLAIMED, ENDED_ATTEMPT } from './workers.js';
 
@@ -73,7 +71,7 @@ const WAIT_NAME = { name: string('The name of the wait, which is unique within t
 const WAIT_RESPONSE = { 200: json('The wait. If it has no `outcome` yet, suspend the job.', JOB_WAIT) };
 
 export const WORKFLOW_ROUTES: Routes = {
-  'POST /v1/queues/{queue}/{id}/signal': {
+  'POST /v1/queues/{queue}/{id}/signal': withBody({
     operationId: 'signalJob',
     tag: 'queues',
     summary: 'Send a signal to a job',
@@ -85,7 +83,7 @@ export const WORKFLOW_ROUTES: Routes = {
     errors: { 404: 'The job does not exist, or is done.' },
     writePermissions: ANY_WRITE,
     handler: onQueue(signalJob),
-  },
+  }),
   'POST /v1/queues/{queue}/{id}/request-cancel': {
     operationId: 'requestJobCancel',
     tag: 'queues',
@@ -133,7 +131,7 @@ export const WORKFLOW_ROUTES: Routes = {
     responses: { 200: json('The limits.', CONCURRENCY) },
     handler: onQueue(getConcurrency),
   },
-  'POST /v1/queues/{queue}/{id}/transact': {
+  'POST /v1/queues/{queue}/{id}/transact': withBody({
     ...CLAIMED,
     operationId: 'transactJobStep',
     headers: { ...CLAIMED.headers, ...TRACE_HEADERS },
@@ -141,11 +139,16 @@ export const WORKFLOW_ROUTES: Routes = {
     description: 'The operations are applied exactly once, however often the request or the job is repeated.',
     requiredQuery: { ...CLAIM, name: string('The name of the step.') },
     query: AFTER,
-    body: json('The operations.', { ...arrayOf(OPERATION), maxItems: TXN_OPERATIONS_MAX - 1 }),
+    body: protocolBody(
+      'The operations.',
+      { ...arrayOf(OPERATION), maxItems: TXN_OPERATIONS_MAX - 1 },
+      (operations) => readOperationsJson(operations, 'operations'),
+      TXN_FORMAT,
+    ),
     responses: { 200: json('The step is stored.', TRANSACTED_STEP) },
     errors: { 409: `${CLAIMED.errors[409]} Or an operation failed, and nothing was changed.` },
-    handler: onQueue(transactJobStep),
-  },
+    handler: onQueueOnce(transactJobStep, transactedResponse),
+  }),
   'POST /v1/queues/{queue}/{id}/wait': {
     ...CLAIMED,
     operationId: 'addJobWait',
@@ -161,9 +164,9 @@ export const WORKFLOW_ROUTES: Routes = {
       },
     },
     responses: WAIT_RESPONSE,
-    handler: onQueue(addJobWait),
+    handler: onQueueOnce(addJobWait, waitResponse),
   },
-  'POST /v1/queues/{queue}/{id}/call': {
+  'POST /v1/queues/{queue}/{id}/call': withBody({
     ...CLAIMED,
     operationId: 'callChildJob',
     headers: { ...CLAIMED.headers, ...TRACE_HEADERS },
@@ -173,8 +176,8 @@ export const WORKFLOW_ROUTES: Routes = {
     query: jobParameters(CHILD_PARAMETERS),
     body: jobBody('The data of the child job.'),
     responses: WAIT_RESPONSE,
-    handler: onQueue(callChildJob),
-  },
+    handler: onQueueOnce(callChildJob, waitResponse),
+  }),
   'POST /v1/queues/{queue}/{id}/withdraw-wait': {
     ...CLAIMED,
     operationId: 'withdrawJobWait',
@@ -182,7 +185,7 @@ export const WORKFLOW_ROUTES: Routes = {
     description: 'If the wait has received a signal, the job can receive that signal again.',
     requiredQuery: { ...CLAIM, ...WAIT_NAME },
     responses: { 200: json('Whether the wait was withdrawn.', WITHDRAWN_WAIT) },
-    handler: onQueue(withdrawJobWait),
+    handler: onQueueOnce(withdrawJobWait, withdrawnResponse),
   },
   'POST /v1/queues/{queue}/{id}/suspend': {
     ...CLAIMED,
@@ -192,6 +195,6 @@ export const WORKFLOW_ROUTES: Routes = {
     responses: {
       200: json('The job is `suspended`, or `waiting` if a wait has already ended.', ENDED_ATTEMPT),
     },
-    handler: onQueue(suspendJob),
+    handler: onQueueOnce(suspendJob, endedResponse),
   },
 };

@@ -70,7 +70,7 @@ function operationObject(route: TableRoute): object {
       ...parameterObjects('query', route.query, false),
       ...parameterObjects('header', route.headers, false),
     ],
-    ...(body !== undefined && { requestBody: { required: true, ...body } }),
+    ...(body !== undefined && { requestBody: { required: true, ...body.openApi } }),
     responses: { ...route.responses, ...errorResponsesOf(route) },
   };
 }

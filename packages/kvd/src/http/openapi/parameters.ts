@@ -44,14 +44,17 @@ export const TIMEOUT_HEADER: Properties = {
   'Kvd-Timeout-Ms': integer('How long the replica keeps trying, in ms. Default: 5000.', 1, TIMEOUT_MS_MAX),
 };
 
-/** The headers that prepareMutation() reads. */
-export const WRITE_HEADERS: Properties = {
+export const RETRY_HEADERS: Properties = {
   ...TIMEOUT_HEADER,
   'Idempotency-Key': {
     ...string('Makes the write safe to retry: a repeated request returns the first result.'),
     minLength: 1,
     maxLength: IDEMPOTENCY_KEY_BYTES_MAX,
   },
+};
+
+export const WRITE_HEADERS: Properties = {
+  ...RETRY_HEADERS,
   'Kvd-Principal': {
     ...string('The author of the change, for the history.'),
     maxLength: PRINCIPAL_BYTES_MAX,

@@ -8,13 +8,10 @@
 import type { Repair } from '@kvd/data-directory';
 import type { ReplicaStatus } from '@kvd/replica';
 import type { DuplicateIncarnationReport } from '@kvd/transport';
-import { integerIn, type TlsStatus } from '@kvd/host';
+import type { TlsStatus } from '@kvd/host';
 import type { Chaos } from '../../faults/chaos.js';
 import type { Fields } from '../../log/fields.js';
-import { CHAOS_MS_MAX, PAXOS_ROLES } from '../../options/option-table.js';
-import { type HttpCall, validateBody } from '../call.js';
 import { httpErrorResponse, type HttpResponse, jsonResponse, OK } from '../respond.js';
-import * as v from 'valibot';
 
 /** The daemon's information about itself. Most fields appear in GET /v1/status under these names. */
 export interface DaemonInfo {
@@ -55,15 +52,6 @@ export interface DaemonInfo {
 
 /** A smaller offset is ordinary clock drift, and is not reported. */
 const REPORTED_CLOCK_OFFSET_MS_MIN = 500;
-
-const CHAOS_SETTINGS = v.strictObject({
-  failRate: v.exactOptional(v.pipe(v.number(), v.minValue(0), v.maxValue(1))),
-  intervalMs: v.exactOptional(integerIn(10, CHAOS_MS_MAX)),
-  downMs: v.exactOptional(integerIn(1, CHAOS_MS_MAX)),
-  roles: v.exactOptional(
-    v.pipe(v.array(v.picklist(PAXOS_ROLES)), v.minLength(1), v.maxLength(PAXOS_ROLES.length)),
-  ),
-});
 
 /**
  * Builds the response of GET /v1/status. `reachable` is always true here. Tools that query many replicas add rows with
@@ -181,8 +169,7 @@ export function chaosResponse(chaos: Chaos, status: ReplicaStatus): HttpResponse
 }
 
 /** PUT /v1/chaos. Omitted settings are left unchanged. */
-export async function setChaos(chaos: Chaos, call: HttpCall): Promise<void> {
-  const hint = ` (the settings are ${Object.keys(CHAOS_SETTINGS.entries).join(', ')})`;
-  const settings = { ...chaos.settings, ...validateBody(CHAOS_SETTINGS, await call.json(), hint) };
+export function setChaos(chaos: Chaos, changes: Partial<Chaos['settings']>): void {
+  const settings = { ...chaos.settings, ...changes };
   chaos.configure({ ...settings, roles: [...new Set(settings.roles)] });
 }

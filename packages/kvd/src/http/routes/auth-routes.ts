@@ -31,11 +31,9 @@ import {
   type AuthReport,
   bytesField,
   type Grant,
-  JsonObject,
   type ExtendedPermissions,
   prefixEnd,
   type QuotaUpdate,
-  readArray,
   rejectField,
   type ReportedToken,
   type PermissionsUpdate,
@@ -49,13 +47,39 @@ import {
 import type { ReplicaStatus } from '@kvd/replica';
 import { insecureMembers, insecureMembersMessage } from '../../auth/insecure-members.js';
 import type { HttpCall } from '../call.js';
+import { type BytesField, bytesOf } from '../check-json.js';
 import { type Mutation, prepareMutation } from '../mutations.js';
 import { badRequest } from '../query.js';
 import { type HttpResponse, jsonResponse } from '../respond.js';
 
+interface TokenSecret {
+  readonly name: string;
+  readonly id: TokenId;
+}
+
+interface RangePermission extends BytesField<'from' | 'to'> {
+  readonly access: TokenRangeGrant['access'];
+}
+
+interface TokenSettings
+  extends Partial<Record<'read' | 'write' | 'erase' | 'roles', readonly string[]>>,
+    Partial<Record<'ends' | 'rate' | keyof QuotaUpdate, number>> {
+  readonly name: string;
+  readonly admin?: boolean;
+  readonly ranges?: readonly RangePermission[];
+}
+
+/** It has exactly one field. */
+interface AuthChange {
+  readonly enable?: TokenSecret;
+  readonly disable?: boolean;
+  readonly create?: TokenSecret & TokenSettings;
+  readonly update?: TokenSettings;
+  readonly rotate?: TokenSecret;
+  readonly revoke?: string;
+}
+
 const PERMISSION_FIELDS = ['admin', 'read', 'write', 'erase', 'ranges', 'roles'];
-const QUOTA_FIELDS = ['maxKeys', 'maxBytes', 'rateBytes'];
-const TOKEN_FIELDS = [...PERMISSION_FIELDS, 'ends', 'rate', ...QUOTA_FIELDS].join(', ');
 
 export async function getAuth(call: HttpCall): Promise<HttpResponse> {
   const { query } = call;
@@ -65,14 +89,11 @@ export async function getAuth(call: HttpCall): Promise<HttpResponse> {
 }
 
 export async function postAuth(
-  call: HttpCall,
+  call: HttpCall<AuthChange>,
   { members, needsToken }: Pick<ReplicaStatus, 'members' | 'needsToken'>,
 ): Promise<HttpResponse> {
   const mutate = prepareMutation(call);
-  const body = new JsonObject(await call.json(), 'request', '');
-  const mutation = readAuthMutation(body);
-  // end() rejects any field that has not been read. Its argument lists the valid fields for the error message.
-  body.end('one of enable, disable, create, update, rotate, revoke');
+  const mutation = mutationOf(call.body);
   // Authentication protects nothing while a member on another machine accepts connections without TLS, so each member
   // is contacted before it is enabled. If it is already enabled (`needsToken`), the state machine rejects the request
   // anyway. The check is then skipped, so that an unauthenticated client cannot make this replica open connections.
@@ -82,132 +103,73 @@ export async function postAuth(
   return mutate(mutation);
 }
 
-function readAuthMutation(body: JsonObject): Mutation {
-  if (body.has('enable')) return { type: 'auth-enable', ...readNameAndId(body, 'enable') };
-  if (body.has('rotate')) return { type: 'token-rotate', ...readNameAndId(body, 'rotate') };
-  if (body.has('create')) return readTokenCreate(new JsonObject(body.take('create'), 'create'));
-  if (body.has('update')) return readTokenUpdate(new JsonObject(body.take('update'), 'update'));
-  if (body.has('revoke')) return { type: 'token-revoke', name: readString(body, 'revoke') };
-  if (body.take('disable') === true) return { type: 'auth-disable' };
-  return rejectField('request', 'must contain one of enable, disable, create, update, rotate, revoke');
+function mutationOf({ enable, disable, create, update, rotate, revoke }: AuthChange): Mutation {
+  if (enable !== undefined) return { type: 'auth-enable', name: enable.name, token: enable.id };
+  if (rotate !== undefined) return { type: 'token-rotate', name: rotate.name, token: rotate.id };
+  if (create !== undefined) return creationOf(create);
+  if (update !== undefined) return updateOf(update);
+  if (revoke !== undefined) return { type: 'token-revoke', name: revoke };
+  if (disable === true) return { type: 'auth-disable' };
+  throw new Error('the schema has accepted a request without a change');
 }
 
-function readNameAndId(body: JsonObject, field: string): { readonly name: string; readonly token: TokenId } {
-  const fields = new JsonObject(body.take(field), field);
-  const nameAndId = { name: readString(fields, 'name'), token: readId(fields) };
-  fields.end('name, id');
-  return nameAndId;
-}
-
-function readTokenCreate(fields: JsonObject): Mutation {
-  const { endsMs, rate, ...rights } = readPermissions(fields);
-  const rangesAndRoles = readRangesAndRoles(fields);
-  const mutation: Mutation = {
+function creationOf(token: TokenSecret & TokenSettings): Mutation {
+  const { name, id, ends = 0, rate = 0 } = token;
+  const rights = { ...rightsOf(token, 'create'), endsMs: ends, rate };
+  return {
     type: 'token-create',
-    name: readString(fields, 'name'),
-    token: readId(fields),
-    rights: { ...rights, endsMs: endsMs ?? 0, rate: rate ?? 0 },
-    ...rangesAndRoles,
-    ...readQuota(fields),
-  };
-  fields.end(`name, id, ${TOKEN_FIELDS}`);
-  return mutation;
-}
-
-function readTokenUpdate(fields: JsonObject): Mutation {
-  const hasPermissions = PERMISSION_FIELDS.some((field) => fields.has(field));
-  const name = readString(fields, 'name');
-  const rights = readPermissions(fields);
-  const optionalFields = { ...readRangesAndRoles(fields), ...readQuota(fields) };
-  fields.end(`name, ${TOKEN_FIELDS}`);
-  const { endsMs, rate } = rights;
-  // `token-update` replaces the permissions. `token-limit` keeps them, and is for a request that has a rate or quota
-  // but no permission fields.
-  if (hasPermissions || (rate === null && optionalFields.quota === undefined))
-    return { type: 'token-update', name, rights, ...optionalFields };
-  return {
-    type: 'token-limit',
     name,
-    limits: { endsMs, rate },
-    quota: optionalFields.quota ?? UNCHANGED_QUOTA,
+    token: id,
+    rights,
+    ...rangesAndRolesOf(token, 'create'),
+    ...quotaOf(token),
   };
 }
 
-/** Reads the command's field `rights`: the admin flag, prefix permissions, expiration time and rate limit. */
-function readPermissions(fields: JsonObject): PermissionsUpdate {
-  const readPrefixGrants = (access: Grant['access']): Grant[] =>
-    readPrefixes(fields, access).map((prefix) => ({ access, prefix }));
-  return {
-    admin: fields.take('admin') === true,
-    grants: [...readPrefixGrants('read'), ...readPrefixGrants('write')],
-    endsMs: readOptionalInteger(fields, 'ends'),
-    rate: readOptionalInteger(fields, 'rate'),
-  };
+/** `token-update` replaces the permissions. `token-limit` keeps them, and is for a request that has only limits. */
+function updateOf(token: TokenSettings): Mutation {
+  const { name, ends = null, rate = null } = token;
+  const limits = { endsMs: ends, rate };
+  const { quota } = quotaOf(token);
+  if ((rate !== null || quota !== undefined) && !PERMISSION_FIELDS.some((field) => field in token))
+    return { type: 'token-limit', name, limits, quota: quota ?? UNCHANGED_QUOTA };
+  const rights = { ...rightsOf(token, 'update'), ...limits };
+  return { type: 'token-update', name, rights, ...rangesAndRolesOf(token, 'update'), ...quotaOf(token) };
 }
 
-function readPrefixes(fields: JsonObject, name: string): Uint8Array[] {
-  // Each is wrapped in an object only to reuse JsonObject's parsing of byte strings.
-  return readOptionalList(fields, name, (prefix, path) => new JsonObject({ prefix }, path).bytes('prefix'));
+function rightsOf(token: TokenSettings, path: string): Pick<PermissionsUpdate, 'admin' | 'grants'> {
+  const grantsOf = (access: Grant['access']): Grant[] =>
+    prefixesOf(token, access, path).map((prefix) => ({ access, prefix }));
+  return { admin: token.admin ?? false, grants: [...grantsOf('read'), ...grantsOf('write')] };
 }
 
-/** Reads the command's field `quota`. Omitted if no quota is given, because older members do not support it. */
-function readQuota(fields: JsonObject): { readonly quota?: QuotaUpdate } {
-  const [maxKeys = null, maxBytes = null, rateBytes = null] = QUOTA_FIELDS.map((name) =>
-    readOptionalInteger(fields, name),
-  );
+function prefixesOf(token: TokenSettings, access: 'read' | 'write' | 'erase', path: string): Uint8Array[] {
+  return (token[access] ?? []).map((prefix, i) => bytesOf({ prefix }, 'prefix', `${path}.${access}[${i}]`));
+}
+
+/** The field is omitted if no quota is given, because older members do not support it. */
+function quotaOf(token: TokenSettings): { readonly quota?: QuotaUpdate } {
+  const { maxKeys = null, maxBytes = null, rateBytes = null } = token;
   return (maxKeys ?? maxBytes ?? rateBytes) === null ? {} : { quota: { maxKeys, maxBytes, rateBytes } };
 }
 
-function readOptionalInteger(fields: JsonObject, name: string): number | null {
-  return fields.has(name) ? fields.nonNegativeInteger(name) : null;
-}
-
-/**
- * Reads the command's field `more`: range permissions and roles. Omitted if there are none, because older members do
- * not support them.
- */
-function readRangesAndRoles(fields: JsonObject): { readonly more?: ExtendedPermissions } {
+/** The field is omitted if there are none, because older members do not support them. */
+function rangesAndRolesOf(token: TokenSettings, path: string): { readonly more?: ExtendedPermissions } {
+  const { roles = [] } = token;
   const ranges = [
-    ...readOptionalList(fields, 'ranges', (range, path) => readRange(new JsonObject(range, path))),
-    ...readPrefixes(fields, 'erase').map(
+    ...(token.ranges ?? []).map((range, i) => rangeGrantOf(range, `${path}.ranges[${i}]`)),
+    ...prefixesOf(token, 'erase', path).map(
       (from): TokenRangeGrant => ({ access: 'erase', from, to: prefixEnd(from) }),
     ),
   ];
-  const roles = readOptionalList(fields, 'roles', asString);
   return ranges.length + roles.length === 0 ? {} : { more: { ranges, roles } };
 }
 
-function readRange(fields: JsonObject): TokenRangeGrant {
-  const access = fields.take('access');
-  if (access !== 'read' && access !== 'write' && access !== 'write-only' && access !== 'erase')
-    return rejectField(fields.pathOf('access'), 'must be read, write, write-only or erase');
-  const [from, to] = [fields.bytes('from'), fields.bytes('to')];
-  fields.end('access, from, to');
+function rangeGrantOf(range: RangePermission, path: string): TokenRangeGrant {
+  const [from, to] = [bytesOf(range, 'from', path), bytesOf(range, 'to', path)];
   if (to.length > 0 && Buffer.compare(from, to) >= 0)
-    return rejectField(fields.pathOf('to'), "must be greater than from, or '' for no upper bound");
-  return { access, from, to };
-}
-
-/** An omitted list is empty. */
-function readOptionalList<T>(
-  fields: JsonObject,
-  name: string,
-  read: (item: unknown, path: string) => T,
-): T[] {
-  return fields.has(name) ? readArray(fields.take(name), fields.pathOf(name), read) : [];
-}
-
-function readString(fields: JsonObject, name: string): string {
-  return asString(fields.take(name), fields.pathOf(name));
-}
-
-function asString(text: unknown, path: string): string {
-  return typeof text === 'string' ? text : rejectField(path, 'must be a string');
-}
-
-function readId(fields: JsonObject): TokenId {
-  const id = readString(fields, 'id');
-  return /^[0-9a-f]{32}$/.test(id) ? id : rejectField(fields.pathOf('id'), 'must be 32 hex digits');
+    rejectField(`${path}.to`, "must be greater than from, or '' for no upper bound");
+  return { access: range.access, from, to };
 }
 
 /** @param list whether the report lists all tokens, or describes only the requesting one */

@@ -17,7 +17,6 @@ import {
   type JournalRequest,
   type JournalsPage,
   readJournalAcrossGap,
-  VALUE_BYTES_MAX,
 } from '@kvd/protocol';
 import type { HttpCall } from '../call.js';
 import { type LineSource, sendJsonLines } from '../json-lines.js';
@@ -39,10 +38,10 @@ interface JournalReadParams {
 }
 
 /** POST /v1/journals/NAME: the body is the entry. */
-export async function appendEntry(call: HttpCall): Promise<HttpResponse> {
+export async function appendEntry(call: HttpCall<Buffer>): Promise<HttpResponse> {
   const journal = nameOf(call.rawKey);
   const mutate = prepareMutation(call);
-  const value = await call.body(VALUE_BYTES_MAX);
+  const value = call.body;
   const success = [{ type: 'append', journal, value }] as const;
   return mutate({ type: 'txn', compares: [], success, failure: [] }, (result) => {
     const [appendResult] = result.type === 'txn' ? result.results : [];

@@ -1,13 +1,5 @@
 /** Serves /v1/leases: grants, renews, shows, lists and revokes leases. */
-import {
-  type JsonObject,
-  KvdError,
-  type LeaseId,
-  leaseJson,
-  type LeasesPage,
-  parseLease,
-  rejectField,
-} from '@kvd/protocol';
+import { KvdError, type LeaseId, leaseJson, type LeasesPage } from '@kvd/protocol';
 import type { HttpCall } from '../call.js';
 import { sendJsonLines } from '../json-lines.js';
 import { prepareMutation, sendIdempotent } from '../mutations.js';
@@ -19,22 +11,15 @@ const WITH_KEYS = true;
 const WITHOUT_KEYS = false;
 
 /** POST /v1/leases {"ttlMs":N}, with "lease":"ID" to choose the id. */
-export async function grantLease(call: HttpCall): Promise<HttpResponse> {
-  const mutate = prepareMutation(call);
-  const fields = await call.fields();
-  const ttlMs = fields.nonNegativeInteger('ttlMs');
-  const id = fields.has('lease') ? readLeaseId(fields) : undefined;
-  // Rejects any other field of the body. The argument lists the valid ones, for the error message.
-  fields.end('ttlMs, lease');
-  return mutate({ type: 'lease-grant', ttlMs, ...(id !== undefined && { id }) });
-}
-
-/** The id is limited to 2^53 - 1, because the HTTP API identifies the lease by that number from then on. */
-function readLeaseId(fields: JsonObject): bigint {
-  const value = fields.take('lease');
-  const lease = typeof value === 'string' ? parseLease(value) : null;
-  if (lease === null) return rejectField('lease', 'must be an integer from 1 to 2^53 - 1, as a string');
-  return BigInt(lease);
+export function grantLease(
+  call: HttpCall<{ readonly ttlMs: number; readonly lease?: string }>,
+): Promise<HttpResponse> {
+  const { ttlMs, lease } = call.body;
+  return prepareMutation(call)({
+    type: 'lease-grant',
+    ttlMs,
+    ...(lease !== undefined && { id: BigInt(leaseOf(lease)) }),
+  });
 }
 
 /** GET /v1/leases: one line per lease, without its keys. */

@@ -3,7 +3,7 @@ import { EXPIRES_MS_MAX, KEY_TTL_MS_MAX } from '@kvd/protocol';
 import { bytes, component, enumOf, integer, object, type Schema, string } from '../json-schema.js';
 import { json } from '../content.js';
 
-export function leaseId(description: string): Schema {
+export function leaseId(description: string): Schema<string> {
   return { ...string(description), pattern: '^[1-9][0-9]*$' };
 }
 

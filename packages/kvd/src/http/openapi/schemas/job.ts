@@ -13,7 +13,6 @@ import {
   type Schema,
   string,
 } from '../json-schema.js';
-import { type Body, json } from '../content.js';
 
 export const QUEUE_IN_PATH = { queue: string('The name of the queue.') };
 export const JOB_IN_PATH = { ...QUEUE_IN_PATH, id: string('The id of the job.') };
@@ -35,12 +34,6 @@ export function jobParameters(parameters: OptionByParameter): Record<string, Sch
   return Object.fromEntries(
     Object.entries(parameters).map(([name, option]) => [name, schemaOfOption(JOB_OPTIONS[option])]),
   );
-}
-
-/** A request body that QueueCall.body() reads. */
-export function jobBody(description: string): Body {
-  const body = json(`${description} Plain text is taken as a string.`, anyJson('Any JSON value.'));
-  return { ...body, required: false };
 }
 
 export const JOB_STATE = component('JobState', 'The state of a job.', enumOf(LISTED_STATES));

@@ -8,72 +8,62 @@
  */
 import type { ServerResponse } from 'node:http';
 import { createInterface } from 'node:readline';
-import { KvdError } from '@kvd/protocol';
+import { KvdError, rejectField } from '@kvd/protocol';
 import type { PeerMesh } from '@kvd/transport';
-import { integerIn } from '@kvd/host';
 import type { Chaos } from '../../../faults/chaos.js';
 import type { LinkFaults } from '../../../faults/link-faults.js';
 import type { LocalCluster } from '../../../faults/local-cluster.js';
 import type { SlowLog } from '../../../faults/slow-log.js';
 import type { Fields } from '../../../log/fields.js';
-import { PAXOS_ROLES } from '../../../options/option-table.js';
-import { type HttpCall, validateBody } from '../../call.js';
+import type { HttpCall } from '../../call.js';
 import { isThirdPartyRequest } from '../../origin-check.js';
 import { COMMON_HEADERS, type HttpResponse, jsonResponse, OK } from '../../respond.js';
-import * as v from 'valibot';
 
-const SLOW_MS_MAX = 60_000;
 /** How long a drill (a scripted failure scenario, `kvctl drill run`) injects its faults by default. */
 const DRILL_SECONDS = 10;
-const DRILL_SECONDS_MAX = 600;
 /** A drill loads the machine so heavily that two at once would distort each other's results. */
 const DRILLS_MAX = 1;
 
-// Valibot schemas of the body fields. `replica` is a replica id, and a `side` is one side of a partition.
-const replica = integerIn(1);
-const role = v.picklist(PAXOS_ROLES);
-const slowMs = integerIn(0, SLOW_MS_MAX);
 /** Network partitions heal automatically after this time, unless the request specifies another. */
 const PARTITION_SECONDS = 30;
-const PARTITION_SECONDS_MAX = 300;
-const seconds = integerIn(1, PARTITION_SECONDS_MAX);
-const side = v.pipe(v.array(replica), v.minLength(1));
-const PROCESS_ACTIONS = ['kill', 'restart', 'pause', 'resume', 'cut-off', 'reconnect', 'wipe'] as const;
+export const PARTITION_SECONDS_MAX = 300;
 
-/**
- * The body of POST /v1/local. `cut-off` isolates one replica, `cut` partitions the cluster into `sides`, and `mend`
- * heals such a partition.
- */
-const ACTION = v.variant('do', [
-  v.strictObject({ do: v.picklist(PROCESS_ACTIONS), replica }),
-  v.strictObject({ do: v.picklist(['kill-role', 'restore-role']), replica, role }),
-  v.strictObject({ do: v.literal('slow-disk'), replica, ms: slowMs }),
-  v.strictObject({
-    do: v.literal('cut'),
-    sides: v.pipe(v.array(side), v.minLength(2)),
-    seconds: v.optional(seconds, PARTITION_SECONDS),
-  }),
-  v.strictObject({ do: v.literal('mend') }),
-]);
-const DRILL = v.strictObject({
-  drill: v.pipe(v.string(), v.regex(/^[a-z0-9][a-z0-9-]*$/)),
-  seconds: v.optional(integerIn(1, DRILL_SECONDS_MAX), DRILL_SECONDS),
-});
-/** The body of PUT /v1/local/faults. Omitted faults are left unchanged. */
-const FAULTS = v.partial(
-  v.strictObject({
-    /** If true, the replica is isolated from the other replicas. Clients can still reach it. */
-    cutOff: v.boolean(),
-    /** Cuts the network links to these replicas. The links heal automatically. */
-    cut: v.strictObject({ from: v.array(replica), ms: integerIn(1, PARTITION_SECONDS_MAX * 1000) }),
-    /** Heals all links cut with `cut` ahead of time. */
-    mend: v.literal(true),
-    /** The latency added to each log write. */
-    slowDiskMs: slowMs,
-    kill: role,
-    restore: role,
-  }),
-);
+/** The fields of each action. `cut-off` isolates one replica, `cut` partitions the cluster, and `mend` heals that. */
+const FIELDS_BY_ACTION = {
+  kill: ['replica'],
+  restart: ['replica'],
+  pause: ['replica'],
+  resume: ['replica'],
+  'cut-off': ['replica'],
+  reconnect: ['replica'],
+  wipe: ['replica'],
+  'kill-role': ['replica', 'role'],
+  'restore-role': ['replica', 'role'],
+  'slow-disk': ['replica', 'ms'],
+  cut: ['sides', 'seconds'],
+  mend: [],
+} as const;
+type Action = keyof typeof FIELDS_BY_ACTION;
+export const ACTIONS = Object.keys(FIELDS_BY_ACTION) as readonly Action[];
+
+/** The other fields are only passed on to kvctl. */
+interface ActionRequest {
+  readonly do?: Action;
+  readonly replica?: number;
+  readonly drill?: string;
+  readonly seconds?: number;
+}
+
+type PaxosRole = Parameters<Chaos['kill']>[0];
+
+interface FaultChanges {
+  readonly cutOff?: boolean;
+  readonly cut?: { readonly from: readonly number[]; readonly ms: number };
+  readonly mend?: boolean;
+  readonly slowDiskMs?: number;
+  readonly kill?: PaxosRole;
+  readonly restore?: PaxosRole;
+}
 
 /** These actions may terminate this replica, so the response is sent first. */
 const TERMINATING_ACTIONS: ReadonlySet<string> = new Set(['kill', 'restart', 'pause', 'wipe']);
@@ -118,9 +108,8 @@ export class LocalRoutes {
   }
 
   /** Sets the faults that the replica injects into itself, for `kvctl cluster`. */
-  async setFaults(call: HttpCall): Promise<HttpResponse> {
+  setFaults({ cutOff, cut, mend, slowDiskMs, kill, restore }: FaultChanges): HttpResponse {
     const { mesh, linkFaults, slowLog, chaos } = this.ports;
-    const { cutOff, cut, mend, slowDiskMs, kill, restore } = validateBody(FAULTS, await call.json());
     if (cutOff !== undefined) mesh.isIsolated = cutOff;
     if (mend !== undefined) linkFaults.heal();
     if (cut !== undefined) linkFaults.cut(cut.from, cut.ms);
@@ -141,21 +130,22 @@ export class LocalRoutes {
   }
 
   /** POST /v1/local. */
-  async runAction(call: HttpCall): Promise<HttpResponse | void> {
-    const { request, response } = call;
-    const body = await call.json();
-    if (typeof body === 'object' && body !== null && 'drill' in body)
-      return this.#runDrill(response, validateBody(DRILL, body));
-    const action = validateBody(ACTION, body);
+  async runAction({ request, response, body }: HttpCall<ActionRequest>): Promise<HttpResponse | void> {
+    if (body.drill !== undefined) {
+      const drill = { seconds: DRILL_SECONDS, ...body };
+      requireExactly(drill, ['drill', 'seconds']);
+      return this.#runDrill(response, body.drill, drill.seconds);
+    }
+    if (body.do === undefined) rejectField('do', 'is missing');
+    const action = body.do === 'cut' ? { seconds: PARTITION_SECONDS, ...body } : body;
+    requireExactly(action, ['do', ...FIELDS_BY_ACTION[body.do]]);
+    if ((action.seconds ?? 0) > PARTITION_SECONDS_MAX)
+      rejectField('seconds', `must be at most ${PARTITION_SECONDS_MAX}`);
     // kvctl gets the client's credentials for the requests that it makes to the replicas.
     const { authorization } = request.headers;
     const command: Fields = { ...action, ...(authorization !== undefined && { authorization }) };
 
-    if (
-      'replica' in action &&
-      action.replica === this.ports.replicaId &&
-      TERMINATING_ACTIONS.has(action.do)
-    ) {
+    if (action.replica === this.ports.replicaId && TERMINATING_ACTIONS.has(body.do)) {
       // The action terminates this replica, so respond first and pass it to kvctl afterward. A failure can then only be
       // logged.
       response.once('close', () => void this.ports.cluster.request(command).catch(() => undefined));
@@ -169,7 +159,7 @@ export class LocalRoutes {
    * Runs a drill and streams JSON lines: {"progress":…} for each message, then {"verdict":…,"report":…}. The drill is
    * killed when the client disconnects.
    */
-  #runDrill(response: ServerResponse, { drill: name, seconds }: v.InferOutput<typeof DRILL>): void {
+  #runDrill(response: ServerResponse, name: string, seconds: number): void {
     if (this.#drills.size >= DRILLS_MAX)
       throw new KvdError('KVD_OVERLOADED', 'another drill is running: wait until it has finished');
     const drill = this.ports.cluster.run('drill', 'run', name, '--duration', String(seconds));
@@ -194,6 +184,13 @@ export class LocalRoutes {
       response.end();
     });
   }
+}
+
+function requireExactly(action: ActionRequest, fields: readonly string[]): void {
+  const missing = fields.find((name) => !(name in action));
+  if (missing !== undefined) rejectField(missing, 'is missing');
+  const extra = Object.keys(action).find((name) => !fields.includes(name));
+  if (extra !== undefined) rejectField(extra, 'does not apply to this action');
 }
 
 /** Extracts the message from a line of kvctl output. Errors are JSON; everything else is plain text. */

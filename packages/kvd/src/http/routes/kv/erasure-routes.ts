@@ -28,6 +28,7 @@ import type { ReplicaApi } from '@kvd/replica';
 import { DELETE_RANGE_KEYS_MAX } from '@kvd/state';
 import type { RequesterCache } from '../../../requests/requester-cache.js';
 import { expectResponse, type HttpCall } from '../../call.js';
+import { fieldsOf } from '../../check-json.js';
 import { sendJsonLines } from '../../json-lines.js';
 import {
   prepareMutation,
@@ -45,14 +46,13 @@ interface ErasureRouteTargets {
   readonly requesters: Pick<RequesterCache, 'forToken'>;
 }
 
-export async function postErase(call: HttpCall, targets: ErasureRouteTargets): Promise<HttpResponse> {
-  const fields = await call.fields();
-  const target = readErasureTarget(fields);
-  const reason = fields.has('reason') ? fields.take('reason') : '';
-  if (typeof reason !== 'string' || !reason.isWellFormed()) rejectField('reason', 'must be a string');
-  const isDryRun = fields.has('dry_run') ? fields.take('dry_run') : false;
-  if (typeof isDryRun !== 'boolean') rejectField('dry_run', 'must be true or false');
-  fields.end('key, prefix, queue and job, journal and index, reason, dry_run');
+export async function postErase(
+  call: HttpCall<{ readonly reason?: string; readonly dry_run?: boolean }>,
+  targets: ErasureRouteTargets,
+): Promise<HttpResponse> {
+  const { reason = '', dry_run: isDryRun = false } = call.body;
+  const target = readErasureTarget(fieldsOf(call.body));
+  if (!reason.isWellFormed()) rejectField('reason', 'is not valid Unicode');
   const reasonOf = (headerReason: string): string => {
     if (reason !== '' && headerReason !== '') rejectField('reason', 'cannot be combined with Kvd-Reason');
     return reason || headerReason;

@@ -9,6 +9,7 @@ import {
   type HistoryBackRequest,
   type HistoryPage,
   type HistoryRequest,
+  rejectField,
   type Revision,
   type RevisionEvents,
   revisionJson,
@@ -16,6 +17,7 @@ import {
 import { compactedError } from '@kvd/state';
 import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
+import { once } from '../../keyed-request.js';
 import { continuedAt } from '../../query.js';
 import { prepareMutation, sendIdempotent } from '../../mutations.js';
 import type { HttpResponse } from '../../respond.js';
@@ -100,17 +102,15 @@ async function* linesOf(
  * With {"revision":N}, compacts the history up to that revision now. With {"keepRevisions":N,"keepMs":M}, sets the
  * retention policy.
  */
-export async function postCompact(call: HttpCall): Promise<HttpResponse> {
+export function postCompact(
+  call: HttpCall<Partial<Record<'revision' | 'keepRevisions' | 'keepMs', number>>>,
+): Promise<HttpResponse> {
   const mutate = prepareMutation(call);
-  const expectedFields = 'revision, or keepRevisions and keepMs';
-  const fields = await call.fields();
-  if (!fields.has('keepRevisions') && !fields.has('keepMs')) {
-    const revision = fields.nonNegativeInteger('revision');
-    fields.end(expectedFields);
-    return sendIdempotent(call, { type: 'compact', revision });
-  }
-  const integerOrZero = (name: string): number => (fields.has(name) ? fields.nonNegativeInteger(name) : 0);
-  const retention = { keepRevisions: integerOrZero('keepRevisions'), keepMs: integerOrZero('keepMs') };
-  fields.end(expectedFields);
-  return mutate({ type: 'set-retention', ...retention });
+  const { revision, ...retention } = call.body;
+  const hasRetention = Object.keys(retention).length > 0;
+  if (revision === undefined && hasRetention)
+    return mutate({ type: 'set-retention', keepRevisions: 0, keepMs: 0, ...retention });
+  if (revision === undefined) rejectField('revision', 'is missing');
+  if (hasRetention) rejectField('revision', 'cannot be combined with keepRevisions or keepMs');
+  return once(call, () => sendIdempotent(call, { type: 'compact', revision }));
 }

@@ -14,11 +14,10 @@ import {
   resultJson,
   type Revision,
   type TxnOperation,
-  VALUE_BYTES_MAX,
 } from '@kvd/protocol';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { type Mutation, prepareMutation, type SuccessResult } from '../../mutations.js';
-import { badRequest, idempotencyKeyOf, percentDecode, type Query } from '../../query.js';
+import { badRequest, percentDecode, type Query } from '../../query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 import { scanOf } from './scan-routes.js';
 
@@ -34,7 +33,7 @@ function decodeKey(rawKey: string): Uint8Array {
 }
 
 /** PUT /v1/kv/KEY, or /v1/kv?key=KEY: [?lease=ID | keep_lease | ttl_ms=N | expires_ms=T][&if_absent | if_revision=N]. */
-export async function putKey(call: HttpCall): Promise<HttpResponse> {
+export async function putKey(call: HttpCall<Buffer>): Promise<HttpResponse> {
   const key = decodeKey(call.rawKey);
   const { query } = call;
   const expectedModRevision = readExpectedModRevision(query);
@@ -44,9 +43,8 @@ export async function putKey(call: HttpCall): Promise<HttpResponse> {
   const expiry = readExpiry(query);
   if (expiry !== null && (keepLease || lease !== 0))
     throw badRequest('ttl_ms and expires_ms cannot be combined with lease or keep_lease');
-  // Validates the request's headers, and returns the function that submits the write and builds the response.
   const mutate = prepareMutation(call);
-  const value = await call.body(VALUE_BYTES_MAX);
+  const value = call.body;
   if (expectedModRevision === null && lease === 0 && !keepLease && expiry === null)
     return mutate({ type: 'put', key, value });
   const put = { type: 'put', key, value, lease, ...(keepLease && { keepLease }), ...expiry } as const;
@@ -90,7 +88,7 @@ export async function deletePrefix(call: HttpCall): Promise<HttpResponse> {
       ? httpErrorResponse('KVD_TOO_LARGE', TOO_MANY_KEYS)
       : response;
   }
-  if (idempotencyKeyOf(call.request) !== undefined) {
+  if (call.headers.idempotencyKey !== undefined) {
     // A retry would delete the next batch of keys.
     throw badRequest('a DELETE with a limit cannot have an Idempotency-Key: repeat it until "more" is false');
   }

@@ -14,7 +14,6 @@ import {
   type ErrorCode,
   type HistoryPage,
   type HistoryPosition,
-  type JsonObject,
   emptyRestoreCounts,
   erasedPastFinder,
   expiredKeyFinder,
@@ -34,6 +33,7 @@ import {
   supports,
 } from '@kvd/protocol';
 import { type HttpCall, expectResponse } from '../../call.js';
+import { type BytesField, bytesOf } from '../../check-json.js';
 import { ListSummary, sendJsonLines } from '../../json-lines.js';
 import {
   prepareMutation,
@@ -42,9 +42,13 @@ import {
   type SuccessResult,
 } from '../../mutations.js';
 import { revisionAt } from './point-in-time.js';
-import { badRequest, idempotencyKeyOf, type KeyRange } from '../../query.js';
+import { badRequest, type KeyRange } from '../../query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse, OK } from '../../respond.js';
 import { firstPage, followPages, scanOf } from './scan-routes.js';
+
+interface RestoreRequest extends BytesField<'key' | 'prefix'>, Partial<Omit<RestoreParams, 'range'>> {
+  readonly at?: string;
+}
 
 interface RestoreParams {
   readonly range: KeyRange;
@@ -57,7 +61,7 @@ interface RestoreParams {
   readonly parts: boolean;
 }
 
-export async function restore(call: HttpCall): Promise<HttpResponse | void> {
+export async function restore(call: HttpCall<RestoreRequest>): Promise<HttpResponse | void> {
   const params = await readParams(call);
   if (call.listFormat === 'object' && !params.plan)
     throw badRequest(
@@ -69,35 +73,25 @@ export async function restore(call: HttpCall): Promise<HttpResponse | void> {
     : applyRestore(call, params, baseRevision, scanBoth());
 }
 
-async function readParams(call: HttpCall): Promise<RestoreParams> {
-  const fields = await call.fields();
-  // take() reads a field. end() below rejects all fields that were not read.
-  const flag = (name: string): boolean => {
-    const value = fields.take(name) ?? false;
-    return typeof value === 'boolean' ? value : rejectField(name, 'must be true or false');
-  };
-  const range = rangeOf(fields);
-  const at = fields.has('at') ? fields.take('at') : undefined;
-  if (at !== undefined && (typeof at !== 'string' || fields.has('revision')))
-    rejectField('at', 'must be a time such as 2026-01-31T12:00:00Z, and cannot be combined with revision');
-  const revision =
-    typeof at === 'string' ? await revisionAt(call, at) : fields.nonNegativeInteger('revision');
-  if (revision === 0) rejectField('revision', 'must be 1 or more');
-  const ifUnchangedSince = fields.has('ifUnchangedSince') ? fields.nonNegativeInteger('ifUnchangedSince') : 0;
-  const params = { range, revision, ifUnchangedSince, plan: flag('plan'), parts: flag('parts') };
-  fields.end('key or prefix, revision or at, ifUnchangedSince, plan, parts');
-  return params;
+async function readParams(call: HttpCall<RestoreRequest>): Promise<RestoreParams> {
+  const { body } = call;
+  const { at, ifUnchangedSince = 0, plan = false, parts = false } = body;
+  const range = rangeOf(body);
+  if (at !== undefined && body.revision !== undefined) rejectField('at', 'cannot be combined with revision');
+  const revision = at === undefined ? body.revision : await revisionAt(call, at);
+  if (revision === undefined) rejectField('revision', 'is missing');
+  if (revision === 0) rejectField('at', 'nothing had been stored yet');
+  return { range, revision, ifUnchangedSince, plan, parts };
 }
 
-function rangeOf(fields: JsonObject): KeyRange {
-  if (fields.hasBytes('key') && fields.hasBytes('prefix'))
-    rejectField('key', 'cannot be combined with prefix');
-  if (!fields.hasBytes('key')) {
-    const prefix = fields.bytes('prefix');
+function rangeOf(body: RestoreRequest): KeyRange {
+  if ((body.key ?? body.keyBase64) === undefined) {
+    const prefix = bytesOf(body, 'prefix');
     return { from: prefix, to: prefixEnd(prefix) };
   }
-  const key = fields.bytes('key');
-  fields.validate('key', () => checkKey(key));
+  if ((body.prefix ?? body.prefixBase64) !== undefined) rejectField('key', 'cannot be combined with prefix');
+  const key = bytesOf(body, 'key');
+  checkKey(key);
   return rangeOfKey(key);
 }
 
@@ -176,7 +170,7 @@ async function* keysChangedAfter(
   baseRevision: Revision,
   isOwnKey: () => Promise<boolean>,
 ): AsyncGenerator<Uint8Array, void, void> {
-  const idempotencyKey = idempotencyKeyOf(call.request);
+  const idempotencyKey = call.headers.idempotencyKey;
   const keys: Uint8Array[] = [];
   for (let start: HistoryPosition | null = { revision: baseRevision + 1, index: 0 }; start !== null; ) {
     const page: HistoryPage = await call.read('history', { type: 'history', ...range, start, limit: 0 });
@@ -214,11 +208,11 @@ async function applyRestore(
 ): Promise<HttpResponse> {
   const { range, revision: targetRevision, parts, ifUnchangedSince } = params;
   // Without ifUnchangedSince, a retry would compute a different plan, and therefore a different transaction.
-  if (idempotencyKeyOf(call.request) !== undefined && (parts || ifUnchangedSince === 0))
+  if (call.headers.idempotencyKey !== undefined && (parts || ifUnchangedSince === 0))
     throw badRequest('an Idempotency-Key requires ifUnchangedSince, and cannot be combined with parts');
   const mutate = prepareMutation(call, (clientReason) => clientReason || restoreReason(targetRevision));
   // Below cluster version 8, idempotency keys are scarce, so a restore does not spend further ones on its retries.
-  const checksRetries = source.guard !== undefined && idempotencyKeyOf(call.request) !== undefined;
+  const checksRetries = source.guard !== undefined && call.headers.idempotencyKey !== undefined;
   // The history also has the idempotency keys of other tokens, and those that have expired.
   const isOwnKey = async (): Promise<boolean> => !checksRetries || (await storedResultOf(call)) !== null;
   const findConflict = (): Promise<HttpResponse | null> =>

@@ -26,7 +26,6 @@ import type { ReplicaApi, WatchSink } from '@kvd/replica';
 import type { ReadAuditLog } from '../../../auth/read-audit-log.js';
 import { CapacityLimiter } from '../../../flow-control/capacity-limiter.js';
 import type { HttpCall } from '../../call.js';
-import { lastEventIdOf } from '../../query.js';
 import { disconnectIfStalled, EVENT_STREAM_HEADERS, httpErrorResponse, jsonResponse } from '../../respond.js';
 
 /** Each watch also counts against the server's limit on in-flight requests, so this leaves room for other requests. */
@@ -193,7 +192,7 @@ function readWatch(call: HttpCall): WatchRequest {
   // Whether events include the key's previous value (etcd: prev_kv).
   const previous = query.flag('previous');
   // A client that reconnects repeats its query, and reports in this header how far it got.
-  const lastEventId = lastEventIdOf(call.request);
+  const { lastEventId } = call.headers;
   return {
     ...range,
     fromRevision: lastEventId === undefined ? requestedRevision : lastEventId + 1,

@@ -1,14 +1,15 @@
 /** The HTTP routes that signal a job, ask it to cancel, or run it now, and that set or show a queue's concurrency limits. */
 import { DEFAULT_QUEUE_CONCURRENCY, op, parseRecordJson, type QueueConcurrency } from '@kvd/protocol';
 import { prepareMutation } from '../../mutations.js';
+import type { JobValue } from '../../request-body.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
 import { type QueueCall, requiredText } from './queue-call.js';
 
 /** POST …/ID/signal?name=N. The body is the signal's data. */
-export async function signalJob(queue: QueueCall): Promise<HttpResponse> {
+export async function signalJob(queue: QueueCall<JobValue>): Promise<HttpResponse> {
   const name = requiredText(queue.query, 'name', 'the name of the signal');
   const mutate = prepareMutation(queue.call);
-  const signal = op.signal(queue.keys.queue, queue.id, name, await queue.body());
+  const signal = op.signal(queue.keys.queue, queue.id, name, queue.body);
   return mutate({ type: 'txn', compares: [], success: [signal], failure: [] }, (result) => {
     const [first] = result.type === 'txn' ? result.results : [];
     const isSignaled = first?.type === 'job-signaled' && first.signaled;

@@ -28,9 +28,8 @@ import {
   VALUE_BYTES_MAX,
   writeJson,
 } from '@kvd/protocol';
-import type { SuccessResult } from '../../mutations.js';
+import type { TxnResult } from '../../mutations.js';
 import type { QueueCall } from './queue-call.js';
-import { type HttpResponse, jsonResponse } from '../../respond.js';
 import { historyReader } from './job-history.js';
 import { lastSequenceOf } from './job-waits.js';
 
@@ -45,8 +44,22 @@ async function hasStep(queue: QueueCall, job: StoredJob, name: string): Promise<
   return (await readSteps(historyReader(queue), queue.keys, job.id)).some((step) => step.name === name);
 }
 
-export function storeProgress(queue: QueueCall, job: StoredJob, progress: string): Promise<HttpResponse> {
-  return updateNotes(queue, job, (notes) => notes.set('progress', progress));
+/** Returns false if the worker has lost the job. */
+export async function storeProgress(queue: QueueCall, job: StoredJob, progress: string): Promise<boolean> {
+  const put = await changedNotes(queue, job, (notes) => notes.set('progress', progress));
+  // Where steps have keys of their own, only another report can have changed the notes, and the later one wins.
+  if (queue.keyed !== undefined)
+    return (await queue.conclude(queue.keys.ifClaimed(job.id, job.claim, op.put(put.key, put.value))))
+      .succeeded;
+  await commitNotes(queue, job, put);
+  return true;
+}
+
+/** The new value of a key, and the mod revision at which it was read. */
+interface KeyUpdate {
+  readonly key: string;
+  readonly value: string;
+  readonly modRevision: number;
 }
 
 interface NewStep {
@@ -62,17 +75,15 @@ interface NewStep {
   readonly operations: readonly TxnOperation[];
 }
 
-type Committed = Extract<SuccessResult, { type: 'txn' }>;
-
 /**
- * Stores a step, unless the job has one with this name. Returns the transaction with the results of the step's operations,
- * or null if there was none. `readJob` returns the job if the worker still holds it, and throws otherwise.
+ * Stores a step, unless the job has one with this name. Returns the transaction, whose results may begin with that of
+ * the step, or null if there was none. `readJob` returns the job if the worker still holds it, and throws otherwise.
  */
 export async function storeStep(
   queue: QueueCall,
   readJob: () => Promise<StoredJob>,
   step: NewStep,
-): Promise<Committed | null> {
+): Promise<TxnResult | null> {
   if (!(await queue.clusterSupports('job-life-cycle'))) return storeStepInOldCluster(queue, readJob, step);
   const { name, operations } = step;
   const job = await readJob();
@@ -84,8 +95,7 @@ export async function storeStep(
   const attempt = { queue: queue.keys.queue, id: job.id, claim: job.claim, required: true, byWorker: true };
   try {
     const success = [recordStepOperation(attempt, { ...record, event }), ...operations];
-    const committed = await queue.transact({ compares: [], success, failure: [] });
-    return { ...committed, results: committed.results.slice(1) };
+    return await queue.conclude({ compares: [], success, failure: [] });
   } catch (error) {
     const mayBeRepeated = error instanceof KvdError && error.code === 'KVD_CONDITION_FALSE';
     if (mayBeRepeated && (await hasStep(queue, await readJob(), record.name))) return null;
@@ -117,16 +127,17 @@ async function storeStepInOldCluster(
   queue: QueueCall,
   readJob: () => Promise<StoredJob>,
   { name, result, operations }: NewStep,
-): Promise<Committed | null> {
+): Promise<TxnResult | null> {
   const value = joinJsonMembers(Object.entries({ name: writeJson(name, 'name'), result }));
   for (let takenNumber = 0; ; ) {
     const job = await readJob();
     if (await hasStep(queue, job, name)) return null;
     if (!(await queue.clusterSupports('strict-queues'))) {
-      await updateNotes(queue, job, (notes) => {
+      const put = await changedNotes(queue, job, (notes) => {
         const steps = jsonMembers(notes.get('steps') ?? '');
         if (!steps.has(name)) notes.set('steps', joinJsonMembers(steps.set(name, result)));
       });
+      await commitNotes(queue, job, put);
       return null;
     }
     const stepNumber = Number(jsonMembersOf(job.notes).get('storedSteps') ?? 0) + 1;
@@ -145,18 +156,20 @@ async function storeStepInOldCluster(
 }
 
 /** Reads the notes key itself, because `job.notes` also contains the steps that are stored under their own keys. */
-async function updateNotes(
+async function changedNotes(
   queue: QueueCall,
   job: StoredJob,
   change: (notes: Map<string, string>) => void,
-): Promise<HttpResponse> {
+): Promise<KeyUpdate> {
   const key = queue.keys.keyOf('notes', job.id);
   const { entry } = await queue.call.read('entry', { type: 'get', key: Buffer.from(key), revision: 0 });
   const notes = entry === null ? new Map<string, string>() : jsonMembersOf(entry.value);
   change(notes);
-  const put = { key, value: joinJsonMembers(notes), modRevision: entry?.modRevision ?? 0 };
+  return { key, value: joinJsonMembers(notes), modRevision: entry?.modRevision ?? 0 };
+}
+
+async function commitNotes(queue: QueueCall, job: StoredJob, put: KeyUpdate): Promise<void> {
   if (!(await queue.commit(putUnlessChanged(queue, job, put)))) throw modifiedConcurrently(job);
-  return jsonResponse(200, { id: job.id });
 }
 
 /**
@@ -166,7 +179,7 @@ async function updateNotes(
 function putUnlessChanged(
   queue: QueueCall,
   { id, claim }: StoredJob,
-  { key, value, modRevision }: { readonly key: string; readonly value: string; readonly modRevision: number },
+  { key, value, modRevision }: KeyUpdate,
   operations: readonly TxnOperation[] = [],
 ): TxnParts & { readonly type: 'txn' } {
   const claimedPut = queue.keys.ifClaimed(id, claim, ...operations, op.put(key, value));

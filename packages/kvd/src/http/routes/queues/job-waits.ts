@@ -65,9 +65,14 @@ export function deliveredWaitsOf(job: StoredJob): ReadonlyMap<string, string> | 
 }
 
 /** Returns one wait as JSON, or undefined if the job has none with this name. By default, the job is that in the path. */
-export async function readWait(queue: QueueCall, name: string, id = queue.id): Promise<string | undefined> {
+export async function readWait(
+  queue: QueueCall,
+  name: string,
+  id = queue.id,
+  revision = 0,
+): Promise<string | undefined> {
   const key = Buffer.from(queue.keys.prefix + waitKey(id, name));
-  const { entry } = await queue.call.read('entry', { type: 'get', key, revision: 0 });
+  const { entry } = await queue.call.read('entry', { type: 'get', key, revision });
   if (entry === null) return undefined;
   return waitJson(withRevision(Buffer.from(entry.value).toString(), entry.modRevision));
 }

@@ -6,22 +6,27 @@
 import {
   type Capability,
   hasChangedJob,
-  JOB_DATA_BYTES_MAX,
   type JobCommand,
   type JobsPage,
   type JobsQuery,
   type JobsRequest,
-  JsonText,
   KvdError,
   QueueKeys,
-  readPlainText,
   supports,
   type TxnParts,
   versionOf,
   wireFieldsOf,
 } from '@kvd/protocol';
 import type { HttpCall } from '../../call.js';
-import { type Mutation, prepareMutation, sendMutation, type SuccessResult } from '../../mutations.js';
+import { type KeyedRequest, once } from '../../keyed-request.js';
+import {
+  type Mutation,
+  prepareMutation,
+  sendMutation,
+  successOf,
+  type SuccessResult,
+  type TxnResult,
+} from '../../mutations.js';
 import { badRequest, percentDecode, type Query } from '../../query.js';
 import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
 import type { RouteHandler } from '../../route.js';
@@ -29,17 +34,16 @@ import type { RouteHandler } from '../../route.js';
 /** How and how long to read. */
 export type ReadOptions = Partial<Omit<JobsRequest, 'type' | 'queue' | 'of' | 'name' | 'after' | 'limit'>>;
 
-/** Plain text with a JSON content type stays a string. An object, an array or a number that JSON lacks does not. */
-const RESEMBLES_JSON = /^\s*(?:[{[]|(?:NaN|-?Infinity)\s*$)/;
-
-export class QueueCall {
+export class QueueCall<Body = unknown> {
   /** Builds the names of this queue's keys, and the transactions that change them. */
   readonly keys: QueueKeys;
   /** The path segment after the queue name: a job id or a schedule id. */
   readonly id: string;
-  #clusterVersion: Promise<number> | undefined;
 
-  constructor(readonly call: HttpCall) {
+  constructor(
+    readonly call: HttpCall<Body>,
+    readonly keyed?: KeyedRequest,
+  ) {
     const [queue = '', id = ''] = call.rawKey.split('/').map((part) => percentDecode(part).toString());
     this.keys = new QueueKeys(queue);
     this.id = id;
@@ -49,26 +53,8 @@ export class QueueCall {
     return this.call.query;
   }
 
-  /**
-   * Returns the body as verbatim JSON, as a string if it is not JSON, or undefined if it is empty.
-   * @throws KvdError KVD_BAD_REQUEST: it was meant as JSON, and would come back as a string
-   */
-  async body(): Promise<JsonText | string | undefined> {
-    const body = await this.bodyOrText();
-    const isDeclaredJson = /^application\/json\b/i.test(this.call.request.headers['content-type'] ?? '');
-    if (typeof body === 'string' && isDeclaredJson && RESEMBLES_JSON.test(body))
-      throw badRequest('the body is declared as JSON, but is not valid JSON, which has no NaN or Infinity');
-    return body;
-  }
-
-  /** Like body(), but accepts any text. */
-  async bodyOrText(): Promise<JsonText | string | undefined> {
-    const body = readPlainText(await this.call.body(JOB_DATA_BYTES_MAX));
-    try {
-      return new JsonText(body);
-    } catch {
-      return body || undefined;
-    }
+  get body(): Body {
+    return this.call.body;
   }
 
   /**
@@ -91,21 +77,9 @@ export class QueueCall {
     return call.read('jobs', request, call.request.socket);
   }
 
-  /** The cluster version, or 0 if it is too old to report it. It is read once for each request. */
-  clusterVersion(): Promise<number> {
-    this.#clusterVersion ??= this.call.read('cluster-version', { type: 'cluster-version' }).then(
-      ({ version }) => version,
-      (error: unknown) => {
-        if (isVersionTooLow(error)) return 0;
-        throw error;
-      },
-    );
-    return this.#clusterVersion;
-  }
-
   /** Whether the cluster has this capability, whose version must be 7 or higher. */
   async clusterSupports(capability: Capability): Promise<boolean> {
-    return supports(await this.clusterVersion(), capability);
+    return supports(await this.call.clusterVersion(), capability);
   }
 
   /**
@@ -131,7 +105,7 @@ export class QueueCall {
     reason?: (clientReason: string) => string,
   ): Promise<HttpResponse> {
     const mutate = prepareMutation(this.call, reason);
-    const clusterVersion = await this.clusterVersion();
+    const clusterVersion = await this.call.clusterVersion();
     // This read fails if the cluster version is too old for queues, in which case the write would not be honored.
     if (!supports(clusterVersion, 'jobs')) await this.readJobs();
     const [parts] = this.keys.change(command, this.id, clusterVersion) as readonly [TxnParts];
@@ -160,16 +134,17 @@ export class QueueCall {
    * @throws KvdError if it was not executed, or its outcome is unknown
    */
   async mutate(command: Mutation): Promise<SuccessResult> {
-    const response = await sendMutation(this.call, command);
-    if (response.type === 'error') throw new KvdError(response.code, response.message, response.outcome);
-    if (response.type !== 'result') throw new Error(`unexpected response to a write: "${response.type}"`);
-    if (response.result.type === 'error') throw new KvdError(response.result.code, response.result.message);
-    return response.result;
+    return successOf(await sendMutation(this.call, command));
   }
 
   /** Like mutate(), for a transaction. */
-  async transact(parts: TxnParts): Promise<Extract<SuccessResult, { type: 'txn' }>> {
-    return (await this.mutate({ type: 'txn', ...parts })) as Extract<SuccessResult, { type: 'txn' }>;
+  async transact(parts: TxnParts): Promise<TxnResult> {
+    return (await this.mutate({ type: 'txn', ...parts })) as TxnResult;
+  }
+
+  /** Like transact(), for the one transaction whose result the request's Idempotency-Key stores (keyed-request.ts). */
+  conclude(parts: TxnParts): Promise<TxnResult> {
+    return this.keyed?.conclude(parts) ?? this.transact(parts);
   }
 
   /** Like mutate(), but returns whether the conditions held. */
@@ -183,10 +158,24 @@ export class QueueCall {
 }
 
 /** Adapts a handler of the routes below a queue name to the router. */
-export const onQueue =
-  (handler: (queue: QueueCall) => Promise<HttpResponse | void>): RouteHandler =>
-  (call) =>
-    handler(new QueueCall(call));
+export function onQueue<Body>(
+  handler: (queue: QueueCall<Body>) => Promise<HttpResponse | void>,
+): RouteHandler<Body> {
+  return (call) => handler(new QueueCall(call));
+}
+
+/** Like onQueue(), for a handler that runs inside once(). */
+export function onQueueOnce<Body>(
+  handler: (queue: QueueCall<Body>) => Promise<HttpResponse>,
+  respond?: (queue: QueueCall, result: TxnResult) => Promise<HttpResponse> | HttpResponse,
+): RouteHandler<Body> {
+  return (call) =>
+    once(
+      call,
+      (keyed) => handler(new QueueCall(call, keyed)),
+      respond && ((result) => respond(new QueueCall(call), result)),
+    );
+}
 
 const succeeded = (result: SuccessResult): boolean => result.type === 'txn' && result.succeeded;
 

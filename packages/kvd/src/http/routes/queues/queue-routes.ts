@@ -31,7 +31,8 @@ import {
   type Timetable,
 } from '@kvd/protocol';
 import { sendJsonLines } from '../../json-lines.js';
-import { prepareMutation } from '../../mutations.js';
+import { prepareMutation, revisionOfFirstAttempt } from '../../mutations.js';
+import type { JobValue } from '../../request-body.js';
 import { ENQUEUE_PARAMETERS, SCHEDULE_PARAMETERS, readJobOptions } from './job-options.js';
 import { jobJsonWithWaits } from './job-waits.js';
 import { isVersionTooLow, type QueueCall, rawJsonResponse, type ReadOptions } from './queue-call.js';
@@ -99,11 +100,11 @@ async function* pagesOf(
 }
 
 /** The body is the job data: JSON, or else a string. */
-export async function addJob(queue: QueueCall): Promise<HttpResponse> {
+export async function addJob(queue: QueueCall<JobValue>): Promise<HttpResponse> {
   const { query } = queue;
   const mutate = prepareMutation(queue.call);
   const options = readJobOptions(query, ENQUEUE_PARAMETERS);
-  const enqueue = op.enqueue(queue.keys.queue, (await queue.body()) ?? null, options);
+  const enqueue = op.enqueue(queue.keys.queue, queue.body ?? null, options);
   return mutate({ type: 'txn', compares: [], success: [enqueue], failure: [] }, (result) => {
     const [enqueueResult] = result.type === 'txn' ? result.results : [];
     return jsonResponse(
@@ -127,7 +128,9 @@ export async function clearQueue(queue: QueueCall): Promise<HttpResponse> {
     read: (query) => queue.readJobs(query),
     commit: async (success) => (await queue.transact({ compares: [], success, failure: [] })).results,
   };
-  return jsonResponse(200, { removed: await clearJobs(access, state) });
+  // An attempt that continues an interrupted one leaves the jobs that were added in between.
+  const firstRevision = await revisionOfFirstAttempt(queue.call, queue.call.fingerprint().toString('hex'));
+  return jsonResponse(200, { removed: await clearJobs(access, state, firstRevision) });
 }
 
 export function setPaused(queue: QueueCall, paused: boolean): Promise<HttpResponse> {
@@ -163,12 +166,12 @@ export async function listSchedules(queue: QueueCall): Promise<HttpResponse> {
 }
 
 /** ?cron=…[&time_zone=…] or ?every_ms=N. The body is the data of the scheduled jobs. */
-export async function putSchedule(queue: QueueCall): Promise<HttpResponse> {
+export async function putSchedule(queue: QueueCall<JobValue>): Promise<HttpResponse> {
   const { keys, id } = queue;
   const { query } = queue;
   const [cron, timeZone] = ['cron', 'time_zone'].map((name) => query.bytes(name)?.toString());
   const timetable = { cron, timeZone, everyMs: query.integer('every_ms') };
-  const data = (await queue.body()) ?? null;
+  const data = queue.body ?? null;
   const options = readJobOptions(query, SCHEDULE_PARAMETERS);
   keys.checkSchedule(id, timetable as Timetable, data, options);
   const key = Buffer.from(keys.keyOf('schedule', id));

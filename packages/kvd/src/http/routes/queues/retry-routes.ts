@@ -3,12 +3,14 @@ import {
   errorMessage,
   hasChangedJob,
   isJobId,
+  prefixEnd,
   prepareRetry,
   retryInOrder,
   type TxnParts,
 } from '@kvd/protocol';
 import { prepareMutation, revisionOfFirstAttempt } from '../../mutations.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
+import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
 import { historyReader } from './job-history.js';
 import type { QueueCall } from './queue-call.js';
 
@@ -38,13 +40,19 @@ async function hadFailedBy({ call, keys, id }: QueueCall, revision: number): Pro
 export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
   const { keys } = queue;
   await queue.readJobs();
-  const clusterVersion = await queue.clusterVersion();
+  const clusterVersion = await queue.call.clusterVersion();
+  // An attempt that continues an interrupted one leaves the jobs that have failed in between.
+  const firstRevision = await revisionOfFirstAttempt(queue.call, queue.call.fingerprint().toString('hex'));
   async function* failedJobs(): AsyncGenerator<{ id: string; record: string }> {
     const prefix = keys.keyOf('failed');
-    for await (const { key, value } of historyReader(queue)({ prefix })) {
-      const id = key.slice(prefix.length);
-      if (isJobId(id)) yield { id, record: value };
-    }
+    const from = Buffer.from(prefix);
+    const scan = scanOf(queue.call, { from, to: prefixEnd(from) });
+    for await (const { entries } of followPages(queue.call, scan, await firstPage(queue.call, scan)))
+      for (const { key, value, createRevision } of entries) {
+        const id = Buffer.from(key).toString().slice(prefix.length);
+        if (isJobId(id) && createRevision <= firstRevision)
+          yield { id, record: Buffer.from(value).toString() };
+      }
   }
   const idOfError = new Map<unknown, string>();
   const { retried, refusals } = await retryInOrder(

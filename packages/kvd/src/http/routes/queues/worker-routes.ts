@@ -39,17 +39,32 @@ import {
   type WorkerRecord,
   writeJson,
 } from '@kvd/protocol';
+import { isConflict, KeyedRequest } from '../../keyed-request.js';
+import type { JobValue } from '../../request-body.js';
 import { eventsJson, prepareReplay, type Replay, stepResultsOf, storeRetryRecord } from './job-history.js';
 import { storeProgress, storeStep } from './job-notes.js';
 import { isCancelRequested, jobJsonWithWaits } from './job-waits.js';
-import { sendIdempotent } from '../../mutations.js';
+import { sendIdempotent, type SuccessResult, type TxnResult } from '../../mutations.js';
 import { badRequest, type Query } from '../../query.js';
 import { type QueueCall, rawJsonResponse } from './queue-call.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
 
+const NO_JOB: HttpResponse = { status: 204, headers: {}, body: '' };
 const DEFAULT_TTL_MS = 30_000;
 /** The maximum number of characters kept of a step's error. */
 const STEP_ERROR_LENGTH_MAX = 4_000;
+
+/** What an Idempotency-Key stores of a take, or null if it found no job. The job's data must stay erasable. */
+interface Taken {
+  readonly id: string;
+  readonly claim: number;
+  readonly lease: number;
+}
+
+interface TakeOptions {
+  readonly ttlMs: number;
+  readonly withHistory: boolean;
+}
 
 /**
  * POST …/take[?wait_ms=N][&ttl_ms=N][&history]: returns the next job with a claim, or 204. The worker's lease expires
@@ -62,25 +77,77 @@ export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
   const ttlMs = query.integer('ttl_ms') ?? DEFAULT_TTL_MS;
   // This read fails if the cluster version is too old for queues.
   await queue.readJobs();
+  const options = { ttlMs, withHistory };
+  const keyed = await KeyedRequest.of(queue.call);
+  const earlier = await keyed?.lookUp();
+  if (earlier !== undefined) return deliverAgain(queue, takenOf(earlier), options);
+
   const grantResult = await queue.mutate({ type: 'lease-grant', ttlMs });
   const lease = grantResult.type === 'lease' ? grantResult.lease : 0;
+  const replay = await claimJob(queue, lease, ttlMs, deadlineMs);
+  let taken = replay && { id: replay.job.id, claim: replay.job.claim, lease };
+  const giveBack = async (): Promise<void> => {
+    if (replay !== null) await commitEnd(queue, replay.job, attemptEnd.release(attemptOf(queue, replay.job)));
+    await queue.mutate({ type: 'lease-revoke', lease });
+  };
+  try {
+    // A poll that its client has abandoned leaves the key to the retry.
+    if (keyed !== undefined && (taken !== null || !queue.call.response.destroyed))
+      taken = takenOf(await keyed.store(JSON.stringify(taken)));
+  } catch (error) {
+    // After any other error the key may hold this claim, so the job is delivered.
+    if (isConflict(error)) {
+      await giveBack();
+      throw error;
+    }
+  }
+  if (replay !== null && taken?.lease === lease) return claimedJobResponse(queue, replay, lease, options);
+  // There is no job, or a concurrent attempt has answered the request.
+  await giveBack();
+  return deliverAgain(queue, taken, options);
+}
+
+function takenOf(held: SuccessResult): Taken | null {
+  return held.type === 'response' ? (JSON.parse(held.text) as Taken | null) : null;
+}
+
+/** Responds with the claim of an earlier attempt, and renews it. @throws KvdError KVD_LOCK_LOST */
+async function deliverAgain(
+  queue: QueueCall,
+  taken: Taken | null,
+  options: TakeOptions,
+): Promise<HttpResponse> {
+  if (taken === null) return NO_JOB;
+  const { id, claim, lease } = taken;
+  await sendIdempotent(queue.call, { type: 'lease-keep-alive', lease });
+  const [job] = (await queue.readJobs({ type: 'job', id, waitsForEnd: false })).jobs;
+  const replay = job?.state === 'running' && job.claim === claim ? await prepareReplay(queue, job) : null;
+  if (replay === null) throw claimLostError(taken);
+  return claimedJobResponse(queue, replay, lease, options);
+}
+
+/** Waits for a job that the client can run. */
+async function claimJob(
+  queue: QueueCall,
+  lease: number,
+  ttlMs: number,
+  deadlineMs: number,
+): Promise<Replay | null> {
   for (;;) {
     const job = await nextJob(queue, lease, ttlMs, deadlineMs);
-    if (job === undefined) break;
+    if (job === undefined) return null;
     // The client has disconnected, so return the job to the queue.
     if (queue.call.response.destroyed && job.state === 'running') {
       await commitEnd(queue, job, attemptEnd.release(attemptOf(queue, job)));
-      break;
+      return null;
     }
     if (!hasAttemptLeft(job)) {
       await commitEnd(queue, job, attemptEnd.fail(attemptOf(queue, job), LAST_WORKER_GONE, true));
       continue;
     }
     const replay = await prepareReplay(queue, job);
-    if (replay !== null) return claimedJobResponse(queue, replay, { lease, ttlMs, withHistory });
+    if (replay !== null) return replay;
   }
-  await queue.mutate({ type: 'lease-revoke', lease });
-  return { status: 204, headers: {}, body: '' };
 }
 
 /**
@@ -95,11 +162,8 @@ function hasAttemptLeft(job: StoredJob): boolean {
 async function claimedJobResponse(
   queue: QueueCall,
   { job, history }: Replay,
-  {
-    lease,
-    ttlMs,
-    withHistory,
-  }: { readonly lease: number; readonly ttlMs: number; readonly withHistory: boolean },
+  lease: number,
+  { ttlMs, withHistory }: TakeOptions,
 ): Promise<HttpResponse> {
   const fields = {
     claim: `${job.claim}.${lease}`,
@@ -122,7 +186,9 @@ async function nextJob(
 ): Promise<StoredJob | undefined> {
   // A worker is named after its lease id, in hex.
   const worker = lease.toString(16);
-  const version = (await queue.clusterSupports('job-life-cycle')) ? await queue.clusterVersion() : undefined;
+  const version = (await queue.clusterSupports('job-life-cycle'))
+    ? await queue.call.clusterVersion()
+    : undefined;
   const setConcurrency = (room: number) => {
     const record: WorkerRecord = { room, version };
     const put = op.put(queue.keys.keyOf('worker', worker), JSON.stringify(record), { lease });
@@ -173,7 +239,7 @@ async function commitEnd(
   end: AttemptEnd,
 ): Promise<Omit<JobChanged, 'type'> | null> {
   const change = (await queue.clusterSupports('job-life-cycle')) ? end : moveOf(end, job, recordOf(job));
-  const result = await queue.transact({ compares: [], success: [change], failure: [] });
+  const result = await queue.conclude({ compares: [], success: [change], failure: [] });
   const [first] = result.results;
   if (!hasChangedJob(result)) return null;
   const unreadSignals = first?.type === 'job-changed' ? first.unreadSignals : undefined;
@@ -222,7 +288,7 @@ export async function requireClaimedJob(queue: QueueCall): Promise<ClaimedJob> {
   throw claimLostError(queue);
 }
 
-export const claimLostError = ({ id }: QueueCall): KvdError =>
+export const claimLostError = ({ id }: { readonly id: string }): KvdError =>
   new KvdError(
     'KVD_LOCK_LOST',
     `job '${id}' is no longer claimed by this worker: the claim expired, or the job was canceled`,
@@ -241,11 +307,23 @@ export async function endAttempt(
   return jsonResponse(200, { id: job.id, ...ended });
 }
 
+/** Repeats the response of endAttempt(). */
+export function endedResponse(queue: QueueCall, { results: [ended] }: TxnResult): HttpResponse {
+  if (ended?.type !== 'job-changed' || ended.state === null) throw claimLostError(queue);
+  return jsonResponse(200, { id: queue.id, state: ended.state, unreadSignals: ended.unreadSignals });
+}
+
+/** The response to a report of progress or of a step. */
+export function storedResponse(queue: QueueCall, { succeeded }: Pick<TxnResult, 'succeeded'>): HttpResponse {
+  if (!succeeded) throw claimLostError(queue);
+  return jsonResponse(200, { id: queue.id });
+}
+
 /** POST …/ID/finish?claim=C[&if_signals_read]. The body is the result. */
-export async function finishJob(queue: QueueCall): Promise<HttpResponse> {
+export async function finishJob(queue: QueueCall<JobValue>): Promise<HttpResponse> {
   const { query } = queue;
   const ifSignalsRead = query.flag('if_signals_read');
-  const body = await queue.body();
+  const body = queue.body;
   const result = body === undefined ? '' : writeJson(body, 'result');
   if (ifSignalsRead) await queue.requireCapability('event-history', 'if_signals_read');
   // With `required`, the state machine says why it has refused.
@@ -261,10 +339,10 @@ export async function finishJob(queue: QueueCall): Promise<HttpResponse> {
 }
 
 /** POST …/ID/fail?claim=C[&permanent]. The body is the error. A permanent failure is not retried. */
-export async function failJob(queue: QueueCall): Promise<HttpResponse> {
+export async function failJob(queue: QueueCall<JobValue>): Promise<HttpResponse> {
   const { query } = queue;
   const isPermanent = query.flag('permanent');
-  const text = await errorInBody(queue);
+  const text = errorInBody(queue);
   const claimed = await requireClaimedJob(queue);
   const { job } = claimed;
   if (isPermanent || countedAttempt(job) >= recordOf(job).attempts)
@@ -292,16 +370,17 @@ export async function keepJobAlive(queue: QueueCall): Promise<HttpResponse> {
 }
 
 /** POST …/ID/progress?claim=C. The body is the progress, which GET …/ID then shows. */
-export async function setJobProgress(queue: QueueCall): Promise<HttpResponse> {
-  const json = writeJson((await queue.body()) ?? null, 'progress');
-  return storeProgress(queue, (await requireClaimedJob(queue)).job, json);
+export async function setJobProgress(queue: QueueCall<JobValue>): Promise<HttpResponse> {
+  const json = writeJson(queue.body ?? null, 'progress');
+  const { job } = await requireClaimedJob(queue);
+  return storedResponse(queue, { succeeded: await storeProgress(queue, job, json) });
 }
 
 /**
  * POST …/ID/step?claim=C&name=N[&failed][&after=S]. The body is the step's result or, with `failed`, its error. The first
  * stored result wins, and later attempts receive it with the job.
  */
-export async function storeJobStep(queue: QueueCall): Promise<HttpResponse> {
+export async function storeJobStep(queue: QueueCall<JobValue>): Promise<HttpResponse> {
   const { query } = queue;
   const name = query.bytes('name')?.toString();
   if (name === undefined)
@@ -309,8 +388,8 @@ export async function storeJobStep(queue: QueueCall): Promise<HttpResponse> {
   const call = stepCallOf(query, name);
   const hasFailed = query.flag('failed');
   const outcome = hasFailed
-    ? { result: 'null', error: stepErrorOf(await errorInBody(queue)) }
-    : { result: writeJson((await queue.body()) ?? null, 'result') };
+    ? { result: 'null', error: stepErrorOf(errorInBody(queue)) }
+    : { result: writeJson(queue.body ?? null, 'result') };
   if (hasFailed) await queue.requireCapability('event-history', 'storing a failed step');
   const readJob = async (): Promise<StoredJob> => (await requireClaimedJob(queue)).job;
   await storeStep(queue, readJob, { type: 'step', ...call, ...outcome, operations: [] });
@@ -332,7 +411,6 @@ function stepErrorOf(body: string): string {
   return (typeof json === 'string' ? json : body).slice(0, STEP_ERROR_LENGTH_MAX);
 }
 
-async function errorInBody(queue: QueueCall): Promise<string> {
-  const body = (await queue.bodyOrText()) ?? 'it failed';
+function errorInBody({ body = 'it failed' }: QueueCall<JobValue>): string {
   return typeof body === 'string' ? body : body.text;
 }

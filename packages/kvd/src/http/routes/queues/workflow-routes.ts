@@ -13,28 +13,26 @@ import {
   checkChildGroup,
   hasChangedJob,
   jsonMembers,
+  KvdError,
   op,
   parseRecordJson,
   parseStoredWait,
-  parseTxnBody,
-  readOperationsJson,
-  REQUEST_BYTES_MAX,
   resultJson,
   type StoredJob,
+  type TxnOperation,
   waitDurationOf,
   type WaitTarget,
   type WithdrawWait,
 } from '@kvd/protocol';
+import type { TxnResult } from '../../mutations.js';
 import { badRequest, type Query } from '../../query.js';
+import type { JobValue } from '../../request-body.js';
 import { type HttpResponse, jsonResponse } from '../../respond.js';
 import { storeStep } from './job-notes.js';
 import { CHILD_PARAMETERS, readJobOptions } from './job-options.js';
 import { deliveredWaitsOf, readWait } from './job-waits.js';
 import { type QueueCall, rawJsonResponse, requiredText } from './queue-call.js';
 import { claimLostError, endAttempt, requireClaimedJob, stepCallOf } from './worker-routes.js';
-
-/** The JSON is larger than the encoded request, which has its own limit. */
-const OPERATIONS_BYTES_MAX = 2 * REQUEST_BYTES_MAX;
 
 /** POST …/ID/wait?claim=C&name=N[&signal=S][&timeout_ms=N]. A wait without a signal is a sleep. */
 export async function addJobWait(queue: QueueCall): Promise<HttpResponse> {
@@ -48,10 +46,10 @@ export async function addJobWait(queue: QueueCall): Promise<HttpResponse> {
 }
 
 /** POST …/ID/call?claim=C&name=N&child_queue=Q, and the parameters of adding a job. The body is the child's data. */
-export async function callChildJob(queue: QueueCall): Promise<HttpResponse> {
+export async function callChildJob(queue: QueueCall<JobValue>): Promise<HttpResponse> {
   const { query } = queue;
   const childQueue = requiredText(query, 'child_queue', 'the queue of the child job');
-  const child = op.enqueue(childQueue, (await queue.body()) ?? null, readJobOptions(query, CHILD_PARAMETERS));
+  const child = op.enqueue(childQueue, queue.body ?? null, readJobOptions(query, CHILD_PARAMETERS));
   return addOnce(queue, query, (target, { record }) => {
     const group = parseRecordJson(jsonMembers(Buffer.from(record).toString()).get('group') ?? '');
     checkChildGroup({ queue: target.queue, group }, child);
@@ -76,17 +74,34 @@ async function addOnce(
   const { id, claim } = job;
   const operation = operationFor({ queue: queue.keys.queue, id, claim, name }, job);
   let wait = await readWait(queue, name);
-  if (wait === undefined) {
+  // An Idempotency-Key always stores a transaction, because the wait may hold data that must stay erasable.
+  if (wait === undefined || (queue.keyed !== undefined && isWaitOf(operation, wait))) {
     // The state machine adds a wait only once (rule J6), so a concurrent copy of this request does no harm.
-    const isHeld = await queue.commit(queue.keys.ifClaimed(id, claim, operation));
-    wait = isHeld ? await readWait(queue, name) : undefined;
-    if (wait === undefined) throw claimLostError(queue);
+    const operations = wait === undefined ? [operation] : [];
+    wait = await waitAfter(queue, await queue.conclude(queue.keys.ifClaimed(id, claim, ...operations)));
   }
   if (!isWaitOf(operation, wait))
     throw badRequest(
       `job '${id}' already waits for something else under the name '${name}': use another name`,
     );
   return rawJsonResponse(wait);
+}
+
+export async function waitResponse(queue: QueueCall, result: TxnResult): Promise<HttpResponse> {
+  return rawJsonResponse(await waitAfter(queue, result));
+}
+
+/** With an Idempotency-Key, the wait as the transaction left it, as long as the history has that. Otherwise as it is now. */
+async function waitAfter(queue: QueueCall, { succeeded, revision }: TxnResult): Promise<string> {
+  if (!succeeded) throw claimLostError(queue);
+  const name = waitNameOf(queue.query);
+  const hasKey = queue.call.headers.idempotencyKey !== undefined;
+  const wait = await readWait(queue, name, queue.id, hasKey ? revision : 0).catch((error: unknown) => {
+    if (error instanceof KvdError && error.code === 'KVD_COMPACTED') return readWait(queue, name);
+    throw error;
+  });
+  if (wait === undefined) throw claimLostError(queue);
+  return wait;
 }
 
 /** False if the stored wait is for another signal or queue, so that its outcome would mislead the worker. */
@@ -115,9 +130,12 @@ export async function withdrawJobWait(queue: QueueCall): Promise<HttpResponse> {
     signal: wait.signal ?? null,
     reopens: false,
   };
-  const result = await queue.transact(queue.keys.ifClaimed(id, claim, operation));
+  return withdrawnResponse(queue, await queue.conclude(queue.keys.ifClaimed(id, claim, operation)));
+}
+
+export function withdrawnResponse(queue: QueueCall, result: TxnResult): HttpResponse {
   if (!result.succeeded) throw claimLostError(queue);
-  return jsonResponse(200, { id, withdrawn: hasChangedJob(result) });
+  return jsonResponse(200, { id: queue.id, withdrawn: hasChangedJob(result) });
 }
 
 /** POST …/ID/suspend?claim=C: frees the worker until one of the job's waits ends. */
@@ -127,8 +145,9 @@ export async function suspendJob(queue: QueueCall): Promise<HttpResponse> {
   // The state machine would requeue the job without using an attempt, and a faulty worker would loop forever.
   if (hasNothingToWaitFor(claimed.job))
     throw badRequest(`job '${queue.id}' has no pending wait: add one with wait or call before suspending it`);
-  await endAttempt(queue, claimed, attemptEnd.suspend);
-  // The job is requeued at once if a wait has ended since it was taken (rule J4).
+  // The job is requeued at once if a wait has ended since it was taken (rule J4). Only newer clusters report that.
+  const response = await endAttempt(queue, claimed, attemptEnd.suspend);
+  if (await queue.clusterSupports('job-life-cycle')) return response;
   const [job] = (await queue.readJobs()).jobs;
   return jsonResponse(200, { id: queue.id, state: job?.state === 'suspended' ? 'suspended' : 'waiting' });
 }
@@ -143,24 +162,23 @@ function hasNothingToWaitFor(job: StoredJob): boolean {
 }
 
 /** POST …/ID/transact?claim=C&name=N[&after=S]. The body is an array of operations, which commit together with the step. */
-export async function transactJobStep(queue: QueueCall): Promise<HttpResponse> {
+export async function transactJobStep(queue: QueueCall<readonly TxnOperation[]>): Promise<HttpResponse> {
   const { query } = queue;
   const call = stepCallOf(query, requiredText(query, 'name', 'the name of the step'));
-  const operations = readOperationsJson(
-    await queue.call.json(OPERATIONS_BYTES_MAX, parseTxnBody),
-    'operations',
-  );
   await queue.requireCapability('workflows', 'a transactional step');
   const readJob = async (): Promise<StoredJob> => (await requireClaimedJob(queue)).job;
   const committed = await storeStep(queue, readJob, {
     type: 'transaction',
     ...call,
     result: 'null',
-    operations,
+    operations: queue.body,
   });
   if (committed === null) return jsonResponse(200, { id: queue.id, applied: false });
-  const { results } = resultJson(committed) as {
-    results: unknown;
-  };
-  return jsonResponse(200, { id: queue.id, applied: true, results });
+  return transactedResponse(queue, committed);
+}
+
+export function transactedResponse({ id }: QueueCall, committed: TxnResult): HttpResponse {
+  const ofOperations = committed.results.filter(({ type }) => type !== 'step-recorded');
+  const { results } = resultJson({ ...committed, results: ofOperations });
+  return jsonResponse(200, { id, applied: true, results });
 }
