@@ -224,8 +224,8 @@ test('a lease can be granted, renewed, shown, listed and revoked, and revoking i
   await refuses(t, send, { method: 'PUT', path: `/v1/kv/a?lease=${lease}`, body: 'x', ...gone });
   const bad = { path: '/v1/leases', status: 400, code: 'KVD_BAD_REQUEST' };
   await refuses(t, send, { ...bad, body: {}, message: /^ttlMs: is missing/ });
-  await refuses(t, send, { ...bad, body: { ttlMs: 1.5 }, message: /^ttlMs: must be a non-negative integer/ });
-  await refuses(t, send, { ...bad, body: { ttlMs: 99 }, message: /lives 100 to/ });
+  await refuses(t, send, { ...bad, body: { ttlMs: 1.5 }, message: /^ttlMs: must be an integer/ });
+  await refuses(t, send, { ...bad, body: { ttlMs: 99 }, message: /from 100 to/ });
   await refuses(t, send, { ...bad, body: { ttlMs: 1_000, key: 'a' }, message: /^key: unknown field/ });
   await refuses(t, send, {
     ...bad,
@@ -248,7 +248,7 @@ test('a client may choose the id of its lease, and compare all keys of a prefix'
     path: '/v1/leases',
     status: 400,
     code: 'KVD_BAD_REQUEST',
-    message: /^lease: must be an integer/,
+    message: /not a valid lease id/,
   };
   await refuses(t, send, { path: '/v1/leases', body: grant, status: 409, code: 'KVD_LEASE_EXISTS' });
   await refuses(t, send, { ...bad, body: { ...grant, lease: '9007199254740992' } });
@@ -396,12 +396,12 @@ test('the outcome of a request can be queried by idempotency key; a request repo
   t.equal((await send('GET', '/v1/kv/a')).body.toString(), '1');
   t.same(await outcome({ operation: '65536.1' }), { status: 'forgotten' });
   const bad = { path: '/v1/outcome', status: 400, code: 'KVD_BAD_REQUEST' };
-  await refuses(t, send, { ...bad, body: {}, message: /^operation: must be SESSION.NUMBER/ });
+  await refuses(t, send, { ...bad, body: {}, message: /exactly one of/ });
   await refuses(t, send, { ...bad, body: { operation: 7 }, message: /^operation/ });
   await refuses(t, send, {
     ...bad,
     body: { operation: '1.1', idempotencyKey: 'k' },
-    message: /^operation: unknown field/,
+    message: /exactly one of/,
   });
   await refuses(t, send, { ...bad, body: { idempotencyKey: '' }, message: /at least one byte/ });
 });

@@ -664,10 +664,10 @@ test('chaos settings can be read and changed at run time', async (t) => {
   replica.down.add('learner');
   t.match((await call(port, 'GET', '/v1/chaos')).json(), { downMs: 5, down: ['learner'] });
   const refused: readonly (readonly [string, RegExp])[] = [
-    ['{"failRate":1.5}', /^failRate: .*1.5/],
+    ['{"failRate":1.5}', /^failRate: .*from 0 to 1/],
     ['{"roles":[]}', /^roles/],
-    ['{"roles":["leader"]}', /^roles.0: .*"leader"/],
-    ['{"rate":1}', /^rate: .*the settings are failRate, intervalMs, downMs, roles/],
+    ['{"roles":["leader"]}', /^roles\[0\]: must be one of/],
+    ['{"rate":1}', /^rate: .*one of: failRate, intervalMs, downMs, roles/],
     ['{"__proto__":{"failRate":1}}', /./],
     ['7', /^the body: /],
     ['{', /not JSON/],
