@@ -30,7 +30,7 @@ t.test('jobs that end together share the read of their revision, and each has it
     [...ids, 'done', 'never'].map((id) => queue.result(id).catch(({ code }: { code: string }) => code)),
   );
   t.strictSame(outcomes, [...ids.map(() => 'KVD_JOB_FAILED'), undefined, 'KVD_NOT_FOUND']);
-  t.equal(reads, outcomes.length + 2, 'one for each job, and one for each revision');
+  t.ok(reads < ids.length / 2, `${reads} reads of the history`);
 });
 
 t.test('the signal also ends the lookup in the history', async (t) => {

@@ -13,6 +13,7 @@ import {
   isExpiredBy,
   KvdError,
   operationId,
+  PAGE_ENTRIES_MAX,
   RANGE_OPTIONS,
   rangeOfKey,
   type Response,
@@ -353,15 +354,17 @@ export class Reads {
     }
   }
 
-  /** Returns the last change of a key at or before `revision`, or undefined if the history has none. */
-  async lastChangeOf(
-    key: string,
+  /** Yields the pages of the history at and before `revision`, newest first. The first has one revision, and they grow. */
+  async *pagesBack(
+    keys: { readonly key: string } | { readonly prefix: string },
     revision: number,
     options: ReadOptions,
-  ): Promise<HistoryRevision | undefined> {
+  ): AsyncGenerator<readonly HistoryRevision[], void, void> {
+    const range = 'key' in keys ? rangeOfKey(Buffer.from(keys.key)) : toRange(keys);
     const consistency = this.caller.consistency(options);
-    const task = { type: 'history-back', consistency, ...rangeOfKey(Buffer.from(key)), limit: 1 } as const;
-    for (let before: HistoryPosition | null = { revision: revision + 1, index: 0 }; before !== null; ) {
+    let before: HistoryPosition | null = { revision: revision + 1, index: 0 };
+    for (let limit = 1; before !== null; limit = Math.min(2 * limit, PAGE_ENTRIES_MAX)) {
+      const task = { type: 'history-back', consistency, ...range, limit } as const;
       const page: HistoryPage = await this.caller.submit(
         { ...task, before },
         asHistory,
@@ -369,10 +372,9 @@ export class Reads {
         undefined,
         'history',
       );
-      if (page.revisions[0] !== undefined) return toHistoryRevision(page.revisions[0]);
+      yield page.revisions.map(toHistoryRevision);
       before = page.next;
     }
-    return undefined;
   }
 
   /** Returns the oldest revision at which a key can be read, or 0 if nothing has been compacted. */

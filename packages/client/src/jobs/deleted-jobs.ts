@@ -2,8 +2,8 @@
  * Finds out how a deleted job ended, from the revision that deleted it. That revision records a completion (rule J10). If it
  * deleted a `done` or `failed` key, the job had ended earlier. Any other job was canceled.
  *
- * A client may ask about thousands of jobs at once, and one revision often deletes many of them. So only a few lookups run at
- * a time, and they share the revisions that they read.
+ * A client may ask about thousands of jobs at once, and one revision often deletes many of them. So the lookups of a queue run in
+ * batches, which share their reads.
  */
 import { cancellationReason, CANCELLED, KvdError, parseRecordJson, type QueueKeys } from '@kvd/protocol';
 import type { HistoryRevision, Reads } from '../reads.js';
@@ -23,7 +23,29 @@ interface Changes {
   readonly completed: ReadonlyMap<string, unknown>;
 }
 
-const LOOKUPS_MAX = 16;
+/** The last change of a job's key. An erasure leaves no previous value in the history. */
+interface LastChange {
+  readonly type: 'put' | 'deleted' | 'erased';
+  readonly revision: number;
+  readonly reason: string;
+}
+
+interface Lookup {
+  readonly id: string;
+  readonly revision: number;
+  readonly isWanted: () => boolean;
+  readonly resolve: (outcome: DeletedJobOutcome) => void;
+  readonly reject: (error: unknown) => void;
+  lastChange?: LastChange | undefined;
+}
+
+type HistoryReads = Pick<Reads, 'history' | 'pagesBack'>;
+
+const CONCURRENT_LOOKUPS = 16;
+/** A smaller batch looks up each job by its key. */
+const SCAN_BATCH_MIN = 8;
+/** Scanning this many changes costs less than the lookup of one key. */
+const SCAN_EVENTS_PER_LOOKUP = 16;
 const SHARED_REVISIONS_MAX = 128;
 /** result() has a deadline of its own, so the client's default timeout does not apply. */
 const READ = { ...LINEARIZABLE, timeoutMs: 30_000 };
@@ -31,51 +53,99 @@ const COMPLETED = { type: 'completed' } as const;
 const UNKNOWN = { type: 'unknown' } as const;
 
 export class DeletedJobs {
-  private running = 0;
-  private readonly waiting: (() => void)[] = [];
-  /** Emptied when the last lookup ends. */
-  private readonly revisions = new Map<string, Promise<Changes | undefined>>();
+  /** The queues that have lookups in progress. */
+  private readonly queues = new Map<string, QueueLookups>();
 
-  constructor(private readonly reads: Pick<Reads, 'history' | 'lastChangeOf'>) {}
+  constructor(private readonly reads: HistoryReads) {}
 
   /**
    * @param revision one at which the job did not exist. A later job with the same id is ignored.
    * @param isWanted false once nobody waits for the outcome
    */
-  async outcomeOf(
+  outcomeOf(
     keys: QueueKeys,
     id: string,
     revision: number,
     isWanted: () => boolean,
   ): Promise<DeletedJobOutcome> {
-    if (this.running < LOOKUPS_MAX) this.running += 1;
-    else await new Promise<void>((resolve) => this.waiting.push(resolve));
-    try {
-      while (isWanted()) {
-        try {
-          return await this.lookUp(keys, id, revision);
-        } catch (error) {
-          if (error instanceof KvdError && error.code === 'KVD_COMPACTED') break;
-          if (!(error instanceof KvdError && error.code === 'KVD_TIMEOUT')) throw error;
+    return new Promise((resolve, reject) => {
+      const lookups = this.queues.get(keys.queue) ?? new QueueLookups(this.reads, keys);
+      lookups.waiting.push({ id, revision, isWanted, resolve, reject });
+      if (!this.queues.has(keys.queue)) void this.drain(keys.queue, lookups);
+    });
+  }
+
+  private async drain(queue: string, lookups: QueueLookups): Promise<void> {
+    this.queues.set(queue, lookups);
+    while (lookups.waiting.length > 0) await lookups.runBatch();
+    this.queues.delete(queue);
+  }
+}
+
+class QueueLookups {
+  readonly waiting: Lookup[] = [];
+  private readonly revisions = new Map<number, Promise<Changes | undefined>>();
+
+  constructor(
+    private readonly reads: HistoryReads,
+    private readonly keys: QueueKeys,
+  ) {}
+
+  async runBatch(): Promise<void> {
+    const batch = this.waiting.splice(0);
+    // The scan only saves reads. If its error lasts, each lookup reports it.
+    if (batch.length >= SCAN_BATCH_MIN) await this.scanRecentChanges(batch).catch(() => undefined);
+    batch.sort((a, b) => (b.lastChange?.revision ?? 0) - (a.lastChange?.revision ?? 0));
+    for (let start = 0; start < batch.length; start += CONCURRENT_LOOKUPS)
+      await Promise.all(batch.slice(start, start + CONCURRENT_LOOKUPS).map((lookup) => this.settle(lookup)));
+  }
+
+  /** Sets `lastChange` for the jobs that are among the latest changes of the queue. */
+  private async scanRecentChanges(batch: readonly Lookup[]): Promise<void> {
+    const { keys } = this;
+    const missing = new Map(batch.map((lookup) => [keys.keyOf('job', lookup.id), lookup]));
+    const newest = batch.reduce((max, { revision }) => Math.max(max, revision), 0);
+    let scanned = 0;
+    for await (const page of this.reads.pagesBack({ prefix: keys.keyOf('job') }, newest, READ)) {
+      for (const change of page)
+        for (const event of change.events) {
+          scanned += 1;
+          const lookup = missing.get(event.keyText());
+          if (lookup === undefined || change.revision > lookup.revision) continue;
+          lookup.lastChange = lastChangeOf(change, event);
+          missing.delete(event.keyText());
         }
-      }
-      return UNKNOWN;
-    } finally {
-      const next = this.waiting.shift();
-      if (next === undefined) this.running -= 1;
-      else next();
-      if (this.running === 0) this.revisions.clear();
+      if (page.length === 0 || scanned >= missing.size * SCAN_EVENTS_PER_LOOKUP) return;
     }
   }
 
-  private async lookUp(keys: QueueKeys, id: string, revision: number): Promise<DeletedJobOutcome> {
-    const deletion = await this.reads.lastChangeOf(keys.keyOf('job', id), revision, READ);
-    if (!deletion?.events.some(({ type }) => type === 'delete')) return UNKNOWN;
-    const { reason, events } = deletion;
-    // An erasure leaves no previous value in the history.
-    if (!reason.startsWith(CANCELLED) && events.some(({ previous }) => previous === undefined))
-      return UNKNOWN;
-    const changes = await this.changesAt(keys, deletion.revision);
+  private async settle(lookup: Lookup): Promise<void> {
+    try {
+      lookup.resolve(lookup.isWanted() ? await this.outcomeOf(lookup) : UNKNOWN);
+    } catch (error) {
+      const code = error instanceof KvdError ? error.code : undefined;
+      if (code === 'KVD_TIMEOUT') this.waiting.push(lookup);
+      else if (code === 'KVD_COMPACTED') lookup.resolve(UNKNOWN);
+      else lookup.reject(error);
+    }
+  }
+
+  private async readLastChange({ id, revision }: Lookup): Promise<LastChange | undefined> {
+    for await (const [change] of this.reads.pagesBack({ key: this.keys.keyOf('job', id) }, revision, READ)) {
+      const event = change?.events.at(-1);
+      if (change !== undefined && event !== undefined) return lastChangeOf(change, event);
+    }
+    return undefined;
+  }
+
+  private async outcomeOf(lookup: Lookup): Promise<DeletedJobOutcome> {
+    const { keys } = this;
+    const { id } = lookup;
+    const last = lookup.lastChange ?? (await this.readLastChange(lookup));
+    if (last === undefined || last.type === 'put') return UNKNOWN;
+    const { reason } = last;
+    if (last.type === 'erased' && !reason.startsWith(CANCELLED)) return UNKNOWN;
+    const changes = await this.changesAt(last.revision);
     if (changes === undefined) return UNKNOWN;
     if (isRecordedAsCompleted(keys, changes, id)) return COMPLETED;
     if (reason.startsWith(CANCELLED)) return { type: 'canceled', reason };
@@ -85,20 +155,20 @@ export class DeletedJobs {
     return { type: 'canceled', reason: cancellationReason(reason) };
   }
 
-  private changesAt(keys: QueueKeys, revision: number): Promise<Changes | undefined> {
+  private changesAt(revision: number): Promise<Changes | undefined> {
     const { revisions } = this;
-    const name = `${keys.prefix}${revision}`;
-    let changes = revisions.get(name);
+    let changes = revisions.get(revision);
     if (changes === undefined) {
       if (revisions.size >= SHARED_REVISIONS_MAX) revisions.clear();
-      changes = this.readChanges(keys, revision);
-      revisions.set(name, changes);
-      changes.catch(() => revisions.delete(name));
+      changes = this.readChanges(revision);
+      revisions.set(revision, changes);
+      changes.catch(() => revisions.delete(revision));
     }
     return changes;
   }
 
-  private async readChanges(keys: QueueKeys, fromRevision: number): Promise<Changes | undefined> {
+  private async readChanges(fromRevision: number): Promise<Changes | undefined> {
+    const { keys } = this;
     for await (const { events } of this.reads.history({
       ...READ,
       prefix: keys.prefix,
@@ -108,6 +178,14 @@ export class DeletedJobs {
       return changesOf(keys, events);
     return undefined;
   }
+}
+
+function lastChangeOf(
+  { revision, reason }: HistoryRevision,
+  event: HistoryRevision['events'][number],
+): LastChange {
+  if (event.type === 'put') return { type: 'put', revision, reason };
+  return { type: event.previous === undefined ? 'erased' : 'deleted', revision, reason };
 }
 
 function changesOf(keys: QueueKeys, events: HistoryRevision['events']): Changes {
