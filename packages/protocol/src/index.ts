@@ -140,7 +140,7 @@ export * from './requests/requests.js';
 export * from './requests/responses.js';
 
 export { commandSummary, requestSummary } from './json/command-json.js';
-export { countedAttempt, hasLostWorker, jobDataOf, isIsolated, jobJson } from './json/job-json.js';
+export { countedAttempt, hasLostWorker, jobDataOf, isIsolated, jobJson, validJson } from './json/job-json.js';
 export * from './json/entry-json.js';
 export * from './json/json.js';
 export * from './commands/operation-id.js';

@@ -62,7 +62,7 @@ export interface WorkerContext {
   readonly versionCache: ClusterVersionCache;
   /** The options of the worker's queue. Its `keepMs` applies to the jobs that have none of their own. */
   readonly defaults: QueueOptions;
-  /** Combines the transitions of several jobs into one transaction. */
+  /** Combines the steps and transitions of several jobs into one transaction. */
   readonly completions: TransactionBatcher;
   /** Emits a process warning, unless the worker has already emitted one on this subject. */
   readonly warnOnce: (subject: string, what: string, reason: unknown) => void;
@@ -365,6 +365,13 @@ export class Dispatch {
   /** Applies idempotent operations while the job is held, and returns the revision. */
   async commit(operations: readonly TxnOperation[]): Promise<number> {
     return (await retryTransient(() => this.commitIfHeld(operations), this.context.session.signal)).revision;
+  }
+
+  /** Stores a step. The operation checks the claim itself, so it can share a transaction with those of other jobs. */
+  async recordStep(operation: TxnOperation & { readonly type: 'record-step' }): Promise<void> {
+    const { completions, session } = this.context;
+    const done = await retryTransient(() => completions.add(operation), session.signal);
+    if (done.type !== 'step-recorded' || !done.recorded) throw this.markLost();
   }
 
   /** Like commit(), but retries only while the operations have definitely not been applied. */

@@ -9,6 +9,7 @@ import {
   KvdError,
   type QueueKeys,
   withCause,
+  validJson,
 } from '@kvd/protocol';
 import { clearTimeout, performance, setTimeout } from '@kvd/socket';
 import { onAbort } from '../abort.js';
@@ -42,21 +43,22 @@ export async function waitForResult(
 ): Promise<unknown> {
   const untilMs =
     performance.now() + (timeoutMs === undefined ? Infinity : checkTimeout('timeoutMs', timeoutMs));
-  const timeoutError = new KvdError(
-    'KVD_TIMEOUT',
-    `job '${id}' has not finished after ${timeoutMs} ms`,
-    'not-done',
-  );
+  const timeoutError = (): KvdError =>
+    new KvdError('KVD_TIMEOUT', `job '${id}' has not finished after ${timeoutMs} ms`, 'not-done');
   for (;;) {
     const leftMs = Math.min(LONG_POLL_MS, untilMs - performance.now());
-    if (leftMs <= 0) throw timeoutError;
+    if (leftMs <= 0) throw timeoutError();
     const options = { ...LINEARIZABLE, timeoutMs: leftMs, ...(signal && { signal }) };
     const page = await queryJobs({ type: 'job', id, waitsForEnd: true }, options).catch((error: unknown) => {
       if (error instanceof KvdError && error.code === 'KVD_TIMEOUT') return NOT_FINISHED;
       throw error;
     });
     if (isStillUnfinished(page)) continue;
-    const job = page.jobs[0] && viewOf(page.jobs[0]);
+    const [stored] = page.jobs;
+    // The usual case needs none of the other fields of a view.
+    const json = stored?.state === 'done' ? validJson(stored.result) : undefined;
+    if (json !== undefined) return JSON.parse(json);
+    const job = stored && viewOf(stored);
     if (job?.state === 'failed') {
       await beforeFailing(page.revision);
       throw jobFailedError(
@@ -80,7 +82,7 @@ export async function waitForResult(
 function lookUpWithin(
   leftMs: number,
   signal: AbortSignal | undefined,
-  timeoutError: KvdError,
+  timeoutError: () => KvdError,
   lookUp: (isWanted: () => boolean) => Promise<DeletedJobOutcome>,
 ): Promise<DeletedJobOutcome> {
   let isWanted = true;
@@ -90,7 +92,7 @@ function lookUpWithin(
     const abort = (): void => reject(withCause(new KvdError('KVD_CLOSED', 'aborted'), signal?.reason));
     if (signal?.aborted) return abort();
     if (signal !== undefined) stopListening = onAbort(signal, abort);
-    if (leftMs <= TIMER_MS_MAX) timer = setTimeout(() => reject(timeoutError), Math.max(0, leftMs));
+    if (leftMs <= TIMER_MS_MAX) timer = setTimeout(() => reject(timeoutError()), Math.max(0, leftMs));
     lookUp(() => isWanted).then(resolve, reject);
   }).finally(() => {
     isWanted = false;

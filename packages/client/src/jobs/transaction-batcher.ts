@@ -1,5 +1,5 @@
 /**
- * Batches the job operations (adds and completions) of one event loop turn into one transaction. Each caller gets the
+ * Batches the job operations (adds, steps and completions) of one event loop turn into one transaction. Each caller gets the
  * result of its own operation. If the cluster rejects a batch because of one operation, the operations are resent one
  * by one.
  */
@@ -101,8 +101,10 @@ const PER_OPERATION_ERROR_CODES: ReadonlySet<string> = new Set([
   'KVD_LEVEL_TOO_LOW',
 ]);
 
-/** The size of the payload: the data of a new job, or the value (such as a result) of a job that changes state. */
+/** The size of the payload: the data of a new job, a step, or the value (such as a result) of a job that changes state. */
 function bytesIn(operation: TxnOperation): number {
   if (operation.type === 'enqueue') return operation.data.length;
+  if (operation.type === 'record-step')
+    return operation.name.length + operation.result.length + operation.event.length;
   return movedValueOf(operation)?.length ?? 0;
 }

@@ -224,7 +224,7 @@ function payloadBytes(operation: TxnOperation): number {
   let bytes = 0;
   for (const name in operation) {
     const field: unknown = operation[name as keyof TxnOperation];
-    if (isUint8Array(field)) bytes += field.length;
+    if (typeof field === 'object' && isUint8Array(field)) bytes += field.length;
   }
   return bytes;
 }

@@ -21,7 +21,8 @@ import { JsonText, writeJson } from './json-text.js';
 const membersOf = (record: Uint8Array): ReadonlyMap<string, string> =>
   jsonMembers(Buffer.from(record).toString());
 
-function validJson(bytes: Uint8Array): string | undefined {
+/** Returns the text, or undefined if it is not JSON. */
+export function validJson(bytes: Uint8Array): string | undefined {
   const text = Buffer.from(bytes).toString();
   return jsonDepth(text) === null ? undefined : text.trim();
 }

@@ -26,6 +26,7 @@ const TWO_TO_32 = 2 ** 32;
 /** The upper 32 bits of 2^53 - 1. */
 const SAFE_HIGH_MAX = 0x1fffff;
 const ASCII_FAST_PATH_BYTES = 40;
+const CODES_BY_LENGTH: number[][] = [];
 
 const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
@@ -228,13 +229,14 @@ export class MsgpackReader {
 
   /** Null when a byte is not ASCII. Faster than TextDecoder for short strings. */
   private ascii(from: number, length: number): string | null {
-    let text = '';
-    for (let i = from; i < from + length; i += 1) {
-      const byte = this.bytes[i] ?? 0x80;
+    // Appending to a string would allocate for each character.
+    const codes = (CODES_BY_LENGTH[length] ??= Array.from({ length }, () => 0));
+    for (let i = 0; i < length; i += 1) {
+      const byte = this.bytes[from + i] ?? 0x80;
       if (byte >= 0x80) return null;
-      text += String.fromCharCode(byte);
+      codes[i] = byte;
     }
-    return text;
+    return String.fromCharCode(...codes);
   }
 
   /** Skips a scalar, or the header of an array or map. Returns how many values inside it remain to be skipped. */

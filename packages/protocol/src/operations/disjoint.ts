@@ -11,6 +11,9 @@ import { prefixEnd } from '../prefix.js';
 import type { RequiredPermission } from '../auth/required-permission.js';
 import { requiredPermissionsOfOperation, type TxnOperation } from './operations.js';
 
+/** Workers and producers send these in large batches. They write only keys that the state machine generates, so they never collide. */
+const BATCHED_TYPES: ReadonlySet<TxnOperation['type']> = new Set(['enqueue', 'record-step', 'complete-job']);
+
 interface TextRange {
   readonly from: string;
   /** Exclusive. Empty: no upper bound. */
@@ -69,7 +72,7 @@ export function rangesWritten(branch: readonly TxnOperation[]): number {
  */
 export function checkDisjoint(branch: readonly TxnOperation[], rangesMax: number): void {
   // Fast path: most transactions have one operation, and this runs for each of them on every replica.
-  if (branch.length < 2) return;
+  if (branch.length < 2 || branch.every(({ type }) => BATCHED_TYPES.has(type))) return;
   const { keys, ranges, generatedKeyRanges } = writeSetOf(branch);
   if (new Set(keys).size < keys.length) throw duplicateWriteError();
   if (ranges.length > rangesMax)

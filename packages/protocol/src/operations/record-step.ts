@@ -34,7 +34,7 @@ export interface StepRecorded {
 
 /** `result` and `event` are JSON text. */
 export function recordStepOperation(
-  attempt: AttemptReference,
+  { queue, id, required, claim, byWorker }: AttemptReference,
   {
     name,
     result,
@@ -44,7 +44,11 @@ export function recordStepOperation(
 ): RecordStep {
   return {
     type: 'record-step',
-    ...attempt,
+    queue,
+    id,
+    required,
+    claim,
+    byWorker,
     name: Buffer.from(JSON.stringify(name)),
     result: Buffer.from(result),
     replaces,

@@ -123,7 +123,7 @@ export function jobPositionKey(order: string, dueMs: number): string {
 
 /** Escapes the slashes in a job's id, so that no job's prefix contains the keys of another job. */
 export function escapeJobId(id: string): string {
-  return id.replaceAll('%', '%25').replaceAll('/', '%2F');
+  return /[%/]/.test(id) ? id.replaceAll('%', '%25').replaceAll('/', '%2F') : id;
 }
 
 /** The prefix of a job's steps (the saved results of parts of its work), relative to the queue's prefix. */

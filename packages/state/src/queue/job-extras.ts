@@ -27,6 +27,8 @@ export interface IndexedStep {
   readonly nameHash: number;
 }
 
+/** For so few steps, a search costs less than an entry in a weak map. */
+const UNCACHED_STEPS_MAX = 8;
 const NONE: Readonly<JobExtras> = {
   tries: null,
   crashes: null,
@@ -69,6 +71,7 @@ export class JobExtrasIndex {
   lastStepNumber(id: string): number {
     const { steps } = this.get(id);
     if (steps === null) return 0;
+    if (steps.size <= UNCACHED_STEPS_MAX) return Math.max(...steps.keys());
     const last = this.lastNumbers.get(steps) ?? [...steps.keys()].reduce((a, b) => Math.max(a, b));
     this.lastNumbers.set(steps, last);
     return last;

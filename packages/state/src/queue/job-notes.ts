@@ -163,7 +163,7 @@ function waitsJson(
 
 /** A quick text search, which saves parsing the notes in the common case. */
 function mayContainComputedFields(storedNotes: Buffer): boolean {
-  return COMPUTED_FIELDS.some((name) => storedNotes.includes(`"${name}"`));
+  return storedNotes.length > 0 && COMPUTED_FIELDS.some((name) => storedNotes.includes(`"${name}"`));
 }
 
 /** Adds the values of the step keys, each `{"name":…,"result":…}`, to the `steps` object found in `notes/ID`. */

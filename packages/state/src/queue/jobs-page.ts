@@ -138,10 +138,10 @@ function pollJob(
   id: string,
   waitsForEnd: boolean,
 ): PageContents | null {
+  const state = queue?.findJob(id)?.state;
+  if (waitsForEnd && state !== undefined && state !== 'done' && state !== 'failed' && isId(id)) return null;
   const job = queue === undefined ? null : new JobReader(model, queue).read(id, 'with steps');
-  if (job === null) return { jobs: [], next: null };
-  const hasEnded = job.endMs > 0;
-  return hasEnded || !waitsForEnd ? { jobs: [job], next: null } : null;
+  return { jobs: job === null ? [] : [job], next: null };
 }
 
 /** Lists the jobs in one state. `next` is the cursor of the next page, or null if this is the last. */

@@ -103,7 +103,7 @@ const STEP_NUMBER = /^\d{5}$/;
 /** Parses `ID/REST`, the part of the key of a step, a wait or a signal after its kind. Returns null if it is invalid. */
 export function parseJobSubkey(text: string): { readonly id: string; readonly rest: string } | null {
   const [, escaped, rest = ''] = JOB_SUBKEY.exec(text) ?? [];
-  const id = escaped?.replaceAll('%2F', '/').replaceAll('%25', '%');
+  const id = escaped?.includes('%') ? escaped.replaceAll('%2F', '/').replaceAll('%25', '%') : escaped;
   return id !== undefined && isId(id) ? { id, rest } : null;
 }
 

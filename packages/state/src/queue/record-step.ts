@@ -13,6 +13,11 @@ import { type BranchJobs, type JobBranch, type Outcome, requirementFailed } from
 import type { KeyChange } from './job-changes.js';
 import { headOfStep, RESULT_FIELD } from './records.js';
 
+const BEFORE_NAME = Buffer.from('{"name":');
+const BEFORE_RESULT = Buffer.from(RESULT_FIELD);
+const BEFORE_EVENT = Buffer.from(',"event":');
+const AFTER_FIELDS = Buffer.from('}');
+
 const TOO_MANY_STEPS = errorResult('KVD_TOO_LARGE', `a job can have at most ${JOB_STEPS_MAX} steps`);
 const STEP_TOO_LARGE = errorResult('KVD_TOO_LARGE', `a step takes more than ${VALUE_BYTES_MAX} bytes`);
 const NOT_RECORDED = { type: 'step-recorded', recorded: false } as const;
@@ -26,12 +31,12 @@ export function recordStep(operation: RecordStep, branch: JobBranch, jobs: Branc
     return refuse('is not running under this claim');
 
   const value = Buffer.concat([
-    Buffer.from('{"name":'),
+    BEFORE_NAME,
     operation.name,
-    Buffer.from(RESULT_FIELD),
+    BEFORE_RESULT,
     operation.result,
-    ...(operation.event.length === 0 ? [] : [Buffer.from(',"event":'), operation.event]),
-    Buffer.from('}'),
+    ...(operation.event.length === 0 ? [] : [BEFORE_EVENT, operation.event]),
+    AFTER_FIELDS,
   ]);
   if (value.length > VALUE_BYTES_MAX) return STEP_TOO_LARGE;
   const head = headOfStep(value);
