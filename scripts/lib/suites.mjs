@@ -32,9 +32,10 @@ const TIERS = {
     'test/jobs/workflows/client-workflows.test.ts',
     'test/jobs/workflows/error-classes.test.ts',
     'test/jobs/workflows/hidden-waits.test.ts',
-    'test/jobs/workflows/promise-wrappers.test.ts',
-    'test/jobs/workflows/unobserved-races.test.ts',
+    'test/jobs/workflows/host-process.test.ts',
+    'test/jobs/workflows/structured-property.test.ts',
     'test/jobs/workflows/simultaneous-events.test.ts',
+    'test/jobs/workflows/structured-workflows.test.ts',
     'test/jobs/workflows/strict-cancellation.test.ts',
     'test/jobs/workflows/workflow-cancellation.test.ts',
     'test/jobs/workflows/workflow-compensations.test.ts',
@@ -127,6 +128,7 @@ const BACKGROUND = [
   'test/sim',
   'packages/checker/test/transactions.test.ts',
   'test/jobs/workflows/replay-seeds.test.ts',
+  'test/jobs/workflows/structured-seeds.test.ts',
 ];
 /** Long files that also run on the other version of Node.js, because signals and terminals differ between versions. */
 const DEPENDS_ON_NODE = ['test/daemon/daemon.test.ts', 'test/kvctl/kvctl-data.test.ts'];

@@ -60,58 +60,21 @@ export function taskNameIn(functions: string): string | undefined {
   return /\bkvdTask\d+\b/.exec(functions)?.[0];
 }
 
-/** The names of the functions on the stack, and then of those that await the current microtask, each after `async:`. */
+/** The names of the functions on the stack, and then of those that await the current microtask. */
 export function awaitingFunctions(): string {
-  return stackTrace(awaitingFunctions, FRAMES_MAX, (sites) => sites.map(nameOfSite).join(' '));
-}
-
-function nameOfSite(site: NodeJS.CallSite): string {
-  return `${site.isAsync?.() ? 'async:' : ''}${site.getFunctionName()}`;
-}
-
-/** False if isCalledByProgram() cannot work, because the formatter of stack traces is fixed. */
-export function canReadCallSites(): boolean {
-  return Reflect.getOwnPropertyDescriptor(Error, 'prepareStackTrace')?.writable !== false;
-}
-
-/** True if `callee`, which is running, was called by a program's code, as opposed to the runtime. */
-export function isCalledByProgram(callee: Callee): boolean {
-  // If the formatter cannot be replaced, the result is an ordinary stack trace.
-  return stackTrace(callee, 1, ([site]) => String(site !== undefined && isInProgram(site))) === 'true';
-}
-
-/** If a program has called the built-in function of this name, and that has called `callee`, returns its file. Otherwise ''. */
-export function fileThatCallsThrough(builtIn: string, callee: Callee): string {
-  return stackTrace(callee, 2, ([first, second]) =>
-    first?.getFunctionName() === builtIn && second !== undefined && isInProgram(second)
-      ? (second.getFileName() ?? 'evaluated code')
-      : '',
-  );
-}
-
-function isInProgram(site: NodeJS.CallSite): boolean {
-  if (site.isAsync?.()) return false;
-  const file = site.getFileName();
-  return file ? !file.startsWith('node:') : site.isEval();
-}
-
-export type Callee = (...parameters: never[]) => unknown;
-
-/** Formats up to `limit` of the frames below `callee`. */
-function stackTrace(
-  callee: Callee,
-  limit: number,
-  format: (sites: readonly NodeJS.CallSite[]) => string,
-): string {
   // oxlint-disable-next-line typescript/unbound-method
   const { stackTraceLimit, prepareStackTrace } = Error;
-  Reflect.set(Error, 'stackTraceLimit', limit);
+  const hasFormatter = Object.hasOwn(Error, 'prepareStackTrace');
+  Reflect.set(Error, 'stackTraceLimit', FRAMES_MAX);
   // The usual formatter renames functions when source maps are enabled.
-  Reflect.set(Error, 'prepareStackTrace', (_: Error, sites: readonly NodeJS.CallSite[]) => format(sites));
+  Reflect.set(Error, 'prepareStackTrace', (_: Error, sites: readonly NodeJS.CallSite[]) =>
+    sites.map((site) => site.getFunctionName()).join(' '),
+  );
   const holder: { stack?: string } = {};
-  Error.captureStackTrace?.(holder, callee);
+  Error.captureStackTrace?.(holder, awaitingFunctions);
   const { stack = '' } = holder;
-  Reflect.set(Error, 'prepareStackTrace', prepareStackTrace);
+  if (hasFormatter) Reflect.set(Error, 'prepareStackTrace', prepareStackTrace);
+  else Reflect.deleteProperty(Error, 'prepareStackTrace');
   Reflect.set(Error, 'stackTraceLimit', stackTraceLimit);
   return stack;
 }

@@ -71,7 +71,7 @@ export type {
 export type { JobView, Schedule } from './jobs/job-view.js';
 export type { StandardSchema } from './jobs/schema.js';
 export type { ResultOptions } from './jobs/result.js';
-export type { Job, ReleaseOptions } from './jobs/job.js';
+export type { AllOptions, Branch, Job, RaceResult, ReleaseOptions } from './jobs/job.js';
 export type { Jsonified, StepResult } from './jobs/json-types.js';
 export type { Worker } from './jobs/worker.js';
 export type { WorkOptions } from './jobs/worker-options.js';

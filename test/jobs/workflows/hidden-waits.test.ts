@@ -1,11 +1,9 @@
-/** A wait that the handler does not visibly await is refused under `strictSignals`, and otherwise reported (rule H12). */
+/** A wait that the handler does not visibly await is refused under `strictSignals`. */
 import { type Job } from '@kvd/client';
 import t from 'tap';
 import { until } from '../../support/kvd-process.js';
 import {
-  FORWARDED,
   type Handler,
-  hasFailed,
   hasWarned,
   newLatch,
   receive,
@@ -16,12 +14,10 @@ import {
 } from './support/signal-races.js';
 import {
   DAY_MS,
-  kv,
   MODES,
   newLimiter,
   newMutex,
   newQueue,
-  QUIET,
   start,
   startWork,
   waitsFor,
@@ -63,28 +59,22 @@ for (const [limiter, newLimit] of Object.entries(LIMITS))
   for (const [kind, race] of Object.entries(RACES))
     for (const winner of ['a signal', 'a timer'])
       t.test(`a wait in ${limiter} loses to ${winner} in a race of ${kind}`, async (t) => {
-        for (const begin of [start, startWork])
-          for (const strictSignals of [true, false]) {
-            const received: unknown[] = [];
-            const [timer, fire] = newLatch();
-            const handler = async (job: Job): Promise<unknown> => {
-              const limit = newLimit();
-              const loser = limit(async () => received.push(await job.waitFor('x')));
-              await race([loser, winner === 'a timer' ? timer : job.waitFor('y', { background: true })]);
-              return limit(() => job.waitFor('x'));
-            };
-            const queue = await begin(t, handler, { strictSignals });
-            await until(
-              async () => /suspended|failed/.test(String((await queue.get('a'))?.state)),
-              'the wait',
-            );
-            fire();
-            await send(queue, 'y', 'x');
-            if (strictSignals) {
-              await t.rejects(resultOf(queue), REFUSAL);
-              t.strictSame(received, []);
-            } else await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
-          }
+        for (const begin of [start, startWork]) {
+          const received: unknown[] = [];
+          const [timer, fire] = newLatch();
+          const handler = async (job: Job): Promise<unknown> => {
+            const limit = newLimit();
+            const loser = limit(async () => received.push(await job.waitFor('x')));
+            await race([loser, winner === 'a timer' ? timer : job.waitFor('y', { background: true })]);
+            return limit(() => job.waitFor('x'));
+          };
+          const queue = await begin(t, handler, STRICT);
+          await until(async () => /suspended|failed/.test(String((await queue.get('a'))?.state)), 'the wait');
+          fire();
+          await send(queue, 'y', 'x');
+          await t.rejects(resultOf(queue), REFUSAL);
+          t.strictSame(received, []);
+        }
       });
 
 /** Each gives [1, 2] for the signals x, x and y, through waits that are hidden. */
@@ -191,74 +181,6 @@ for (const [mode, options] of MODES) {
     });
 }
 
-const ABANDONED: Record<string, (job: Job) => Promise<unknown>> = {
-  'a call that is never awaited': (job) => {
-    void job.waitFor('x');
-    return job.waitFor('x');
-  },
-};
-for (const [what, loser] of Object.entries(FORWARDED))
-  for (const limiter of ['no limiter', 'a chain of promises'])
-    ABANDONED[`${what} that has lost to a pending fallback in ${limiter}`] = (job) =>
-      new Promise((resolve, reject) => {
-        const fallback = (): void => resolve(LIMITS[limiter]?.()(() => job.waitFor('x')));
-        loser(job).then(resolve, reject);
-        job.sleep('patience', 1).then(fallback, reject);
-      });
-for (const [what, handler] of Object.entries(ABANDONED))
-  t.test(`${what} is refused or reported`, async (t) => {
-    for (const begin of [start, startWork]) {
-      await t.rejects(resultOf(await begin(t, handler, STRICT)), /strictSignals refuses the wait 'x/);
-      const queue = await begin(t, handler);
-      await waitsFor(queue, 'x#2');
-      await send(queue, 'x');
-      // A newer V8 ends a trace at a resolver that has been used, and rule H7 then fails the job.
-      await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
-    }
-  });
-
-for (const [what, loser] of Object.entries(FORWARDED))
-  t.test(`${what} that has lost to a timer before a replay is refused or reported`, async (t) => {
-    for (const strictSignals of [true, false]) {
-      let fire: (() => void) | undefined;
-      const handler = async (job: Job): Promise<unknown> => {
-        await new Promise((resolve, reject) => {
-          loser(job).then(resolve, reject);
-          fire ??= () => resolve(undefined);
-        });
-        return job.waitFor('x');
-      };
-      const queue = await start(t, handler, { strictSignals, alwaysReplay: true });
-      if (strictSignals) {
-        await t.rejects(resultOf(queue), REFUSAL);
-        continue;
-      }
-      await waitsFor(queue, 'x');
-      fire?.();
-      await waitsFor(queue, 'x#2');
-      await send(queue, 'x');
-      await t.resolves(until(async () => hasWarned(queue) || hasFailed(queue), 'a report'));
-    }
-  });
-
-t.test(
-  'a function that is forwarded before its first call is refused, also after a slow schema',
-  async (t) => {
-    const validate = (value: unknown): Promise<{ value: unknown }> =>
-      new Promise((resolve) => setImmediate(resolve, { value }));
-    for (const method of ['workflow', 'work'] as const)
-      for (const schema of [undefined, { '~standard': { version: 1, vendor: 'test', validate } } as const]) {
-        const queue = kv.queue(newQueue().name, { schema });
-        const handler = (job: Job): Promise<unknown> =>
-          new Promise((resolve, reject) => void newMutex()(() => receive(job)).then(resolve, reject));
-        const worker = queue[method](handler, { ...QUIET, ...STRICT });
-        t.teardown(() => worker.close({ timeoutMs: 0 }));
-        await queue.add(null, { id: 'a' });
-        await t.rejects(resultOf(queue), REFUSAL);
-      }
-  },
-);
-
 t.test('a forwarded function that has visibly lost takes no signal', async (t) => {
   const queue = await start(t, async (job) => {
     const wrapped = new Promise((resolve, reject) => void receive(job).then(resolve, reject));
@@ -270,7 +192,7 @@ t.test('a forwarded function that has visibly lost takes no signal', async (t) =
 });
 
 for (const end of ['return', 'finishIfSignalsRead'])
-  t.test(`${end} reports a listener that it interrupts, and waits for a protected one`, async (t) => {
+  t.test(`${end} interrupts a listener, and waits for a protected one`, async (t) => {
     for (const isProtected of [false, true]) {
       let isShipped = false;
       const order = async (job: Job): Promise<void> => {
@@ -291,8 +213,7 @@ for (const end of ['return', 'finishIfSignalsRead'])
       });
       await send(queue, 'x');
       await resultOf(queue);
-      if (!isProtected) await until(async () => hasWarned(queue), 'the warning');
-      t.strictSame([isShipped, hasWarned(queue)], [isProtected, !isProtected]);
+      t.equal(isShipped, isProtected);
     }
   });
 

@@ -182,21 +182,6 @@ for (const [mode, options] of MODES)
       t.equal((await queue.get('a'))?.unreadSignals, 1, 'the loser has not taken its signal');
     });
 
-t.test('a loser is examined once if the handler has received no outcome yet', async (t) => {
-  const queue = newQueue();
-  await queue.add(null, { id: 'a' });
-  await queue.signal('a', 'late');
-  const handler = async (job: Job): Promise<unknown> => {
-    await Promise.race([(async () => ({ by: await job.waitFor('late') }))(), Promise.resolve()]);
-    return Promise.race([job.waitFor('go'), never()]);
-  };
-  const worker = queue.workflow(handler, QUIET);
-  t.teardown(() => worker.close());
-  await waitsFor(queue, 'go');
-  await queue.signal('a', 'go', 'gone');
-  t.equal(await queue.result('a'), 'gone');
-});
-
 function besideListener(job: Job): Promise<unknown> {
   void stop(job);
   return needLock(job);
@@ -217,62 +202,7 @@ for (const [mode, options] of MODES) {
       await signalLate(queue, 'a');
       t.equal(await queue.result('a', { timeoutMs: 30_000 }), 'used');
     });
-
-  t.test(`a wait is refused if a loser has taken its signal to release a lock (${mode})`, async (t) => {
-    const queue = await start(t, (job) => needLock(job).then(() => job.waitFor('late')), options);
-    await until(async () => (await queue.get('a'))?.waits?.['patience']?.outcome === 'timeout', 'the loss');
-    await queue.signal('a', 'late');
-    await t.rejects(queue.result('a', { timeoutMs: 30_000 }), { message: /'late' may have lost a race/ });
-  });
 }
-
-async function needGenerator(job: Job): Promise<unknown> {
-  const answers = (async function* () {
-    for (;;) yield await job.waitFor('late');
-  })();
-  await Promise.race([answers.next(), job.sleep('patience', 1)]);
-  return answers.next();
-}
-
-/** Each has a blocked branch, and continues at the signal `next`. */
-const BEHIND_A_LOSER: Record<string, (job: Job) => Promise<unknown>> = {
-  'Promise.all()': (job) => Promise.all([needLock(job), go(job)]),
-  'Promise.allSettled()': (job) => Promise.allSettled([needLock(job), go(job)]),
-  'a race': (job) => Promise.race([needLock(job), go(job)]),
-  'a handler with a listener': (job) => {
-    void go(job);
-    return needLock(job);
-  },
-  'a limiter': (job) => {
-    const use = (acquire: () => Promise<unknown>): unknown =>
-      newLimiter()(() => acquire().then(() => job.step('use', () => undefined)));
-    return Promise.allSettled([loseWithLock(job, use), go(job)]);
-  },
-  'a race with a generator': (job) => Promise.race([needGenerator(job), go(job)]),
-};
-const BLOCKED = { code: 'KVD_JOB_FAILED', message: /a branch is blocked by .* waitFor\('late'\)/ };
-
-for (const [mode, options] of MODES)
-  for (const [where, handler] of Object.entries(BEHIND_A_LOSER))
-    t.test(`a workflow fails if a branch in ${where} needs what a loser holds (${mode})`, async (t) => {
-      const queue = await start(t, handler, options);
-      await signalLate(queue, 'a');
-      await queue.signal('a', 'next');
-      await t.rejects(queue.result('a', { timeoutMs: 30_000 }), BLOCKED);
-    });
-
-t.test(
-  'an idle workflow that a loser blocks fails too, and goes on once the code is corrected',
-  async (t) => {
-    let branch = needLock;
-    const queue = await start(t, (job) => Promise.race([branch(job), stop(job)]));
-    await signalLate(queue, 'a');
-    await t.rejects(queue.result('a', { timeoutMs: 60_000 }), BLOCKED);
-    branch = (job) => Promise.race([job.waitFor('late'), job.sleep('patience', 1)]).then(() => 'free');
-    await queue.retry('a');
-    t.equal(await queue.result('a'), 'free');
-  },
-);
 
 // These cases share one test, because each takes 90 s.
 t.test('a job that needs what an unreachable handler holds fails, and a slow one does not', async (t) => {

@@ -15,7 +15,6 @@ import {
   raise,
   start,
   waitsFor,
-  warnings,
 } from './support/workflow-cluster.js';
 
 for (const [mode, options] of MODES) {
@@ -410,19 +409,6 @@ for (const [mode, options] of MODES) {
     },
   );
 }
-
-t.test('a loser that cannot be recognized is reported when it receives a signal', async (t) => {
-  const queue = await start(t, async (job) => {
-    const approval = (async () => [await job.waitFor('x')])();
-    approval.catch(() => undefined);
-    await Promise.race([approval, job.sleep('timeout', 1)]);
-    await job.waitFor('go');
-  });
-  await waitsFor(queue, 'go');
-  for (const name of ['x', 'go']) await queue.signal('a', name);
-  await queue.result('a');
-  t.match(warnings.splice(0).at(-1), /had lost a race has received the signal 'x'/);
-});
 
 t.test('observing the inputs of a race does not change its winner', async (t) => {
   const queue = await start(t, async (job) => {

@@ -1,4 +1,4 @@
-/** Of several waits for one signal, the oldest receives it, unless it has lost a race. If that is unknown, a workflow fails. */
+/** Of several waits for one signal, the oldest receives it, unless it has lost a race. */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Job, op, type Queue } from '@kvd/client';
 import t from 'tap';
@@ -7,14 +7,12 @@ import {
   DAY_MS,
   kv,
   MODES,
-  newLimiter,
   newQueue,
   QUIET,
   raise,
   start,
   startWork,
   waitsFor,
-  warnings,
 } from './support/workflow-cluster.js';
 
 const receive = async (job: Job, name = 'x'): Promise<string> => String(await job.waitFor(name));
@@ -101,63 +99,6 @@ const VISIBLE_RACES: Record<string, Handler> = {
   },
   'a race inside a limiter': (job) => limit(() => Promise.race([receive(job), job.waitFor('y')])),
 };
-/** Here no trace leads from that wait to a combinator. */
-const HIDDEN_RACES: Record<string, Handler> = {
-  'a hand-written race': (job) => handWrittenRace(receive(job), job.waitFor('y')),
-  'a race with a limiter': (job) => Promise.race([limit(() => receive(job)), job.waitFor('y')]),
-  'a race of two limiters': (job) =>
-    Promise.race([limit(() => receive(job)), limit(() => receive(job, 'y'))]),
-  'a race with a limiter after a step': (job) =>
-    Promise.race([job.step('ask', () => undefined).then(() => limit(() => receive(job))), job.waitFor('y')]),
-  'a race with a limiter that has a step and a race of its own': (job) => {
-    const task = async (): Promise<void> => {
-      await Promise.race([receive(job), job.waitFor('never')]);
-      await job.step('record', () => undefined);
-    };
-    return Promise.race([limit(task), job.waitFor('y')]);
-  },
-  'a race with a limiter that throws': (job) =>
-    Promise.race([limit(() => failAt(job, 'x')), job.waitFor('y')]),
-  'a race with a limiter that waits for more': (job) =>
-    Promise.race([
-      Promise.all([limit(() => receive(job)), limit(() => receive(job, 'z'))]),
-      job.waitFor('y'),
-    ]),
-  'a race of a branch that Promise.all() has abandoned': async (job) => {
-    const branch = receive(job);
-    await Promise.all([branch, failAt(job, 'y')]).catch(() => Promise.race([branch, job.sleep('grace', 1)]));
-  },
-  'a failed Promise.all() of limiters': (job) =>
-    Promise.all([limit(() => receive(job)), limit(() => failAt(job, 'y'))]).catch(() => undefined),
-};
-/** Here the trace of that wait does not even change. */
-const CALLBACK_RACES: Record<string, Handler> = {
-  'a hand-written race inside a limiter': (job) =>
-    limit(() => handWrittenRace(receive(job), job.waitFor('y'))),
-  'a race of callbacks': (job) => raceOfCallbacks(receive(job), job.waitFor('y')),
-  'a race of callbacks on the calls': (job) => raceOfCallbacks(job.waitFor('x'), job.waitFor('y')),
-  'a race with a callback as its input': (job) =>
-    Promise.race([raceOfCallbacks(job.waitFor('x')), job.waitFor('y')]),
-  'a race of callbacks whose winner has a step': (job) => {
-    const winner = async (): Promise<void> => {
-      await job.waitFor('y');
-      await job.step('note', () => undefined);
-    };
-    return raceOfCallbacks(receive(job), winner());
-  },
-};
-/** As losers of a hand-written race, these look like functions that the handler has started for their own sake. */
-const BACKGROUND_LOSERS: Record<string, Handler> = {
-  'a task of a limiter': (job) => limit(() => receive(job)),
-  'a limiter that starts its task at once': (job) => {
-    const result = receive(job);
-    result.catch(() => undefined);
-    return result.then(String);
-  },
-  'a task that goes on with a step': (job) =>
-    limit(() => receive(job).then(() => job.step('record', String))),
-};
-const REFUSAL = { code: 'KVD_JOB_FAILED', message: /'x(#\d)?' may have lost a race.*'x#\d'.*Promise\.race/ };
 
 /** The next round begins at once, or after the signal `go`. */
 const withNextRound =
@@ -179,9 +120,6 @@ async function resultOf(queue: Queue, next = 'x#2'): Promise<unknown> {
     .commit();
   return queue.result('a', { timeoutMs: 30_000 });
 }
-
-const hasWarned = (queue: Queue): boolean =>
-  warnings.some((message) => message.includes(`queue '${queue.name}'`) && message.includes('lost a race'));
 
 /** What a handler does between starting a function and awaiting it. */
 const STARTED_EARLY: Record<string, Handler> = {
@@ -240,7 +178,7 @@ for (const [mode, options] of MODES) {
     `of two branches without a race, the one that has waited longer gets a signal (${mode})`,
     async (t) => {
       const queue = await start(t, (job) => Promise.all([receive(job), receiveLater(job)]), options);
-      t.strictSame([await resultOf(queue), hasWarned(queue)], [['1', '2'], false]);
+      t.strictSame(await resultOf(queue), ['1', '2']);
     },
   );
 
@@ -263,7 +201,7 @@ for (const [mode, options] of MODES) {
       t.test(`the loser of ${name} leaves its signal to a round that begins ${when} (${mode})`, async (t) => {
         for (const begin of [start, startWork]) {
           const queue = await begin(t, withNextRound(race, next === 'go'), options);
-          t.strictSame([await resultOf(queue, next), hasWarned(queue)], ['1', false]);
+          t.strictSame(await resultOf(queue, next), '1');
         }
       });
 
@@ -274,17 +212,9 @@ for (const [mode, options] of MODES) {
           const handler = withNextRound(race, next === 'go');
           t.equal(await resultOf(await start(t, handler, options), next), '1');
           const queue = await startWork(t, handler, options);
-          t.strictSame([await resultOf(queue, next), hasWarned(queue)], ['2', true], 'the order of 0.5.0');
+          t.strictSame(await resultOf(queue, next), '2', 'the order of 0.5.0');
         },
       );
-
-    for (const [name, race] of Object.entries({ ...HIDDEN_RACES, ...CALLBACK_RACES }))
-      t.test(`after ${name}, a round that begins ${when} is refused or warned of (${mode})`, async (t) => {
-        const handler = withNextRound(race, next === 'go');
-        await t.rejects(resultOf(await start(t, handler, options), next), REFUSAL);
-        const queue = await startWork(t, handler, options);
-        t.strictSame([await resultOf(queue, next), hasWarned(queue)], ['2', true], 'the order of 0.5.0');
-      });
   }
 
   t.test(`a listener that settles the loser of a race drops no signal (${mode})`, async (t) => {
@@ -330,16 +260,6 @@ for (const [mode, options] of MODES) {
       t.equal(await resultOf(await start(t, handler, options), 'go'), '2');
     });
 
-  for (const [what, loser] of Object.entries(BACKGROUND_LOSERS))
-    t.test(`a signal that is taken by ${what} is refused (${mode})`, async (t) => {
-      const handler = withNextRound((job) => handWrittenRace(loser(job), job.waitFor('y')));
-      const queue = await start(t, handler, options);
-      await queue.signal('a', 'y');
-      await waitsFor(queue, 'x#2');
-      await queue.signal('a', 'x', 1);
-      await t.rejects(queue.result('a', { timeoutMs: 30_000 }), REFUSAL);
-    });
-
   t.test(
     `a function in the background that has had its signal does not fail a later wait (${mode})`,
     async (t) => {
@@ -376,24 +296,6 @@ for (const [mode, options] of MODES) {
     t.strictSame(await resultOf(queue), [1, 2]);
   });
 
-  t.test(`the wait that a quorum of callbacks leaves behind is noticed (${mode})`, async (t) => {
-    const handler: Handler = async (job) => {
-      await raceOfCallbacks(job.waitFor('x'), job.waitFor('x'));
-      return receive(job);
-    };
-    await t.rejects(resultOf(await start(t, handler, options)), REFUSAL);
-  });
-
-  t.test(`a loser that holds the only slot of a limiter is noticed (${mode})`, async (t) => {
-    const handler: Handler = async (job) => {
-      const first = limit(() => receive(job));
-      const next = first.then(() => limit(() => receive(job)));
-      await Promise.race([first, job.waitFor('y')]);
-      return Promise.race([next, job.waitFor('go').then(() => job.waitFor('never'))]);
-    };
-    await t.rejects(resultOf(await start(t, handler, options), 'go'), REFUSAL);
-  });
-
   t.test(`work() keeps the turn of a wait that is awaited after a hand-written race (${mode})`, async (t) => {
     const handler: Handler = async (job) => {
       const first = receive(job);
@@ -402,7 +304,6 @@ for (const [mode, options] of MODES) {
       return [await first, await second];
     };
     t.strictSame(await resultOf(await startWork(t, handler, options)), ['1', '2']);
-    await t.rejects(resultOf(await start(t, handler, options)), REFUSAL);
   });
 
   t.test(
@@ -425,31 +326,12 @@ for (const [mode, options] of MODES) {
   );
 }
 
-/** Each settles with `promise`, or when `onTimer` calls back. */
-const TIMEOUTS: Record<string, (promise: Promise<unknown>, onTimer: Timer) => Promise<unknown>> = {
-  'passes on its resolvers': (promise, onTimer) =>
-    new Promise((resolve, reject) => {
-      onTimer(resolve);
-      promise.then(resolve, reject);
-    }),
-  'has a callback': (promise, onTimer) =>
-    new Promise((resolve) => {
-      onTimer(resolve);
-      void promise.then((value) => resolve(value));
-    }),
-  'awaits in a function, as p-timeout does': (promise, onTimer) =>
-    new Promise((resolve) => {
-      onTimer(resolve);
-      void (async () => resolve(await promise))();
-    }),
-};
 type Timer = (callback: (value: undefined) => void) => void;
 
 /** Starts a job whose own timer fires while it waits for `x`, and sends one `x` when it waits for `next`. */
 async function signalAfterTimer(
   begin: (handler: Handler) => Promise<Queue>,
   handler: (job: Job, onTimer: Timer) => Promise<unknown>,
-  next = 'x#2',
 ): Promise<Queue> {
   let fire!: (value: undefined) => void;
   const queue = await begin((job) =>
@@ -459,51 +341,10 @@ async function signalAfterTimer(
   );
   await waitsFor(queue, 'x');
   fire(undefined);
-  await waitsFor(queue, next);
+  await waitsFor(queue, 'x#2');
   await queue.signal('a', 'x', 1);
   return queue;
 }
-const warns = (queue: Queue): Promise<void> => until(async () => hasWarned(queue), 'the warning');
-
-for (const [how, timeout] of Object.entries(TIMEOUTS))
-  for (const [what, loser] of Object.entries({ call: (job: Job) => job.waitFor('x'), function: receive })) {
-    const withTimeout = (next: Handler) => async (job: Job, onTimer: Timer) => {
-      await timeout(loser(job), onTimer);
-      return next(job);
-    };
-
-    t.test(`a ${what} that has lost to a timer which ${how} takes no signal unnoticed`, async (t) => {
-      const queue = await signalAfterTimer((handler) => start(t, handler), withTimeout(receive));
-      await t.rejects(queue.result('a', { timeoutMs: 30_000 }), REFUSAL);
-
-      const late = withTimeout(withNextRound(async () => undefined, true));
-      const lateQueue = await signalAfterTimer((handler) => start(t, handler), late, 'go');
-      await lateQueue.signal('a', 'go');
-      await t.resolves(warns(lateQueue), 'between two rounds');
-
-      const hidden = withTimeout((job) => limit(() => receive(job)));
-      await t.resolves(warns(await signalAfterTimer((handler) => start(t, handler), hidden)), 'in a limiter');
-
-      const workQueue = await signalAfterTimer((handler) => startWork(t, handler), withTimeout(receive));
-      await warns(workQueue);
-      await workQueue.signal('a', 'x', 2);
-      t.equal(await workQueue.result('a', { timeoutMs: 30_000 }), '2', 'the order of 0.5.0');
-    });
-  }
-
-t.test('a job that was refused because of a timer gets its signal once it uses timeoutMs', async (t) => {
-  let isCorrected = false;
-  const handler = async (job: Job, onTimer: Timer): Promise<unknown> => {
-    const first = job.waitFor('x', isCorrected ? { timeoutMs: DAY_MS } : {});
-    if (!isCorrected) await TIMEOUTS['has a callback']?.(first, onTimer);
-    return (isCorrected ? await first : undefined) ?? (await job.waitFor('x'));
-  };
-  const queue = await signalAfterTimer((each) => start(t, each), handler);
-  await t.rejects(queue.result('a', { timeoutMs: 30_000 }), REFUSAL);
-  isCorrected = true;
-  await queue.retry('a');
-  t.equal(await queue.result('a', { timeoutMs: 30_000 }), 1);
-});
 
 /** Both waits are needed, although code continues by itself between them. */
 const SELF_RESUMED: Record<string, (job: Job, onTimer: Timer) => Promise<unknown>> = {
@@ -542,9 +383,6 @@ for (const [who, handler] of Object.entries(SELF_RESUMED))
     const queue = await signalAfterTimer((each) => start(t, each), handler);
     await queue.signal('a', 'x', 2);
     t.strictSame(await queue.result('a', { timeoutMs: 30_000 }), ['1', '2']);
-    const hidden = `queue '${queue.name}', the worker cannot see what awaits`;
-    const isReported = warnings.some((message) => message.includes(hidden));
-    t.equal(isReported, /pool|limiter/.test(who), 'only a hidden wait is reported as one');
   });
 
 t.test('a limiter that is used twice beside a step is not refused', async (t) => {
@@ -576,34 +414,6 @@ t.test('a loser that blocks the handler gets its signal although a timer has fir
   for (const name of ['y', 'z', 'x']) await queue.signal('a', name, 1);
   t.equal(await queue.result('a', { timeoutMs: 30_000 }), '1');
 });
-
-for (const [slots, newLimit] of Object.entries({ 'one slot': newLimiter, 'free slots': () => limit }))
-  for (const [mode, options] of MODES)
-    t.test(`a next round in a limiter with ${slots} misses no signal unnoticed (${mode})`, async (t) => {
-      const handler: Handler = async (job) => {
-        const limited = newLimit();
-        await handWrittenRace(
-          limited(() => receive(job)),
-          job.waitFor('y'),
-        );
-        return limited(() => receive(job));
-      };
-      const queue = await start(t, handler, options);
-      await waitsFor(queue, 'x');
-      await queue.signal('a', 'y');
-      await queue.signal('a', 'x', 1);
-      await t.resolves(warns(queue));
-    });
-
-for (const name of ['a hand-written race', 'a race with a limiter'])
-  t.test(`a job that was refused after ${name} gets its signal once the code is corrected`, async (t) => {
-    let race = HIDDEN_RACES[name] as Handler;
-    const queue = await start(t, (job) => withNextRound(race)(job));
-    await t.rejects(resultOf(queue), REFUSAL);
-    race = (job) => Promise.race([job.waitFor('x'), job.waitFor('y')]);
-    await queue.retry('a');
-    t.equal(await queue.result('a', { timeoutMs: 30_000 }), '1');
-  });
 
 t.test('Promise.all() in a workflow keeps async stack traces, on which close() relies', async (t) => {
   const queue = newQueue();

@@ -2,7 +2,7 @@
  * One call of a job's handler, from its start until it ends or the worker gives it up. While the job is suspended, the run
  * stays in the worker's cache, and the next dispatch continues it. A `Job` is the handler's view of its run.
  *
- * Rule: the waits of a run that has been given up settle only to find or end a deadlock (lock-probe.ts, evicted-handlers.ts).
+ * Rule: the waits of a run that has been given up settle only to end a deadlock (evicted-handlers.ts).
  *   Its steps reject, a little later each time.
  * Why: a rejected wait would run `catch` blocks although nothing has failed. A step may be inside a limiter that other jobs
  *   share, so it has to settle. The delay keeps a loop that catches every error from spinning.
@@ -25,11 +25,10 @@ import { TIMER_MS_MAX } from '../timeouts.js';
 import { attemptTimeoutError, type Dispatch, type DispatchListener, jobLostError } from './dispatch.js';
 import { dropEvicted, keepEvicted, type WatchedHandler, watchForDeadlock } from './evicted-handlers.js';
 import { isPermanent } from './permanent-error.js';
-import type { Failure, NonCancelableScope } from './replay/cancellation/scopes.js';
+import type { Failure, JobScope } from './replay/call.js';
 import type { ExecutionHost, ReplayOptions, SkippedErrors } from './replay/context.js';
-import { Execution } from './replay/execution.js';
-import type { LockProbe } from './replay/lock-probe.js';
-import { Observation } from './replay/observation.js';
+import type { ScopeTask } from './replay/control-flow.js';
+import { Execution, type NewControlFlow } from './replay/execution.js';
 import { ignoreIfUnhandled } from './replay/unhandled.js';
 import { warn } from './warn.js';
 
@@ -58,8 +57,6 @@ const REJECTIONS_PER_MS = 100;
 export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandler {
   /** Set once the worker has given the run up. `isStopped`: its job was lost, canceled or timed out, or cannot go on. */
   abandonment: { readonly reason: unknown; readonly isStopped: boolean } | undefined;
-  probe: LockProbe | undefined;
-  readonly observation: Observation;
   private controller: AbortController | undefined;
   private current: Execution | undefined;
   private settlement: Settlement | undefined;
@@ -77,6 +74,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   constructor(
     public dispatch: Dispatch,
     readonly options: ReplayOptions,
+    private readonly newFlow: NewControlFlow,
     readonly skipped: SkippedErrors,
     readonly shouldHandOver: (longestStepMs: number) => boolean,
     /**
@@ -86,7 +84,6 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     public runner: TaskRunner | null,
   ) {
     dispatch.listener = this;
-    this.observation = new Observation(options);
   }
 
   /** Created on demand, because that is slow. */
@@ -100,7 +97,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
 
   /** In work(), it is created by the first step, wait or progress report. */
   get execution(): Execution {
-    this.current ??= new Execution(this);
+    this.current ??= new Execution(this, this.newFlow);
     return this.current;
   }
 
@@ -133,9 +130,9 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       id: reference.id,
       context: parseTraceContext(record.traceparent, record.tracestate),
     });
-    // A combinator can precede the first call, as when its inputs are inside a limiter.
-    if (this.options.isWorkflow || this.options.strictSignals) void this.execution;
-    this.inSpanUntil(end, () => this.observation.start(() => (this.runner as TaskRunner).run(handler))).then(
+    // A workflow is compared with its history even if it makes no call.
+    if (this.options.isWorkflow) void this.execution;
+    this.inSpanUntil(end, () => (this.runner as TaskRunner).run(handler)).then(
       (value) => this.onSettled({ how: 'returned', value }),
       (value: unknown) => this.onSettled({ how: 'threw', value }),
     );
@@ -168,7 +165,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     });
     this.dispatchedAtMs = performance.now();
     this.hadWaits = notes.hasWaits;
-    void end.then(watchForDeadlock(this));
+    if (!this.options.structured) void end.then(watchForDeadlock(this));
     if (timeLeftMs === undefined) return end;
     // The cluster times the attempt too. This timer stops the handler on time, and also without a connection.
     const timer = setTimeout(
@@ -179,12 +176,11 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   }
 
   private onSettled(settlement: Settlement): void {
-    if (this.probe !== undefined) this.probe.hasWokenBranch = true;
     if (this.abandonment !== undefined)
       return settlement.how === 'returned' ? this.onLateActivity() : undefined;
     const proceed = (failure?: Failure): void =>
       this.endHandler(failure === undefined ? settlement : { how: 'threw', value: failure.error });
-    if (this.hasEndedItself || !this.current?.defersEnd(settlement, proceed)) proceed();
+    if (this.hasEndedItself || !this.current?.flow.defersEnd(settlement, proceed)) proceed();
   }
 
   private endHandler(settlement: Settlement): void {
@@ -215,7 +211,6 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
           `job '${reference.id}' of queue '${reference.queue}' completes, although it was asked to cancel`,
           `it has made no further call that can be canceled${this.options.strictCancellation ? '' : '. After a call has failed, only a sleep or a waitFor() can'}`,
         );
-      execution?.onCompleted();
       return this.giveUp({ type: 'returned', value });
     }
     const permanent = this.options.isWorkflow || isPermanent(value);
@@ -235,17 +230,25 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     return this.settlement === undefined && this.abandonment === undefined && !this.hasEndedItself;
   }
 
-  /** Runs the function of `job.nonCancelable()`. The runner's name shows its waits to be needed, whatever awaits the function. */
-  runScope(scope: NonCancelableScope, task: () => unknown): Promise<unknown> {
-    const run = (): Promise<unknown> => this.runner?.run(task) ?? new Promise((resolve) => resolve(task()));
+  /** Runs a function of the handler under the runner's name, whatever awaits it. */
+  runNamed(task: () => unknown): Promise<unknown> {
+    return this.runner?.run(task) ?? new Promise((resolve) => resolve(task()));
+  }
+
+  runNonCancelable(parent: JobScope | undefined, task: ScopeTask): Promise<unknown> {
     this.hasScopes = true;
-    return this.isLive ? this.execution.runScope(scope, run) : run();
+    return this.isLive
+      ? this.execution.useFlow().runNonCancelable(parent, task)
+      : task({ parent, isNonCancelable: true });
   }
 
   /** Calls `finish` once no other branch is compensating (rule H9). */
-  afterCompensations<T>(scope: NonCancelableScope | undefined, finish: () => Promise<T>): Promise<T> {
+  afterCompensations<T>(scope: JobScope | undefined, finish: () => Promise<T>): Promise<T> {
     let proceed!: (failure?: Failure) => void;
-    if (!this.isLive || !this.current?.defersEnd({ how: 'finish', scope }, (failure) => proceed(failure)))
+    if (
+      !this.isLive ||
+      !this.current?.flow.defersEnd({ how: 'finish', scope }, (failure) => proceed(failure))
+    )
       return finish();
     return new Promise<void>((resolve, reject) => {
       proceed = (failure) => (failure === undefined ? resolve() : reject(failure.error));
@@ -269,9 +272,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
         this.dispatch,
         isCompletion ? [] : (execution?.retryOperations(undefined, false) ?? []),
       );
-      if (isCompletion) execution?.onCompleted();
       // The handler's pending waits will never end, so it must not keep its place.
-      if (execution?.isWaiting || execution?.hasDeferredEnd)
+      if (execution?.isWaiting || execution?.flow.hasDeferredEnd)
         this.endDispatch?.({ type: 'returned', value: undefined });
       execution?.close(jobLostError(this.dispatch.reference.id));
       return result;
@@ -301,20 +303,6 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     const { id, queue } = this.dispatch.reference;
     if (!this.hasWarnedOfBlock) warn(`job '${id}' of queue '${queue}' ${what}`, advice, 'KVD_BAD_REQUEST');
     this.hasWarnedOfBlock = true;
-  }
-
-  async runProbe(probe: LockProbe, conclude: () => KvdError | undefined): Promise<void> {
-    if (!this.acceptsCalls) return;
-    const abandonment = { reason: this.evictionError(), isStopped: false };
-    Object.assign(this, { abandonment, probe });
-    await probe.run(abandonment.reason);
-    this.probe = undefined;
-    // The job may have been lost meanwhile.
-    if (this.abandonment !== abandonment) return;
-    this.abandonment = undefined;
-    const error = conclude();
-    if (error === undefined) this.onEnd('replay');
-    else this.failJob(error);
   }
 
   onRetry({ reactions }: RetryEvent): void {
@@ -361,7 +349,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       const reason = stopReason ?? (this.settlement === undefined ? this.evictionError() : HANDLER_ENDED);
       this.abandonment = { reason, isStopped: stopReason !== undefined };
       // Such a call rejects now, and what the handler does then is no reason to resume the job.
-      if (this.current?.isBackingOff || this.current?.hasDeferredEnd) this.hasRequestedResume = true;
+      if (this.current?.isBackingOff || this.current?.flow.hasDeferredEnd) this.hasRequestedResume = true;
       this.current?.close(reason);
       if (this.controller !== undefined) void this.signal;
       if (this.settlement === undefined && this.current?.hasOutstandingWaits)
@@ -370,8 +358,9 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     this.endDispatch?.(end);
   }
 
-  /** In work(), a `catch` block may have side effects, so the waits are never rejected. */
+  /** In work(), a `catch` block may have side effects, so the waits are never rejected. Nor are those of a structured workflow. */
   private keepForUnwinding(unwind: () => void): void {
+    if (this.options.structured) return;
     if (!this.options.isWorkflow) return dropEvicted(this.longestDispatchMs);
     keepEvicted(() => {
       // The handler goes on because of this, and not by itself.
@@ -392,7 +381,6 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
 
   /** What a call gets when `acceptsCalls` is false. */
   refuseCall(isWait: boolean, error?: KvdError): Promise<never> {
-    if (this.probe !== undefined) return this.probe.refuseCall();
     this.onLateActivity();
     const hasEnded = this.settlement !== undefined || this.hasEndedItself;
     if (hasEnded && (this.hasScopes || this.current?.isCanceled))

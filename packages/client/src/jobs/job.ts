@@ -20,11 +20,12 @@ import type { OperationDone } from '../txn.js';
 import { resultJsonOf } from './dispatch.js';
 import type { HandlerRun } from './handler-run.js';
 import type { Jsonified, StepResult } from './json-types.js';
-import { isPermanent } from './permanent-error.js';
-import { FINISH_STEP } from './replay/call.js';
-import type { NonCancelableScope } from './replay/cancellation/scopes.js';
+import { isPermanent, markPermanent } from './permanent-error.js';
+import { FINISH_STEP, type JobScope } from './replay/call.js';
+import type { ScopeTask } from './replay/control-flow.js';
 import { checkSize } from './replay/history-store.js';
 import { checkStepOptions, type StepContext, type StepOptions } from './replay/step-options.js';
+import type { StructuredFlow } from './replay/structured/structured-flow.js';
 import {
   callOperation,
   type ChildQueue,
@@ -46,6 +47,27 @@ export interface ReleaseOptions {
   readonly delayMs?: number | undefined;
 }
 
+/** Options of `job.all()`. */
+export interface AllOptions {
+  /** How many branches run at a time. They start in order. Default: no limit. */
+  readonly concurrency?: number | undefined;
+}
+
+/** A function that `job.race()` or `job.all()` runs. It must make its calls on the job that it receives. */
+export type Branch<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> = (
+  job: Job<Data, Result, Parsed>,
+) => unknown;
+
+/** What `job.race()` resolves with. Testing `key` narrows the type of `value`. */
+export type RaceResult<Branches extends Record<string, (job: never) => unknown>> = {
+  [Key in keyof Branches]: {
+    /** The name of the branch that has ended first. */
+    readonly key: Key extends number ? `${Key}` : Key;
+    /** What it has returned. */
+    readonly value: Awaited<ReturnType<Branches[Key]>>;
+  };
+}[keyof Branches];
+
 /**
  * A running job, as a worker passes it to the handler of `queue.work()` or `queue.workflow()`. The job completes when the handler returns,
  * and the attempt fails when the handler throws. The type parameters are those of its Queue.
@@ -60,11 +82,11 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /** The job's group, or undefined if it has none. */
   readonly group: string | undefined;
   readonly #run: HandlerRun;
-  readonly #scope: NonCancelableScope | undefined;
+  readonly #scope: JobScope | undefined;
   #hasWarnedOfProgress = false;
 
   /** @internal */
-  constructor(run: HandlerRun, scope?: NonCancelableScope) {
+  constructor(run: HandlerRun, scope?: JobScope) {
     const { assigned, record } = run.dispatch;
     this.#run = run;
     this.#scope = scope;
@@ -117,11 +139,9 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     // worker.close() inside the step still finds that name in its stack trace.
     const named = (context: StepContext): unknown =>
       run.runner === null ? call(context) : run.runner.run(() => call(context));
-    return run.execution.step(
-      name,
-      { type: 'step', task: named, options: checked },
-      this.#scope !== undefined,
-    ) as Promise<StepResult<Awaited<T>>>;
+    return run.execution.step(name, { type: 'step', task: named, options: checked }, this.#scope) as Promise<
+      StepResult<Awaited<T>>
+    >;
   }
 
   /** After the job has been completed or released, there is nowhere to store a step. */
@@ -149,11 +169,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       return handled(Promise.reject(error));
     }
     if (run.hasEndedItself) return this.#rejectAsEnded();
-    return run.execution.step(
-      name,
-      { type: 'transaction', operations },
-      this.#scope !== undefined,
-    ) as Promise<void>;
+    return run.execution.step(name, { type: 'transaction', operations }, this.#scope) as Promise<void>;
   }
 
   /**
@@ -173,7 +189,8 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Waits durably for the signal `name`, which `queue.signal()` or `op.signal()` sends. Resolves with its data, or with
    * undefined after `timeoutMs`. Each call receives one signal, which may have been sent earlier. It suspends the job,
-   * and rejects, as sleep() does.
+   * and rejects, as sleep() does. In a structured workflow, the job fails if it overlaps another call on this job object or on
+   * an enclosing one: give it a branch of `race()` or `all()`.
    */
   waitFor<T = unknown>(name: string, options: WaitForOptions = {}): Promise<T | undefined> {
     return this.#wait('signal', name, (target) => waitForOperation(target, name, options));
@@ -205,7 +222,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   }
 
   /**
-   * Runs `task`, usually a compensation, and passes it a job whose steps, waits and children `queue.requestCancel()` does not affect.
+   * Runs `task`, usually a compensation, and passes it a job whose steps, waits and children are not canceled with this job or branch.
    * The job does not end before `task` has, even if the handler ends first. If `task` fails after that, so does the job. The call itself is not stored, so a replay runs `task` again.
    *
    * @throws KvdError KVD_BAD_REQUEST: `task` has no parameter for that job, or the call is inside a step
@@ -220,17 +237,82 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       );
     if (run.isInsideStep)
       throw badRequest('nonCancelable cannot be called inside a step; give that step cancelable: false');
-    const scope = { parent: this.#scope };
+    return run.runNonCancelable(this.#scope, this.#inScope(task)) as Promise<Awaited<T>>;
+  }
+
+  /**
+   * Runs the branches concurrently, each with a job of its own. The first to end decides the outcome and cancels the others: their
+   * calls reject with KVD_JOB_CANCELED, their waits take no signal, the `signal` of their running steps fires, and their children
+   * are asked to cancel. It settles when every branch has ended. If a canceled branch ends with the error of its
+   * `nonCancelable()`, that error replaces the result.
+   *
+   * @throws KvdError KVD_BAD_REQUEST: the worker lacks `structured: true`, there is no branch, or the call is inside a step
+   */
+  race<Branches extends Record<string, Branch<Data, Result, Parsed>>>(
+    branches: Branches,
+  ): Promise<RaceResult<Branches>> {
+    checkNoOptions('race', arguments[1]);
+    const keys = Array.isArray(branches) ? [] : Object.keys(branches ?? {});
+    if (keys.length === 0 || !Object.values(branches).every(isFunction))
+      throw badRequest(
+        "race takes an object of functions: job.race({ paid: (job) => job.waitFor('pay'), late: (job) => job.sleep('due', ms) })",
+      );
+    const tasks = new Map(Object.entries(branches).map(([key, branch]) => [key, this.#inScope(branch)]));
+    return this.#fork('race', (flow) => flow.race(this.#scope, tasks));
+  }
+
+  /**
+   * Runs the branches concurrently, each with a job of its own, and resolves with their results in order. The first to fail
+   * cancels the others, as in `race()`, and no further one starts. It rejects with that error when every branch has ended.
+   *
+   * @throws KvdError KVD_BAD_REQUEST: the worker lacks `structured: true`, an argument is invalid, or the call is inside a step
+   */
+  all<Branches extends readonly Branch<Data, Result, Parsed>[] | []>(
+    branches: Branches,
+    options: AllOptions = {},
+  ): Promise<{
+    -readonly [Index in keyof Branches]: Branches[Index] extends (job: never) => infer Value
+      ? Awaited<Value>
+      : never;
+  }> {
+    const { concurrency = Infinity } = checkOptionNames('all', options, ['concurrency']);
+    if (concurrency !== Infinity && !(Number.isInteger(concurrency) && concurrency > 0))
+      throw badRequest(`concurrency: ${String(concurrency)} is not a positive integer`);
+    if (!Array.isArray(branches) || ![...branches].every(isFunction))
+      throw badRequest(
+        "all takes an array of functions: job.all(items.map((item) => (job) => job.step('send', …)))",
+      );
+    const tasks = branches.map((branch) => this.#inScope(branch));
+    return this.#fork('all', (flow) => flow.all(this.#scope, tasks, concurrency));
+  }
+
+  #fork<T>(method: 'race' | 'all', start: (flow: StructuredFlow) => Promise<unknown>): Promise<T> {
+    const run = this.#run;
+    if (!run.options.structured)
+      throw markPermanent(
+        badRequest(`job.${method}() needs a worker of queue.workflow(handler, { structured: true })`),
+      );
+    if (run.isInsideStep)
+      throw markPermanent(
+        badRequest(`job.${method}() cannot be called inside a step; use Promise.${method}() there`),
+      );
+    if (!run.acceptsCalls) return run.refuseCall(true);
+    if (run.hasEndedItself) return this.#rejectAsEnded();
+    return start(run.execution.useFlow() as StructuredFlow) as Promise<T>;
+  }
+
+  #inScope(task: Branch<Data, Result, Parsed>): ScopeTask {
+    const run = this.#run;
     // The data may be the output of a schema.
-    const job = Object.assign(new Job<Data, Result, Parsed>(run, scope), this);
-    return run.runScope(scope, () => task(job)) as Promise<Awaited<T>>;
+    return (scope) =>
+      run.runNamed(() => task(Object.assign(new Job<Data, Result, Parsed>(run, scope), this)));
   }
 
   #wait<T>(type: WaitCallType, name: string, build: (target: WaitTarget) => WaitOperation): Promise<T> {
     const run = this.#run;
     if (!run.acceptsCalls) return run.refuseCall(true);
     if (run.hasEndedItself) return this.#rejectAsEnded();
-    return run.execution.wait(type, name, build, this.#scope !== undefined) as Promise<T>;
+    return run.execution.wait(type, name, build, this.#scope) as Promise<T>;
   }
 
   #rejectAsEnded(): Promise<never> {
@@ -382,6 +464,10 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   get isStopped(): boolean {
     return this.signal.aborted;
   }
+}
+
+function isFunction(value: unknown): boolean {
+  return typeof value === 'function';
 }
 
 /** The transaction checks its contents. */

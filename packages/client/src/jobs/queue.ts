@@ -73,7 +73,6 @@ import { OrderedAdds } from './ordered-adds.js';
 import { historyReader } from './replay/history-store.js';
 import { pause, LINEARIZABLE } from './retry.js';
 import { waitForResult, type ResultOptions } from './result.js';
-import { Observation } from './replay/observation.js';
 import { DataSchema, isPromise, type StandardSchema } from './schema.js';
 import { TransactionBatcher } from './transaction-batcher.js';
 import { warn } from './warn.js';
@@ -255,7 +254,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Like `work()`, but retries steps instead of the job. Each step has its own attempts and backoff, and the handler sees
    * only its last error. If the handler throws, the job fails and is not run again by itself. The handler must be
-   * deterministic: side effects, and anything that can differ between runs, go into steps. See docs/WORKFLOWS.md. Below
+   * deterministic: side effects, and anything that can differ between runs, go into steps. New handlers should have the
+   * option `structured: true` (docs/WORKFLOWS.md). Below
    * cluster version 8, the worker emits a process warning and takes no jobs.
    *
    * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid
@@ -286,9 +286,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     return async (job) => {
       const data = await schema.toOutput(job.id, job.text());
       if (settings.isWorkflow) await schema.checkDeterminism(job.id, job.text(), data);
-      // The schema may have awaited I/O since the job began.
       // oxlint-disable-next-line typescript/return-await -- The async stack trace must reach the worker at once.
-      return await new Observation(settings).start(async () => await handler(Object.assign(job, { data })));
+      return await handler(Object.assign(job, { data }));
     };
   }
 

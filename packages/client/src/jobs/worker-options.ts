@@ -31,6 +31,11 @@ export interface WorkOptions<Data = unknown, Parsed = Jsonified<Data>> {
   /** For tests: whenever a wait ends and no step is running, the handler is discarded and replayed. Default: false. */
   readonly alwaysReplay?: boolean;
   /**
+   * For `queue.workflow()`: the handler states its branches with `job.race()` and `job.all()`, and a `job.waitFor()` that overlaps
+   * another call fails the job. It implies `strictCancellation`, and `strictSignals` has no effect. Recommended. Default: false.
+   */
+  readonly structured?: boolean;
+  /**
    * After `queue.requestCancel()`, every step, transaction and wait rejects with KVD_JOB_CANCELED, except those of
    * `job.nonCancelable()` and steps with `cancelable: false`. The call of a child that already exists waits for its end, and
    * resolves if the child completes. Without this option, calls work again after that error. Default: false.
@@ -69,7 +74,8 @@ export function workerSettingsOf<Data>(
     ttlMs = DEFAULT_WORKER_TTL_MS,
     maxCachedJobs = DEFAULT_CACHED_JOBS,
     alwaysReplay = false,
-    strictCancellation = false,
+    structured = false,
+    strictCancellation = structured,
     strictSignals = false,
     errorClasses = [],
     onFailed,
@@ -83,8 +89,11 @@ export function workerSettingsOf<Data>(
   checkInteger('concurrency', concurrency, 1, WORKER_CONCURRENCY_MAX);
   checkInteger('ttlMs', ttlMs, LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX);
   checkInteger('maxCachedJobs', maxCachedJobs, 0, Number.MAX_SAFE_INTEGER);
-  for (const [name, value] of Object.entries({ alwaysReplay, strictCancellation, strictSignals }))
+  for (const [name, value] of Object.entries({ alwaysReplay, structured, strictCancellation, strictSignals }))
     if (typeof value !== 'boolean') throw badRequest(`${name}: expected true or false`);
+  if (structured && method === 'work') throw badRequest('structured: only queue.workflow() has this option');
+  if (structured && !strictCancellation)
+    throw badRequest('strictCancellation: it cannot be turned off in a structured workflow');
   const decoder = new ErrorDecoder(registerErrorClasses(errorClasses));
   const isWorkflow = method === 'workflow';
   return {
@@ -92,6 +101,7 @@ export function workerSettingsOf<Data>(
     ttlMs,
     maxCachedJobs,
     alwaysReplay,
+    structured,
     strictCancellation,
     strictSignals,
     decoder,

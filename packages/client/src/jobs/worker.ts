@@ -45,8 +45,9 @@ import { Job } from './job.js';
 import type { Jsonified } from './json-types.js';
 import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy/claiming.js';
 import type { QueryJobs, QueueClient } from './operations.js';
-import { observeCombinators } from './replay/combinators.js';
-import { beginObserving } from './replay/observation.js';
+import type { NewControlFlow } from './replay/execution.js';
+import { LegacyHandlers } from './replay/legacy/legacy-handlers.js';
+import { StructuredFlow } from './replay/structured/structured-flow.js';
 import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
 import { StartGate } from './start-gate.js';
 import { WorkerSession } from './worker-session.js';
@@ -177,6 +178,8 @@ export class Worker<Data = unknown> {
   private readonly closedError = new KvdError('KVD_CLOSED', 'the worker is closed', 'unknown');
   /** The ids of the jobs that were running when this worker's lease last expired, and the error that reported it. */
   private lastLeaseExpiry: { readonly ids: ReadonlySet<string>; readonly reason: KvdError } | undefined;
+  private readonly legacy: LegacyHandlers | undefined;
+  private readonly newFlow: NewControlFlow;
   private readonly startGate: StartGate;
   private readonly warnedSubjects = new Set<string>();
   /** Settles when the main loop, run(), has returned. */
@@ -194,9 +197,10 @@ export class Worker<Data = unknown> {
     const unregister = queue.resources.add(() => this.shutDown(performance.now(), undefined));
     const workers = workersByClient.get(queue.resources) ?? new Set();
     workersByClient.set(queue.resources, workers.add(this));
-    const observers = [beginObserving(options), observeCombinators()];
+    this.legacy = options.structured ? undefined : new LegacyHandlers(options);
+    this.newFlow = this.legacy?.newFlow ?? ((context, turns) => new StructuredFlow(context, turns));
     this.mainLoopDone = untraced(() => this.run()).finally(() => {
-      for (const stopObserving of observers) stopObserving();
+      this.legacy?.close();
       workers.delete(this);
       unregister();
     });
@@ -551,7 +555,14 @@ export class Worker<Data = unknown> {
     task: JobTask<Data>,
     skipped = NO_SKIPPED_ERRORS,
   ): RunningHandler<Data> {
-    const run = new HandlerRun(dispatch, this.options, skipped, this.shouldHandOver, task.runner);
+    const run = new HandlerRun(
+      dispatch,
+      this.options,
+      this.newFlow,
+      skipped,
+      this.shouldHandOver,
+      task.runner,
+    );
     return { run, job: new Job<Data>(run) };
   }
 
@@ -614,6 +625,7 @@ export class Worker<Data = unknown> {
       if (session.isCurrent && !dispatch.needsStartReport) await this.startGate.wait();
       else if (!context.isLegacyCluster && supports(context.clusterVersion, 'strict-queues'))
         await session.starts.report(reference.claim).catch((error: unknown) => session.end(error));
+      if (this.legacy?.isActive && !isCached) await this.legacy.beforeStart();
       let { run, job } = task.handler as RunningHandler<Data>;
       if (run.abandonment !== undefined) throw this.closedError;
       const { handler } = this;

@@ -121,7 +121,11 @@ export function trailingFailuresOf(history: StoredHistory): StoredHistory {
     .flatMap(({ wait }) => wait ?? [])
     .filter((wait) => wait.outcome === 'failed' && wait.revision > (lastStep?.revision ?? 0))
     .filter(({ sinceMs = 0, endMs = 0 }) => lastChildMs < endMs || lastChildMs === sinceMs);
-  const steps = tail.flatMap(({ step }) => step ?? []);
+  const failed = tail.flatMap(({ step }) => step ?? []);
+  // The steps of canceled branches are reopened only together with a failure that may have caused that.
+  const losers = new Set(failed.map(callEventOf).flatMap((event) => (event?.lost ? event.call : [])));
+  const hasCause = waits.length > 0 || failed.some((step) => !losers.has(callEventOf(step)?.call ?? ''));
+  const steps = hasCause ? failed : [];
   const isChildLater = children.some(({ revision }) => revision > (steps[0]?.revision ?? 0));
   return { steps: isChildLater ? [] : steps, waits };
 }

@@ -18,8 +18,8 @@ export interface CallEvent {
   readonly attempt?: number | undefined;
   /** Set if this attempt is not the last: the name of the wait that delays the next one, or empty for no delay. */
   readonly backoff?: string | undefined;
-  /** The concurrent call from whose code this one was made, or empty for none. Missing if that cannot be in doubt. */
-  readonly branch?: string | undefined;
+  /** Set on the error of a step whose branch `job.race()` or `job.all()` had canceled. */
+  readonly lost?: true | undefined;
 }
 
 /** What a retry has to reopen. The worker stores it when an attempt fails, because only it knows what the handler saw. */

@@ -118,6 +118,10 @@ export class Interpreter {
         await this.observe(`${path}/wait`, wait);
         return;
       }
+      case 'job.race':
+      case 'job.all':
+      case 'overlap':
+        throw new Error(`only a structured program has '${statement.type}'`);
       default:
         return this.combine(statement, path, round);
     }

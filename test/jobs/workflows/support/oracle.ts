@@ -16,7 +16,17 @@ export type Rule =
   | 'stays-canceled'
   | 'scope-is-protected'
   | 'scope-ends'
-  | 'ends';
+  | 'ends'
+  // Those of structured-interpreter.ts:
+  | 'first-decides'
+  | 'branches-end'
+  | 'pool'
+  | 'waits-are-canceled'
+  | 'step-signal-fires'
+  | 'steps-end-first'
+  | 'children-end-first'
+  | 'failed-compensation'
+  | 'overlap-fails';
 
 export interface Violation {
   readonly rule: Rule;
@@ -57,6 +67,8 @@ export class Oracle {
   /** Everything that has happened, for the report of a violation. */
   readonly trace: string[] = [];
   hasLostWorker = false;
+  /** True once a structured handler has let a wait overlap another call. */
+  hasOverlap = false;
   /** The number of observations that no run had made before. */
   progress = 0;
   /** By path. */
@@ -74,6 +86,11 @@ export class Oracle {
 
   report(rule: Rule, message: string): void {
     this.violation ??= { rule, message };
+  }
+
+  /** True if the child at this path has started, and its handler has not ended. */
+  isUnfinished(path: string): boolean {
+    return this.jobs.get(path)?.ends.length === 0;
   }
 
   onRun(id: string, jobPath: string): RunObserver {
@@ -154,6 +171,7 @@ export class Oracle {
   /** Must be called when the first job has ended, and all signals have been sent. */
   onJobEnded({ state, error, unreadSignals = 0 }: JobView): void {
     const { observations = [], ends = [], scopes = [] } = this.jobs.get('') ?? {};
+    if (this.hasOverlap && error?.includes('must not overlap')) return;
     if (ends.length === 0)
       this.report('ends', `the job is ${state}, but its handler has not ended: ${error}`);
     for (const [path, hasEnded] of scopes)

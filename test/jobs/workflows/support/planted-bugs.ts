@@ -1,6 +1,6 @@
 /** Bugs in the replay engine that the property test must find. Each is a patch, so the engine has no hooks for them. */
-import { Cancellation } from '../../../../packages/client/src/jobs/replay/cancellation/cancellation.js';
-import { NonCancelableScopes } from '../../../../packages/client/src/jobs/replay/cancellation/scopes.js';
+import { Cancellation } from '../../../../packages/client/src/jobs/replay/legacy/cancellation/cancellation.js';
+import { NonCancelableScopes } from '../../../../packages/client/src/jobs/replay/legacy/cancellation/scopes.js';
 import { ErrorDecoder } from '../../../../packages/client/src/jobs/replay/error-codec.js';
 import { ReplayOrder } from '../../../../packages/client/src/jobs/replay/replay-order.js';
 import { StepScope } from '../../../../packages/client/src/jobs/replay/step-scope.js';

@@ -15,6 +15,8 @@ export type Call =
       readonly error?: ErrorKind;
       readonly attempts?: number;
       readonly backoffMs?: number;
+      /** It throws at its end if its signal has fired. */
+      readonly obeysSignal?: boolean;
     }
   | { readonly type: 'transaction'; readonly name: string; readonly fails?: boolean }
   | { readonly type: 'sleep'; readonly ms: number }
@@ -28,7 +30,29 @@ export interface Combinator {
   readonly isChained?: boolean;
 }
 
+export interface Branches {
+  readonly type: 'job.race' | 'job.all';
+  readonly parts: readonly Statement[];
+  /** A further branch, which never ends by itself. */
+  readonly loser?: Call;
+  readonly concurrency?: number;
+}
+
+export const OVERLAPS = [
+  'wait first',
+  'wait second',
+  'wait first, in a branch',
+  'wait second, in a branch',
+] as const;
+
 export type Statement =
+  | Branches
+  /** The mistake that a structured workflow refuses. */
+  | {
+      readonly type: 'overlap';
+      readonly how: (typeof OVERLAPS)[number];
+      readonly parts: readonly Statement[];
+    }
   | Call
   | Combinator
   | { readonly type: 'sequence'; readonly parts: readonly Statement[] }
@@ -58,6 +82,7 @@ export interface Program {
   /** Further signals are sent whenever the job is idle. */
   readonly signals?: readonly { readonly name: string; readonly atMs: number }[];
   readonly cancelAtMs?: number;
+  readonly structured?: boolean;
   readonly strictCancellation?: boolean;
 }
 

@@ -2,8 +2,13 @@
 import t from 'tap';
 import { check, describeFailure, type Failure, shrink } from './check.js';
 import { generateCanceledProgram, generateProgram } from './generate.js';
+import { generateStructuredProgram } from './generate-structured.js';
 
-const GENERATORS = { handlers: generateProgram, 'canceled handlers': generateCanceledProgram };
+const GENERATORS = {
+  handlers: generateProgram,
+  'canceled handlers': generateCanceledProgram,
+  'structured handlers': generateStructuredProgram,
+};
 export type Kind = keyof typeof GENERATORS;
 
 // Jobs fail and leave signals unread on purpose. Their warnings are noise, and their stack traces take time.

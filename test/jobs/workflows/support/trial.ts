@@ -1,5 +1,5 @@
 /** Runs one program as a job in a new cluster, from its beginning to its end, and interrupts it. */
-import type { KvdClient, Queue, Worker } from '@kvd/client';
+import type { Job, KvdClient, Queue, Worker } from '@kvd/client';
 import { errorMessage, NO_ORIGIN, op } from '@kvd/protocol';
 import { pick, seededRandom } from '../../../support/random.js';
 import { CardDeclined } from './errors.js';
@@ -8,6 +8,7 @@ import { COUNTERS, type Environment, Interpreter, JOB_OPTIONS, NOT_A_COUNTER, QU
 import { MemoryCluster } from './memory-cluster.js';
 import { Oracle, type Violation } from './oracle.js';
 import { DEFERRED_SIGNAL, type Program, SIGNAL_NAMES } from './program.js';
+import { StructuredInterpreter } from './structured-interpreter.js';
 
 /**
  * Where another worker takes over. A *position* is the write of a step or a wait. The worker is also lost when the handler
@@ -57,6 +58,11 @@ class Trial {
   private readonly oracle: Oracle;
   private readonly requests: Promise<unknown>[] = [];
   private worker: { readonly worker: Worker; readonly environment: Environment };
+  private onEnded!: () => void;
+  /** Unlike `queue.result()`, this needs no long poll, which the cluster would evaluate after every write. */
+  private readonly ended = new Promise<void>((resolve) => {
+    this.onEnded = resolve;
+  });
   private changedMs = 0;
   private isOver = false;
   private isInterrupting = false;
@@ -81,7 +87,7 @@ class Trial {
     await kv.txn().then(op.put(NOT_A_COUNTER, 'text'), add).commit();
     for (const { name, atMs } of program.signals ?? []) this.after(atMs, () => oracle.sendSignal(ID, name));
     if (program.cancelAtMs !== undefined) this.after(program.cancelAtMs, () => this.requestCancel());
-    await Promise.race([queue.result(ID).catch(() => undefined), this.signalWhileIdle()]);
+    await Promise.race([this.ended, this.signalWhileIdle()]);
     this.isOver = true;
     await Promise.all(this.requests);
     const [job, counters] = await Promise.all([queue.get(ID), kv.list({ prefix: COUNTERS })]);
@@ -103,11 +109,15 @@ class Trial {
     };
     const eviction = [{ alwaysReplay: true }, { maxCachedJobs: 0 }][Math.floor(random() * 8)];
     oracle.trace.push(`a worker starts with ${JSON.stringify(eviction ?? {})}`);
-    const worker = this.queue[program.method]((job) => new Interpreter(job, environment).handle(), {
+    const handler = (job: Job): Promise<string> =>
+      program.structured
+        ? StructuredInterpreter.handle(job, environment, program.cancelAtMs !== undefined)
+        : new Interpreter(job, environment).handle();
+    const worker = this.queue[program.method](handler, {
       concurrency: 16,
       ttlMs: 600_000,
       errorClasses: [CardDeclined],
-      strictCancellation: oracle.isStrict,
+      ...(program.structured ? { structured: true } : { strictCancellation: oracle.isStrict }),
       ...eviction,
       onFailed: (_job, error) => {
         if ((error as { code?: string }).code === 'KVD_NONDETERMINISTIC')
@@ -132,6 +142,8 @@ class Trial {
     if (traced === undefined) return;
     this.oracle.trace.push(`    ${traced} ${value ?? 'is deleted'}`);
     this.changedMs = this.cluster.nowMs;
+    if (traced === `/done/${ID}` || traced === `/failed/${ID}`)
+      this.cluster.after(INTERRUPTION_DELAY_MS_MAX, this.onEnded);
     if (!POSITION.test(key) || this.isInterrupting) return;
     if (this.interruptions === 'at few positions' && random() < 0.9) return;
     this.isInterrupting = true;

@@ -1,12 +1,13 @@
 /** The calls of a handler in the order in which it has made them, and what a retry of the job has to know about them. No I/O. */
 import { RETRY_STEP, type TxnOperation } from '@kvd/protocol';
 import type { Call } from './call.js';
-import type { Cancellation } from './cancellation/cancellation.js';
-import { SKIPPED_STEP } from './cancellation/skipped-calls.js';
+import { SKIPPED_STEP } from './skipped-calls.js';
 import type { CallContext } from './context.js';
 import { retryEventOf } from './failed-attempt.js';
 
 export class CallLog {
+  /** True from a failure until the next sleep or signal of any branch. */
+  isHandlingFailure = false;
   private readonly calls: Call[] = [];
   /** The calls from this index on have not been matched with the history. */
   private matched = 0;
@@ -24,19 +25,20 @@ export class CallLog {
     return this.matched < this.calls.length;
   }
 
-  /** A call with this name begins. Returns true if another one is outstanding. */
-  onBegun(name: string): boolean {
+  /** A call with this name begins. */
+  onBegun(name: string): void {
     const siblings = this.outstandingByName.get(name) ?? 0;
     this.outstandingByName.set(name, siblings + 1);
     if (siblings > 0) this.sharedNames.add(name);
-    return siblings > 0;
   }
 
   add(call: Call): void {
     this.calls.push(call);
   }
 
-  onSettled({ name }: Call): void {
+  onSettled({ name, failure, loss, isSleepOrSignal }: Call): void {
+    if (loss === undefined && (failure !== undefined || isSleepOrSignal))
+      this.isHandlingFailure = failure !== undefined;
     this.outstandingByName.set(name, (this.outstandingByName.get(name) ?? 1) - 1);
   }
 
@@ -58,15 +60,24 @@ export class CallLog {
     return this.calls.find((call) => call.failure?.error === error && call.settledAt === this.context.clock);
   }
 
-  retryOperations(thrown: unknown, isFinal: boolean, cancellation: Cancellation): TxnOperation[] {
-    const { calls, sharedNames } = this;
+  retryOperations(thrown: unknown, isFinal: boolean, hasSkippedStep: boolean): TxnOperation[] {
+    const { calls, sharedNames, isHandlingFailure } = this;
+    const { cancelRequest } = this.context.flow;
     const { store, options } = this.context;
     const { isWorkflow } = options;
     try {
-      const event = retryEventOf({ calls, thrown, isFinal, isWorkflow, sharedNames, cancellation });
+      const event = retryEventOf({
+        calls,
+        thrown,
+        isFinal,
+        isWorkflow,
+        sharedNames,
+        cancelRequest,
+        isHandlingFailure,
+      });
       if (event === undefined || store.isInline) return [];
       const waits = this.context.hasEventHistory ? event.waits : [];
-      const steps = cancellation.skipped.stored === undefined ? event.steps : [...event.steps, SKIPPED_STEP];
+      const steps = hasSkippedStep ? [...event.steps, SKIPPED_STEP] : event.steps;
       return store.operationsFor([{ name: RETRY_STEP, result: 'null', event: { ...event, steps, waits } }]);
     } catch {
       // There is no room for the record, or a getter of the error has thrown. The next attempt replays the failure.

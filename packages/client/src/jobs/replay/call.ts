@@ -1,11 +1,50 @@
 /** A call that a handler has made outside of any step: a step, a transaction or a wait. */
-import { errorMessage, KvdError, withCause } from '@kvd/protocol';
-import { CallPromise } from './call-promise.js';
+import { errorMessage, JOB_STEPS_MAX, JOB_WAITS_MAX, KvdError, withCause } from '@kvd/protocol';
+import type { Deferred } from './deferred.js';
+import { markPermanent } from '../permanent-error.js';
 
 /** The maximum number of characters of a call's name quoted in a message. */
 export const NAME_SHOWN_MAX = 200;
+/** More canceled calls than a job can have come from a loop that catches every error. */
+export const CANCELED_CALLS_MAX = JOB_STEPS_MAX + JOB_WAITS_MAX;
 /** The step in which `job.finishIfSignalsRead()` runs. */
 export const FINISH_STEP = 'kvd:finish';
+
+/** What a job object stands for, other than the handler's own: a branch, or a function of `job.nonCancelable()`. */
+export interface JobScope {
+  /** The scope through whose job it was opened. */
+  readonly parent?: JobScope | undefined;
+  readonly isNonCancelable: boolean;
+  /** True if the end of another branch would cancel it. */
+  readonly isInRace?: boolean;
+}
+
+/**
+ * What the handler needs of a call. In a structured workflow, it is one of the first two.
+ * - `awaited`: it receives its outcome, and the job may be suspended for it.
+ * - `lost`: a wait is withdrawn, and a step gets no further attempt. `abandoned`: the same, but the job's end waits for such a step.
+ * - `incidental`: it receives its outcome, but the job is not suspended for it. `none`: a wait keeps its outcome for later.
+ */
+export type Demand = 'awaited' | 'lost' | 'abandoned' | 'incidental' | 'none';
+
+/** The part of a control flow (control-flow.ts) that a call uses. */
+export interface CallOwner {
+  /** Rejecting it must not cause an unhandled rejection, because a handler may stop awaiting its calls after one has failed. */
+  newPromise(call: Call): Deferred<unknown>;
+  demandOf(call: Call): Demand;
+}
+
+/** Why `job.race()` or `job.all()` has canceled a branch. */
+export interface BranchLoss {
+  /** How many outcomes the handler had received. */
+  readonly clock: number;
+  /** Set if the deciding branch has failed. */
+  readonly failure: Failure | undefined;
+}
+
+export interface Failure {
+  readonly error: unknown;
+}
 
 export interface CallIdentity {
   readonly name: string;
@@ -15,8 +54,6 @@ export interface CallIdentity {
   readonly storedId: string;
   /** How many outcomes the handler had received when it made the call. */
   readonly begunAt: number;
-  /** True if other calls with its name had not settled then. */
-  readonly hasSiblings: boolean;
 }
 
 export abstract class Call {
@@ -25,40 +62,46 @@ export abstract class Call {
   readonly storedId: string;
   readonly begunAt: number;
   abstract readonly type: 'step' | 'transaction' | 'sleep' | 'signal' | 'child';
-  readonly promise: CallPromise<unknown>;
+  readonly promise: Promise<unknown>;
   /** The number of the outcome that settled it. */
   settledAt = Number.POSITIVE_INFINITY;
   /** Set once the history has a failure for it, which may be before the handler receives that. */
-  failure: { readonly error: unknown } | undefined;
+  failure: Failure | undefined;
   /** True if an earlier run has stored anything for it. */
   isReplayed = false;
-  /** True if it was made on the job that `job.nonCancelable()` has passed to its function. */
-  isInScope = false;
-  resolve!: (value: unknown) => void;
-  reject!: (error: unknown) => void;
+  /** That of the job object on which it was made. */
+  scope: JobScope | undefined;
+  /** Set if its branch was canceled before it settled. */
+  loss: BranchLoss | undefined;
+  readonly resolve: (value: unknown) => void;
+  readonly reject: (error: unknown) => void;
 
-  constructor({ name, id, storedId, begunAt }: CallIdentity, onDemandChange: (isUse: boolean) => void) {
+  constructor(
+    { name, id, storedId, begunAt }: CallIdentity,
+    private readonly owner: CallOwner,
+  ) {
     this.name = name;
     this.id = id;
     this.storedId = storedId;
     this.begunAt = begunAt;
-    let settle!: Pick<Call, 'resolve' | 'reject'>;
-    this.promise = new CallPromise<unknown>(
-      (resolve, reject) => {
-        settle = { resolve, reject };
-      },
-      new Set([onDemandChange]),
-    );
-    this.resolve = settle.resolve;
-    this.reject = (error) => {
-      // A handler that has started several calls may stop awaiting them after one has failed.
-      void this.promise.ignoreRejection();
-      settle.reject(error);
-    };
+    const { promise, resolve, reject } = owner.newPromise(this);
+    this.promise = promise;
+    this.resolve = resolve;
+    this.reject = reject;
+  }
+
+  get demand(): Demand {
+    return this.owner.demandOf(this);
   }
 
   get hasLost(): boolean {
-    return this.promise.hasLost;
+    const { demand } = this;
+    return demand === 'lost' || demand === 'abandoned';
+  }
+
+  /** True if it was made on the job that `job.nonCancelable()` has passed to its function. */
+  get isInScope(): boolean {
+    return this.scope?.isNonCancelable === true;
   }
 
   /** True if the handler has exempted it from a cancellation. */
@@ -95,4 +138,8 @@ export function refusalError(problem: string, cause: unknown): KvdError {
 
 export function replayError(problem: string): KvdError {
   return new KvdError('KVD_NONDETERMINISTIC', `the job cannot be replayed: ${problem}`);
+}
+
+export function canceledError(message: string): KvdError {
+  return markPermanent(new KvdError('KVD_JOB_CANCELED', message));
 }

@@ -2,10 +2,9 @@
 import type { JobRecord, KvdError, RetryEvent, WaitTarget } from '@kvd/protocol';
 import type { Dispatch } from '../dispatch.js';
 import type { Call, CallIdentity } from './call.js';
+import type { ControlFlow } from './control-flow.js';
 import type { ErrorDecoder } from './error-codec.js';
 import type { HistoryStore } from './history-store.js';
-import type { LockProbe } from './lock-probe.js';
-import type { Observation } from './observation.js';
 import type { ReplayOrder } from './replay-order.js';
 import type { StepScope } from './step-scope.js';
 import type { WriteQueue } from './write-queue.js';
@@ -14,6 +13,7 @@ import type { WriteQueue } from './write-queue.js';
 export interface ReplayOptions {
   /** True for `queue.workflow()`, which retries steps and requires an exact replay. */
   readonly isWorkflow: boolean;
+  readonly structured: boolean;
   readonly alwaysReplay: boolean;
   readonly strictCancellation: boolean;
   readonly strictSignals: boolean;
@@ -31,7 +31,6 @@ export interface SkippedErrors {
 export interface ExecutionHost {
   readonly options: ReplayOptions;
   readonly skipped: SkippedErrors;
-  readonly observation: Observation;
   /** The latest dispatch of the job. It has ended while the job is suspended. */
   readonly dispatch: Dispatch;
   /** True if the worker is closing, so that no further step should start. */
@@ -40,10 +39,7 @@ export interface ExecutionHost {
   requestResume(): void;
   onRetry(retry: RetryEvent): void;
   warnOfBlock(what: string, advice: string): void;
-  /** Set while runProbe() runs. */
-  readonly probe: LockProbe | undefined;
-  runProbe(probe: LockProbe, conclude: () => KvdError | undefined): Promise<void>;
-  /** `drained`: the handler has ended, and everything is stored. `replay`: the option `alwaysReplay` applies. */
+  /** `drained`: the handler has ended, and everything is stored. `replay`: the handler has to start again. */
   onEnd(how: 'drained' | 'suspended' | 'handed-over' | 'replay'): void;
   failJob(error: KvdError): void;
   failAttempt(error: unknown): void;
@@ -53,7 +49,7 @@ export interface CallContext {
   readonly options: ReplayOptions;
   readonly record: JobRecord;
   readonly skipped: SkippedErrors;
-  readonly observation: Observation;
+  readonly flow: ControlFlow;
   readonly scope: StepScope;
   readonly order: ReplayOrder;
   readonly writes: WriteQueue;
@@ -77,8 +73,6 @@ export interface CallContext {
   settle(call: Call, value?: unknown): void;
   /** Asks for another turn. */
   schedule(): void;
-  /** Gives the handler up for the probe. The job then fails with the error that `conclude` returns, or else is replayed. */
-  runProbe(probe: LockProbe, conclude: () => KvdError | undefined): Promise<void>;
   /** Warns that the job may be blocked for good. */
   warnOfBlock(what: string, advice: string): void;
   /** Warns of something that has happened in the job, once for each worker and `subject`. */

@@ -12,55 +12,56 @@ import {
   type WaitTarget,
 } from '@kvd/protocol';
 import { nextTick, queueMicrotask } from '@kvd/socket';
-import { type Call, type CallIdentity, quoted } from './call.js';
+import type { Call, CallIdentity, JobScope } from './call.js';
 import { CallLog } from './call-log.js';
-import { Cancellation } from './cancellation/cancellation.js';
-import { type Combination, Combinations } from './combinations.js';
 import type { ExecutionHost, ReplayOptions, SkippedErrors } from './context.js';
-import { DeferredEnds, type End } from './cancellation/deferred-ends.js';
-import type { Failure, NonCancelableScope } from './cancellation/scopes.js';
+import type { ControlFlow } from './control-flow.js';
 import { HistoryStore } from './history-store.js';
-import type { LockProbe } from './lock-probe.js';
-import type { Observation } from './observation.js';
 import { Progress } from './progress.js';
-import { type InputObserver, type Loser, reacting, type ReactingHandler } from './reacting.js';
 import { Rechecks } from './rechecks.js';
 import { ReplayCheck } from './replay-check.js';
 import { ReplayOrder } from './replay-order.js';
+import { SkippedCalls } from './skipped-calls.js';
 import { StepScope } from './step-scope.js';
 import { StepCall, type StepRequest, Steps } from './steps.js';
 import { type TurnContext, Turns } from './turns.js';
+import { WaitCall } from './wait-call.js';
 import type { WaitCallType, WaitOperation } from './wait-requests.js';
 import { Waits } from './waits.js';
 import { WriteQueue } from './write-queue.js';
 
-export class Execution implements TurnContext, ReactingHandler {
+export type NewControlFlow = (context: TurnContext, turns: Turns) => ControlFlow;
+
+export class Execution implements TurnContext {
   readonly scope = new StepScope();
   readonly order = new ReplayOrder();
   readonly writes = new WriteQueue();
   readonly store = new HistoryStore(() => this.host.dispatch);
   readonly check: ReplayCheck;
   clock = 0;
+  isReacting = false;
   /** True once the handler has made a call or reported progress. */
   isUsed = false;
   readonly steps: Steps;
   readonly waits: Waits;
-  readonly cancellation: Cancellation;
-  readonly ends: DeferredEnds;
-  readonly combinations = new Combinations();
+  readonly flow: ControlFlow;
+  readonly skippedCalls = new SkippedCalls(this);
   readonly progress = new Progress();
   readonly calls = new CallLog(this);
   readonly rechecks = new Rechecks();
   private readonly turns: Turns;
 
-  constructor(private readonly host: ExecutionHost) {
+  constructor(
+    private readonly host: ExecutionHost,
+    newFlow: NewControlFlow,
+  ) {
     this.steps = new Steps(this);
     this.waits = new Waits(this);
-    this.cancellation = new Cancellation(this, this.steps, this.waits, this.combinations);
-    this.ends = new DeferredEnds(this, this.steps, this.waits, this.cancellation);
     this.check = new ReplayCheck(this);
     this.turns = new Turns(this, host);
-    this.react(() => undefined);
+    this.flow = newFlow(this, this.turns);
+    // A structured workflow receives nothing before its first call, however long the validation of its data takes.
+    if (!host.options.structured) this.react(() => undefined);
   }
 
   get options(): ReplayOptions {
@@ -69,10 +70,6 @@ export class Execution implements TurnContext, ReactingHandler {
 
   get skipped(): SkippedErrors {
     return this.host.skipped;
-  }
-
-  get observation(): Observation {
-    return this.host.observation;
   }
 
   get record(): JobRecord {
@@ -104,10 +101,6 @@ export class Execution implements TurnContext, ReactingHandler {
     return this.turns.phase === 'closed';
   }
 
-  get isReacting(): boolean {
-    return reacting.has(this);
-  }
-
   get isInsideStep(): boolean {
     return this.scope.current() !== this.scope;
   }
@@ -131,11 +124,10 @@ export class Execution implements TurnContext, ReactingHandler {
     return this.turns.isBusy ? 'busy' : 'blocked';
   }
 
-  step(name: string, request: StepRequest, isInScope: boolean): Promise<unknown> {
+  step(name: string, request: StepRequest, jobScope: JobScope | undefined): Promise<unknown> {
     const scope = this.scope.current();
-    if (scope === this.scope) this.waits.hidden.bypasses.beforeCall();
     this.onFirstUse();
-    if (scope === this.scope) return this.register(this.steps.begin(name, request), isInScope);
+    if (scope === this.scope) return this.register(this.steps.begin(name, request), jobScope);
     const result = this.steps.runNested(scope, name, request);
     result.catch(() => undefined);
     return result;
@@ -145,17 +137,16 @@ export class Execution implements TurnContext, ReactingHandler {
     type: WaitCallType,
     name: string,
     build: (target: WaitTarget) => WaitOperation,
-    isInScope: boolean,
+    jobScope: JobScope | undefined,
   ): Promise<unknown> {
-    this.waits.hidden.bypasses.beforeCall();
     this.onFirstUse();
-    return this.register(this.waits.begin(type, name, build), isInScope);
+    return this.register(this.waits.begin(type, name, build), jobScope);
   }
 
-  /** The job does not end before `run` has (rule H9). */
-  runScope<T>(scope: NonCancelableScope, run: () => Promise<T>): Promise<T> {
+  /** The control flow, for a call that opens a scope. */
+  useFlow(): ControlFlow {
     this.onFirstUse();
-    return this.ends.scopes.run(scope, run);
+    return this.flow;
   }
 
   setProgress(json: string): Promise<void> {
@@ -171,61 +162,28 @@ export class Execution implements TurnContext, ReactingHandler {
   }
 
   identify(name: string): CallIdentity {
-    const hasSiblings = this.calls.onBegun(name);
-    return { name, ...this.scope.allocate(name), begunAt: this.clock, hasSiblings };
+    this.calls.onBegun(name);
+    const { id, storedId } = this.scope.allocate(name);
+    return { name, id, storedId, begunAt: this.clock };
   }
 
-  private register(call: Call, isInScope: boolean): Promise<unknown> {
-    call.isInScope = isInScope;
-    this.waits.hidden.bypasses.afterCall(call);
-    this.waits.onUnblocked();
-    this.waits.droppedSignals.onCall(call);
-    // Handlers that start together react in the same microtasks. A combinator belongs to the one that made the last call.
-    if (reacting.delete(this)) reacting.add(this);
-    if (!this.cancellation.holds(call)) this.calls.add(call);
-    else if (this.ends.scopes.containsCaller())
-      this.warnOnce(
-        'outer job',
-        `the call ${quoted(call.id)} is canceled inside job.nonCancelable(), because it was made on the outer job`,
-        'make it on the job that the function receives',
-      );
+  private register(call: Call, jobScope: JobScope | undefined): Promise<unknown> {
+    call.scope = jobScope;
+    if (this.flow.admits(call)) this.calls.add(call);
     this.schedule();
     return call.promise;
   }
 
   settle(call: Call, value?: unknown): void {
-    if (this.cancellation.holdsFailure(call)) return;
+    if (!this.flow.maySettle(call)) return;
     const { failure } = call;
     call.settledAt = this.clock;
+    if (call instanceof WaitCall) this.waits.onSettled(call);
+    this.flow.onSettled(call);
     this.calls.onSettled(call);
-    this.waits.onSettled(call);
-    this.cancellation.onSettled(call);
     if (failure === undefined) return call.resolve(value);
     this.check.onRejected(call, failure.error);
     call.reject(failure.error);
-  }
-
-  onCombinator(combination: Combination): void {
-    this.rechecks.onCombinator(this.clock, combination);
-    this.combinations.add({ ...combination, isInScope: this.ends.scopes.containsCaller() });
-    this.cancellation.inference?.compensations?.onCombinator(this.clock, combination);
-    this.waits.droppedSignals.onCombinator(combination);
-  }
-
-  onBranchSettled(): void {
-    this.host.probe?.onActivity();
-  }
-
-  onLoserRejected(loser: Loser, error: unknown): void {
-    this.cancellation.inference?.onLoserRejected(loser, error);
-  }
-
-  runProbe(probe: LockProbe, conclude: () => KvdError | undefined): Promise<void> {
-    return this.host.runProbe(probe, conclude);
-  }
-
-  get inputObserver(): InputObserver {
-    return this.waits.droppedSignals;
   }
 
   warnOnce(subject: string, what: string, advice: string): void {
@@ -245,22 +203,9 @@ export class Execution implements TurnContext, ReactingHandler {
     this.host.failAttempt(error);
   }
 
-  /** Returns true if other branches may be compensating. The end then proceeds when they have finished. */
-  defersEnd(end: End, proceed: (failure?: Failure) => void): boolean {
-    return this.ends.defers(end, proceed);
-  }
-
-  get hasDeferredEnd(): boolean {
-    return !this.ends.isEmpty;
-  }
-
   /** The handler receives no further outcome. `onEnd('drained')` follows when its running steps are stored. */
   onHandlerEnd(how: 'returned' | 'threw'): void {
     this.turns.onHandlerEnd(how);
-  }
-
-  onCompleted(): void {
-    this.waits.hidden.onCompleted(this.steps.outstanding, this.waits.outstanding);
   }
 
   /** Runs `action` when everything that the handler has asked for is stored. The job is not suspended meanwhile. */
@@ -277,8 +222,7 @@ export class Execution implements TurnContext, ReactingHandler {
     if (this.isClosed) return;
     this.turns.close();
     this.steps.close(reason);
-    this.cancellation.close(reason);
-    this.ends.close();
+    this.flow.close(reason);
     this.writes.dropNewCalls();
     this.progress.skip(false);
     this.schedule();
@@ -295,12 +239,17 @@ export class Execution implements TurnContext, ReactingHandler {
 
   /** Lets the handler run. It has reacted when the microtasks are done, which is before the next tick. */
   react(action: () => void): void {
-    reacting.add(this);
-    queueMicrotask(() => nextTick(() => reacting.delete(this)));
-    this.waits.hidden.bypasses.beforeRunning();
+    this.isReacting = true;
+    this.flow.onReacting?.(true);
+    queueMicrotask(() => nextTick(this.onReacted));
     this.schedule();
     action();
   }
+
+  private readonly onReacted = (): void => {
+    this.isReacting = false;
+    this.flow.onReacting?.(false);
+  };
 
   /** If the handler has thrown the error of a step at once: how to replay without it, or why that is impossible. */
   afterUnrecognizedError(thrown: unknown): SkippedErrors | KvdError | undefined {
@@ -312,16 +261,16 @@ export class Execution implements TurnContext, ReactingHandler {
 
   /** True if the handler has received KVD_JOB_CANCELED. */
   get isCanceled(): boolean {
-    return this.cancellation.isRaised;
+    return Number.isFinite(this.flow.cancelRequest.raisedAt);
   }
 
   /** True if the job was asked to cancel, and no call could receive that. */
   get hasIgnoredCancellation(): boolean {
-    return this.cancellation.isPending;
+    return this.flow.cancelRequest.error !== undefined && !this.isCanceled;
   }
 
   /** The operations that tell the next attempt what to reopen. They belong in the transaction that ends this one. */
   retryOperations(thrown: unknown, isFinal: boolean): TxnOperation[] {
-    return this.calls.retryOperations(thrown, isFinal, this.cancellation);
+    return this.calls.retryOperations(thrown, isFinal, this.skippedCalls.stored !== undefined);
   }
 }

@@ -6,7 +6,7 @@
  */
 import { CANCEL_REQUEST, isError, type RetryEvent } from '@kvd/protocol';
 import type { Call } from './call.js';
-import type { Cancellation } from './cancellation/cancellation.js';
+import type { CancelRequest } from './control-flow.js';
 import { withCauses } from './error-causes.js';
 import { StepCall } from './steps.js';
 import { WaitCall } from './wait-call.js';
@@ -19,10 +19,11 @@ export interface FailedAttempt {
   readonly isWorkflow: boolean;
   /** The names that concurrent calls have shared, as the calls of a pool do. */
   readonly sharedNames: ReadonlySet<string>;
-  readonly cancellation: Pick<Cancellation, 'error' | 'raisedAt' | 'isHandlingFailure'>;
+  readonly cancelRequest: CancelRequest;
+  readonly isHandlingFailure: boolean;
 }
 
-/** A failed call, or the cancellation. */
+/** A failed call, a failed branch, or the request to cancel. */
 type Failure = Pick<Call, 'name' | 'settledAt' | 'failure'> & { readonly call?: Call };
 
 const REACTIONS_MAX = 20;
@@ -35,17 +36,20 @@ const PROGRAMMING_ERRORS: ReadonlySet<string> = new Set([
 
 /** Returns undefined if no call has failed. */
 export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
-  const { calls, isFinal, isWorkflow, cancellation } = attempt;
+  const { calls, isFinal, isWorkflow, cancelRequest } = attempt;
   const failures: Failure[] = calls
-    .filter((call) => call.failure !== undefined && !(call as WaitCall).isCanceled)
+    .filter((call) => call.failure !== undefined && call.loss === undefined && !(call as WaitCall).isCanceled)
     .map((call) => ({ name: call.name, settledAt: call.settledAt, failure: call.failure, call }));
-  if (cancellation.error !== undefined && isFinal)
+  if (cancelRequest.error !== undefined && isFinal)
     failures.push({
       name: CANCEL_REQUEST,
-      settledAt: cancellation.raisedAt,
-      failure: { error: cancellation.error },
+      settledAt: cancelRequest.raisedAt,
+      failure: { error: cancelRequest.error },
     });
-  if (failures.length === 0) return undefined;
+  failures.push(...failedBranchesOf(attempt));
+  const hasFailedLoser = calls.some((call) => call.loss !== undefined && isCanceledAndFailed(call));
+  // Without a record, a retry would take the child of a loser for the cause, and run it again.
+  if (failures.length === 0 && !hasFailedLoser) return undefined;
 
   // A call that was rejected before it began has had no effect.
   const effects = calls
@@ -78,9 +82,20 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
   const reactions = (needsFrom ? causes : [...reopened])
     .slice(0, REACTIONS_MAX)
     .flatMap((failure) => [...reactionsTo(failure)].reverse());
-  const reopenedCalls = [...reopened].map(({ call }) => call);
-  // The children that have failed because of a cancellation are retried if that is forgotten.
-  const canceledChildren = reopenedCalls.includes(undefined) ? calls.filter(isCanceledAndFailed) : [];
+  // The calls of a canceled branch are repeated if the retry goes back to before its loss.
+  const losers = calls.filter(
+    ({ loss, failure }) => loss !== undefined && loss.clock >= firstAt && failure !== undefined,
+  );
+  const reopenedCalls = [
+    ...[...reopened]
+      .filter(({ call, name }) => call !== undefined || name === CANCEL_REQUEST)
+      .map(({ call }) => call),
+    ...losers.filter((call) => call instanceof StepCall || isCanceledAndFailed(call)),
+  ];
+  // The children that have failed because of a request to cancel are retried if that is forgotten.
+  const canceledChildren = reopenedCalls.includes(undefined)
+    ? calls.filter((call) => call.loss === undefined && isCanceledAndFailed(call))
+    : [];
   return {
     type: 'retry',
     steps: [...new Set(reopenedCalls.flatMap((call) => (call instanceof StepCall && call.recordId) || []))],
@@ -95,6 +110,14 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
   };
 }
 
+/** The branches that have canceled others with the thrown error, which need not be that of a call. */
+function failedBranchesOf({ calls, thrown }: FailedAttempt): Failure[] {
+  const chain = withCauses(thrown);
+  return [...new Set(calls.flatMap(({ loss }) => loss ?? []))]
+    .filter(({ failure }) => failure !== undefined && chain.has(failure.error))
+    .map(({ clock, failure }) => ({ name: '', settledAt: clock, failure }));
+}
+
 function isCanceledAndFailed(call: Call): boolean {
   return call instanceof WaitCall && call.isCanceled && call.end?.record.outcome === 'failed';
 }
@@ -104,17 +127,17 @@ function isCanceledAndFailed(call: Call): boolean {
  * a failure is taken to mean that one, unless the error is a bug, which new code and a plain retry repair.
  */
 function causesOf(
-  { calls, thrown, isWorkflow, cancellation }: FailedAttempt,
+  { calls, thrown, isWorkflow, cancelRequest, isHandlingFailure }: FailedAttempt,
   failures: readonly Failure[],
 ): Failure[] {
   const chain = new Set(withCauses(thrown));
   // The call of a canceled child has an error of its own.
   if (calls.some((call) => isCanceledAndFailed(call) && chain.has(call.failure?.error)))
-    chain.add(cancellation.error);
+    chain.add(cancelRequest.error);
   const received = failures.filter(({ settledAt }) => settledAt !== Number.POSITIVE_INFINITY);
   const causes = received.filter(({ failure }) => chain.has(failure?.error));
   const isBug = isError(thrown) && PROGRAMMING_ERRORS.has(thrown.name);
-  if (causes.length > 0 || !isWorkflow || isBug || !cancellation.isHandlingFailure) return causes;
+  if (causes.length > 0 || !isWorkflow || isBug || !isHandlingFailure) return causes;
   return received.toSorted((a, b) => a.settledAt - b.settledAt).slice(-1);
 }
 

@@ -9,23 +9,21 @@ import {
   type StoredHistory,
   type StoredWait,
 } from '@kvd/protocol';
-import { CANCEL_TIMEOUT_STEP, type Cancellation } from './cancellation/cancellation.js';
-import { SKIPPED_STEP } from './cancellation/skipped-calls.js';
+import { SKIPPED_STEP, type SkippedCalls } from './skipped-calls.js';
 import type { CallContext } from './context.js';
 import type { ReplayCheck } from './replay-check.js';
-import type { Outcome } from './replay-order.js';
 import type { Steps } from './steps.js';
 import type { Waits } from './waits.js';
 
 export class HistoryFeed {
   /** When the job was asked to cancel. */
-  private requestMs = 0;
+  requestMs = 0;
 
   constructor(
     private readonly context: CallContext,
     private readonly steps: Steps,
     private readonly waits: Waits,
-    private readonly cancellation: Cancellation,
+    private readonly skippedCalls: SkippedCalls,
     private readonly check: ReplayCheck,
   ) {}
 
@@ -58,25 +56,15 @@ export class HistoryFeed {
     return hasOutcome;
   }
 
-  /** True if this is a request to cancel, and the handler has yet to make a call that an earlier run has made before it. */
-  isRequestAheadOfCalls({ name, index, receiver }: Outcome): boolean {
-    if (name !== CANCEL_REQUEST || receiver?.call !== undefined) return false;
-    const matters = ({ isRequired, type }: Outcome): boolean => isRequired || type === 'wait';
-    return (
-      this.context.order.firstMissing(index, matters) !== undefined || this.waits.hasUnclaimed(this.requestMs)
-    );
-  }
-
   private loadEntry(entry: HistoryEntry, isRequired: boolean, backoffs: ReadonlySet<string>): void {
-    const { order, store } = this.context;
+    const { order, store, flow } = this.context;
     if (entry.step?.name === SKIPPED_STEP) {
-      this.cancellation.skipped.stored = entry.step.result;
+      this.skippedCalls.stored = entry.step.result;
       return;
     }
     if (entry.step !== undefined) {
-      const isTimeout = entry.step.name === CANCEL_TIMEOUT_STEP;
-      if (isTimeout) this.cancellation.offerTimeout();
-      if (isTimeout || this.steps.load(entry.step, isRequired)) order.stored.steps = order.length;
+      if (flow.loadOwnStep?.(entry.step.name) || this.steps.load(entry.step, isRequired))
+        order.stored.steps = order.length;
       return;
     }
     const { wait, sequence } = entry;
@@ -89,7 +77,7 @@ export class HistoryFeed {
   private onCancelRequest({ endMs = 0 }: StoredWait): void {
     const { order } = this.context;
     this.requestMs = endMs;
-    const receive = (): void => this.cancellation.onRequest();
+    const receive = (): void => this.context.flow.onCancelRequest();
     order.offer(order.append(CANCEL_REQUEST, 'step', true), { isWanted: () => true, receive });
   }
 }

@@ -39,6 +39,9 @@ import type { Dispatch } from '../dispatch.js';
 import type { QueueClient } from '../operations.js';
 import { LINEARIZABLE, retryTransient } from '../retry.js';
 
+/** A step of this length fits into a value, even if each character has to be escaped. */
+const SMALL_STEP_CHARACTERS_MAX = VALUE_BYTES_MAX / 8;
+
 export function historyReader(
   kv: QueueClient,
   options: ReadOptions & { readonly revision?: number },
@@ -215,14 +218,16 @@ export class HistoryStore {
     }
     if (this.lastStepNumber + steps.length > JOB_STEPS_MAX) throw tooManySteps();
     return steps.map((step) => {
-      const value = checkSize('it takes', stepValue(step));
+      const { name, result } = step;
+      const event = step.event && JSON.stringify(step.event);
+      if (name.length + result.length + (event?.length ?? 0) > SMALL_STEP_CHARACTERS_MAX)
+        checkSize('it takes', stepValue(step));
       this.lastStepNumber += 1;
       // In older clusters, the worker numbers the steps itself.
       if (!supports(context.clusterVersion, 'event-history'))
-        return op.put(context.keys.step(reference.id, this.lastStepNumber), value);
-      const event = step.event && JSON.stringify(step.event);
+        return op.put(context.keys.step(reference.id, this.lastStepNumber), stepValue(step));
       // A repetition after a lost response is stored again, and ignored by the replay.
-      return recordStepOperation(reference, { ...step, event }, { replaces: true, resetsAttempts });
+      return recordStepOperation(reference, { name, result, event }, { replaces: true, resetsAttempts });
     });
   }
 

@@ -93,7 +93,7 @@ export class StepAttempt {
   }
 
   /** Rejects after `timeoutMs`, whatever the function does. */
-  async within(id: string, timeoutMs: number | undefined, running: Promise<unknown>): Promise<unknown> {
+  within(id: string, timeoutMs: number | undefined, running: Promise<unknown>): Promise<unknown> {
     if (timeoutMs === undefined) return running;
     let timer: NodeJS.Timeout | undefined;
     const timeout = new Promise((_, reject) => {
@@ -111,5 +111,40 @@ export class StepAttempt {
       );
     });
     return Promise.race([timeout, running]).finally(() => clearTimeout(timer));
+  }
+}
+
+/**
+ * Its getters are its own properties, so that `{ ...context }` works, and all instances share them. Those of an object literal would
+ * keep the whole job alive until a major garbage collection.
+ */
+export class AttemptContext implements StepContext {
+  declare readonly signal: AbortSignal;
+  declare readonly idempotencyKey: string;
+  readonly #running: StepAttempt;
+  readonly #keyOf: () => string;
+
+  static readonly #signal = {
+    enumerable: true,
+    get(this: AttemptContext): AbortSignal {
+      return this.#running.signal;
+    },
+  };
+  static readonly #idempotencyKey = {
+    enumerable: true,
+    get(this: AttemptContext): string {
+      return this.#keyOf();
+    },
+  };
+
+  constructor(
+    readonly attempt: number,
+    running: StepAttempt,
+    keyOf: () => string,
+  ) {
+    this.#running = running;
+    this.#keyOf = keyOf;
+    Object.defineProperty(this, 'signal', AttemptContext.#signal);
+    Object.defineProperty(this, 'idempotencyKey', AttemptContext.#idempotencyKey);
   }
 }

@@ -15,10 +15,6 @@ const runningScope = new AsyncLocalStorage<StepScope>();
 /** How many step functions are running in this process. */
 let runningScopes = 0;
 
-export function isInsideAnyStep(): boolean {
-  return runningScope.getStore()?.isRunning === true;
-}
-
 class Numbering {
   private readonly taken = new Set<string>();
   /** For each name, the number at which the search for a free number starts. All lower numbers are taken. */
@@ -45,10 +41,11 @@ class Numbering {
 }
 
 export class StepScope {
-  private readonly ids = new Numbering();
-  private readonly storedIds = new Numbering();
+  /** These are created on demand, because most steps make no calls. */
+  private ids: Numbering | undefined;
+  private storedIds: Numbering | undefined;
   /** The errors that the calls have thrown so far, by `storedId`. */
-  private readonly errors = new Map<string, unknown[]>();
+  private errors: Map<string, unknown[]> | undefined;
   private readonly root: StepScope;
   isRunning = false;
 
@@ -73,6 +70,8 @@ export class StepScope {
   }
 
   allocate(name: string): { readonly id: string; readonly storedId: string } {
+    this.ids ??= new Numbering();
+    this.storedIds ??= new Numbering();
     return {
       id: this.prefix + this.ids.allocate(name),
       storedId: this.prefix + this.storedIds.allocate(name),
@@ -81,18 +80,19 @@ export class StepScope {
 
   /** Must be called when a call throws. */
   recordError(name: string, storedId: string, error: unknown): void {
-    this.storedIds.free(name, storedId.slice(this.prefix.length));
+    this.errors ??= new Map();
+    this.storedIds?.free(name, storedId.slice(this.prefix.length));
     const errors = this.errors.get(storedId) ?? [];
     errors.push(error);
     this.errors.set(storedId, errors);
   }
 
   hasCall(name: string): boolean {
-    return this.ids.has(name);
+    return this.ids?.has(name) === true;
   }
 
   errorsOf(storedId: string): readonly unknown[] {
-    return this.errors.get(storedId) ?? [];
+    return this.errors?.get(storedId) ?? [];
   }
 
   /** Runs the function of the step `id` in a new scope. */

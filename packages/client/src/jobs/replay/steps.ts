@@ -21,17 +21,25 @@ import {
 import { performance } from '@kvd/socket';
 import { op } from '../../txn.js';
 import { errorsRecord, ReleasedSteps, resultRecords } from '../legacy/released-steps.js';
-import { isPermanent, markPermanent } from '../permanent-error.js';
-import { Branches } from './branches.js';
-import { Call, type CallIdentity, isRefusal, quoted, refusalError, replayError } from './call.js';
+import { isPermanent } from '../permanent-error.js';
+import {
+  Call,
+  type CallIdentity,
+  type CallOwner,
+  canceledError,
+  isRefusal,
+  quoted,
+  refusalError,
+  replayError,
+} from './call.js';
 import type { CallContext } from './context.js';
 import { encodeError } from './error-codec.js';
 import { tooManySteps } from './history-store.js';
 import type { Outcome } from './replay-order.js';
 import {
+  AttemptContext,
   backoffAfter,
   StepAttempt,
-  type StepContext,
   type StepOptions,
   type StepTask,
 } from './step-options.js';
@@ -50,9 +58,10 @@ export class StepCall extends Call {
   readonly asyncContext = new AsyncResource('KvdStep');
   /** The number of its current or next attempt. */
   attempt = 1;
-  /** Set if a replay has to check from which branch the call was made. */
-  branch: string | undefined;
-  /** Set if a request to cancel the job arrived during the call. It then gets no further attempt. */
+  running: StepAttempt | undefined;
+  /** The name of the wait that has followed its last failed attempt, or empty. */
+  backoff = '';
+  /** Set if its job or its branch was canceled during the call. It then gets no further attempt. */
   cancellation: KvdError | undefined;
   /** What a retry names in order to reopen it. Undefined if that is impossible, or it has no outcome yet. */
   recordId: string | undefined;
@@ -67,9 +76,9 @@ export class StepCall extends Call {
   constructor(
     identity: CallIdentity,
     readonly request: StepRequest,
-    onDemandChange: () => void,
+    owner: CallOwner,
   ) {
-    super(identity, onDemandChange);
+    super(identity, owner);
     this.type = request.type;
   }
 
@@ -119,13 +128,11 @@ export class Steps {
   /** The waits that delay an attempt, and have not ended. */
   readonly pendingBackoffs = new Set<string>();
   /** The calls that a cancellation has ended, with their errors, until those are stored. */
-  private readonly interrupted = new Map<StepCall, KvdError>();
-  private readonly failedNames = new Set<string>();
+  readonly interrupted = new Map<StepCall, KvdError>();
   private readonly stored = new Map<string, { readonly step: StoredStep; readonly outcome: Outcome }>();
   private readonly lastAttempts = new Map<string, CallEvent>();
   private readonly released: ReleasedSteps;
   private readonly releasedOutcomes = new Map<string, Outcome>();
-  private readonly branches = new Branches();
   private readonly nestedWaiters = new Set<(reason: unknown) => void>();
   /** How often a retry has forgotten the success of each call. */
   repetitions: ReadonlyMap<string, number> = new Map();
@@ -141,7 +148,13 @@ export class Steps {
 
   /** True if a function runs whose result the handler may still use. */
   get isRunningForHandler(): boolean {
-    return [...this.running.values()].some((call) => call !== undefined && call.promise.demand !== 'lost');
+    return [...this.running.values()].some((call) => call !== undefined && call.demand !== 'lost');
+  }
+
+  get isRunningInRace(): boolean {
+    for (const call of this.running.values())
+      if (call?.scope?.isInRace && call.cancellation === undefined) return true;
+    return false;
   }
 
   get isBackingOff(): boolean {
@@ -174,11 +187,9 @@ export class Steps {
   }
 
   begin(name: string, request: StepRequest): StepCall {
-    const { context, branches } = this;
+    const { context } = this;
     const identity = context.identify(name);
-    const call = new StepCall(identity, request, () => context.schedule());
-    if (!context.isReacting && this.failedNames.has(name)) call.branch = branches.current;
-    if (identity.hasSiblings && context.isReacting) branches.enter(call.id);
+    const call = new StepCall(identity, request, context.flow);
     this.outstanding.add(call);
     return call;
   }
@@ -197,6 +208,7 @@ export class Steps {
     const { attempt = 0, backoff = '' } = this.lastAttempts.get(call.id) ?? {};
     call.isReplayed = attempt > 0;
     call.attempt = attempt + 1;
+    call.backoff = backoff;
     call.mayHaveRun =
       !this.pendingBackoffs.has(backoff) &&
       ((context.options.isWorkflow && context.wasInterrupted) || this.repetitions.has(call.id));
@@ -208,13 +220,7 @@ export class Steps {
   private replay(call: StepCall): boolean {
     const { step, outcome } = this.stored.get(call.id) ?? {};
     if (step === undefined || outcome === undefined) return false;
-    const { error, branch, type } = step.event as CallEvent;
-    if (branch !== undefined && call.branch !== undefined && branch !== call.branch)
-      this.context.failJob(
-        replayError(
-          `concurrent branches call step ${quoted(call.name)} in another order than before. Give each a name of its own`,
-        ),
-      );
+    const { error, type } = step.event as CallEvent;
     if (type !== call.type && this.context.options.isWorkflow)
       this.context.failJob(replayError(`${quoted(call.id)} was a ${type}, and is now a ${call.type}`));
     if (error !== undefined) call.failure = { error: this.context.options.decoder.decode(error) };
@@ -253,7 +259,6 @@ export class Steps {
     const receive = (): void => {
       this.outstanding.delete(call);
       if (call.failure !== undefined) {
-        this.failedNames.add(call.name);
         this.context.scope.recordError(call.name, call.storedId, call.failure.error);
       }
       this.context.settle(call, call.type === 'step' ? JSON.parse(result) : undefined);
@@ -269,12 +274,11 @@ export class Steps {
     return this.pendingBackoffs.delete(name);
   }
 
-  /** The running functions are asked to stop, but their outcomes count, so that the handler knows what to compensate. */
-  cancel(error: KvdError, isSelected: (call: StepCall) => boolean): void {
-    for (const call of this.outstanding) if (isSelected(call)) call.cancellation = error;
-    for (const [attempt, call] of this.running) if (call?.cancellation !== undefined) attempt.abort(error);
-    for (const [backoff, call] of this.backingOff)
-      if (call.cancellation !== undefined && this.backingOff.delete(backoff)) this.due.push(call);
+  /** A running function is asked to stop, but its outcome counts, so that the handler knows what to compensate. */
+  cancel(call: StepCall, error: KvdError): void {
+    call.cancellation = error;
+    call.running?.abort(error);
+    if (this.backingOff.delete(call.backoff)) this.due.push(call);
   }
 
   /** The calls that have no history, and have not started. */
@@ -290,23 +294,12 @@ export class Steps {
     for (const call of calls) this.outstanding.delete(call);
   }
 
-  get hasInterrupted(): boolean {
-    return this.interrupted.size > 0;
-  }
-
-  get areAllInterrupted(): boolean {
-    return this.interrupted.size === this.outstanding.size;
-  }
-
-  /** True if no outstanding step will end by itself. */
-  get areAllIdle(): boolean {
-    return [...this.outstanding].every((call) => call.isOnHold || this.interrupted.has(call));
-  }
-
-  /** The first of these errors raises the cancellation, so they are stored after the outcomes of the other steps (rule H4). */
-  recordInterrupted(): void {
-    for (const [call, error] of this.interrupted) this.recordFailure(call, error);
-    this.interrupted.clear();
+  /** These errors start the compensation, so they are stored after the outcomes of the other canceled steps (rule H4). */
+  recordInterrupted(calls: Iterable<StepCall>): void {
+    for (const call of calls) {
+      this.recordFailure(call, this.interrupted.get(call));
+      this.interrupted.delete(call);
+    }
   }
 
   startAll(): void {
@@ -354,17 +347,9 @@ export class Steps {
     call?: StepCall,
   ): Promise<unknown> {
     const attempt = new StepAttempt();
-    const idempotencyKey = (): string => this.idempotencyKeyOf(id);
-    const argument: StepContext = {
-      attempt: number,
-      get signal() {
-        return attempt.signal;
-      },
-      get idempotencyKey() {
-        return idempotencyKey();
-      },
-    };
+    const argument = new AttemptContext(number, attempt, () => this.idempotencyKeyOf(id));
     this.running.set(attempt, call);
+    if (call !== undefined) call.running = attempt;
     const run = (): Promise<unknown> =>
       attempt.within(
         id,
@@ -372,9 +357,14 @@ export class Steps {
         scope.runInside(scopeId, attempt, () => task(argument)),
       );
     try {
-      return await (currentInstrumentation()?.traceStep(name, number, run) ?? run());
+      const result = currentInstrumentation()?.traceStep(name, number, run) ?? run();
+      // A canceled step runs again after the loss of a worker, and may end only when its signal fires.
+      if (call?.cancellation !== undefined && this.context.options.structured)
+        attempt.abort(call.cancellation);
+      return await result;
     } finally {
       this.running.delete(attempt);
+      if (call !== undefined) call.running = undefined;
     }
   }
 
@@ -400,9 +390,9 @@ export class Steps {
     }
   }
 
-  private eventOf({ type, id, attempt, branch }: StepCall): CallEvent {
+  private eventOf({ type, id, attempt }: StepCall): CallEvent {
     const after = this.context.store.seenSequence;
-    return { type, call: id, after, attempt: attempt > 1 ? attempt : undefined, branch };
+    return { type, call: id, after, attempt: attempt > 1 ? attempt : undefined };
   }
 
   /** A workflow that makes progress has recovered from the loss of its earlier workers. */
@@ -477,9 +467,11 @@ export class Steps {
         // Without step keys, an error is stored only with the result of a later call.
         if (store.isInline) return [];
         const errors = [...scope.errorsOf(call.storedId), thrown];
-        return this.operationsFor([
-          { ...errorsRecord(call.storedId, errors, false), event: { ...this.eventOf(call), error } },
-        ]);
+        const record = {
+          ...errorsRecord(call.storedId, errors, false),
+          event: { ...this.eventOf(call), error, lost: call.loss && (true as const) },
+        };
+        return [...this.operationsFor([record]), ...this.backoffWithdrawal(call)];
       },
       onCommitted: () => {
         // A workflow sees at once what a replay will see.
@@ -489,6 +481,19 @@ export class Steps {
       },
       onFailed: () => this.context.failAttempt(thrown),
     });
+  }
+
+  /** The job outlives a canceled branch, whose backoff would resume it for nothing, and use up a `queue.runNow()`. */
+  private backoffWithdrawal({ loss, backoff }: StepCall): TxnOperation[] {
+    if (loss === undefined || !this.pendingBackoffs.has(backoff)) return [];
+    return [
+      {
+        type: 'withdraw-wait',
+        wait: { ...this.context.target, name: backoff },
+        signal: null,
+        reopens: false,
+      },
+    ];
   }
 
   /** Stores that an attempt has failed, together with the wait that delays the next one. */
@@ -506,6 +511,7 @@ export class Steps {
       ],
       onCommitted: () => {
         call.attempt += 1;
+        call.backoff = backoff;
         if (backoff !== '') this.pendingBackoffs.add(backoff);
         if (backoff === '' || call.cancellation !== undefined) this.due.push(call);
         else this.backingOff.set(backoff, call);
@@ -579,7 +585,6 @@ export class Steps {
    */
   close(reason: unknown): void {
     this.closeReason = reason;
-    this.branches.close();
     for (const reject of this.nestedWaiters) reject(reason);
     const stillRunning = new Set(this.running.values());
     for (const call of this.outstanding) if (!stillRunning.has(call)) call.reject(ignoreIfUnhandled(reason));
@@ -589,7 +594,7 @@ export class Steps {
 
 function canceledBy(cancellation: KvdError, error: unknown): KvdError {
   if (error === cancellation) return cancellation;
-  return markPermanent(withCause(new KvdError(cancellation.code, cancellation.message), error));
+  return withCause(canceledError(cancellation.message), error);
 }
 
 /** The name of a step can be any text, unlike that of a wait. */

@@ -3,6 +3,8 @@ import { setImmediate } from '@kvd/socket';
 import { untraced } from '../../tracing.js';
 
 export class TurnLoop {
+  /** If set, a turn never shares its microtasks with other code, such as the callers of other requests that have just ended. */
+  isIsolated = false;
   private isScheduled = false;
   private isInFlight = false;
 
@@ -29,7 +31,8 @@ export class TurnLoop {
     this.isInFlight = true;
     void operation.catch(this.onError).then(() => {
       this.isInFlight = false;
-      if (!this.isScheduled) this.turn();
+      if (this.isIsolated) this.schedule();
+      else if (!this.isScheduled) this.turn();
     });
   }
 

@@ -1,6 +1,6 @@
 /** A call of `job.sleep()`, `job.waitFor()` or `job.call()`, and what the worker knows about its wait. No I/O. */
 import type { StoredWait } from '@kvd/protocol';
-import { Call, type CallIdentity } from './call.js';
+import { Call, type CallIdentity, type CallOwner } from './call.js';
 import type { Outcome } from './replay-order.js';
 import type { WaitCallType, WaitOperation } from './wait-requests.js';
 
@@ -12,9 +12,6 @@ export interface End {
 export class WaitCall extends Call {
   /** Whether the cluster has the wait. `unknown` until the call has been matched with the history. */
   stored: 'unknown' | 'yes' | 'no' = 'unknown';
-  /** How many outcomes the handler had received when the code that waits for it was last traced. */
-  tracedAt = -1;
-  isTraceable = false;
   end: End | undefined;
   /** An end up to this revision no longer counts, because the wait was withdrawn then. */
   withdrawnAt = 0;
@@ -24,9 +21,9 @@ export class WaitCall extends Call {
   withdrawnWith: WaitCall | undefined;
   /** True if it has lost a race in this run, even if it is awaited again. */
   hasEverLost = false;
-  /** True if it was rejected because the job is to be canceled. */
+  /** True if it receives KVD_JOB_CANCELED in place of an outcome. */
   isCanceled = false;
-  /** True if the handler has declared that it is meant to receive its signal (rule H12). */
+  /** The option `background`. */
   isBackground = false;
   operation!: WaitOperation;
 
@@ -35,19 +32,13 @@ export class WaitCall extends Call {
     readonly type: WaitCallType,
     /** Counts the waits of the handler. */
     readonly number: number,
-    onDemandChange: (wait: WaitCall, isUse: boolean) => void,
+    owner: CallOwner,
   ) {
-    super(identity, (isUse) => onDemandChange(this, isUse));
+    super(identity, owner);
   }
 
-  /** An async function that has lost a race goes on sleeping, as it would anywhere in JavaScript, but takes no signal. */
-  override get hasLost(): boolean {
-    return super.hasLost && (this.type === 'signal' || !this.promise.isInsideLoser);
-  }
-
-  /** True if code would notice a cancellation. A loser goes on after a sleep, so it is canceled there like any other function. */
-  get isCancelable(): boolean {
-    return this.promise.takesRejection || (this.type === 'sleep' && this.promise.isInsideLoser);
+  get isAddedChild(): boolean {
+    return this.type === 'child' && this.stored === 'yes';
   }
 
   /** True if it waits for a signal, and newer waits may have been added while the cluster did not have it. */

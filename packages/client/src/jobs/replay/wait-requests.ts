@@ -33,7 +33,7 @@ export interface WaitForOptions {
   readonly timeoutMs?: number | undefined;
   /**
    * Declares that the wait is meant to receive its signal although the handler does not await it directly, as in a listener or inside
-   * a limiter. The worker then neither refuses it as the possible loser of a race, nor warns. Default: false.
+   * a limiter. `strictSignals` then accepts it. It has no effect in a structured workflow. Default: false.
    */
   readonly background?: boolean | undefined;
 }

@@ -15,14 +15,8 @@ import {
   type WaitTarget,
 } from '@kvd/protocol';
 import { badRequest } from '../../checks.js';
-import { type Call, isRefusal, quoted, refusalError, replayError } from './call.js';
-import type { CallPromise } from './call-promise.js';
+import { isRefusal, quoted, refusalError, replayError } from './call.js';
 import type { CallContext } from './context.js';
-import { hasMarks } from './continuations.js';
-import { DroppedSignals } from './dropped-signals.js';
-import { HiddenWaits } from './hidden-waits.js';
-import { OwnTimers } from './own-timers.js';
-import { PossibleLosers } from './possible-losers.js';
 import type { Outcome } from './replay-order.js';
 import { type End, WaitCall } from './wait-call.js';
 import { precedes, type Reordering, WaitOrder } from './wait-order.js';
@@ -38,13 +32,9 @@ const INSIDE_STEP =
   'a job cannot wait inside job.step(), because the step would run again from its start; wait between steps';
 /** An upper bound for the numbers, the framing, and the names other than those that bytesOf() measures. */
 const OPERATION_OVERHEAD_BYTES = 1_024;
-/** After each outcome, this many of the oldest and of the newest waits are traced. Tracing all would take quadratic time. */
-const RETRACED_WAITS = 8;
 
 export class Waits {
   readonly eventOrder: WaitOrder;
-  readonly droppedSignals: DroppedSignals;
-  readonly hidden: HiddenWaits;
   /** The calls that have not settled, without the withdrawn losers of races. */
   readonly outstanding = new Set<WaitCall>();
   /** True while the job is about to complete. The signals that the handler has not received then count as unread. */
@@ -56,21 +46,10 @@ export class Waits {
   /** The outstanding waits for each signal. */
   private readonly receivers = new Map<string, Set<WaitCall>>();
   /** The waits that have a write in the queue. */
-  private readonly queued = new Set<WaitCall>();
-  /** The unsettled waits that are, or may come to be, inside an async function that has lost a race. Oldest first. */
-  private readonly traceable: WaitCall[] = [];
-  /** The waits to trace in the next turn, whatever their age. */
-  private readonly untraced = new Set<WaitCall>();
-  /** The waits that count as awaited while the handler is blocked, each with the promises of the functions that it is inside. */
-  private readonly revived = new Map<WaitCall, readonly CallPromise<unknown>[]>();
-  private readonly possibleLosers = new PossibleLosers(this.receivers);
+  readonly queued = new Set<WaitCall>();
 
   constructor(private readonly context: CallContext) {
     this.eventOrder = new WaitOrder(context);
-    const receiversOf = (name: string): WaitCall[] => this.receiversOf(name);
-    const timers = new OwnTimers(this.receivers);
-    this.droppedSignals = new DroppedSignals(context, this.possibleLosers, timers, receiversOf);
-    this.hidden = new HiddenWaits(context, this.receivers);
   }
 
   /** Adds a stored wait to the replay. `outcome` is its place, if it has ended. */
@@ -82,9 +61,7 @@ export class Waits {
   /** `build` returns the wait's operation, or throws if the arguments are invalid. */
   begin(type: WaitCallType, name: string, build: (target: WaitTarget) => WaitOperation): WaitCall {
     const { context } = this;
-    const wait = new WaitCall(context.identify(String(name)), type, ++this.lastNumber, (each, isUse) =>
-      this.onDemandChange(each, isUse),
-    );
+    const wait = new WaitCall(context.identify(String(name)), type, ++this.lastNumber, context.flow);
     try {
       if (typeof name !== 'string')
         throw badRequest(`the first argument of job.${WAIT_METHODS[type]}() is a name`);
@@ -102,14 +79,9 @@ export class Waits {
 
   private track(wait: WaitCall): void {
     this.outstanding.add(wait);
-    if (wait.type !== 'child' && !wait.isTraceable) {
-      wait.isTraceable = true;
-      this.traceable.push(wait);
-      this.untraced.add(wait);
-    }
+    this.context.flow.onWaitChanged?.(wait, 'outstanding');
     if (wait.type !== 'signal') return;
     this.receivers.set(wait.name, (this.receivers.get(wait.name) ?? new Set()).add(wait));
-    this.hidden.onWaiting(wait);
   }
 
   /** For a wait that has settled, or has lost and is withdrawn. A loop of races would otherwise take quadratic time. */
@@ -117,11 +89,7 @@ export class Waits {
     const receivers = this.receivers.get(wait.name);
     this.outstanding.delete(wait);
     this.eventOrder.forget(wait);
-    if (wait.isTraceable && (wait.isSettled || !wait.promise.isInsideLoser)) {
-      wait.isTraceable = false;
-      this.traceable.splice(this.traceable.indexOf(wait), 1);
-      this.untraced.delete(wait);
-    }
+    this.context.flow.onWaitChanged?.(wait, 'forgotten');
     // Until it is withdrawn, a canceled wait may have a signal that the waits behind it have to receive first.
     if (wait.isCanceled && this.changeOf(wait) === 'withdraw') return;
     if (receivers?.delete(wait) && receivers.size === 0) this.receivers.delete(wait.name);
@@ -129,102 +97,11 @@ export class Waits {
     for (const { end } of receivers ?? []) if (end !== undefined) this.context.order.offer(end.outcome);
   }
 
-  /** Must be called for every call that settles, also for a step. */
-  onSettled(call: Call): void {
-    this.onUnblocked();
-    if (call instanceof WaitCall) this.forget(call);
-    this.droppedSignals.onSettled(call);
+  onSettled(wait: WaitCall): void {
+    this.forget(wait);
   }
 
-  /**
-   * Finds out which waits are inside an async function that has lost a race. The waits with the `upcoming` outcomes are always
-   * traced, so that a replay passes over none that an earlier run has received. If there are none, those that are about to be
-   * added are traced. Returns undefined if there is nothing to find out.
-   */
-  traceLosers(upcoming: readonly Outcome[], includesAllStopped: boolean): Promise<unknown> | undefined {
-    const { clock } = this.context;
-    const untraced = [...this.untraced];
-    this.untraced.clear();
-    const next = upcoming.at(-1)?.receiver?.call;
-    // A wait for a signal is always traced when it begins, and before it receives its outcome (rule H12).
-    const candidates = hasMarks()
-      ? [
-          ...untraced,
-          ...this.traceable.slice(0, RETRACED_WAITS),
-          ...this.traceable.slice(-RETRACED_WAITS),
-          ...(includesAllStopped ? this.stoppedLosers : []),
-          ...(upcoming.length === 0 ? this.queued : upcoming.map((outcome) => this.waitOf(outcome))),
-        ]
-      : [
-          ...untraced.filter(({ type }) => type === 'signal'),
-          next instanceof WaitCall && next.type === 'signal' ? next : undefined,
-        ];
-    const waits = [...new Set(candidates)].filter(
-      (wait): wait is WaitCall => wait !== undefined && wait.type !== 'child' && wait.tracedAt < clock,
-    );
-    for (const wait of waits) wait.tracedAt = clock;
-    if (waits.length > 0) return this.trace(waits);
-    return next && this.possibleLosers.traceWinner(next);
-  }
-
-  private async trace(waits: readonly WaitCall[]): Promise<void> {
-    await Promise.all(waits.map(({ promise }) => promise.findContinuations()));
-    for (const wait of waits) this.hidden.onTraced(wait);
-  }
-
-  /** True if an async function that has lost a race has stopped at a wait. */
-  get hasStoppedLosers(): boolean {
-    return this.traceable.some(isStopped);
-  }
-
-  get stoppedLosers(): WaitCall[] {
-    return this.traceable.filter(isStopped);
-  }
-
-  /** True if such functions have been let go on, and the handler has no other wait. */
-  get awaitsOnlyLosers(): boolean {
-    return this.revived.size > 0 && this.awaited.every((wait) => this.revived.has(wait));
-  }
-
-  /** True if a wait is about to be withdrawn, whose end is among the first `count` outcomes. */
-  hasEndedLoser(count: number): boolean {
-    return [...this.queued].some((wait) => wait.place < count && wait.hasLost);
-  }
-
-  /**
-   * Lets the stopped losers go on, or only the one whose wait has this stored outcome. One whose signal another wait wants stays
-   * stopped. Returns false if there is none.
-   */
-  reviveLosers(outcome?: Outcome): boolean {
-    const waits = outcome === undefined ? this.traceable : [this.waitOf(outcome)];
-    const losers = waits.filter(
-      (wait): wait is WaitCall =>
-        wait !== undefined && isStopped(wait) && this.receiversOf(wait.name).length === 0,
-    );
-    for (const wait of losers) {
-      wait.tracedAt = this.context.clock;
-      this.revived.set(wait, wait.promise.forgetContinuations());
-    }
-    return losers.length > 0;
-  }
-
-  /** The waits for this signal, without any loser. */
-  private receiversOf(name: string): WaitCall[] {
-    return [...(this.receivers.get(name) ?? [])].filter(
-      (wait) => this.isWanted(wait) && !this.revived.has(wait),
-    );
-  }
-
-  /** Must be called when the handler makes or uses a call, or receives an outcome. The losers then stop again. */
-  onUnblocked(): void {
-    for (const wait of this.revived.keys()) {
-      wait.tracedAt = -1;
-      if (!wait.isSettled) this.untraced.add(wait);
-    }
-    this.revived.clear();
-  }
-
-  private waitOf({ type, name }: Outcome): WaitCall | undefined {
+  waitOf({ type, name }: Outcome): WaitCall | undefined {
     return type === 'wait' ? this.byName.get(name) : undefined;
   }
 
@@ -337,8 +214,7 @@ export class Waits {
     const error = wait.isCanceled ? undefined : errorOfWait(record, options.decoder);
     if (error !== undefined) wait.failure = { error };
     wait.end = end;
-    // It may have lost to a timer since its last trace. Another trace would stop a loser that has been let go on.
-    if (wait.type === 'signal' && !this.revived.has(wait)) wait.tracedAt = -1;
+    this.context.flow.onWaitChanged?.(wait, 'ended');
     if (!wait.isSettled) this.eventOrder.onEnded(wait);
     order.offer(outcome, {
       call: wait,
@@ -346,20 +222,13 @@ export class Waits {
       isWanted: () =>
         record.sequence === undefined
           ? !wait.isSettled
-          : this.isWanted(wait) && wait.promise.demand !== 'none' && !this.isBehindLoser(wait),
-      receive: () => {
-        if (record.outcome === 'signal' && !this.hidden.admits(wait)) return;
-        // An older cluster gives a signal to any loser.
-        const isChecked = record.outcome === 'signal' && record.sequence !== undefined;
-        if (isChecked && !this.droppedSignals.admits(wait, this.revived.get(wait))) return;
-        if (record.outcome === 'signal') this.hidden.onSignal(wait);
-        this.context.settle(wait, valueOfWait(record));
-      },
+          : this.isWanted(wait) && wait.demand !== 'none' && !this.isBehindLoser(wait),
+      receive: () => this.context.settle(wait, valueOfWait(record)),
     });
   }
 
   /** The outstanding waits for the same signal, including this one. */
-  private rivalsOf({ type, name }: WaitCall): WaitCall[] {
+  rivalsOf({ type, name }: WaitCall): WaitCall[] {
     return type === 'signal' ? [...(this.receivers.get(name) ?? [])] : [];
   }
 
@@ -416,14 +285,12 @@ export class Waits {
     this.eventOrder.forget(wait);
   }
 
-  private onDemandChange(wait: WaitCall, isUse: boolean): void {
+  /** Must be called when the demand of a wait may have changed. `isUse`: the calling code begins to depend on it. */
+  onDemandChange(wait: WaitCall, isUse: boolean): void {
     const { scope } = this.context;
     if (wait.isSettled || this.context.isClosed) return;
     // A step that awaits a wait from outside would hold its worker for as long as that takes.
     if (isUse && scope.current() !== scope) return this.refuse(wait, badRequest(INSIDE_STEP));
-    if (isUse) this.onUnblocked();
-    if (isUse && wait.type === 'signal') wait.tracedAt = -1;
-    // A trace may have found that a loser is awaited again.
     if (isUse || (!this.outstanding.has(wait) && !wait.hasLost)) this.track(wait);
     this.reconcile(wait);
     this.context.schedule();
@@ -432,7 +299,6 @@ export class Waits {
   /** Queues a write for the wait. What it does is decided when its turn has come, because the demand may change again. */
   private reconcile(wait: WaitCall): void {
     if (wait.end !== undefined) this.context.order.offer(wait.end.outcome);
-    // Computing the demand for each link of a new chain of then() calls would take quadratic time.
     const hasLost = wait.stored !== 'unknown' && wait.hasLost;
     wait.hasEverLost ||= hasLost;
     if (wait.stored === 'no' && (hasLost || wait.isCanceled)) this.forget(wait);
@@ -483,11 +349,11 @@ export class Waits {
   private changeOf(wait: WaitCall): 'add' | 'withdraw' | undefined {
     if (wait.stored === 'unknown' || (wait.isSettled && !wait.isCanceled)) return undefined;
     if (wait.stored === 'yes') return this.canWithdraw(wait) && !this.isWanted(wait) ? 'withdraw' : undefined;
-    if (wait.type === 'child') return wait.isSettled ? undefined : 'add';
+    if (wait.type === 'child') return wait.isSettled || wait.isCanceled ? undefined : 'add';
     return this.isWanted(wait) ? 'add' : undefined;
   }
 
-  private canWithdraw({ type, end }: WaitCall): boolean {
+  canWithdraw({ type, end }: WaitCall): boolean {
     return (
       type !== 'child' &&
       this.context.hasEventHistory &&
@@ -515,20 +381,9 @@ export class Waits {
 
   /** True if code takes the value of a wait that has not ended. */
   get isAnyPending(): boolean {
-    for (const wait of this.outstanding) if (this.isPending(wait, ['awaited', 'listened'])) return true;
+    for (const wait of this.outstanding)
+      if (wait.end === undefined && wait.demand === 'awaited' && this.isWanted(wait)) return true;
     return false;
-  }
-
-  isPending(wait: WaitCall, demands: readonly string[] = ['awaited']): boolean {
-    return wait.end === undefined && demands.includes(wait.promise.demand) && this.isWanted(wait);
-  }
-
-  /** The waits that the handler's code continues after, in the order of their calls. */
-  get awaited(): WaitCall[] {
-    const awaited = [...this.outstanding].filter(
-      (wait) => wait.promise.demand === 'awaited' && this.isWanted(wait),
-    );
-    return awaited.sort((a, b) => a.number - b.number);
   }
 
   /** In the order of their calls, including the withdrawn ones. */
@@ -555,10 +410,6 @@ export class Waits {
     this.context.failJob(error);
     wait.reject(error);
   }
-}
-
-function isStopped(wait: WaitCall): boolean {
-  return wait.hasLost && wait.promise.isInsideLoser;
 }
 
 /** In work(), the arguments of a wait may change while a job is suspended, and the stored ones apply. */

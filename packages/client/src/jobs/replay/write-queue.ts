@@ -86,6 +86,7 @@ export class WriteQueue {
   }
 
   private batchLength(): number {
+    if (this.writes.length < 2) return this.writes.length;
     let count = 0;
     let bytes = 0;
     const idLengths = new Map<string, number>();

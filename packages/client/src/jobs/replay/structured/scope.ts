@@ -1,0 +1,82 @@
+/**
+ * The tree of a structured handler. Each job object has a scope: the handler's own, a branch, or a function of `job.nonCancelable()`.
+ * No I/O.
+ *
+ * Rule H7: a wait for a signal overlaps no other call of its own scope or of an enclosing one, apart from the forks that enclose it.
+ * Why: a race that the engine cannot see has a rival call, or goes on to one, so its loser never takes a signal unnoticed.
+ */
+import { Call, type JobScope, quoted } from '../call.js';
+import { WAIT_METHODS } from '../wait-requests.js';
+
+/** A call that opens scopes. Unlike the other calls, it is not stored. */
+export interface Fork {
+  readonly type: 'race' | 'all' | 'nonCancelable';
+}
+
+export class Scope implements JobScope {
+  /** This scope, and then those that enclose it. */
+  readonly path: readonly Scope[];
+  /** The unsettled calls that were made on its own job object. */
+  readonly own = new Set<Call | Fork>();
+  /** The unsettled calls in it, at any depth, and the waits for signals among them. */
+  readonly calls = new Set<Call>();
+  private readonly signalWaits = new Set<Call>();
+
+  /** Without arguments: the scope of the handler. */
+  constructor(
+    readonly parent?: Scope,
+    private readonly fork?: Fork,
+  ) {
+    this.path = [this, ...(parent?.path ?? [])];
+  }
+
+  get isNonCancelable(): boolean {
+    return this.fork?.type === 'nonCancelable';
+  }
+
+  get isInRace(): boolean {
+    return this.fork?.type === 'race' || (!this.isNonCancelable && this.parent?.isInRace === true);
+  }
+
+  add(call: Call | Fork): void {
+    this.own.add(call);
+    if (!(call instanceof Call)) return;
+    for (const scope of this.path) {
+      scope.calls.add(call);
+      if (call.type === 'signal') scope.signalWaits.add(call);
+    }
+  }
+
+  remove(call: Call | Fork): void {
+    this.own.delete(call);
+    if (!(call instanceof Call)) return;
+    for (const scope of this.path) {
+      scope.calls.delete(call);
+      scope.signalWaits.delete(call);
+    }
+  }
+
+  /** An unsettled call that this new one must not overlap (rule H7). */
+  conflictOf(call: Call | Fork): Call | Fork | undefined {
+    const [wait] = this.signalWaits;
+    if (wait !== undefined || call.type !== 'signal') return wait;
+    let enclosing: Fork | undefined;
+    for (const scope of this.path) {
+      for (const other of scope.own) if (other !== enclosing) return other;
+      enclosing = scope.fork;
+    }
+    return undefined;
+  }
+}
+
+/** The structured control flow gives every call a scope. */
+export function scopeOf(call: Call): Scope {
+  return call.scope as Scope;
+}
+
+const METHODS = { ...WAIT_METHODS, step: 'step', transaction: 'transact' } as const;
+
+/** As the handler has written it. */
+export function describeCall(call: Call | Fork): string {
+  return call instanceof Call ? `job.${METHODS[call.type]}(${quoted(call.name)})` : `job.${call.type}()`;
+}

@@ -1,0 +1,259 @@
+/**
+ * The control flow of a structured workflow. Every call names its scope through the job object on which it is made, so nothing is
+ * inferred (docs/internals/WORKFLOWS.md, "Structured workflows"). This file runs the scopes, and connects their rules to the engine.
+ */
+import { errorMessage, type KvdError } from '@kvd/protocol';
+import { badRequest } from '../../../checks.js';
+import {
+  type BranchLoss,
+  type Call,
+  canceledError,
+  type Demand,
+  type Failure,
+  FINISH_STEP,
+  type JobScope,
+} from '../call.js';
+import { cancelChildren } from '../cancel-children.js';
+import type { ControlFlow, End, ScopeTask, TurnStage } from '../control-flow.js';
+import { type Deferred, deferred } from '../deferred.js';
+import { withCauses } from '../error-causes.js';
+import type { TurnContext, Turns } from '../turns.js';
+import { ignoreIfUnhandled, isCancellation } from '../unhandled.js';
+import { BranchGroup, type BranchRunner, type GroupFork, type Settlement } from './branch-group.js';
+import { Cancellations } from './cancellations.js';
+import { describeCall, type Fork, Scope, scopeOf } from './scope.js';
+import { ScopeEnds } from './scope-ends.js';
+
+export class StructuredFlow implements ControlFlow, BranchRunner {
+  readonly cancelRequest = { error: undefined as KvdError | undefined, raisedAt: Number.POSITIVE_INFINITY };
+  private readonly root = new Scope();
+  private readonly cancellations: Cancellations;
+  private readonly ends = new ScopeEnds(this.root);
+  /** The inner scopes whose functions have not ended. */
+  private readonly running = new Set<Scope>();
+  /** What the functions of `job.nonCancelable()` and the steps with `cancelable: false` have thrown. */
+  private readonly cleanupErrors = new Set<unknown>();
+  /** The error of the latest cancellation. */
+  private lastError: KvdError | undefined;
+
+  constructor(
+    private readonly context: TurnContext,
+    private readonly turns: Turns,
+  ) {
+    this.cancellations = new Cancellations(context);
+  }
+
+  newPromise(): Deferred<unknown> {
+    return deferred();
+  }
+
+  demandOf(call: Call): Demand {
+    return call.isSleepOrSignal && this.cancellations.has(call) ? 'lost' : 'awaited';
+  }
+
+  admits(call: Call): boolean {
+    call.scope ??= this.root;
+    if (!this.enter(scopeOf(call), call)) return false;
+    const isHeld = this.cancellations.holds(call);
+    if (isHeld || isProtectedStep(call)) this.ends.addCleanup(call);
+    return !isHeld;
+  }
+
+  /** Returns false if the job has failed instead (rule H7). */
+  private enter(scope: Scope, call: Call | Fork): boolean {
+    const other = scope.conflictOf(call);
+    if (other === undefined) scope.add(call);
+    else
+      this.context.failJob(
+        badRequest(
+          `${describeCall(call)} was called while ${describeCall(other)} was pending, but a waitFor() must not overlap another call. ` +
+            'Give each a branch of job.race() or job.all(), and make it on the job that the branch receives. Then retry the job',
+        ),
+      );
+    return other === undefined;
+  }
+
+  maySettle(call: Call): boolean {
+    return !this.cancellations.holdsFailure(call);
+  }
+
+  onSettled(call: Call): void {
+    const { cancelRequest, cancellations } = this;
+    if (call.failure !== undefined && isProtectedStep(call)) this.cleanupErrors.add(call.failure.error);
+    if (call.failure !== undefined && call.loss === undefined && cancellations.has(call))
+      cancelRequest.raisedAt = Math.min(cancelRequest.raisedAt, call.settledAt);
+    // A function that nothing awaits may throw the error, at once or after its compensation.
+    if (this.lastError !== undefined) ignoreIfUnhandled(this.lastError);
+    scopeOf(call).remove(call);
+    cancellations.onSettled(call);
+    this.ends.removeCleanup(call);
+  }
+
+  race(parent: JobScope | undefined, branches: ReadonlyMap<string, ScopeTask>): Promise<unknown> {
+    return this.runGroup(parent, { type: 'race', keys: [...branches.keys()] }, [...branches.values()]);
+  }
+
+  all(parent: JobScope | undefined, branches: readonly ScopeTask[], concurrency: number): Promise<unknown> {
+    return this.runGroup(parent, { type: 'all', concurrency }, branches);
+  }
+
+  private runGroup(
+    parent: JobScope | undefined,
+    fork: GroupFork,
+    tasks: readonly ScopeTask[],
+  ): Promise<unknown> {
+    return this.runFork(parent, fork, (outer, settle) =>
+      new BranchGroup(this, outer, fork, tasks, settle).advance(),
+    );
+  }
+
+  runNonCancelable(parent: JobScope | undefined, task: ScopeTask): Promise<unknown> {
+    const fork: Fork = { type: 'nonCancelable' };
+    return this.runFork(parent, fork, (outer, settle) => {
+      const scope = new Scope(outer, fork);
+      const onOver = (how: Settlement): void => {
+        if (how.failure !== undefined && !isCancellation(how.failure.error)) {
+          this.cleanupErrors.add(ignoreIfUnhandled(how.failure.error));
+          this.ends.onCleanupFailed(outer, how.failure);
+        }
+        settle(how);
+      };
+      this.ends.addCleanup(scope);
+      this.runScope(scope, task, () => undefined, onOver);
+    });
+  }
+
+  private runFork(
+    parent: JobScope | undefined,
+    fork: Fork,
+    run: (outer: Scope, settle: (how: Settlement) => void) => void,
+  ): Promise<unknown> {
+    const outer = (parent ?? this.root) as Scope;
+    const { promise, resolve, reject } = deferred();
+    if (!this.enter(outer, fork)) return promise;
+    run(outer, (how) => {
+      outer.remove(fork);
+      if (how.failure === undefined) return resolve(how.value);
+      if (isCancellation(how.failure.error)) ignoreIfUnhandled(how.failure.error);
+      reject(how.failure.error);
+    });
+    return promise;
+  }
+
+  runScope(
+    scope: Scope,
+    task: ScopeTask,
+    onEnded: (how: Settlement) => void,
+    onOver: (how: Settlement) => void,
+  ): void {
+    const end = (how: Settlement): void => {
+      const proceed = (failure?: Failure): void => {
+        this.ends.removeCleanup(scope);
+        onOver(this.combine(how, failure));
+      };
+      this.running.delete(scope);
+      onEnded(how);
+      if (this.mustWait(scope)) this.ends.deferEnd({ scope, proceed });
+      else proceed();
+      this.context.schedule();
+    };
+    this.running.add(scope);
+    task(scope).then(
+      (value) => end({ value }),
+      (error: unknown) => end({ failure: { error } }),
+    );
+  }
+
+  /** In a canceled scope, other async functions may be on their way to a compensation. */
+  mustWait(scope: Scope): boolean {
+    return (
+      !this.context.isClosed && (this.ends.hasCleanups(scope) || this.cancellations.of(scope) !== undefined)
+    );
+  }
+
+  /** A failed compensation must not go unnoticed. It replaces a result or a cancellation, but not the error that has caused it. */
+  combine(outcome: Settlement, later: Failure | undefined): Settlement {
+    if (later === undefined || later.error === outcome.failure?.error || this.context.isClosed)
+      return outcome;
+    if (![...withCauses(later.error)].some((error) => this.cleanupErrors.has(error))) return outcome;
+    if (outcome.failure === undefined || isCancellation(outcome.failure.error)) return { failure: later };
+    this.context.warnOnce(
+      'failed scope',
+      `a compensation has failed (${errorMessage(later.error)}), and an earlier error hides that`,
+      'to handle it, catch the error inside job.nonCancelable()',
+    );
+    return outcome;
+  }
+
+  cancelBranches(scopes: readonly Scope[], reason: string, failure: Failure | undefined): void {
+    if (scopes.length === 0 || this.context.isClosed) return;
+    const error = canceledError(`the branch was canceled, because ${reason}`);
+    const loss = { clock: this.context.clock, failure };
+    for (const scope of scopes) this.cancel(scope, error, loss);
+  }
+
+  onCancelRequest(): void {
+    this.cancelRequest.error = canceledError(`job '${this.context.target.id}' was asked to cancel`);
+    this.cancel(this.root, this.cancelRequest.error);
+  }
+
+  private cancel(scope: Scope, error: KvdError, loss?: BranchLoss): void {
+    this.lastError = error;
+    for (const call of this.cancellations.cancel(scope, error, loss)) this.ends.addCleanup(call);
+  }
+
+  defersEnd({ how, value, scope = this.root }: End, proceed: (failure?: Failure) => void): boolean {
+    const { context, ends } = this;
+    if (!this.mustWait(this.root)) return false;
+    const outcome: Settlement = how === 'threw' ? { failure: { error: value } } : { value };
+    const end = {
+      scope: scope as Scope,
+      proceed: (failure?: Failure): void => {
+        if (!context.isClosed) context.skippedCalls.save();
+        proceed(this.combine(outcome, failure).failure);
+      },
+    };
+    if (how === 'finish') ends.deferFinish({ ...end, caller: context.scope.current() });
+    else ends.deferEnd(end);
+    context.schedule();
+    return true;
+  }
+
+  get hasDeferredEnd(): boolean {
+    return this.ends.isJobEnding;
+  }
+
+  get hasWork(): boolean {
+    return this.cancellations.hasWork || this.ends.hasWork;
+  }
+
+  /** Everything that follows from an outcome happens before the next one, and so at the same place in a replay. */
+  takeTurn(stage: TurnStage): boolean {
+    const { context, turns, cancellations, ends } = this;
+    if (stage === 'writing') cancellations.recordInterrupted();
+    if (stage !== 'matched' || turns.handlerEnd !== undefined || !this.hasWork) return false;
+    const children = cancellations.interrupt();
+    if (children.size > 0) turns.loop.waitFor(cancelChildren(turns.host.dispatch, children));
+    else if (cancellations.hasWork) {
+      context.clock += 1;
+      context.react(() => cancellations.rejectDue());
+    } else if (ends.hasWork && !context.progress.isOrdered) context.react(() => ends.proceed());
+    else return false;
+    return true;
+  }
+
+  /** A function that has no call is waiting for something that the cluster does not know. */
+  needsRecheck(): boolean {
+    for (const scope of this.running) if (scope.own.size === 0) return true;
+    return this.root.own.size === 0;
+  }
+
+  close(reason: unknown): void {
+    this.cancellations.close(reason);
+    this.ends.close();
+  }
+}
+
+function isProtectedStep(call: Call): boolean {
+  return call.type === 'step' && call.isProtected && call.name !== FINISH_STEP;
+}

@@ -1,0 +1,5 @@
+/** The property test of structured-property.test.ts, with many seeds. */
+import { scaled } from '../../support/scale.js';
+import { testSeeds } from './support/seeds.js';
+
+testSeeds('structured handlers', scaled(300, 10_000));

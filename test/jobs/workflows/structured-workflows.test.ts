@@ -1,0 +1,313 @@
+/** Structured workflows on real replicas: the patterns of the guide, repairs, and bad input. structured-property.test.ts has the rest. */
+import { once } from 'node:events';
+import type { Job, Queue, WorkOptions } from '@kvd/client';
+import t, { type Test } from 'tap';
+import { until } from '../../support/kvd-process.js';
+import { newLatch, resultOf, send } from './support/signal-races.js';
+import {
+  DAY_MS,
+  kv,
+  MODES,
+  newQueue,
+  QUIET,
+  raise,
+  reaches,
+  start,
+  startWork,
+  waitsFor,
+} from './support/workflow-cluster.js';
+
+const STRUCTURED = { ...QUIET, structured: true };
+const begin = (t: Test, handler: (job: Job) => unknown, options: WorkOptions = {}): Promise<Queue> =>
+  start(t, handler, { ...STRUCTURED, ...options });
+const namesOf = async (queue: Queue): Promise<string> =>
+  (await queue.history('a')).map(({ name }) => name).join();
+const untilAborted = (signal: AbortSignal): Promise<never> =>
+  once(signal, 'abort').then(() => raise(signal.reason));
+
+async function book(job: Job, city: string): Promise<unknown> {
+  await job.step(`reserve ${city}`, String);
+  try {
+    return await job.waitFor(city);
+  } catch (error) {
+    await job.nonCancelable((job) => job.step(`release ${city}`, String));
+    throw error;
+  }
+}
+
+for (const [mode, options] of MODES) {
+  t.test(`the wait of an earlier round leaves its signal to the next (${mode})`, async (t) => {
+    const handler = async (job: Job): Promise<unknown> => {
+      for (let round = 1; ; round += 1) {
+        const { key, value } = await job.race({
+          approved: (job) => job.waitFor<number>('x'),
+          reminder: (job) => job.sleep('week', DAY_MS),
+        });
+        if (key === 'approved') return [round, value?.toFixed()];
+      }
+    };
+    const queue = await begin(t, handler, options);
+    await waitsFor(queue, 'week');
+    await queue.runNow('a');
+    await waitsFor(queue, 'x#2');
+    t.notMatch(
+      (await kv.get(`kvd/queue/${queue.name}/suspended/a`))?.text(),
+      /untilMs/,
+      'it needs no recheck',
+    );
+    await send(queue, 'x');
+    t.strictSame(await resultOf(queue), [2, '1']);
+  });
+
+  t.test(`a listener receives the signals that were sent before the winner's (${mode})`, async (t) => {
+    const queue = newQueue();
+    await queue.add(null, { id: 'a' });
+    await send(queue, 'x', 'x', 'x', 'close', 'x');
+    const handler = async (job: Job): Promise<unknown> => {
+      const seen: unknown[] = [];
+      const listen = async (job: Job): Promise<never> => {
+        for (;;) seen.push(await job.waitFor('x'));
+      };
+      await job.race({ listen, closed: (job) => job.waitFor('close') });
+      return [seen, await job.waitFor('x')];
+    };
+    await start(t, handler, { ...STRUCTURED, ...options }, queue);
+    t.strictSame(await resultOf(queue), [[1, 2, 3], 5]);
+  });
+
+  t.test(`a canceled pool compensates, and a retry from the start completes it (${mode})`, async (t) => {
+    const branches = ['x', 'y', 'z'].map((city) => (job: Job) => book(job, city));
+    const queue = await begin(
+      t,
+      (job) => job.all(branches, { concurrency: 2 }).catch(() => job.step('notify', String)),
+      options,
+    );
+    await waitsFor(queue, 'y');
+    await queue.requestCancel('a');
+    await t.rejects(resultOf(queue), /was asked to cancel/);
+    t.equal(await namesOf(queue), 'reserve x,reserve y,kvd:cancel,release x,release y,kvd:skipped');
+    await t.rejects(queue.retry('a'), { code: 'KVD_BAD_REQUEST' }, 'a plain retry is refused');
+    await queue.retry('a', { from: 'reserve x' });
+    await send(queue, 'z', 'y', 'x');
+    t.strictSame(await resultOf(queue), [3, 2, 1]);
+  });
+}
+
+for (const culprit of ['a step', 'the code of a branch'])
+  t.test(
+    `after ${culprit} has failed all(), a retry repeats the steps and children that were canceled`,
+    async (t) => {
+      let isBroken = true;
+      const children = newQueue();
+      const worker = children.workflow((job) => job.waitFor('go'), STRUCTURED);
+      t.teardown(() => worker.close());
+      const check = (): unknown => (isBroken ? raise(new TypeError('broken')) : 'checked');
+      const queue = await begin(t, (job) =>
+        job.all([
+          (job) => job.waitFor('x').then(() => (culprit === 'a step' ? job.step('check', check) : check())),
+          (job) => job.step('slow', ({ signal }) => (isBroken ? untilAborted(signal) : 'slow')),
+          (job) => job.call('child', children, null, { id: 'a' }),
+          (job) => job.waitFor('y'),
+        ]),
+      );
+      await waitsFor(children, 'go');
+      await send(queue, 'x');
+      await t.rejects(resultOf(queue), /broken/);
+      isBroken = false;
+      await queue.retry('a');
+      await waitsFor(children, 'go');
+      await Promise.all([send(children, 'go'), send(queue, 'y')]);
+      t.strictSame(await resultOf(queue), ['checked', 'slow', 1, 1]);
+    },
+  );
+
+t.test(
+  'a step that has lost in its backoff leaves no wait behind, and a retry of the job does not repeat it',
+  async (t) => {
+    let attempts = 0;
+    let isBroken = true;
+    const queue = await begin(t, async (job) => {
+      const { key } = await job.race({
+        flaky: (job) => job.step('flaky', () => raise(new Error(`${++attempts}`)), { backoffMs: DAY_MS }),
+        stopped: (job) => job.waitFor('x'),
+      });
+      await job.sleep('rest', 2 * DAY_MS);
+      return isBroken ? raise(new Error('broken')) : key;
+    });
+    await waitsFor(queue, 'x');
+    await send(queue, 'x');
+    await waitsFor(queue, 'rest');
+    await queue.runNow('a');
+    await t.rejects(resultOf(queue), /broken/);
+    isBroken = false;
+    await queue.retry('a');
+    t.strictSame([await resultOf(queue), attempts], ['stopped', 1]);
+  },
+);
+
+t.test('a compensation that fails in a loser fails the race, and a retry completes it', async (t) => {
+  let isBroken = true;
+  const undo = (job: Job): Promise<unknown> => job.step('undo', () => isBroken && raise(new Error('broken')));
+  const queue = await begin(t, (job) =>
+    job.race({
+      loser: (job) => job.waitFor('x').catch(() => job.nonCancelable(undo)),
+      winner: (job) => job.step('win', () => 1),
+    }),
+  );
+  await t.rejects(resultOf(queue), /broken/);
+  isBroken = false;
+  await queue.retry('a');
+  t.strictSame(await resultOf(queue), { key: 'winner', value: 1 });
+});
+
+t.test('finish() in a branch waits for the nonCancelable() of another, and not for its own', async (t) => {
+  const queue = await begin(t, (job) =>
+    job.all([
+      (job) => job.nonCancelable((job) => job.waitFor('x').then(() => job.step('undo', String))),
+      (job) => job.nonCancelable((_inner) => job.finishWith('finished')),
+      (job) => job.waitFor('never'),
+    ]),
+  );
+  await waitsFor(queue, 'x');
+  await send(queue, 'x');
+  t.strictSame([await resultOf(queue), await namesOf(queue)], ['finished', 'x,undo']);
+});
+
+t.test('finishIfSignalsRead() counts the signal that a loser has given back', async (t) => {
+  const queue = newQueue();
+  await queue.add(null, { id: 'a' });
+  await send(queue, 'x', 'y');
+  const handler = async (job: Job): Promise<void> => {
+    const keys: string[] = [];
+    do keys.push((await job.race({ y: (job) => job.waitFor('y'), x: (job) => job.waitFor('x') })).key);
+    while (!(await job.finishIfSignalsRead(keys)));
+  };
+  await start(t, handler, STRUCTURED, queue);
+  t.strictSame(await resultOf(queue), ['x', 'y']);
+});
+
+t.test(
+  'a worker that is closing still lets a branch win against a step that runs until it is canceled',
+  async (t) => {
+    const queue = newQueue();
+    const [running, onRunning] = newLatch();
+    const handler = (job: Job): Promise<unknown> =>
+      job.race({
+        heartbeat: (job) =>
+          job.step('heartbeat', ({ signal }) => {
+            onRunning();
+            return untilAborted(signal);
+          }),
+        work: (job) => job.waitFor('x').then(() => job.step('work', () => 1)),
+      });
+    const worker = queue.workflow(handler, STRUCTURED);
+    await queue.add(null, { id: 'a' });
+    await running;
+    await Promise.all([worker.close(), send(queue, 'x')]);
+    t.strictSame(await resultOf(queue), { key: 'work', value: 1 });
+  },
+);
+
+t.test('a request to cancel reaches the child of a replay whose data takes long to validate', async (t) => {
+  const validate = async (value: unknown): Promise<{ value: unknown }> => {
+    for (let read = 0; read < 5; read += 1) await kv.get('anything');
+    return { value };
+  };
+  const queue = kv.queue(newQueue().name, { schema: { '~standard': { version: 1, validate } } });
+  const children = newQueue();
+  await start(
+    t,
+    (job) => job.call('child', children, null, { id: 'a' }),
+    { ...STRUCTURED, maxCachedJobs: 0 },
+    queue,
+  );
+  await waitsFor(queue, 'child');
+  await queue.requestCancel('a');
+  await t.resolves(until(async () => (await namesOf(children)) === 'kvd:cancel', 'the request to the child'));
+});
+
+t.test(
+  'a job that waits in Promise.race() continues in a structured handler with the same calls',
+  async (t) => {
+    const queue = newQueue();
+    const worker = queue.workflow(async (job) => {
+      for (;;) await Promise.race([job.waitFor('x'), job.waitFor('y')]);
+    });
+    await queue.add(null, { id: 'a' });
+    await send(queue, 'y');
+    await waitsFor(queue, 'x#2');
+    await worker.close();
+    const round = async (job: Job): Promise<string> =>
+      (await job.race({ x: (job) => job.waitFor('x'), y: (job) => job.waitFor('y') })).key;
+    await start(t, async (job) => [await round(job), await round(job)], STRUCTURED, queue);
+    await send(queue, 'x');
+    t.strictSame(await resultOf(queue), ['y', 'x']);
+  },
+);
+
+const OVERLAPS: [message: RegExp, handler: (job: Job) => Promise<unknown>][] = [
+  [
+    /sleep\('nap'\).*waitFor\('x'\).*job\.race\(\)/,
+    (job) => Promise.race([job.waitFor('x'), job.sleep('nap', 1)]),
+  ],
+  [/waitFor\('x'\).*step\('ask'\)/, (job) => Promise.all([job.step('ask', String), job.waitFor('x')])],
+  [/waitFor\('x'\) was called while job\.race\(\)/, (job) => job.race({ outer: () => job.waitFor('x') })],
+  [
+    /nonCancelable\(\).*waitFor\('x'\)/,
+    (job) => Promise.all([job.all([(job) => job.waitFor('x')]), job.nonCancelable(String)]),
+  ],
+];
+t.test('an overlap fails the job even if the handler catches it, and keeps the signal', async (t) => {
+  for (const [message, handler] of OVERLAPS) {
+    let isCorrected = false;
+    const queue = newQueue();
+    await queue.add(null, { id: 'a' });
+    await send(queue, 'x');
+    await start(t, (job) => (isCorrected ? job.waitFor('x') : handler(job).catch(String)), STRUCTURED, queue);
+    await t.rejects(resultOf(queue), message);
+    isCorrected = true;
+    await queue.retry('a');
+    t.equal(await resultOf(queue), 1);
+  }
+});
+
+t.test('branches without calls, and ordinary promises', async (t) => {
+  const queue = await begin(t, async (job) => {
+    const step = job.step('step', String);
+    await step;
+    const pair: [number, string] = await job.all([() => 1, async (job) => job.id]);
+    const winner = await job.race({ never: (job) => job.waitFor('x'), now: () => 1 });
+    return [Object.getPrototypeOf(step) === Promise.prototype, await job.all([]), pair, winner];
+  });
+  t.strictSame(await resultOf(queue), [true, [], [1, 'a'], { key: 'now', value: 1 }]);
+});
+
+t.test('a loser that catches its cancellation in an endless loop fails the job', async (t) => {
+  const stubborn = async (job: Job): Promise<never> => {
+    for (;;) await job.sleep('nap', DAY_MS).catch(String);
+  };
+  const queue = await begin(t, (job) => job.race({ stubborn, now: () => 1 }));
+  await reaches(queue, 'failed');
+  await t.rejects(resultOf(queue), /keeps calling job\.sleep\('nap'\)/);
+});
+
+t.test('invalid arguments and options are refused', async (t) => {
+  const mistakes: [RegExp, (job: Job) => unknown][] = [
+    [/race takes an object of functions/, (job) => job.race({})],
+    [/race takes an object of functions/, (job) => job.race([String] as never)],
+    [/race takes an object of functions/, (job) => job.race({ promise: Promise.resolve() as never })],
+    [/all takes an array of functions/, (job) => job.all(null as never)],
+    [/0 is not a positive integer/, (job) => job.all([], { concurrency: 0 })],
+    [/no option 'limit'/, (job) => job.all([], { limit: 1 } as never)],
+    [/cannot be called inside a step/, (job) => job.step('outer', () => job.all([]))],
+  ];
+  for (const [message, handler] of mistakes) await t.rejects(resultOf(await begin(t, handler)), message);
+  for (const other of [start, startWork])
+    await t.rejects(resultOf(await other(t, (job) => job.all([]))), /needs .*structured: true/);
+  t.throws(() => newQueue().work(String, STRUCTURED), /only queue\.workflow\(\)/);
+  t.throws(() => newQueue().workflow(String, { structured: 1 as never }), /structured: expected true/);
+  t.throws(
+    () => newQueue().workflow(String, { ...STRUCTURED, strictCancellation: false }),
+    /cannot be turned off/,
+  );
+});
