@@ -32,8 +32,8 @@ export const STRUCTURED_BUGS: readonly PlantedBug[] = [
     plant: skipCanceling('job.race()'),
   },
   { name: 'a failure in all() cancels nothing', violates: NOT_CANCELED, plant: skipCanceling('job.all()') },
-  { name: 'the new calls of a loser work', violates: ['stays-canceled'], plant: admitNewCalls(false) },
-  { name: 'a request to cancel is not strict', violates: ['stays-canceled'], plant: admitNewCalls(true) },
+  { name: 'the new calls of a loser work', violates: NOT_CANCELED, plant: admitNewCalls(false) },
+  { name: 'a request to cancel is not strict', violates: NOT_CANCELED, plant: admitNewCalls(true) },
   {
     name: 'the wait of a loser takes a signal',
     violates: ['no-signal-lost', 'signals-in-order'],
