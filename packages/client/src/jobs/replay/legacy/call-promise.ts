@@ -144,6 +144,10 @@ export class CallPromise<T> extends NativePromise<T> {
     return DEMANDS[highest] as Use;
   }
 
+  get hasCallbacks(): boolean {
+    return this.subscriptions.length > 0;
+  }
+
   get hasLost(): boolean {
     const { demand } = this;
     return demand === 'lost' || demand === 'abandoned';

@@ -61,11 +61,12 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
       this.losers.mayHaveMissedRace = true;
   }
 
-  /** A replay rejects the outstanding steps of this run, so it waits until there are none, unless a wait may have lost. */
+  /** A replay repeats the code outside of steps, so it happens only if a wait may have lost such a race. */
   private get needsReplay(): boolean {
-    const { steps, waits } = this.context;
-    if (!this.losers.mayHaveMissedRace || steps.isRunning || this.turns.isEndingItself) return false;
-    return (steps.outstanding.size === 0 && waits.isAnyOutstanding) || this.losers.hasHiddenWait;
+    const { losers, context, turns } = this;
+    return (
+      losers.mayHaveMissedRace && !context.steps.isRunning && !turns.isEndingItself && losers.hasHiddenWait
+    );
   }
 
   newPromise(call: Call): Deferred<unknown> {
@@ -265,7 +266,11 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
   }
 
   needsRecheck(): boolean {
-    return this.blocked.needsRecheck();
+    // The other inputs of a missed combinator are unknown.
+    const { firstWait } = this;
+    return (
+      this.blocked.needsRecheck() || (firstWait?.isSettled === false && promiseOf(firstWait).hasCallbacks)
+    );
   }
 
   onSuspended(): void {
