@@ -22,6 +22,7 @@ const REPORT_ELECTIONS = 2;
 export class VersionManager {
   private readonly reports = new Map<Incarnation, VersionReport & { readonly untilTick: number }>();
   private isUpgrading = false;
+  private hasChecked = false;
   private isProposing = false;
 
   constructor(
@@ -31,7 +32,10 @@ export class VersionManager {
 
   /** True while the leader must not propose commands. */
   get holdsCommands(): boolean {
-    return this.isUpgrading || this.state.version === 0;
+    const { version, driver } = this.state;
+    if (version === 0) return true;
+    // A new leader first checks for an upgrade, so that the only member's commands get its version at once.
+    return version < driver.version && (this.isUpgrading || !this.hasChecked);
   }
 
   onReport({ incarnation }: Identity, report: VersionReport): void {
@@ -46,6 +50,7 @@ export class VersionManager {
     const { log, state } = this;
     const { node, requests } = log;
     this.isUpgrading = false;
+    this.hasChecked = node.isEstablished;
     for (const [incarnation, { untilTick }] of this.reports)
       if (untilTick < requests.nowTick) this.reports.delete(incarnation);
     // A replica that has nothing newer stays silent, which prevents an upgrade.

@@ -119,6 +119,7 @@ export class Submitter {
       bytes += next.bytes.length;
       commands.push(next);
     }
+    this.log.wake();
     this.lastSequence += 1;
     this.groups.set(this.lastSequence, { commands, bytes, phase: 'unsent' });
     this.sendGroups(this.lastSequence);

@@ -1,0 +1,39 @@
+import { IDEMPOTENCY_TTL_MS } from '@kvd/protocol/base';
+import { test } from 'tap';
+import { IdTable } from '../src/state/id-table.js';
+
+test('an id is found for exactly its lifetime, also in a copy, and its memory is then freed', async (t) => {
+  const count = 20_000;
+  const outcomeOf = (index: number) => Buffer.alloc(index % 5_000 === 0 ? 400_000 : index % 50, index);
+  const table = new IdTable();
+  const add = (index: number) =>
+    table.add(Buffer.from(`é${index}`), {
+      index,
+      appliedMs: index,
+      fingerprint: 0,
+      outcome: outcomeOf(index),
+    });
+  for (let index = 0; index < count; index += 1) add(index);
+  const captured = table.capture();
+  add(count);
+  const copy = new IdTable();
+  for (const records of captured) copy.load(records);
+  t.equal(copy.get(`é${count}`, count), null);
+
+  const firstAlive = 12_345;
+  const nowMs = IDEMPOTENCY_TTL_MS + firstAlive;
+  const fullBytes = table.bytes;
+  table.expire(nowMs);
+  t.ok(table.bytes < fullBytes / 2);
+  for (const each of [table, copy]) {
+    const wrong = Array.from({ length: count }, (_, index) => index).filter((index) => {
+      const record = each.get(`é${index}`, nowMs);
+      return index < firstAlive
+        ? record !== null
+        : record?.index !== index || !outcomeOf(index).equals(record.outcome);
+    });
+    t.strictSame(wrong, []);
+  }
+  table.expire(nowMs + count);
+  t.equal(table.bytes, 0);
+});

@@ -1,0 +1,154 @@
+/** What `submit()` and `read()` promise: values, order, ids, limits, and failures of `apply()`. */
+import { once } from 'node:events';
+import { test } from 'tap';
+import { Counter, logCluster, PATIENT } from './support/counter-logs.js';
+
+const stateless = <Command, Result>(apply: (command: Command) => Result) => ({
+  apply,
+  snapshot: () => [],
+  restore() {},
+});
+
+test('commands are applied once and in order, wherever they are submitted', async (t) => {
+  const { openThree } = await logCluster(t, 3);
+  const machines = [new Counter(), new Counter(), new Counter()] as const;
+  const logs = await openThree((id) => machines[id - 1] as Counter);
+  const submitting = Promise.all(
+    logs.map((log) => Promise.all(Array.from({ length: 2_000 }, () => log.submit(1, PATIENT)))),
+  );
+  await logs[0].transferLeadership(2);
+  await logs[0].transferLeadership(3);
+  const totals = await submitting;
+  const upTo6000 = Array.from({ length: 6_000 }, (_, at) => at + 1).join();
+  for (const own of totals) t.equal(own.join(), own.toSorted((a, b) => a - b).join());
+  t.equal(
+    totals
+      .flat()
+      .sort((a, b) => a - b)
+      .join(),
+    upTo6000,
+  );
+  for (const [at, log] of logs.entries())
+    t.equal(await log.read(() => machines[at]?.applied.map(({ index }) => index).join(), PATIENT), upTo6000);
+
+  await Promise.all([logs[1].close(), logs[2].close()]);
+  await t.rejects(
+    logs[0].read(() => 0, { timeoutMs: 200 }),
+    { code: 'KVD_TIMEOUT' },
+  );
+  const aborter = new AbortController();
+  const aborted = logs[0].submit(1, { signal: aborter.signal });
+  aborter.abort();
+  await t.rejects(aborted, { code: 'KVD_CLOSED', outcome: 'not-done' });
+});
+
+test('an id keeps its outcome through snapshots and restarts', async (t) => {
+  const { open, closeAll } = await logCluster(t, 1, { snapshotSlots: 20 });
+  const first = await open(new Counter());
+  t.strictSame(await Promise.all([first.submit(5, { id: 'a' }), first.submit(5, { id: 'a' })]), [5, 5]);
+  await t.rejects(first.submit(-1, { id: 'b' }), { code: 'KVD_REJECTED', message: '-1 is not positive' });
+  while ((await first.status()).snapshotIndex < 2) await first.submit(1);
+  const total = await first.submit(1, { id: 'c' });
+  await closeAll();
+  const machine = new Counter();
+  const log = await open(machine);
+  t.equal(machine.restores, 1);
+  t.equal(await log.submit(5, { id: 'a' }), 5);
+  t.equal(await log.submit(1, { id: 'c' }), total);
+  await t.rejects(log.submit(-1, { id: 'b' }), { code: 'KVD_REJECTED', message: '-1 is not positive' });
+  await t.rejects(log.submit(6, { id: 'a' }), { code: 'KVD_IDEMPOTENCY_CONFLICT' });
+  t.equal(machine.state.total, total);
+});
+
+test('commands and results are copies, and what cannot be copied is refused', async (t) => {
+  const { open } = await logCluster(t, 1);
+  const seen: unknown[] = [];
+  const log = await open(
+    stateless((command: unknown) => (command === 'map' ? new Map() : (seen.push(command), seen))),
+  );
+  const make = () => ({
+    bytes: Uint8Array.of(1, 2),
+    at: new Date(5),
+    big: 2n ** 62n,
+    list: [2 ** 40, 0.5, null],
+  });
+  const command = make();
+  const results = Promise.all([log.submit(command), log.submit('next')]);
+  command.bytes.fill(0);
+  t.strictSame(await results, [[make()], [make(), 'next']]);
+  const cycle: unknown[] = [];
+  cycle.push(cycle);
+  for (const bad of [
+    new Map(),
+    [new Set()],
+    { f() {} },
+    Float64Array.of(1),
+    2n ** 64n,
+    cycle,
+    JSON.parse('{"__proto__":1}'),
+  ])
+    await t.rejects(log.submit(bad), { code: 'KVD_BAD_REQUEST' });
+  await t.rejects(log.submit(new Uint8Array(2 ** 20)), { code: 'KVD_TOO_LARGE' });
+  await t.rejects(log.submit(1, { id: '' }), { code: 'KVD_BAD_REQUEST' });
+  t.equal(seen.length, 2);
+  await t.rejects(log.submit('map'), { code: 'KVD_RESULT_LOST', message: /was applied.*Map/ });
+});
+
+test('too many pending commands are refused until others have ended', async (t) => {
+  const { open } = await logCluster(t, 1);
+  const log = await open(stateless(({ length }: Uint8Array) => length));
+  const command = new Uint8Array(1_000_000);
+  const outcomes = await Promise.all(
+    Array.from({ length: 70 }, () => log.submit(command, PATIENT).catch(({ code }) => code)),
+  );
+  t.strictSame([...new Set(outcomes)], [command.length, 'KVD_OVERLOADED']);
+  t.equal(await log.submit(command, PATIENT), command.length);
+});
+
+test('a slow machine yields to the event loop within a batch, also during a replay', async (t) => {
+  const { open, closeAll } = await logCluster(t, 1);
+  let inThisTurn = 0;
+  let mostInOneTurn = 0;
+  const machine = stateless(() => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2);
+    if (inThisTurn++ === 0) setImmediate(() => (inThisTurn = 0));
+    mostInOneTurn = Math.max(mostInOneTurn, inThisTurn);
+  });
+  const log = await open(machine);
+  await Promise.all(Array.from({ length: 100 }, () => log.submit(null, PATIENT)));
+  await closeAll();
+  t.equal((await (await open(machine)).status()).index, 100);
+  t.ok(mostInOneTurn < 25, `${mostInOneTurn} commands in one turn`);
+});
+
+test('an exception in apply() stops the replica, and corrected code continues with that command', async (t) => {
+  const { open } = await logCluster(t, 1);
+  const cause = new RangeError('unlucky');
+  class Buggy extends Counter {
+    override apply(...args: Parameters<Counter['apply']>): number {
+      const total = super.apply(...args);
+      if (args[0] === 13) throw cause;
+      return total;
+    }
+  }
+  const buggy = new Buggy();
+  const log = await open(buggy);
+  const failed = once(log, 'error');
+  const outcomes = await Promise.all(
+    [1, 13, 100].map((amount) => log.submit(amount, { id: `${amount}` }).catch(({ code }) => code)),
+  );
+  t.strictSame(outcomes, [1, 'KVD_OUTCOME_UNKNOWN', 'KVD_OUTCOME_UNKNOWN']);
+  const [error] = await failed;
+  t.match(error, { code: 'KVD_MACHINE_FAILED', index: 2, message: /index 2: .*unlucky/ });
+  t.equal(error.cause, cause);
+  t.equal(buggy.applied.length, 2);
+  await t.rejects(
+    log.read(() => 0),
+    { code: 'KVD_CLOSED' },
+  );
+  await t.rejects(open(new Buggy()), { code: 'KVD_MACHINE_FAILED', index: 2 });
+  await t.rejects(open(stateless(async () => 0)), { code: 'KVD_MACHINE_FAILED', message: /synchronous/ });
+  const corrected = new Counter();
+  t.equal(await (await open(corrected)).submit(13, { id: '13' }), 14);
+  t.equal(corrected.state.total, 114);
+});
