@@ -109,6 +109,9 @@ importers:
       '@kvd/log':
         specifier: workspace:*
         version: link:../log
+      '@kvd/open-log':
+        specifier: workspace:*
+        version: link:../open-log
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos

@@ -152,6 +152,17 @@ t.test('the storage benchmark reports the cost of each stage', async (t) => {
     t.match(stdout, new RegExp(`^\\| ${stage} \\| \\d+\\.\\d+ `, 'm'));
 });
 
+t.test('the log benchmarks report rates, memory and disk space', async (t) => {
+  const directory = t.testdir({});
+  const peers = await run(t, ['log-peers', '--rounds', '1', '--seconds', '0.1'], directory);
+  t.equal(peers.code, 0, peers.stderr);
+  t.match(peers.stdout, 'hashicorp/raft is skipped');
+  t.match(peers.stdout, /^\| kvd\/log( \| [1-9][\d,.]*){3} \|$/m);
+  const growth = await run(t, ['log-growth', '--commands', '1000'], directory);
+  t.equal(growth.code, 0, growth.stderr);
+  t.match(growth.stdout, /^(\| [\d,.]+ ){4}\|$/m);
+});
+
 t.test('the idempotency benchmark reports memory and start time by the number of keys', async (t) => {
   const { code, stdout, stderr } = await run(t, ['idempotency', '--keys', '100', '--steps', '1']);
   t.equal(code, 0, stderr);

@@ -21,7 +21,17 @@ const root = fileURLToPath(new URL('../..', import.meta.url));
 /** The packages that each package may import. All of them are below it in this list. */
 const arrows: Record<string, readonly string[]> = {
   playground: ['sim', 'console', 'replica', 'protocol', 'paxos'],
-  benchmarks: ['client', 'data-directory', 'etcd', 'paxos', 'protocol', 'log', 'replica', 'processes'],
+  benchmarks: [
+    'client',
+    'open-log',
+    'data-directory',
+    'etcd',
+    'paxos',
+    'protocol',
+    'log',
+    'replica',
+    'processes',
+  ],
   test: ['client', 'protocol', 'processes', 'socket'],
   embed: ['client', 'kvd', 'protocol', 'processes', 'socket'],
   kvctl: [

@@ -15,6 +15,14 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
     summary: 'kvd beside etcd, ZooKeeper, NATS and Redis: throughput, latency, CPU time, failover, memory',
     load: () => import('./peers/peers.js'),
   },
+  'log-peers': {
+    summary: 'a replicated counter on kvd/log and on hashicorp/raft',
+    load: () => import('./log/log-peers.js'),
+  },
+  'log-growth': {
+    summary: 'the memory and disk space of kvd/log over ten million commands',
+    load: () => import('./log/log-growth.js'),
+  },
   cpu: {
     summary: 'CPU time per put, append and get, in the client and in each replica',
     load: () => import('./suites/cpu.js'),
