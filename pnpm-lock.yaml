@@ -634,6 +634,12 @@ importers:
       '@kvd/log':
         specifier: workspace:*
         version: link:../log
+      '@kvd/log-directory':
+        specifier: workspace:*
+        version: link:../log-directory
+      '@kvd/machine':
+        specifier: workspace:*
+        version: link:../machine
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos

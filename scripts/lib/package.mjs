@@ -37,13 +37,13 @@ const PROGRAMS = {
 /** Packages that `lib/core.cjs` contains for all entry points, so that each class exists only once. */
 const CORE = ['client', 'protocol', 'socket'];
 /** Packages that do not load the client. Their KvdError is a copy, which `instanceof` recognizes. */
-const STANDALONE = ['open-log'];
+const STANDALONE = ['open-log', 'sim/simulate'];
 
 const EXAMPLES = 'packages/client/examples';
 
 const { version, license, engines } = readJson('package.json');
 
-/** The commands kvd and kvctl, the client, and the modules kvd/level, kvd/log, kvd/otel, kvd/replica and kvd/test. */
+/** The commands kvd and kvctl, the client, and the modules kvd/level, kvd/log, kvd/log/test, kvd/otel, kvd/replica and kvd/test. */
 export async function stageAll(home) {
   fs.rmSync(home, { recursive: true, force: true });
   fs.mkdirSync(path.join(home, 'bin/dist'), { recursive: true });
@@ -65,6 +65,7 @@ export async function stageAll(home) {
     index: 'client',
     level: 'level',
     log: 'open-log',
+    'log-test': 'sim/simulate',
     otel: 'otel',
     replica: 'embed',
     test: 'test',
@@ -77,6 +78,7 @@ export async function stageAll(home) {
       ...entry('.', 'index'),
       ...entry('./level', 'level'),
       ...entry('./log', 'log'),
+      ...entry('./log/test', 'log-test'),
       ...entry('./otel', 'otel'),
       ...entry('./replica', 'replica'),
       ...entry('./test', 'test'),
@@ -87,6 +89,7 @@ export async function stageAll(home) {
       '*': {
         level: ['lib/level.d.cts'],
         log: ['lib/log.d.cts'],
+        'log/test': ['lib/log-test.d.cts'],
         otel: ['lib/otel.d.cts'],
         replica: ['lib/replica.d.cts'],
         test: ['lib/test.d.cts'],
@@ -154,7 +157,7 @@ async function library(home, entries) {
   }
   write(lib, 'package.json', json({ type: 'commonjs' }));
   for (const [name, source] of Object.entries(entries)) {
-    const names = Object.keys(await import(path.join(root, 'packages', source, 'dist/index.js'))).sort();
+    const names = Object.keys(await import(compiledFile(source, 'js'))).sort();
     write(
       lib,
       `${name}.mjs`,
@@ -205,7 +208,7 @@ async function declarations(lib, entries) {
   const input = Object.fromEntries(
     Object.entries(entries).map(([name, source]) => [
       name,
-      path.join(root, 'packages', source, 'dist/index.d.ts'),
+      compiledFile(source, 'd.ts'),
     ]),
   );
   const external = (id) => id.startsWith('node:') || [...DEPENDENCIES, ...OPTIONAL_PEERS, 'ws'].includes(id);
@@ -238,11 +241,14 @@ async function declarations(lib, entries) {
 /** A Rollup plugin that resolves the declarations of the workspace packages, which are not in node_modules. */
 const workspaceTypesPlugin = {
   name: 'workspace-types',
-  resolveId: (id) => {
-    const [, name, file = 'index'] = /^@kvd\/([\w-]+)(?:\/(\w+))?$/.exec(id) ?? [];
-    return name === undefined ? null : path.join(root, 'packages', name, `dist/${file}.d.ts`);
-  },
+  resolveId: (id) => (id.startsWith('@kvd/') ? compiledFile(id.slice('@kvd/'.length), 'd.ts') : null),
 };
+
+/** `source` is a workspace package, or one of its entry points, such as `protocol/base`. */
+function compiledFile(source, extension) {
+  const [name, file = 'index'] = source.split('/');
+  return path.join(root, 'packages', name, `dist/${file}.${extension}`);
+}
 
 function entry(name, file) {
   const condition = (types, code) => ({ types: `./lib/${file}.${types}`, default: `./lib/${file}.${code}` });

@@ -22,6 +22,7 @@ const ENTRY_POINTS = {
   '.': 'client',
   './level': 'level',
   './log': 'open-log',
+  './log/test': 'sim/simulate',
   './otel': 'otel',
   './replica': 'embed',
   './test': 'test',

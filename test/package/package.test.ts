@@ -30,6 +30,7 @@ const PROGRAM = `
 import { connect, type KvdClient, KvdError } from 'kvd';
 import { KvdLevel } from 'kvd/level';
 import { type Log, openLog } from 'kvd/log';
+import { simulate } from 'kvd/log/test';
 import { type Replica, startReplica } from 'kvd/replica';
 import { startCluster } from 'kvd/test';
 export function work<T>(kv: KvdClient, handle: (data: T) => void): void {
@@ -48,6 +49,11 @@ export async function main(): Promise<string | undefined> {
   const log = await openLog({ data: 'log', machine: { apply: (text: string) => text.length, snapshot: () => [], restore() {} } });
   const typed: Log<string, number> = log.on('error', (error) => error.code);
   (await typed.submit('a', { id: 'b' })).toFixed();
+  await simulate({
+    machine: () => ({ total: 0, apply: (text: string) => text.length, snapshot: () => [], restore() {} }),
+    command: (random) => random().toFixed(),
+    invariant: (machine) => machine.total >= 0,
+  });
   try {
     await connect({ endpoints: 'a:1', token: () => 't', tls: { ca: 'ca.pem' } });
   } catch (error) {
@@ -68,6 +74,11 @@ await replica.stop();
 const IN_JEST = `
 const { startReplica } = require('kvd/replica');
 const { startCluster } = require('kvd/test');
+test('a state machine is simulated', async () => {
+  const apply = () => { throw new (require('kvd/log').Rejection)('no'); };
+  const machine = () => ({ apply, snapshot: () => [], restore() {} });
+  await require('kvd/log/test').simulate({ machine, command: () => ({ list: [1] }), seeds: 2 });
+}, 120_000);
 test('a program has a replica of its own', async () => {
   const replica = await startReplica({ data: 'in-jest' });
   const kv = await replica.connect({ timeoutMs: 60_000 });

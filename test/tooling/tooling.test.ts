@@ -65,7 +65,7 @@ const arrows: Record<string, readonly string[]> = {
   'open-log': ['host', 'log', 'log-directory', 'machine', 'protocol', 'socket', 'storage', 'transport'],
   host: ['log', 'log-directory', 'paxos', 'protocol', 'socket', 'storage', 'transport'],
   etcd: ['protocol', 'replica'],
-  sim: ['paxos', 'protocol', 'log', 'replica', 'client', 'storage', 'state', 'data-directory', 'checker'],
+  sim: ['log-directory', 'machine', 'paxos', 'protocol', 'log', 'replica', 'client', 'storage', 'state', 'data-directory', 'checker'],
   console: ['diagnostics', 'protocol', 'log'],
   level: ['protocol', 'client'],
   otel: ['protocol', 'client'],

@@ -31,6 +31,9 @@ import {
 } from '@kvd/storage';
 import {
   type CheckOutcome,
+  type DirectoryAndState,
+  type LogDirectoryOptions,
+  openLogDirectory,
   type PartCheckReport,
   Verification,
   verifyLogPart,
@@ -142,6 +145,26 @@ export async function openMemoryDirectory(
     disk.unlock(process);
     throw error;
   }
+}
+
+/**
+ * Opens the disk for an application's machine, whose files are the records of the store `state`. The disk stays locked
+ * until its crash().
+ */
+export async function openMemoryMachineDirectory(
+  disk: MemoryDisk,
+  options: LogDirectoryOptions & { readonly newIncarnation: () => Incarnation },
+  schedule: Schedule,
+  ports: MemoryProcessPorts,
+): Promise<DirectoryAndState<MemoryContent>> {
+  const process = new MemoryProcess(disk, { log: schedule, state: schedule }, options.newIncarnation, ports);
+  disk.lock(process);
+  const open = async (): Promise<MemoryContent> => {
+    const content = disk.state ?? new MemoryContent();
+    disk.stores.set('state', content);
+    return content;
+  };
+  return openLogDirectory(process, { service: 'kvd/log', parts: ['state'], verifiedParts: [], create: open, open }, options);
 }
 
 /** A new log in memory, for tests of a replica. */

@@ -13,8 +13,11 @@
  * - checkers/: the invariant checkers, which every run must satisfy
  * - reference/: a simple reference model of the data, which the checkers compare against
  * - bugs/: planted bugs (deliberate defects), which test the checkers
+ * - application/: runs a user's state machine instead of kvd's. simulate.ts is its public entry, `kvd/log/test`
  * - spec/: `npm run spec`, which checks the TLA+ specification and validates runs against it
  */
+export type { Application, ProcessStart } from './application/application.js';
+export { runApplication } from './application/run-application.js';
 export { withRules } from './bugs/broken-cores.js';
 export type { Bug } from './bugs/bug.js';
 export { wrap } from './bugs/patch.js';

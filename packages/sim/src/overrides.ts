@@ -1,6 +1,7 @@
 /** Hooks with which a test overrides components of a replica, to plant a bug. By default nothing is overridden. */
 import type { Identity } from '@kvd/paxos';
 import type { LogStore } from '@kvd/log';
+import type { MachineReplica } from '@kvd/machine';
 import type { Replica, ReplicaPorts } from '@kvd/replica';
 import type { KvState } from '@kvd/state';
 
@@ -22,6 +23,8 @@ export interface ReplicaOverrides {
   state?(state: KvState, context: OverrideContext): void;
   /** Called after the replica is created, before it starts. */
   replica?(replica: Replica, context: OverrideContext): void;
+  /** The same, for a replica of an application's machine. */
+  machineReplica?(replica: MachineReplica): void;
   /** Called after the run, to undo changes to shared objects. */
   restore?(): void;
 }

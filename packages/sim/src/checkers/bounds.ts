@@ -3,22 +3,22 @@
  *
  * `alpha` is the Paxos pipeline window: the maximum number of slots that can be in flight at once.
  */
-import type { Replica } from '@kvd/replica';
+import type { ReplicatedLog } from '@kvd/log';
 import { safety } from './violation.js';
 
 const PENDING_MAX = 100_000;
 const APPLY_QUEUE_MAX = 1024;
 
-export function checkBounds(replica: Replica, id: number): void {
-  const { alpha } = replica.options;
-  const { acceptor, learner } = replica.log.node.context;
+export function checkBounds(log: ReplicatedLog, id: number): void {
+  const { alpha } = log.options;
+  const { acceptor, learner } = log.node.context;
   const check = (what: string, size: number, bound: number): void => {
     if (size > bound)
       throw safety('bounds', `replica ${id}: ${what} has ${size} entries, exceeding the limit of ${bound}`);
   };
   check('accepted entries', acceptor?.accepted.size ?? 0, alpha + 1);
   check('known values', learner?.chosenOutOfOrder.size ?? 0, alpha + 1);
-  check('slots in flight', replica.log.node.proposer?.leadership?.inFlight.size ?? 0, alpha);
-  check('apply queue', replica.log.stateManager.applier.queue.length, APPLY_QUEUE_MAX);
-  check('requests', replica.log.requests.unanswered, PENDING_MAX);
+  check('slots in flight', log.node.proposer?.leadership?.inFlight.size ?? 0, alpha);
+  check('apply queue', log.stateManager.applier.queue.length, APPLY_QUEUE_MAX);
+  check('requests', log.requests.unanswered, PENDING_MAX);
 }

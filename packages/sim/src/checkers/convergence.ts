@@ -5,18 +5,18 @@
  * the last membership change.
  */
 import type { Configuration } from '@kvd/paxos';
-import type { Host } from '../machine/host.js';
+import type { LogHost } from '../machine/log-host.js';
 import { quorumsOf } from './configurations.js';
-import type { SimCluster } from '../run/cluster.js';
+import type { LogCluster } from '../run/cluster.js';
 
 /** The parts of the simulated world that the convergence check uses. */
-interface ConvergenceWorld extends SimCluster {
+interface ConvergenceWorld<Host extends LogHost> extends LogCluster<Host> {
   /** The simulated administrator, who requests membership changes. */
   readonly operator: { readonly isIdle: boolean };
 }
 
-export class ConvergenceCheck {
-  constructor(private readonly world: ConvergenceWorld) {}
+export class ConvergenceCheck<Host extends LogHost> {
+  constructor(private readonly world: ConvergenceWorld<Host>) {}
 
   /** The machines of the members in the latest configuration. */
   get members(): Host[] {
@@ -67,9 +67,9 @@ export class ConvergenceCheck {
    * True if some member is connected to this machine. A removed replica without such a connection cannot be told of its
    * removal, for instance if all the members that it knows have left too.
    */
-  private isConnectedToMember({ identity }: Host): boolean {
+  private isConnectedToMember({ identity }: LogHost): boolean {
     return this.members.some(
-      ({ replica }) => identity !== null && replica?.log.neighbors.find(identity) !== undefined,
+      ({ log }) => identity !== null && log?.neighbors.find(identity) !== undefined,
     );
   }
 }

@@ -4,6 +4,7 @@
  * injected faults (liveness).
  */
 import type { EndedRun, Scenario } from '../scenarios/scenario.js';
+import type { Host } from '../machine/host.js';
 import { bytes } from '../workload/keys.js';
 import { PROBE_CLIENT } from '../workload/liveness-probe.js';
 import type { SimWatcher } from '../workload/watcher.js';
@@ -19,7 +20,7 @@ export interface CheckedRun extends EndedRun {
   readonly scenario: Scenario | undefined;
   readonly history: HistoryChecker;
   readonly guarantees: GuaranteeChecker;
-  readonly convergence: ConvergenceCheck;
+  readonly convergence: ConvergenceCheck<Host>;
   readonly watchers: readonly SimWatcher[];
   /** True when every member is up and has applied every slot. */
   readonly hasCaughtUp: boolean;

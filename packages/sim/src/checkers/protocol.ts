@@ -28,8 +28,7 @@ import type {
   Slot,
   Value,
 } from '@kvd/paxos';
-import { encodeConfigurations } from '@kvd/log';
-import type { PeerMessage } from '@kvd/replica';
+import { encodeConfigurations, type PeerMessage } from '@kvd/log';
 import { crc32 } from 'node:zlib';
 import { safety } from './violation.js';
 import { isLowerBallot, higherBallot, ballotKey, showBallot } from './ballots.js';

@@ -8,7 +8,7 @@
  * contains.
  */
 import type { Identity, Incarnation, MarkerNumber } from '@kvd/paxos';
-import { decodePeerFrame } from '@kvd/replica';
+import type { PeerCodec } from '@kvd/log';
 import { safety } from './violation.js';
 
 /** A machine, and the process that runs on it. */
@@ -32,12 +32,12 @@ export class RollbackChecker {
   private readonly detectable: RolledBack[] = [];
 
   /** If `isEnabled` is false, nothing is recorded, because the run restores no directory. */
-  constructor(private readonly isEnabled: boolean) {}
+  constructor(private readonly isEnabled: boolean, private readonly codec: PeerCodec) {}
 
   onFrame(receiver: ReceivingProcess, sender: Identity, bytes: Uint8Array): void {
     if (!this.isEnabled) return;
     const name = seenMarkerKey(receiver, sender);
-    decodePeerFrame(bytes, ({ marker }) =>
+    this.codec.decodeFrame(bytes, ({ marker }) =>
       this.seenMarkers.set(name, Math.max(marker, this.seenMarkers.get(name) ?? 0)),
     );
   }

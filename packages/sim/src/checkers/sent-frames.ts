@@ -1,7 +1,6 @@
 /** Passes the frames that a process sends to the protocol checker, which compares them with the process's disk. */
 import type { Identity } from '@kvd/paxos';
-import { decodePeerFrame } from '@kvd/replica';
-import type { ProtocolChecker } from './protocol.js';
+import type { LogContext } from '../machine/machine-context.js';
 
 /**
  * The type numbers of probe, prepare, promise and accepted (peer-codec.ts): the messages that make a claim about the
@@ -10,18 +9,16 @@ import type { ProtocolChecker } from './protocol.js';
 const CHECKED_MESSAGE_TYPES: ReadonlySet<number> = new Set([1, 3, 4, 6]);
 
 /**
- * Passes each message of a frame to `protocol`. `guard` runs a check and handles the violation that it may throw.
- * `processNumber` distinguishes the restarts of a replica.
+ * Passes each message of a frame to the checker. `processNumber` distinguishes the restarts of a replica.
  */
 export function checkSentFrame(
-  protocol: ProtocolChecker,
+  world: LogContext,
   { identity, processNumber }: { readonly identity: Identity; readonly processNumber: number },
   bytes: Uint8Array,
-  guard: (check: () => void) => void,
 ): void {
   // Byte 0 is the MessagePack array header of the first message, and byte 1 is its type number.
   if (!CHECKED_MESSAGE_TYPES.has(bytes[1] ?? 0)) return;
-  decodePeerFrame(bytes, ({ message }) => {
-    guard(() => protocol.onSent(identity, processNumber, message));
+  world.codec.decodeFrame(bytes, ({ message }) => {
+    if (world.codec.isLogMessage(message)) world.guard(() => world.protocol.onSent(identity, processNumber, message));
   });
 }

@@ -14,11 +14,11 @@
  */
 import type { Configuration, Member } from '@kvd/paxos';
 import { quorumsOf, votingMembers } from '../checkers/configurations.js';
-import type { Host } from '../machine/host.js';
-import type { SimCluster } from '../run/cluster.js';
+import type { LogHost } from '../machine/log-host.js';
+import type { LogCluster } from '../run/cluster.js';
 
 /** The parts of the simulated world that the budget uses. */
-interface BudgetedWorld extends SimCluster {
+interface BudgetedWorld extends LogCluster {
   /** The simulated administrator. Returns the configurations that its membership requests may soon produce. */
   readonly operator: { possibleConfigurations(latest: Configuration): Configuration[] };
 }
@@ -30,14 +30,14 @@ export class DiskBudget {
   constructor(private readonly world: BudgetedWorld) {}
 
   /** Like allows(), but also records the time of the loss if it is allowed. */
-  tryCharge(host: Host): boolean {
+  tryCharge(host: LogHost): boolean {
     if (!this.allows(host)) return false;
     this.lastLossMs = this.world.clock.nowMs;
     return true;
   }
 
   /** True when the disk of this machine may be wiped or damaged. */
-  allows(host: Host): boolean {
+  allows(host: LogHost): boolean {
     const { protocol, isUnrecoverable } = this.world;
     if (!this.survivesBootstrapLoss(host)) return false;
     // Some scenarios deliberately lose more disks than the membership tolerates.
@@ -69,7 +69,7 @@ export class DiskBudget {
    * empty disks would bootstrap a new cluster. The caller must then start `host` in join mode, as an operator would
    * (docs/MEMBERS.md).
    */
-  isClusterKnownElsewhere(host: Host): boolean {
+  isClusterKnownElsewhere(host: LogHost): boolean {
     const { protocol, initialHosts } = this.world;
     return initialHosts.some(
       ({ number, identity, isDiskLost, isRemoved }) =>
@@ -104,7 +104,7 @@ export class DiskBudget {
    * anything is proposed in it). So every other initial member must have the configuration on disk. Having it in memory
    * is not enough, because a power failure may occur at the same time.
    */
-  private survivesBootstrapLoss(host: Host): boolean {
+  private survivesBootstrapLoss(host: LogHost): boolean {
     const { protocol, initialHosts } = this.world;
     if (!protocol.isBootstrapped) return false;
     // A second configuration has been chosen, so bootstrapping is complete.
@@ -120,8 +120,8 @@ export class DiskBudget {
 }
 
 /** Configurations that this leader has proposed and that are not chosen yet. */
-function configurationsInFlight({ replica }: Host): Configuration[] {
-  const proposals = replica?.log.node.proposer?.leadership?.inFlight.values() ?? [];
+function configurationsInFlight({ log }: LogHost): Configuration[] {
+  const proposals = log?.node.proposer?.leadership?.inFlight.values() ?? [];
   return [...proposals].flatMap(({ value }) => (value.type === 'configuration' ? [value.configuration] : []));
 }
 

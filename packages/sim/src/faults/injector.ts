@@ -10,16 +10,16 @@
  * true, the ack file reverts to an older version, as in a power failure. That file records the number of the last
  * acknowledged log write, so that a restart can detect lost writes.
  */
-import type { Host } from '../machine/host.js';
+import type { LogHost } from '../machine/log-host.js';
 import type { NetworkNode } from '../network/network-node.js';
 import type { Fault } from '../plan/plan.js';
-import { type SimCluster, findTarget } from '../run/cluster.js';
+import { type LogCluster, findTarget } from '../run/cluster.js';
 import { EVENT_KIND } from '../run/event-log.js';
 import type { Operator } from '../workload/operator.js';
 import type { DiskBudget } from './disk-budget.js';
 
 /** The parts of the simulated world that the fault injector uses. */
-interface InjectorWorld extends SimCluster {
+interface InjectorWorld extends LogCluster {
   readonly budget: DiskBudget;
   readonly operator: Operator;
 }
@@ -67,7 +67,7 @@ export class FaultInjector {
     const { world } = this;
     // Faults that name no replica do not use `host`.
     const host = findTarget(world, 'replica' in fault ? fault.replica : 'leader');
-    const { disk, replica } = host;
+    const { disk, log } = host;
     switch (fault.kind) {
       case 'crash': {
         const crash = (): void => {
@@ -113,10 +113,7 @@ export class FaultInjector {
       case 'roll-back':
         return this.rollBack(host, fault.ageMs, fault.downMs);
       case 'diverge':
-        // Corrupts the replica's state hash. Replicas repair divergence by comparing hashes, so only one replica may
-        // diverge at a time: two that diverge identically would form a majority of three.
-        if (world.states.unrepaired.length === 0) host.diverge();
-        return;
+        return host.diverge();
       case 'swap-disks':
         return this.swapDisks(host, findTarget(world, fault.other), fault.forMs);
       case 'pause':
@@ -126,10 +123,10 @@ export class FaultInjector {
         host.wallOffsetMs += fault.byMs;
         return;
       case 'kill-role':
-        replica?.killRole(fault.role);
-        return this.repairAfter(fault.downMs, () => replica?.restoreRole(fault.role));
+        log?.killRole(fault.role);
+        return this.repairAfter(fault.downMs, () => log?.restoreRole(fault.role));
       case 'campaign':
-        replica?.campaign();
+        log?.campaign();
         return;
       case 'storm':
         // For a while, loss rates and delays are worse.
@@ -167,7 +164,7 @@ export class FaultInjector {
   }
 
   /** Damages or wipes a disk, unless that would exceed the disk budget. */
-  private damage(host: Host, fault: Extract<Fault, { kind: 'flip-bit' | 'lose-tail' | 'wipe' }>): void {
+  private damage(host: LogHost, fault: Extract<Fault, { kind: 'flip-bit' | 'lose-tail' | 'wipe' }>): void {
     const { world } = this;
     const { disk } = host;
     // With an outdated ack file, the replica could not detect that its last writes are missing.
@@ -196,7 +193,7 @@ export class FaultInjector {
   }
 
   /** Copies the data directory now, and replaces the directory with that copy after `ageMs`. */
-  private rollBack(host: Host, ageMs: number, downMs: number): void {
+  private rollBack(host: LogHost, ageMs: number, downMs: number): void {
     const { world } = this;
     const copy = host.disk.copy();
     world.clock.after(ageMs, () => {
@@ -213,7 +210,7 @@ export class FaultInjector {
     });
   }
 
-  private swapDisks(a: Host, b: Host, forMs: number): void {
+  private swapDisks(a: LogHost, b: LogHost, forMs: number): void {
     if (a === b) return;
     const swap = (): void => {
       for (const host of [a, b]) host.crash();
@@ -232,7 +229,7 @@ export class FaultInjector {
    * Starts a second machine with the same replica id as `host`. If `disk` is `empty`, the duplicate has an empty disk.
    * If it is `old`, the duplicate takes over the directory of `host`, which restarts with an empty disk.
    */
-  private startDuplicate(host: Host, { disk, afterMs, forMs }: Extract<Fault, { kind: 'twin' }>): void {
+  private startDuplicate(host: LogHost, { disk, afterMs, forMs }: Extract<Fault, { kind: 'twin' }>): void {
     const { world } = this;
     const duplicate = world.addDuplicate(host);
     if (disk === 'old') {
@@ -251,7 +248,7 @@ export class FaultInjector {
   }
 
   /** Blocks the traffic between `isolated` and all other machines. */
-  private partition(isolated: readonly Host[], { oneWay, isDetected, forMs }: PartitionOptions): void {
+  private partition(isolated: readonly LogHost[], { oneWay, isDetected, forMs }: PartitionOptions): void {
     const { network, machines } = this.world;
     const pairs: [number, number][] = [];
     for (const a of isolated) {
@@ -268,7 +265,7 @@ export class FaultInjector {
   }
 
   /** Partitions a machine for the first half of every period, until `untilMs`. */
-  private flap(host: Host, periodMs: number, untilMs: number): void {
+  private flap(host: LogHost, periodMs: number, untilMs: number): void {
     const { clock, plan } = this.world;
     if (clock.nowMs >= Math.min(untilMs, plan.faultsEndMs)) return;
     this.partition([host], { oneWay: false, isDetected: true, forMs: periodMs / 2 });
@@ -276,7 +273,7 @@ export class FaultInjector {
   }
 
   /** Restarts the machine after `forMs`. If two faults hold it down, both must have ended. */
-  private keepDown(host: Host, forMs: number): void {
+  private keepDown(host: LogHost, forMs: number): void {
     host.downFaults += 1;
     this.repairAfter(forMs, () => {
       host.downFaults -= 1;

@@ -1,6 +1,6 @@
 /** The parts of the simulated world that a machine uses. */
 import type { ReplicaId } from '@kvd/paxos';
-import type { ReplicaOptions } from '@kvd/replica';
+import type { LogOptions, PeerCodec } from '@kvd/log';
 import type { ErasureChecker } from '../checkers/erasures.js';
 import type { RollbackChecker } from '../checkers/rollbacks.js';
 import type { StateChecker } from '../checkers/state-machines.js';
@@ -14,7 +14,7 @@ import type { EventLog } from '../run/event-log.js';
 import type { Random } from '../run/random.js';
 import type { InitialMembers } from './founding.js';
 
-export interface MachineContext {
+export interface LogContext {
   /** The settings, faults and operations of this run. */
   readonly plan: Plan;
   readonly overrides: ReplicaOverrides;
@@ -22,15 +22,15 @@ export interface MachineContext {
   readonly random: Random;
   readonly eventLog: EventLog;
   readonly network: Network;
-  /** `protocol`, `states`, `rollbacks` and `erasures` are the invariant checkers. */
+  /** Decodes the frames between replicas. */
+  readonly codec: PeerCodec;
+  /** `protocol` and `rollbacks` are the invariant checkers. */
   readonly protocol: ProtocolChecker;
-  readonly states: StateChecker;
   readonly rollbacks: RollbackChecker;
-  readonly erasures: ErasureChecker;
   /** The initial members, which bootstrap the cluster. */
   readonly initialMembers: InitialMembers;
   /** The addresses that a joining replica may contact. */
-  readonly seedPeers: NonNullable<ReplicaOptions['seedPeers']>;
+  readonly seedPeers: NonNullable<LogOptions['seedPeers']>;
   /** All machines, including this one. */
   readonly machines: readonly (NetworkNode & { readonly isUp: boolean })[];
   /** Runs a callback. An exception ends the run with a violation. */
@@ -43,4 +43,10 @@ export interface MachineContext {
   onDown(machine: NetworkNode): void;
   /** Called when a process refuses to start. Throws if the refusal was not expected. */
   onRefused(machine: NetworkNode, error: unknown): void;
+}
+
+/** A machine that runs kvd also informs the checkers of the key-value state. */
+export interface MachineContext extends LogContext {
+  readonly states: StateChecker;
+  readonly erasures: ErasureChecker;
 }

@@ -5,17 +5,16 @@
  * and `eventLog.trace()` adds a line to the readable trace.
  */
 import type { Identity, Persist, Slot } from '@kvd/paxos';
-import type { LogStore, StateMachine } from '@kvd/log';
+import { type LogStore, type StateMachine, WitnessState } from '@kvd/log';
 import { StoreError } from '@kvd/storage';
-import type { CommandResult } from '@kvd/protocol';
 import type { KvStateMachine } from '@kvd/replica';
 import { safety } from '../checkers/violation.js';
 import { EVENT_KIND } from '../run/event-log.js';
 import type { VirtualDisk } from './disk.js';
-import type { MachineContext } from './machine-context.js';
+import type { LogContext, MachineContext } from './machine-context.js';
 
 /** The parts of the simulated world that receive the observations. */
-type CheckerContext = Pick<MachineContext, 'eventLog' | 'protocol' | 'states' | 'erasures' | 'guard'>;
+type CheckerContext = Pick<MachineContext, 'states' | 'erasures' | 'guard'>;
 
 /** What the invariant checkers need from the process. */
 export interface StorageProcess {
@@ -31,7 +30,7 @@ export function observeLog(
   log: LogStore,
   identity: Identity,
   host: StorageProcess,
-  world: CheckerContext,
+  world: LogContext,
 ): void {
   const { eventLog, protocol } = world;
   const { id } = host;
@@ -89,41 +88,44 @@ function describePersist({ promised, entries, chosenThrough, configurations, cut
   return parts.join(', ');
 }
 
-/** `kvState` is the same object as `state`, or null for a witness, which applies slots but keeps no state. */
-export function observeState(
-  state: StateMachine,
-  identity: Identity,
-  kvState: KvStateMachine | null,
-  world: CheckerContext,
-): void {
-  const { eventLog, states, protocol } = world;
-  const onLoaded = (): void => {
-    const { durableThrough, appliedThrough } = state;
-    const configurations = kvState !== null ? state.configurations : null;
-    world.guard(() => protocol.onLoaded(identity, { durableThrough, appliedThrough, configurations }));
-    if (kvState !== null) world.guard(() => states.onLoaded(identity, kvState));
-  };
+export function observeState(state: StateMachine, identity: Identity, world: LogContext): void {
+  const { eventLog, protocol } = world;
   const apply = state.apply.bind(state);
-  const reload = state.reload.bind(state);
   state.apply = (slot, value) => {
     world.guard(() => protocol.onApplied(identity, slot, value));
     const results = apply(slot, value);
     eventLog.mark(EVENT_KIND.apply, identity.replicaId, slot);
-    if (kvState !== null)
-      world.guard(() => states.onApplied(identity, slot, value, results as CommandResult[], kvState));
     return results;
   };
+  onEveryLoad(state, () => {
+    const { durableThrough, appliedThrough } = state;
+    const configurations = state instanceof WitnessState ? null : state.configurations;
+    world.guard(() => protocol.onLoaded(identity, { durableThrough, appliedThrough, configurations }));
+  });
+  afterInstall(state, (slot) => world.guard(() => protocol.onInstalled(identity, slot)));
+}
+
+export function observeKvState(state: KvStateMachine, identity: Identity, world: CheckerContext): void {
+  const apply = state.apply.bind(state);
+  state.apply = (slot, value) => {
+    const results = apply(slot, value);
+    world.guard(() => world.states.onApplied(identity, slot, value, results, state));
+    return results;
+  };
+  onEveryLoad(state, () => world.guard(() => world.states.onLoaded(identity, state)));
+  observeSnapshots(state, identity, world);
+}
+
+/** Calls `callback` now, and whenever a reload or a snapshot has replaced the state. */
+function onEveryLoad(state: StateMachine, callback: () => void): void {
+  const reload = state.reload.bind(state);
   state.reload = (done) =>
     reload((error) => {
-      if (error === null) onLoaded();
+      if (error === null) callback();
       done(error, undefined);
     });
-  if (kvState !== null) observeSnapshots(kvState, identity, world);
-  afterInstall(state, (slot) => {
-    onLoaded();
-    world.guard(() => protocol.onInstalled(identity, slot));
-  });
-  onLoaded();
+  afterInstall(state, callback);
+  callback();
 }
 
 /**

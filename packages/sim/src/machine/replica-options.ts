@@ -3,9 +3,9 @@
  * simulator run determines. plan/plan.ts describes each of them.
  */
 import { supports } from '@kvd/protocol';
-import type { ReplicaOptions } from '@kvd/replica';
+import type { LogOptions } from '@kvd/log';
 import type { Plan } from '../plan/plan.js';
-import type { MachineContext } from './machine-context.js';
+import type { LogContext } from './machine-context.js';
 
 /** Options that differ from machine to machine. */
 export interface MachineOptions {
@@ -27,7 +27,7 @@ export interface MachineOptions {
  * True in the runs in which messages to followers outside the quorum are delayed, and followers apply slots in batches.
  * In the others both happen at once, as in a cluster whose followers all have watches.
  */
-export function batchesReplication({ seed }: Pick<MachineContext['plan'], 'seed'>): boolean {
+export function batchesReplication({ seed }: Pick<LogContext['plan'], 'seed'>): boolean {
   return seed % 3 === 0;
 }
 
@@ -38,7 +38,7 @@ export function startsOldRelease({ upgradedMs, downgrade }: Plan, id: number, no
 }
 
 export function replicaOptions(
-  { plan, seedPeers, initialMembers }: Pick<MachineContext, 'plan' | 'seedPeers' | 'initialMembers'>,
+  { plan, seedPeers, initialMembers }: Pick<LogContext, 'plan' | 'seedPeers' | 'initialMembers'>,
   {
     id,
     address,
@@ -49,7 +49,7 @@ export function replicaOptions(
     mayBootstrap,
     newClusterId,
   }: MachineOptions,
-): ReplicaOptions {
+): LogOptions {
   const { sites } = plan;
   return {
     // A replica gets either the initial members, to bootstrap with, or the addresses to contact in order to join.

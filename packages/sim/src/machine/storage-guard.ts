@@ -4,10 +4,8 @@
  * the process, which is then restarted. A failure of the state machine is only logged. A replica that was removed from
  * the cluster exits permanently.
  */
-import type { Replica } from '@kvd/replica';
-import type { ReplicaFailure } from '@kvd/log';
-import { KvState } from '@kvd/state';
-import type { OpenedDirectory } from '@kvd/data-directory';
+import type { ReplicaFailure, ReplicatedLog } from '@kvd/log';
+import type { LogDirectory } from '@kvd/log-directory';
 import { StoreError } from '@kvd/storage';
 
 const RECOVER_MIN_MS = 250;
@@ -15,9 +13,9 @@ const RECOVER_MAX_MS = 10_000;
 
 /** The guard's view of the process. None of these methods is called after the process has ended. */
 export interface GuardedProcess {
-  readonly opened: OpenedDirectory;
+  readonly opened: LogDirectory;
   /** Null once the process has died. */
-  replica(): Replica | null;
+  replica(): ReplicatedLog | null;
   after(delayMs: number, run: () => void): void;
   log(what: string): void;
   /** Exits the process once the call that reports the failure has returned. */
@@ -51,18 +49,6 @@ export class SimStorageGuard {
         if (process.onRemoved()) process.opened.recordRemoval('it was removed');
         process.exit('it was removed');
     }
-  }
-
-  /** Verifies the stored state in the background, and exits the process if it is damaged. */
-  scrub(): void {
-    const { process } = this;
-    const { opened } = process;
-    if (opened.isNew || !(opened.state instanceof KvState)) return;
-    opened.state.scrub((error) => {
-      if (process.replica() === null || !(error instanceof StoreError) || error.kind !== 'damaged') return;
-      opened.markStateCorrupt(error.message);
-      process.exit(`the state is damaged: ${error.message}`);
-    });
   }
 
   private recoverLater(): void {

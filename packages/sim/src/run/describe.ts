@@ -4,13 +4,13 @@
  */
 import type { Ballot, LogEntry, Value } from '@kvd/paxos';
 import type { Response, WatchMessage } from '@kvd/protocol';
-import { decodePeerFrame, type PeerMessage } from '@kvd/replica';
+import type { PeerCodec, PeerMessage } from '@kvd/log';
 
 /** Describes the messages in a frame between replicas. The marker is the number of the sender's latest log write. */
-export function describeFrame(bytes: Uint8Array): string {
+export function describeFrame(codec: PeerCodec, bytes: Uint8Array): string {
   const messages: string[] = [];
-  decodePeerFrame(bytes, ({ marker, message }) =>
-    messages.push(`${describeMessage(message)} (marker ${marker})`),
+  codec.decodeFrame(bytes, ({ marker, message }) =>
+    messages.push(`${codec.isLogMessage(message) ? describeMessage(message) : asJson(message)} (marker ${marker})`),
   );
   return messages.join('; ');
 }
@@ -21,10 +21,6 @@ function describeMessage(message: PeerMessage): string {
       return `ping from site '${message.site}'`;
     case 'freshness-proof':
       return `freshness-proof slot ${message.slot}`;
-    case 'purge':
-      return `purge erasure ${message.erasureId}, through slot ${message.slot}`;
-    case 'purge-status':
-      return `purged through erasure ${message.purgedThrough}`;
     case 'catch-up-progress':
       return `${message.isBehind ? 'catching up' : 'caught up'} at slot ${message.slot}`;
     case 'pong':

@@ -11,31 +11,22 @@
  * chosen so far, and `chain.members` are those of the latest. Faults end at `plan.faultsEndMs`.
  */
 import { clusterVersionOf, type Configuration, type Member, type ReplicaId } from '@kvd/paxos';
-import {
-  decodeServerFrame,
-  encodeRequest,
-  ERRORS,
-  type MemberChange,
-  type MembersReport,
-  type Response,
-} from '@kvd/protocol';
+import { ERRORS, type MemberChange, type MembersReport, type MembersRequest, type Response } from '@kvd/protocol';
 import type { DiskBudget } from '../faults/disk-budget.js';
 import { safety } from '../checkers/violation.js';
-import type { Host } from '../machine/host.js';
-import { type Connections, IGNORE_SERVER_FRAMES } from '../network/connections.js';
+import type { LogHost } from '../machine/log-host.js';
 import type { PlannedMemberChange, Plan } from '../plan/plan.js';
-import { type SimCluster, findTarget } from '../run/cluster.js';
+import { type LogCluster, findTarget } from '../run/cluster.js';
 import type { Random } from '../run/random.js';
 
 /** The parts of the simulated world that the operator uses. */
-interface OperatorWorld extends SimCluster {
-  readonly connections: Connections;
+interface OperatorWorld extends LogCluster {
+  /** Sends a request to a machine that is up. The response may never come. */
+  requestMembers(to: ReplicaId, requestId: number, request: MembersRequest, done: (response: Response) => void): void;
   /** Decides whether the cluster can survive the loss of another disk. */
   readonly budget: DiskBudget;
 }
 
-/** The operator's client id. */
-const OPERATOR_CLIENT_ID = 999;
 /** Within this time, every replica detects that a machine has died, because its connections are found to be dead. */
 const FAILURE_DETECTION_MS = 2000;
 /** The operator gives up on a change that the cluster has refused more often than this. */
@@ -53,14 +44,9 @@ interface RequestedChange {
 }
 
 export class Operator {
-  readonly id = OPERATOR_CLIENT_ID;
-  /** The extra delay of responses, which `Connections` reads from every client. */
-  readonly responseDelayMs = 0;
   /** The changes that completed (`refused` is empty) or were given up after refusals (`refused` is the last error). */
   readonly finished: { readonly change: MemberChange; readonly refused: string }[] = [];
   private readonly requestedChanges: RequestedChange[] = [];
-  /** The changes whose current attempt has no response yet, by request id. */
-  private readonly awaitingResponse = new Map<number, RequestedChange>();
   private nextRequestId = 1;
 
   constructor(
@@ -132,7 +118,7 @@ export class Operator {
    * Starts a spare, or restarts a removed replica with a new disk. Returns null if the cluster cannot afford to lose
    * the removed replica's old disk now.
    */
-  start(host: Host): Host | null {
+  start(host: LogHost): LogHost | null {
     if (host.isInstalled && !host.isRemoved) return host;
     if (host.isRemoved) {
       if (!this.world.budget.allows(host)) return null;
@@ -153,17 +139,6 @@ export class Operator {
       ...afterEachChange,
       pendingChanges.reduce((before, { change }) => this.configurationAfter(before, change), latest),
     ];
-  }
-
-  onFrame(frame: Uint8Array): void {
-    decodeServerFrame(frame, {
-      ...IGNORE_SERVER_FRAMES,
-      onResponse: (requestId, response) => {
-        const requested = this.awaitingResponse.get(requestId);
-        this.awaitingResponse.delete(requestId);
-        if (requested !== undefined && !requested.isFinished) this.onResponse(requested, response);
-      },
-    });
   }
 
   private begin(change: MemberChange, latestDeadlineMs: number): void {
@@ -205,7 +180,7 @@ export class Operator {
   }
 
   /** Picks a random machine, but never the same twice in a row: a joining replica may have no leader for long. */
-  private pickReceiver(lastReplica: ReplicaId): Host {
+  private pickReceiver(lastReplica: ReplicaId): LogHost {
     const { hosts } = this.world;
     const host = this.random.pick(hosts);
     if (host.id !== lastReplica) return host;
@@ -214,8 +189,8 @@ export class Operator {
   }
 
   /** Sends the change to `host`, and calls `onTimeout` if no response arrives. */
-  private send(requested: RequestedChange, host: Host, onTimeout: () => void): void {
-    const { clock, plan, connections } = this.world;
+  private send(requested: RequestedChange, host: LogHost, onTimeout: () => void): void {
+    const { clock, plan } = this.world;
     const { change } = requested;
     requested.lastReplica = host.id;
     const timeoutMs = plan.electionTimeoutMs * 4;
@@ -224,10 +199,14 @@ export class Operator {
     const requestId = this.nextRequestId++;
     // A generous bound, because the request may wait in a stalled process long after its timeout.
     requested.mayApplyUntilMs = clock.nowMs + timeoutMs * 4 + FAILURE_DETECTION_MS + longestStallMs(plan) * 2;
-    this.awaitingResponse.set(requestId, requested);
-    connections.request(this, host.id, encodeRequest(requestId, request));
+    let isWaiting = true;
+    this.world.requestMembers(host.id, requestId, request, (response) => {
+      if (isWaiting && !requested.isFinished) this.onResponse(requested, response);
+      isWaiting = false;
+    });
     clock.after(timeoutMs * 1.5, () => {
-      if (this.awaitingResponse.delete(requestId)) onTimeout();
+      if (isWaiting) onTimeout();
+      isWaiting = false;
     });
   }
 
@@ -302,7 +281,7 @@ export class Operator {
   }
 
   /** Picks a machine that is not a member, and starts it if necessary. Returns null if none can join now. */
-  private pickJoiner(preferred: ReplicaId): Host | null {
+  private pickJoiner(preferred: ReplicaId): LogHost | null {
     const { world } = this;
     const { chain } = world.protocol;
     const candidates = world.hosts.filter((host) => {

@@ -1,9 +1,8 @@
 /**
- * The options with which a simulated kvd process opens its data directory. Some vary from one restart to the next, so
+ * The options with which a simulated kvd process opens its state. Some vary from one restart to the next, so
  * that a run exercises several storage layouts on the same data.
  */
-import { DEFAULT_STATE_OPTIONS } from '@kvd/state';
-import type { openMemoryDirectory } from '@kvd/data-directory';
+import { DEFAULT_STATE_OPTIONS, type KvStateOptions } from '@kvd/state';
 import type { Random } from '../run/random.js';
 
 /**
@@ -16,26 +15,14 @@ const SPAN_REVISIONS = 32;
 const FIRST_PROCESS = 1;
 
 interface ProcessSettings {
-  readonly replicaId: number;
-  /** The cluster's initial members (`1=HOST:PORT,2=…`), or an empty string for a replica that joins. */
-  readonly initialCluster: string;
-  readonly witness: boolean;
   /** A counter that grows with each restart of the machine. The first process has number 1. */
   readonly processNumber: number;
   /** The highest cluster version that the simulated release supports. */
   readonly supportedVersion: number;
 }
 
-export function directoryOptions(
-  random: Random,
-  { replicaId, initialCluster, witness, processNumber, supportedVersion }: ProcessSettings,
-): Parameters<typeof openMemoryDirectory>[1] {
+export function stateOptions(random: Random, { processNumber, supportedVersion }: ProcessSettings): KvStateOptions {
   return {
-    replicaId,
-    initialCluster,
-    witness,
-    newIncarnation: () => random.identifier(),
-    state: {
       cacheBytes: random.chance(0.5) ? 4 * 1024 : 1024 * 1024,
       // Every second process on a machine stores large values separately.
       outOfLineBytes: processNumber % 2 === 0 ? OUT_OF_LINE_BYTES : DEFAULT_STATE_OPTIONS.outOfLineBytes,
@@ -45,6 +32,5 @@ export function directoryOptions(
       // The first process writes old versions of keys in the legacy layout (`one-order`), which has no spans.
       versionLayout: processNumber === FIRST_PROCESS ? 'one-order' : 'spans',
       supportedVersion,
-    },
   };
 }

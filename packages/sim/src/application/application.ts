@@ -1,0 +1,24 @@
+/** What a run needs to know about the application. simulate.ts documents the members that users set. */
+import type { Machine } from '@kvd/machine';
+
+/** The circumstances in which a machine is created. */
+export interface ProcessStart {
+  /** Stands for the machine's own disk. It survives crashes, and is lost with the replica's directory. */
+  readonly storage: Map<string, unknown>;
+  /** True once a rolling upgrade has reached this replica. */
+  readonly isUpgraded: boolean;
+  /** The version of the last command that any replica has applied, or 0. The program may lack the rules of older ones. */
+  readonly appliedVersion: number;
+}
+
+export interface Application<M extends Machine = Machine> {
+  machine(start: ProcessStart): M;
+  command(random: () => number): unknown;
+  invariant?(machine: M): unknown;
+  state?(machine: M): unknown;
+  dispose?(machine: M): unknown;
+  /** True if machine() makes use of `storage`. */
+  readonly usesStorage?: boolean;
+  /** If set, the run has a rolling upgrade, after which this version must take effect. */
+  readonly upgradesTo?: number;
+}

@@ -1,0 +1,129 @@
+/** Calls one of the application's machines, and compares all that it does with the reference. Its methods throw a Mistake. */
+import { isDeepStrictEqual } from 'node:util';
+import { crc32 } from 'node:zlib';
+import { decodeValue, type Machine, type RestoreContext } from '@kvd/machine';
+import type { Random } from '../run/random.js';
+import type { Application } from './application.js';
+import { show } from './fields.js';
+import type { MachinePool, OpenedMachine } from './machine-pool.js';
+import { failedCall, Mistake } from './mistake.js';
+import { applyTo, type Outcome, type Reference, showOutcome, synchronous } from './reference.js';
+import { excerptOf, inRandomChunks, isEqualApartFromOrder, readAll } from './snapshot-bytes.js';
+
+/** A state with more values is compared after each restore, but only after some of the commands. */
+const SMALL_STATE_FIELDS = 40;
+const LARGE_STATE_EVERY = 16;
+
+export const REFERENCE_NAME = 'a replica that applied every command';
+
+/** What the machines of a run share. */
+export interface Checks {
+  readonly application: Application;
+  readonly pool: MachinePool;
+  readonly reference: Reference;
+  readonly random: Random;
+  /** The first snapshot of each origin and index. */
+  readonly snapshots: Map<string, { readonly who: string; readonly bytes: Buffer }>;
+}
+
+export class CheckedMachine {
+  readonly machine: Machine;
+  index: number;
+  private who: string;
+  /**
+   * Identifies the snapshot that it last restored. Only snapshots of the same origin are compared, because a restore may
+   * change how an equal state is encoded.
+   */
+  private origin = '';
+
+  constructor(
+    private readonly name: string,
+    { machine, index }: OpenedMachine,
+    private readonly checks: Checks,
+  ) {
+    this.machine = machine;
+    this.index = index;
+    this.who = name;
+  }
+
+  /** Applies a command that the reference has applied. */
+  apply(index: number): Outcome {
+    const { bytes, context, outcome: expected, fields } = this.checks.reference.at(index);
+    const outcome = applyTo(this.machine, bytes, context, this.who);
+    this.index = index;
+    if (!isDeepStrictEqual(outcome, expected))
+      throw new Mistake(
+        'result',
+        `the result of apply(${show(decodeValue(bytes))}) differs at index ${index}\n  ${this.who}: ${showOutcome(outcome)}\n  ${REFERENCE_NAME}: ${showOutcome(expected)}`,
+      );
+    if (fields.size <= SMALL_STATE_FIELDS || index % LARGE_STATE_EVERY === 0) this.checkState();
+    this.checkInvariant();
+    return outcome;
+  }
+
+  applyThrough(index: number): void {
+    while (this.index < index) this.apply(this.index + 1);
+    this.checkState();
+  }
+
+  /** Calls snapshot() now, and returns the function that reads its chunks. */
+  snapshot(): () => Promise<Buffer> {
+    const { index, origin, who } = this;
+    const fail = (cause: unknown): never => {
+      throw failedCall(`snapshot() failed at index ${index} on ${who}`, cause);
+    };
+    try {
+      const chunks = synchronous(this.machine.snapshot());
+      return async () => {
+        const bytes = await readAll(chunks).catch(fail);
+        this.checkSnapshot(origin, index, bytes, this.index === index ? who : `${who}, read after index ${this.index}`);
+        return bytes;
+      };
+    } catch (cause) {
+      return fail(cause);
+    }
+  }
+
+  async restore(bytes: Buffer, context: RestoreContext): Promise<void> {
+    const { index } = context;
+    const before = this.index === 0 ? 'into a new machine' : `over its state of index ${this.index}`;
+    this.who = `${this.name}, which restored the snapshot of index ${index} ${before}`;
+    try {
+      await this.machine.restore(inRandomChunks(bytes, this.checks.random.fork('chunks')), context);
+    } catch (cause) {
+      throw failedCall(`restore() failed on ${this.who}`, cause);
+    }
+    this.index = index;
+    this.origin = `${index} ${crc32(bytes)}`;
+    this.checkState();
+    this.checkInvariant();
+  }
+
+  checkState(): void {
+    const { index, checks: { reference } } = this;
+    // A machine that keeps its last index gets that of a rejected command from restore(), but not from apply().
+    if (index === 0 || reference.at(index).outcome.type === 'rejected') return;
+    const difference = reference.differenceOf(this.machine, index);
+    if (difference === null) return;
+    const { path, actual, expected } = difference;
+    throw new Mistake('state', `the state differs at index ${index}, in ${path}\n  ${this.who}: ${show(actual)}\n  ${REFERENCE_NAME}: ${show(expected)}`);
+  }
+
+  private checkInvariant(): void {
+    try {
+      if (synchronous(this.checks.application.invariant?.(this.machine)) === false) throw new Error('it returned false');
+    } catch (cause) {
+      throw failedCall(`the invariant failed at index ${this.index} on ${this.who}`, cause, 'invariant');
+    }
+  }
+
+  private checkSnapshot(origin: string, index: number, bytes: Buffer, who: string): void {
+    const { application, snapshots } = this.checks;
+    if (application.state !== undefined) return;
+    const key = `${origin} ${index}`;
+    const first = snapshots.get(key);
+    if (first === undefined) snapshots.set(key, { who, bytes });
+    else if (!isEqualApartFromOrder(bytes, first.bytes))
+      throw new Mistake('snapshot', `the snapshot differs at index ${index}\n  ${who}: ${excerptOf(bytes, first.bytes)}\n  ${first.who}: ${excerptOf(first.bytes, bytes)}`);
+  }
+}

@@ -1,0 +1,111 @@
+/**
+ * Checks what the log promises to an application: every replica gets the same commands at the same indexes, each once
+ * and in the order of submission; callers learn the true outcome; reads are linearizable; snapshots arrive unchanged.
+ */
+import { isDeepStrictEqual } from 'node:util';
+import { type ApplyContext, decodeValue } from '@kvd/machine';
+import { safety } from '../checkers/violation.js';
+import type { Restore } from './contract.js';
+import { show } from './fields.js';
+import { type Outcome, type Reference, showOutcome } from './reference.js';
+
+/** What goes through the log. The number tells equal commands apart, and the application's machine does not see it. */
+export type NumberedCommand = readonly [number: number, command: unknown];
+
+export interface TrackedCommand {
+  readonly number: number;
+  readonly bytes: Uint8Array;
+  /** The process of each call of submit(). */
+  readonly submitters: string[];
+  /** The calls that were told that nothing was done. */
+  refusals: number;
+  index: number | null;
+}
+
+export class CommandChecker {
+  /** The highest index that a caller has seen. A read that begins now must see it too. */
+  observedIndex = 0;
+  readonly restores: Restore[] = [];
+  private readonly commands: TrackedCommand[] = [];
+  /** The number of the last command that was applied, for each submitting process. */
+  private readonly lastNumbers = new Map<string, number>();
+  private readonly snapshots: { readonly index: number; readonly bytes: Buffer }[] = [];
+
+  constructor(private readonly reference: Reference) {}
+
+  get appliedVersion(): number {
+    return this.reference.commands.at(-1)?.context.version ?? 0;
+  }
+
+  /** Commands must be tracked in the order of their first submission. */
+  track(bytes: Uint8Array): TrackedCommand {
+    const command = { number: this.commands.length, bytes, submitters: [], refusals: 0, index: null };
+    this.commands.push(command);
+    return command;
+  }
+
+  onApply(who: string, [number, value]: NumberedCommand, context: ApplyContext): void {
+    const { reference } = this;
+    const { index } = context;
+    const command = this.commands[number];
+    if (command === undefined || !isDeepStrictEqual(value, decodeValue(command.bytes)))
+      throw safety('command', `${who} got ${show(value)} at index ${index}, which nobody submitted`);
+    if (index === reference.commands.length + 1) this.onFirstApply(who, command, context);
+    if (command.index !== index || !isDeepStrictEqual(context, reference.at(index).context))
+      throw safety('agreement', `${who} got command ${number} with ${show(context)}, unlike another replica`);
+  }
+
+  private onFirstApply(who: string, command: TrackedCommand, context: ApplyContext): void {
+    const { number, submitters } = command;
+    if (command.index !== null) throw safety('exactly-once', `${who} applied the command of index ${command.index} again at index ${context.index}`);
+    command.index = context.index;
+    this.checkRefusals(command);
+    const previous = this.reference.commands.at(-1)?.context ?? context;
+    if (context.timeMs < previous.timeMs || context.version < previous.version)
+      throw safety('monotonic', `${who} got ${show(context)} after ${show(previous)}`);
+    const [submitter, ...retries] = submitters;
+    if (submitter !== undefined && retries.length === 0) {
+      if (number < (this.lastNumbers.get(submitter) ?? 0))
+        throw safety('order', `the command of index ${context.index} was overtaken by a later one of ${submitter}`);
+      this.lastNumbers.set(submitter, number);
+    }
+    this.reference.append(command.bytes, context, who);
+  }
+
+  /** `outcome` is null if the caller was told only that the command was applied. */
+  onAcknowledged(who: string, { number, index }: TrackedCommand, outcome: Outcome | null): void {
+    if (index === null) throw safety('exactly-once', `${who} acknowledged command ${number}, which was not applied`);
+    const expected = this.reference.at(index).outcome;
+    if (outcome !== null && !isDeepStrictEqual(outcome, expected))
+      throw safety('answers', `${who} answered ${showOutcome(outcome)} for index ${index}, not ${showOutcome(expected)}`);
+    this.observedIndex = Math.max(this.observedIndex, index);
+  }
+
+  onRefused(command: TrackedCommand): void {
+    command.refusals += 1;
+    this.checkRefusals(command);
+  }
+
+  private checkRefusals({ index, refusals, submitters }: TrackedCommand): void {
+    if (index !== null && refusals === submitters.length)
+      throw safety('refused', `the command of index ${index} was applied, but its caller was told that nothing was done`);
+  }
+
+  /** `requiredIndex` is `observedIndex` at the beginning of the read. */
+  onRead(who: string, index: number, requiredIndex: number): void {
+    if (!this.reference.isCurrent(index, requiredIndex))
+      throw safety('linearizability', `a read at ${who} saw index ${index}, after a caller had seen index ${requiredIndex}`);
+    this.observedIndex = Math.max(this.observedIndex, index);
+  }
+
+  onSnapshot(index: number, bytes: Buffer): void {
+    this.snapshots.push({ index, bytes });
+  }
+
+  onRestore(who: string, restore: Restore, bytes: Buffer): void {
+    const { to } = restore;
+    this.restores.push(restore);
+    if (!this.snapshots.some((each) => each.index <= to && this.reference.isCurrent(each.index, to) && each.bytes.equals(bytes)))
+      throw safety('S10', `${who} restores bytes that are no replica's snapshot of index ${to}`);
+  }
+}

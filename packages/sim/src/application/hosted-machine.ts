@@ -1,0 +1,105 @@
+/**
+ * The machine that a simulated replica is given. It checks the log's calls, and passes them on to the application's
+ * machine. That one's asynchronous work runs while virtual time stands still, so real I/O cannot change a run.
+ */
+import { type ApplyContext, type Machine, Rejection, type RestoreContext, type SnapshotChunks } from '@kvd/machine';
+import { safety } from '../checkers/violation.js';
+import type { CheckedMachine, Checks } from './checked-machine.js';
+import type { CommandChecker, NumberedCommand } from './command-checker.js';
+import type { Outcome } from './reference.js';
+import { readAll } from './snapshot-bytes.js';
+
+/** The key in a machine's storage that exists from the beginning of a restore to its end. */
+const RESTORING = 'half restored';
+
+export interface HostingProcess {
+  readonly name: string;
+  readonly storage: Map<string, unknown>;
+  readonly checks: Checks;
+  readonly commands: CommandChecker;
+  guard(run: () => void): void;
+  /** Runs `work` between two events, a little later. Never settles if the process ends first, or the work fails. */
+  perform<T>(work: () => Promise<T>): Promise<T>;
+}
+
+export class HostedMachine implements Machine<NumberedCommand> {
+  readonly version: number;
+  readonly oldestVersion: number;
+  readonly durableIndex?: () => number;
+  private readonly unreadSnapshots = new Set<() => Promise<Buffer>>();
+
+  constructor(
+    readonly checked: CheckedMachine,
+    private readonly process: HostingProcess,
+  ) {
+    const { machine, index } = checked;
+    this.version = machine.version ?? 1;
+    this.oldestVersion = machine.oldestVersion ?? 1;
+    if (machine.durableIndex !== undefined) this.durableIndex = () => index;
+  }
+
+  /** The last command that the machine has. @throws Violation if the machine must not be used now */
+  get index(): number {
+    const { storage, name } = this.process;
+    if (storage.has(RESTORING)) throw safety('S10', `${name} uses a machine whose restore has not finished`);
+    return this.checked.index;
+  }
+
+  apply(command: NumberedCommand, context: ApplyContext): unknown {
+    const { process } = this;
+    // After a violation, the outcome no longer matters.
+    let outcome = { type: 'returned', value: undefined } as Outcome;
+    process.guard(() => {
+      this.checkIsNext(context.index);
+      process.commands.onApply(process.name, command, context);
+      outcome = this.checked.apply(context.index);
+    });
+    if (outcome.type === 'rejected') throw new Rejection(outcome.message);
+    return outcome.value;
+  }
+
+  /** A machine with storage of its own need not store the index of a rejected command, and is not restored for that. */
+  private checkIsNext(next: number): void {
+    const { index, process } = this;
+    if (next === index + 1) return;
+    if (this.durableIndex === undefined || next <= index || !process.checks.reference.isCurrent(index, next - 1))
+      throw safety('S6', `${process.name} got index ${next} after index ${index}`);
+  }
+
+  snapshot(): SnapshotChunks {
+    let chunks: SnapshotChunks = [];
+    this.process.guard(() => {
+      const read = this.checked.snapshot();
+      this.unreadSnapshots.add(read);
+      chunks = this.readLater(this.index, read);
+    });
+    return chunks;
+  }
+
+  private async *readLater(index: number, read: () => Promise<Buffer>): AsyncGenerator<Uint8Array> {
+    const bytes = await this.process.perform(() => {
+      this.unreadSnapshots.delete(read);
+      return read();
+    });
+    this.process.commands.onSnapshot(index, bytes);
+    yield bytes;
+  }
+
+  async restore(chunks: AsyncIterable<Uint8Array>, context: RestoreContext): Promise<void> {
+    const { process, checked } = this;
+    process.storage.set(RESTORING, true);
+    const bytes = await readAll(chunks);
+    await process.perform(() => {
+      if (this.unreadSnapshots.size > 0) throw safety('S10', `${process.name} restores its machine while a snapshot of it is open`);
+      process.commands.onRestore(process.name, { from: checked.index, to: context.index }, bytes);
+      return checked.restore(bytes, context);
+    });
+    process.storage.delete(RESTORING);
+  }
+
+  /** A simulated crash closes no real file. Reading a snapshot to its end does. */
+  async dispose(): Promise<void> {
+    for (const read of this.unreadSnapshots) await read();
+    await this.process.checks.pool.dispose(this.checked.machine);
+  }
+}
