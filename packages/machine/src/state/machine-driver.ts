@@ -67,6 +67,8 @@ export class MachineDriver {
   async recover(): Promise<void> {
     if (!this.hasOwnStorage) return;
     const wasInterrupted = (await this.files.list()).includes(RESTORING);
+    // The machine may open its storage in that call. After half a restore, neither its answer nor its failure counts.
+    if (wasInterrupted) await this.readDurableIndex().catch(() => undefined);
     this.index = wasInterrupted ? UNKNOWN_INDEX : await this.readDurableIndex();
   }
 

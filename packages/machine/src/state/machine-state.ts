@@ -82,7 +82,8 @@ export class MachineState implements StateMachine {
   async open(): Promise<void> {
     await this.driver.recover();
     if (this.driver.hasOwnStorage) await this.journal.recover();
-    await this.load();
+    // A machine need not store the index of a rejected command, and a start must not restore it for that.
+    await this.load(this.driver.hasOwnStorage ? 'changedIndex' : 'index');
   }
 
   /** Resolves when the machine is no longer in use. */
@@ -303,15 +304,18 @@ export class MachineState implements StateMachine {
     );
   }
 
-  /** Continues from the latest snapshot, or from the beginning if there is none or it is damaged. */
-  private async load(): Promise<void> {
+  /**
+   * Continues from the latest snapshot, or from the beginning if there is none or it is damaged. The machine is restored
+   * if it is behind the snapshot's `required`.
+   */
+  private async load(required: 'index' | 'changedIndex' = 'index'): Promise<void> {
     const name = await this.store.findLatest();
     if (name === null) return this.adopt(new Metadata(), 'nothing');
     const file = await this.ports.files.open(name);
     try {
       const metadata = await readMetadata(file);
       this.driver.requireVersion(metadata.head.version);
-      if (this.driver.index < metadata.head.changedIndex) await this.restore(file, metadata.head);
+      if (this.driver.index < metadata.head[required]) await this.restore(file, metadata.head);
       this.adopt(metadata, 'snapshot');
       this.stored = { name, head: { ...metadata.head }, wasSent: false };
       this.schedule.onStored(file.size);
