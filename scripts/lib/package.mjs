@@ -206,10 +206,7 @@ async function bundleCommonJs(contents, lib, name, plugins) {
 /** Bundles the type declarations, once for import and once for require. */
 async function declarations(lib, entries) {
   const input = Object.fromEntries(
-    Object.entries(entries).map(([name, source]) => [
-      name,
-      compiledFile(source, 'd.ts'),
-    ]),
+    Object.entries(entries).map(([name, source]) => [name, compiledFile(source, 'd.ts')]),
   );
   const external = (id) => id.startsWith('node:') || [...DEPENDENCIES, ...OPTIONAL_PEERS, 'ws'].includes(id);
   const bundle = await rollup({

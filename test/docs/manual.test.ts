@@ -98,8 +98,9 @@ function createProject(t: Test): string {
   mkdirSync(installed, { recursive: true });
   const exports: Record<string, string> = {};
   for (const [entryPoint, name] of Object.entries(ENTRY_POINTS)) {
-    writeFileSync(path.join(installed, `${name}.mjs`), `export * from '@kvd/${name}';\n`);
-    exports[entryPoint] = `./${name}.mjs`;
+    const file = `${path.basename(name)}.mjs`;
+    writeFileSync(path.join(installed, file), `export * from '@kvd/${name}';\n`);
+    exports[entryPoint] = `./${file}`;
   }
   writeFileSync(path.join(installed, 'package.json'), JSON.stringify({ name: 'kvd', exports }));
   for (const name of ['bin', 'data/sample.jsonl', 'data/scripts'])

@@ -2,14 +2,12 @@
  * Runs fresh seeds for every commit. The first seed is derived from the commit hash, so every commit tries new seeds,
  * and a run is reproducible. KVD_SIM_FROM and KVD_SIM_SEEDS set the first seed and the number of seeds.
  */
-import { execFileSync } from 'node:child_process';
-import { fileURLToPath } from 'node:url';
-import { EXTENDED_SEEDS_FROM, type ReplicaOverrides, planOf, runSeeds, simulate } from '@kvd/sim';
+import { type ReplicaOverrides, planOf, runSeeds, simulate } from '@kvd/sim';
 import { test } from 'tap';
+import { firstSeed } from './support/first-seed.js';
 import { say } from './support/say.js';
 import { scaled } from '../support/scale.js';
 
-const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 const SEEDS = Number(process.env['KVD_SIM_SEEDS'] ?? scaled(100, 500));
 const LASTS_MS = 30_000;
 
@@ -27,21 +25,6 @@ class Stopwatch {
     const { seconds } = this;
     this.began = process.cpuUsage();
     return seconds;
-  }
-}
-
-/**
- * The first seed. It is among those whose runs have bounded stale reads, and often sites. Outside a git repository
- * it is a constant.
- */
-function firstSeed(): number {
-  const given = process.env['KVD_SIM_FROM'];
-  if (given !== undefined) return Number(given);
-  try {
-    const hash = execFileSync('git', ['rev-parse', 'HEAD'], { cwd: ROOT, encoding: 'utf8', stdio: 'pipe' });
-    return EXTENDED_SEEDS_FROM + Number.parseInt(hash.slice(0, 8), 16);
-  } catch {
-    return EXTENDED_SEEDS_FROM;
   }
 }
 

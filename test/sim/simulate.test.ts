@@ -12,7 +12,15 @@ import { runApplication } from '@kvd/sim';
 import { simulate, type SimulateOptions, SimulationError } from '@kvd/sim/simulate';
 import { test } from 'tap';
 import { scaled } from '../support/scale.js';
-import { type Chunks, decode, type Deposit, deposit, encode, Ledger, StoredLedger } from './support/ledger.js';
+import {
+  type Chunks,
+  decode,
+  type Deposit,
+  deposit,
+  encode,
+  Ledger,
+  StoredLedger,
+} from './support/ledger.js';
 
 type Options<M extends Machine<Deposit>> = Omit<SimulateOptions<M>, 'command'>;
 
@@ -22,7 +30,9 @@ const LATE_SNAPSHOT = /Likely cause: the snapshot sees later commands/;
 const OLD_STATE = /Likely cause: restore\(\) keeps old state/;
 
 async function failureOf<M extends Machine<Deposit>>(options: Options<M>): Promise<SimulationError> {
-  const error: unknown = await simulate({ command: deposit, seeds: 10, ...options }).catch((thrown: unknown) => thrown);
+  const error: unknown = await simulate({ command: deposit, seeds: 10, ...options }).catch(
+    (thrown: unknown) => thrown,
+  );
   assert(error instanceof SimulationError, 'the mistake is found');
   return error;
 }
@@ -46,7 +56,9 @@ function passes<M extends Machine<Deposit>>(name: string, options: Options<M>): 
 }
 
 /** A machine whose state shows only in its snapshots. `change` replaces some of its methods. */
-function closure(change: (accounts: Map<string, { cents: number }>) => Partial<Machine<Deposit>>): Options<Machine<Deposit>> {
+function closure(
+  change: (accounts: Map<string, { cents: number }>) => Partial<Machine<Deposit>>,
+): Options<Machine<Deposit>> {
   const machine = (): Machine<Deposit> => {
     const accounts = new Map<string, { cents: number }>();
     return {
@@ -104,31 +116,57 @@ class PrivateTotal extends Ledger {
   }
 }
 
-finds('Date.now() in a result', [NONDETERMINISM, /the result of apply/, /: \d{13}\n/], ledger({ apply: () => Date.now() }));
-finds('Date.now() in a field', [NONDETERMINISM, /machine\.balances\.get\('a\d'\)/], ledger({
-  apply({ account }) {
-    this.balances.set(account, Date.now());
-  },
-}));
-finds('Date.now() in a closure', [NONDETERMINISM, /the snapshot differs/], closure((accounts) => ({ apply: ({ account }) => void accounts.set(account, { cents: Date.now() }) })));
+finds(
+  'Date.now() in a result',
+  [NONDETERMINISM, /the result of apply/, /: \d{13}\n/],
+  ledger({ apply: () => Date.now() }),
+);
+finds(
+  'Date.now() in a field',
+  [NONDETERMINISM, /machine\.balances\.get\('a\d'\)/],
+  ledger({
+    apply({ account }) {
+      this.balances.set(account, Date.now());
+    },
+  }),
+);
+finds(
+  'Date.now() in a closure',
+  [NONDETERMINISM, /the snapshot differs/],
+  closure((accounts) => ({ apply: ({ account }) => void accounts.set(account, { cents: Date.now() }) })),
+);
 const sharedBalances = new Map<string, number>();
-finds('state that machines share', [NONDETERMINISM], { machine: () => Object.assign(new Ledger(), { balances: sharedBalances }) });
+finds('state that machines share', [NONDETERMINISM], {
+  machine: () => Object.assign(new Ledger(), { balances: sharedBalances }),
+});
 
-finds('a missing field that affects nothing else', [MISSING_FIELD, /machine\.count/], { machine: () => new CountingLedger() });
-finds('a missing private field that affects results', [MISSING_FIELD, /the result/], { machine: () => new PrivateTotal(true) });
+finds('a missing field that affects nothing else', [MISSING_FIELD, /machine\.count/], {
+  machine: () => new CountingLedger(),
+});
+finds('a missing private field that affects results', [MISSING_FIELD, /the result/], {
+  machine: () => new PrivateTotal(true),
+});
 finds('a missing private field that affects the invariant', [MISSING_FIELD, /the invariant/], {
   machine: () => new PrivateTotal(false),
-  invariant: (machine) => assert.equal(machine.total(), [...machine.balances.values()].reduce((a, b) => a + b, 0)),
+  invariant: (machine) =>
+    assert.equal(
+      machine.total(),
+      [...machine.balances.values()].reduce((a, b) => a + b, 0),
+    ),
 });
 finds('a missing private field that `state` exposes', [MISSING_FIELD, /state\.total/], {
   machine: () => new PrivateTotal(false),
   state: (machine) => ({ total: machine.total() }),
 });
-finds('a restore that expects a single chunk', [/restore\(\) failed/, /other chunks/], ledger({
-  async restore(chunks) {
-    for await (const chunk of chunks) this.balances = new Map(JSON.parse(Buffer.from(chunk).toString()));
-  },
-}));
+finds(
+  'a restore that expects a single chunk',
+  [/restore\(\) failed/, /other chunks/],
+  ledger({
+    async restore(chunks) {
+      for await (const chunk of chunks) this.balances = new Map(JSON.parse(Buffer.from(chunk).toString()));
+    },
+  }),
+);
 
 const lazyLedger = ledger({
   *snapshot() {
@@ -136,70 +174,110 @@ const lazyLedger = ledger({
   },
 });
 finds('a generator as snapshot()', [LATE_SNAPSHOT], lazyLedger);
-finds('a generator as snapshot(), with `state`', [LATE_SNAPSHOT], { ...lazyLedger, state: ({ balances }) => balances });
-finds('a snapshot of a shallow copy', [LATE_SNAPSHOT], closure((accounts) => ({
-  snapshot() {
-    const entries = [...accounts];
-    return (async function* () {
-      yield* encode(entries);
-    })();
-  },
-})));
-finds('a snapshot that is the live buffer', [LATE_SNAPSHOT], closure(() => {
-  const bytes = Buffer.alloc(4);
-  return {
-    apply: () => bytes.writeUInt32BE(bytes.readUInt32BE() + 1),
-    snapshot: () => [bytes],
-    restore: async (chunks) => bytes.set(await buffer(chunks)),
-  };
-}));
+finds('a generator as snapshot(), with `state`', [LATE_SNAPSHOT], {
+  ...lazyLedger,
+  state: ({ balances }) => balances,
+});
+finds(
+  'a snapshot of a shallow copy',
+  [LATE_SNAPSHOT],
+  closure((accounts) => ({
+    snapshot() {
+      const entries = [...accounts];
+      return (async function* () {
+        yield* encode(entries);
+      })();
+    },
+  })),
+);
+finds(
+  'a snapshot that is the live buffer',
+  [LATE_SNAPSHOT],
+  closure(() => {
+    const bytes = Buffer.alloc(4);
+    return {
+      apply: () => bytes.writeUInt32BE(bytes.readUInt32BE() + 1),
+      snapshot: () => [bytes],
+      restore: async (chunks) => bytes.set(await buffer(chunks)),
+    };
+  }),
+);
 
-finds('a restore that merges, although no command deletes', [OLD_STATE], ledger({
-  restore(chunks) {
-    return merge(this.balances, chunks);
-  },
-}));
-finds('a restore that merges into a closure', [OLD_STATE], closure((accounts) => ({ restore: (chunks) => merge(accounts, chunks) })));
-finds('a restore that appends', [OLD_STATE], closure(() => {
-  const list: number[] = [];
-  return {
-    apply: ({ cents }) => list.push(cents),
-    snapshot: () => encode(list),
-    restore: async (chunks) => void list.push(...(await decode<number[]>(chunks))),
-  };
-}));
+finds(
+  'a restore that merges, although no command deletes',
+  [OLD_STATE],
+  ledger({
+    restore(chunks) {
+      return merge(this.balances, chunks);
+    },
+  }),
+);
+finds(
+  'a restore that merges into a closure',
+  [OLD_STATE],
+  closure((accounts) => ({ restore: (chunks) => merge(accounts, chunks) })),
+);
+finds(
+  'a restore that appends',
+  [OLD_STATE],
+  closure(() => {
+    const list: number[] = [];
+    return {
+      apply: ({ cents }) => list.push(cents),
+      snapshot: () => encode(list),
+      restore: async (chunks) => void list.push(...(await decode<number[]>(chunks))),
+    };
+  }),
+);
 
 finds('an asynchronous apply()', [/must be synchronous/], ledger({ apply: async () => 1 }));
 finds('a result that cannot be encoded', [/an instance of Map/], ledger({ apply: () => new Map() }));
-finds('an invariant that returns false', [/it returned false\nTo repeat/], { ...ledger({}), invariant: ({ balances }) => balances.size < 3 });
+finds('an invariant that returns false', [/it returned false\nTo repeat/], {
+  ...ledger({}),
+  invariant: ({ balances }) => balances.size < 3,
+});
 
-passes('a closure', closure(() => ({})));
+passes(
+  'a closure',
+  closure(() => ({})),
+);
 passes('a later version without the old rules', ledger({ version: 3, oldestVersion: 3 }));
 passes('a machine with durableIndex()', { machine: () => new StoredLedger(new Map()) });
-passes('fields that apply() does not change', { machine: () => Object.assign(new Ledger(), { name: Math.random() }) });
-passes('a statistic that `state` leaves out', { machine: () => new CountingLedger(), state: ({ balances }) => balances });
-passes('compressed snapshots whose order changes in a restore', ledger({
-  snapshot() {
-    return [gzipSync(serialize([...this.balances]))];
-  },
-  async restore(chunks) {
-    this.balances = new Map(deserialize(gunzipSync(await buffer(chunks))).reverse());
-  },
-}));
-passes('a machine that rejects everything, and expects every index', closure(() => {
-  let last = 0;
-  return {
-    apply(_command, { index }) {
-      last += 1;
-      assert.equal(index, last);
-      throw new Rejection('closed');
+passes('fields that apply() does not change', {
+  machine: () => Object.assign(new Ledger(), { name: Math.random() }),
+});
+passes('a statistic that `state` leaves out', {
+  machine: () => new CountingLedger(),
+  state: ({ balances }) => balances,
+});
+passes(
+  'compressed snapshots whose order changes in a restore',
+  ledger({
+    snapshot() {
+      return [gzipSync(serialize([...this.balances]))];
     },
-    snapshot: () => encode(last),
     async restore(chunks) {
-      last = await decode<number>(chunks);
+      this.balances = new Map(deserialize(gunzipSync(await buffer(chunks))).reverse());
     },
-  };
-}));
+  }),
+);
+passes(
+  'a machine that rejects everything, and expects every index',
+  closure(() => {
+    let last = 0;
+    return {
+      apply(_command, { index }) {
+        last += 1;
+        assert.equal(index, last);
+        throw new Rejection('closed');
+      },
+      snapshot: () => encode(last),
+      async restore(chunks) {
+        last = await decode<number>(chunks);
+      },
+    };
+  }),
+);
 
 test('real I/O does not change a run, and every machine is disposed of', async (t) => {
   const parent = t.testdir();
@@ -220,7 +298,10 @@ test('real I/O does not change a run, and every machine is disposed of', async (
   }
   const dispose = ({ directory }: FileLedger): Promise<void> => rm(directory, { recursive: true });
   for (let seed = 1; seed <= scaled(4, 30); seed++) {
-    const outcome = await runApplication({ machine: () => new FileLedger(), command: deposit, dispose }, seed);
+    const outcome = await runApplication(
+      { machine: () => new FileLedger(), command: deposit, dispose },
+      seed,
+    );
     t.equal(outcome.violation, null);
     t.strictSame(outcome, await runApplication({ machine: () => new Ledger(), command: deposit }, seed));
   }
@@ -242,10 +323,19 @@ test('the seed of an error repeats it, and its cause is the exception', async (t
 
 test('invalid options are refused', async (t) => {
   const valid = { machine: () => new Ledger(), command: deposit };
-  for (const invalid of [{ machine: new Ledger() }, { command: undefined }, { seeds: 0 }, { seed: '1' }, { invariants: [] }])
+  for (const invalid of [
+    { machine: new Ledger() },
+    { command: undefined },
+    { seeds: 0 },
+    { seed: '1' },
+    { invariants: [] },
+  ])
     await t.rejects(simulate({ ...valid, ...invalid } as never), { code: 'KVD_BAD_REQUEST' });
   const only = new Ledger();
   await t.rejects(simulate({ ...valid, machine: () => only }), /the same object twice/);
-  await t.rejects(simulate({ ...valid, machine: () => new StoredLedger(new Map([['index', 3]])) }), /empty storage/);
+  await t.rejects(
+    simulate({ ...valid, machine: () => new StoredLedger(new Map([['index', 3]])) }),
+    /empty storage/,
+  );
   await t.rejects(simulate({ ...valid, command: () => new Set() as never }), /command\(\) failed.*Set/);
 });

@@ -18,5 +18,11 @@ export {
 } from '@kvd/log-directory';
 export type { OpenedDirectory } from './kv-directory.js';
 export { FileDisk, levelDbOptions, openDirectory, openStateStore } from './kv-file-disk.js';
-export { createMemoryLog, MemoryDisk, type MemoryProcessPorts, openMemoryDirectory, openMemoryMachineDirectory } from './memory-disk.js';
+export {
+  createMemoryLog,
+  MemoryDisk,
+  type MemoryProcessPorts,
+  openMemoryDirectory,
+  openMemoryMachineDirectory,
+} from './memory-disk.js';
 export { checkTablesInChild, verifyInChild } from './verify/state-checks.js';

@@ -164,7 +164,11 @@ export async function openMemoryMachineDirectory(
     disk.stores.set('state', content);
     return content;
   };
-  return openLogDirectory(process, { service: 'kvd/log', parts: ['state'], verifiedParts: [], create: open, open }, options);
+  return openLogDirectory(
+    process,
+    { service: 'kvd/log', parts: ['state'], verifiedParts: [], create: open, open },
+    options,
+  );
 }
 
 /** A new log in memory, for tests of a replica. */

@@ -91,7 +91,9 @@ export class SimulationError extends Error {
  * @throws SimulationError for the first seed that fails
  * @throws KvdError KVD_BAD_REQUEST if an option is invalid
  */
-export async function simulate<M extends Machine<never>>(options: SimulateOptions<M>): Promise<SimulationSummary> {
+export async function simulate<M extends Machine<never>>(
+  options: SimulateOptions<M>,
+): Promise<SimulationSummary> {
   checkOptions(options);
   const { seed: firstSeed = 1, seeds = options.seed === undefined ? DEFAULT_SEEDS : 1 } = options;
   const application: Application<M> = { ...options, machine: () => options.machine() };
@@ -111,12 +113,22 @@ export async function simulate<M extends Machine<never>>(options: SimulateOption
 }
 
 function checkOptions<M extends Machine<never>>(options: SimulateOptions<M>): void {
-  checkOptionNames('simulate()', options, ['machine', 'command', 'invariant', 'state', 'dispose', 'seeds', 'seed']);
+  checkOptionNames('simulate()', options, [
+    'machine',
+    'command',
+    'invariant',
+    'state',
+    'dispose',
+    'seeds',
+    'seed',
+  ]);
   const check = (isValid: boolean, problem: string): void => {
     if (!isValid) throw new KvdError('KVD_BAD_REQUEST', `simulate(): ${problem}`);
   };
-  for (const name of ['machine', 'command'] as const) check(typeof options[name] === 'function', `${name} must be a function that creates a ${name}`);
-  for (const name of ['invariant', 'state', 'dispose'] as const) check(['undefined', 'function'].includes(typeof options[name]), `${name} must be a function`);
+  for (const name of ['machine', 'command'] as const)
+    check(typeof options[name] === 'function', `${name} must be a function that creates a ${name}`);
+  for (const name of ['invariant', 'state', 'dispose'] as const)
+    check(['undefined', 'function'].includes(typeof options[name]), `${name} must be a function`);
   const { seed = 1, seeds = 1 } = options;
   check(Number.isSafeInteger(seed) && seed >= 0, 'seed must be an integer of at least 0');
   check(Number.isSafeInteger(seeds) && seeds >= 1, 'seeds must be a positive integer');
@@ -125,8 +137,10 @@ function checkOptions<M extends Machine<never>>(options: SimulateOptions<M>): vo
 function errorOf(seed: number, violation: Violation, likelyCause: string): SimulationError {
   const lines = [`seed ${seed}: ${violation.message}`];
   if (likelyCause !== '') lines.push(`Likely cause: ${likelyCause}`);
-  if (!(violation instanceof Mistake)) lines.push(`This is a check of the log itself (${violation.rule}). Please report it as a bug in kvd.`);
-  else if (['state', 'snapshot'].includes(violation.rule)) lines.push('If replicas may differ in this, say what to compare with the option `state`.');
+  if (!(violation instanceof Mistake))
+    lines.push(`This is a check of the log itself (${violation.rule}). Please report it as a bug in kvd.`);
+  else if (['state', 'snapshot'].includes(violation.rule))
+    lines.push('If replicas may differ in this, say what to compare with the option `state`.');
   lines.push(`To repeat this run, pass { seed: ${seed} }.`);
   return new SimulationError(seed, lines.join('\n'), 'cause' in violation ? { cause: violation.cause } : {});
 }

@@ -1,6 +1,12 @@
 /** A correct state machine, from which the tests derive others. */
 import { json } from 'node:stream/consumers';
-import { type ApplyContext, type Machine, Rejection, type RestoreContext, type SnapshotChunks } from '@kvd/machine';
+import {
+  type ApplyContext,
+  type Machine,
+  Rejection,
+  type RestoreContext,
+  type SnapshotChunks,
+} from '@kvd/machine';
 
 export interface Deposit {
   readonly account: string;

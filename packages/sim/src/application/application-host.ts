@@ -41,12 +41,20 @@ export class ApplicationHost extends LogHost<ApplicationContext> {
 
   protected launch({ options, schedule, stateSchedule, ports }: DirectoryAccess): void {
     const { processNumber, random } = this;
-    this.afterStartupStep(openMemoryMachineDirectory(this.disk.memory, options, schedule, ports), ({ directory, state }) => {
-      this.adopt(directory);
-      const files = new VirtualFiles(state ?? new MemoryContent(), stateSchedule, random, () => this.isAlive(processNumber));
-      this.files = files;
-      this.afterStartupStep(this.perform(processNumber, () => this.createMachine(directory)), (machine) => this.openReplica(directory, files, machine));
-    });
+    this.afterStartupStep(
+      openMemoryMachineDirectory(this.disk.memory, options, schedule, ports),
+      ({ directory, state }) => {
+        this.adopt(directory);
+        const files = new VirtualFiles(state ?? new MemoryContent(), stateSchedule, random, () =>
+          this.isAlive(processNumber),
+        );
+        this.files = files;
+        this.afterStartupStep(
+          this.perform(processNumber, () => this.createMachine(directory)),
+          (machine) => this.openReplica(directory, files, machine),
+        );
+      },
+    );
   }
 
   private async createMachine({ identity: { incarnation } }: LogDirectory): Promise<HostedMachine> {
@@ -96,7 +104,12 @@ export class ApplicationHost extends LogHost<ApplicationContext> {
     this.world.overrides.machineReplica?.(replica);
     this.afterStartupStep(replica.start(), () => {
       this.replica = replica;
-      this.onUp(directory, { log, handler: log, tick: (wallMs) => log.tick(wallMs), stop: (done) => void replica.stop().then(done) });
+      this.onUp(directory, {
+        log,
+        handler: log,
+        tick: (wallMs) => log.tick(wallMs),
+        stop: (done) => void replica.stop().then(done),
+      });
     });
   }
 
@@ -110,7 +123,11 @@ export class ApplicationHost extends LogHost<ApplicationContext> {
     const wasWaitedFor =
       protocol.chain.members.some(({ incarnation }) => incarnation === this.identity?.incarnation) &&
       checks.reference.commands.some(({ context }) => context.version < upgradesTo);
-    return error.code === 'KVD_MACHINE_FAILED' && (this.machine?.version ?? upgradesTo) < upgradesTo && !wasWaitedFor;
+    return (
+      error.code === 'KVD_MACHINE_FAILED' &&
+      (this.machine?.version ?? upgradesTo) < upgradesTo &&
+      !wasWaitedFor
+    );
   }
 
   private perform<T>(processNumber: number, work: () => Promise<T>): Promise<T> {

@@ -51,9 +51,11 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
       await new Promise((resolve) => nextTick(resolve));
       this.network.flush();
       if (this.pendingWork.length > 0) await this.finishWork();
-      if (!this.hasUpgraded && this.commands.appliedVersion === this.checks.application.upgradesTo) this.onUpgraded();
+      if (!this.hasUpgraded && this.commands.appliedVersion === this.checks.application.upgradesTo)
+        this.onUpgraded();
     }
-    if (!this.hasRecovered) this.violation ??= liveness('recovery', `long after the last fault, ${this.whyNotRecovered}`);
+    if (!this.hasRecovered)
+      this.violation ??= liveness('recovery', `long after the last fault, ${this.whyNotRecovered}`);
     for (const { machine } of this.convergence.dataMembers) this.guard(() => machine?.checked.checkState());
     for (const { machine } of this.hosts) if (machine !== null) this.betweenEvents(() => machine.dispose());
     await this.finishWork();
@@ -72,9 +74,16 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     if (!host.isExpected(error)) super.onRefused(host, error);
   }
 
-  requestMembers(to: ReplicaId, _requestId: number, request: MembersRequest, done: (response: Response) => void): void {
+  requestMembers(
+    to: ReplicaId,
+    _requestId: number,
+    request: MembersRequest,
+    done: (response: Response) => void,
+  ): void {
     const host = this.hosts[to - 1];
-    host?.deliver(() => host.replica?.requestMembers(request, (response) => this.clock.after(1, () => done(response))));
+    host?.deliver(() =>
+      host.replica?.requestMembers(request, (response) => this.clock.after(1, () => done(response))),
+    );
   }
 
   protected createHost(id: ReplicaId, number: number): ApplicationHost {
@@ -114,7 +123,8 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     if (pendingChange !== '') return pendingChange;
     for (const host of dataMembers) {
       const index = host.machine?.checked.index ?? 0;
-      if (!this.responsive.has(host) || this.workload.hasPendingCalls(host)) return `${host.name} does not respond`;
+      if (!this.responsive.has(host) || this.workload.hasPendingCalls(host))
+        return `${host.name} does not respond`;
       if (!reference.isCurrent(index, lastIndex)) return `${host.name} is at index ${index} of ${lastIndex}`;
     }
     return this.awaitsUpgrade ? 'the new version is not in effect' : '';

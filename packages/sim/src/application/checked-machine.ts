@@ -76,7 +76,12 @@ export class CheckedMachine {
       const chunks = synchronous(this.machine.snapshot());
       return async () => {
         const bytes = await readAll(chunks).catch(fail);
-        this.checkSnapshot(origin, index, bytes, this.index === index ? who : `${who}, read after index ${this.index}`);
+        this.checkSnapshot(
+          origin,
+          index,
+          bytes,
+          this.index === index ? who : `${who}, read after index ${this.index}`,
+        );
         return bytes;
       };
     } catch (cause) {
@@ -100,18 +105,25 @@ export class CheckedMachine {
   }
 
   checkState(): void {
-    const { index, checks: { reference } } = this;
+    const {
+      index,
+      checks: { reference },
+    } = this;
     // A machine that keeps its last index gets that of a rejected command from restore(), but not from apply().
     if (index === 0 || reference.at(index).outcome.type === 'rejected') return;
     const difference = reference.differenceOf(this.machine, index);
     if (difference === null) return;
     const { path, actual, expected } = difference;
-    throw new Mistake('state', `the state differs at index ${index}, in ${path}\n  ${this.who}: ${show(actual)}\n  ${REFERENCE_NAME}: ${show(expected)}`);
+    throw new Mistake(
+      'state',
+      `the state differs at index ${index}, in ${path}\n  ${this.who}: ${show(actual)}\n  ${REFERENCE_NAME}: ${show(expected)}`,
+    );
   }
 
   private checkInvariant(): void {
     try {
-      if (synchronous(this.checks.application.invariant?.(this.machine)) === false) throw new Error('it returned false');
+      if (synchronous(this.checks.application.invariant?.(this.machine)) === false)
+        throw new Error('it returned false');
     } catch (cause) {
       throw failedCall(`the invariant failed at index ${this.index} on ${this.who}`, cause, 'invariant');
     }
@@ -124,6 +136,9 @@ export class CheckedMachine {
     const first = snapshots.get(key);
     if (first === undefined) snapshots.set(key, { who, bytes });
     else if (!isEqualApartFromOrder(bytes, first.bytes))
-      throw new Mistake('snapshot', `the snapshot differs at index ${index}\n  ${who}: ${excerptOf(bytes, first.bytes)}\n  ${first.who}: ${excerptOf(first.bytes, bytes)}`);
+      throw new Mistake(
+        'snapshot',
+        `the snapshot differs at index ${index}\n  ${who}: ${excerptOf(bytes, first.bytes)}\n  ${first.who}: ${excerptOf(first.bytes, bytes)}`,
+      );
   }
 }

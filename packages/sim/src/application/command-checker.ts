@@ -57,7 +57,11 @@ export class CommandChecker {
 
   private onFirstApply(who: string, command: TrackedCommand, context: ApplyContext): void {
     const { number, submitters } = command;
-    if (command.index !== null) throw safety('exactly-once', `${who} applied the command of index ${command.index} again at index ${context.index}`);
+    if (command.index !== null)
+      throw safety(
+        'exactly-once',
+        `${who} applied the command of index ${command.index} again at index ${context.index}`,
+      );
     command.index = context.index;
     this.checkRefusals(command);
     const previous = this.reference.commands.at(-1)?.context ?? context;
@@ -66,7 +70,10 @@ export class CommandChecker {
     const [submitter, ...retries] = submitters;
     if (submitter !== undefined && retries.length === 0) {
       if (number < (this.lastNumbers.get(submitter) ?? 0))
-        throw safety('order', `the command of index ${context.index} was overtaken by a later one of ${submitter}`);
+        throw safety(
+          'order',
+          `the command of index ${context.index} was overtaken by a later one of ${submitter}`,
+        );
       this.lastNumbers.set(submitter, number);
     }
     this.reference.append(command.bytes, context, who);
@@ -74,10 +81,14 @@ export class CommandChecker {
 
   /** `outcome` is null if the caller was told only that the command was applied. */
   onAcknowledged(who: string, { number, index }: TrackedCommand, outcome: Outcome | null): void {
-    if (index === null) throw safety('exactly-once', `${who} acknowledged command ${number}, which was not applied`);
+    if (index === null)
+      throw safety('exactly-once', `${who} acknowledged command ${number}, which was not applied`);
     const expected = this.reference.at(index).outcome;
     if (outcome !== null && !isDeepStrictEqual(outcome, expected))
-      throw safety('answers', `${who} answered ${showOutcome(outcome)} for index ${index}, not ${showOutcome(expected)}`);
+      throw safety(
+        'answers',
+        `${who} answered ${showOutcome(outcome)} for index ${index}, not ${showOutcome(expected)}`,
+      );
     this.observedIndex = Math.max(this.observedIndex, index);
   }
 
@@ -88,13 +99,19 @@ export class CommandChecker {
 
   private checkRefusals({ index, refusals, submitters }: TrackedCommand): void {
     if (index !== null && refusals === submitters.length)
-      throw safety('refused', `the command of index ${index} was applied, but its caller was told that nothing was done`);
+      throw safety(
+        'refused',
+        `the command of index ${index} was applied, but its caller was told that nothing was done`,
+      );
   }
 
   /** `requiredIndex` is `observedIndex` at the beginning of the read. */
   onRead(who: string, index: number, requiredIndex: number): void {
     if (!this.reference.isCurrent(index, requiredIndex))
-      throw safety('linearizability', `a read at ${who} saw index ${index}, after a caller had seen index ${requiredIndex}`);
+      throw safety(
+        'linearizability',
+        `a read at ${who} saw index ${index}, after a caller had seen index ${requiredIndex}`,
+      );
     this.observedIndex = Math.max(this.observedIndex, index);
   }
 
@@ -105,7 +122,11 @@ export class CommandChecker {
   onRestore(who: string, restore: Restore, bytes: Buffer): void {
     const { to } = restore;
     this.restores.push(restore);
-    if (!this.snapshots.some((each) => each.index <= to && this.reference.isCurrent(each.index, to) && each.bytes.equals(bytes)))
+    if (
+      !this.snapshots.some(
+        (each) => each.index <= to && this.reference.isCurrent(each.index, to) && each.bytes.equals(bytes),
+      )
+    )
       throw safety('S10', `${who} restores bytes that are no replica's snapshot of index ${to}`);
   }
 }

@@ -45,13 +45,17 @@ export class ContractTest {
 
   /** Tries the given restores, and one at random. */
   async run(suspects: readonly Restore[]): Promise<Diagnosis | null> {
-    const { lastIndex, checks: { random } } = this;
+    const {
+      lastIndex,
+      checks: { random },
+    } = this;
     if (lastIndex === 0) return null;
     // An early snapshot lacks most keys, even if no command ever deletes one.
     const to = random.integer(1, random.pick([Math.min(3, lastIndex), lastIndex]));
     try {
       await this.testDeterminism();
-      for (const restore of [...suspects, { from: lastIndex, to }]) if (restore.to > 0) await this.testSnapshot(restore);
+      for (const restore of [...suspects, { from: lastIndex, to }])
+        if (restore.to > 0) await this.testSnapshot(restore);
       return null;
     } catch (mistake) {
       if (!(mistake instanceof Mistake)) throw mistake;
@@ -63,7 +67,11 @@ export class ContractTest {
   private async testDeterminism(): Promise<void> {
     const { checks, lastIndex } = this;
     const replica = await this.replicaAt(lastIndex);
-    await new CheckedMachine(REFERENCE_NAME, { machine: checks.reference.machine, index: lastIndex }, checks).snapshot()();
+    await new CheckedMachine(
+      REFERENCE_NAME,
+      { machine: checks.reference.machine, index: lastIndex },
+      checks,
+    ).snapshot()();
     await replica.snapshot()();
   }
 
@@ -95,7 +103,11 @@ export class ContractTest {
 
   private async replicaAt(index: number): Promise<CheckedMachine> {
     this.lastReplicaId += 1;
-    const replica = new CheckedMachine(`replica ${this.lastReplicaId}`, await this.checks.pool.open(), this.checks);
+    const replica = new CheckedMachine(
+      `replica ${this.lastReplicaId}`,
+      await this.checks.pool.open(),
+      this.checks,
+    );
     replica.applyThrough(index);
     return replica;
   }

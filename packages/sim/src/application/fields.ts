@@ -17,13 +17,22 @@ export function show(value: unknown): string {
 
 function textOf(value: unknown): string {
   if (typeof value === 'string') return `'${value}'`;
-  return inspect(value, { depth: DEPTH_MAX, breakLength: Number.POSITIVE_INFINITY, compact: true, sorted: true });
+  return inspect(value, {
+    depth: DEPTH_MAX,
+    breakLength: Number.POSITIVE_INFINITY,
+    compact: true,
+    sorted: true,
+  });
 }
 
 /** The enumerable properties of an object, and the values of the getters of its class. */
 export function publicFieldsOf(object: object): Record<string, unknown> {
   const names = Object.keys(object);
-  for (let owner = Reflect.getPrototypeOf(object); owner !== null && Reflect.getPrototypeOf(owner) !== null; owner = Reflect.getPrototypeOf(owner))
+  for (
+    let owner = Reflect.getPrototypeOf(object);
+    owner !== null && Reflect.getPrototypeOf(owner) !== null;
+    owner = Reflect.getPrototypeOf(owner)
+  )
     for (const name of Object.getOwnPropertyNames(owner))
       if (Object.getOwnPropertyDescriptor(owner, name)?.get !== undefined) names.push(name);
   return Object.fromEntries(names.map((name) => [name, propertyOf(object, name)]));
@@ -67,7 +76,8 @@ function visitParts(path: string, value: object, visit: (path: string, value: un
     for (const item of value) visit(`${path}.has(${textOf(item)})`, true);
     visit(`${path}.size`, value.size);
   } else if (types.isDate(value)) visit(`${path}.getTime()`, value.getTime());
-  else if (types.isTypedArray(value)) visit(path, `${value.byteLength} bytes with the checksum ${crc32(value)}`);
+  else if (types.isTypedArray(value))
+    visit(path, `${value.byteLength} bytes with the checksum ${crc32(value)}`);
   else for (const name of Object.keys(value)) visit(`${path}.${name}`, propertyOf(value, name));
 }
 

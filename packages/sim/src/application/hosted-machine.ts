@@ -2,7 +2,13 @@
  * The machine that a simulated replica is given. It checks the log's calls, and passes them on to the application's
  * machine. That one's asynchronous work runs while virtual time stands still, so real I/O cannot change a run.
  */
-import { type ApplyContext, type Machine, Rejection, type RestoreContext, type SnapshotChunks } from '@kvd/machine';
+import {
+  type ApplyContext,
+  type Machine,
+  Rejection,
+  type RestoreContext,
+  type SnapshotChunks,
+} from '@kvd/machine';
 import { safety } from '../checkers/violation.js';
 import type { CheckedMachine, Checks } from './checked-machine.js';
 import type { CommandChecker, NumberedCommand } from './command-checker.js';
@@ -26,6 +32,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
   readonly version: number;
   readonly oldestVersion: number;
   readonly durableIndex?: () => number;
+  private wasAskedForIndex = false;
   private readonly unreadSnapshots = new Set<() => Promise<Buffer>>();
 
   constructor(
@@ -35,7 +42,11 @@ export class HostedMachine implements Machine<NumberedCommand> {
     const { machine, index } = checked;
     this.version = machine.version ?? 1;
     this.oldestVersion = machine.oldestVersion ?? 1;
-    if (machine.durableIndex !== undefined) this.durableIndex = () => index;
+    if (machine.durableIndex !== undefined)
+      this.durableIndex = () => {
+        this.wasAskedForIndex = true;
+        return index;
+      };
   }
 
   /** The last command that the machine has. @throws Violation if the machine must not be used now */
@@ -62,7 +73,11 @@ export class HostedMachine implements Machine<NumberedCommand> {
   private checkIsNext(next: number): void {
     const { index, process } = this;
     if (next === index + 1) return;
-    if (this.durableIndex === undefined || next <= index || !process.checks.reference.isCurrent(index, next - 1))
+    if (
+      this.durableIndex === undefined ||
+      next <= index ||
+      !process.checks.reference.isCurrent(index, next - 1)
+    )
       throw safety('S6', `${process.name} got index ${next} after index ${index}`);
   }
 
@@ -90,7 +105,10 @@ export class HostedMachine implements Machine<NumberedCommand> {
     process.storage.set(RESTORING, true);
     const bytes = await readAll(chunks);
     await process.perform(() => {
-      if (this.unreadSnapshots.size > 0) throw safety('S10', `${process.name} restores its machine while a snapshot of it is open`);
+      if (this.durableIndex !== undefined && !this.wasAskedForIndex)
+        throw safety('start', `${process.name} calls restore() before durableIndex()`);
+      if (this.unreadSnapshots.size > 0)
+        throw safety('S10', `${process.name} restores its machine while a snapshot of it is open`);
       process.commands.onRestore(process.name, { from: checked.index, to: context.index }, bytes);
       return checked.restore(bytes, context);
     });

@@ -14,14 +14,17 @@ export class MachinePool {
   constructor(private readonly application: Application) {}
 
   /** By default, the machine is empty, and has the rules of all versions. */
-  async open(start: ProcessStart = { storage: new Map(), isUpgraded: true, appliedVersion: 0 }): Promise<OpenedMachine> {
+  async open(
+    start: ProcessStart = { storage: new Map(), isUpgraded: true, appliedVersion: 0 },
+  ): Promise<OpenedMachine> {
     try {
       const machine = this.application.machine(start);
       checkMachine(machine);
       if (this.machines.has(machine)) throw new Error('it returned the same object twice');
       this.machines.add(machine);
       const index = machine.durableIndex === undefined ? 0 : await machine.durableIndex();
-      if (index !== 0 && this.application.usesStorage !== true) throw new Error(`its durableIndex() is ${index}; give each machine empty storage of its own`);
+      if (index !== 0 && this.application.usesStorage !== true)
+        throw new Error(`its durableIndex() is ${index}; give each machine empty storage of its own`);
       return { machine, index };
     } catch (cause) {
       throw failedCall('machine() must create a new machine in its initial state', cause);

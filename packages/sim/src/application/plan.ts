@@ -17,7 +17,10 @@ export interface ApplicationPlan extends Plan {
   readonly newProgramMs: readonly number[];
 }
 
-export function applicationPlan(seed: number, { usesStorage = false, upgradesTo }: Application): ApplicationPlan {
+export function applicationPlan(
+  seed: number,
+  { usesStorage = false, upgradesTo }: Application,
+): ApplicationPlan {
   const random = new Random(seed, 'plan');
   const shape: PlanShape = {
     ...drawShape(random, random.pick(SIZES), random),
@@ -43,7 +46,9 @@ export function applicationPlan(seed: number, { usesStorage = false, upgradesTo 
   const restarts = newProgramMs.map((atMs, i): Fault => ({ kind: 'stop', replica: i + 1, downMs: 1, atMs }));
   // If a disk takes back a synced snapshot, these applications rightly refuse to start, and need an operator.
   const needsSyncedFiles = usesStorage || upgradesTo !== undefined;
-  const faults = plan.faults.filter((fault) => !(needsSyncedFiles && fault.kind === 'lose-tail' && fault.part === 'state'));
+  const faults = plan.faults.filter(
+    (fault) => !(needsSyncedFiles && fault.kind === 'lose-tail' && fault.part === 'state'),
+  );
   return { ...plan, newProgramMs, faults: sortedByTime([...faults, ...restarts]) };
 }
 

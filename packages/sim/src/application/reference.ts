@@ -21,7 +21,10 @@ export interface AppliedCommand {
 
 /** The outcome as a caller of submit() gets it. */
 export function returned(value: unknown): Outcome {
-  return { type: 'returned', value: value === undefined ? value : decodeValue(encodeValue(value, 'its result')) };
+  return {
+    type: 'returned',
+    value: value === undefined ? value : decodeValue(encodeValue(value, 'its result')),
+  };
 }
 
 export function showOutcome(outcome: Outcome): string {
@@ -87,7 +90,9 @@ export class Reference {
     const actual = this.fieldsOf(machine);
     const expected = this.at(index).fields;
     const path = differingPaths(actual, expected).find(
-      (each) => this.application.state !== undefined || (this.changedPaths.has(each) && !this.isShared(machine, each)),
+      (each) =>
+        this.application.state !== undefined ||
+        (this.changedPaths.has(each) && !this.isShared(machine, each)),
     );
     return path === undefined ? null : { path, actual: actual.get(path), expected: expected.get(path) };
   }
@@ -97,14 +102,17 @@ export class Reference {
     return Object.entries(publicFieldsOf(machine)).some(
       ([name, value]) =>
         ['.', '['].some((next) => path.startsWith(`machine.${name}${next}`)) &&
-        typeof value === 'object' && value !== null && value === Reflect.get(this.machine, name),
+        typeof value === 'object' &&
+        value !== null &&
+        value === Reflect.get(this.machine, name),
     );
   }
 
   private fieldsOf(machine: Machine): Fields {
     const { application } = this;
     // The fields of a machine with storage of its own are buffers and caches of that storage.
-    if (application.state === undefined) return flatten('machine', machine.durableIndex === undefined ? publicFieldsOf(machine) : {});
+    if (application.state === undefined)
+      return flatten('machine', machine.durableIndex === undefined ? publicFieldsOf(machine) : {});
     try {
       return flatten('state', synchronous(application.state(machine)));
     } catch (cause) {

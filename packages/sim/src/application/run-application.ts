@@ -24,16 +24,34 @@ export interface ApplicationOutcome {
 }
 
 /** @throws Mistake if the application's machines cannot be created or disposed of */
-export async function runApplication(application: Application, seed: number, options: RunOptions = {}): Promise<ApplicationOutcome> {
+export async function runApplication(
+  application: Application,
+  seed: number,
+  options: RunOptions = {},
+): Promise<ApplicationOutcome> {
   const pool = new MachinePool(application);
   try {
     const reference = new Reference(application, (await pool.open()).machine);
-    const checks: Checks = { application, pool, reference, random: new Random(seed, 'checks'), snapshots: new Map() };
+    const checks: Checks = {
+      application,
+      pool,
+      reference,
+      random: new Random(seed, 'checks'),
+      snapshots: new Map(),
+    };
     const world = new ApplicationWorld(applicationPlan(seed, application), checks, options);
     await world.run();
-    const { violation, commands: { restores }, eventLog } = world;
+    const {
+      violation,
+      commands: { restores },
+      eventLog,
+    } = world;
     const needsTest = violation === null || (violation instanceof Mistake && !reference.hasFailed);
-    const diagnosis = needsTest ? await new ContractTest(checks, world.hosts.length).run(violation === null ? [] : [...restores, { from: reference.commands.length, to: 1 }]) : null;
+    const diagnosis = needsTest
+      ? await new ContractTest(checks, world.hosts.length).run(
+          violation === null ? [] : [...restores, { from: reference.commands.length, to: 1 }],
+        )
+      : null;
     return {
       violation: violation ?? diagnosis?.mistake ?? null,
       likelyCause: diagnosis?.cause ?? '',

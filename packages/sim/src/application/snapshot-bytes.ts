@@ -8,7 +8,8 @@ const EXCERPT_BYTES = 60;
 export async function readAll(chunks: SnapshotChunks): Promise<Buffer> {
   const parts: Buffer[] = [];
   for await (const chunk of chunks) {
-    if (!isUint8Array(chunk)) throw new TypeError(`each chunk must be a Uint8Array, but one is of type ${typeof chunk}`);
+    if (!isUint8Array(chunk))
+      throw new TypeError(`each chunk must be a Uint8Array, but one is of type ${typeof chunk}`);
     parts.push(Buffer.from(chunk));
   }
   return Buffer.concat(parts);
@@ -34,6 +35,8 @@ export function excerptOf(bytes: Buffer, other: Buffer): string {
   while (offset < bytes.length && bytes[offset] === other[offset]) offset += 1;
   const start = Math.max(0, offset - EXCERPT_BYTES);
   const end = offset + EXCERPT_BYTES;
-  const text = bytes.toString('latin1', start, end).replace(/[^ -~]/g, (byte) => `\\x${byte.charCodeAt(0).toString(16).padStart(2, '0')}`);
+  const text = bytes
+    .toString('latin1', start, end)
+    .replace(/[^ -~]/g, (byte) => `\\x${byte.charCodeAt(0).toString(16).padStart(2, '0')}`);
   return `${start > 0 ? '…' : ''}${text}${end < bytes.length ? '…' : ''} (${bytes.length} bytes)`;
 }

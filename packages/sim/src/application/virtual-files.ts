@@ -54,7 +54,8 @@ export class VirtualFiles implements MachineFiles {
 
   /** Cuts off what was not synced at a random place, as a power failure does. */
   loseUnsynced(): void {
-    for (const [name, bytes] of this.unsynced) this.put(name, bytes.subarray(0, this.random.integer(0, bytes.length)));
+    for (const [name, bytes] of this.unsynced)
+      this.put(name, bytes.subarray(0, this.random.integer(0, bytes.length)));
   }
 
   private put(name: string, value: Buffer | null): void {

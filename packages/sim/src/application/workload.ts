@@ -28,11 +28,16 @@ export class Workload {
 
   start(): void {
     const { clock, plan } = this.world;
-    for (let i = 0; i < BURSTS; i++) clock.at(this.random.between(FIRST_BURST_MS, plan.faultsEndMs), () => this.atAnyReplica((host) => this.burst(host)));
+    for (let i = 0; i < BURSTS; i++)
+      clock.at(this.random.between(FIRST_BURST_MS, plan.faultsEndMs), () =>
+        this.atAnyReplica((host) => this.burst(host)),
+      );
   }
 
   hasPendingCalls(at: ApplicationHost): boolean {
-    return [...this.pending].some(({ host, processNumber }) => host === at && processNumber === at.processNumber);
+    return [...this.pending].some(
+      ({ host, processNumber }) => host === at && processNumber === at.processNumber,
+    );
   }
 
   /** Calls `done` if the replica answers a command and then a read. */
@@ -52,7 +57,8 @@ export class Workload {
           if (random.chance(0.4)) this.atAnyReplica((other) => this.read(other));
         });
     }
-    if (random.chance(0.35)) world.clock.after(random.exponential(5), () => host.deliver(() => this.burst(host)));
+    if (random.chance(0.35))
+      world.clock.after(random.exponential(5), () => host.deliver(() => this.burst(host)));
   }
 
   /** Retries after a while, sometimes even if the command was acknowledged. */
@@ -66,7 +72,8 @@ export class Workload {
     });
     if (retries === 0) return;
     world.clock.after(random.exponential(1000), () => {
-      if (!isAcknowledged || random.chance(0.25)) this.atAnyReplica((other) => this.submitWithId(other, command, retries - 1));
+      if (!isAcknowledged || random.chance(0.25))
+        this.atAnyReplica((other) => this.submitWithId(other, command, retries - 1));
     });
   }
 
@@ -79,7 +86,8 @@ export class Workload {
         throw safety('answers', `${host.name} accepted the id ${id} for another command`);
       },
       (error) => {
-        if (![...REFUSALS, 'KVD_OUTCOME_UNKNOWN', 'KVD_IDEMPOTENCY_CONFLICT'].includes(error.code)) throw error;
+        if (![...REFUSALS, 'KVD_OUTCOME_UNKNOWN', 'KVD_IDEMPOTENCY_CONFLICT'].includes(error.code))
+          throw error;
       },
     );
   }
@@ -125,7 +133,12 @@ export class Workload {
     );
   }
 
-  private waitFor<T>(host: ApplicationHost, promise: Promise<T> | undefined, onResult: (result: T) => void, onError: (error: KvdError) => void): void {
+  private waitFor<T>(
+    host: ApplicationHost,
+    promise: Promise<T> | undefined,
+    onResult: (result: T) => void,
+    onError: (error: KvdError) => void,
+  ): void {
     if (promise === undefined) return;
     const call = { host, processNumber: host.processNumber };
     const end = (handle: () => void): void => {

@@ -32,7 +32,10 @@ export class RollbackChecker {
   private readonly detectable: RolledBack[] = [];
 
   /** If `isEnabled` is false, nothing is recorded, because the run restores no directory. */
-  constructor(private readonly isEnabled: boolean, private readonly codec: PeerCodec) {}
+  constructor(
+    private readonly isEnabled: boolean,
+    private readonly codec: PeerCodec,
+  ) {}
 
   onFrame(receiver: ReceivingProcess, sender: Identity, bytes: Uint8Array): void {
     if (!this.isEnabled) return;

@@ -19,6 +19,7 @@ export function checkSentFrame(
   // Byte 0 is the MessagePack array header of the first message, and byte 1 is its type number.
   if (!CHECKED_MESSAGE_TYPES.has(bytes[1] ?? 0)) return;
   world.codec.decodeFrame(bytes, ({ message }) => {
-    if (world.codec.isLogMessage(message)) world.guard(() => world.protocol.onSent(identity, processNumber, message));
+    if (world.codec.isLogMessage(message))
+      world.guard(() => world.protocol.onSent(identity, processNumber, message));
   });
 }

@@ -53,7 +53,10 @@ export class Host extends LogHost<MachineContext> {
 
   protected launch({ options, schedule, stateSchedule, ports }: DirectoryAccess): void {
     const state = stateOptions(this.random, this);
-    this.afterStartupStep(openMemoryDirectory(this.disk.memory, { ...options, state }, schedule, stateSchedule, ports), (opened) => this.boot(opened));
+    this.afterStartupStep(
+      openMemoryDirectory(this.disk.memory, { ...options, state }, schedule, stateSchedule, ports),
+      (opened) => this.boot(opened),
+    );
   }
 
   /** Creates and starts the replica on the opened data directory, with the invariant checkers and overrides attached. */

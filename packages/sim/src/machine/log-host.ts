@@ -239,7 +239,12 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
       : schedule;
     // The list of initial members, with which the replica bootstraps the cluster.
     const initialCluster = this.isJoining ? '' : world.initialMembers.list;
-    const options = { replicaId: id, initialCluster, witness: this.isWitness, newIncarnation: () => this.random.identifier() };
+    const options = {
+      replicaId: id,
+      initialCluster,
+      witness: this.isWitness,
+      newIncarnation: () => this.random.identifier(),
+    };
     const ports: MemoryProcessPorts = {
       after: (delayMs, task) =>
         world.clock.after(delayMs, () => {
@@ -333,7 +338,10 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
     const { service, world } = this;
     if (service === null) return;
     world.eventLog.recording?.onArrival(this.number, bytes);
-    world.eventLog.trace(this.id, () => `receives from ${from.replicaId}: ${describeFrame(world.codec, bytes)}`);
+    world.eventLog.trace(
+      this.id,
+      () => `receives from ${from.replicaId}: ${describeFrame(world.codec, bytes)}`,
+    );
     world.rollbacks.onFrame(this, from, bytes);
     service.handler.onPeerFrame(from, bytes);
   }
@@ -383,7 +391,10 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
   }
 
   /** Returns what a log on this directory is created with, with the invariant checkers and overrides attached. */
-  protected prepareLog(opened: LogDirectory): { readonly options: LogOptions; readonly ports: Omit<LogPorts, 'state'> } {
+  protected prepareLog(opened: LogDirectory): {
+    readonly options: LogOptions;
+    readonly ports: Omit<LogPorts, 'state'>;
+  } {
     const { world } = this;
     const { overrides } = world;
     const options = this.createLogOptions(opened);

@@ -26,12 +26,7 @@ export interface StorageProcess {
   reloading(isInProgress: boolean): void;
 }
 
-export function observeLog(
-  log: LogStore,
-  identity: Identity,
-  host: StorageProcess,
-  world: LogContext,
-): void {
+export function observeLog(log: LogStore, identity: Identity, host: StorageProcess, world: LogContext): void {
   const { eventLog, protocol } = world;
   const { id } = host;
   const write = log.write.bind(log);

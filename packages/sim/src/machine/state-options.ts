@@ -21,16 +21,19 @@ interface ProcessSettings {
   readonly supportedVersion: number;
 }
 
-export function stateOptions(random: Random, { processNumber, supportedVersion }: ProcessSettings): KvStateOptions {
+export function stateOptions(
+  random: Random,
+  { processNumber, supportedVersion }: ProcessSettings,
+): KvStateOptions {
   return {
-      cacheBytes: random.chance(0.5) ? 4 * 1024 : 1024 * 1024,
-      // Every second process on a machine stores large values separately.
-      outOfLineBytes: processNumber % 2 === 0 ? OUT_OF_LINE_BYTES : DEFAULT_STATE_OPTIONS.outOfLineBytes,
-      spanRevisions: SPAN_REVISIONS,
-      // Some processes delete the keys of a range in bulk, others one by one. The resulting state is the same.
-      bulkDeleteKeysMin: processNumber % 2 === 0 ? 2 : 1_000,
-      // The first process writes old versions of keys in the legacy layout (`one-order`), which has no spans.
-      versionLayout: processNumber === FIRST_PROCESS ? 'one-order' : 'spans',
-      supportedVersion,
+    cacheBytes: random.chance(0.5) ? 4 * 1024 : 1024 * 1024,
+    // Every second process on a machine stores large values separately.
+    outOfLineBytes: processNumber % 2 === 0 ? OUT_OF_LINE_BYTES : DEFAULT_STATE_OPTIONS.outOfLineBytes,
+    spanRevisions: SPAN_REVISIONS,
+    // Some processes delete the keys of a range in bulk, others one by one. The resulting state is the same.
+    bulkDeleteKeysMin: processNumber % 2 === 0 ? 2 : 1_000,
+    // The first process writes old versions of keys in the legacy layout (`one-order`), which has no spans.
+    versionLayout: processNumber === FIRST_PROCESS ? 'one-order' : 'spans',
+    supportedVersion,
   };
 }

@@ -10,7 +10,9 @@ import type { PeerCodec, PeerMessage } from '@kvd/log';
 export function describeFrame(codec: PeerCodec, bytes: Uint8Array): string {
   const messages: string[] = [];
   codec.decodeFrame(bytes, ({ marker, message }) =>
-    messages.push(`${codec.isLogMessage(message) ? describeMessage(message) : asJson(message)} (marker ${marker})`),
+    messages.push(
+      `${codec.isLogMessage(message) ? describeMessage(message) : asJson(message)} (marker ${marker})`,
+    ),
   );
   return messages.join('; ');
 }

@@ -71,12 +71,19 @@ export abstract class LogWorld<Host extends LogHost> {
   violation: Violation | null = null;
   protected hasAsyncWork = false;
 
-  constructor(readonly plan: Plan, readonly codec: PeerCodec, { overrides = {}, trace = false, record = false }: RunOptions) {
+  constructor(
+    readonly plan: Plan,
+    readonly codec: PeerCodec,
+    { overrides = {}, trace = false, record = false }: RunOptions,
+  ) {
     const { clock } = this;
     this.overrides = overrides;
     this.random = new Random(plan.seed, 'world');
     this.protocol = new ProtocolChecker(plan.witnesses);
-    this.rollbacks = new RollbackChecker(plan.faults.some(({ kind }) => kind === 'roll-back'), codec);
+    this.rollbacks = new RollbackChecker(
+      plan.faults.some(({ kind }) => kind === 'roll-back'),
+      codec,
+    );
     this.eventLog = new EventLog(clock, trace, record ? new Recording(clock) : null);
     this.initialMembers = initialMembersOf(plan);
     this.hosts = times(plan.replicas + plan.spares, (i) => this.createHost(i + 1, i + 1));
@@ -91,7 +98,12 @@ export abstract class LogWorld<Host extends LogHost> {
   /** Called by the constructor, before the fields of a subclass exist. */
   protected abstract createHost(id: ReplicaId, number: number): Host;
 
-  abstract requestMembers(to: ReplicaId, requestId: number, request: MembersRequest, done: (response: Response) => void): void;
+  abstract requestMembers(
+    to: ReplicaId,
+    requestId: number,
+    request: MembersRequest,
+    done: (response: Response) => void,
+  ): void;
 
   protected startHosts(): void {
     for (const host of this.hosts) this.clock.after(this.random.between(0, 100), () => host.start());
@@ -113,11 +125,11 @@ export abstract class LogWorld<Host extends LogHost> {
       hasStepped = clock.step(this.plan.endMs);
     });
     this.network.flush();
-      if (clock.events > EVENTS_MAX + EVENTS_PER_MS_MAX * clock.nowMs)
-        this.violation ??= liveness(
-          'busy',
-          `${clock.events} events in ${(clock.nowMs / 1000).toFixed(0)} virtual seconds`,
-        );
+    if (clock.events > EVENTS_MAX + EVENTS_PER_MS_MAX * clock.nowMs)
+      this.violation ??= liveness(
+        'busy',
+        `${clock.events} events in ${(clock.nowMs / 1000).toFixed(0)} virtual seconds`,
+      );
     return hasStepped;
   }
 

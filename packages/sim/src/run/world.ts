@@ -11,7 +11,17 @@
  * A `Host` is a simulated machine. Components receive the world itself, and reach each other through its fields.
  */
 import { kvPeerCodec } from '@kvd/replica';
-import { decodeServerFrame, encodeRequest, type MembersRequest, type Response, NO_TOKEN, INTERNAL_TOKEN, type Revision, type TokenId, supports } from '@kvd/protocol';
+import {
+  decodeServerFrame,
+  encodeRequest,
+  type MembersRequest,
+  type Response,
+  NO_TOKEN,
+  INTERNAL_TOKEN,
+  type Revision,
+  type TokenId,
+  supports,
+} from '@kvd/protocol';
 import { clusterVersionOf, type ReplicaId } from '@kvd/paxos';
 import { PlantError } from '../bugs/patch.js';
 import { ErasureChecker } from '../checkers/erasures.js';
@@ -145,11 +155,20 @@ export class World extends LogWorld<Host> {
     return new Host(id, this, number);
   }
 
-  requestMembers(to: ReplicaId, requestId: number, request: MembersRequest, done: (response: Response) => void): void {
+  requestMembers(
+    to: ReplicaId,
+    requestId: number,
+    request: MembersRequest,
+    done: (response: Response) => void,
+  ): void {
     const onFrame = (frame: Uint8Array): void => {
       decodeServerFrame(frame, { ...IGNORE_SERVER_FRAMES, onResponse: (_id, response) => done(response) });
     };
-    this.connections.request({ id: OPERATOR_CLIENT_ID, responseDelayMs: 0, onFrame }, to, encodeRequest(requestId, request));
+    this.connections.request(
+      { id: OPERATOR_CLIENT_ID, responseDelayMs: 0, onFrame },
+      to,
+      encodeRequest(requestId, request),
+    );
   }
 
   override onDown(host: NetworkNode): void {
@@ -163,7 +182,9 @@ export class World extends LogWorld<Host> {
   private runUntilAsyncWork(): boolean {
     while (this.violation === null && !this.isFinished) {
       const hasStepped = this.step();
-      this.guard(() => this.erasures.checkCompleted(this.reference.completedErasures, () => this.convergence.members));
+      this.guard(() =>
+        this.erasures.checkCompleted(this.reference.completedErasures, () => this.convergence.members),
+      );
       if (!hasStepped) return false;
       if (this.hasAsyncWork) return true;
     }

@@ -11,7 +11,13 @@
  * chosen so far, and `chain.members` are those of the latest. Faults end at `plan.faultsEndMs`.
  */
 import { clusterVersionOf, type Configuration, type Member, type ReplicaId } from '@kvd/paxos';
-import { ERRORS, type MemberChange, type MembersReport, type MembersRequest, type Response } from '@kvd/protocol';
+import {
+  ERRORS,
+  type MemberChange,
+  type MembersReport,
+  type MembersRequest,
+  type Response,
+} from '@kvd/protocol';
 import type { DiskBudget } from '../faults/disk-budget.js';
 import { safety } from '../checkers/violation.js';
 import type { LogHost } from '../machine/log-host.js';
@@ -22,7 +28,12 @@ import type { Random } from '../run/random.js';
 /** The parts of the simulated world that the operator uses. */
 interface OperatorWorld extends LogCluster {
   /** Sends a request to a machine that is up. The response may never come. */
-  requestMembers(to: ReplicaId, requestId: number, request: MembersRequest, done: (response: Response) => void): void;
+  requestMembers(
+    to: ReplicaId,
+    requestId: number,
+    request: MembersRequest,
+    done: (response: Response) => void,
+  ): void;
   /** Decides whether the cluster can survive the loss of another disk. */
   readonly budget: DiskBudget;
 }

@@ -1,0 +1,151 @@
+/**
+ * Tests the log with machines that are not kvd's: fresh seeds must pass, and planted bugs must be found. KVD_SIM_FROM and
+ * KVD_SIM_SEEDS set the first seed, and the number of seeds for each machine.
+ */
+import type { MachineState } from '@kvd/machine';
+import { type Application, PLANTED_BUGS, type ReplicaOverrides, runApplication, wrap } from '@kvd/sim';
+import { test } from 'tap';
+import { scaled } from '../support/scale.js';
+import { firstSeed } from './support/first-seed.js';
+import { deposit, Ledger, StoredLedger } from './support/ledger.js';
+import { say } from './support/say.js';
+
+const SEEDS = Number(process.env['KVD_SIM_SEEDS'] ?? scaled(25, 250));
+const SEEDS_PER_BUG_MAX = 100;
+
+const IN_MEMORY: Application = { machine: () => new Ledger(), command: deposit };
+const STORED: Application = {
+  machine: ({ storage }) => new StoredLedger(storage),
+  command: deposit,
+  usesStorage: true,
+};
+
+/** The new program drops the old rules as soon as any replica has applied a command of the new version. */
+function upgrading(application: Application): Application {
+  return {
+    ...application,
+    upgradesTo: 2,
+    machine: (start) =>
+      Object.assign(
+        application.machine(start),
+        start.isUpgraded ? { version: 2, oldestVersion: Math.max(1, start.appliedVersion) } : {},
+      ),
+  };
+}
+
+const APPLICATIONS = {
+  'a machine in memory': IN_MEMORY,
+  'a machine with storage of its own': STORED,
+  'a rolling upgrade in memory': upgrading(IN_MEMORY),
+  'a rolling upgrade with storage': upgrading(STORED),
+};
+
+for (const [position, [name, application]] of Object.entries(APPLICATIONS).entries())
+  test(`fresh seeds pass with ${name}`, async (t) => {
+    const from = firstSeed() + position * SEEDS;
+    const found: string[] = [];
+    for (let seed = from; seed < from + SEEDS; seed++) {
+      const { violation } = await runApplication(application, seed);
+      if (violation !== null) found.push(`seed ${seed}: ${violation.rule}: ${violation.message}`);
+    }
+    say(`${name}: ${SEEDS} seeds from ${from}`);
+    t.strictSame(found, []);
+  });
+
+function finds(name: string, expected: RegExp, overrides: ReplicaOverrides, application = IN_MEMORY): void {
+  test(`a planted bug is found: ${name}`, async (t) => {
+    for (let seed = 1; seed <= SEEDS_PER_BUG_MAX; seed++) {
+      const { violation } = await runApplication(application, seed, { overrides });
+      if (violation !== null)
+        return void t.match(`${violation.rule}: ${violation.message}`, expected, `seed ${seed}`);
+    }
+    t.fail('no seed exposes it');
+  });
+}
+
+const PROTOCOL_BUGS = {
+  'small-quorum-odd': /^quorum/,
+  'forgotten-promise': /^S2/,
+  'answer-before-sync': /^(S1|quorum)/,
+  'long-cut': /^S9/,
+  'read-without-round': /^linearizability/,
+};
+for (const [name, expected] of Object.entries(PROTOCOL_BUGS))
+  finds(name, expected, PLANTED_BUGS.find((bug) => bug.name === name) ?? {});
+
+function inState(plant: (state: MachineState) => unknown): ReplicaOverrides {
+  return { machineReplica: ({ state }) => void (state !== null && plant(state)) };
+}
+
+/** Plants a bug in each metadata that a replica loads. */
+function inMetadata(plant: (metadata: MachineState['metadata']) => unknown): ReplicaOverrides {
+  const planted = new WeakSet();
+  return inState((state) =>
+    wrap(state, 'apply', (apply) => {
+      if (!planted.has(state.metadata)) plant(state.metadata);
+      planted.add(state.metadata);
+      return apply;
+    }),
+  );
+}
+
+finds(
+  'ids are forgotten',
+  /^(exactly-once|command)/,
+  inMetadata(({ ids }) => wrap(ids, 'get', () => () => null)),
+);
+finds(
+  'a resent group is applied again',
+  /^exactly-once/,
+  inMetadata(({ sessions }) =>
+    wrap(sessions, 'admit', (admit) => (group, nowMs) => (admit(group, nowMs) === 'early' ? 'early' : 'new')),
+  ),
+);
+finds(
+  'groups overtake each other',
+  /^order/,
+  inMetadata(({ sessions }) =>
+    wrap(
+      sessions,
+      'admit',
+      (admit) => (group, nowMs) =>
+        admit(
+          { ...group, session: group.session.slice(4) + String(group.sequence).padStart(4, '0'), after: 0 },
+          nowMs,
+        ),
+    ),
+  ),
+);
+finds(
+  "time follows the leader's clock backward",
+  /^monotonic/,
+  inState((state) =>
+    wrap(state, 'apply', (apply) => (slot, value) => {
+      const results = apply(slot, value);
+      if (results !== null) state.metadata.head.timeMs = 0;
+      return results;
+    }),
+  ),
+);
+finds(
+  'a machine with storage is replayed from the beginning',
+  /^S6/,
+  inState(({ driver }) => Object.assign(driver, { index: 0 })),
+  STORED,
+);
+finds(
+  'a machine with storage gets ahead of the log',
+  /durableIndex\(\) is/,
+  inState((state) =>
+    Object.defineProperty(state, 'persistsOnApply' satisfies keyof MachineState, { value: false }),
+  ),
+  STORED,
+);
+finds(
+  'a new member replays commands of a dropped version',
+  /oldestVersion/,
+  inState((state) =>
+    Object.defineProperty(state, 'needsSnapshot' satisfies keyof MachineState, { value: false }),
+  ),
+  upgrading(IN_MEMORY),
+);
