@@ -73,7 +73,8 @@ export class VersionManager {
     const members = (node.history.latest?.configuration.members ?? []).filter(
       ({ role, promoteTo }) => role !== 'witness' && promoteTo !== 'witness',
     );
-    // Replicas that are joining count too. The first version does not wait for a member that is down.
+    // The first version does not wait for a member that is down. Later ones wait for all members, but not for a replica
+    // that has yet to be added, which knows no leader to report to.
     const connected = neighbors.all
       .map((peer) => peer.identity)
       .filter((peer) => progress.isWitness(peer) !== true);
@@ -83,7 +84,7 @@ export class VersionManager {
             identity,
             ...connected.filter((peer) => progress.isNewLeader || this.reports.has(peer.incarnation)),
           ]
-        : [...members, ...connected];
+        : members;
     const reports = replicas.flatMap(({ incarnation }) => this.reports.get(incarnation) ?? []);
     const version = Math.min(...reports.map((report) => report.version));
     if (reports.length < replicas.length || version <= head.version) return;

@@ -56,7 +56,7 @@ export class MachineState implements StateMachine {
   private unfinishedSlot: Generator<void, readonly boolean[]> | null = null;
   private captured: CapturedSnapshot | null = null;
   /** What the replay is based on (needsSnapshot). */
-  private base: 'snapshot' | 'nothing' | 'damaged-snapshot' = 'nothing';
+  private base: 'snapshot' | 'nothing' | 'damaged-snapshot' | 'snapshot-before-joining' = 'nothing';
   private isInitialMember = false;
   /** How much longer applying may run before it yields, and when the current call reaches that limit. */
   private sliceLeftMs = 0;
@@ -84,6 +84,7 @@ export class MachineState implements StateMachine {
     if (this.driver.hasOwnStorage) await this.journal.recover();
     // A machine need not store the index of a rejected command, and a start must not restore it for that.
     await this.load(this.driver.hasOwnStorage ? 'changedIndex' : 'index');
+    if (this.isStoredBeforeJoining) this.base = 'snapshot-before-joining';
   }
 
   /** Resolves when the machine is no longer in use. */
@@ -135,11 +136,11 @@ export class MachineState implements StateMachine {
   }
 
   /**
-   * Rule: a replica applies commands of an older version than its program's only on top of a snapshot, or as an
-   *   initial member that has never stored one.
+   * Rule: a replica applies commands of an older version than its program's only on top of a snapshot that it has stored
+   *   as a member or with this program, or as an initial member that has never stored one.
    * Why safe: a version ends only when every member has a snapshot of all its commands (version-manager.ts). So the
    *   commands that follow a member's snapshot are of the version in effect, whose rules the program still has. Any
-   *   other replica would replay from the beginning of the log.
+   *   other replica may have missed the end of a version.
    */
   get needsSnapshot(): boolean {
     return (
@@ -152,13 +153,26 @@ export class MachineState implements StateMachine {
     return this.base === 'snapshot' || (this.base === 'nothing' && this.isInitialMember);
   }
 
+  private get isStoredBeforeJoining(): boolean {
+    return this.stored !== null && !this.isMemberAt(this.stored.head);
+  }
+
+  private isMemberAt({ configurations }: Head): boolean {
+    const latest = configurations.at(-1);
+    return (
+      latest !== undefined && memberOf(latest.configuration, this.ports.log.recovered.identity) !== undefined
+    );
+  }
+
   get needsFlush(): boolean {
     const { head } = this.metadata;
     if (this.isClosed || this.unfinishedSlot !== null || this.driver.index > head.index || this.needsSnapshot)
       return false;
-    // The second case lets a later version of the program recover without a peer.
+    // The last two cases let a later version of the program recover without a peer.
     return this.schedule.isDue(
-      this.durableThrough < head.preparedSlot || (!this.mayReplayOlderVersions && head.version > 0),
+      this.durableThrough < head.preparedSlot ||
+        (!this.mayReplayOlderVersions && head.version > 0) ||
+        (this.isStoredBeforeJoining && this.isMemberAt(head)),
     );
   }
 
@@ -271,6 +285,11 @@ export class MachineState implements StateMachine {
     if (stored === null || stored.wasSent) this.schedule.isWanted = true;
     if (stored === null) throw new KvdError('KVD_UNAVAILABLE', 'the first snapshot is being written');
     stored.wasSent = true;
+    if (this.isStoredBeforeJoining && stored.head.version < this.driver.version)
+      throw new KvdError(
+        'KVD_UNAVAILABLE',
+        'only the snapshot of a member is sure to cover an earlier version',
+      );
     const onFailure = (error: unknown): never => {
       // The state in memory is intact, and replaces the file.
       if (this.stored === stored) this.stored = null;
