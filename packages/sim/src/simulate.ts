@@ -18,7 +18,7 @@ export interface SimulateOptions<M extends Machine<never> = Machine> {
   readonly machine: () => M;
   /**
    * Creates a command. `random()` returns a number from 0 up to 1, and must be its only source of variation. A seed
-   * applies about 80 commands, so draw from a few keys, and include commands that delete or are rejected.
+   * applies about 50 commands, so draw from a few keys, and include commands that delete or are rejected.
    */
   readonly command: (random: () => number) => Parameters<M['apply']>[0];
   /** Called on every replica after each command and each restore. It fails by throwing or returning false, synchronously. */

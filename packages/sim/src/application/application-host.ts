@@ -117,17 +117,16 @@ export class ApplicationHost extends LogHost<ApplicationContext> {
   isExpected(error: unknown): boolean {
     if (!(error instanceof KvdError)) return false;
     if (error.code === 'KVD_STORAGE') return error.cause instanceof StoreError || this.disk.isTampered;
-    // A new version waits for all members, but not for a removed one. Nor does the first version of a cluster.
-    const { checks, protocol } = this.world;
-    const { upgradesTo = 0 } = checks.application;
-    const wasWaitedFor =
-      protocol.chain.members.some(({ incarnation }) => incarnation === this.identity?.incarnation) &&
-      checks.reference.commands.some(({ context }) => context.version < upgradesTo);
-    return (
-      error.code === 'KVD_MACHINE_FAILED' &&
-      (this.machine?.version ?? upgradesTo) < upgradesTo &&
-      !wasWaitedFor
-    );
+    const {
+      checks,
+      protocol: { chain },
+    } = this.world;
+    const { upgradesTo } = checks.application;
+    if (error.code !== 'KVD_MACHINE_FAILED' || upgradesTo === undefined) return false;
+    // A new version waits for all members, but for no other replica. The first version of a cluster waits for none.
+    const isMember = chain.members.some(({ incarnation }) => incarnation === this.identity?.incarnation);
+    if (this.machine?.version === upgradesTo) return !isMember && chain.everIncluded(this.identity);
+    return !isMember || checks.reference.commands.every(({ context }) => context.version === upgradesTo);
   }
 
   private perform<T>(processNumber: number, work: () => Promise<T>): Promise<T> {

@@ -109,7 +109,10 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     for (const host of this.convergence.dataMembers)
       if (host.isUp && !workload.hasPendingCalls(host) && (!responsive.has(host) || this.awaitsUpgrade))
         workload.probe(host, () => responsive.add(host));
-    this.clock.after(RECOVERY_POLL_MS, () => this.pollRecovery());
+    // A cluster that does not recover is asked less and less often.
+    this.clock.after(Math.max(RECOVERY_POLL_MS, (this.clock.nowMs - this.plan.faultsEndMs) / 10), () =>
+      this.pollRecovery(),
+    );
   }
 
   private get awaitsUpgrade(): boolean {

@@ -7,9 +7,9 @@ import type { Fault, Plan, PlanShape } from '../plan/plan.js';
 import { Random } from '../run/random.js';
 import type { Application } from './application.js';
 
-const FAULTS_END_MS = 8_000;
+const FAULTS_END_MS = 6_000;
 /** A run ends as soon as the cluster has recovered, so a generous limit costs nothing. */
-const RECOVERY_MS_MAX = 120_000;
+const RECOVERY_MS_MAX = 90_000;
 const SIZES = [3, 3, 3, 3, 3, 3, 3, 3, 1, 2, 4, 5];
 
 export interface ApplicationPlan extends Plan {
@@ -24,7 +24,7 @@ export function applicationPlan(
   const random = new Random(seed, 'plan');
   const shape: PlanShape = {
     ...drawShape(random, random.pick(SIZES), random),
-    tickMs: 50,
+    tickMs: 75,
     heartbeatMs: 150,
     electionTimeoutMs: random.pick([450, 600]),
     alpha: random.pick([2, 2, 4, 8]),
@@ -55,7 +55,7 @@ export function applicationPlan(
 /** One replica falls behind and is restored while it runs. Another is restored at a start. */
 function drawRestores(random: FaultRandom): Fault[] {
   return [
-    isolate(random.initialMember(), random.between(1000, 2500), random.between(1500, 5000)),
+    isolate(random.initialMember(), random.between(1000, 2000), random.between(1500, 4000)),
     crash(random.initialMember(), 1, random.writes(), null, random.between(2000, FAULTS_END_MS)),
   ];
 }

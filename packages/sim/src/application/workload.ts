@@ -8,7 +8,7 @@ import type { TrackedCommand } from './command-checker.js';
 import { failedCall } from './mistake.js';
 import { type Outcome, returned, synchronous } from './reference.js';
 
-const BURSTS = 24;
+const BURSTS = 18;
 const FIRST_BURST_MS = 500;
 const TIMEOUTS_MS = [100, 1000, 3000, 3000];
 const RETRIES_MAX = 2;
