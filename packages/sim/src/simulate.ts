@@ -13,7 +13,8 @@ export interface SimulateOptions<M extends Machine<never> = Machine> {
   /**
    * Creates a machine in its initial state, which shares no state with any other. It is called for every start of a
    * simulated replica. A machine with `durableIndex()` needs new, empty storage each time, such as a temporary
-   * directory. So the simulation does not test whether that storage survives a crash.
+   * directory. So the simulation does not test whether that storage survives a crash. The state is examined after
+   * every command, so keep it small.
    */
   readonly machine: () => M;
   /**

@@ -81,14 +81,20 @@ export class ContractTest {
     const bytes = await source.snapshot()();
 
     this.clause = 'readOnly';
-    const readLate = source.snapshot();
-    source.applyThrough(this.lastIndex);
+    source.checkState();
 
     this.clause = 'completeness';
     await this.restoreAndContinue(await this.replicaAt(0), bytes, to);
 
     this.clause = 'isolation';
-    const lateBytes = await readLate();
+    const readLate = source.snapshot();
+    let lateBytes: Buffer;
+    try {
+      source.applyThrough(this.lastIndex);
+    } finally {
+      // An unread stream must not outlive its machine's files.
+      lateBytes = await readLate();
+    }
     if (!lateBytes.equals(bytes)) await this.restoreAndContinue(await this.replicaAt(0), lateBytes, to);
 
     this.clause = 'replacement';
