@@ -10,7 +10,7 @@ function onHistoryRead(t: Test, task: () => void): void {
     if ((request as TracedRequest).operation === 'history') task();
   };
   start.subscribe(listener);
-  t.teardown(() => void start.unsubscribe(listener));
+  t.teardown(() => start.unsubscribe(listener));
 }
 
 t.test('jobs that end together share the read of their revision, and each has its own outcome', async (t) => {

@@ -55,13 +55,13 @@ export function protocolBody<T>(
 }
 
 /** @param isError whether the body is an error, which must be stored whatever bytes it has */
-export function jobBody(description: string, isError = (_: Query): boolean => false): RequestBody<JobValue> {
+export function jobBody(description: string, isError?: (query: Query) => boolean): RequestBody<JobValue> {
   const openApi = json(`${description} Plain text is taken as a string.`, anyJson('Any JSON value.'));
   return {
     openApi: { ...openApi, required: false },
     bytesMax: JOB_DATA_BYTES_MAX,
     parse: (bytes, contentType, query) => {
-      if (isError(query)) return jobValueOf(lossyTextOf(bytes));
+      if (isError?.(query)) return jobValueOf(lossyTextOf(bytes));
       const value = jobValueOf(textOf(bytes));
       if (
         typeof value === 'string' &&
