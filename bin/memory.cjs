@@ -5,7 +5,7 @@
 // Code that spawns replicas can set its variables directly (packages/protocol/src/limits.ts).
 //
 // V8's memory reducer collects garbage in an idle process in a way that discards the optimized code of the request path.
-// kvd releases memory by itself, and keeps that code (packages/kvd/src/process/gc-scheduler.ts).
+// kvd releases memory by itself, and only after a burst (packages/kvd/src/process/gc-scheduler.ts).
 const { accessSync, constants } = require('node:fs');
 
 const settings = { MALLOC_ARENA_MAX: '2', MALLOC_MMAP_THRESHOLD_: '131072' };

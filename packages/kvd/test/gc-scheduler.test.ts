@@ -1,11 +1,10 @@
-/** Tests that an idle process releases the memory that it no longer needs, and keeps its optimized code. */
+/** Tests that an idle process releases the memory that it no longer needs, and that this never ends it. */
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { test } from 'tap';
 import { systemClock } from '@kvd/host';
-import { createGarbageCollector } from '../src/process/garbage-collector.js';
 import { scheduleGarbageCollection } from '../src/process/gc-scheduler.js';
 import { FakeClock } from './fake-clock.js';
 
@@ -52,61 +51,40 @@ test('heap garbage from a burst of requests is collected once the process is idl
   t.ok(peakRss - process.memoryUsage.rss() > 60 * MIB, 'the pages go back to the operating system');
 });
 
-test('optimized code survives idle collections, although no object that it handles exists', async (t) => {
+/** Runs a scheduler through a burst that leaves so many objects, in a process that `setup` has prepared. */
+function runAfterBurst(setup: string, objects: number) {
   const program = `
-    import { scheduleGarbageCollection } from '${new URL('../dist/process/gc-scheduler.js', import.meta.url).href}';
-    import { setTimeout as sleep } from 'node:timers/promises';
-    // On a busy machine, the collector's deadline for marking on the main thread could pass.
-    globalThis.setTimeout = () => undefined;
-    let check = null;
-    scheduleGarbageCollection({ after: (_ms, callback) => ((check = callback), { cancel() {} }) });
-
-    class Incoming { constructor(id) { this.id = id; } }
-    // V8 sometimes leaves a part of the heap to the final pause. It reaches a global early.
-    globalThis.Incoming = Incoming;
-    function handle(request) { return request.id; }
-    function warmUp() {
-      %PrepareFunctionForOptimization(handle);
-      for (let id = 0; id < 20; id += 1) handle(new Incoming(id));
-      %OptimizeFunctionOnNextCall(handle);
-      handle(new Incoming(0));
-    }
-    function leaveGarbage() { Array.from({ length: 450_000 }, (_, id) => ({ id, answers: [id] })).length = 0; }
-
-    warmUp();
-    for (let burst = 0; burst < 3; burst += 1) {
-      leaveGarbage();
-      for (let count = 0; count < 80; count += 1) {
-        const due = check;
-        check = null;
-        due();
-        while (check === null) await sleep(1);
-      }
-      const isCollected = process.memoryUsage().heapUsed < 20 * 2 ** 20;
-      console.log(\`collected: \${isCollected}, optimized: \${%ActiveTierIsTurbofan(handle)}\`);
-    }`;
-  // The flags leave all full collections to the scheduler, and keep a burst too small for its pages to be released.
-  const flags = ['--no-memory-reducer', '--initial-old-space-size=512', '--max-semi-space-size=1'];
-  const file = join(t.testdir({ 'program.mjs': program }), 'program.mjs');
-  const { stdout, stderr } = spawnSync(process.execPath, [...flags, '--allow-natives-syntax', file], {
+    import { syncBuiltinESMExports } from 'node:module';
+    import v8 from 'node:v8';
+    const fail = () => { throw new Error('not implemented'); };
+    ${setup};
+    syncBuiltinESMExports();
+    const { scheduleGarbageCollection } = await import('${new URL('../dist/process/gc-scheduler.js', import.meta.url).href}');
+    let checks = 0;
+    scheduleGarbageCollection({ after: (_ms, check) => (checks++ < 80 && setImmediate(check), { cancel() {} }) });
+    Array.from({ length: ${objects} }, (_, id) => ({ id, answers: [id] }));`;
+  const { status, stdout, stderr } = spawnSync(process.execPath, ['--input-type=module', '--eval', program], {
     encoding: 'utf8',
   });
-  t.equal(stderr, '', 'there is no warning');
-  // By default, V8 gives up a hidden class after two collections.
-  t.equal(stdout, 'collected: true, optimized: true\n'.repeat(3));
+  return { status, output: stdout + stderr };
+}
+
+test('light load causes no collection, which would discard optimized code', async (t) => {
+  t.same(runAfterBurst("globalThis.gc = () => console.log('gc')", 200_000), { status: 0, output: '' });
 });
 
-test('an incremental collection finishes although the process stays busy', async (t) => {
-  let isFinished = false;
-  const finish = (): void => {
-    isFinished = true;
-  };
-  void createGarbageCollector().collectIncrementally().then(finish);
-  const before = process.memoryUsage().heapUsed;
-  const isBounded = (): boolean => process.memoryUsage().heapUsed - before < 300 * MIB;
-  const isRunning = (): boolean => !isFinished && isBounded();
-  while (isRunning()) await new Promise(setImmediate);
-  t.ok(isFinished);
+test('a runtime that cannot collect on request keeps running', async (t) => {
+  t.same(runAfterBurst('v8.setFlagsFromString = fail', 0), { status: 0, output: '' });
+  t.same(runAfterBurst("globalThis.gc = () => fail(console.log('gc'))", 1_500_000), {
+    status: 0,
+    output: 'gc\n',
+  });
+});
+
+test('a collection switches no flag of V8, and prints no warning', async (t) => {
+  const setup =
+    'const set = v8.setFlagsFromString; v8.setFlagsFromString = (flag) => set(flag, console.log(flag))';
+  t.same(runAfterBurst(setup, 1_500_000), { status: 0, output: '--expose-gc\n' });
 });
 
 test("the launcher keeps V8's memory reducer from running", async (t) => {

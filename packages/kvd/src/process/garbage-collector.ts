@@ -1,76 +1,50 @@
 /**
- * The ways to make V8 collect all garbage, which differ in what happens to optimized code.
+ * Full garbage collections on request. They throw on a runtime that lacks them.
  *
- * Optimized code refers weakly to the hidden classes (V8 calls them maps) of the objects that it handles, and is
- * discarded when one of them is collected. In an idle replica no request exists, so nothing else keeps the hidden classes
- * of requests alive. V8 retains such a hidden class only if its constructor is already marked when the final pause of a
- * collection begins. That usually holds after incremental marking, but not for `gc()`, which does all its marking in the pause.
- * V8's memory reducer never retains any, which is why bin/memory.cjs turns it off.
+ * In an idle process, a collection discards the optimized code of the request path: that code refers weakly to the hidden
+ * classes of requests, and no request keeps them alive. So gc-scheduler.ts asks for one only if much memory is at stake.
  */
-import { setFlagsFromString } from 'node:v8';
-import { measureMemory, runInNewContext } from 'node:vm';
+import { setImmediate } from 'node:timers/promises';
+import { getHeapStatistics, setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
+import { MIB } from '../options/units.js';
 
-/** For how many collections V8 retains a hidden class that has no instances. Its default is 2. */
-const RETAIN_MAPS_COLLECTIONS = 1_000;
-/**
- * For how long only the main thread marks. That is enough for the heap of most idle replicas. If requests arrive
- * meanwhile, V8 13 does not finish marking until its threads are allowed again.
- */
-const MAIN_THREAD_MARKING_MS = 300;
+/** A collection pauses the process for about 1 ms per MiB of live heap. A larger live heap is left to V8. */
+export const HEAP_BYTES_MAX = 128 * MIB;
 
-/** From V8 12 (Node.js 22) on, the heap pages that a collection frees stay resident in a pool. */
+/** From V8 12 (Node.js 22) on, the heap pages that an ordinary collection frees stay resident in a pool. */
 const HAS_PAGE_POOL = Number.parseInt(process.versions.v8, 10) >= 12;
+const RELEASE_POOL = { type: 'major', execution: 'sync', flavor: 'last-resort' } as const;
 
-type Gc = (options?: { type: 'major'; execution: 'sync'; flavor: 'last-resort' }) => void;
+type Gc = (options?: typeof RELEASE_POOL) => void;
 
 export interface GarbageCollector {
-  /** Collects in one pause. Use it only under load: in an idle process, it discards optimized code. */
+  /** Frees garbage in one pause. */
   collectNow(): void;
-  /** Marks in small steps while the process goes on, and keeps optimized code. */
-  collectIncrementally(): Promise<void>;
   /**
-   * Returns freed heap pages to the operating system, if V8 has not done so. That takes a collection like the memory
-   * reducer's, which discards optimized code.
+   * Works in two pauses, and lets the event loop run between them. The first frees garbage. The second compacts the heap, and
+   * returns its free pages to the operating system.
    */
-  releasePooledPages(): void;
+  collectIncrementally(): Promise<void>;
 }
 
-/** Call it before the process gets busy: it affects only the code that is optimized afterward. */
 export function createGarbageCollector(): GarbageCollector {
-  setFlagsFromString(`--retain-maps-for-n-gc=${RETAIN_MAPS_COLLECTIONS}`);
-  // `gc` is available in contexts that are created after the flag is set.
-  setFlagsFromString('--expose-gc');
-  const gc = runInNewContext('gc') as Gc;
+  const gc = findGc();
   return {
     collectNow: () => gc(),
-    collectIncrementally,
-    releasePooledPages() {
-      if (HAS_PAGE_POOL) gc({ type: 'major', execution: 'sync', flavor: 'last-resort' });
+    async collectIncrementally() {
+      gc();
+      await setImmediate();
+      if (getHeapStatistics().used_heap_size > HEAP_BYTES_MAX) return;
+      if (HAS_PAGE_POOL) gc(RELEASE_POOL);
+      else gc();
     },
   };
 }
 
-/** An eager measurement of memory is the only way in which Node.js lets a program start incremental marking. */
-async function collectIncrementally(): Promise<void> {
-  // The final pause would not wait for a marking thread that is behind, and so might find a constructor unmarked.
-  setFlagsFromString('--no-concurrent-marking');
-  const allowThreads = (): void => setFlagsFromString('--concurrent-marking');
-  const deadline = setTimeout(allowThreads, MAIN_THREAD_MARKING_MS);
-  try {
-    await withoutWarnings(() => measureMemory({ execution: 'eager' }));
-  } finally {
-    clearTimeout(deadline);
-    allowThreads();
-  }
-}
-
-/** Node.js would print that `measureMemory()` is experimental to stderr, between the lines of the log. */
-function withoutWarnings<T>(action: () => T): T {
-  const emitWarning = process.emitWarning.bind(process);
-  process.emitWarning = () => {};
-  try {
-    return action();
-  } finally {
-    process.emitWarning = emitWarning;
-  }
+function findGc(): Gc {
+  if (globalThis.gc !== undefined) return globalThis.gc as Gc;
+  // This flag does not affect collections. V8 reads it when it creates a context.
+  setFlagsFromString('--expose-gc');
+  return runInNewContext('gc') as Gc;
 }

@@ -2,13 +2,12 @@
  * Triggers garbage collection so that memory is released soon after use. V8 collects only when its heap grows, so it
  * would otherwise retain the buffers of large values, which are off-heap, and everything that a burst of requests left
  * behind. A check runs every second, and collects in two cases: when off-heap buffers take much memory, and when the
- * process has become idle after its memory grew. A collection in a process that may be idle is incremental, so that the
- * next requests still find their code optimized (garbage-collector.ts).
+ * process has become idle after its memory grew.
  */
 import { getHeapStatistics } from 'node:v8';
 import { type Clock, every, type Timer } from '@kvd/host';
 import { MIB } from '../options/units.js';
-import { createGarbageCollector, type GarbageCollector } from './garbage-collector.js';
+import { createGarbageCollector, type GarbageCollector, HEAP_BYTES_MAX } from './garbage-collector.js';
 
 const CHECK_MS = 1_000;
 /** Collect when the off-heap buffers have grown by this much since the last collection. */
@@ -19,39 +18,44 @@ const BUFFER_GROWTH_BYTES = 128 * MIB;
  */
 const CHECKS_BETWEEN_MIN = 3;
 const CHECKS_BETWEEN_MAX = 600;
-/** A collection that is not incremental pauses the process for about 1 ms per MiB. A larger heap gets none. */
-const HEAP_BYTES_MAX = 128 * MIB;
+/** Most of an idle heap is garbage, which adds little to the pause. Above this size, too much of it may be live. */
+const IDLE_HEAP_BYTES_MAX = 4 * HEAP_BYTES_MAX;
 /** A replica is idle while it uses less than this fraction of a core. */
 const IDLE_CPU_FRACTION = 0.2;
 /** Collect after 5 consecutive idle checks, and again every 70: by then the requests of a burst have timed out. */
 const FIRST_IDLE_CHECKS = 5;
 const REPEAT_IDLE_CHECKS = 70;
-/** When idle, this much growth since the last collection justifies another one. */
-const IDLE_GROWTH_BYTES = 32 * MIB;
 /**
- * If the heap has shrunk by this much, returning its pages to the operating system is worth the loss of optimized code.
- * Steady load leaves less: mostly the young generation, which the next requests need again.
+ * When idle, this much growth since the last collection is worth the loss of optimized code. Steady load leaves less: mostly
+ * the young generation, which the next requests need again.
  */
-const POOLED_BYTES_MAX = 96 * MIB;
+const IDLE_GROWTH_BYTES = 96 * MIB;
 
+/** The checks only save memory. So if the runtime lacks something that they need, they end, and the replica goes on. */
 export function scheduleGarbageCollection(clock: Clock): Timer {
-  const collector = createGarbageCollector();
-  const checkIdle = collectWhenIdle(collector);
-  const checkBuffers = collectWhenBuffersAreLarge(collector);
-  return every(clock, CHECK_MS, async () => {
-    await checkIdle();
-    await checkBuffers();
-  });
+  try {
+    const collector = createGarbageCollector();
+    const checkIdle = collectWhenIdle(collector);
+    const checkBuffers = collectWhenBuffersAreLarge(collector);
+    const timer: Timer = every(clock, CHECK_MS, () =>
+      checkIdle()
+        .then(checkBuffers)
+        .catch(() => timer.cancel()),
+    );
+    return timer;
+  } catch {
+    return { cancel() {} };
+  }
 }
 
 /** Returns a function to call on each check. It collects if the off-heap buffers have grown, or stay large. */
-function collectWhenBuffersAreLarge(collector: GarbageCollector): () => Promise<void> {
+function collectWhenBuffersAreLarge(collector: GarbageCollector): () => void {
   /** The smallest size of the off-heap buffers since the last collection. */
   let baselineBytes = 0;
   let checksSinceCollection = 0;
   /** Doubled after a collection that freed little and was not triggered by growth. */
   let checksBetweenCollections = CHECKS_BETWEEN_MIN;
-  return async () => {
+  return () => {
     const { arrayBuffers, heapUsed } = process.memoryUsage();
     baselineBytes = Math.min(baselineBytes, arrayBuffers);
     checksSinceCollection += 1;
@@ -59,8 +63,7 @@ function collectWhenBuffersAreLarge(collector: GarbageCollector): () => Promise<
     const isStillLarge =
       arrayBuffers >= BUFFER_GROWTH_BYTES && checksSinceCollection >= checksBetweenCollections;
     if (heapUsed > HEAP_BYTES_MAX || !(hasGrown || isStillLarge)) return;
-    if (hasGrown) collector.collectNow();
-    else await collector.collectIncrementally();
+    collector.collectNow();
     baselineBytes = process.memoryUsage().arrayBuffers;
     const wasIneffective = !hasGrown && baselineBytes > arrayBuffers / 2;
     checksBetweenCollections = wasIneffective
@@ -92,17 +95,13 @@ function collectWhenIdle(collector: GarbageCollector): () => Promise<void> {
     const usage = process.memoryUsage();
     peakHeapBytes = Math.max(peakHeapBytes, usage.heapTotal);
     if (usedBytesOf(usage) < usedBytesOf(baseline)) baseline = usage;
-    if (usedBytesOf(usage) - usedBytesOf(baseline) >= IDLE_GROWTH_BYTES) {
-      await collector.collectIncrementally();
-      // A second collection compacts what the first one left and frees the pages.
-      await collector.collectIncrementally();
-      baseline = process.memoryUsage();
-    }
-    const { heapTotal, heapUsed } = process.memoryUsage();
-    if (peakHeapBytes - heapTotal >= POOLED_BYTES_MAX && heapUsed <= HEAP_BYTES_MAX) {
-      collector.releasePooledPages();
-      peakHeapBytes = 0;
-    }
+    // The pages of a heap that V8 has shrunk by itself may still be resident, so its peak counts.
+    const growthBytes = peakHeapBytes + usage.arrayBuffers - usedBytesOf(baseline);
+    const isPauseShort = baseline.heapUsed <= HEAP_BYTES_MAX && usage.heapUsed <= IDLE_HEAP_BYTES_MAX;
+    if (growthBytes < IDLE_GROWTH_BYTES || !isPauseShort) return;
+    await collector.collectIncrementally();
+    baseline = process.memoryUsage();
+    peakHeapBytes = 0;
     lastCpuUsage = process.cpuUsage();
   };
 }
