@@ -71,6 +71,7 @@ test('a workflow receives a backlog of signals in order, although each has an ea
       received.push(await Promise.race([job.waitFor('no'), job.waitFor('yes'), deadline]));
     return received;
   });
-  const received = await queue.result('a', { timeoutMs: 60_000 }).finally(() => worker.close());
+  const received = await queue.result('a', { timeoutMs: 60_000 });
+  await worker.close();
   t.same(received, [...votes, 'closed']);
 });
