@@ -65,7 +65,7 @@ function finds(name: string, expected: RegExp, overrides: ReplicaOverrides, appl
 
 const PROTOCOL_BUGS = {
   'small-quorum-odd': /^quorum/,
-  'forgotten-promise': /^S2/,
+  'forgotten-promise': /^(S2|ballot)/,
   'answer-before-sync': /^(S1|quorum)/,
   'long-cut': /^S9/,
   'read-without-round': /^linearizability/,

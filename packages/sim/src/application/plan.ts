@@ -1,5 +1,5 @@
 /** The plan of a run with an application's machine. It has the faults of kvd's runs, closer together. */
-import { crash, FaultRandom, isolate, sortedByTime } from '../plan/fault-random.js';
+import { crash, FaultRandom, isolate, sortedByTime, wipe } from '../plan/fault-random.js';
 import { drawShape } from '../plan/generate.js';
 import { drawFaults } from '../plan/generate-faults.js';
 import { withMembershipChanges } from '../plan/generate-members.js';
@@ -29,10 +29,11 @@ export function applicationPlan(
     electionTimeoutMs: random.pick([450, 600]),
     alpha: random.pick([2, 2, 4, 8]),
     promiseEntries: random.pick([1024, 1024, 1, 3]),
-    snapshotSlots: random.pick([2, 4, 8, 8, 16, 10_000]),
+    snapshotSlots: random.pick(upgradesTo === undefined ? [2, 4, 8, 8, 16, 10_000] : [4, 10_000]),
     faultsEndMs: FAULTS_END_MS,
     endMs: FAULTS_END_MS + RECOVERY_MS_MAX,
     clients: [],
+    ...(seed % 4 === 0 && { failoverClockStepMs: 60_000 }),
   };
   const faultRandom = new FaultRandom(seed, 'faults', shape);
   const plan = withMembershipChanges(random, {
@@ -42,8 +43,10 @@ export function applicationPlan(
     faults: [...drawFaults(faultRandom), ...drawRestores(faultRandom)],
     operations: [],
   });
-  const newProgramMs = upgradesTo === undefined ? [] : faultRandom.ids.map(() => random.between(1500, 4000));
+  const newProgramMs = upgradesTo === undefined ? [] : faultRandom.ids.map(() => random.between(1500, 3000));
   const restarts = newProgramMs.map((atMs, i): Fault => ({ kind: 'stop', replica: i + 1, downMs: 1, atMs }));
+  // An empty replica must not replay the commands of the old version, which a long log still has.
+  if (upgradesTo !== undefined) restarts.push(wipe(faultRandom.initialMember(), 1, FAULTS_END_MS - 1));
   // If a disk takes back a synced snapshot, these applications rightly refuse to start, and need an operator.
   const needsSyncedFiles = usesStorage || upgradesTo !== undefined;
   const faults = plan.faults.filter(

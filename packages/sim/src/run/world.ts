@@ -44,7 +44,7 @@ import { PROBE_CLIENT, probeClient, probeOperations } from '../workload/liveness
 import { createWatchers, type SimWatcher, startShortWatch } from '../workload/watcher.js';
 import { LogWorld, type RunOptions } from './log-world.js';
 import type { RunOutcome } from './outcome.js';
-import { Random } from './random.js';
+import type { Random } from './random.js';
 
 /** The operator's client id. */
 const OPERATOR_CLIENT_ID = 999;
