@@ -12,6 +12,7 @@ export const isUtf8 = (bytes: Uint8Array): boolean =>
 export const randomBytes = (length: number): Buffer =>
   Buffer.from(crypto.getRandomValues(new Uint8Array(length)));
 export const isDate = (value: unknown): boolean => value instanceof Date;
+export const isPromise = (value: unknown): boolean => value instanceof Promise;
 export const isUint8Array = (value: unknown): boolean => value instanceof Uint8Array;
 
 /** Always SHA-256. */
