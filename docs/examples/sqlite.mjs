@@ -35,7 +35,10 @@ class Database {
   /** The log calls this first, once it has locked the directory. It then applies only the later commands. */
   durableIndex() {
     this.open();
-    return this.db.get('SELECT last FROM _applied').last;
+    const { last } = this.db.get('SELECT last FROM _applied');
+    if (last === 0 && this.db.get("SELECT 1 FROM sqlite_schema WHERE name != '_applied'"))
+      throw new Error(`${this.file} has tables that other replicas lack; import them through /execute`);
+    return last;
   }
 
   open() {

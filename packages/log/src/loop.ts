@@ -3,8 +3,8 @@
  * executes them, applies the chosen slots and responds to requests, until no more progress is possible without waiting.
  * It also handles failures of the log and the state.
  *
- * "The state" is the service's state machine. "The host" is the program that runs the replica: the kvd daemon or the
- * simulator. "Ports" are the interfaces through which the host provides the disk and the network.
+ * "The state" is the service's state machine. "The host" is the program that runs the replica: the daemon, openLog() or
+ * the simulator. "Ports" are the interfaces through which the host provides the disk and the network.
  */
 import type {
   ChosenEntry,

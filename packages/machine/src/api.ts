@@ -17,6 +17,7 @@ export interface SubmitOptions extends CallOptions {
 
 export interface MemberStatus {
   readonly id: number;
+  /** HOST:PORT. Empty in a cluster of one without a port. */
   readonly address: string;
   readonly role: 'voter' | 'learner' | 'witness';
   /** True if this replica is connected to the member, or is that member. */
@@ -40,6 +41,8 @@ export interface MachineStatus {
   readonly index: number;
   /** The index of the last command in this replica's latest snapshot, or 0. */
   readonly snapshotIndex: number;
+  /** Why the last snapshot could not be written, or empty. The log grows until a retry succeeds. */
+  readonly snapshotError: string;
   /** The version of `apply()` that is in effect. 0 until the first leader has set it. */
   readonly version: number;
   /** The commands that were submitted here, and have no outcome yet. */

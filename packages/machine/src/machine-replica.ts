@@ -229,11 +229,12 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       id,
       clusterId,
       role,
-      reason: this.closeReason?.message ?? (reason || catchingUp),
+      reason: this.closeReason?.message ?? (this.memberChanges.whyNotMember || reason || catchingUp),
       leader,
       ready: ready && catchingUp === '' && this.failure === null,
       index: this.state?.index ?? 0,
       snapshotIndex: this.state?.stored?.head.index ?? 0,
+      snapshotError: this.state?.snapshotError ?? '',
       version: this.state?.version ?? 0,
       pendingCommands: this.service?.submitter.pendingCommands ?? 0,
       members: members.map((member) => ({

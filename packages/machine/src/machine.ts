@@ -22,7 +22,10 @@ export interface RestoreContext {
 /** The bytes of a snapshot, in chunks of any size. */
 export type SnapshotChunks = Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
 
-/** An application's state machine. Unless it has `durableIndex()`, it must be in its initial state when the log is opened. */
+/**
+ * An application's state machine. Its initial state, at index 0, must be the same on every replica: import existing data
+ * through commands. Unless it has `durableIndex()`, it must be in that state when the log is opened.
+ */
 export interface Machine<Command = unknown, Result = unknown> {
   /**
    * Executes a command. It must be synchronous, and depend only on the state and its arguments.

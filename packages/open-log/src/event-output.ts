@@ -3,6 +3,7 @@ import { appendFileSync, closeSync, openSync } from 'node:fs';
 import { badUsage, type HostOptions, LOG_LEVELS } from '@kvd/host';
 import type { Trace } from '@kvd/log';
 import { fsErrorReason } from '@kvd/protocol/base';
+import { queueMicrotask } from '@kvd/socket';
 import type { OpenLogOptions } from './options.js';
 
 export class EventOutput implements Trace {

@@ -1,5 +1,5 @@
 /** Runs a MachineReplica on a real disk, network and clock: the order of its startup and shutdown, and its failures. */
-import { setTimeout as sleep } from 'node:timers/promises';
+import { randomInt } from 'node:crypto';
 import {
   type Asker,
   createIsolatedMesh,
@@ -21,7 +21,7 @@ import {
 import { type ReplicaFailure, type TransportHandler, WitnessState } from '@kvd/log';
 import { type Machine, type MachinePorts, MachineReplica } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol/base';
-import { exactSteadyMs } from '@kvd/socket';
+import { exactSteadyMs, setImmediate, sleep } from '@kvd/socket';
 import { asStoreError, DURABILITY } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';
 import { asKvdError, hostError } from './errors.js';
@@ -146,7 +146,7 @@ export class LogHost<Command, Result> {
   }
 
   async #recover(machine: Machine<Command, Result>): Promise<void> {
-    const { options, directory, trace } = this.#context;
+    const { options, directory, asker, trace } = this.#context;
     const { opened } = directory;
     if (DURABILITY.warning !== null) trace.event('warn', 'sync-not-durable', { reason: DURABILITY.warning });
     if (this.address === null && !opened.mayBootstrap) {
@@ -171,7 +171,12 @@ export class LogHost<Command, Result> {
       log: trace.event,
       shutDown: (reason) => this.#stopBecause(hostError(EXIT.storage, reason)),
     });
-    await Promise.race([this.#replica.start(), this.ended]);
+    this.#throwIfInterrupted();
+    const cancel = (): void => this.close();
+    asker.signal?.addEventListener('abort', cancel);
+    await Promise.race([this.#replica.start(), this.ended]).finally(() =>
+      asker.signal?.removeEventListener('abort', cancel),
+    );
   }
 
   /**
@@ -236,7 +241,8 @@ export class LogHost<Command, Result> {
       ...(opened.isWitness && { witnessState: new WitnessState(opened.log) }),
       transport: this.#mesh,
       trace,
-      random: Math.random,
+      // Session ids must be unique even if the application has seeded or mocked Math.random().
+      random: () => randomInt(2 ** 32) / 2 ** 32,
       steadyMs: exactSteadyMs,
       wallMs: () => Date.now(),
       endOfTurn: (task) => void setImmediate(task),

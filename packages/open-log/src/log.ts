@@ -1,7 +1,9 @@
 /** The object that an application holds: the calls and the events of its replica. */
+import { AsyncResource } from 'node:async_hooks';
 import { EventEmitter } from 'node:events';
 import type { CallOptions, MachineStatus, SubmitOptions } from '@kvd/machine';
 import type { KvdError } from '@kvd/protocol/base';
+import { setImmediate } from '@kvd/socket';
 
 /** The events of a {@link Log}. Listeners run outside the log's main loop, so they may call any of its methods. */
 export interface LogEvents {
@@ -87,16 +89,22 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    * @throws KvdError if no quorum confirms the read in time; or whatever `reader` throws
    */
   read<T>(reader: () => T, options?: CallOptions): Promise<Awaited<T>> {
-    return this.#host.replica.read(reader, options);
+    if (typeof reader !== 'function') return this.#host.replica.read(reader, options);
+    // Reads are served in batches, but each reader must see its own caller's AsyncLocalStorage.
+    const caller = new AsyncResource('kvd-log-read');
+    return this.#host.replica.read(() => caller.runInAsyncScope(reader), options);
   }
 
   /** This replica's view of the cluster. It asks no other replica, so it also works without a quorum. */
   async status(): Promise<MachineStatus> {
-    return this.#host.replica.status();
+    const status = this.#host.replica.status();
+    return this.address === null
+      ? { ...status, members: status.members.map((member) => ({ ...member, address: '' })) }
+      : status;
   }
 
   /**
-   * Adds the replica `id`, which was opened with `join`. Resolves once it has caught up and votes.
+   * Adds the replica `id`, which was opened with `join`. Call it at a member. Resolves once `id` has caught up and votes.
    *
    * @throws KvdError KVD_MEMBERS_REFUSED: the change is not possible now, and the message says why
    */
@@ -105,7 +113,8 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
   }
 
   /**
-   * Removes the member `id`, which may be down. Its log closes itself, and its directory cannot be opened again.
+   * Removes the member `id`, which may be down. Its log closes itself, and its directory cannot be opened again. If
+   * `id` is not a member, there is nothing to do, so the call can be repeated.
    *
    * @throws KvdError KVD_MEMBERS_REFUSED: the cluster would lose its quorum, or another change must finish first
    */

@@ -9,7 +9,9 @@ import {
   requireReplicaPlatform,
 } from '@kvd/host';
 import { LOG_VERIFIER } from '@kvd/log-directory';
+import type { Machine } from '@kvd/machine';
 import { KvdError, withCause } from '@kvd/protocol/base';
+import { requireRealTimers } from '@kvd/socket';
 import { asKvdError } from './errors.js';
 import { EventOutput } from './event-output.js';
 import { type HostContext, LogHost } from './log-host.js';
@@ -17,6 +19,9 @@ import { Log } from './log.js';
 import { openMachineDirectory } from './machine-directory.js';
 import type { OpenLogOptions } from './options.js';
 import { readOptions } from './read-options.js';
+
+/** Where each machine without storage of its own was last opened. */
+const directoryByMachine = new WeakMap<object, string>();
 
 /**
  * Starts a replica of a replicated log in this process. It keeps the process alive until it is closed.
@@ -45,8 +50,10 @@ export async function openLog<Command = unknown, Result = unknown>(
   options: OpenLogOptions<Command, Result>,
 ): Promise<Log<Command, Result>> {
   try {
-    const host = new LogHost<Command, Result>(await openContext(options));
+    const context = await openContext(options);
+    const host = new LogHost<Command, Result>(context);
     await host.start(options.machine);
+    warnOfReuse(options.machine, context.options.dataDirectory);
     return new Log(host);
   } catch (error) {
     // JavaScript callers may pass no options at all.
@@ -59,8 +66,20 @@ export async function openLog<Command = unknown, Result = unknown>(
   }
 }
 
+/** It is not an error, because the application may have reset the machine. */
+function warnOfReuse(machine: Machine<never>, directory: string): void {
+  if (machine.durableIndex !== undefined) return;
+  if (directoryByMachine.get(machine) === directory)
+    process.emitWarning(
+      'openLog() was given the same machine again. Unless it was reset, the replay has applied its commands twice: pass a new machine',
+      { code: 'KVD_BAD_REQUEST' },
+    );
+  directoryByMachine.set(machine, directory);
+}
+
 async function openContext<Command, Result>(given: OpenLogOptions<Command, Result>): Promise<HostContext> {
   requireReplicaPlatform();
+  requireRealTimers();
   // Only a restart needs this program, but that would be a bad time to miss it.
   if (!existsSync(LOG_VERIFIER))
     throw badUsage(

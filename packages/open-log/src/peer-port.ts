@@ -14,6 +14,7 @@ import {
   withTimeout,
 } from '@kvd/host';
 import type { Trace } from '@kvd/log';
+import { setTimeout } from '@kvd/socket';
 import type { PeerMesh } from '@kvd/transport';
 
 const PATHS = SERVICE_PATHS['kvd/log'];

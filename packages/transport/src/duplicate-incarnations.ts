@@ -15,7 +15,7 @@
  */
 import type { Identity, Incarnation, ReplicaId } from '@kvd/paxos';
 import type { LogEvent } from '@kvd/log';
-import { CLOSE } from '@kvd/socket';
+import { clearTimeout, CLOSE, performance, setTimeout } from '@kvd/socket';
 import type { InboundPeerConnection } from './inbound-peer-connection.js';
 
 /** Two processes that run as one replica, and the addresses that they advertise. */

@@ -23,11 +23,14 @@ import {
   asBytes,
   asRefusal,
   type CheckedConnection,
+  clearTimeout,
   CLOSE,
   type CloseCode,
   closeCodeOf,
   closeReason,
+  performance,
   remoteAddressOf,
+  setTimeout,
 } from '@kvd/socket';
 import type { IncomingMessage } from 'node:http';
 import {

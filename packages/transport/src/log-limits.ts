@@ -1,4 +1,5 @@
 /** Rate limits for the log lines that connections write. */
+import { clearTimeout, performance, setTimeout } from '@kvd/socket';
 
 type Fields = Readonly<Record<string, unknown>>;
 

@@ -27,6 +27,7 @@ import {
   asBytes,
   asRefusal,
   type CheckedConnection,
+  clearTimeout,
   clientOptions,
   CLOSE,
   type CloseCode,
@@ -35,6 +36,7 @@ import {
   DialDeadline,
   dialWebSocket,
   FrameCoalescer,
+  setTimeout,
 } from '@kvd/socket';
 import {
   checkCertificate,

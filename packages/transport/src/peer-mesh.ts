@@ -33,7 +33,7 @@ import {
   type TransportHandler,
 } from '@kvd/log';
 import { WebSocketServer } from 'ws';
-import { CLOSE, LivenessCheck, refuseUpgrade, serverOptions } from '@kvd/socket';
+import { CLOSE, LivenessCheck, performance, refuseUpgrade, serverOptions } from '@kvd/socket';
 import { LogLimiter } from './log-limits.js';
 import { InboundPeerConnection, type InboundPeerConnectionHost } from './inbound-peer-connection.js';
 import { hasCertificate, type PeerHandshake, type PeerTls, type HandshakeRefusal } from './peer-handshake.js';

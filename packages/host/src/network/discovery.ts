@@ -7,6 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { errorMessage, initialIdsAndRoles, matchesMembers } from '@kvd/protocol/base';
 import type { Trace } from '@kvd/log';
 import type { Service } from '@kvd/log-directory';
+import { performance } from '@kvd/socket';
 import { formatPeers, type InitialMember, type PeerAddress } from '../options/addresses.js';
 import type { Certificates } from '../tls/certificates.js';
 import { type HttpGetResponse, httpGet, NoTlsError } from './http-get.js';

@@ -1,4 +1,6 @@
 /** Timers that tests can replace. */
+import { clearTimeout, setTimeout } from '@kvd/socket';
+
 export interface Timer {
   cancel(): void;
 }

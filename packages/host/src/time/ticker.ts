@@ -2,6 +2,7 @@
  * Ticks the replica every tickMs, which drives its heartbeats and timeouts. While the replica is idle, ticks are
  * delivered in pairs at half the rate, because every wakeup of an idle process costs CPU time.
  */
+import { clearTimeout, setTimeout } from '@kvd/socket';
 
 /**
  * A monitor, such as that of event loop lag. It is called each time the timer fires, with the scheduled interval since

@@ -1,4 +1,5 @@
 /** A timeout for promises. */
+import { clearTimeout, setTimeout } from '@kvd/socket';
 
 /** Waits for `work` for at most `ms`. Returns null on timeout. */
 export async function withTimeout<T>(ms: number, work: Promise<T>): Promise<T | null> {

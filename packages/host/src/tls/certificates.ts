@@ -8,6 +8,7 @@ import { readFile } from 'node:fs/promises';
 import { type ConnectionOptions, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
 import { fsErrorReason, describeCertificateError, messageOf } from '@kvd/protocol/base';
 import type { Trace } from '@kvd/log';
+import { clearInterval, setInterval } from '@kvd/socket';
 import type { PeerTls } from '@kvd/transport';
 import { warnAndPrint } from '../warn.js';
 import { parseAddress } from '../options/addresses.js';

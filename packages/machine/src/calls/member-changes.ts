@@ -34,6 +34,16 @@ export class MemberChanges {
     return this.pending.map(({ call }) => call);
   }
 
+  /** Empty, unless this replica was opened with `join` and waits to be added. Until then it knows no leader. */
+  get whyNotMember(): string {
+    const { node, identity, options } = this.log;
+    const members = node.history.latest?.configuration.members ?? [];
+    const isKnown =
+      node.history.listsMember(identity) || members.some(({ replicaId }) => replicaId === identity.replicaId);
+    if (isKnown || options.initialMembers?.length) return '';
+    return `replica ${identity.replicaId} is not a member yet: call addMember(${identity.replicaId}) at a member`;
+  }
+
   /** @throws KvdError */
   begin(name: string, change: Change, options: CallOptions = {}): Promise<void> {
     const id = change.replicaId;
@@ -51,7 +61,10 @@ export class MemberChanges {
     this.pending = this.pending.filter(({ call, change }) =>
       call.check(this.steadyMs(), 'KVD_UNAVAILABLE', `the change of replica ${change.replicaId}`),
     );
-    for (const pending of this.pending) if (!pending.isRequestInFlight) this.request(pending, null);
+    for (const pending of this.pending) {
+      if (this.log.node.leader === 0 && this.whyNotMember !== '') this.onRefused(pending, this.whyNotMember);
+      else if (!pending.isRequestInFlight) this.request(pending, null);
+    }
   }
 
   /** This replica was removed, and gets no more reports. */

@@ -1,4 +1,5 @@
 /** Makes all calls of the application's machine, checks that it keeps its contract, and knows which index it is at. */
+import { Readable } from 'node:stream';
 import { isPromise, isUint8Array } from 'node:util/types';
 import { KvdError, messageOf } from '@kvd/protocol/base';
 import {
@@ -117,6 +118,8 @@ export class MachineDriver {
   snapshot(): SnapshotChunks {
     try {
       const chunks = this.machine.snapshot();
+      // A stream may fail before it is read, which would end the process. Its iterator reports the error later.
+      if (chunks instanceof Readable) chunks.on('error', () => undefined);
       const object: object = Object(chunks);
       if (Symbol.iterator in object || Symbol.asyncIterator in object) return chunks;
       throw new TypeError('it must return an iterable or an async iterable, and cannot be an async function');

@@ -45,6 +45,8 @@ export class MachineState implements StateMachine {
   readonly schedule: SnapshotSchedule;
   /** The latest intact snapshot. */
   stored: { readonly name: string; readonly head: Head; wasSent: boolean } | null = null;
+  /** Why the last snapshot could not be written, or ''. */
+  snapshotError = '';
   // The replica sets these two.
   listenerOf: (group: Group) => OutcomeListener | null = () => null;
   onFailure: (error: MachineError) => void = () => undefined;
@@ -261,6 +263,7 @@ export class MachineState implements StateMachine {
       const { name, bytes } = await this.store.write(captured.blocks);
       this.stored = { name, head: captured.head, wasSent: false };
       this.base = 'snapshot';
+      this.snapshotError = '';
       this.schedule.onStored(bytes);
       await this.store.removeOlder();
       if (this.driver.hasOwnStorage) await this.journal.removeBefore(captured.journalFile);
@@ -269,7 +272,8 @@ export class MachineState implements StateMachine {
       await release(captured);
       if (generation !== this.generation) return;
       this.schedule.onFailure();
-      this.ports.trace.event('error', 'snapshot-write-failed', { error: messageOf(error) });
+      this.snapshotError = messageOf(error);
+      this.ports.trace.event('error', 'snapshot-write-failed', { error: this.snapshotError });
     }
   }
 
