@@ -269,7 +269,7 @@ passes(
       apply(_command, { index }) {
         last += 1;
         assert.equal(index, last);
-        throw new Rejection('closed');
+        throw new Rejection('closed '.repeat(1000));
       },
       snapshot: () => encode(last),
       async restore(chunks) {

@@ -4,6 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { type ApplyContext, decodeValue } from '@kvd/machine';
+import { MESSAGE_TEXT_BYTES_MAX } from '@kvd/protocol/base';
 import { safety } from '../checkers/violation.js';
 import type { Restore } from './contract.js';
 import { show } from './fields.js';
@@ -20,6 +21,13 @@ export interface TrackedCommand {
   /** The calls that were told that nothing was done. */
   refusals: number;
   index: number | null;
+}
+
+/** A retry gets only the beginning of a long message. */
+function asStored(outcome: Outcome): unknown {
+  return outcome.type === 'rejected'
+    ? outcome.message.toWellFormed().slice(0, MESSAGE_TEXT_BYTES_MAX / 4)
+    : outcome;
 }
 
 export class CommandChecker {
@@ -84,7 +92,7 @@ export class CommandChecker {
     if (index === null)
       throw safety('exactly-once', `${who} acknowledged command ${number}, which was not applied`);
     const expected = this.reference.at(index).outcome;
-    if (outcome !== null && !isDeepStrictEqual(outcome, expected))
+    if (outcome !== null && !isDeepStrictEqual(asStored(outcome), asStored(expected)))
       throw safety(
         'answers',
         `${who} answered ${showOutcome(outcome)} for index ${index}, not ${showOutcome(expected)}`,
