@@ -63,3 +63,22 @@ test('regular purges leave enough bases for retention', async (t) => {
   t.same(filesWith(followed.folder.path, 'SECRET'), []);
   t.same(await contentAt(followed, 3 * HOUR), ['a=3']);
 });
+
+test('an idle archive whose whole log has expired still restores every time of its period', async (t) => {
+  const followed = await follow(t);
+  const { folder } = followed;
+  await followed.base(HOUR);
+  await followed.do(5, HOUR, [put('a', 'SECRET'), put('a', '1')]);
+  await followed.save(HOUR + 1);
+  await followed.base(2 * HOUR);
+  const { appliedThrough: slot, revision } = followed.state;
+  await folder.writeProgress({ slot, revision, completeMs: 7 * HOUR });
+  await maintainArchive(folder, 4 * HOUR, 7 * HOUR, 7 * HOUR);
+  t.same((await folder.list()).segments, []);
+  for (const hour of [3, 7]) t.same(await contentAt(followed, hour * HOUR), ['a=1']);
+
+  await followed.do(5, 8 * HOUR, [put('a', '2')]);
+  await followed.save(8 * HOUR + 1);
+  t.same(await contentAt(followed, 5 * HOUR), ['a=1']);
+  t.same(await contentAt(followed, 8 * HOUR + 1), ['a=2']);
+});
