@@ -31,7 +31,7 @@ const MATCHERS = {
 
 export type ErrorReason = keyof typeof MATCHERS;
 
-export const ERROR_REASONS = Object.keys(MATCHERS) as readonly ErrorReason[];
+const ERROR_REASONS = Object.keys(MATCHERS) as readonly ErrorReason[];
 
 /** The reason of a KvdError, an error result or an HTTP error. Undefined if it has none, or is anything else. */
 export function reasonOf(error: unknown): ErrorReason | undefined {

@@ -276,8 +276,8 @@ class RunningDaemon implements Daemon {
       twins: mesh.duplicateReports,
       repairs: diskSpace.repairs,
       dataLevel: directory.opened.requiredClusterVersion(),
-      // The first slot that is kept in spool files for an archiver that is behind.
       wallMs: Date.now(),
+      // The first slot that is kept in spool files for an archiver that is behind.
       logKeptFrom: archive.spool.firstSpooledSlot,
       stateBytesOf: (id) => peerPoller.stateBytesOf(id),
       clockOffsetMs: peerPoller.clockOffsetMs ?? 0,
