@@ -70,6 +70,7 @@ test('commands and results are copies, and what cannot be copied is refused', as
     bytes: Uint8Array.of(1, 2),
     at: new Date(5),
     big: 2n ** 62n,
+    [`\uFEFF${'€'.repeat(63)}`]: [`\uFEFF${'x'.repeat(300)}`, { cutEmoji: '😀'.repeat(200).slice(0, -1) }],
     list: [2 ** 40, 0.5, null],
   });
   const command = make();

@@ -6,7 +6,7 @@
  * `cutThrough` is the last truncated log slot. An incarnation is the identity of a data directory, and changes when the
  * disk is lost. A witness votes but stores no data.
  */
-import type { Configuration } from '@kvd/paxos';
+import type { Configuration, Member } from '@kvd/paxos';
 import type { LogStatus } from './api.js';
 import type { ReplicaComponents } from './components.js';
 
@@ -144,10 +144,10 @@ function isReady(deps: StatusSources, leader: number): boolean {
  */
 function catchingUpReason({ serving, stateManager, node, identity, ports }: StatusSources): string {
   const { history, leader } = node;
-  const listed = history.latest?.configuration.members.find(
-    ({ replicaId }) => replicaId === identity.replicaId,
-  );
-  if (listed !== undefined && listed.role !== 'learner' && listed.incarnation !== identity.incarnation)
+  // A readmission takes effect alpha slots after it is chosen. Until then, quorums still count the lost disk.
+  const isLostDisk = ({ replicaId, role, incarnation }: Member): boolean =>
+    replicaId === identity.replicaId && role !== 'learner' && incarnation !== identity.incarnation;
+  if (history.from(node.chosenThrough + 1).some(({ members }) => members.some(isLostDisk)))
     return 'it lost its disk, and cannot vote yet';
   if (leader === 0 || !serving.isFarBehind) return '';
   if (ports.state.appliedThrough === 0) return 'it has no data yet';

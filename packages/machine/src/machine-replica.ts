@@ -225,11 +225,15 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   status(): MachineStatus {
     const { id, clusterId, role, reason, leader, ready, catchingUp = '', members } = this.log.status();
+    const upgrading = this.service?.versions.isUpgrading
+      ? 'commands wait until every member has a snapshot for the new version'
+      : '';
     return {
       id,
       clusterId,
       role,
-      reason: this.closeReason?.message ?? (this.memberChanges.whyNotMember || reason || catchingUp),
+      reason:
+        this.closeReason?.message ?? (this.memberChanges.whyNotMember || reason || catchingUp || upgrading),
       leader,
       ready: ready && catchingUp === '' && this.failure === null,
       index: this.state?.index ?? 0,

@@ -1,9 +1,13 @@
 /** Encodes commands and results as MessagePack, and refuses the values that would not arrive as they were sent. */
 import { isDate, isUint8Array } from 'node:util/types';
 import { KvdError, VALUE_BYTES_MAX } from '@kvd/protocol/base';
-import { Decoder, Encoder } from '@msgpack/msgpack';
+import { Decoder, Encoder, ExtData } from '@msgpack/msgpack';
 
 const DEPTH_MAX = 100;
+/** The MessagePack extension type of a string in UTF-16. */
+const UTF16_EXTENSION = 1;
+/** The decoder keeps the byte order mark of a string of up to this length, such as the first column name of a CSV file. */
+const SHORT_STRING_LENGTH = 64;
 
 const encoder = new Encoder({ useBigInt64: true, ignoreUndefined: true, maxDepth: DEPTH_MAX });
 const decoder = new Decoder({ useBigInt64: true });
@@ -13,10 +17,7 @@ const decoder = new Decoder({ useBigInt64: true });
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
 export function encodeValue(value: unknown, what = 'the command'): Uint8Array {
-  const problem = problemIn(value, 1);
-  if (problem !== null)
-    throw new KvdError('KVD_BAD_REQUEST', `${what} contains ${problem}, which MessagePack cannot carry`);
-  const bytes = encoder.encodeSharedRef(value);
+  const bytes = encoder.encodeSharedRef(toEncodable(value, what, 1));
   if (bytes.length > VALUE_BYTES_MAX)
     throw new KvdError(
       'KVD_TOO_LARGE',
@@ -27,22 +28,47 @@ export function encodeValue(value: unknown, what = 'the command'): Uint8Array {
 
 /** The value shares no memory with `bytes`, so an application may keep or change it. */
 export function decodeValue(bytes: Uint8Array): unknown {
-  return withOwnBytes(decoder.decode(bytes));
+  return fromDecoded(decoder.decode(bytes));
 }
 
-function withOwnBytes(value: unknown): unknown {
+function fromDecoded(value: unknown): unknown {
   if (typeof value !== 'object' || value === null) return value;
   if (isUint8Array(value)) return new Uint8Array(value);
-  if (Array.isArray(value)) return value.map(withOwnBytes);
+  if (value instanceof ExtData) return Buffer.from(value.data as Uint8Array).toString('utf16le');
+  if (Array.isArray(value)) return value.map(fromDecoded);
   const fields = value as Record<string, unknown>;
   for (const name of Object.keys(fields))
-    if (typeof fields[name] === 'object') fields[name] = withOwnBytes(fields[name]);
+    if (typeof fields[name] === 'object') fields[name] = fromDecoded(fields[name]);
   return value;
 }
 
-/** Describes a part of the value that cannot be encoded, or returns null. */
-function problemIn(value: unknown, depth: number): string | null {
-  if (depth > DEPTH_MAX) return `a cycle, or more than ${DEPTH_MAX} levels`;
+/** UTF-8 has no form for half of a surrogate pair, and the decoder drops a leading byte order mark from long strings. */
+const survivesUtf8 = (text: string): boolean =>
+  text.isWellFormed() && !(text.startsWith('\uFEFF') && text.length > SHORT_STRING_LENGTH);
+
+/** Returns the value, or a copy in which the strings that UTF-8 would change are UTF-16. @throws KvdError */
+function toEncodable(value: unknown, what: string, depth: number): unknown {
+  const problem = depth > DEPTH_MAX ? `a cycle, or more than ${DEPTH_MAX} levels` : problemOf(value);
+  if (problem !== null) throw notEncodable(what, problem);
+  if (typeof value === 'string')
+    return survivesUtf8(value) ? value : new ExtData(UTF16_EXTENSION, Buffer.from(value, 'utf16le'));
+  if (typeof value !== 'object' || value === null || isUint8Array(value)) return value;
+  if (Array.isArray(value)) return value.map((item) => toEncodable(item, what, depth + 1));
+  let copy: Record<string, unknown> | undefined;
+  for (const [name, field] of Object.entries(value)) {
+    if (name === '__proto__' || !survivesUtf8(name))
+      throw notEncodable(what, `a field named ${JSON.stringify(name)}`);
+    const encodable = toEncodable(field, what, depth + 1);
+    if (!Object.is(encodable, field)) (copy ??= { ...value })[name] = encodable;
+  }
+  return copy ?? value;
+}
+
+const notEncodable = (what: string, problem: string): KvdError =>
+  new KvdError('KVD_BAD_REQUEST', `${what} contains ${problem}, which MessagePack cannot carry`);
+
+/** Describes a value that cannot be encoded, whatever its fields are. Returns null for any other. */
+function problemOf(value: unknown): string | null {
   if (typeof value === 'function' || typeof value === 'symbol') return `a ${typeof value}`;
   if (typeof value === 'bigint')
     return value >= -(2n ** 63n) && value < 2n ** 64n ? null : 'a bigint of more than 64 bits';
@@ -50,12 +76,7 @@ function problemIn(value: unknown, depth: number): string | null {
   if (isDate(value)) return Number.isNaN(value.getTime()) ? 'an invalid Date' : null;
   // The encoder would turn a Map, a Set or an Error into an empty object.
   const tag = Object.prototype.toString.call(value);
-  if (tag !== '[object Object]' && tag !== '[object Array]')
-    return `an instance of ${tag.slice('[object '.length, -1)}`;
-  if (Object.hasOwn(value, '__proto__')) return 'a field named __proto__';
-  for (const item of Object.values(value)) {
-    const problem = problemIn(item, depth + 1);
-    if (problem !== null) return problem;
-  }
-  return null;
+  return tag === '[object Object]' || tag === '[object Array]'
+    ? null
+    : `an instance of ${tag.slice('[object '.length, -1)}`;
 }

@@ -21,7 +21,8 @@ const REPORT_ELECTIONS = 2;
 
 export class VersionManager {
   private readonly reports = new Map<Incarnation, VersionReport & { readonly untilTick: number }>();
-  private isUpgrading = false;
+  /** True while the leader waits for the members' snapshots. */
+  isUpgrading = false;
   private hasChecked = false;
   private isProposing = false;
 

@@ -1,5 +1,6 @@
 /** The entry point of `kvd/log`. */
 import { existsSync } from 'node:fs';
+import { isGeneratorFunction } from 'node:util/types';
 import {
   type Asker,
   badUsage,
@@ -53,7 +54,7 @@ export async function openLog<Command = unknown, Result = unknown>(
     const context = await openContext(options);
     const host = new LogHost<Command, Result>(context);
     await host.start(options.machine);
-    warnOfReuse(options.machine, context.options.dataDirectory);
+    warnOfMistakes(options.machine, context.options.dataDirectory);
     return new Log(host);
   } catch (error) {
     // JavaScript callers may pass no options at all.
@@ -66,8 +67,13 @@ export async function openLog<Command = unknown, Result = unknown>(
   }
 }
 
-/** It is not an error, because the application may have reset the machine. */
-function warnOfReuse(machine: Machine<never>, directory: string): void {
+/** These are not errors: a generator may yield constant data, and the application may have reset the machine. */
+function warnOfMistakes(machine: Machine<never>, directory: string): void {
+  if (isGeneratorFunction(Reflect.get(machine, 'snapshot')))
+    process.emitWarning(
+      'snapshot() is a generator function, whose body runs after later commands. Copy the state in a plain function, and return a generator over that copy',
+      { code: 'KVD_BAD_REQUEST' },
+    );
   if (machine.durableIndex !== undefined) return;
   if (directoryByMachine.get(machine) === directory)
     process.emitWarning(
