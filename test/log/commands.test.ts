@@ -118,7 +118,7 @@ test('a slow machine yields to the event loop within a batch, also during a repl
   const log = await open(machine);
   await Promise.all(Array.from({ length: 100 }, () => log.submit(null, PATIENT)));
   await closeAll();
-  t.equal((await (await open(machine)).status()).index, 100);
+  t.equal((await (await open({ ...machine })).status()).index, 100);
   t.ok(mostInOneTurn < 25, `${mostInOneTurn} commands in one turn`);
 });
 
