@@ -8,7 +8,16 @@ import t from 'tap';
 import { root } from '../../support/cluster.js';
 import { until } from '../../support/kvd-process.js';
 import { newLatch, receive, resultOf, send } from './support/signal-races.js';
-import { follower, kv, newQueue, start, startWork, waitsFor } from './support/workflow-cluster.js';
+import {
+  follower,
+  kv,
+  newQueue,
+  QUIET,
+  raise,
+  start,
+  startWork,
+  waitsFor,
+} from './support/workflow-cluster.js';
 
 /** Defines `changed()`, which lists the properties of the built-in classes that differ from what they were before kvd was loaded. */
 const WATCH_BUILT_INS = `const classes = { Promise, Error, Object, Function, Array, Map, Set, Symbol, AbortSignal };
@@ -172,6 +181,25 @@ t.test('in work(), a listener that follows concurrent steps receives its signal'
   await send(queue, 'x', 'y');
   t.strictSame(await resultOf(queue), [1]);
 });
+
+t.test(
+  'in work(), a step that has lost to an ordinary promise does not make its attempt time out',
+  async (t) => {
+    const queue = newQueue();
+    const worker = queue.work(
+      (job) => {
+        const [running, onRunning] = newLatch();
+        const rival = running.then(() => (job.id === 'throws' ? raise(new Error('too slow')) : 'hedged'));
+        return Promise.race([job.step('hang', () => new Promise(() => onRunning())), rival]);
+      },
+      { ...QUIET, concurrency: 2 },
+    );
+    t.teardown(() => worker.close());
+    for (const id of ['throws', 'a']) await queue.add(null, { id, attempts: 1, attemptTimeoutMs: 4_000 });
+    await t.rejects(queue.result('throws'), /too slow/);
+    t.equal(await resultOf(queue), 'hedged');
+  },
+);
 
 t.test('only the worker imports the legacy folder, and only its entry', async (t) => {
   const jobs = `${root}/packages/client/src/jobs`;

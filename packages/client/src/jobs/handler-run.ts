@@ -67,6 +67,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   private rejections = 0;
   private spans: HandlerSpans | undefined;
   private dispatchedAtMs = 0;
+  private timeoutAtMs = Infinity;
   /** True if the job had waits when it was dispatched. */
   private hadWaits = false;
   private longestDispatchMs = 0;
@@ -111,6 +112,10 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   /** True if the handler has completed or released its job. */
   get hasEndedItself(): boolean {
     return this.dispatch.isEnded && !this.dispatch.isSuspended && this.abandonment === undefined;
+  }
+
+  get timeLeftMs(): number {
+    return Math.max(0, this.timeoutAtMs - performance.now());
   }
 
   get isInsideStep(): boolean {
@@ -164,6 +169,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       this.endDispatch = resolve;
     });
     this.dispatchedAtMs = performance.now();
+    this.timeoutAtMs = this.dispatchedAtMs + (timeLeftMs ?? Infinity);
     this.hadWaits = notes.hasWaits;
     if (!this.options.structured) void end.then(watchForDeadlock(this));
     if (timeLeftMs === undefined) return end;

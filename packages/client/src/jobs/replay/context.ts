@@ -33,6 +33,8 @@ export interface ExecutionHost {
   readonly skipped: SkippedErrors;
   /** The latest dispatch of the job. It has ended while the job is suspended. */
   readonly dispatch: Dispatch;
+  /** The time until the attempt times out, or infinity. */
+  readonly timeLeftMs: number;
   /** True if the worker is closing, so that no further step should start. */
   shouldHandOver(longestStepMs: number): boolean;
   /** The handler has continued by itself while the job is suspended. */

@@ -61,6 +61,8 @@ export interface ControlFlow extends CallOwner {
   /** True if it will reject calls at the stage `delivering`. */
   readonly hasDueErrors?: boolean;
   readonly preventsSuspension?: boolean;
+  /** True if the call may have lost a race, although its demand does not say so. */
+  mayHaveLost?(call: Call): boolean;
   /** True if the handler must not receive this outcome yet. */
   withholds?(outcome: Outcome): boolean;
   /** Returns true if a step of the history is a record of the control flow, and not of a call. */

@@ -146,9 +146,11 @@ export class Steps {
     return this.running.size > 0;
   }
 
-  /** True if a function runs whose result the handler may still use. */
-  get isRunningForHandler(): boolean {
-    return [...this.running.values()].some((call) => call !== undefined && call.demand !== 'lost');
+  /** The running calls whose results the handler may still use. */
+  get runningForHandler(): StepCall[] {
+    return [...this.running.values()].filter(
+      (call): call is StepCall => call !== undefined && call.demand !== 'lost',
+    );
   }
 
   get isRunningInRace(): boolean {

@@ -40,7 +40,7 @@ export interface TurnContext extends CallContext {
 
 /** How long a replay waits for a call that its history has. The handler may be waiting for a limiter, or for its own I/O. */
 export const MISSING_CALL_WAIT_MS = 5_000;
-/** How long a handler that has returned waits for the steps that it has left running, which may never end. */
+/** How long a handler that has ended waits for the steps that it has left running, which may never end. */
 const LEFTOVER_STEP_WAIT_MS = 10_000;
 /** How long to wait for the end of a wait that the cluster has announced. */
 const ANNOUNCED_END_WAIT_MS = 1_000;
@@ -324,11 +324,20 @@ export class Turns {
 
     for (const resolve of this.idleWaiters.splice(0)) resolve();
     if (isHandingOver && !steps.isRunning) this.host.onEnd('handed-over');
-    if (handlerEnd === undefined) return;
-    const mustWait =
-      steps.isRunningForHandler &&
-      (handlerEnd === 'threw' || !this.timer.hasElapsed('leftover steps', LEFTOVER_STEP_WAIT_MS));
-    if (!mustWait) this.host.onEnd('drained');
+    if (handlerEnd !== undefined && !this.awaitsLeftoverSteps()) this.host.onEnd('drained');
+  }
+
+  /** After an error there is no limit, because the next attempt would repeat a step that is still running. */
+  private awaitsLeftoverSteps(): boolean {
+    const { steps, flow } = this.context;
+    const calls = steps.runningForHandler;
+    if (calls.length === 0) return false;
+    if (this.handlerEnd === 'threw' && !calls.every((call) => flow.mayHaveLost?.(call))) return true;
+    // The other half is for storing the end of the attempt.
+    return !this.timer.hasElapsed(
+      'leftover steps',
+      Math.min(LEFTOVER_STEP_WAIT_MS, this.host.timeLeftMs / 2),
+    );
   }
 
   private commit(dispatch: Dispatch, batch: Batch): void {

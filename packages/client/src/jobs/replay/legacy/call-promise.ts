@@ -41,6 +41,8 @@ interface Subscription extends Waiter {
   readonly onFulfilled: unknown;
   readonly onRejected: unknown;
   readonly derived: CallPromise<unknown>;
+  /** True if a combinator that was not wrapped has made the call. */
+  readonly isUnobserved: boolean;
   /** Set if a combinator has made the call, and has settled. */
   end?: 'lost' | 'abandoned';
 }
@@ -49,6 +51,8 @@ interface Subscription extends Waiter {
 interface Resolver {
   /** Set once it has been called: the `onFulfilled` of the subscription that called it. */
   calledBy?: unknown;
+  /** The `onFulfilled` of its subscriptions. The inputs of a race all have the same. */
+  readonly partners: Set<unknown>;
   /** Tells each promise that has this function as a subscriber. */
   readonly listeners: (() => void)[];
 }
@@ -146,6 +150,14 @@ export class CallPromise<T> extends NativePromise<T> {
 
   get hasCallbacks(): boolean {
     return this.subscriptions.length > 0;
+  }
+
+  /** True if only combinators await it that may be races, and that an ordinary promise can settle unnoticed. */
+  get mayLoseUnnoticed(): boolean {
+    const mayBeRace = ({ isUnobserved, onRejected }: Partial<Subscription>): boolean =>
+      isUnobserved === true && resolvers.get(onRejected as object)?.partners.size === 1;
+    const awaiting = [...this.waiters()].filter(({ demand }) => demand === 'awaited');
+    return awaiting.length > 0 && awaiting.every(({ waiter }) => mayBeRace(waiter));
   }
 
   get hasLost(): boolean {
@@ -250,7 +262,9 @@ export class CallPromise<T> extends NativePromise<T> {
     onFulfilled?: Callback<T, Fulfilled>,
     onRejected?: Callback<unknown, Rejected>,
   ): Promise<Fulfilled | Rejected> {
-    if (isResolver(onFulfilled) && this.constructorReads > 0) this.constructorReads -= 1;
+    const isInput = isResolver(onFulfilled) && this.constructorReads > 0;
+    const isUnobserved = isInput && !this.isInFinally && combinatorEnds === undefined;
+    if (isInput) this.constructorReads -= 1;
     const outcome = this.subscribe(
       this.recording(onFulfilled, onFulfilled),
       this.recording(onRejected, onFulfilled),
@@ -265,7 +279,7 @@ export class CallPromise<T> extends NativePromise<T> {
     // Of the races that it has lost in a row, only the last one matters.
     if (this.subscriptions.length > 1 && this.subscriptions.slice(-2).every(CallPromise.hasLost))
       this.subscriptions.splice(-2, 1);
-    const subscription: Subscription = { onFulfilled, onRejected, derived };
+    const subscription: Subscription = { onFulfilled, onRejected, derived, isUnobserved };
     this.subscriptions.push(subscription);
     // The combinators of a library pass ordinary functions.
     if (isResolver(onFulfilled) || Promise !== NativePromise)
@@ -305,7 +319,8 @@ export class CallPromise<T> extends NativePromise<T> {
     onFulfilled: unknown,
   ): Callback<Value, Result> {
     if (!callback || !isResolver(callback)) return callback;
-    const resolver = resolvers.get(callback) ?? { listeners: [] };
+    const resolver = resolvers.get(callback) ?? { listeners: [], partners: new Set() };
+    resolver.partners.add(onFulfilled);
     resolvers.set(callback, resolver);
     resolver.listeners.push(() => this.onChange(false));
     return (value) => {

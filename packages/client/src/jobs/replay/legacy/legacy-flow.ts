@@ -102,6 +102,10 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
     return call.type !== 'signal' && promise.isInsideLoser ? 'incidental' : demand;
   }
 
+  mayHaveLost(call: Call): boolean {
+    return promiseOf(call).mayLoseUnnoticed;
+  }
+
   admits(call: Call): boolean {
     const { context, losers } = this;
     this.activateAtFirstWait(call);
