@@ -201,6 +201,20 @@ t.test(
   },
 );
 
+t.test('in work(), a first wait that loses to an ordinary promise takes no signal', async (t) => {
+  const [decided, decide] = newLatch();
+  const [sent, onSent] = newLatch();
+  const queue = await startWork(t, async (job) => [
+    await Promise.race([job.waitFor('x'), decided.then(() => 'rival')]),
+    await sent.then(() => job.waitFor('x')),
+  ]);
+  await waitsFor(queue, 'x');
+  decide();
+  await send(queue, 'x');
+  onSent();
+  t.strictSame(await resultOf(queue), ['rival', 1]);
+});
+
 t.test('only the worker imports the legacy folder, and only its entry', async (t) => {
   const jobs = `${root}/packages/client/src/jobs`;
   const imports = readdirSync(jobs, { recursive: true, encoding: 'utf8' })
