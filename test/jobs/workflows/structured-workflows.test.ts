@@ -245,6 +245,21 @@ t.test(
   },
 );
 
+t.test('a canceled branch can neither complete nor release the job', async (t) => {
+  for (const method of ['finish', 'finishIfSignalsRead', 'release', 'finishWith'] as const) {
+    const end = (job: Job): Promise<unknown> =>
+      method === 'finishWith' ? job.finishWith('shipped') : job[method]();
+    const queue = await begin(t, (job) =>
+      job.race({
+        loser: (job) =>
+          job.step('ship', ({ signal }) => untilAborted(signal).catch(String)).then(() => end(job)),
+        winner: (job) => job.step('win', () => 1),
+      }),
+    );
+    t.strictSame(await resultOf(queue), { key: 'winner', value: 1 }, method);
+  }
+});
+
 const OVERLAPS: [message: RegExp, handler: (job: Job) => Promise<unknown>][] = [
   [
     /sleep\('nap'\).*waitFor\('x'\).*job\.race\(\)/,

@@ -248,8 +248,14 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       : task({ parent, isNonCancelable: true });
   }
 
+  /** @throws KvdError KVD_JOB_CANCELED: the scope is a canceled branch */
+  checkMayEnd(scope: JobScope | undefined): void {
+    if (scope !== undefined && this.isLive) this.current?.flow.checkMayEnd(scope);
+  }
+
   /** Calls `finish` once no other branch is compensating (rule H9). */
   afterCompensations<T>(scope: JobScope | undefined, finish: () => Promise<T>): Promise<T> {
+    this.checkMayEnd(scope);
     let proceed!: (failure?: Failure) => void;
     if (
       !this.isLive ||
@@ -258,7 +264,10 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       return finish();
     return new Promise<void>((resolve, reject) => {
       proceed = (failure) => (failure === undefined ? resolve() : reject(failure.error));
-    }).then(finish);
+    }).then(() => {
+      this.checkMayEnd(scope);
+      return finish();
+    });
   }
 
   /** Ends the job from within the handler, which may go on afterward. `end` receives what a release must commit with it. */

@@ -359,7 +359,8 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * successor inherits the unread signals. It waits for the functions of `nonCancelable()`, and in a workflow that was asked to
    * cancel, for the branches that compensate.
    *
-   * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. Nothing was done.
+   * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. KVD_JOB_CANCELED: this is the job object of a canceled
+   *   branch. Nothing was done.
    */
   async finish(...operations: readonly TxnOperation[]): Promise<readonly OperationDone[]> {
     return this.#run.afterCompensations(this.#scope, () =>
@@ -371,7 +372,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Like `finish()`, and also stores the job's result, which may be any JSON value.
    *
    * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: the result is not JSON, or exceeds 1 MiB. KVD_LOCK_LOST: this worker
-   *   no longer holds the job. In all cases, nothing was done.
+   *   no longer holds the job. KVD_JOB_CANCELED: as in `finish()`. In all cases, nothing was done.
    */
   async finishWith(
     result: Result,
@@ -429,7 +430,8 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Returns the job to the queue. This attempt does not count, and completed steps stay completed. The job restarts
    * immediately, or after `delayMs`.
    *
-   * @throws KvdError KVD_LEVEL_TOO_LOW: `delayMs` requires cluster version 7. This worker still holds the job.
+   * @throws KvdError KVD_LEVEL_TOO_LOW: `delayMs` requires cluster version 7. KVD_JOB_CANCELED: as in `finish()`.
+   *   This worker still holds the job.
    */
   async release(options: ReleaseOptions = {}): Promise<void> {
     const run = this.#run;
@@ -438,6 +440,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       checkOptionNames('release', options, ['delayMs']).delayMs,
     );
     if (run.hasEndedItself || run.abandonment?.isStopped === false) return;
+    run.checkMayEnd(this.#scope);
     await run.endItself(false, (dispatch, reopen) =>
       dispatch.release(attemptEnd.release(dispatch.reference, delayMs), reopen),
     );

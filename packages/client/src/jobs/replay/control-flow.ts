@@ -51,6 +51,8 @@ export interface ControlFlow extends CallOwner {
   runNonCancelable(parent: JobScope | undefined, task: ScopeTask): Promise<unknown>;
   /** Returns false if the job may end at once. Otherwise it calls `proceed` later, with any failure of a compensation (rule H9). */
   defersEnd(end: End, proceed: (failure?: Failure) => void): boolean;
+  /** Throws if the job object of this scope may not complete or release the job. */
+  checkMayEnd(scope: JobScope): void;
   /** Returns true if it has used up the turn. */
   takeTurn(stage: TurnStage): boolean;
   /** Called before a suspension (rechecks.ts). */

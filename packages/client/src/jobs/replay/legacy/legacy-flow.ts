@@ -180,6 +180,9 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
     return this.ends.defers(end, proceed);
   }
 
+  /** Its only scopes are those of `job.nonCancelable()`. */
+  checkMayEnd(): void {}
+
   get hasDeferredEnd(): boolean {
     return !this.ends.isEmpty;
   }

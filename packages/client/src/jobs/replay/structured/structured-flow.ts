@@ -202,6 +202,15 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     for (const call of this.cancellations.cancel(scope, error, loss)) this.ends.addCleanup(call);
   }
 
+  /** Rule H10: a canceled branch does not decide the outcome of the job. */
+  checkMayEnd(scope: JobScope): void {
+    const { cancelRequest, context } = this;
+    const { error, loss } = this.cancellations.of(scope as Scope) ?? {};
+    if (error === undefined) return;
+    if (loss === undefined) cancelRequest.raisedAt = Math.min(cancelRequest.raisedAt, context.clock);
+    throw ignoreIfUnhandled(error);
+  }
+
   defersEnd({ how, value, scope = this.root }: End, proceed: (failure?: Failure) => void): boolean {
     const { context, ends } = this;
     if (!this.mustWait(this.root)) return false;
