@@ -260,6 +260,15 @@ t.test('a canceled branch can neither complete nor release the job', async (t) =
   }
 });
 
+t.test('a cancellation fires the signal of a nested step', async (t) => {
+  const nest = (job: Job, depth: number): Promise<unknown> =>
+    job.step('nest', ({ signal }) => (depth === 0 ? untilAborted(signal) : nest(job, depth - 1)));
+  const queue = await begin(t, (job) =>
+    job.race({ loser: (job) => nest(job, 2), winner: (job) => job.step('win', () => 1) }),
+  );
+  t.strictSame(await resultOf(queue), { key: 'winner', value: 1 });
+});
+
 const OVERLAPS: [message: RegExp, handler: (job: Job) => Promise<unknown>][] = [
   [
     /sleep\('nap'\).*waitFor\('x'\).*job\.race\(\)/,

@@ -79,6 +79,8 @@ export function backoffAfter(attempt: number, options: StepOptions, job: JobReco
 export class StepAttempt {
   /** Set once the attempt has been given up, so that the steps nested in it do not start. */
   reason: unknown;
+  /** The running attempts of the nested steps that are given up with it. */
+  nested: Set<StepAttempt> | undefined;
   private controller: AbortController | undefined;
 
   get signal(): AbortSignal {
@@ -90,6 +92,7 @@ export class StepAttempt {
     this.reason ??= reason;
     this.controller ??= new AbortController();
     this.controller.abort(reason);
+    for (const attempt of this.nested ?? []) attempt.abort(reason);
   }
 
   /** Rejects after `timeoutMs`, whatever the function does. */

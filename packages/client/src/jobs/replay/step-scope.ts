@@ -10,6 +10,7 @@
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { NESTED_STEP_SEPARATOR } from '@kvd/protocol';
+import type { StepAttempt } from './step-options.js';
 
 const runningScope = new AsyncLocalStorage<StepScope>();
 /** How many step functions are running in this process. */
@@ -53,7 +54,7 @@ export class StepScope {
   constructor(
     private readonly prefix = '',
     root?: StepScope,
-    readonly attempt?: { readonly reason: unknown },
+    readonly attempt?: StepAttempt,
   ) {
     this.root = root ?? this;
   }

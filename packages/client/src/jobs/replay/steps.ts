@@ -351,6 +351,8 @@ export class Steps {
     const attempt = new StepAttempt();
     const argument = new AttemptContext(number, attempt, () => this.idempotencyKeyOf(id));
     this.running.set(attempt, call);
+    if (scope.attempt !== undefined && this.context.options.structured && options.cancelable !== false)
+      (scope.attempt.nested ??= new Set()).add(attempt);
     if (call !== undefined) call.running = attempt;
     const run = (): Promise<unknown> =>
       attempt.within(
@@ -366,6 +368,7 @@ export class Steps {
       return await result;
     } finally {
       this.running.delete(attempt);
+      scope.attempt?.nested?.delete(attempt);
       if (call !== undefined) call.running = undefined;
     }
   }
