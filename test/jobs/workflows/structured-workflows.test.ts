@@ -269,6 +269,32 @@ t.test('a cancellation fires the signal of a nested step', async (t) => {
   t.strictSame(await resultOf(queue), { key: 'winner', value: 1 });
 });
 
+t.test(
+  'a step that close() has cut off runs again after a request to cancel, and is compensated',
+  async (t) => {
+    const queue = newQueue();
+    const keys: string[] = [];
+    const handler = async (job: Job): Promise<void> => {
+      for (const name of ['first', 'second'])
+        await job.step(
+          name,
+          ({ idempotencyKey, signal }) => keys.push(idempotencyKey) % 2 === 0 || untilAborted(signal),
+        );
+      await job.waitFor('x').finally(() => job.nonCancelable((job) => job.step('undo', String)));
+    };
+    await queue.add(null, { id: 'a' });
+    for (const runs of [1, 3]) {
+      const worker = queue.workflow(handler, STRUCTURED);
+      await until(async () => keys.length === runs, 'the step');
+      await worker.close({ timeoutMs: 0 });
+    }
+    await queue.requestCancel('a');
+    await start(t, handler, STRUCTURED, queue);
+    await t.rejects(resultOf(queue), /was asked to cancel/);
+    t.strictSame([await namesOf(queue), new Set(keys).size], ['first,kvd:cancel,second,undo', 2]);
+  },
+);
+
 const OVERLAPS: [message: RegExp, handler: (job: Job) => Promise<unknown>][] = [
   [
     /sleep\('nap'\).*waitFor\('x'\).*job\.race\(\)/,

@@ -285,7 +285,9 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
         throw this.abandonment.reason;
       const result = await end(
         this.dispatch,
-        isCompletion ? [] : (execution?.retryOperations(undefined, false) ?? []),
+        isCompletion
+          ? []
+          : [...this.releaseOperations(), ...(execution?.retryOperations(undefined, false) ?? [])],
       );
       // The handler's pending waits will never end, so it must not keep its place.
       if (execution?.isWaiting || execution?.flow.hasDeferredEnd)
@@ -294,6 +296,11 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       return result;
     };
     return execution === undefined ? action() : execution.whileIdle(isCompletion, action);
+  }
+
+  /** What has to be committed with a release of the job. */
+  releaseOperations(): TxnOperation[] {
+    return this.current?.steps.releaseOperations() ?? [];
   }
 
   onWaitsEnded(): void {

@@ -605,7 +605,8 @@ export class Worker<Data = unknown> {
     }
     await handler.run.flush();
     // A job that was interrupted by close() has not failed: it goes back to the queue.
-    if (end.type !== 'failed' || end.error === this.closedError) return dispatch.release();
+    if (end.type !== 'failed' || end.error === this.closedError)
+      return dispatch.release(undefined, handler.run.releaseOperations());
     if (await dispatch.fail(end.error, end.isPermanent, end.operations))
       await this.reportFailure(handler.job, end.error, task);
   }

@@ -5,6 +5,7 @@
 import { AsyncResource } from 'node:async_hooks';
 import { createHash } from 'node:crypto';
 import {
+  APPLIED_RETRY,
   baseNameOf,
   type CallEvent,
   callEventOf,
@@ -12,6 +13,7 @@ import {
   ERRORS_SUFFIX,
   KvdError,
   NESTED_STEP_SEPARATOR,
+  REPETITIONS_STEP,
   type StepRecord,
   type StoredStep,
   type TxnOperation,
@@ -66,7 +68,7 @@ export class StepCall extends Call {
   /** What a retry names in order to reopen it. Undefined if that is impossible, or it has no outcome yet. */
   recordId: string | undefined;
   /**
-   * True if a lost worker may have run it, or a retry has forgotten its success. A cancellation then lets it run again, so that its
+   * True if a lost or closed worker may have run it, or a retry has forgotten its success. A cancellation then lets it run again, so that its
    * outcome is known.
    */
   mayHaveRun = false;
@@ -137,6 +139,7 @@ export class Steps {
   /** How often a retry has forgotten the success of each call. */
   repetitions: ReadonlyMap<string, number> = new Map();
   private closeReason: unknown;
+  private runningAtClose: ReadonlySet<StepCall | undefined> | undefined;
 
   constructor(private readonly context: CallContext) {
     this.released = new ReleasedSteps(context.options.decoder, context.skipped.storedIds);
@@ -576,6 +579,18 @@ export class Steps {
     }).finally(() => this.nestedWaiters.delete(onClose));
   }
 
+  /**
+   * Rule H4. A release counts no attempt, so it has to record which steps it cuts off. An entry among the repetitions says that a
+   * step may have run, and the count 0 keeps its idempotency key.
+   */
+  releaseOperations(): TxnOperation[] {
+    const { store, options } = this.context;
+    const ids = [...(this.runningAtClose ?? this.running.values())].flatMap((call) => call?.id ?? []);
+    if (!options.structured || store.isFull || ids.every((id) => this.repetitions.has(id))) return [];
+    const result = JSON.stringify(Object.fromEntries(ids.map((id) => [id, 0])));
+    return store.operationsFor([{ name: REPETITIONS_STEP, result, event: APPLIED_RETRY }]);
+  }
+
   /** Another attempt would only repeat the side effects of the step, and fail in the same way. */
   private failAsUnstorable(id: string, cause: unknown): undefined {
     this.context.failJob(
@@ -592,6 +607,7 @@ export class Steps {
     this.closeReason = reason;
     for (const reject of this.nestedWaiters) reject(reason);
     const stillRunning = new Set(this.running.values());
+    this.runningAtClose = stillRunning;
     for (const call of this.outstanding) if (!stillRunning.has(call)) call.reject(ignoreIfUnhandled(reason));
     for (const attempt of this.running.keys()) attempt.abort(reason);
   }
