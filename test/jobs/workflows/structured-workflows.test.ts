@@ -223,7 +223,8 @@ t.test('a request to cancel reaches the child of a replay whose data takes long 
   );
   await waitsFor(queue, 'child');
   await queue.requestCancel('a');
-  await t.resolves(until(async () => (await namesOf(children)) === 'kvd:cancel', 'the request to the child'));
+  await t.rejects(resultOf(queue), /was asked to cancel/);
+  t.equal(await children.get('a'), undefined);
 });
 
 t.test(
@@ -294,6 +295,27 @@ t.test(
     t.strictSame([await namesOf(queue), new Set(keys).size], ['first,kvd:cancel,second,undo', 2]);
   },
 );
+
+t.test('canceled children that have not started are deleted, and a retry adds them again', async (t) => {
+  let isBroken = true;
+  const children = newQueue();
+  const queue = await begin(t, (job) =>
+    job.all([
+      (job) => job.call('queued', children, 1, { id: 'a' }),
+      (job) => job.call('delayed', children, 2, { id: 'b', delayMs: isBroken ? DAY_MS : 0 }),
+      (job) => job.waitFor('x').then(() => job.step('check', () => isBroken && raise(new Error('broken')))),
+    ]),
+  );
+  await waitsFor(queue, 'delayed');
+  await send(queue, 'x');
+  await t.rejects(resultOf(queue), /broken/);
+  t.strictSame([await children.get('a'), await children.get('b')], [undefined, undefined]);
+  isBroken = false;
+  const worker = children.work((job) => job.data);
+  t.teardown(() => worker.close());
+  await queue.retry('a');
+  t.strictSame(await resultOf(queue), [1, 2, false]);
+});
 
 const OVERLAPS: [message: RegExp, handler: (job: Job) => Promise<unknown>][] = [
   [

@@ -88,9 +88,13 @@ export class Oracle {
     this.violation ??= { rule, message };
   }
 
-  /** True if the child at this path has started, and its handler has not ended. */
+  /** True if the child at this path has run a step or received an outcome, and its handler has not ended. */
   isUnfinished(path: string): boolean {
-    return this.jobs.get(path)?.ends.length === 0;
+    const job = this.jobs.get(path);
+    if (job === undefined || job.ends.length > 0) return false;
+    return (
+      job.observations.length > 0 || [...this.stepRuns.keys()].some((step) => step.startsWith(`${path}/`))
+    );
   }
 
   onRun(id: string, jobPath: string): RunObserver {

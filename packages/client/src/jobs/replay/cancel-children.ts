@@ -1,16 +1,35 @@
 /** Passes the cancellation of a job or a branch on to its children (rule H11). */
-import { op, queuePrefix, readWaits } from '@kvd/protocol';
+import {
+  CANCEL_REQUEST,
+  op,
+  QueueKeys,
+  queuePrefix,
+  readHistory,
+  readWaits,
+  type Compare,
+} from '@kvd/protocol';
 import { compare } from '../../txn.js';
-import type { Dispatch } from '../dispatch.js';
+import type { Dispatch, WorkerContext } from '../dispatch.js';
 import { LINEARIZABLE, retryTransient } from '../retry.js';
 import { historyReader } from './history-store.js';
 
 const BATCH_REQUESTS_MAX = 64;
+/** A job that has one of these keys has been dispatched. */
+const DISPATCH_KEYS = ['running', 'tries', 'crashes'] as const;
+
+interface LinkedChild {
+  readonly queue: string;
+  readonly id: string;
+  /** That of the parent's wait. */
+  readonly revision: number;
+  readonly isLinked: Compare;
+}
 
 /** `names` are those of the waits, which have the children's ids. A replay repeats the requests, without effect. */
 export async function cancelChildren(
   { context, reference }: Dispatch,
   names: ReadonlySet<string>,
+  { deletesUnstarted = false } = {},
 ): Promise<void> {
   if (names.size === 0) return;
   const { kv, keys, session } = context;
@@ -19,7 +38,7 @@ export async function cancelChildren(
     () => readWaits(historyReader(kv, LINEARIZABLE), keys, id),
     session.signal,
   );
-  const requests = waits.flatMap(({ name, child, outcome }) => {
+  const requests = waits.flatMap(({ name, child, outcome, revision }) => {
     if (child === undefined || outcome !== undefined || !names.has(name)) return [];
     // Rule J5: any client that may write this queue can name any job as a child, so the child has to confirm the link.
     const isLinked = compare.value(
@@ -27,7 +46,12 @@ export async function cancelChildren(
       '=',
       JSON.stringify({ queue, id, name }),
     );
-    return { isLinked, operation: op.requestCancel(child.queue, child.id, { required: false }) };
+    return {
+      ...child,
+      revision,
+      isLinked,
+      operation: op.requestCancel(child.queue, child.id, { required: false }),
+    };
   });
   const commit = async (batch: typeof requests): Promise<void> => {
     const { succeeded } = await retryTransient(
@@ -42,5 +66,37 @@ export async function cancelChildren(
     // One child that has just ended must not keep the others from being asked.
     if (!succeeded && batch.length > 1) await Promise.all(batch.map((request) => commit([request])));
   };
-  while (requests.length > 0) await commit(requests.splice(0, BATCH_REQUESTS_MAX));
+  while (requests.length > 0) {
+    const batch = requests.splice(0, BATCH_REQUESTS_MAX);
+    await commit(batch);
+    if (deletesUnstarted)
+      await Promise.all(
+        batch.map((child) => retryTransient(() => deleteIfUnstarted(context, child), session.signal)),
+      );
+  }
+}
+
+/**
+ * Why safe: the conditions exclude a dispatch in the same transaction. They cannot cover the whole history, but the child has already
+ * been asked to cancel, so a run that comes and goes after the read begins nothing that it would have to undo.
+ */
+async function deleteIfUnstarted(
+  { kv }: WorkerContext,
+  { queue, id, revision, isLinked }: LinkedChild,
+): Promise<void> {
+  const keys = new QueueKeys(queue);
+  const isUnstarted = [
+    isLinked,
+    // A successor or a retried child continues earlier work.
+    compare.modRevision(keys.keyOf('job', id), '=', revision),
+    compare.absent(keys.step(id, 1)),
+    ...DISPATCH_KEYS.map((kind) => compare.absent(keys.keyOf(kind, id))),
+  ];
+  const { steps, waits } = await readHistory(historyReader(kv, LINEARIZABLE), keys, id);
+  if (steps.length === 0 && waits.every(({ name }) => name === CANCEL_REQUEST))
+    await kv
+      .txn()
+      .if(...isUnstarted)
+      .then(op.cancel(queue, id))
+      .commit();
 }

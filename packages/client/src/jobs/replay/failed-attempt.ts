@@ -118,8 +118,10 @@ function failedBranchesOf({ calls, thrown }: FailedAttempt): Failure[] {
     .map(({ clock, failure }) => ({ name: '', settledAt: clock, failure }));
 }
 
+/** A child that had not started was deleted instead. */
 function isCanceledAndFailed(call: Call): boolean {
-  return call instanceof WaitCall && call.isCanceled && call.end?.record.outcome === 'failed';
+  const outcome = call instanceof WaitCall && call.isCanceled ? call.end?.record.outcome : undefined;
+  return outcome === 'failed' || outcome === 'canceled';
 }
 
 /**

@@ -5,6 +5,7 @@
  *   step has `cancelable: false`.
  * Rule H4: those calls reject only when the steps and transactions among them have ended, so that the handler knows what to undo.
  * Rule H11: a child that has been added is asked to cancel, and its call settles when it has ended. It may complete anyway.
+ *   One that has not started is deleted.
  * Why a replay agrees: a scope is canceled in reaction to an outcome, and each step or child that had begun gets an outcome of its own.
  */
 import { type KvdError, withCause } from '@kvd/protocol';

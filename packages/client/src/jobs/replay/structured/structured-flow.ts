@@ -242,7 +242,8 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     if (stage === 'writing') cancellations.recordInterrupted();
     if (stage !== 'matched' || turns.handlerEnd !== undefined || !this.hasWork) return false;
     const children = cancellations.interrupt();
-    if (children.size > 0) turns.loop.waitFor(cancelChildren(turns.host.dispatch, children));
+    if (children.size > 0)
+      turns.loop.waitFor(cancelChildren(turns.host.dispatch, children, { deletesUnstarted: true }));
     else if (cancellations.hasWork) {
       context.clock += 1;
       context.react(() => cancellations.rejectDue());
