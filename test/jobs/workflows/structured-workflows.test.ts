@@ -317,6 +317,14 @@ t.test('canceled children that have not started are deleted, and a retry adds th
   t.strictSame(await resultOf(queue), [1, 2, false]);
 });
 
+t.test('a branch without a result is null in the result of the job', async (t) => {
+  const run = async (job: Job): Promise<unknown> => ({
+    all: await job.all([(job) => job.sleep('nap', 0), () => 1]),
+  });
+  for (const handler of [run, async (job: Job) => job.finishWith(await run(job))])
+    t.strictSame(await resultOf(await begin(t, handler)), { all: [null, 1] });
+});
+
 const OVERLAPS: [message: RegExp, handler: (job: Job) => Promise<unknown>][] = [
   [
     /sleep\('nap'\).*waitFor\('x'\).*job\.race\(\)/,

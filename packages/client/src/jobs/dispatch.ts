@@ -174,7 +174,7 @@ export class Dispatch {
    * Completes the job after its handler has returned, retrying until that is confirmed. If the result cannot be stored, the
    * job completes with the reason in its place.
    */
-  async complete(returned: unknown): Promise<void> {
+  async complete(returned: unknown, structured = false): Promise<void> {
     if (await this.waitForTransition()) return;
     const { session, warnOnce } = this.context;
     const completeWithout = async (reason: unknown): Promise<void> => {
@@ -184,7 +184,7 @@ export class Dispatch {
     };
     let result: string;
     try {
-      result = resultJsonOf(returned);
+      result = resultJsonOf(returned, structured);
     } catch (error) {
       return completeWithout(error);
     }
@@ -411,12 +411,13 @@ function causeJsonOf(error: unknown): string {
 }
 
 /**
- * Returns a result as JSON, or the empty string for none.
+ * Returns a result as JSON, or the empty string for none. In that of a structured workflow, `undefined` in an array becomes
+ * null, because `job.all()` yields it for a branch without a result.
  * @throws KvdError: the value is not JSON, or is too large
  */
-export function resultJsonOf(returned: unknown): string {
+export function resultJsonOf(returned: unknown, structured = false): string {
   if (returned === undefined) return '';
-  const text = writeJson(returned, 'the result');
+  const text = writeJson(returned, 'the result', structured ? null : undefined);
   if (Buffer.byteLength(text) <= JOB_DATA_BYTES_MAX) return text;
   throw new KvdError('KVD_TOO_LARGE', `the result has more than ${JOB_DATA_BYTES_MAX} bytes`);
 }

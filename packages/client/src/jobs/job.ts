@@ -378,7 +378,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     result: Result,
     ...operations: readonly TxnOperation[]
   ): Promise<readonly OperationDone[]> {
-    const json = resultJsonOf(result);
+    const json = resultJsonOf(result, this.#run.options.structured);
     return this.#run.afterCompensations(this.#scope, () => this.#finish(json, operations, false));
   }
 
@@ -392,7 +392,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     let isFinished = false;
     const tryToFinish = async (): Promise<boolean> => {
       try {
-        await this.#finish(resultJsonOf(result), operations, true);
+        await this.#finish(resultJsonOf(result, this.#run.options.structured), operations, true);
         isFinished = true;
       } catch (error) {
         if (reasonOf(error) !== 'unread-signals') throw error;

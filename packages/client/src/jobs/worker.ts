@@ -597,7 +597,7 @@ export class Worker<Data = unknown> {
   /** Completes, fails or releases the job according to how its handler has ended, or keeps a waiting handler. */
   private async endDispatch(dispatch: Dispatch, task: JobTask<Data>, end: RunEnd): Promise<void> {
     const handler = task.handler as RunningHandler<Data>;
-    if (end.type === 'returned') return dispatch.complete(end.value);
+    if (end.type === 'returned') return dispatch.complete(end.value, this.options.structured);
     if (end.type === 'suspended') {
       const { session } = dispatch.context;
       task.isCached = session.isCurrent && !session.signal.aborted && !this.closing.signal.aborted;

@@ -45,16 +45,23 @@ export class JsonText {
 
 /**
  * Serializes a value like JSON.stringify(), and a JsonText verbatim. `path` identifies the value in errors.
+ * `missingItem` replaces `undefined` in arrays, which is otherwise refused.
  * @throws KvdError KVD_BAD_REQUEST: some part of it would not survive the round trip
  */
-export function writeJson(value: unknown, path: string): string {
-  return write(value, path, '', []);
+export function writeJson(value: unknown, path: string, missingItem?: null): string {
+  return write(value, path, '', [], missingItem);
 }
 
 /**
  * `name` is the value's key in its parent, which toJSON() receives. `ancestors` are the arrays and objects around it.
  */
-function write(input: unknown, path: string, name: string, ancestors: readonly unknown[]): string {
+function write(
+  input: unknown,
+  path: string,
+  name: string,
+  ancestors: readonly unknown[],
+  missingItem?: null,
+): string {
   if (input instanceof JsonText) {
     const levelsLeft = JSON_DEPTH_MAX - ancestors.length;
     // Each level takes two brackets, so a shorter text cannot be too deep and need not be scanned.
@@ -80,7 +87,7 @@ function write(input: unknown, path: string, name: string, ancestors: readonly u
   if (ancestors.length >= JSON_DEPTH_MAX) throw tooDeep(path);
   const inside = [...ancestors, value];
   if (Array.isArray(value))
-    return `[${Array.from(value, (each, i) => write(each, `${path}[${i}]`, `${i}`, inside)).join()}]`;
+    return `[${Array.from(value, (each, i) => write(each === undefined ? missingItem : each, `${path}[${i}]`, `${i}`, inside, missingItem)).join()}]`;
   const prototype: unknown = Object.getPrototypeOf(value);
   // Only plain objects are allowed. In any realm, their prototype is null or has no prototype itself.
   if (prototype !== null && Object.getPrototypeOf(prototype) !== null)
@@ -88,7 +95,7 @@ function write(input: unknown, path: string, name: string, ancestors: readonly u
   const members = Object.entries(value).filter(([, each]) => each !== undefined);
   const texts = members.map(
     ([key, each]) =>
-      `${JSON.stringify(key)}:${write(each, path === '' ? key : `${path}.${key}`, key, inside)}`,
+      `${JSON.stringify(key)}:${write(each, path === '' ? key : `${path}.${key}`, key, inside, missingItem)}`,
   );
   return `{${texts.join()}}`;
 }
