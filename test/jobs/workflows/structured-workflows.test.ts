@@ -325,6 +325,31 @@ t.test('a branch without a result is null in the result of the job', async (t) =
     t.strictSame(await resultOf(await begin(t, handler)), { all: [null, 1] });
 });
 
+t.test('a worker that is closing starts no further step of a pool inside a race', async (t) => {
+  const queue = newQueue();
+  const ends: (() => void)[] = [];
+  const branches = ['x', 'y', 'z'].map(
+    (name) => (job: Job) => job.step(name, () => new Promise<void>((resolve) => ends.push(resolve))),
+  );
+  const worker = queue.workflow(
+    (job) =>
+      job.race({
+        pool: (job) => job.all(branches, { concurrency: 2 }),
+        late: (job) => job.sleep('due', DAY_MS),
+      }),
+    STRUCTURED,
+  );
+  await queue.add(null, { id: 'a' });
+  await until(async () => ends.length === 2, 'two steps');
+  const closed = worker.close();
+  for (const [index, end] of ends.entries()) {
+    end();
+    await until(async () => (await queue.history('a')).length > index, 'the outcome');
+  }
+  await closed;
+  t.equal(await namesOf(queue), 'x,y');
+});
+
 const OVERLAPS: [message: RegExp, handler: (job: Job) => Promise<unknown>][] = [
   [
     /sleep\('nap'\).*waitFor\('x'\).*job\.race\(\)/,

@@ -15,8 +15,8 @@ export interface JobScope {
   /** The scope through whose job it was opened. */
   readonly parent?: JobScope | undefined;
   readonly isNonCancelable: boolean;
-  /** True if the end of another branch would cancel it. */
-  readonly isInRace?: boolean;
+  /** True if `other` is in another branch of a race, whose end would cancel this scope. */
+  canLoseTo?(other: JobScope | undefined): boolean;
 }
 
 /**

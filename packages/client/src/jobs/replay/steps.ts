@@ -156,9 +156,15 @@ export class Steps {
     );
   }
 
-  get isRunningInRace(): boolean {
+  /** True if a step that is due races one that is running. */
+  get hasDueRival(): boolean {
     for (const call of this.running.values())
-      if (call?.scope?.isInRace && call.cancellation === undefined) return true;
+      if (
+        call?.isCancelable &&
+        call.cancellation === undefined &&
+        this.due.some(({ scope }) => call.scope?.canLoseTo?.(scope))
+      )
+        return true;
     return false;
   }
 

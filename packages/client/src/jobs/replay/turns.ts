@@ -291,9 +291,9 @@ export class Turns {
       steps.startable.length > 0 &&
       handlerEnd === undefined &&
       this.holds === 0 &&
-      // A running step may end only when another branch cancels it, so a race has to go on.
-      !steps.isRunningInRace &&
-      this.host.shouldHandOver(steps.longestMs);
+      this.host.shouldHandOver(steps.longestMs) &&
+      // A running step may end only when another branch cancels it, so that branch has to go on.
+      !steps.hasDueRival;
     if (steps.startable.length > 0 && !isHandingOver) {
       Object.assign(order.stored, { outcomes: 0, steps: 0 });
       steps.startAll();

@@ -34,8 +34,11 @@ export class Scope implements JobScope {
     return this.fork?.type === 'nonCancelable';
   }
 
-  get isInRace(): boolean {
-    return this.fork?.type === 'race' || (!this.isNonCancelable && this.parent?.isInRace === true);
+  canLoseTo(other: Scope): boolean {
+    const { fork } = this;
+    if (fork?.type === 'race' && other.path.some((scope) => scope.fork === fork && scope !== this))
+      return true;
+    return !this.isNonCancelable && this.parent?.canLoseTo(other) === true;
   }
 
   add(call: Call | Fork): void {
