@@ -281,7 +281,11 @@ t.test(
           name,
           ({ idempotencyKey, signal }) => keys.push(idempotencyKey) % 2 === 0 || untilAborted(signal),
         );
-      await job.waitFor('x').finally(() => job.nonCancelable((job) => job.step('undo', String)));
+      try {
+        await job.waitFor('x');
+      } finally {
+        await job.nonCancelable((job) => job.step('undo', String));
+      }
     };
     await queue.add(null, { id: 'a' });
     for (const runs of [1, 3]) {
