@@ -1,5 +1,6 @@
 /** What `submit()` and `read()` promise: values, order, ids, limits, and failures of `apply()`. */
 import { once } from 'node:events';
+import { isDeepStrictEqual } from 'node:util';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT } from './support/counter-logs.js';
 
@@ -58,6 +59,16 @@ test('an id keeps its outcome through snapshots and restarts', async (t) => {
   await t.rejects(log.submit(-1, { id: 'b' }), { code: 'KVD_REJECTED', message: '-1 is not positive' });
   await t.rejects(log.submit(6, { id: 'a' }), { code: 'KVD_IDEMPOTENCY_CONFLICT' });
   t.equal(machine.state.total, total);
+});
+
+test('a value arrives the same, with or without binary data beside it', async (t) => {
+  const log = await (await logCluster(t, 1)).open(stateless((command: unknown) => command));
+  const values = [0, 32, -1, 1e300, Number.NaN, '', '\uFEFFé\ud83d', null, true, [], { toJSON: 1, a: [{}] }];
+  for (const value of [...values, '\0'.repeat(500_000)]) {
+    t.ok(isDeepStrictEqual(await log.submit(value), value));
+    t.ok(isDeepStrictEqual(await log.submit([value, Uint8Array.of(1)]), [value, Uint8Array.of(1)]));
+  }
+  t.strictSame(await log.submit({ omitted: undefined, list: [undefined] }), { list: [null] });
 });
 
 test('commands and results are copies, and what cannot be copied is refused', async (t) => {

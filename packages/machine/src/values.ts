@@ -1,4 +1,9 @@
-/** Encodes commands and results as MessagePack, and refuses the values that would not arrive as they were sent. */
+/**
+ * Encodes commands and results, and refuses the values that would not arrive as they were sent.
+ *
+ * Plain JSON is stored as text, which V8 encodes and decodes natively. Anything else is MessagePack. The first byte tells
+ * them apart: JSON begins with an ASCII character, and MessagePack does so only for small integers, which are JSON.
+ */
 import { isDate, isUint8Array } from 'node:util/types';
 import { KvdError, VALUE_BYTES_MAX } from '@kvd/protocol/base';
 import { Decoder, Encoder, ExtData } from '@msgpack/msgpack';
@@ -10,6 +15,7 @@ const UTF16_EXTENSION = 1;
 const SHORT_STRING_LENGTH = 64;
 
 const encoder = new Encoder({ useBigInt64: true, ignoreUndefined: true, maxDepth: DEPTH_MAX });
+const utf8 = new TextDecoder();
 const decoder = new Decoder({ useBigInt64: true });
 
 /**
@@ -17,6 +23,11 @@ const decoder = new Decoder({ useBigInt64: true });
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
 export function encodeValue(value: unknown, what = 'the command'): Uint8Array {
+  if (isPlainJson(value, 1)) {
+    const text = Buffer.from(JSON.stringify(value));
+    // Escapes can make it much longer than MessagePack.
+    if (text.length <= VALUE_BYTES_MAX) return text;
+  }
   const bytes = encoder.encodeSharedRef(toEncodable(value, what, 1));
   if (bytes.length > VALUE_BYTES_MAX)
     throw new KvdError(
@@ -28,7 +39,18 @@ export function encodeValue(value: unknown, what = 'the command'): Uint8Array {
 
 /** The value shares no memory with `bytes`, so an application may keep or change it. */
 export function decodeValue(bytes: Uint8Array): unknown {
-  return fromDecoded(decoder.decode(bytes));
+  return (bytes[0] as number) < 0x80 ? JSON.parse(utf8.decode(bytes)) : fromDecoded(decoder.decode(bytes));
+}
+
+function isPlainJson(value: unknown, depth: number): boolean {
+  if (depth > DEPTH_MAX) return false;
+  if (typeof value !== 'object')
+    return typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value);
+  if (value === null) return true;
+  if ('toJSON' in value) return false;
+  if (Array.isArray(value)) return value.every((item) => isPlainJson(item ?? null, depth + 1));
+  if (problemOf(value) !== null || isUint8Array(value) || Object.hasOwn(value, '__proto__')) return false;
+  return Object.values(value).every((field) => isPlainJson(field ?? null, depth + 1));
 }
 
 function fromDecoded(value: unknown): unknown {

@@ -21,7 +21,7 @@ import {
 import { type ReplicaFailure, type TransportHandler, WitnessState } from '@kvd/log';
 import { type Machine, type MachinePorts, MachineReplica } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol/base';
-import { exactSteadyMs, setImmediate, sleep } from '@kvd/socket';
+import { performance, setImmediate, sleep } from '@kvd/socket';
 import { asStoreError, DURABILITY } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';
 import { asKvdError, hostError } from './errors.js';
@@ -191,12 +191,12 @@ export class LogHost<Command, Result> {
     if (!this.#isSoleVoter()) return;
     // A new replica with a port first listens for a cluster of which it was a member before it lost its disk.
     if (this.address === null || this.replica.status().members.length > 0) this.replica.log.campaign();
-    const deadlineMs = exactSteadyMs() + SOLE_ELECTION_MS + 10 * options.electionTimeoutMs;
+    const deadlineMs = performance.now() + SOLE_ELECTION_MS + 10 * options.electionTimeoutMs;
     while (!this.replica.isLeader) {
       await sleep(LEADERSHIP_POLL_MS);
       this.#throwIfInterrupted();
       if (!this.#isSoleVoter()) return;
-      if (exactSteadyMs() > deadlineMs)
+      if (performance.now() > deadlineMs)
         throw new KvdError(
           'KVD_UNAVAILABLE',
           `the only voter did not become the leader: ${this.replica.status().reason}`,
@@ -243,7 +243,8 @@ export class LogHost<Command, Result> {
       trace,
       // Session ids must be unique even if the application has seeded or mocked Math.random().
       random: () => randomInt(2 ** 32) / 2 ** 32,
-      steadyMs: exactSteadyMs,
+      // It is read for every command, and measures only local timeouts, which may pause while the machine sleeps.
+      steadyMs: () => performance.now(),
       wallMs: () => Date.now(),
       endOfTurn: (task) => void setImmediate(task),
       onMachineFailure: (error) => this.#stopBecause(error),

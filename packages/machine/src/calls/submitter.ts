@@ -37,7 +37,7 @@ class Submission extends Call<unknown> implements EncodedCommand {
 }
 
 interface SentGroup {
-  readonly commands: readonly Submission[];
+  commands: readonly Submission[];
   readonly bytes: number;
   /** `chosen`: the leader has applied it, and this replica will. */
   phase: 'unsent' | 'sent' | 'chosen';
@@ -149,9 +149,10 @@ export class Submitter {
   readonly listenerOf = ({ session, sequence }: Group): OutcomeListener | null => {
     const group = session === this.session ? this.groups.get(sequence) : undefined;
     if (group === undefined) return null;
+    const { commands } = group;
     return (position, outcome) => {
-      this.settle(group.commands[position] as Submission, outcome);
-      if (position === group.commands.length - 1) this.forget(sequence, group);
+      this.settle(commands[position] as Submission, outcome);
+      if (position === commands.length - 1) this.forget(sequence, group);
     };
   };
 
@@ -204,9 +205,11 @@ export class Submitter {
     return false;
   }
 
-  private forget(sequence: number, { commands, bytes }: SentGroup): void {
+  private forget(sequence: number, group: SentGroup): void {
     if (!this.groups.delete(sequence)) return;
-    this.pendingCommands -= commands.length;
-    this.pendingBytes -= bytes;
+    this.pendingCommands -= group.commands.length;
+    this.pendingBytes -= group.bytes;
+    // The group stays reachable for a while, which would promote all its commands to the heap's old generation.
+    group.commands = [];
   }
 }

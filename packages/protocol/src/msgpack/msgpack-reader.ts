@@ -32,6 +32,8 @@ const utf8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 export class MsgpackReader {
   private readonly bytes: Uint8Array;
+  /** That of `bytes`. Its getter is a call into V8's runtime. */
+  private buffer: ArrayBufferLike | null = null;
   /** Determines the error codes. It changes while a request within a frame is read. */
   purpose: ReaderPurpose;
   private readonly endOffset: number;
@@ -106,7 +108,8 @@ export class MsgpackReader {
     const length = this.binLength(what, max);
     const start = this.at;
     this.at = start + length;
-    return new Uint8Array(this.bytes.buffer, this.bytes.byteOffset + start, length);
+    this.buffer ??= this.bytes.buffer;
+    return new Uint8Array(this.buffer, this.bytes.byteOffset + start, length);
   }
 
   /** As readBin(), but makes no view. Returns the length. */
@@ -120,6 +123,7 @@ export class MsgpackReader {
   readStr(what: string, max: number): string {
     const start = this.at;
     const length = this.strLength(what, max, start);
+    if (length === 0) return '';
     const from = this.at;
     this.at = from + length;
     if (length <= ASCII_FAST_PATH_BYTES) {

@@ -105,7 +105,7 @@ export class MsgpackWriter {
     this.reserve(HEADER_BYTES_MAX + reservedBytes);
     // The byte length is known only after writing, so the header format is chosen for the longest possible text.
     const headerBytes = reservedBytes < 32 ? 1 : reservedBytes < 0x100 ? 2 : reservedBytes < 0x10000 ? 3 : 5;
-    const length = this.slab.write(text, this.at + headerBytes, reservedBytes, 'utf8');
+    const length = text === '' ? 0 : this.slab.write(text, this.at + headerBytes, reservedBytes, 'utf8');
     if (headerBytes === 1) this.slab[this.at] = 0xa0 | length;
     else if (headerBytes === 2) {
       this.slab[this.at] = 0xd9;
