@@ -28,7 +28,7 @@ t.test('a snapshot of 1 GiB reaches a new member while commands continue', async
   await load.untilMore(20);
   t.notMatch(cluster.events(4), 'snapshot-installed', 'commands are acknowledged during the transfer');
   await added;
-  t.comment(
+  t.pass(
     `added in ${Math.round(performance.now() - startMs)} ms, beside ${load.acknowledged.size - before} commands`,
   );
   await load.stop();

@@ -73,7 +73,8 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    * Commands and results are what MessagePack carries, including `Uint8Array`. `apply()` receives a copy.
    *
    * @throws KvdError KVD_REJECTED: `apply()` threw a Rejection. KVD_OUTCOME_UNKNOWN: the command may have been applied,
-   *   or may still be; if it has an `id`, submit it again. KVD_RESULT_LOST: it was applied, but a crash lost its result.
+   *   or may still be; if it has an `id`, submit it again. KVD_RESULT_LOST: it was applied, but its result is too large,
+   *   or a crash lost it.
    *   Nothing was done after KVD_UNAVAILABLE (no leader), KVD_OVERLOADED (too many pending commands), KVD_TOO_LARGE,
    *   KVD_BAD_REQUEST or KVD_IDEMPOTENCY_CONFLICT.
    */
