@@ -90,7 +90,7 @@ t.test('the ledger survives crashes, a wiped disk and a replaced member', async 
   const transfer = { from: 'c0', to: 'c1', cents: 1 };
   t.match(await cluster.call(4, '/entries', transfer), { balance: 2 });
   for (const entry of [transfer, null, { to: 'a', cents: 0.5 }])
-    await t.rejects(cluster.call(4, '/entries', entry), { status: 409 });
+    await t.rejects(cluster.call(4, '/entries', entry), { name: 'Error', status: 409 });
 });
 
 t.test('the SQLite database survives crashes, a wiped disk and a replaced member', async (t) => {
@@ -103,9 +103,12 @@ t.test('the SQLite database survives crashes, a wiped disk and a replaced member
     ['INSERT nonsense'],
     [...insert('a'), 'b'],
   ])
-    await t.rejects(cluster.call(2, '/execute', [insert('rolled back'), failing]), { status: 409 });
+    await t.rejects(cluster.call(2, '/execute', [insert('rolled back'), failing]), {
+      name: 'Error',
+      status: 409,
+    });
   for (const sql of ['COMMIT', 'INSERT INTO notes VALUES (random())', 'DROP TABLE _applied', 5])
-    await t.rejects(cluster.call(2, '/execute', [[sql]]), { status: 400 });
+    await t.rejects(cluster.call(2, '/execute', [[sql]]), { name: 'Error', status: 400 });
   await t.rejects(
     cluster.call(3, '/query', ['WITH one AS (SELECT 1) INSERT INTO notes SELECT * FROM one']),
     /readonly/,

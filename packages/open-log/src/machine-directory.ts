@@ -45,7 +45,16 @@ export async function openMachineDirectory(
     const unlock = await withReserveFallback(disk, () => lockDirectory(disk.name));
     try {
       const opened = await openLocked(disk, options);
-      return { ...opened, close: () => opened.close().finally(unlock) };
+      return {
+        ...opened,
+        async close() {
+          try {
+            await opened.close();
+          } finally {
+            await unlock();
+          }
+        },
+      };
     } catch (error) {
       await unlock();
       throw error;
