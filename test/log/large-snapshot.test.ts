@@ -5,6 +5,8 @@ import { ExampleCluster, installProject } from './support/example-cluster.js';
 import { ExampleLoad } from './support/example-load.js';
 
 const project = installProject(t);
+/** As in large-machine.mjs. */
+const PADDED_FROM = 300;
 const PEAK_MIB_MAX = 350;
 
 t.test('a snapshot of 1 GiB reaches a new member while commands continue', async (t) => {
@@ -15,8 +17,7 @@ t.test('a snapshot of 1 GiB reaches a new member while commands continue', async
   const load = new ExampleLoad(cluster, '/count', (name) => name, 2);
   // Writing 3 GiB may take minutes on a busy machine, so only the file's time limit applies, as long as commands continue.
   for (const id of cluster.running)
-    while (!(await cluster.status(id))?.snapshotIndex) await load.untilMore(20);
-  await load.untilMore(300);
+    while (((await cluster.status(id))?.snapshotIndex ?? 0) < PADDED_FROM) await load.untilMore(20);
 
   await cluster.start(4);
   const added = cluster.call(1, '/members/add', { id: 4 });

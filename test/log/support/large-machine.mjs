@@ -8,13 +8,15 @@ import { readFlags, serve } from './serve.mjs';
 const NOISE = randomBytes(1024 * 1024);
 /** The CRC-32 of any bytes that are followed by their own CRC-32. */
 const CRC_RESIDUE = 0x2144df1c;
+/** The first snapshots are small, so that they truncate the log. A new member would otherwise replay it. */
+const PADDED_FROM = 300;
 let count = 0;
 let restoredBytes = 0;
 
 function* chunksOf(countAtSnapshot) {
   let crc = 0;
   for (let i = 0; i < 1024; i++) {
-    const chunk = Buffer.from(NOISE);
+    const chunk = Buffer.from(NOISE.subarray(0, countAtSnapshot < PADDED_FROM ? 4 : undefined));
     chunk.writeUInt32LE(countAtSnapshot + i);
     crc = crc32(chunk, crc);
     yield chunk;
@@ -40,7 +42,7 @@ const machine = {
 };
 
 const { http, ...options } = readFlags();
-const log = await openLog({ ...options, machine });
+const log = await openLog({ ...options, machine, alpha: 8 });
 serve(log, http, {
   'POST /count': (command, { id }) => log.submit(command, { id, timeoutMs: 250 }),
   'GET /report': () =>
