@@ -33,7 +33,9 @@ const NOT_GATES = [
   // The version of an application's state machine, a file format or the wire protocol.
   'client/src/replicate/options.ts: version < 1',
   'kvctl/src/cluster/layout.ts: version === 1',
-  'protocol/src/requests/frame-codec.ts: protocolVersion !== PROTOCOL_VERSION',
+  'machine/src/state/machine-driver.ts: oldestVersion < 1',
+  'machine/src/state/machine-driver.ts: version < 1',
+  'protocol/src/requests/log-requests.ts: protocolVersion !== PROTOCOL_VERSION',
   'storage/src/bytes/record-envelope.ts: version !== VERSION',
   // Compares the requirements of two command types.
   "protocol/src/commands/command-codec.ts: > versionOf('guards')",

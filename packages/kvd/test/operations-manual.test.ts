@@ -133,7 +133,7 @@ test('LIMITS matches the limits in the code', async (t) => {
     leases: [count(protocol.LEASES_MAX)],
     'keys attached to one lease': [count(protocol.LEASE_KEYS_MAX)],
     'sessions (one for each client that writes)': [count(protocol.SESSIONS_MAX)],
-    'idempotency keys (the HTTP header `Idempotency-Key`)': [
+    'idempotency keys (the HTTP header `Idempotency-Key`, and the `id` of a journal append)': [
       `${protocol.STORED_RESULTS_BYTES_MAX / 1024 ** 3} GiB`,
       `${protocol.IDEMPOTENCY_KEY_BYTES_MAX} bytes`,
     ],
