@@ -52,6 +52,11 @@ for (const [position, [name, application]] of Object.entries(APPLICATIONS).entri
     t.strictSame(found, []);
   });
 
+test('a replica that asks a joining one for a snapshot turns to a member', async (t) => {
+  t.equal((await runApplication(upgrading(IN_MEMORY), 8800743)).violation, null);
+  t.equal((await runApplication(upgrading(STORED), 8800938)).violation, null);
+});
+
 function finds(name: string, expected: RegExp, overrides: ReplicaOverrides, application = IN_MEMORY): void {
   test(`a planted bug is found: ${name}`, async (t) => {
     for (let seed = 1; seed <= SEEDS_PER_BUG_MAX; seed++) {

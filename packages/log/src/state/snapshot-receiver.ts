@@ -35,7 +35,7 @@ interface IncomingSnapshot {
  */
 const DISCONNECTED_RESENDS_MAX = 4;
 
-/** An installer's refusal of a snapshot. Neither the snapshot nor the receiver's disk is damaged. */
+/** A state's refusal to install a snapshot, or to offer one. Nothing is damaged, and another peer is asked. */
 export class SnapshotRefusedError extends Error {}
 
 export interface RefusedSnapshot extends Readonly<Pick<IncomingSnapshot, 'from' | 'snapshotId' | 'slot'>> {

@@ -12,6 +12,7 @@ import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import type { MessageOf, PeerMessage } from '../wire/peer-messages.js';
 import type { SnapshotReader, StateMachine } from '../ports.js';
 import type { CatchUpRetention } from './catch-up-retention.js';
+import { SnapshotRefusedError } from './snapshot-receiver.js';
 
 interface OutgoingSnapshot {
   readonly id: number;
@@ -96,6 +97,9 @@ export class SnapshotSender {
     this.opening.add(to);
     this.state.openSnapshot((error, reader) => {
       this.opening.delete(to);
+      // Without an answer, the receiver would wait for its timeout before it asks another peer.
+      if (error instanceof SnapshotRefusedError)
+        return this.send(to, { type: 'snapshot-gone', snapshotId: 0 });
       if (error) {
         this.onFailure(error);
         return;

@@ -6,7 +6,14 @@
  * the machine only if that is behind. Replay then passes over the commands that the machine has. So a machine with
  * storage of its own is neither restored nor replayed at a start, and no machine ever goes back.
  */
-import type { Done, LeaderBallot, SnapshotInstaller, SnapshotReader, StateMachine } from '@kvd/log';
+import {
+  type Done,
+  type LeaderBallot,
+  type SnapshotInstaller,
+  type SnapshotReader,
+  SnapshotRefusedError,
+  type StateMachine,
+} from '@kvd/log';
 import { type ConfigurationAt, memberOf, type Slot, type Value } from '@kvd/paxos';
 import { type ClusterMs, KvdError, messageOf, PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import { StoreError } from '@kvd/storage';
@@ -285,15 +292,14 @@ export class MachineState implements StateMachine {
 
   private async openReader(): Promise<SnapshotReader> {
     const { stored } = this;
+    if (stored === null && this.needsSnapshot)
+      throw new SnapshotRefusedError('this replica needs a snapshot itself');
     // A peer refuses a snapshot that its own log has passed, and asks again. So a repeated request causes a newer one.
     if (stored === null || stored.wasSent) this.schedule.isWanted = true;
     if (stored === null) throw new KvdError('KVD_UNAVAILABLE', 'the first snapshot is being written');
     stored.wasSent = true;
     if (this.isStoredBeforeJoining && stored.head.version < this.driver.version)
-      throw new KvdError(
-        'KVD_UNAVAILABLE',
-        'only the snapshot of a member is sure to cover an earlier version',
-      );
+      throw new SnapshotRefusedError('only the snapshot of a member is sure to cover an earlier version');
     const onFailure = (error: unknown): never => {
       // The state in memory is intact, and replaces the file.
       if (this.stored === stored) this.stored = null;
