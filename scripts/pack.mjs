@@ -5,7 +5,7 @@
 //   package/                 the contents of the first, unless --out is given
 //
 // These two are private, because their names are not ours in the public registry. --scope adds a copy of each that can
-// be published, as @SCOPE/kvd and @SCOPE/kvd-client (docs/INSTALL.md, "Publishing to a registry").
+// be published, as @SCOPE/kvd and @SCOPE/kvd-client (docs/guide/INSTALL.md, "Publishing to a registry").
 import { execFileSync } from 'node:child_process';
 import fs from 'node:fs';
 import path from 'node:path';

@@ -6,7 +6,7 @@
 #     --from-file=ca/ca.pem --from-file=ca/kvd.pem --from-file=ca/kvd.key
 #   kubectl apply -f kubernetes.yaml
 #
-# Keep ca/ca.key secret: it issues certificates. Enable authentication (docs/SECURITY.md): TLS alone lets every
+# Keep ca/ca.key secret: it issues certificates. Enable authentication (docs/guide/SECURITY.md): TLS alone lets every
 # client in.
 apiVersion: v1
 kind: Service

@@ -119,7 +119,7 @@ function assertProgramsBundled(directory) {
 /** @kvd/client alone. */
 export async function stageClient(home) {
   copy(home, 'LICENSE');
-  const page = read('docs/CLIENT.md')
+  const page = read('docs/guide/KEYS.md')
     // Comments are instructions for the test that runs the page.
     .replace(/^<!--[^]*?-->\n/gm, '')
     // Links lead to pages that are not in this package.

@@ -1,5 +1,5 @@
 /**
- * A planted bug makes apply throw on real replicas. They must report it, and the procedure of docs/RECOVERY.md must
+ * A planted bug makes apply throw on real replicas. They must report it, and the procedure of docs/guide/BACKUP.md must
  * recover the cluster with everything except the failing command.
  */
 import { connect } from '@kvd/client';
@@ -51,7 +51,7 @@ function untilStuck(
 
 /** The commands of the procedure in the manual, with the paths, addresses and slot of this cluster. */
 function procedureFor(cluster: TestCluster, failing: string): string[][] {
-  const page = readFileSync(path.join(root, 'docs/RECOVERY.md'), 'utf8');
+  const page = readFileSync(path.join(root, 'docs/guide/BACKUP.md'), 'utf8');
   const [, section = ''] = page.split('\n## A command cannot be applied');
   const lines = section.replaceAll(/\\\n */g, '');
   return [...lines.matchAll(/^((?:kvctl|kvd) .*)$/gm)].map(([, line = '']) =>

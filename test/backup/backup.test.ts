@@ -266,7 +266,7 @@ function portOf(cluster: TestCluster, id: number): number {
   return Number(cluster.address(id).split(':')[1]);
 }
 
-test('the commands of docs/BACKUP.md work as written', async (t) => {
+test('the commands of docs/guide/BACKUP.md work as written', async (t) => {
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
@@ -284,7 +284,7 @@ test('the commands of docs/BACKUP.md work as written', async (t) => {
       .replace(/10\.0\.0\.(\d):15000/g, (_, id: string) => cluster.address(Number(id)))
       .replace(/10\.0\.1\.(\d):15000/g, (_, id: string) => `127.0.0.1:${ports[Number(id) - 1]}`);
   let daemons = 0;
-  for (const typed of typedIn('docs/BACKUP.md')) {
+  for (const typed of typedIn('docs/guide/BACKUP.md')) {
     // The archive contains no earlier point in time.
     const command = typed.replace(/--at \S+/, '--revision 1');
     if (command.startsWith('kvctl archive run')) {

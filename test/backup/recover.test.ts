@@ -253,7 +253,7 @@ test('recover rejects the directory of a running replica, and the replica keeps 
   t.equal((await planOf([cluster.dataDir(1)])).code, 0, 'the only replica has every write');
 });
 
-test('the commands of docs/RECOVERY.md for a lost majority work as written', async (t) => {
+test('the commands of docs/guide/BACKUP.md for a lost majority work as written', async (t) => {
   // apply-failure.test.ts runs the rest of the page.
   const [page = ''] = readFileSync(path.join(root, 'docs', 'RECOVERY.md'), 'utf8').split(
     '\n## A command cannot be applied',

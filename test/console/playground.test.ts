@@ -65,7 +65,7 @@ async function after(page: Page, steps: number): Promise<unknown> {
 }
 
 t.test('the manual lists every exercise, with its number on the page', async (t) => {
-  const manual = readFileSync(path.join(root, 'docs/PLAYGROUND.md'), 'utf8');
+  const manual = readFileSync(path.join(root, 'docs/guide/TOOLS.md'), 'utf8');
   for (const [index, { rule }] of Object.values(EXERCISES).entries())
     t.match(manual, `| ${index + 1} | ${rule} |`);
 });

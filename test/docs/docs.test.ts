@@ -9,10 +9,11 @@ import { fileURLToPath } from 'node:url';
 import { CLUSTER_VERSION } from '@kvd/protocol';
 import { PLANTED_BUGS } from '@kvd/sim';
 import { test } from 'tap';
+import { manualPages, pagesIn } from './support/manual.js';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
 let commands: ReadonlySet<string> | null = null;
-const documents = ['README.md', ...['docs', 'docs/internals'].flatMap(pagesIn)];
+const documents = [...manualPages(), ...['docs', 'docs/internals'].flatMap(pagesIn)];
 /** Paths of the source files, by file name. */
 const sourceFiles = allSourceFiles();
 const plantedBugs = new Set(PLANTED_BUGS.map(({ name }) => name));
@@ -64,8 +65,8 @@ for (const document of documents) {
   });
 }
 
-test('docs/COMMANDS.md has a section for every command that kvctl --help lists', async (t) => {
-  const page = readFileSync(path.join(root, 'docs', 'COMMANDS.md'), 'utf8');
+test('docs/reference/COMMANDS.md has a section for every command that kvctl --help lists', async (t) => {
+  const page = readFileSync(path.join(root, 'docs/reference/COMMANDS.md'), 'utf8');
   for (const command of kvctlCommands())
     t.match(page, new RegExp(`^### kvctl ${command}( |$)`, 'm'), command);
 });
@@ -75,7 +76,7 @@ test('UPGRADING lists the cluster version and the data format of this release', 
     version: string;
   };
   const [, format] = /FORMAT_VERSION = (\d+)/.exec(sourceOf('identity-file.ts')) ?? [];
-  const page = readFileSync(path.join(root, 'docs/UPGRADING.md'), 'utf8');
+  const page = readFileSync(path.join(root, 'docs/guide/UPGRADING.md'), 'utf8');
   t.match(page, `| ${version} | ${CLUSTER_VERSION} | ${format} |`);
 });
 
@@ -94,11 +95,6 @@ test('document sections cited in comments exist', async (t) => {
   }
   t.ok(named > 0);
 });
-
-function pagesIn(folder: string): string[] {
-  const names = readdirSync(path.join(root, folder)).filter((name) => name.endsWith('.md'));
-  return names.map((name) => `${folder}/${name}`);
-}
 
 function kvctlCommands(): ReadonlySet<string> {
   const help = () =>

@@ -1,5 +1,5 @@
 /**
- * Runs the examples of docs/LANGUAGES.md as printed. Each section is one example: a block that begins with a file name in
+ * Runs the examples of docs/examples/LANGUAGES.md as printed. Each section is one example: a block that begins with a file name in
  * a comment is saved as that file, and then the section's shell commands run. They install libraries from the registries.
  *
  * An example is skipped if its toolchain is missing. Those with etcd's Go and Java clients download and build for minutes,
@@ -15,7 +15,7 @@ import { type CodeBlock, codeBlocksOf, expectedOutput, withAddresses } from './s
 import { freePorts } from '../support/ports.js';
 import { IS_FULL_RUN } from '../support/scale.js';
 
-const PAGE = 'docs/LANGUAGES.md';
+const PAGE = 'docs/examples/LANGUAGES.md';
 /** The virtual environment is kept between runs. */
 const VENV = path.join(root, 'node_modules/.cache/kvd-languages');
 /** The tested releases, so that a new one cannot break the test. */

@@ -15,9 +15,9 @@ import { optionsReference } from './support/reference/options.js';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
 const GENERATED_PAGES: Readonly<Record<string, () => Reference>> = {
-  'docs/OPTIONS.md': optionsReference,
-  'docs/COMMANDS.md': commandsReference,
-  'docs/METRICS.md': metricsReference,
+  'docs/reference/OPTIONS.md': optionsReference,
+  'docs/reference/COMMANDS.md': commandsReference,
+  'docs/reference/METRICS.md': metricsReference,
 };
 
 for (const [page, reference] of Object.entries(GENERATED_PAGES)) {
@@ -46,22 +46,22 @@ test('a generated page must place every entry, and name no other', async (t) => 
   t.throws(() => regenerate(pageWith('tls* peers', ''), reference), /"peers" matches nothing/);
 });
 
-test('docs/LOG-EVENTS.md matches the source', async (t) => {
+test('docs/reference/LOG-EVENTS.md matches the source', async (t) => {
   const declared = declaredEvents(root);
   const logged = loggedEvents(root);
-  const documented = documentedEvents(readFileSync(path.join(root, 'docs/LOG-EVENTS.md'), 'utf8'));
+  const documented = documentedEvents(readFileSync(path.join(root, 'docs/reference/LOG-EVENTS.md'), 'utf8'));
   const expectNone = (items: readonly string[], advice: string): void => {
     if (items.length > 0) t.fail(`${advice}: ${items.join(', ')}`);
   };
   expectNone(without(logged.keys(), declared), 'add to the type LogEvent');
   expectNone(without(declared, logged.keys()), 'never logged, so remove from the type LogEvent');
-  expectNone(without(declared, documented.keys()), 'add a row to docs/LOG-EVENTS.md for');
-  expectNone(without(documented.keys(), declared), 'remove from docs/LOG-EVENTS.md');
+  expectNone(without(declared, documented.keys()), 'add a row to docs/reference/LOG-EVENTS.md for');
+  expectNone(without(documented.keys(), declared), 'remove from docs/reference/LOG-EVENTS.md');
 
   for (const [name, { levels, fields, hasOtherFields }] of logged) {
     const row = documented.get(name);
     if (row === undefined) continue;
-    const where = `the row of ${name} in docs/LOG-EVENTS.md`;
+    const where = `the row of ${name} in docs/reference/LOG-EVENTS.md`;
     expectNone(without(levels, row.levels), `add levels to ${where}`);
     // Without a level in the call, a wrapper supplies it.
     if (levels.size > 0) expectNone(without(row.levels, levels), `remove levels from ${where}`);

@@ -1,4 +1,4 @@
-/** Erasure as users reach it: through the client, HTTP and kvctl, at a follower (docs/PERSONAL-DATA.md). */
+/** Erasure as users reach it: through the client, HTTP and kvctl, at a follower (docs/guide/PERSONAL-DATA.md). */
 import { connect, type KvdError } from '@kvd/client';
 import { readErasure } from '@kvd/protocol';
 import t from 'tap';

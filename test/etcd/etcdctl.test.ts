@@ -1,6 +1,6 @@
 /**
  * Runs etcdctl, built from its Go modules, against a cluster started by `kvctl cluster up --etcd`: every command that
- * docs/ETCD.md lists, and that page's examples.
+ * docs/guide/OTHER-LANGUAGES.md lists, and that page's examples.
  */
 import { spawn, spawnSync } from 'node:child_process';
 import path from 'node:path';
@@ -154,7 +154,7 @@ test('the commands of the etcd page work as written', { skip: NO_GO }, async (t)
   const target = await startCluster({ replicas: 1 });
   t.teardown(() => target.close());
   await runPageWithReplica(t, {
-    page: 'docs/ETCD.md',
+    page: 'docs/guide/OTHER-LANGUAGES.md',
     replacements: {
       '127.0.0.1:15000': address,
       '127.0.0.1:2379': etcdAddress,

@@ -1,4 +1,4 @@
-/** The promises of docs/GUARANTEES.md hold when features are combined at random. KVD_TEST_SEED=… repeats a run. */
+/** The promises of docs/guide/GUARANTEES.md hold when features are combined at random. KVD_TEST_SEED=… repeats a run. */
 import { test } from 'tap';
 import { testSeed } from '../support/random.js';
 import { IS_FULL_RUN, scaled } from '../support/scale.js';

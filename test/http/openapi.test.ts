@@ -75,7 +75,7 @@ t.test('every list has an operation whose only media type is JSON', async (t) =>
 });
 
 t.test('the manual names every operation', async (t) => {
-  const text = readFileSync(path.join(root, 'docs/HTTP.md'), 'utf8').replace(/(?<=\/)[A-Z]+\b/g, '*');
+  const text = readFileSync(path.join(root, 'docs/reference/HTTP.md'), 'utf8').replace(/(?<=\/)[A-Z]+\b/g, '*');
   for (const operation of api.operations) {
     const route = `${operation.method} ${operation.path.replace(/\{\w+\}/g, '*')}`;
     t.ok(text.includes(`\`${route}\``), route);

@@ -1,5 +1,5 @@
 /**
- * Runs the commands of docs/MEMBERS.md as written and in order, on machines that are simulated by directories
+ * Runs the commands of docs/guide/OPERATIONS.md as written and in order, on machines that are simulated by directories
  * (support/machines.ts). Before each section the test causes the problem that the section solves, such as a failed disk
  * or a lost machine.
  */
@@ -103,7 +103,7 @@ function voters(...ids: readonly number[]): RegExp {
   return new RegExp(ids.map((id) => `│ ${id} +│ \\S+ +│ (voter|leader) +│ yes +│ \\d+ +│ +│`).join('[^]*'));
 }
 
-test('the commands of docs/MEMBERS.md work as written', async (t) => {
+test('the commands of docs/guide/OPERATIONS.md work as written', async (t) => {
   const machines = await Machines.make(manual);
   t.teardown(() => machines.close());
   for (const page of PAGES) {

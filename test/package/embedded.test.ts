@@ -1,6 +1,6 @@
 /**
  * Applications with an embedded replica that serve as templates for users: the shop example, and the example in
- * docs/EMBED.md.
+ * docs/guide/EMBED.md.
  */
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -110,8 +110,8 @@ test('no order is lost or billed twice while instances of the shop are killed', 
   }
 });
 
-test('the example in docs/EMBED.md keeps counting when one of its instances is killed', async (t) => {
-  const program = codeContaining('docs/EMBED.md', 'createServer');
+test('the example in docs/guide/EMBED.md keeps counting when one of its instances is killed', async (t) => {
+  const program = codeContaining('docs/guide/EMBED.md', 'createServer');
   const [first = 0] = await freePorts(7);
   const file = path.join(t.testdir({}), 'visits.mjs');
   writeFileSync(

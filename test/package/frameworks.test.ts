@@ -1,4 +1,4 @@
-/** The packed package in real frameworks, bundlers and test runners, with the files of docs/FRAMEWORKS.md. */
+/** The packed package in real frameworks, bundlers and test runners, with the files of docs/examples/FRAMEWORKS.md. */
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -144,7 +144,7 @@ t.before(async () => {
   write('package.json', '{"private":true}');
   for (const [file, text] of Object.entries(FILES)) write(file, text);
   // Each block of the page begins with the name of its file.
-  for (const { code } of codeBlocksOf('docs/FRAMEWORKS.md'))
+  for (const { code } of codeBlocksOf('docs/examples/FRAMEWORKS.md'))
     write(code.slice('// '.length, code.indexOf('\n')), code);
   // `npm run pack` would replace dist/, which another test may be using.
   const staged = path.join(folder, 'staged');

@@ -1,4 +1,4 @@
-/** Installs the last commit of this repository from its Git URL, as docs/INSTALL.md says. npm clones and builds it. */
+/** Installs the last commit of this repository from its Git URL, as docs/guide/INSTALL.md says. npm clones and builds it. */
 import { execFile } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -18,13 +18,13 @@ async function sh(script: string, cwd = project): Promise<string> {
 
 const commit = await sh('git rev-parse HEAD', root);
 writeFileSync(path.join(project, 'package.json'), '{ "private": true }');
-const install = codeContaining('docs/INSTALL.md', 'npm install git+')
+const install = codeContaining('docs/guide/INSTALL.md', 'npm install git+')
   .replace('URL', pathToFileURL(root).href)
   .replace('COMMIT', commit);
 await sh(`npm_config_allow_git=root ${install}`);
 
 t.test('the programs run through npx, and from the files that Bun and Deno are given', async (t) => {
-  const page = readFileSync(path.join(root, 'docs/INSTALL.md'), 'utf8');
+  const page = readFileSync(path.join(root, 'docs/guide/INSTALL.md'), 'utf8');
   for (const name of ['kvd', 'kvctl']) {
     const file = `node_modules/kvd/bin/${name}`;
     t.match(page, file);

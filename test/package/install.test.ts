@@ -1,5 +1,5 @@
 /**
- * The ways to install kvd in docs/INSTALL.md, with the real npm and a registry on loopback. In that registry, kvd's names
+ * The ways to install kvd in docs/guide/INSTALL.md, with the real npm and a registry on loopback. In that registry, kvd's names
  * belong to decoys, as `kvd` belongs to an unrelated package in the public one.
  */
 import { execFile } from 'node:child_process';
@@ -63,7 +63,7 @@ function project(name: string, manifest: object = { private: true }): string {
 
 /** The block of INSTALL.md that contains `text`, with its system directories moved into `home`. */
 function documented(text: string): string {
-  return codeContaining('docs/INSTALL.md', text)
+  return codeContaining('docs/guide/INSTALL.md', text)
     .replaceAll('VERSION', version)
     .replace(/ \/(?=opt|usr)/g, ` ${home}/`);
 }
@@ -148,7 +148,7 @@ test('the files that a Git install takes from a built clone include those that B
   await sh(`mkdir dist; tar -xzf '${archiveOf('kvd')}' -C dist; npm pack`, clone);
   const directory = project('from-git');
   await sh(`npm install ../clone/kvd-${version}.tgz`, directory);
-  const page = readFileSync(path.join(root, 'docs/INSTALL.md'), 'utf8');
+  const page = readFileSync(path.join(root, 'docs/guide/INSTALL.md'), 'utf8');
   const files = new Set(page.match(/node_modules\/kvd\/bin\/\w+/g));
   t.equal(files.size, 2);
   for (const file of files) t.match(await sh(`node ${file} --version`, directory), PRINTS_VERSION, file);

@@ -41,7 +41,7 @@ test('the recipe for three machines works as written', {
   const directory = t.testdir({});
   symlinkSync(path.join(root, 'bin'), path.join(directory, 'bin'));
   const [port = 0] = await freePorts(1);
-  const runnable = codeBlocksOf('docs/PRODUCTION.md').filter((block) => !block.test?.startsWith('none'));
+  const runnable = codeBlocksOf('docs/guide/DEPLOY.md').filter((block) => !block.test?.startsWith('none'));
   const blocks = runnable.map(({ code }) =>
     code
       .replaceAll('10.0.0.', '127.0.0.')
@@ -98,7 +98,7 @@ test('a local cluster with --secure has TLS and tokens, and kvctl finds its secr
   await kv.put('a', '1');
 
   t.comment("the manual's example connects with TLS and a token");
-  const example = codeBlocksOf('docs/CLIENT.md').find((block) => block.test?.endsWith('secure.test.ts'));
+  const example = codeBlocksOf('docs/guide/KEYS.md').find((block) => block.test?.endsWith('secure.test.ts'));
   const program = `${example?.code}console.log((await kv.get('a')).text());\nawait kv.close();\n`
     .replace("'kvd'", "'@kvd/client'")
     .replace('127.0.0.1:15000', endpoints)

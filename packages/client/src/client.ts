@@ -228,7 +228,7 @@ export class KvdClient {
   /**
    * Deletes a key, or all keys with a prefix, together with all their past values. The history of other keys is kept.
    * No read returns the values from then on, and the replicas purge them from their files in the background. This
-   * cannot be undone. The key or prefix and the reason stay on record. See docs/PERSONAL-DATA.md.
+   * cannot be undone. The key or prefix and the reason stay on record. See docs/guide/PERSONAL-DATA.md.
    *
    *     await kv.erase({ prefix: 'patient/17/' }, { reason: 'consent withdrawn', wait: true });
    *

@@ -1,6 +1,6 @@
 /**
  * Implements `kv.erase()`, `queue.erase()` and `journal.erase()`, the list of erasures, and waiting until the replicas
- * have purged an erasure from their files. See docs/PERSONAL-DATA.md.
+ * have purged an erasure from their files. See docs/guide/PERSONAL-DATA.md.
  */
 import {
   checkOptionNames,

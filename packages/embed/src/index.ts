@@ -7,7 +7,7 @@
  *     await kv.put('a', '1');
  *     await replica.stop();
  *
- * The manual is docs/EMBED.md.
+ * The manual is docs/guide/EMBED.md.
  */
 export type { KvdSettings, LogTarget, ReplicaOptions } from './options.js';
 export { type ProgramClientOptions, type Replica, startReplica } from './replica.js';

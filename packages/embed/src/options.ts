@@ -9,7 +9,7 @@ type ByReplica = Readonly<Record<number, string>> | string;
 /** Several values, as an array or as one comma-separated string. */
 type List = readonly string[] | string;
 
-/** The options of `kvd`. See docs/CONFIGURATION.md for details. */
+/** The options of `kvd`. See docs/guide/DEPLOY.md for details. */
 export interface KvdSettings {
   /** The data directory. It is created if it does not exist. Only one replica can use it at a time. */
   readonly data: string;

@@ -1,5 +1,5 @@
 /**
- * The result of `replica.status()`. It is the response of `GET /v1/status` (docs/HTTP.md), with the most useful fields
+ * The result of `replica.status()`. It is the response of `GET /v1/status` (docs/reference/HTTP.md), with the most useful fields
  * typed.
  */
 export interface ReplicaReport {

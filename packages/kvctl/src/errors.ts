@@ -1,4 +1,4 @@
-/** The exit codes of kvctl, and the formatting of errors. docs/KVCTL.md lists the codes. */
+/** The exit codes of kvctl, and the formatting of errors. docs/guide/TOOLS.md lists the codes. */
 import { ERRORS, KvdError } from '@kvd/client';
 import { errorMessage } from '@kvd/protocol';
 

@@ -61,7 +61,7 @@ type BatchOperation =
  *     for await (const [key, value] of db.iterator({ gte: 'a' })) console.log(key, value);
  *     await db.close();
  *
- * See docs/LEVEL.md for limits, errors, and what goes beyond abstract-level's contract.
+ * See docs/guide/EMBED.md for limits, errors, and what goes beyond abstract-level's contract.
  */
 export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, V> {
   readonly #connectOptions: ConnectOptions;

@@ -1,6 +1,6 @@
 /**
  * The name of every event that the replicated log or its host logs. Operators filter and alert on these names, so a released one never
- * changes. To add an event, list it here and describe it in docs/LOG-EVENTS.md. test/docs/reference.test.ts fails until both
+ * changes. To add an event, list it here and describe it in docs/reference/LOG-EVENTS.md. test/docs/reference.test.ts fails until both
  * are done.
  */
 export type LogEvent =

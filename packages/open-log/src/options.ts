@@ -77,7 +77,7 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
    */
   readonly snapshotSlots?: number | undefined;
   /**
-   * Where diagnostic events go, as JSON lines (docs/LOG-EVENTS.md): the path of a file to append to, or a function that
+   * Where diagnostic events go, as JSON lines (docs/reference/LOG-EVENTS.md): the path of a file to append to, or a function that
    * receives each line. Default: they are discarded.
    */
   readonly log?: string | ((line: string) => void) | undefined;

@@ -1,5 +1,5 @@
 /**
- * kvd/otel: traces requests, jobs and workflows with OpenTelemetry. The manual is docs/TRACING.md.
+ * kvd/otel: traces requests, jobs and workflows with OpenTelemetry. The manual is docs/guide/MONITORING.md.
  *
  *     import { instrument } from 'kvd/otel';
  *     instrument();

@@ -29,7 +29,7 @@ const meaning = (httpStatus: number, exitCode: number, outcome: Outcome, retry: 
   retry,
 });
 
-/** All error codes, each with its HTTP status, exit code and outcome. See docs/ERRORS.md for how to handle them. */
+/** All error codes, each with its HTTP status, exit code and outcome. See docs/reference/ERRORS.md for how to handle them. */
 export const ERRORS = {
   /** An argument or an option is invalid. */
   KVD_BAD_REQUEST: meaning(400, 4, 'not-done', false),
@@ -118,7 +118,7 @@ export const ERROR_CODES = Object.keys(ERRORS) as ErrorCode[];
 
 /**
  * The error with which kvd's operations fail. Test its `code`, which is stable, and not its message. `outcome` says
- * whether anything may have been done. See docs/ERRORS.md for how to handle each code.
+ * whether anything may have been done. See docs/reference/ERRORS.md for how to handle each code.
  */
 export class KvdError extends Error {
   static {

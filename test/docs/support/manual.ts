@@ -32,8 +32,14 @@ const BLOCK_OR_COMMENT =
 
 /** The README and the pages of the manual, without the internals, as paths from the root. */
 export function manualPages(): string[] {
-  const names = readdirSync(path.join(root, 'docs')).filter((name) => name.endsWith('.md'));
-  return ['README.md', ...names.map((name) => `docs/${name}`)];
+  return ['README.md', ...['docs/guide', 'docs/examples', 'docs/reference'].flatMap(pagesIn)];
+}
+
+/** The pages directly in a folder, as paths from the root. */
+export function pagesIn(folder: string): string[] {
+  return readdirSync(path.join(root, folder), { withFileTypes: true })
+    .filter((entry) => entry.isFile() && entry.name.endsWith('.md'))
+    .map(({ name }) => `${folder}/${name}`);
 }
 
 export function codeBlocksOf(page: string): CodeBlock[] {

@@ -1,5 +1,5 @@
 /**
- * What docs/GUARANTEES.md promises about the keys that a client has written. The oracle knows only acknowledged writes
+ * What docs/guide/GUARANTEES.md promises about the keys that a client has written. The oracle knows only acknowledged writes
  * and the time. Where the promises leave an outcome open, it allows each one, and continues with the one that occurred.
  */
 

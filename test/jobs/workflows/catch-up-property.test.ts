@@ -1,6 +1,6 @@
 /**
  * A handler observes the same whether or not a worker was running when its events happened, and so does every replay
- * (docs/WORKFLOWS.md, "Signals"). SEED sets the first seed, and SEEDS their number.
+ * (docs/guide/WORKFLOWS.md, "Signals"). SEED sets the first seed, and SEEDS their number.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Job, KvdClient } from '@kvd/client';

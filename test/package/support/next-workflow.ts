@@ -1,4 +1,4 @@
-/** A typed, traced workflow with a child, as files to add to the Next.js recipe of docs/FRAMEWORKS.md. */
+/** A typed, traced workflow with a child, as files to add to the Next.js recipe of docs/examples/FRAMEWORKS.md. */
 
 /** What the files import, and what `next build` needs to check their types. */
 export const WORKFLOW_PACKAGES = [

@@ -175,7 +175,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Sleeps durably for `ms`, up to 366 days, counted from the first time that the handler gets here. Awaiting it
    * suspends the job, which frees the worker and uses no attempt. Afterward the handler continues in memory, or is
-   * replayed. Names are numbered like those of steps. See docs/WORKFLOWS.md.
+   * replayed. Names are numbered like those of steps. See docs/guide/WORKFLOWS.md.
    *
    * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE, KVD_FORBIDDEN: an argument is invalid, the call is inside a step,
    *   or it exceeds a limit or the token's permissions. The job then fails without further attempts.

@@ -145,7 +145,7 @@ const MUTATION_OPTIONS: readonly string[] = ['timeoutMs', 'signal', 'principal',
 
 /**
  * A job queue, as `kv.queue(name)` returns it. A job is never lost, and is completed exactly once. `Data` is the type
- * of the jobs' data, `Result` that of their results, and `Parsed` that of `job.data` in a handler. Every method rejects as described for KvdClient. See docs/JOBS.md for a guide.
+ * of the jobs' data, `Result` that of their results, and `Parsed` that of `job.data` in a handler. Every method rejects as described for KvdClient. See docs/guide/JOBS.md for a guide.
  *
  *     const emails = kv.queue('emails');
  *     emails.work(async (job) => console.log(job.data), { concurrency: 4 });
@@ -255,7 +255,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Like `work()`, but retries steps instead of the job. Each step has its own attempts and backoff, and the handler sees
    * only its last error. If the handler throws, the job fails and is not run again by itself. The handler must be
    * deterministic: side effects, and anything that can differ between runs, go into steps. New handlers should have the
-   * option `structured: true` (docs/WORKFLOWS.md). Below
+   * option `structured: true` (docs/guide/WORKFLOWS.md). Below
    * cluster version 8, the worker emits a process warning and takes no jobs.
    *
    * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid

@@ -65,7 +65,7 @@ const BACKLOG_BYTES_MAX = 64 * 1024 * 1024;
 
 /**
  * This process's instance of a replicated state machine, as `kv.replicate()` returns it. Read its `state` locally, and
- * change it with do(). See docs/OBJECTS.md for a guide.
+ * change it with do(). See docs/guide/OBJECTS.md for a guide.
  */
 export class Replicated<State extends object, Command, Result> {
   /**

@@ -1,4 +1,4 @@
-/** The JSON responses of a replica that the web console reads. docs/HTTP.md describes them in full. */
+/** The JSON responses of a replica that the web console reads. docs/reference/HTTP.md describes them in full. */
 
 /** A replica that belongs to the cluster. A witness votes, but stores no keys. */
 export interface Member {

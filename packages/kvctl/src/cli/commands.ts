@@ -4,7 +4,7 @@
  * To add a command:
  * 1. Add its row to a table in ../commands, or add a new table here. Import slow-loading modules only when the command
  *   runs.
- * 2. Run `npm run docs:reference`, which adds it to docs/COMMANDS.md.
+ * 2. Run `npm run docs:reference`, which adds it to docs/reference/COMMANDS.md.
  * 3. Add rows for its options to test/options.test.ts, which fails without them.
  */
 import { ARCHIVE_COMMANDS } from '../commands/archive.js';

@@ -156,7 +156,7 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
         '4 refused, 5 outcome unknown.\n\n' +
         'Environment: KVCTL_ENDPOINTS, KVCTL_TLS_CA, KVCTL_TLS_CERT, KVCTL_TLS_KEY,\n' +
         'KVCTL_TOKEN, KVCTL_PRINCIPAL, KVCTL_HISTORY.\n\n' +
-        'See docs/KVCTL.md and docs/COMMANDS.md.',
+        'See docs/guide/TOOLS.md and docs/reference/COMMANDS.md.',
     )
     // The final `true` runs this middleware before validation, so that the handler in fail() has the words.
     .middleware(({ _: positionals }) => {

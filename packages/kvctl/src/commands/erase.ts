@@ -1,6 +1,6 @@
 /**
  * `kvctl erase`, `queue erase` and `journal erase` delete data together with all its past values. `kvctl erasures`
- * lists the erasures, and shows which replicas have purged them from their files. See docs/PERSONAL-DATA.md.
+ * lists the erasures, and shows which replicas have purged them from their files. See docs/guide/PERSONAL-DATA.md.
  */
 import { type EraseOptions, type EraseResult, type KvdClient, KvdError } from '@kvd/client';
 import {

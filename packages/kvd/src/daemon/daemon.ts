@@ -234,7 +234,7 @@ class RunningDaemon implements Daemon {
       log('warn', 'installed-globally', {
         directory,
         reason:
-          'npm update --global would replace kvd with an unrelated package; reinstall it as docs/INSTALL.md describes',
+          'npm update --global would replace kvd with an unrelated package; reinstall it as docs/guide/INSTALL.md describes',
       });
   }
 

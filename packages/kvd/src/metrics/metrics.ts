@@ -5,7 +5,7 @@
  *
  * The etcd API port serves a separate page, with the names that etcd's dashboards and alerts use.
  *
- * `npm run docs:reference` copies the names, labels and help texts to docs/METRICS.md.
+ * `npm run docs:reference` copies the names, labels and help texts to docs/reference/METRICS.md.
  */
 import { NO_TOKEN, type TokenId } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/replica';

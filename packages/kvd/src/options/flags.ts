@@ -67,7 +67,7 @@ export async function readFlags(
         'Flags override the environment, which overrides the file.\n\n' +
         'Exit codes: 0 clean, 2 bad usage, 3 foreign or locked data directory,\n' +
         '4 storage failed, 5 port in use, 6 removed from the cluster, 70 internal error.\n\n' +
-        'See docs/CONFIGURATION.md and docs/OPTIONS.md.',
+        'See docs/guide/DEPLOY.md and docs/reference/OPTIONS.md.',
     )
     .help('help', 'show this help')
     .version('version', 'show the version', version)

@@ -1,6 +1,6 @@
 /**
  * Defines every option of kvd: its name, help text, allowed values and default. Flags, environment variables, the
- * configuration file, --help and docs/OPTIONS.md (`npm run docs:reference`) are all derived from this table. options.ts
+ * configuration file, --help and docs/reference/OPTIONS.md (`npm run docs:reference`) are all derived from this table. options.ts
  * parses them.
  */
 import { DEFAULT_HISTORY_BYTES, DEFAULT_HISTORY_MS } from '@kvd/protocol';

@@ -2,7 +2,7 @@
  * The JSON encoding of entries, events, leases and results, in kvctl and over HTTP. Bytes are written as text if they
  * are valid UTF-8 (`key`), and otherwise as base64 under another name (`keyBase64`), so no key or value is altered.
  * Lease ids and 64-bit integers are decimal strings. Applications depend on the field names: add names, but never
- * change one. The manual is docs/HTTP.md.
+ * change one. The manual is docs/reference/HTTP.md.
  */
 import type { CommandResult, OperationOutcome } from '../commands/commands.js';
 import { txnOperationJson } from '../operations/operations.js';

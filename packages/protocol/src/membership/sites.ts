@@ -1,5 +1,5 @@
 /**
- * Sites: the data centers or availability zones that members are labeled with (docs/SITES.md). This file validates
+ * Sites: the data centers or availability zones that members are labeled with (docs/guide/SIZING.md). This file validates
  * their names, and evaluates a layout: whether the cluster survives the loss of each site, and how long a write takes
  * from each site. No I/O.
  */

@@ -59,7 +59,7 @@ import { positionCodec, revision, type WatchRequest } from './history.js';
 
 /**
  * The consistency of a read. A 'linearizable' read sees every write that was acknowledged before it began. A 'stale'
- * read sees what one replica has applied, which may be behind, and needs no quorum. See docs/READS.md for how to
+ * read sees what one replica has applied, which may be behind, and needs no quorum. See docs/guide/KEYS.md for how to
  * choose.
  */
 export type Consistency = 'linearizable' | 'stale';

@@ -1,5 +1,5 @@
 /**
- * The binary format of a backup file (docs/BACKUP.md):
+ * The binary format of a backup file (docs/guide/BACKUP.md):
  *
  *     magic (11): "kvd backup\n"
  *     block, block, … (blocks.ts)

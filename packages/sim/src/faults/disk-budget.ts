@@ -67,7 +67,7 @@ export class DiskBudget {
   /**
    * True if an initial member other than `host` has a record that the cluster exists. If none has, initial members with
    * empty disks would bootstrap a new cluster. The caller must then start `host` in join mode, as an operator would
-   * (docs/MEMBERS.md).
+   * (docs/guide/OPERATIONS.md).
    */
   isClusterKnownElsewhere(host: LogHost): boolean {
     const { protocol, initialHosts } = this.world;

@@ -1,4 +1,4 @@
-/** The sections of docs/COMMANDS.md, from the command table of kvctl. */
+/** The sections of docs/reference/COMMANDS.md, from the command table of kvctl. */
 import {
   type AnyCommandRow,
   commandName,

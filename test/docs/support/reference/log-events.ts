@@ -1,5 +1,5 @@
 /**
- * Reads the log events from the source and from docs/LOG-EVENTS.md. The compiler accepts only the names in the type
+ * Reads the log events from the source and from docs/reference/LOG-EVENTS.md. The compiler accepts only the names in the type
  * `LogEvent`, so that list is complete. Levels and fields are read from the calls that log each event.
  */
 import { readdirSync, readFileSync } from 'node:fs';

@@ -1,4 +1,4 @@
-/** The tables of docs/METRICS.md, from the metrics that a replica and `kvctl archive run` register. */
+/** The tables of docs/reference/METRICS.md, from the metrics that a replica and `kvctl archive run` register. */
 import { metricsText } from '../../../../packages/kvctl/src/archive/metrics-port.js';
 import {
   type MetricDescription,

@@ -1,4 +1,4 @@
-/** The tables of docs/OPTIONS.md, from the option table of kvd. */
+/** The tables of docs/reference/OPTIONS.md, from the option table of kvd. */
 import {
   defaultText,
   OPTION_NAMES,

@@ -1,5 +1,5 @@
 /**
- * GET /v1/snapshot streams a backup of the state (docs/BACKUP.md) from this replica's disk. It is read and sent in
+ * GET /v1/snapshot streams a backup of the state (docs/guide/BACKUP.md) from this replica's disk. It is read and sent in
  * chunks, with backpressure, while the replica keeps serving. Later writes do not appear in it.
  *
  * By default the backup contains everything that was acknowledged before the request: the replica asks the leader how

@@ -1,6 +1,6 @@
 /**
  * POST /v1/erase erases keys, a job or a journal entry, with all their past values. GET /v1/erasures lists the
- * erasures as JSON lines, each with the members that have purged it from their files. See docs/PERSONAL-DATA.md.
+ * erasures as JSON lines, each with the members that have purged it from their files. See docs/guide/PERSONAL-DATA.md.
  */
 import {
   erasePermissions,

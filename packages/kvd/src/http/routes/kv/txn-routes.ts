@@ -1,6 +1,6 @@
 /**
  * POST /v1/txn runs a transaction written in JSON. POST /v1/outcome reports whether an earlier write, identified by its
- * operation id or idempotency key, was executed. See docs/TRANSACTIONS.md and docs/ERRORS.md.
+ * operation id or idempotency key, was executed. See docs/guide/KEYS.md and docs/reference/ERRORS.md.
  */
 import { parseOperationId, rejectField, type TxnParts } from '@kvd/protocol';
 import type { HttpCall } from '../../call.js';
