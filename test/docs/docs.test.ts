@@ -71,12 +71,12 @@ test('docs/reference/COMMANDS.md has a section for every command that kvctl --he
     t.match(page, new RegExp(`^### kvctl ${command}( |$)`, 'm'), command);
 });
 
-test('UPGRADING lists the cluster version and the data format of this release', async (t) => {
+test('RELEASES lists the cluster version and the data format of this release', async (t) => {
   const { version } = JSON.parse(readFileSync(path.join(root, 'package.json'), 'utf8')) as {
     version: string;
   };
   const [, format] = /FORMAT_VERSION = (\d+)/.exec(sourceOf('identity-file.ts')) ?? [];
-  const page = readFileSync(path.join(root, 'docs/guide/UPGRADING.md'), 'utf8');
+  const page = readFileSync(path.join(root, 'docs/reference/RELEASES.md'), 'utf8');
   t.match(page, `| ${version} | ${CLUSTER_VERSION} | ${format} |`);
 });
 
