@@ -36,7 +36,7 @@ export class SetupError extends Error {
 export async function setup() {
   if (process.platform === 'win32')
     throw new SetupError(
-      'kvd cannot be built on Windows. Run `npm run pack` in WSL 2 or Docker, and install the resulting file (docs/guide/INSTALL.md)',
+      'kvd cannot be built on Windows. Run `npm run pack` in WSL 2 or Docker, and install the resulting file (docs/reference/PLATFORMS.md)',
     );
   if (isInstalled() && isBuilt()) return;
   await withLock(

@@ -1,6 +1,6 @@
 /**
  * Runs etcdctl, built from its Go modules, against a cluster started by `kvctl cluster up --etcd`: every command that
- * docs/guide/OTHER-LANGUAGES.md lists, and that page's examples.
+ * docs/reference/ETCD.md lists, and the manual's examples.
  */
 import { spawn, spawnSync } from 'node:child_process';
 import path from 'node:path';
@@ -13,6 +13,7 @@ import {
   startCluster,
 } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
+import { codeBlocksOf } from '../docs/support/manual.js';
 import { runPageWithReplica } from '../docs/support/manual-with-replica.js';
 import { freePorts } from '../support/ports.js';
 import { goProgram, NO_GO } from './support/go.js';
@@ -144,7 +145,7 @@ test('etcdctl works against a kvd cluster', { skip: NO_GO }, async (t) => {
   await is('auth disable --user=root:known', /Authentication Disabled/);
 });
 
-test('the commands of the etcd page work as written', { skip: NO_GO }, async (t) => {
+test('the commands for etcd in the manual work as written', { skip: NO_GO }, async (t) => {
   const [port = 0, etcdPort = 0] = await freePorts(2);
   const address = `127.0.0.1:${port}`;
   const etcdAddress = `127.0.0.1:${etcdPort}`;
@@ -153,8 +154,12 @@ test('the commands of the etcd page work as written', { skip: NO_GO }, async (t)
   // In the migration example, the page's replica plays etcd, and this cluster receives its keys.
   const target = await startCluster({ replicas: 1 });
   t.teardown(() => target.close());
+  const page = 'docs/guide/OTHER-LANGUAGES.md';
   await runPageWithReplica(t, {
-    page: 'docs/guide/OTHER-LANGUAGES.md',
+    page,
+    blocks: [page, 'docs/reference/ETCD.md', 'docs/guide/MIGRATING.md']
+      .flatMap(codeBlocksOf)
+      .filter((block) => block.test === 'test/etcd/etcdctl.test.ts'),
     replacements: {
       '127.0.0.1:15000': address,
       '127.0.0.1:2379': etcdAddress,

@@ -24,7 +24,7 @@ const install = codeContaining('docs/guide/INSTALL.md', 'npm install git+')
 await sh(`npm_config_allow_git=root ${install}`);
 
 t.test('the programs run through npx, and from the files that Bun and Deno are given', async (t) => {
-  const page = readFileSync(path.join(root, 'docs/guide/INSTALL.md'), 'utf8');
+  const page = readFileSync(path.join(root, 'docs/reference/PLATFORMS.md'), 'utf8');
   for (const name of ['kvd', 'kvctl']) {
     const file = `node_modules/kvd/bin/${name}`;
     t.match(page, file);

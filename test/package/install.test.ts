@@ -148,7 +148,7 @@ test('the files that a Git install takes from a built clone include those that B
   await sh(`mkdir dist; tar -xzf '${archiveOf('kvd')}' -C dist; npm pack`, clone);
   const directory = project('from-git');
   await sh(`npm install ../clone/kvd-${version}.tgz`, directory);
-  const page = readFileSync(path.join(root, 'docs/guide/INSTALL.md'), 'utf8');
+  const page = readFileSync(path.join(root, 'docs/reference/PLATFORMS.md'), 'utf8');
   const files = new Set(page.match(/node_modules\/kvd\/bin\/\w+/g));
   t.equal(files.size, 2);
   for (const file of files) t.match(await sh(`node ${file} --version`, directory), PRINTS_VERSION, file);

@@ -203,7 +203,12 @@ console.log(createRequire(import.meta.url)('kvd').KvdError === KvdError); ${get}
     );
   }
   // Together, these pages import every entry point except kvd/otel, which frameworks.test.ts covers.
-  for (const page of ['README.md', 'docs/guide/TUTORIAL.md', 'docs/guide/EMBED.md']) {
+  for (const page of [
+    'README.md',
+    'docs/guide/TUTORIAL.md',
+    'docs/guide/EMBED.md',
+    'docs/guide/TEST-CLUSTERS.md',
+  ]) {
     const { code = '', prints = /a program/ } = (await programOf(page)) ?? {};
     const program = withAddresses(code, (id) => `127.0.0.1:${port + id - 1}`);
     writeFileSync(path.join(folder, 'page.mjs'), program);
@@ -262,7 +267,7 @@ console.log(createRequire(import.meta.url)('kvd').KvdError === KvdError); ${get}
   t.doesNotThrow(() => run(bin('vitest'), ['run', 'kvd.spec.mjs']), 'Vitest');
 
   if (process.platform !== 'linux' || process.arch !== 'x64') return;
-  t.comment('the commands of docs/guide/INSTALL.md for Bun and Deno');
+  t.comment('the commands of docs/reference/PLATFORMS.md for Bun and Deno');
   writeFileSync(path.join(folder, 'app.mjs'), WITH_REPLICA.replace('data/kvd', 'data/app'));
   const runtimes = path.join(folder, 'runtimes');
   const specifiers = OTHER_RUNTIMES.map((runtime) => `${runtime.package}@${runtime.version}`);
@@ -270,7 +275,7 @@ console.log(createRequire(import.meta.url)('kvd').KvdError === KvdError); ${get}
   for (const runtime of OTHER_RUNTIMES) {
     rmSync(path.join(folder, 'data'), { recursive: true });
     const [free = 0] = await freePorts(1);
-    const commands = codeBlocksOf('docs/guide/INSTALL.md')
+    const commands = codeBlocksOf('docs/reference/PLATFORMS.md')
       .map(({ code }) => withAddresses(code, () => `127.0.0.1:${free}`))
       .filter((code) => code.startsWith(`${runtime.name} `));
     const script = [

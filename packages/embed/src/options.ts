@@ -9,7 +9,7 @@ type ByReplica = Readonly<Record<number, string>> | string;
 /** Several values, as an array or as one comma-separated string. */
 type List = readonly string[] | string;
 
-/** The options of `kvd`. See docs/guide/DEPLOY.md for details. */
+/** The options of `kvd`. See docs/reference/OPTIONS.md for details. */
 export interface KvdSettings {
   /** The data directory. It is created if it does not exist. Only one replica can use it at a time. */
   readonly data: string;
@@ -142,8 +142,15 @@ export interface ReplicaOptions extends KvdSettings {
   readonly log?: LogTarget;
   /**
    * Share one replica among the processes on this machine that pass the same `data`, such as the workers of
-   * `node:cluster` or PM2. It runs until the last of them has stopped it or exited. `log` cannot be a function.
-   * Default: false.
+   * `node:cluster` or PM2. It runs until the last of them has stopped it or exited. If it crashes, the remaining
+   * processes start it again. Default: false.
+   *
+   * The processes must run as the same user and see the same temporary directory, or else startReplica() rejects.
+   * `log` cannot be a function, because the replica may outlive the process that started it.
+   *
+   * When you deploy other options or another release of kvd, the new processes emit a process warning, and the replica
+   * keeps running until the last old process has gone. The new processes then restart it with their own options and
+   * release. Their requests wait meanwhile, within their `timeoutMs`.
    */
   readonly shared?: boolean;
 }

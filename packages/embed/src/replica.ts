@@ -36,6 +36,21 @@ export type ProgramClientOptions = Omit<ConnectOptions, 'endpoints' | 'tls'>;
  * keeps the program running until it is stopped. It exits when the program does, however the program ends. With
  * `shared`, it exits with the last program that uses it.
  *
+ * **Startup time.** The call has no timeout, and can take longer than usual for these reasons:
+ *
+ * - The replica verifies all of its data at every start, so the time grows with the size of the data directory.
+ * - If another process has locked the directory, the replica waits up to 6 s, because the previous instance may still
+ *   be shutting down.
+ * - If a new replica cannot reach the cluster in `join`, it keeps trying, because that cluster may be starting too.
+ * - If the disk does not respond, the replica waits, because a network volume may be attached late.
+ *
+ * The last two waits have no time limit. For each, your process emits one `KvdWarning` with the reason.
+ *
+ * **Environment.** The replica's process inherits your environment, except for what is meant for your program: the
+ * `KVD_*` variables, and the preloads (`--require`, `--import`, loaders) and debugger options in `NODE_OPTIONS`. The
+ * hooks of Yarn's Plug'n'Play are kept. To give the replica options of Node.js, set `KVD_NODE_OPTIONS`. The replicas of
+ * `kvctl cluster up` follow the same rules, except that they inherit all `KVD_*` variables other than `KVD_TLS_*`.
+ *
  * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid, or the platform is Windows. KVD_STORAGE: the data
  *   directory is in use or unusable. KVD_UNAVAILABLE: the port is in use, or the replica was removed from its cluster.
  */
@@ -111,7 +126,10 @@ export interface Replica extends AsyncDisposable {
   readonly address: string | null;
   /** The id of the process that currently runs the replica. */
   readonly pid: number;
-  /** Aborts when the replica has exited and will not be restarted. The abort reason is the KvdError. */
+  /**
+   * Aborts when the replica has exited and will not be restarted: its disk has failed, it was removed from the cluster,
+   * or it has crashed more than five times within a minute. The abort reason is the KvdError.
+   */
   readonly signal: AbortSignal;
   /** Returns a client whose requests go through this replica. Close it when it is no longer needed. */
   connect(options?: ProgramClientOptions): Promise<KvdClient>;

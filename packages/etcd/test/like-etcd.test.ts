@@ -137,7 +137,7 @@ test('a follower responds as an etcd follower does', async (t) => {
   );
 
   await t.test(
-    'the differences listed in docs/guide/OTHER-LANGUAGES.md are rejected with descriptive errors',
+    'the differences listed in docs/reference/ETCD.md are rejected with descriptive errors',
     onlyKvd,
     async (t) => {
       const key = base64('nested');

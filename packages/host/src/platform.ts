@@ -10,6 +10,6 @@ export function requireReplicaPlatform(): void {
   // Deno 2.3 lacks this function, and several other things that a replica needs.
   if (typeof perfHooks.createHistogram !== 'function')
     throw badUsage(
-      'this JavaScript runtime lacks parts of Node.js that a replica needs: upgrade it, or use Node.js (docs/guide/INSTALL.md)',
+      'this JavaScript runtime lacks parts of Node.js that a replica needs: upgrade it, or use Node.js (docs/reference/PLATFORMS.md)',
     );
 }

@@ -28,6 +28,10 @@ export interface KvdLevelOptions<K = string, V = string>
    * Text (UTF-8) or bytes that all keys of the database begin with in the cluster; less than 4 KiB. Default:
    * none, and then every key outside `kvd/` belongs to the database. Databases can share a cluster if no
    * prefix begins with another one: end them with the same separator, as in 'users/' and 'orders/'.
+   *
+   * Always set a prefix unless the cluster holds nothing else, because `clear()` would delete all your keys. Iterators
+   * and `clear()` skip the keys below `kvd/`, unless their whole range lies there. The prefix counts toward the maximum
+   * key length. The empty key can be used only in a database that has a prefix.
    */
   readonly prefix?: string | Uint8Array;
 }
@@ -61,7 +65,27 @@ type BatchOperation =
  *     for await (const [key, value] of db.iterator({ gte: 'a' })) console.log(key, value);
  *     await db.close();
  *
- * See docs/guide/EMBED.md for limits, errors, and what goes beyond abstract-level's contract.
+ * It implements version 3 of abstract-level, and passes its public test suite. Several processes can share a database.
+ * For new code, kvd's own client offers more, such as conditional writes and watches. In the repository,
+ * `packages/level/examples` shows a secondary index that is kept consistent with its data.
+ *
+ * **Consistency.** Reads are linearizable. Concurrent writes can take effect in any order, so put writes that belong
+ * together into one batch. As Level requires, a read never sees a write that the same database object starts after it.
+ * Such a write waits until the read has determined its revision, which usually takes one round trip.
+ *
+ * **Snapshots.** A snapshot is a revision of the cluster, and costs no memory. This also applies to the implicit
+ * snapshots of iterators, `getMany()` and `hasMany()`. Once its revision is compacted, reads fail with
+ * LEVEL_SNAPSHOT_COMPACTED.
+ *
+ * **Batches.** A batch is one transaction. If it exceeds the limits of a transaction (docs/reference/LIMITS.md), the
+ * whole batch is rejected with LEVEL_BATCH_TOO_LARGE. Of several operations on the same key, the last one wins.
+ *
+ * **Clearing a range.** `clear()` is atomic if the range is within the limit for one deletion. If the range is larger,
+ * or you pass a `limit` or a `snapshot`, it deletes 1,024 keys at a time. If it fails partway, some of the keys are
+ * already deleted.
+ *
+ * **Unsupported features.** `getSync()`, `createIfMissing: false` and `errorIfExists` are not supported. A database
+ * does not have to be created. The TTL of a key can be neither set nor read.
  */
 export class KvdLevel<K = string, V = string> extends AbstractLevel<Encoded, K, V> {
   readonly #connectOptions: ConnectOptions;

@@ -1,5 +1,5 @@
 /**
- * The platforms on which replicas are supported (docs/guide/INSTALL.md, "Platforms and runtimes"). Clients run everywhere.
+ * The platforms on which replicas are supported (docs/reference/PLATFORMS.md). Clients run everywhere.
  */
 
 /**
@@ -11,6 +11,6 @@ export function unsupportedPlatformReason(platform: string): string | null {
   return (
     'replicas do not run on Windows, where a directory cannot be synced, so a power failure could lose acknowledged ' +
     'writes. Nothing was written. Run this in WSL 2 or Docker; the client and the kvctl commands that connect to a ' +
-    'running cluster work on Windows (docs/guide/INSTALL.md)'
+    'running cluster work on Windows (docs/reference/PLATFORMS.md)'
   );
 }

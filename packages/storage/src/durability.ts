@@ -1,6 +1,6 @@
 /**
  * How to make a write durable (fsync, O_DSYNC, F_FULLFSYNC) on this operating system and JavaScript runtime
- * (docs/guide/INSTALL.md, "Platforms and runtimes"). On Linux with Node.js, O_DSYNC and LevelDB's own sync are enough. Every
+ * (docs/reference/PLATFORMS.md). On Linux with Node.js, O_DSYNC and LevelDB's own sync are enough. Every
  * other combination needs an explicit flush after a write with O_DSYNC, and macOS also after LevelDB's sync.
  */
 import { closeSync, fdatasync, openSync } from 'node:fs';

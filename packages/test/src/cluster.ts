@@ -21,13 +21,42 @@ import { EXIT_PORT_IN_USE, ReplicaProcess } from './replica-process.js';
 export interface ClusterOptions {
   /** Number of replicas, 1 to 9. Default: 1. */
   readonly replicas?: number;
-  /** Additional command-line flags for every kvd process. */
+  /**
+   * Additional command-line flags for every kvd process. Like embedded replicas, these processes ignore your `KVD_*`
+   * variables and the preloads in `NODE_OPTIONS`, and take options of Node.js from `KVD_NODE_OPTIONS`.
+   */
   readonly flags?: readonly string[];
   /** How long to wait for the cluster to become ready, in ms. Default: 30,000. */
   readonly timeoutMs?: number;
-  /** The port of the first replica. The others use the following ports. Default: free ports. */
+  /**
+   * The port of the first replica, for a program that expects a fixed address. The others use the following ports. If
+   * one is in use, startCluster() rejects. Default: free ports.
+   */
   readonly port?: number;
-  /** If true, the cluster's wall clock stands still, except during `advance()`. Default: false. */
+  /**
+   * If true, the cluster's wall clock stands still, except during `advance()`. It starts at the real time, is the same
+   * on all replicas, and keeps its time when they restart. Only test clusters have this option. Default: false.
+   *
+   * These follow the manual clock:
+   *
+   * - `delayMs`, `startMs`, backoff and schedules
+   * - `job.sleep()`, and the timeout of `job.waitFor()`
+   * - the retention of jobs (`keepMs`, `keepFailedMs`)
+   * - keys with `ttlMs` or `expiresMs`, also in mirrors
+   * - `kv.now()`, and the times in jobs and in the history
+   * - `attemptTimeoutMs`, and the rate limits of queues
+   *
+   * These stay in real time:
+   *
+   * - leases, and thus workers, locks and elections
+   * - the rate limits and the lifetime of tokens
+   * - the retention of history and journals
+   * - the timeouts of requests, and `Date.now()` and timers in your program
+   * - the `wallMs` of a replicated object, after it was opened
+   *
+   * The window of a queue's rate limit also passes in real time, and so does `attemptTimeoutMs` for a JavaScript
+   * worker. They end by whichever clock gets there first.
+   */
   readonly manualClock?: boolean;
 }
 
@@ -35,7 +64,7 @@ export interface ClusterOptions {
 export interface AdvanceOptions {
   /**
    * How long to wait for a running handler to finish or suspend before the clock moves on without it, in real ms, at
-   * most 600,000. Default: 2,000.
+   * most 600,000. Lower it if the test blocks a handler on purpose. Default: 2,000.
    */
   readonly handlerWaitMs?: number;
 }
@@ -63,7 +92,7 @@ const SINGLE_REPLICA_FLAGS = ['--election-timeout-ms', '40'];
 
 /**
  * Starts a cluster on this machine, and resolves when it is ready. Its processes and data are removed on stop(), and
- * when this process exits.
+ * when this process exits or is killed.
  *
  *     await using cluster = await startCluster({ replicas: 3 });
  *     const kv = await cluster.connect();
@@ -217,13 +246,18 @@ export class TestCluster {
   /**
    * Moves the manual clock forward by `ms`, stopping at every time at which something is due: a delay, a backoff, a run
    * of a schedule, the end of a sleep or a wait, the end of a job's retention, or the expiry of a key. At each, it lets
-   * the running handlers finish or suspend, so the timers that they set fire within the same call. Leases and rate
-   * limits run in real time, and are not affected.
+   * the running handlers finish or suspend, so the timers that they set fire within the same call. A schedule
+   * therefore makes every one of its runs. The duration of the call depends on the number of stops, not on `ms`.
+   * Concurrent calls run one after another.
+   *
+   * Before the clock moves, the call waits until the workers of this process have registered, and runs the jobs that
+   * are already due. A job that has no worker becomes `waiting` when it is due, and the clock moves on.
    *
    *     await cluster.advance(14 * 24 * 60 * 60 * 1000);
    *
    * @throws Error The cluster was started without `manualClock`, or was stopped. Or the work that is due at one time
-   *   did not end within 30 seconds, as when there is no leader; the clock then stays at that time.
+   *   did not end within 30 seconds plus `handlerWaitMs`, as when there is no leader, or when jobs keep adding jobs
+   *   without a delay. The clock then stays at that time.
    *
    * @throws RangeError `ms` or `handlerWaitMs` is negative, too large, or not an integer
    */

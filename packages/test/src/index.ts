@@ -1,5 +1,5 @@
 /**
- * @kvd/test: real clusters for testing applications that use kvd.
+ * kvd/test: real clusters for testing applications that use kvd.
  *
  *     await using cluster = await startCluster({ replicas: 3 });
  *     const kv = await cluster.connect();

@@ -5,11 +5,13 @@ import path from 'node:path';
 import { text } from 'node:stream/consumers';
 import type { Test } from 'tap';
 import { root } from '../../support/cluster.js';
-import { codeBlocksOf, expectedOutput } from './manual.js';
+import { type CodeBlock, codeBlocksOf, expectedOutput } from './manual.js';
 
 export interface PageWithReplica {
   /** The page's path from the root. */
   readonly page: string;
+  /** The blocks to run, if they are not all those of the page. */
+  readonly blocks?: readonly CodeBlock[];
   /** Texts of the page, such as addresses, and what replaces each. */
   readonly replacements: Readonly<Record<string, string>>;
   /** A shell command that succeeds once the page's replica is ready. */
@@ -22,7 +24,7 @@ const SCRIPT_TIMEOUT_MS = 240_000;
 
 /** Runs the page's `sh` blocks as one script. The block that starts `kvd` runs in the background until the end. */
 export async function runPageWithReplica(t: Test, options: PageWithReplica): Promise<void> {
-  const blocks = codeBlocksOf(options.page)
+  const blocks = (options.blocks ?? codeBlocksOf(options.page))
     .filter(({ language, test }) => language === 'sh' && !test?.startsWith('none'))
     .map(({ code }) => code);
   let script = blocks
