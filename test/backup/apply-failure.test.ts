@@ -135,7 +135,7 @@ test('three replicas report a failing command, and the procedure of the manual l
     shown.stdout,
     `alarm: A bug in kvd, not a disk failure, stops replicas 1, 2 and 3 at slot ${slot}: command ${slot}:1 (put "poison/cart", token "shop", operation `,
   );
-  t.match(shown.stdout, 'RECOVERY.md');
+  t.match(shown.stdout, 'docs/guide/BACKUP.md');
   t.notMatch(shown.stdout, /hunter2|cannot reach each other|damaged/);
   await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
 

@@ -8,6 +8,7 @@ import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from
 import path from 'node:path';
 import { type KvdClient, KvdError } from '@kvd/client';
 import { type Test, test } from 'tap';
+import { shellScriptOf } from '../docs/support/manual.js';
 import { kvctlBin, root, startCluster, type TestCluster } from '../support/cluster.js';
 import { http, KvdProcess, until } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
@@ -314,8 +315,6 @@ test('the commands of docs/guide/BACKUP.md work as written', async (t) => {
   t.match(readdirSync(directory).sort(), [
     'archive',
     'before',
-    'erased',
-    'erasures.jsonl',
     /^kvd-\d{4}-\d\d-\d\d\.backup$/,
     'kvd.backup',
     'kvd.backup.gz',
@@ -327,10 +326,8 @@ function hasBackup(directory: string): boolean {
   return readdirSync(path.join(directory, 'archive')).some((name) => name.endsWith('.backup'));
 }
 
-function typedIn(document: string): string[] {
-  const text = readFileSync(path.join(root, document), 'utf8');
-  return [...text.matchAll(/^```sh\n([\s\S]*?)^```$/gm)].flatMap(([, block = '']) =>
-    // A command may continue on the next line.
-    block.trim().split(/(?<!&&)\n/),
-  );
+function typedIn(page: string): string[] {
+  const script = shellScriptOf(page, 'test/backup/backup.test.ts')?.code ?? '';
+  // A command may continue on the next line.
+  return script.trim().split(/(?<!&&)\n/);
 }

@@ -10,7 +10,8 @@ import { once } from 'node:events';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { type Test, test } from 'tap';
-import { kvctlBin, kvdBin, root, runProgram, startCluster, TestCluster } from '../support/cluster.js';
+import { shellScriptOf } from '../docs/support/manual.js';
+import { kvctlBin, kvdBin, runProgram, startCluster, TestCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
 import { pick, seededRandom, testSeed } from '../support/random.js';
 import { letRun } from '../support/writers.js';
@@ -254,10 +255,7 @@ test('recover rejects the directory of a running replica, and the replica keeps 
 });
 
 test('the commands of docs/guide/BACKUP.md for a lost majority work as written', async (t) => {
-  // apply-failure.test.ts runs the rest of the page.
-  const [page = ''] = readFileSync(path.join(root, 'docs', 'RECOVERY.md'), 'utf8').split(
-    '\n## A command cannot be applied',
-  );
+  const script = shellScriptOf('docs/guide/BACKUP.md', 'test/backup/recover.test.ts')?.code ?? '';
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
@@ -267,7 +265,7 @@ test('the commands of docs/guide/BACKUP.md for a lost majority work as written',
   await Promise.all(cluster.ids.map((id) => cluster.kill(id)));
   for (const id of [2, 3]) cluster.wipe(id);
 
-  const lines = page.replaceAll(/\\\n */g, '');
+  const lines = script.replaceAll(/\\\n */g, '');
   const typed = [...lines.matchAll(/^(kvctl|kvd) (.*)$/gm)].map(([, program = '', words = '']) => ({
     program,
     words: words

@@ -43,7 +43,7 @@ export function checkApplyFailures(replicas: readonly ReplicaHealth[]): Finding[
       );
     return alarm(
       replica,
-      `${problem} Nothing is lost, but a restart will not help. Stop all replicas and follow "A command cannot be applied" in RECOVERY.md.`,
+      `${problem} Nothing is lost, but a restart will not help. Stop all replicas and follow "A command cannot be applied" in docs/guide/BACKUP.md.`,
       'kvctl recover plan DIRECTORY...',
     );
   });

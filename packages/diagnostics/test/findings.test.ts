@@ -218,7 +218,7 @@ test('replicas that are stuck on a command raise one alarm, which names the comm
     only,
     'replicas 1, 2 and 3 at slot 51: command 51:2 (txn "a\\u001b[2J" base64:/w==, token "shop") fails with RangeError: too deep.',
   );
-  t.match(only, 'RECOVERY.md');
+  t.match(only, 'docs/guide/BACKUP.md');
   t.match(all(brief), [/command 51:2 \(txn\) fails with RangeError \(use an admin token to see details\)/]);
   t.match(all({ ...brief, index: null, type: null }), [/processing of the batch as a whole fails/]);
   const past = { appliedThrough: 60, chosenThrough: 60 };

@@ -16,6 +16,7 @@ import {
   reappliedOutput,
   reportUnknownErasures,
 } from '../backup/erasures-file.js';
+import { ARCHIVE_RESTORE_HELP, ARCHIVE_RUN_HELP, ARCHIVE_STATUS_HELP } from '../backup/help-texts.js';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery.js';
 import { printRestored } from '../backup/print-restored.js';
@@ -61,6 +62,7 @@ export const ARCHIVE_COMMANDS: CommandRows = {
       ),
       metrics: read('serve Prometheus metrics on this loopback PORT, or on HOST:PORT', parseMetricsAddress),
     },
+    epilogue: ARCHIVE_RUN_HELP,
     run: (context, { directory: archivePath, keep = Number.POSITIVE_INFINITY, purgeWithin = 0, metrics }) =>
       withRecoveryModule(async (recovery) => {
         const { endpoints, timeoutMs, tls, out } = context;
@@ -98,6 +100,7 @@ export const ARCHIVE_COMMANDS: CommandRows = {
     summary: 'show the time ranges that can be restored',
     globalOptions: [],
     options: { directory },
+    epilogue: ARCHIVE_STATUS_HELP,
     run: (context, args) =>
       withRecoveryModule(async (recovery) => {
         const archiveDirectory = new recovery.ArchiveDirectory(args.directory);
@@ -141,6 +144,7 @@ export const ARCHIVE_COMMANDS: CommandRows = {
       erasures: erasuresOption,
       scratch,
     },
+    epilogue: ARCHIVE_RESTORE_HELP,
     run: (context, { at: atMs, revision, ...args }) =>
       withRecoveryModule(async (recovery) => {
         // Throws on an operating system on which replicas cannot run.

@@ -80,6 +80,9 @@ export const AUTH_COMMANDS: CommandRows = {
   'auth enable': command({
     summary: 'enable authentication and print an admin token',
     globalOptions: CONNECTION_OPTIONS,
+    epilogue:
+      'Fails if a member accepts connections without TLS or does not respond, unless it is on a loopback ' +
+      'address. If the token admin exists already, its secret is replaced.',
     run: async (context) => {
       await issueToken(context, 'admin', (id) => ({ enable: { name: 'admin', id } }));
       context.out.hint(
@@ -141,6 +144,10 @@ export const AUTH_COMMANDS: CommandRows = {
     summary: "replace a token's permissions, or change its limits; the secret is kept",
     globalOptions: CONNECTION_OPTIONS,
     options: tokenOptions,
+    epilogue:
+      'An update that gives only limits leaves the permissions and the other limits unchanged. The token ' +
+      'keeps its locks, leases and sessions. A watch ends if the token loses the permission to read its ' +
+      "keys. --ttl is checked against the cluster's time.",
     // The token keeps its expiry and each limit unless the command line gives a new one. Its permissions are replaced,
     // except when the command line has a rate limit or quota and no permission option.
     run: async (context, args) => {
@@ -170,6 +177,10 @@ export const AUTH_COMMANDS: CommandRows = {
     summary: "replace a token's secret and print it once",
     globalOptions: CONNECTION_OPTIONS,
     options: { name },
+    epilogue:
+      'The token keeps its locks, leases and sessions. kvctl rereads its --token-file for each new ' +
+      'connection, so a long-running command follows a rotation. The archiver waits for the new secret. ' +
+      'Other commands may exit with KVD_UNAUTHENTICATED if they are refused before it is in the file.',
     run: (context, { name }) => issueToken(context, name, (id) => ({ rotate: { name, id } })),
   }),
 
@@ -177,6 +188,10 @@ export const AUTH_COMMANDS: CommandRows = {
     summary: 'revoke a token immediately on all replicas',
     globalOptions: CONNECTION_OPTIONS,
     options: { name },
+    epilogue:
+      'A replica that is cut off from the cluster keeps serving stale reads under the permissions that it ' +
+      'last knew. A new token with the same name does not inherit the locks, leases and sessions of the ' +
+      'revoked one.',
     run: async (context, { name }) => {
       await changeAuth(context, { revoke: name });
       await context.out.result({ name, revoked: true }, `revoked ${name}`);

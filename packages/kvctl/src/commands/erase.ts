@@ -76,7 +76,26 @@ export const ERASE_COMMANDS: CommandRows = {
         "with --save: then remove the cluster's records of erasures before this time",
       ),
     },
-    epilogue: 'If --save fails, the file is left as it was.',
+    epilogue: [
+      '--save adds to the file atomically. If the cluster is down, or the token may not see all erasures, ' +
+        'it fails and leaves the file as it was. --forget-before needs an admin token. It keeps the records ' +
+        'that the history still needs, and that of the last purged erasure and all later ones. Once their ' +
+        'records are removed, erased entries at the start of a journal count as trimmed.',
+      [
+        'Why a purge can be outstanding:',
+        '  a replica is down      Start it. If it will not return, remove it and',
+        '                         destroy its disk.',
+        '  a replica is behind    The others keep their log while it catches up. They',
+        '                         stop waiting when it has been unreachable for ten',
+        '                         seconds, or has made no progress for a minute.',
+        '  an archiver is behind  The replicas wait for it for a limited time.',
+        '  a data voter is down   In a cluster with a witness, start or replace that',
+        '                         voter. The others must keep their log until then, or',
+        '                         acknowledged writes could be lost.',
+        '  a rewrite has failed   Fix the reported cause, such as a full disk. The',
+        '                         replica then tries again.',
+      ].join('\n'),
+    ].join('\n\n'),
     run: (context, { save: file, forgetBefore }) => {
       if (file === '' || file === '-') throw usage('--save needs the name of a file');
       if (file === undefined && forgetBefore !== undefined) throw usage('--forget-before needs --save FILE');

@@ -12,6 +12,7 @@ import {
   reappliedOutput,
   reportUnknownErasures,
 } from '../backup/erasures-file.js';
+import { RECOVER_APPLY_HELP, RECOVER_PLAN_HELP } from '../backup/help-texts.js';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { parseSkip, skippedJson } from '../backup/skipped-commands.js';
 import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery.js';
@@ -43,7 +44,7 @@ export const RECOVER_COMMANDS: CommandRows = {
     summary: 'show what can be recovered and what may be lost',
     globalOptions: [],
     options: survivorOptions,
-    epilogue: 'Exits with 1 when an acknowledged write may be lost.',
+    epilogue: RECOVER_PLAN_HELP,
     run: (context, args) =>
       withRecovery(context, args, async ({ plan }) => {
         const { planJson, planText } = await importPlanFormatter();
@@ -66,6 +67,7 @@ export const RECOVER_COMMANDS: CommandRows = {
       erasures: erasuresOption,
       scratch: survivorOptions.scratch,
     },
+    epilogue: RECOVER_APPLY_HELP,
     run: async (context, args) => {
       const erasures = await readErasuresFile(args.erasures);
       return withRecovery(context, args, async (recovery, { DEFAULT_REVISION_STEP }) => {

@@ -51,7 +51,13 @@ export const RESTORE_COMMANDS: CommandRows = {
       'if-unchanged-since': number('do nothing if any of the keys changed after this revision [now]'),
       'in-parts': flag('use several transactions if one is not enough'),
     },
-    epilogue: 'Runs as one transaction. Exits with 1 when one of the keys is changed or erased concurrently.',
+    epilogue:
+      'Runs as one transaction. Exits with 1 when one of the keys is changed or erased concurrently. ' +
+      'A lease in a backup or archive of another cluster is used only if the key still holds it, or if this cluster inherited it in a restore. ' +
+      'If a key in a backup or archive has expired, a newer key of that name is never deleted.\n\n' +
+      'Keys that this cluster has erased are left as they are. --erasures is needed only for a copy of another ' +
+      'cluster, or one that is older than a removed erasure record, and the command then warns. Whether a copy ' +
+      'of another cluster is older than an erasure also depends on the clocks of the two clusters.',
     run: async (context, { prefix, key, inParts, dryRun, ifUnchangedSince, ...args }) => {
       const { out } = context;
       const { selector, bounds } = selectKeys(context, key, prefix);

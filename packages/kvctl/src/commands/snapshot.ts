@@ -15,6 +15,7 @@ import {
 import { fetchBytes } from '../backup/fetch-bytes.js';
 import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery.js';
 import { printRestored } from '../backup/print-restored.js';
+import { SNAPSHOT_RESTORE_HELP, SNAPSHOT_SAVE_HELP, SNAPSHOT_STATUS_HELP } from '../backup/help-texts.js';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { READ_OPTIONS } from '../cli/define/globals.js';
 import { flag, optionalText, scratch, text, single } from '../cli/option-kinds.js';
@@ -39,6 +40,7 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
       file: text('the file to write; - writes to stdout'),
       overwrite: flag('replace FILE if it exists'),
     },
+    epilogue: SNAPSHOT_SAVE_HELP,
     run: (context, { file, overwrite }) =>
       withRecoveryModule(async (recovery) => {
         const { out } = context;
@@ -72,7 +74,7 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
         optionalText('count the erasures in this file of kvctl erasures --save that the backup lacks'),
       ),
     },
-    epilogue: 'Exits with 1 when the backup is damaged.',
+    epilogue: SNAPSHOT_STATUS_HELP,
     run: ({ out }, { file, ...args }) =>
       withRecoveryModule(async (recovery) => {
         const listed = await readErasuresFile(args.erasures, file);
@@ -102,6 +104,7 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
     summary: 'create a new cluster from a backup',
     globalOptions: [],
     options: { file: backup, ...NEW_CLUSTER_OPTIONS, erasures: erasuresOption, scratch },
+    epilogue: SNAPSHOT_RESTORE_HELP,
     run: (context, { file, data, peers: members, revisionStep, ...args }) =>
       withRecoveryModule(async (recovery) => {
         requireReplicaPlatform();

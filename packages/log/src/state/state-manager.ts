@@ -191,7 +191,7 @@ export class StateManager {
   get unusableReason(): string {
     const { stuckOn } = this.applyFailures;
     // Also applies while a stuck replica retries, so that it does not briefly appear ready.
-    if (stuckOn !== null) return `it is stuck: ${stuckOn.message} repeatedly; see RECOVERY.md`;
+    if (stuckOn !== null) return `it is stuck: ${stuckOn.message} repeatedly; see docs/guide/BACKUP.md`;
     return this.trust.reason;
   }
 
@@ -416,7 +416,7 @@ export class StateManager {
     if (!this.trust.isTrusted) return;
     if (error instanceof ApplyError && this.applyFailures.onFailure(error)) {
       const { details, ...failure } = error.failure;
-      const help = 'RECOVERY.md, "A command cannot be applied"';
+      const help = 'docs/guide/BACKUP.md, "A command cannot be applied"';
       this.tracer.event('error', 'apply-failed', { ...failure, ...details, help });
     }
     this.trust.onFailure(`the state failed: ${error.message}`, this.randomPeerWithState() !== null);

@@ -1,5 +1,5 @@
 /**
- * The simulator's reference model of storage quotas, as described in QUOTAS.md. A quota limits the keys and
+ * The simulator's reference model of storage quotas, as described in PERMISSIONS.md. A quota limits the keys and
  * bytes that an auth token may store. Each key is charged to the token that wrote it last. A `Principal` is a token
  * with its permissions and quota, and an event is the change of one key, with its entry `before` and `after`.
  *
