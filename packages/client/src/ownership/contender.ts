@@ -53,8 +53,6 @@ export interface AcquireTarget {
    * queue. Absent for a lock or an election.
    */
   readonly semaphoreWaiters?: SemaphoreWaiters;
-  /** True if it is released when the client is closed. */
-  readonly isReleasedOnClose?: boolean;
 }
 
 /** Options of waiting for a lock, for leadership or for a semaphore's permit. */
@@ -155,7 +153,7 @@ async function enqueueAndWait(
     return pending.abandon();
   };
   try {
-    if (target.isReleasedOnClose) unregister = context.resources.add(releaseOnClose);
+    unregister = context.resources.add(releaseOnClose);
     ownership = await new Contender(context, target, pending, cancelSignal).waitUntilAdmitted(value, options);
     ownership.onEnd(unregister);
     return ownership;

@@ -28,7 +28,7 @@ export interface Leader extends Value {
   readonly key: string;
 }
 
-/** Leadership that this client holds. It is kept alive in the background until resign(). */
+/** Leadership that this client holds. It is kept alive in the background until resign() or `kv.close()`. */
 export class Leadership extends Fenced {
   /** @internal */
   constructor(

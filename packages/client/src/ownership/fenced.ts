@@ -26,8 +26,9 @@ export abstract class Fenced {
   /** The owner's key in the cluster. It is attached to the owner's lease; its createRevision is `token`. */
   readonly key: string;
   /**
-   * Fires when ownership is lost, but not when it is released. Its reason is a KvdError: KVD_LOCK_LOST if the lease was
-   * not renewed in time or the key was deleted, KVD_WRONG_CLUSTER if another cluster has replaced this one.
+   * Fires when ownership is lost, but not on release() or resign(). Its reason is a KvdError: KVD_LOCK_LOST if the
+   * lease was not renewed in time, the key was deleted or the client was closed; KVD_WRONG_CLUSTER if another cluster
+   * has replaced this one. A disconnection that ends before the lease expires does not cost the ownership.
    */
   readonly signal: AbortSignal;
 

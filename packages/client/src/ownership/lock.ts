@@ -27,8 +27,8 @@ export interface LockOptions extends ContendOptions {
 }
 
 /**
- * A lock that this client holds. It is kept alive in the background until release(). If this process dies,
- * the lock is free after ttlMs at the latest.
+ * A lock that this client holds. It is kept alive in the background until release() is called or the client is closed.
+ * If this process dies, the lock is free after ttlMs at the latest.
  */
 export class Lock extends Fenced {
   /** @internal */
@@ -54,8 +54,8 @@ export class Locks {
 
   /**
    * Waits for a lock. Locks are granted in the order in which they were requested. If the position in the queue is
-   * lost, as when the cluster is unavailable for longer than ttlMs, the client queues again. Release the lock before
-   * closing the client: otherwise it stays held until its lease expires.
+   * lost, as when the cluster is unavailable for longer than ttlMs, the client queues again. An outage fails the
+   * call only if it prevents the client from joining the queue at all, or outlasts `timeoutMs`.
    *
    * @throws KvdError KVD_TIMEOUT: the lock was not free within timeoutMs, or no lease was granted. KVD_CONDITION_FALSE:
    *   another client holds it, and tryOnce is set. KVD_CLOSED: the signal fired. KVD_UNAVAILABLE: the cluster could not

@@ -67,7 +67,6 @@ export class Semaphore {
       description: `semaphore '${name}'`,
       capacity,
       semaphoreWaiters,
-      isReleasedOnClose: true,
     };
     return new Permit(name, context.writes, await contend(context, target, value, rest));
   }
