@@ -32,13 +32,24 @@ export interface ConnectOptions {
   /**
    * Consistency of reads that do not set their own. With 'stale', watches and mirrors use the nearest replica too.
    * Default: 'stale' if `maxStalenessMs` is set, and otherwise 'linearizable'.
+   *
+   * With 'stale', events cross between two sites once, however many clients watch them. A mirror's sync() still asks
+   * the leader. This option does not affect the correctness of writes, transactions, locks or job workers.
    */
   readonly consistency?: Consistency;
-  /** The staleness bound of stale reads that do not set their own, in ms; see ReadOptions. Default: none. */
+  /**
+   * The staleness bound of stale reads that do not set their own, in ms; see ReadOptions. Default: none.
+   *
+   * With `consistency: 'linearizable'`, it applies only to reads that ask for 'stale'. It applies to a mirror's initial
+   * load, but not to events.
+   */
   readonly maxStalenessMs?: number;
   /**
    * The site at which this client runs, as in `kvd --site`. It is a hint: stale reads prefer the replicas there, unless
    * they are unavailable or another replica is measurably nearer. Default: none.
+   *
+   * A site that no member has is ignored. To spare the first stale read a search for the nearest replica, list a local
+   * replica first in `endpoints`.
    */
   readonly site?: string;
   /** Name of this client in the replicas' logs. Default: 'kvd-client'. */
@@ -115,12 +126,18 @@ export interface PutOptions extends MutationOptions, Conditions {
   /**
    * Keeps the key's current lease or expiry time, if it has one. Default: false. Rejected with KVD_LEVEL_TOO_LOW if the
    * cluster version is too low for this option.
+   *
+   * It does not renew the lease. An absent or expired key is created without a TTL, so add `ifRevision` to update a key
+   * only while it exists.
    */
   readonly keepLease?: boolean;
   /**
    * The key's time to live (TTL), from 1 ms to 100 years. No read returns the key after that time. Default: none, even
    * if the key had a TTL before. It cannot be combined with `lease`, `keepLease` or `expiresMs`, nor be used below
    * `kvd/`. Rejected with KVD_LEVEL_TOO_LOW if the cluster version is too low for this option.
+   *
+   * The leader deletes expired keys shortly afterward, in batches, and quotas count them until then. The history keeps
+   * the value, and records the deletion with the reason `expired`.
    */
   readonly ttlMs?: number;
   /**
@@ -151,12 +168,19 @@ export interface ReadOptions extends OperationOptions {
    * 'linearizable' sees every write that was acknowledged before the read began. 'stale' sees what the nearest
    * replica has applied, which may be behind, but is never older than what this client has written or read. Default:
    * 'stale' if this call sets `maxStalenessMs`, and otherwise the client's `consistency`.
+   *
+   * This read-your-writes guarantee belongs to one client object, and covers the changes that create a revision.
+   * Granting a lease, for example, creates none.
    */
   readonly consistency?: Consistency;
   /**
    * Bounded staleness: the read sees every write that was acknowledged more than this many ms before it began. If the
    * nearest replica cannot prove that, the read becomes linearizable. A read with `consistency: 'linearizable'` meets
    * every bound, and stays linearizable. Infinity means no bound. Default: the client's `maxStalenessMs`.
+   *
+   * To keep reads local, choose a bound above three heartbeat intervals plus the latency of a linearizable read at that
+   * replica. The bound of a list(), scan() or count() applies to its first page, which determines the revision of all
+   * pages. Watches and mirrors reject the option.
    */
   readonly maxStalenessMs?: number;
 }
@@ -166,6 +190,9 @@ export interface GetOptions extends ReadOptions {
   /**
    * Read the state as it was after this revision, which must not be compacted. If it is omitted or 0, the current state
    * is read.
+   *
+   * A stale read at a revision returns the same result as a linearizable one. If its replica has not reached the
+   * revision, it fails with KVD_FUTURE_REVISION, unless this client has already seen that revision.
    */
   readonly revision?: number;
   /**
@@ -197,8 +224,10 @@ export interface KeysOptions extends RangeOptions {
 
 /** Options of `kv.history()`. */
 export interface HistoryOptions extends KeysOptions, ReadOptions {
-  /** First revision to read. Default: the oldest that is kept. */
+  /** The oldest revision to read, also with `reverse`. Default: the oldest that is kept. */
   readonly fromRevision?: number;
+  /** Begin with the newest revision. The events within a revision keep their order. Default: false. */
+  readonly reverse?: boolean;
   /** The maximum number of revisions. Default: all. */
   readonly limit?: number;
 }
@@ -217,7 +246,7 @@ export interface WatchOptions extends KeysOptions {
   readonly signal?: AbortSignal;
   /**
    * The maximum number of buffered events. Beyond it the client applies backpressure: it stops fetching until the
-   * application has caught up. Default: 4,096.
+   * application has caught up. The buffer is also full at 8 MiB. Default: 4,096.
    */
   readonly buffer?: number;
   /**

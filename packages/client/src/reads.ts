@@ -40,7 +40,7 @@ import type {
   ReadOptions,
   ScanOptions,
 } from './options.js';
-import { badRequest, checkLimit, checkRevision, commonOptionsOf } from './checks.js';
+import { badRequest, checkFlag, checkLimit, checkRevision, commonOptionsOf } from './checks.js';
 import { WatchEvent } from './watch/watch-event.js';
 
 export interface ClockReading {
@@ -99,7 +99,7 @@ export interface PointInTime {
 const GET_OPTIONS = ['revision', 'at', 'lease', 'keepLease'];
 const COUNT_OPTIONS = [...GET_OPTIONS, ...RANGE_OPTIONS, 'reverse'];
 const SCAN_OPTIONS = [...COUNT_OPTIONS, 'limit'];
-const HISTORY_OPTIONS = [...RANGE_OPTIONS, 'key', 'fromRevision', 'limit', 'lease'];
+const HISTORY_OPTIONS = [...RANGE_OPTIONS, 'key', 'fromRevision', 'limit', 'reverse', 'lease'];
 /** The maximum number of entries that list() returns when no limit is given. */
 const LIST_MAX = 10_000;
 
@@ -322,35 +322,46 @@ export class Reads {
     const consistency = this.caller.consistency(options);
     const range = options.key === undefined ? toRange(options) : toKeys('history', options);
     let remaining = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);
-    // Where the next page starts: a revision, and an event within it. Null after the last page.
-    let start: HistoryPosition | null = {
-      revision: checkRevision('fromRevision', options.fromRevision),
-      index: 0,
-    };
-    /** The first part of a revision that continues on the next page. */
-    let partial: HistoryRevision | null = null;
-    /**
-     * The revision at which the first page was read. Later ones are left out, or the history might never end.
-     */
-    let lastRevision = Number.POSITIVE_INFINITY;
-    while (remaining > 0 && start !== null && start.revision <= lastRevision) {
+    const reverse = checkFlag('reverse', options.reverse);
+    const oldest = checkRevision('fromRevision', options.fromRevision);
+    /** The revision at which the first page was read. Later ones are left out, or the history might never end. */
+    let newest = Number.POSITIVE_INFINITY;
+    /** Where the next page starts. Revision 0 stands for the end of the history at which reading begins. */
+    let position: HistoryPosition = { revision: reverse ? 0 : oldest, index: 0 };
+    /** What has been read of a revision that may continue on the next page. */
+    let partial: HistoryRevision | undefined;
+    while (remaining > 0) {
       // A limit of 0 means no limit.
-      const limit = Number.isFinite(remaining) ? remaining : 0;
-      const task = { type: 'history', consistency, ...range, start, limit } as const;
-      const page: HistoryPage = await this.caller.submit(task, asHistory, options, HISTORY_OPTIONS);
-      lastRevision = Math.min(lastRevision, page.revision);
-      start = page.next;
-      for (const part of page.revisions) {
-        if (part.revision > lastRevision) return;
-        const merged = joinRevisionParts(partial, toHistoryRevision(part));
-        partial = null;
-        // If the next page starts within this revision, hold the revision back until it is complete.
-        if (start?.revision === part.revision) partial = merged;
-        else {
-          yield merged;
-          remaining -= 1;
-        }
-      }
+      const query = { consistency, ...range, limit: Number.isFinite(remaining) ? remaining : 0 };
+      const page: HistoryPage = await this.caller.submit(
+        reverse
+          ? { type: 'history-back', ...query, before: position }
+          : { type: 'history', ...query, start: position },
+        asHistory,
+        options,
+        HISTORY_OPTIONS,
+        'history',
+      );
+      const { next, compactRevision } = page;
+      // Backward, a replica ends the pages at compacted history without an error.
+      if (reverse && oldest > 0 && oldest <= compactRevision)
+        throw new KvdError(
+          'KVD_COMPACTED',
+          `revision ${oldest} is compacted, the oldest that can be read is ${compactRevision + 1}`,
+        );
+      newest = Math.min(newest, page.revision);
+      const isWanted = (revision: number): boolean =>
+        reverse ? revision >= oldest && revision > compactRevision : revision <= newest;
+
+      const revisions = joinPartial(partial, page.revisions.map(toHistoryRevision), reverse);
+      const endsWithinRevision =
+        next !== null && next.index > 0 && next.revision === revisions.at(-1)?.revision;
+      partial = endsWithinRevision ? revisions.pop() : undefined;
+      const complete = revisions.filter(({ revision }) => isWanted(revision)).slice(0, remaining);
+      yield* complete;
+      remaining -= complete.length;
+      if (next === null || !isWanted(next.revision)) return;
+      position = next;
     }
   }
 
@@ -451,9 +462,17 @@ function asHistory(response: Response): HistoryPage {
   return response;
 }
 
-/** Joins two parts of a revision. `partial` null: there is no earlier part. */
-function joinRevisionParts(partial: HistoryRevision | null, part: HistoryRevision): HistoryRevision {
-  return partial === null ? part : { ...part, events: [...partial.events, ...part.events] };
+/** Puts the revision that was held back from the previous page before a page's revisions, joined with its rest. */
+function joinPartial(
+  partial: HistoryRevision | undefined,
+  revisions: HistoryRevision[],
+  reverse: boolean,
+): HistoryRevision[] {
+  if (partial === undefined) return revisions;
+  const [first, ...others] = revisions;
+  if (first?.revision !== partial.revision) return [partial, ...revisions];
+  const events = reverse ? [...first.events, ...partial.events] : [...partial.events, ...first.events];
+  return [{ ...first, events }, ...others];
 }
 
 function toHistoryRevision({ revision, note, events }: HistoryPage['revisions'][number]): HistoryRevision {
