@@ -83,6 +83,10 @@ import { type AddResult, asDone, type DeleteResult, type PutResult } from './res
  * The history retention policy. A revision is kept as long as either bound covers it; older revisions are compacted in
  * the background. If both bounds are 0, nothing is compacted. Until a policy is set, a cluster keeps one week of
  * history. The size limit of the history (`kvd --history-mib`) takes precedence, unless both bounds are 0.
+ *
+ * A policy replaces `kvd --history-days`, and also applies to the keys below `kvd/`. Without a policy, those keys have
+ * a history of five minutes, and both kinds of keys keep at least the last 100,000 revisions. The history of the keys
+ * below `kvd/` may take up to `--history-mib` in addition. `kvctl compact --keep-default` removes the policy.
  */
 export interface Retention {
   /** Number of latest revisions to keep. 0: no bound of this kind. */
@@ -115,6 +119,9 @@ const HANDSHAKE_MS = 2_000;
  *
  * `error.outcome` is 'not-done' if the operation definitely had no effect, and 'unknown' otherwise. A mutation can fail
  * with 'unknown' and any of these codes if an earlier attempt was lost.
+ *
+ * An unknown option, or a condition or range bound that a method cannot honor, is rejected with KVD_BAD_REQUEST before
+ * anything is done. A misspelled condition therefore cannot turn into an unconditional write.
  */
 export class KvdClient {
   /** Leases. Unless a lease is kept alive, it expires and its keys are deleted. */
@@ -185,7 +192,8 @@ export class KvdClient {
   }
 
   /**
-   * Stores `value` (0 bytes to 1 MiB) under `key` (1 byte to 4 KiB). Strings are stored as UTF-8.
+   * Stores `value` (0 bytes to 1 MiB) under `key` (1 byte to 4 KiB). Strings are stored as UTF-8. A string with an
+   * unpaired surrogate is rejected.
    *
    * @throws KvdError KVD_CONDITION_FALSE: a condition does not hold. KVD_LEASE_NOT_FOUND: there is
    *   no such lease.
@@ -232,7 +240,12 @@ export class KvdClient {
    *
    *     await kv.erase({ prefix: 'patient/17/' }, { reason: 'consent withdrawn', wait: true });
    *
-   * @throws KvdError KVD_FORBIDDEN: the token lacks the permission to erase. KVD_LEVEL_TOO_LOW: the cluster version is
+   * Reads at earlier revisions omit the keys. The history omits their puts, and keeps their deletions without previous
+   * values. Jobs, journals and locks match only a prefix that begins with `kvd/`.
+   *
+   * @throws KvdError KVD_TOO_LARGE: there are more keys than one range deletion allows. Delete them with `inParts` first,
+   *   and then erase the prefix. KVD_BAD_REQUEST: the target is a part of a replicated object.
+   *   KVD_FORBIDDEN: the token lacks the permission to erase. KVD_LEVEL_TOO_LOW: the cluster version is
    *   below 7. If the error has an `erasureId`, the erasure was applied, and only `wait` failed, as with KVD_TIMEOUT.
    */
   async erase(target: EraseTarget, options: EraseOptions = {}): Promise<EraseResult> {
@@ -257,6 +270,8 @@ export class KvdClient {
 
   /**
    * Atomically adds `delta` to the decimal integer stored under `key`. A missing key counts as 0.
+   *
+   * The key keeps its expiry time. An expired key is missing, so it is created again without a TTL.
    *
    * @throws KvdError KVD_NOT_AN_INTEGER: the value is not a 64-bit decimal integer, or the sum would overflow
    */
@@ -304,6 +319,26 @@ export class KvdClient {
    * Restores a key or a prefix to its state at a revision or a point in time, as one new revision. Keys that were
    * changed or deleted since then are restored, and keys that were created since then are deleted.
    *
+   * Leases:
+   * - A restored key is attached to its former lease. An unchanged key always keeps its lease.
+   * - If that lease has ended or belongs to another token, the key is restored without a lease, and no longer expires.
+   *   `withoutLease` counts these keys, also in a dry run.
+   *
+   * Keys with a TTL get their original expiry time. If that time has passed, or is less than a second away, the result
+   * depends on what has happened to the key since:
+   * - Its TTL was extended or removed in time. The key gets its former value, and keeps its current lifetime.
+   * - Otherwise the value is not restored, and `expired` counts it. If the history shows that the key expired and was
+   *   then created again, the new key is deleted.
+   *
+   * The system keyspace:
+   * - Keys below `kvd/` are restored only if the prefix begins with `kvd/`. Job groups keep their order, and workflows
+   *   keep the children that the prefix covers, also with `inParts`.
+   * - Keys that stand for a running process are never restored or deleted. They are those of locks, elections (also
+   *   etcd's), semaphores, group members, workers and instances of replicated objects.
+   * - `system` counts the keys that differ, but that one of these two rules has left alone.
+   *
+   * An erased key is never brought back. Nor is any key of an erased job, and a newer job with its id is left as it is.
+   *
    * @throws KvdError KVD_COMPACTED: the history does not go back that far. KVD_CONDITION_FALSE: one of the keys was
    *   changed or erased concurrently. KVD_TOO_LARGE: the changes do not fit in one transaction; see `inParts`
    */
@@ -311,7 +346,11 @@ export class KvdClient {
     return restoreWith(this, checkObject('restore', options));
   }
 
-  /** Counts the keys of a range, now or at a revision. */
+  /**
+   * Counts the keys of a range, now or at a revision.
+   *
+   * With `at`, it reads the keys in order to omit those that had expired, so it is slower than with `revision`.
+   */
   async count(options: CountOptions = {}): Promise<number> {
     return this.reads.count(checkObject('count', options));
   }
@@ -325,6 +364,14 @@ export class KvdClient {
    * Reads the wall-clock time on which the replicas agree, in ms since 1970. Keys with a TTL expire by this clock, so
    * `entry.expiresMs - (await kv.now())` is the time that a key has left.
    *
+   * A cluster with a single replica trusts that replica's clock, and follows it at once when it is set or the machine
+   * wakes. If the clock was ahead, new TTLs are exact again once it is corrected. Keys that were written meanwhile keep
+   * their `expiresMs`.
+   *
+   * If only two replicas have been reachable since they started, and their clocks disagree, the earlier clock counts. A
+   * put with a TTL then fails with KVD_UNAVAILABLE if the clocks are more than a second apart and also more than 5% of
+   * the TTL. `kvctl status` reports the clocks.
+   *
    * @throws KvdError KVD_LEVEL_TOO_LOW: the cluster version is too low for this call
    */
   async now(options?: OperationOptions): Promise<number> {
@@ -332,9 +379,11 @@ export class KvdClient {
   }
 
   /**
-   * Finds the last revision at or before a time, for point-in-time reads. The lookup allows for clocks that were wrong.
+   * Finds the last revision at or before a time. The lookup allows for clocks that were wrong.
    * Revision 0 means that nothing had been stored yet. `madeMs` is when the revision was created, in ms since 1970.
-   * To read as of a time, pass `at` to the read instead.
+   *
+   * Use it to start a watch or history() at the following revision. To read keys as of a time, pass `at` to the read
+   * instead, because a read with `revision: 0` returns the current state.
    *
    * @throws KvdError KVD_COMPACTED: the history does not go back that far. KVD_BAD_REQUEST: the time is ambiguous; the
    *   message lists the candidate revisions
@@ -415,6 +464,11 @@ export class KvdClient {
   /**
    * Joins a replicated state machine: an object that is the same in every process, because each process passes the same
    * commands to `apply` in the same order. Resolves when the local copy has applied all earlier commands.
+   *
+   * A new process loads the latest snapshot and replays the commands since, yielding to the event loop every 10 ms. The
+   * client's default timeout does not cut a replay short, but a `timeoutMs` or `signal` of this call does. A snapshot
+   * is taken about every 1,000 commands, or sooner if they are large. For a large state, it waits until the log has a
+   * quarter of the last snapshot's size.
    */
   // A caller that does not declare its command type gets no type checking for commands, but no compile errors either.
   // oxlint-disable-next-line typescript/no-explicit-any
@@ -480,14 +534,16 @@ export class KvdClient {
    * `error.operationId`, or `{ idempotencyKey }`. The answer is final: if the operation has not been applied when the
    * cluster handles this query, it never will be. Any client can call this, until about ten minutes after the client
    * that sent the operation has gone away.
+   *
+   * The query needs a majority of the replicas. If the cluster uses tokens, it needs the token that sent the operation.
    */
   async outcome(operation: OperationName, options?: OperationOptions): Promise<OperationOutcome> {
     return queryOutcome(this.caller, operation, options);
   }
 
   /**
-   * Compacts the history: discards old versions at or below a revision. Afterward they cannot be read, and no watch can
-   * start there.
+   * Compacts the history: discards the versions that were superseded at or before a revision. The state at that
+   * revision can still be read, also by time. Earlier states cannot, and a watch can start only after it.
    *
    * @throws KvdError KVD_FUTURE_REVISION: the cluster has not reached the revision
    */
@@ -511,9 +567,12 @@ export class KvdClient {
   }
 
   /**
-   * Waits up to a second for in-flight mutations, releases semaphore permits, leaves groups, and disconnects. Other
-   * operations reject with KVD_CLOSED, watches end, and leases are no longer kept alive. When it resolves, no timers or
-   * sockets remain. Leases are not revoked, so a lock stays held until its lease expires: release locks first.
+   * Waits up to a second for in-flight mutations, releases what the client holds, and disconnects. It releases locks,
+   * leaderships and semaphore permits after firing their signals, leaves groups, and returns running jobs to their
+   * queues. Leases from `kv.lease.grant()` are not revoked: they are no longer kept alive, and expire.
+   *
+   * Other operations reject with KVD_CLOSED. Loops over watches, mirrors, journals and groups end without an error.
+   * The call resolves even while the cluster is down. Afterward, no timers or sockets remain.
    *
    * With `timeoutMs`, mutations get half of that time instead of one second, and releasing gets the other half. Closing
    * the connections takes at most another half second.

@@ -65,9 +65,18 @@ const BLOCKED_MS_MIN = 50;
  *
  *     const lease = await kv.lease.grant({ ttlMs: 10_000, keepAlive: true });
  *     await kv.put('workers/1', 'up', { lease: lease.id });
+ *
+ * A lease does not belong to a connection, and a client can have many. A key has at most one. The TTL cannot be
+ * changed: grant a new lease, and put the keys again with that one.
  */
 export class Lease {
-  /** Fires when the lease was not renewed in time, so that it has expired or may have. Does not fire on revoke(). */
+  /**
+   * Fires when the lease was not renewed in time, so that it has expired or may have. Does not fire on revoke().
+   *
+   * It never fires later than the expiry in the cluster, unless this process is paused: the client counts the TTL from
+   * just before it sends each renewal, and includes any time that its machine was asleep. The reason is a KvdError,
+   * whose message says whether the cluster did not answer or the event loop was blocked.
+   */
   readonly signal: AbortSignal;
   private readonly lost = new AbortController();
   private expiryTimer: NodeJS.Timeout | null = null;

@@ -36,8 +36,10 @@ export type AppliedResult =
  * - applied: it was applied, with this result.
  * - never: it was not applied and never will be. For an Idempotency-Key this is certain only within an hour of the
  *   request, on the cluster's clock: after that the key is discarded, whatever the outcome was.
- * - answered: its client has confirmed receiving the response, so the cluster has discarded the result.
- * - forgotten: its session is gone. It can no longer be applied; whether it was applied is unknown.
+ * - answered: its client has confirmed receiving the response, so the cluster has discarded the result. This is also
+ *   the status of an applied transaction whose result contained a value that has been erased since.
+ * - forgotten: its session is gone, because its client has closed or has not been heard from for ten minutes.
+ *   It can no longer be applied; whether it was applied is unknown.
  */
 export type OperationOutcome =
   | { readonly status: 'applied'; readonly result: AppliedResult }

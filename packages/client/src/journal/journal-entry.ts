@@ -3,7 +3,13 @@ import type { JournalEntry as WireEntry } from '@kvd/protocol';
 import { copyBytes, utf8 } from '../bytes.js';
 import { parseValue, type Value } from '../entry.js';
 
-/** One entry of a journal, as `journal.read()` yields it. */
+/**
+ * One entry of a journal, as `journal.read()` yields it.
+ *
+ * `wallMs` and `principal` are stored with the entry, so they survive compaction and are part of backups. They describe
+ * the write of the entry's key: an entry that `kvctl load` or `restore-keys` copies gets the time and author of the
+ * copy.
+ */
 export class JournalEntry implements Value {
   /** The entry's position in the journal, starting at 1. */
   readonly index: number;
@@ -20,6 +26,7 @@ export class JournalEntry implements Value {
    */
   readonly principal: string;
 
+  /** @internal */
   constructor({ index, value, wallMs, principal }: WireEntry) {
     this.index = index;
     // A copy: a view would keep the whole page in memory.

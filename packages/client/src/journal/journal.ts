@@ -28,15 +28,27 @@ export interface AppendOptions extends MutationOptions {
   /**
    * An idempotency key of up to 256 bytes. For an hour, the same call from any process with the same token returns the
    * first result, and appends nothing. The journal, the entries, `ifLast`, `principal` and `reason` must be the same.
+   *
+   * The id belongs to the token, not to one journal. An append that was refused does not use it up.
    */
   readonly id?: string;
-  /** Appends only if this is the index of the last entry ever appended, or 0 if there is none. */
+  /**
+   * Appends only if this is the index of the last entry ever appended, or 0 if there is none.
+   *
+   * Trimming and erasing do not change that index.
+   */
   readonly ifLast?: number;
 }
 
 /**
  * `kv.journal(name)`: a log whose entries are numbered from 1, without gaps or duplicates. Only a restore from a backup
  * leaves a gap. The index is assigned when the entry is written, so concurrent writers do not wait for each other.
+ *
+ * After a restore, indexes continue 1,000,000,000 higher, also in new journals. They also begin that high if a cluster
+ * had made a billion changes before its first journal was created. Indexes are never reused: the cluster keeps a small
+ * record with the last index of every journal, even after all its entries have been deleted.
+ *
+ * Each entry is an ordinary key, `kvd/journal/NAME/` and the index padded to 16 digits, which can be read and watched.
  */
 export class Journal {
   /**
@@ -127,6 +139,9 @@ export class Journal {
    * Sets the retention policy: an entry is kept while it is among the last `keepEntries` or is younger than `keepMs`. A
    * limit that is 0 or omitted does not apply. The leader deletes the other entries within seconds, so no client needs
    * to be running. For existing entries, the age is counted from now.
+   *
+   * `setRetention({})` removes the policy. The number of journals with a policy is limited (docs/reference/LIMITS.md).
+   * The number of other journals is limited only for a token with a storage quota.
    */
   async setRetention(retention: Partial<JournalRetention>, options?: MutationOptions): Promise<void> {
     const { keepEntries = 0, keepMs = 0, ...others } = checkObject('retention', retention);

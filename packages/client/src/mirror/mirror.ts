@@ -67,6 +67,11 @@ const COMPACTIONS_MAX = 3;
 /**
  * `kv.mirror({ prefix })`: a continuously updated in-memory copy of a key range. Reads are local and send no request.
  * They may lag by the delivery time of an event; after sync() they do not.
+ *
+ * get(), entries() and `size` omit a key whose TTL has run out, even if its deletion has not arrived, as during an
+ * outage. changes() reports the key when the deletion arrives. The mirror does not trust this machine's wall clock for
+ * that. It asks the cluster for the time about once a minute, and measures the time since then, even while the machine
+ * sleeps. It can therefore be late by a round trip.
  */
 export class Mirror {
   /**

@@ -26,6 +26,10 @@ export interface ReplicateOptions<State extends object, Command, Result> extends
    * Mutates the state in place and returns a result. If it throws, the state is unchanged. It must be deterministic and
    * depend only on its arguments: no clock, no randomness, no external input. State, commands and results are JSON:
    * a `Date` in a command arrives as a string.
+   *
+   * A command that stores anything but plain JSON in the state is rejected. A command costs what it reads and changes,
+   * however large the state is. The state is a proxy, which `structuredClone()` refuses. An object that is stored in
+   * two places becomes two copies when the command ends.
    */
   apply(state: State, command: Command, context: ApplyContext): Result;
   /** The TTL in ms, after which an unreachable process no longer blocks a version upgrade. Default: 10,000. */
@@ -37,6 +41,8 @@ export interface DoOptions extends MutationOptions {
   /**
    * An idempotency key: within an hour, commands with the same id are applied once and get the same result. Up to 256
    * bytes.
+   *
+   * The commands are not compared, so this holds even if the second one is different.
    */
   readonly id?: string;
 }

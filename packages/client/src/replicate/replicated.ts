@@ -182,7 +182,8 @@ export class Replicated<State extends object, Command, Result> {
 
   /**
    * Calls `listener` with the new `index` after commands have been applied to this instance. One call may cover several
-   * commands. An exception in the listener is an uncaught exception, and does not affect the object.
+   * commands, including rejected ones. An exception in the listener is an uncaught exception, and does not
+   * affect the object.
    *
    * @returns the function that unsubscribes
    */
@@ -206,6 +207,9 @@ export class Replicated<State extends object, Command, Result> {
 
   /**
    * Applies a command exactly once, and resolves with the result of apply().
+   *
+   * If a rejection comes from an earlier call with the same `id`, or from a snapshot, its `cause` has only the name and
+   * message of the error.
    *
    * @throws KvdError KVD_REJECTED: apply() threw; that is the error's `cause`. Nothing has changed. KVD_BAD_REQUEST: the
    *   command is not JSON; or, with outcome 'unknown', the command was applied but its result is not JSON.

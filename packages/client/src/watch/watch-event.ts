@@ -25,6 +25,7 @@ export class WatchEvent {
   /** The key's previous entry, if the watch requested it. Undefined if the key was absent. */
   readonly previous: Entry | undefined;
 
+  /** @internal */
   constructor(event: KvEvent) {
     const entry = event.type === 'put' ? event.entry : null;
     this.type = event.type;

@@ -61,6 +61,9 @@ const OVERHEAD_BYTES = 200;
  * - KVD_CLOSED: an AbortSignal.timeout() has elapsed; or the signal fired or the client was closed after the
  *   application had accessed `started`.
  * - KVD_BAD_REQUEST: the cluster rejected the watch.
+ *
+ * The watched keys need not exist yet. There are no filters for patterns or event types: watch a prefix, and skip the
+ * events that you do not need.
  */
 export class Watch implements AsyncIterable<WatchEvent> {
   private readonly startedPromise: Promise<number>;
