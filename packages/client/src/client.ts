@@ -567,9 +567,9 @@ export class KvdClient {
   }
 
   /**
-   * Waits up to a second for in-flight mutations, releases what the client holds, and disconnects. It releases locks,
-   * leaderships and semaphore permits after firing their signals, leaves groups, and returns running jobs to their
-   * queues. Leases from `kv.lease.grant()` are not revoked: they are no longer kept alive, and expire.
+   * Waits up to a second for in-flight mutations, releases semaphore permits, leaves groups, returns running jobs to
+   * their queues, and disconnects. Leases are no longer kept alive, but are not revoked. So a lock or a leadership stays
+   * held until its lease expires, unless you release it first.
    *
    * Other operations reject with KVD_CLOSED. Loops over watches, mirrors, journals and groups end without an error.
    * The call resolves even while the cluster is down. Afterward, no timers or sockets remain.

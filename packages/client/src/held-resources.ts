@@ -1,4 +1,4 @@
-/** Tracks the resources that a client releases when it closes, such as locks and group memberships. */
+/** Tracks the resources that a client releases when it closes, such as semaphore permits and group memberships. */
 import { KvdError } from '@kvd/protocol';
 import { nextTurn } from '@kvd/socket';
 import { settlesWithin } from './timeouts.js';

@@ -53,6 +53,8 @@ export interface AcquireTarget {
    * queue. Absent for a lock or an election.
    */
   readonly semaphoreWaiters?: SemaphoreWaiters;
+  /** True if it is released when the client is closed. */
+  readonly isReleasedOnClose?: boolean;
 }
 
 /** Options of waiting for a lock, for leadership or for a semaphore's permit. */
@@ -153,7 +155,7 @@ async function enqueueAndWait(
     return pending.abandon();
   };
   try {
-    unregister = context.resources.add(releaseOnClose);
+    if (target.isReleasedOnClose) unregister = context.resources.add(releaseOnClose);
     ownership = await new Contender(context, target, pending, cancelSignal).waitUntilAdmitted(value, options);
     ownership.onEnd(unregister);
     return ownership;

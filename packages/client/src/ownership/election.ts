@@ -28,7 +28,7 @@ export interface Leader extends Value {
   readonly key: string;
 }
 
-/** Leadership that this client holds. It is kept alive in the background until resign() or `kv.close()`. */
+/** Leadership that this client holds. It is kept alive in the background until resign(). */
 export class Leadership extends Fenced {
   /** @internal */
   constructor(

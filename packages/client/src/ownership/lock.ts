@@ -27,8 +27,8 @@ export interface LockOptions extends ContendOptions {
 }
 
 /**
- * A lock that this client holds. It is kept alive in the background until release() is called or the client is closed.
- * If this process dies, the lock is free after ttlMs at the latest.
+ * A lock that this client holds. It is kept alive in the background until release(). If this process dies or
+ * closes the client, the lock is free after ttlMs at the latest.
  */
 export class Lock extends Fenced {
   /** @internal */

@@ -67,6 +67,7 @@ export class Semaphore {
       description: `semaphore '${name}'`,
       capacity,
       semaphoreWaiters,
+      isReleasedOnClose: true,
     };
     return new Permit(name, context.writes, await contend(context, target, value, rest));
   }
