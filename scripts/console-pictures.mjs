@@ -1,24 +1,20 @@
 // node scripts/console-pictures.mjs [NAME…]: takes the screenshots of the console and the playground in docs/images,
-// on a temporary local cluster: all of them, or those named, such as console-jobs. Requires Chromium.
-import { execFileSync, spawn, spawnSync } from 'node:child_process';
+// on a temporary local cluster: all of them, or those named, such as console-cluster. Requires Chromium.
+import { execFileSync, spawnSync } from 'node:child_process';
 import fs from 'node:fs';
 import os from 'node:os';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { chromium } from 'playwright-core';
-import { connect } from '../packages/client/dist/index.js';
 import { ephemeralPorts } from '../packages/processes/dist/index.js';
 import { root } from './lib/run.mjs';
 
 const REPLICAS = 3;
-const SITES = 'berlin=2,paris=2,boston=1';
-const ROUND_TRIPS = 'berlin-paris=30,berlin-boston=80,paris-boston=150';
 const BYTES_MAX = 200_000;
 /** The charts have a value for each 15 s. */
 const CHART_MS = 100_000;
 /** The solution of the exercise in the picture of the playground. */
 const PLAYGROUND_MOVES = 'put.1 pass.accept.1.3 stand.2 pass.prepare.2.3 pass.promise.3.2 pass.accept.2.3';
-const DAY_MS = 24 * 3_600_000;
 const isWanted = (name) => process.argv.length === 2 || process.argv.slice(2).includes(name);
 const images = path.join(root, 'docs/images');
 const directory = fs.mkdtempSync(path.join(os.tmpdir(), 'kvd-pictures-'));
@@ -28,7 +24,6 @@ const cluster = (...words) => kvctl('cluster', '--dir', directory, ...words);
 
 const [port] = await ephemeralPorts(1);
 const endpoints = `127.0.0.1:${port}`;
-const holders = [];
 cluster('up', '--replicas', String(REPLICAS), '--port', String(port));
 const browser = await chromium.launch({
   executablePath: execFileSync('which', ['chromium'], { encoding: 'utf8' }).trim(),
@@ -46,34 +41,14 @@ try {
     .waitFor({ timeout: 60_000 });
   await screenshot(page, 'console-protocol');
 
-  await open('data?at=shop/&key=shop/opening-hours');
-  await page.getByText('open on Sundays').first().waitFor();
-  await screenshot(page, 'console-data');
-
-  await open('coordination');
-  await page.getByText('holds it').first().waitFor();
-  await screenshot(page, 'console-coordination');
-
-  await open('learn?scenario=half-accepted');
-  await page.getByRole('button', { name: 'Next election' }).click();
-  await page.getByText('Which value must replica 3 propose').waitFor();
-  await screenshot(page, 'console-learn');
-
-  await runSampleWorkflow();
   await page.setViewportSize({ width: 1200, height: 912 });
-  await open('jobs?queue=orders&job=order-17');
-  await page.getByText('address-changed').waitFor();
-  await screenshot(page, 'console-jobs');
-
   const run = new URLSearchParams({ broken: 'promise-hides-entries', moves: PLAYGROUND_MOVES });
   await page.goto(`http://${endpoints}/console/playground.html#${run.toString()}`);
   await page.getByText('Safety violation.').waitFor();
   await screenshot(page, 'playground');
 
   if (isWanted('console-cluster')) await photographCluster(page);
-  if (isWanted('console-sites')) await photographSites();
 } finally {
-  for (const holder of holders) holder.kill();
   await browser.close();
   cluster('down');
   fs.rmSync(directory, { recursive: true, force: true });
@@ -90,22 +65,10 @@ async function photographCluster(page) {
   await screenshot(page, 'console-cluster');
 }
 
-async function photographSites() {
-  cluster('down');
-  fs.rmSync(directory, { recursive: true });
-  cluster('up', '--port', String(port), '--sites', SITES, '--rtt', ROUND_TRIPS);
-  kvctl('-e', endpoints, 'member', 'prefer-leader', 'berlin,paris');
-  // A page of its own, because the first one refuses to talk to another cluster at the same address.
-  const sitesPage = await browser.newPage({ viewport: { width: 1200, height: 1215 }, colorScheme: 'light' });
-  await sitesPage.goto(`http://${endpoints}/#/cluster`);
-  await sitesPage.getByRole('row', { name: /^berlin current best/ }).waitFor({ timeout: 60_000 });
-  await screenshot(sitesPage, 'console-sites', { x: 0, y: 195, width: 1200, height: 1020 });
-}
-
-async function screenshot(page, name, clip) {
+async function screenshot(page, name) {
   if (!isWanted(name)) return;
   const file = path.join(images, `${name}.png`);
-  await page.screenshot({ path: file, clip, animations: 'disabled' });
+  await page.screenshot({ path: file, animations: 'disabled' });
   const { size } = fs.statSync(file);
   if (size > BYTES_MAX) throw new Error(`${file} has ${size} bytes`);
   console.log(`${path.relative(root, file)} ${size}`);
@@ -129,7 +92,7 @@ async function generateLoad(ms) {
   }
 }
 
-/** Writes realistic sample data with a history, and starts a lock holder and an election leader. */
+/** Writes realistic sample data with a history. */
 async function writeSampleData() {
   const at = ['-e', endpoints];
   const put = (key, value, principal, reason) =>
@@ -140,36 +103,4 @@ async function writeSampleData() {
   put('shop/prices/pear', '0.55', 'ada', 'new prices');
   put('shop/stock/apple', '120', 'till-3', 'sold');
   put('shop/address', '12 Harbour Street', 'ada', 'moved from the old system');
-  const hold = (...words) => {
-    const program = ['--', process.execPath, '-e', 'setInterval(() => {}, 1000)'];
-    const child = spawn(process.execPath, [path.join(root, 'bin/kvctl'), ...at, ...words, ...program], {
-      stdio: 'ignore',
-    });
-    holders.push(child);
-  };
-  hold('lock', 'nightly-backup', '--principal', 'backup@host-2');
-  hold('elect', 'mail-sender', 'worker-7');
-}
-
-/** Runs a workflow until it waits for a signal, and sends it another one. */
-async function runSampleWorkflow() {
-  const kv = await connect({ endpoints: [endpoints] });
-  const orders = kv.queue('orders');
-  const workers = [
-    kv.queue('payments').work(async () => ({ receipt: 'R-1' })),
-    orders.work(async (job) => {
-      await job.step('reserve stock', () => ({ apple: 12 }));
-      await job.call('charge', 'payments', { cents: 480 }, { id: 'payment-17' });
-      await job.sleep('cancellation period', 2_000);
-      await job.waitFor('delivered', { timeoutMs: 14 * DAY_MS });
-    }),
-  ];
-  await orders.add({ apples: 12 }, { id: 'order-17', group: 'customer-4' });
-  const isWaitingForDelivery = async () =>
-    (await orders.get('order-17')).state === 'suspended' &&
-    (await kv.get('kvd/queue/orders/wait/order-17/delivered'));
-  while (!(await isWaitingForDelivery())) await setTimeout(100);
-  await orders.signal('order-17', 'address-changed', { street: '12 Harbour Street' });
-  await Promise.all(workers.map((worker) => worker.close()));
-  await kv.close();
 }

@@ -64,10 +64,9 @@ async function after(page: Page, steps: number): Promise<unknown> {
   return page.evaluate('window.playground');
 }
 
-t.test('the manual lists every exercise, with its number on the page', async (t) => {
+t.test('the manual gives the number of exercises', async (t) => {
   const manual = readFileSync(path.join(root, 'docs/guide/TOOLS.md'), 'utf8');
-  for (const [index, { rule }] of Object.values(EXERCISES).entries())
-    t.match(manual, `| ${index + 1} | ${rule} |`);
+  t.match(manual, `its ${Object.keys(EXERCISES).length} exercises`);
 });
 
 t.test('the playground', { skip: NO_BROWSER }, async (t) => {

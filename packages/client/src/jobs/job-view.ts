@@ -27,7 +27,9 @@ export interface JobView<Data = unknown, Result = unknown> {
   readonly state: JobState;
   /** The job's data after a JSON round trip. */
   readonly data: Jsonified<Data>;
-  /** The number of attempts started so far. */
+  /**
+   * The number of attempts started so far. It includes those that a crash did not use up, so it can exceed `attempts`.
+   */
   readonly attempt: number;
   /** The maximum number of attempts. */
   readonly attempts: number;
@@ -52,7 +54,10 @@ export interface JobView<Data = unknown, Result = unknown> {
   readonly resultError?: string;
   /** How many signals a completed job had not received. Missing if there were none. */
   readonly unreadSignals?: number;
-  /** What the last attempt threw. */
+  /**
+   * What the last attempt threw, in up to 4,000 characters. The first line has its message, followed by the messages of
+   * its `cause` and, for an AggregateError, of its `errors`. The stack trace follows.
+   */
   readonly error?: string;
   /** When the job was added, in ms since 1970. Missing if unknown. */
   readonly addedMs?: number;
@@ -80,7 +85,11 @@ export interface Schedule<Data = unknown> {
   readonly everyMs?: number;
   /** The data of each job that the schedule adds. */
   readonly data: Jsonified<Data>;
-  /** When the schedule adds its next job, in ms since 1970, or null if it never will. */
+  /**
+   * When the schedule adds its next job, in ms since 1970, or null if it never will.
+   *
+   * It is also null for a moment after a schedule was created over HTTP, until the leader has computed the first run.
+   */
   readonly nextMs: number | null;
   /** Why the latest run added no job, such as `quota-exceeded`. Missing if it did add one. */
   readonly skipped?: SkipReason;

@@ -116,6 +116,13 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * rejects only with its last error. `task` may run again if the process died before its result was stored, so pass its
    * `idempotencyKey` to other systems.
    *
+   * A step may contain other steps, which are numbered within it. The backoff between its attempts is durable, and
+   * occupies no worker.
+   *
+   * If the handler throws while steps are running, the attempt ends after their outcomes are stored. If it returns, the
+   * job waits up to 10 s for them, and at most half of what is left of `attemptTimeoutMs`. The job then completes,
+   * their `signal` fires, and their outcomes are discarded.
+   *
    * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. KVD_BAD_REQUEST, KVD_TOO_LARGE: the result is
    *   not JSON, or exceeds 1 MiB. KVD_FORBIDDEN: it exceeds the token's quota. In these three cases the job fails
    *   immediately, without further attempts. KVD_TIMEOUT: it took longer than `timeoutMs`. KVD_JOB_CANCELED: see
@@ -154,6 +161,9 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * A durable step that applies `operations`. The step and the operations are one transaction, so they take effect
    * exactly once, and later runs of the handler skip them.
    *
+   * Transactions are applied in the order of the calls. If an operation fails because of the stored data, nothing is
+   * applied and the call rejects.
+   *
    * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. KVD_BAD_REQUEST, KVD_TOO_LARGE, KVD_FORBIDDEN:
    *   the transaction was refused, and the job fails without further attempts. KVD_LEVEL_TOO_LOW: it requires cluster
    *   version 7. Other errors are those of `kv.txn().commit()`.
@@ -177,6 +187,9 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * suspends the job, which frees the worker and uses no attempt. Afterward the handler continues in memory, or is
    * replayed. Names are numbered like those of steps. See docs/guide/WORKFLOWS.md.
    *
+   * A fraction of a millisecond is rounded up, and a negative duration counts as 0. The deadline goes by the leader's
+   * clock. A suspended job does not count toward the queue's rate limit.
+   *
    * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE, KVD_FORBIDDEN: an argument is invalid, the call is inside a step,
    *   or it exceeds a limit or the token's permissions. The job then fails without further attempts.
    *   KVD_LEVEL_TOO_LOW: it requires cluster version 7. The attempt fails. KVD_JOB_CANCELED: see `queue.requestCancel()`.
@@ -191,6 +204,9 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * undefined after `timeoutMs`. Each call receives one signal, which may have been sent earlier. It suspends the job,
    * and rejects, as sleep() does. In a structured workflow, the job fails if it overlaps another call on this job object or on
    * an enclosing one: give it a branch of `race()` or `all()`.
+   *
+   * With `timeoutMs: 0`, it takes only a signal that has already arrived. Of several waits for one name, the oldest
+   * goes first. If a job completes with unread signals and has no successor, the worker emits a process warning.
    */
   waitFor<T = unknown>(name: string, options: WaitForOptions = {}): Promise<T | undefined> {
     return this.#wait('signal', name, (target) => waitForOperation(target, name, options));
@@ -200,8 +216,14 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Adds a child job to `queue` exactly once, and waits durably for its result. `options` are those of `queue.add()`.
    * A queue object gives the types of the data and the result. Canceling this job cancels the child. It suspends the job, and rejects, as sleep() does.
    *
-   * @throws KvdError KVD_JOB_FAILED: the child has failed or was canceled, or its id was taken. Its `cause` is the child's
-   *   error. If the handler does not catch this error, the job fails without further attempts.
+   * The worker's token needs write permission on `queue`. This job fails if the schema of the queue object rejects
+   * `data`, or if the child would wait forever behind an ancestor in its group.
+   *
+   * If this job completes or fails without awaiting the child, the child continues. A cancellation deletes a child
+   * that has not started, and also one that was released before its first call.
+   *
+   * @throws KvdError KVD_JOB_FAILED: the child has failed or was canceled, its result cannot be stored, or its id was taken.
+   *   Its `cause` is the child's error. If the handler does not catch this error, the job fails without further attempts.
    */
   call<T = unknown, Queue extends ChildQueue = ChildQueue>(
     name: string,
@@ -245,6 +267,11 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * calls reject with KVD_JOB_CANCELED, their waits take no signal, the `signal` of their running steps fires, and their children
    * are asked to cancel. It settles when every branch has ended. If a canceled branch ends with the error of its
    * `nonCancelable()`, that error replaces the result.
+   * So does the error of a step with `cancelable: false`. But if an earlier failure had caused the cancellation, that
+   * failure stands, and the worker emits a process warning. Other errors of canceled branches are ignored. For example,
+   * a canceled child whose compensation fails stays failed, and its parent goes on.
+   *
+   * A branch that awaits a promise of your own cannot be canceled, and holds up the race.
    *
    * @throws KvdError KVD_BAD_REQUEST: the worker lacks `structured: true`, there is no branch, or the call is inside a step
    */
@@ -264,6 +291,8 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Runs the branches concurrently, each with a job of its own, and resolves with their results in order. The first to fail
    * cancels the others, as in `race()`, and no further one starts. It rejects with that error when every branch has ended.
+   *
+   * If the handler returns the array of results, `undefined` in it is stored as `null`.
    *
    * @throws KvdError KVD_BAD_REQUEST: the worker lacks `structured: true`, an argument is invalid, or the call is inside a step
    */
@@ -324,6 +353,8 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * that arrive faster than they can be stored are coalesced, and a report made during a replay, or after the job has ended
    * or was lost, is ignored. A report that exceeds the token's quota only emits a process warning.
    *
+   * The last report is stored before the job ends.
+   *
    * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE: it is not JSON, or exceeds 1 MiB. This also emits a process
    *   warning, and never causes an unhandled rejection.
    */
@@ -358,6 +389,9 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * handler that returns without calling this also completes the job. If the operations add a job with this job's id, that
    * successor inherits the unread signals. It waits for the functions of `nonCancelable()`, and in a workflow that was asked to
    * cancel, for the branches that compensate.
+   *
+   * A successor can reuse the id even if this job has `keepMs`, and then replaces this job and its result. It is a new
+   * job, without the options, steps or attempts of this one.
    *
    * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. KVD_JOB_CANCELED: this is the job object of a canceled
    *   branch. Nothing was done.

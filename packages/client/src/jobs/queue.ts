@@ -84,6 +84,19 @@ export interface TypedQueueOptions<Data, Parsed> extends QueueOptions {
   /**
    * Validates the data of jobs, and gives it its type. Invalid data is refused when it is added, and fails its job permanently
    * if it was added in another way. The handler receives the schema's output.
+   *
+   * - `add()`, `schedule()`, `op.enqueue()` and `job.call()` refuse invalid data with KVD_BAD_REQUEST, and name the
+   *   field. The last two cannot wait, so they also refuse an asynchronous schema.
+   * - The schema validates the data as it is stored, in which a `Date` is a string. So `z.coerce.date()` gives the
+   *   handler a `Date`. Fields that the schema strips from its output are still stored.
+   * - It runs before every attempt and replay, so it must be deterministic. A workflow's worker runs it twice, and
+   *   warns if the outputs differ.
+   * - `add()`, `op.enqueue()` and `job.call()` store the default of a missing field with the data. They cannot do so if
+   *   the default is not JSON, is inside an array, or is transformed or renamed. Such a default is computed again in
+   *   each attempt.
+   *
+   * To type the result too, write
+   * `kv.queue<z.input<typeof schema>, Result, z.output<typeof schema>>(name, { schema })`.
    */
   readonly schema?: StandardSchema<Data, Parsed> | undefined;
 }
@@ -131,6 +144,11 @@ export interface RetryOptions extends MutationOptions {
   /**
    * The name of an outcome in `queue.history()`. The job forgets it and all later ones, and continues from there. Default:
    * only what has failed runs again.
+   *
+   * - A step that had succeeded runs again with a new `idempotencyKey`.
+   * - Later signals are received again. If the outcome is that of a `waitFor()`, the job waits for a new signal there.
+   * - A canceled job stays canceled, unless the outcome is `kvd:cancel` or an earlier one.
+   * - A child that has compensated needs a `from` of its own.
    */
   readonly from?: string | undefined;
 }
@@ -186,6 +204,10 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Adds a job with JSON data, and resolves with its id. `added` is false if a job with this id already exists
    * (deduplication). Unlike in BullMQ, a job has no name: the data is the first argument, and there is no third. Jobs
    * with a `group` are added in the order of this client's calls, even if the calls are not awaited.
+   *
+   * If an add with a group fails because the cluster is unavailable, the grouped adds that were waiting behind it fail
+   * too, so that they do not overtake it. An add that the cluster refuses, for example because it is too large, does
+   * not affect the others.
    *
    * @throws KvdError KVD_BAD_REQUEST: the data is not JSON or does not match the schema, or an option is unknown or invalid. KVD_LEVEL_TOO_LOW: the
    *   cluster version is too low for an option
@@ -340,8 +362,13 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   }
 
   /**
-   * Waits for the job to finish, and resolves with its handler's return value. The result is available for at least a
-   * minute.
+   * Waits for the job to finish, and resolves with its handler's return value. A result is retained for a minute or for
+   * `keepMs`, whichever is longer. A job that returned nothing and has no `keepMs` is deleted at once, and its outcome
+   * is known for as long as the history retains it.
+   *
+   * If the return value could not be stored, the call emits a process warning and resolves with undefined, whatever
+   * `Result` says. `get()` has the reason in `resultError`. A handler that ends with `job.finishWith()` never completes
+   * without its result.
    *
    * @throws KvdError KVD_JOB_FAILED: its last attempt failed, with that error as the message; or it was canceled.
    *   KVD_NOT_FOUND: no job has this id, or its outcome is no longer retained. KVD_TIMEOUT: it did not finish in time.
@@ -368,6 +395,10 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Asks a job to cancel itself. Its handler receives KVD_JOB_CANCELED from the wait that it awaits or from its next
    * step or wait, and can then compensate (see `job.nonCancelable()`). Returns false if there is no such job, or if it has ended.
    *
+   * A job that makes no further call does not notice the request: it runs to its end, with all its attempts. The
+   * history records the request as `kvd:cancel`. If the request keeps steps, transactions or children from starting, a
+   * final entry `kvd:skipped` names them.
+   *
    * @throws KvdError KVD_LEVEL_TOO_LOW: it requires cluster version 8
    */
   async requestCancel(id: string, options: MutationOptions = {}): Promise<boolean> {
@@ -378,6 +409,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Removes all jobs, or those in one state, however many there are, and resolves with their number. Unfinished jobs are
    * canceled. Jobs that are added during the call stay. It takes several transactions, so call it again after an error.
+   *
+   * The queue's schedules and settings stay too.
    *
    * @throws KvdError KVD_LEVEL_TOO_LOW: it requires cluster version 8
    */
@@ -412,6 +445,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Runs a delayed job now, or ends the earliest sleep of a suspended job. A job of a group still waits for the jobs
    * before it. Returns false for any other job, including one that waits only for a signal or a child.
+   *
+   * The backoff of a job counts as a delay, and that of a step as a sleep.
    */
   async runNow(id: string, options: MutationOptions = {}): Promise<boolean> {
     return this.changeJob('run-now', id, options);
@@ -421,6 +456,11 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Erases a job with its data, steps, progress, result and errors, also from the history, as `kv.erase()` does for
    * keys. The job may be in any state, or long gone. If it is running, its `signal` fires and it can no longer
    * complete. Its descendants are erased too, and so is its parent's copy of its result. The ids stay on record.
+   *
+   * The job's signals, its waits and its group's name are erased with it. A job has several keys, so `erased` can be
+   * greater than 1. Afterward, `result()` throws KVD_NOT_FOUND, and the parent's `job.call()` rejects as for a canceled
+   * child. Each descendant gets its own record, and a later job that has reused a child's id is left alone. A parent with
+   * a `keepMs` keeps the links to the children that it has awaited, so they are found even without the history.
    */
   async erase(id: string, options: EraseOptions = {}): Promise<EraseResult> {
     return this.eraseJob(id, options);
@@ -445,6 +485,9 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Limits how many jobs run at a time across all workers: `total` in the queue (default: no limit), and `perGroup` in
    * each group (default: 1, which keeps the group in order). Null, or a field that is left out, restores the default.
    * Jobs that are already in progress continue.
+   *
+   * That includes jobs that hold their group but have not started. After you lower `perGroup` to 1, the order therefore
+   * holds only from the first job that was still waiting for its group.
    *
    * @throws KvdError KVD_BAD_REQUEST: a limit is not a positive integer. KVD_LEVEL_TOO_LOW: it requires cluster version
    *   7
@@ -484,6 +527,16 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * for each scheduled time, however many processes declare the schedule. Calling it again with the same id updates the
    * schedule. If only the data differs, or nothing does, the schedule keeps its next run; one whose times have all
    * passed stays as it is.
+   *
+   * A job's id consists of the schedule's id and the scheduled time, as in `morning@2040-01-31T06:00:00.000Z`. An
+   * interval is counted from the creation of the schedule. There are no options for an end date, a number of runs or an
+   * immediate first run: use `unschedule()` and `add()`.
+   *
+   * - A schedule without a further run stays listed, with `nextMs: null`. A timetable that matches a future time
+   *   restarts it.
+   * - A run is skipped if the token that declared the schedule has reached its quota.
+   * - A schedule never goes back before its latest run. If the clock was set ahead and then corrected, the schedule
+   *   waits until that time comes. To resume it sooner, remove it and declare it again.
    *
    * @throws KvdError KVD_BAD_REQUEST: the expression is invalid or never matches, or the time zone is unknown or
    *   ambiguous. KVD_LEVEL_TOO_LOW: the cluster version is too low for an option
@@ -578,8 +631,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   }
 
   /**
-   * Retries a failed job with a full set of attempts. The step or child that has failed runs again, and completed steps
-   * stay completed. With `from`, the job goes further back.
+   * Retries a failed job with a full set of attempts. The step or child that has failed runs again, and so do those
+   * that its failure has canceled. Completed steps stay completed. With `from`, the job goes further back.
    *
    * @throws KvdError KVD_NOT_FOUND: no failed job has this id. KVD_BAD_REQUEST: its history has no outcome named `from`, or
    *   it is a workflow that has compensated, and `from` is missing. KVD_LEVEL_TOO_LOW: `from` requires cluster version 8

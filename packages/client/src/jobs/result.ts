@@ -23,7 +23,7 @@ import { warn } from './warn.js';
 
 /** Options of `queue.result()`. */
 export interface ResultOptions {
-  /** How long to wait, in ms. Default: no limit. */
+  /** How long to wait, in ms, up to an hour. Default: no limit. */
   readonly timeoutMs?: number;
   /** Aborts the wait. The job is not affected. */
   readonly signal?: AbortSignal;

@@ -14,11 +14,18 @@ export interface WorkOptions<Data = unknown, Parsed = Jsonified<Data>> {
   /**
    * The TTL in ms, after which the stalled jobs of an unreachable worker are reassigned to other workers. Default:
    * 10,000.
+   *
+   * The cluster stops sending new jobs to a worker as soon as its connection closes. A reassigned job loses no attempt
+   * if the cluster had not yet learned that its handler had started.
    */
   readonly ttlMs?: number;
   /**
    * Called when the last attempt of a job has failed, also for data that does not match the queue's schema. Default: emits a
    * process warning.
+   *
+   * If the cluster has failed the job, after a crash or a timeout, any one worker of the queue makes the call, or else
+   * the next one to start. It is made at most once for each failure. It is missed if that worker dies first, or if an
+   * HTTP worker receives the failure instead. `op.fail()` causes no call.
    */
   readonly onFailed?: (job: Job<Data, unknown, Parsed>, error: unknown) => unknown;
   /** Closes the worker when it fires, as `worker.close()` does. */
@@ -26,6 +33,9 @@ export interface WorkOptions<Data = unknown, Parsed = Jsonified<Data>> {
   /**
    * How many waiting handlers stay in memory. They do not count against `concurrency`. The others are replayed when their
    * wait ends. Default: 1,000.
+   *
+   * A handler is also evicted after a minute of waiting. The waits of an evicted handler never settle, its steps reject
+   * with KVD_CLOSED, and its `job.signal` fires.
    */
   readonly maxCachedJobs?: number;
   /** For tests: whenever a wait ends and no step is running, the handler is discarded and replayed. Default: false. */
@@ -49,6 +59,10 @@ export interface WorkOptions<Data = unknown, Parsed = Jsonified<Data>> {
   /**
    * The classes that a step's error keeps when it is stored and replayed, besides the built-in ones. The keys of an object identify
    * them in stored errors. In an array their own names do, which a minifier changes.
+   *
+   * An error is stored with its `cause` and its public fields, up to about 32 KB. kvd's own classes need not be listed.
+   * An error of any other class gets its nearest known base class, and keeps its `name`. List the errors of a child job
+   * in both workers.
    */
   readonly errorClasses?: readonly ErrorClass[] | Readonly<Record<string, ErrorClass>>;
 }

@@ -223,11 +223,18 @@ export class Worker<Data = unknown> {
 
   /**
    * Shuts down gracefully: accepts no more jobs, and resolves when the running jobs have ended. After `timeoutMs` it
-   * stops waiting: the signals of the jobs that are still running fire, and the jobs are returned to the queue. If the
-   * cluster does not respond, it resolves at most a second later, and other workers get the jobs after `ttlMs`. A workflow
-   * is handed over after its current steps, and so is a job of `queue.work()` that might not finish within `timeoutMs`.
+   * stops waiting: the signals of the jobs that are still running fire, and the jobs return to the queue without losing
+   * an attempt. If the cluster does not respond, it resolves at most a second later, and other workers get the jobs
+   * after `ttlMs`.
    *
-   * A handler or `onFailed` may await it. It then waits only for the other jobs, and the worker stops after the
+   * A job with steps is handed over to another worker between two steps:
+   *
+   * - A workflow starts no further step. The exception is a step that races a running one, which might not end until it
+   *   loses.
+   * - A job of `queue.work()` goes on during the first half of `timeoutMs`. It is handed over earlier if its longest
+   *   step so far might not fit into the remaining time.
+   *
+   * A handler or `onFailed` may await this call. It then waits only for the other jobs, and the worker stops after the
    * caller's job.
    */
   async close(options: CloseOptions = {}): Promise<void> {

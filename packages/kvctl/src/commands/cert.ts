@@ -69,6 +69,10 @@ export const CERT_COMMANDS: CommandRows = {
     summary: 'issue certificates, creating the CA if needed',
     globalOptions: [],
     options: createOptions,
+    epilogue:
+      'The first run creates ca.pem and ca.key, which are valid for ten years. Each host and client gets ' +
+      "NAME.pem and NAME.key. Run it again to add hosts or clients. A client's certificate cannot be used" +
+      ' to impersonate a replica.',
     run: ({ out }, args) => createCertificates(out, args),
   }),
 
@@ -76,6 +80,9 @@ export const CERT_COMMANDS: CommandRows = {
     summary: 'renew all certificates of a CA',
     globalOptions: [],
     options: { dir: dirOption, days: daysOption },
+    epilogue:
+      "The certificates keep their names and keys. During the CA's last two years, its certificate is " +
+      'renewed too. Distribute the new ca.pem to all replicas and clients before the old one expires.',
     run: ({ out }, { dir, days }) => renewCertificates(out, dir, days),
   }),
 

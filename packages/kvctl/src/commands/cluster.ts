@@ -96,7 +96,14 @@ export const CLUSTER_COMMANDS: CommandRows = {
         }),
       },
     },
-    epilogue: 'Options after -- are passed to every kvd, now and at later starts.',
+    epilogue:
+      'Options after -- are passed to every kvd, now and at later starts.' +
+      " Replica N logs to replica-N.log in the cluster's directory.\n\n" +
+      'A cluster that was once started with --secure stays secure. To secure a running cluster, stop it ' +
+      'first. A secure cluster prints the TLS and token options that other commands need; the cluster ' +
+      'commands do not need them.\n\n' +
+      'A cluster keeps its sites and round trips. To change them, use another directory. --rtt must list ' +
+      'every pair of sites, with at most 2,000 ms.',
     run: async (context, { dir, replicas, sites, rtt, port, secure, etcd }, { kvdFlags: flags }) => {
       const topology = parseTopology(sites, rtt);
       const cluster = openForStart(dir, { replicas, topology, port, secure, etcd: etcdPortOf(etcd), flags });
@@ -159,6 +166,7 @@ export const CLUSTER_COMMANDS: CommandRows = {
     summary: 'restart a replica',
     globalOptions: ['timeout'],
     options: { dir, replica },
+    epilogue: 'This also undoes its partition, its stopped roles and its slow disk.',
     run: async (context, args) => {
       const cluster = openExisting(args.dir);
       const id = await findReplica(cluster, args.replica);

@@ -141,7 +141,9 @@ export const HISTORY_COMMANDS: CommandRows = {
       operation: optionalText('the operation id from the error message'),
       'idempotency-key': optionalText('look up the HTTP request with this Idempotency-Key'),
     },
-    epilogue: 'Exits with 0 if it was applied, and with 1 if not; in that case it never will be.',
+    epilogue:
+      'Exits with 0 if it was applied, and with 1 if not; in that case it never will be.' +
+      ' Ask within ten minutes: it exits with 5 if the cluster no longer remembers.',
     run: async (context, { operation, idempotencyKey }) => {
       const hasExactlyOne = (operation === undefined) !== (idempotencyKey === undefined);
       if (!hasExactlyOne) throw usage('outcome needs an OPERATION, or --idempotency-key K');

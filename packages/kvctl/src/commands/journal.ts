@@ -42,7 +42,10 @@ export const JOURNAL_COMMANDS: CommandRows = {
       limit: number('exit after this many entries [no limit]'),
       details: flag('also print the time and author of each entry'),
     },
-    epilogue: 'With a program (kvctl journal read NAME -- CMD …) it runs the program for each entry.',
+    epilogue:
+      'With a program (kvctl journal read NAME -- CMD …) it runs the program for each entry.' +
+      ' The program gets the entry as JSON on stdin, and in KVD_ENTRY_INDEX and KVD_ENTRY_VALUE. Large ' +
+      'and binary values are passed as in kvctl watch.',
     run: (context, { name, from, follow, details, ...args }) =>
       context.untilStopped((client, stop) => {
         const entries = client.journal(name).read(defined({ from, follow, signal: stop.signal }));

@@ -48,6 +48,9 @@ export const LOAD_COMMANDS: CommandRows = {
     summary: 'import entries from a file or from etcd',
     globalOptions: KEY_WRITE_OPTIONS,
     options: loadOptions,
+    epilogue:
+      'docs/reference/FILE-FORMATS.md describes the formats. In the JSON output, "erased" counts the keys' +
+      ' of the file that have ever been erased, with or without --skip-erased.',
     run: async (context, args) => {
       const { file, from } = args;
       if ((file === undefined) === (from === undefined))

@@ -37,7 +37,23 @@ export const LOCK_COMMANDS: CommandRows = {
       ttl: parsedOr(TTL_HELP, DEFAULT_LOCK_TTL, parseTtl),
       try: flag('exit with 1 when the lock is held, instead of waiting'),
     },
-    epilogue: 'Without a program (kvctl lock NAME -- CMD …) it holds the lock until stdin closes.',
+    epilogue:
+      'Without a program (kvctl lock NAME -- CMD …) it holds the lock until stdin closes.' +
+      ' With --timeout, it exits with 1 after waiting that long.\n\n' +
+      'Environment of the program:\n' +
+      '  KVD_LOCK_NAME   the name of the lock\n' +
+      '  KVD_LOCK_KEY    the key that represents this holder\n' +
+      '  KVD_LOCK_TOKEN  the fencing token, which is the createRevision of that key\n\n' +
+      'What the program and its child processes receive:\n' +
+      '  kvctl gets SIGTERM          SIGTERM, and SIGKILL after 10 s\n' +
+      '  kvctl gets SIGINT, SIGQUIT  the same signal\n' +
+      '  kvctl gets SIGHUP           SIGHUP, but only the program itself\n' +
+      '  the lock is lost            SIGTERM, and SIGKILL after 5 s; kvctl exits with 1\n' +
+      '  kvctl is killed             SIGTERM, and SIGKILL after 5 s or half of --ttl,\n' +
+      '                              whichever is shorter\n\n' +
+      'Ctrl-Z suspends both kvctl and the program. If you resume them after --ttl has passed, the lock is' +
+      ' lost. When the program exits, its background processes are terminated, unless they have called ' +
+      'setsid. On systems other than Linux, orphaned processes keep running.',
     run: async (context, { ttl: ttlMs, try: tryOnce, ...args }) => {
       const name = parseName(args.name, context.encoding);
       return runWhileHolding(
@@ -66,7 +82,9 @@ export const LOCK_COMMANDS: CommandRows = {
       observe: flag('without VALUE: also print every new leader'),
     },
     epilogue:
-      'With VALUE it waits until it is elected, and leads while the program runs (-- CMD …) or until stdin closes.',
+      'With VALUE it waits until it is elected, and leads while the program runs (-- CMD …) or until stdin closes.' +
+      ' The timeout, signals and environment are those of kvctl lock, with KVD_ELECTION_NAME instead of ' +
+      'KVD_LOCK_NAME.',
     run: async (context, { ttl, observe, program, ...args }) => {
       if (args.value === undefined && ttl !== undefined)
         throw usage('--ttl requires a VALUE to campaign with');

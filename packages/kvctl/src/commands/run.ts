@@ -12,7 +12,13 @@ import type { Context } from '../context.js';
 import { CliError, describeError, EXIT, type ExitCode, exitCodeOf } from '../errors.js';
 import { type Encoding, plural } from '../io/bytes.js';
 import { nameOf, readText } from '../io/input.js';
-import { ScriptExecutor, leadingFieldsOf, operationText, elapsedMs } from '../script/operations.js';
+import {
+  OPERATIONS,
+  ScriptExecutor,
+  leadingFieldsOf,
+  operationText,
+  elapsedMs,
+} from '../script/operations.js';
 import { exitCodeOfSignal } from '../stop.js';
 import { parseScript, ScriptError, type ScriptLine } from '../script/parse-script.js';
 
@@ -35,7 +41,14 @@ export const SCRIPT_COMMANDS: CommandRows = {
     summary: 'run a script of operations',
     globalOptions: [...KEY_READ_OPTIONS, ...WRITE_OPTIONS],
     options: runOptions,
-    epilogue: 'HELP in kvctl shell lists the operations.',
+    epilogue:
+      'The syntax of the whole script is checked first. Without --keep-going, the script stops at the first' +
+      ' failure. kvctl exits with the code of that failure. Quoting works as in a shell, except that JSON keeps its own quotes. SCAN ' +
+      'lists up to 10,000 entries.\n\n' +
+      'Operations:\n' +
+      [...OPERATIONS]
+        .map(([name, { syntax, summary }]) => `  ${name} ${syntax}\n      ${summary}`)
+        .join('\n'),
     run: async (context, args) => {
       const script = await load(args.file, context.encoding);
       return context.withClient((client) => {
@@ -50,7 +63,11 @@ export const SCRIPT_COMMANDS: CommandRows = {
   shell: command({
     summary: 'start an interactive shell',
     globalOptions: [...KEY_READ_OPTIONS, ...WRITE_OPTIONS],
-    epilogue: 'Without a terminal it reads commands from stdin. HELP lists them.',
+    epilogue:
+      'Without a terminal it reads commands from stdin. HELP lists them.' +
+      ' They are the operations of kvctl run, COUNT, and the other commands. The Tab key completes keys. ' +
+      'What you type is saved in the file that KVCTL_HISTORY names, by default ' +
+      '~/.local/state/kvd/kvctl_history.',
     run: (context, _, { shell }) => shell(context),
   }),
 };

@@ -23,7 +23,12 @@ export const WATCH_COMMANDS: CommandRows = {
       limit: number('exit after this many events [no limit]'),
       'keep-going': flag('continue when the program fails'),
     },
-    epilogue: 'With a program (kvctl watch KEY -- CMD …) it runs the program for each event.',
+    epilogue:
+      'With a program (kvctl watch KEY -- CMD …) it runs the program for each event.' +
+      ' The program gets the event as JSON on stdin, and in KVD_EVENT_TYPE, KVD_EVENT_REVISION, ' +
+      'KVD_EVENT_KEY and KVD_EVENT_VALUE.\n\n' +
+      'A variable is set only if its content is at most 64 KiB; read larger values from stdin. Binary ' +
+      'content is passed in base64, in a variable such as KVD_EVENT_VALUE_BASE64.',
     run: async (context, { key, fromRevision, previous, ...args }) => {
       const bounds = context.range(args);
       if (key !== undefined && Object.keys(bounds).length > 0)

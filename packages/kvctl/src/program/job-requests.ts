@@ -1,6 +1,6 @@
 /**
- * Parses what the program of `kvctl queue work --workflow` asks for, one JSON object per line (KVCTL.md, "Workflows in
- * any program"). No I/O.
+ * Parses what the program of `kvctl queue work --workflow` asks for, one JSON object per line (COMMANDS.md,
+ * "kvctl queue work"). No I/O.
  */
 import {
   type EnqueueOptions,

@@ -84,9 +84,17 @@ export interface QueueLimit {
 
 /** The concurrency limits of a queue, across all workers. This is the value of its key `concurrency`. */
 export interface QueueConcurrency {
-  /** The maximum number of jobs that run at a time, or null for no limit. */
+  /**
+   * The maximum number of jobs that run at a time, or null for no limit.
+   *
+   * Delayed and suspended jobs do not count.
+   */
   readonly total: number | null;
-  /** The maximum number of jobs of one group that are in progress at a time. Only 1 guarantees their order. */
+  /**
+   * The maximum number of jobs of one group that are in progress at a time. Only 1 guarantees their order.
+   *
+   * A job that holds its group counts even while it is delayed or suspended.
+   */
   readonly perGroup: number;
 }
 

@@ -21,11 +21,59 @@ import {
 } from '../json/json-scan.js';
 import { JOB_DELAY_MS_MAX } from '../limits.js';
 
-/** A schedule that is given as a cron expression. */
+/**
+ * A schedule that is given as a cron expression. Expressions follow Vixie cron, the cron of most Linux and BSD systems.
+ *
+ * The five fields are the minute (0-59), hour (0-23), day of month (1-31), month (1-12 or JAN-DEC) and day of week (0-7
+ * or SUN-SAT; both 0 and 7 are Sunday). A step such as `/15` can follow `*`, a range or a number.
+ *
+ * | expression | runs |
+ * |---|---|
+ * | `0 7 * * 1-5` | at 07:00 from Monday to Friday |
+ * | `0/15 9-17 * * *` | every 15 minutes from 09:00 to 17:45 |
+ * | `5/15 * * * *` | at minutes 5, 20, 35 and 50 of every hour, like `5-59/15` |
+ * | `0 0 13 * FRI` | on every 13th and on every Friday |
+ * | `@hourly`, `@daily`, `@midnight`, `@weekly`, `@monthly`, `@yearly`, `@annually` | at the start of that period; a week starts on Sunday |
+ * | `0,30 * * * * *` | every 30 seconds: with six fields, the first field gives the seconds |
+ * | `0 0 7 1 1 * 2040` | at 07:00 on January 1, 2040: with seven fields, the last is the year |
+ * | `0 0 L * *` | on the last day of the month |
+ * | `0 0 LW * *` | on the last weekday (Monday to Friday) of the month |
+ * | `0 0 15W * *` | on the weekday nearest to the 15th |
+ * | `0 0 * * MON#2` | on the second Monday of the month |
+ * | `0 0 * * 5L` | on the last Friday of the month |
+ * | `0 0 13 * +FRI` | on Friday the 13th: `+` requires both day fields to match |
+ * | `0 0 ? * MON` | on Mondays: `?` means the same as `*` |
+ * | `2040-01-31T07:00:00` | once, at that time |
+ *
+ * Two rules of cron often surprise people:
+ *
+ * - If both day fields are restricted, a day has to match only one of them. But if either field starts with `*`, even
+ *   with a step, a day must match both.
+ * - A step starts over in each hour, day or month, so it cannot express "every 90 minutes". kvd rejects such a step;
+ *   use `everyMs`.
+ *
+ * When daylight saving time begins or ends, a schedule with a fixed time still runs once that day, whereas a wildcard
+ * schedule follows the clock. A schedule counts as a wildcard schedule if its second, minute or hour field starts with
+ * `*`.
+ *
+ * | kind of schedule | in spring, when 02:00 to 03:00 is skipped | in fall, when 02:00 to 03:00 is repeated |
+ * |---|---|---|
+ * | fixed time: `30 2 * * *`, `30 2,14 * * *`, `0,30 1-3 * * *` | runs once at 03:00 for all skipped times | runs only in the first of the two hours |
+ * | wildcard: `30 * * * *`, `* 2 * * *`, `@hourly` | does not run for the skipped times | runs in both hours |
+ */
 export interface CronSchedule {
   /** The cron expression, such as `0 7 * * 1-5`. It is read as Vixie cron reads it. */
   readonly cron: string;
-  /** The IANA name of the time zone, such as `Europe/Berlin`. Default: UTC. */
+  /**
+   * The IANA name of the time zone, such as `Europe/Berlin`. Default: UTC.
+   *
+   * Ambiguous abbreviations such as `BST`, `CST`, `IST` and `PST` are rejected. `EST` and `MST` are IANA names, but
+   * those zones have no daylight saving time. For New York, write `America/New_York`.
+   *
+   * The cluster's leader computes each run from the time zone data of its JavaScript runtime. If that runtime does not
+   * know the zone, the leader logs the warning `schedule-time-zone-unknown` once, and the schedule waits. Update the
+   * runtime, or transfer leadership to a replica that knows the zone. The schedule then catches up with a single run.
+   */
   readonly timeZone?: string | undefined;
 }
 

@@ -35,15 +35,15 @@ function sectionOf(words: string, command: AnyCommandRow): string {
       ? describedRow(`\`${name.toUpperCase()}\``, kind.yargs(name).describe ?? '')
       : optionRow(name, kind.yargs(name)),
   );
-  // What follows an empty line in an epilogue is laid out in columns.
-  const [notes = '', ...listings] = (command.epilogue ?? '').split('\n\n');
+  // Further paragraphs of an epilogue follow the table. One with indented lines is laid out in columns.
+  const [notes = '', ...details] = (command.epilogue ?? '').split('\n\n');
   const defaultNote = command.isDefault ? `\`kvctl ${words.split(' ')[0]}\` alone does the same.` : '';
   return [
     `### kvctl ${commandName(words)}`,
     [sentenceOf(command.summary), markdownOf(notes), defaultNote].filter(Boolean).join('\n'),
     textBlock(synopsisOf(words)),
     rows.length === 0 ? '' : table(['argument or option', 'default', 'meaning'], rows),
-    ...listings.map(textBlock),
+    ...details.map((text) => (text.includes('\n  ') ? textBlock(text) : markdownOf(text))),
     globalOptionsOf(command),
   ]
     .filter(Boolean)

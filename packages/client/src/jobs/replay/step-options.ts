@@ -32,8 +32,9 @@ export interface StepContext {
   /** The number of this attempt of the step, starting at 1. In `queue.work()`, the number of the job's attempt. */
   readonly attempt: number;
   /**
-   * The same in every attempt of this call, and different for every other call and job. Pass it to other systems. It changes
-   * only if `queue.retry()` with `from` repeats the call after it had succeeded.
+   * Identifies this call to other systems. It is the same in every attempt of the call, also after `queue.retry()`, and
+   * differs for every other call and job. A call that has succeeded gets a new key if the option `from` of
+   * `queue.retry()` makes it run again.
    */
   readonly idempotencyKey: string;
 }

@@ -81,7 +81,25 @@ export const QUEUE_COMMANDS: CommandRows = {
       ),
     },
     epilogue:
-      "The job is on the program's stdin, its id in KVD_JOB_ID, and its group in KVD_JOB_GROUP. Exit code 0 completes the job; after any other code it is retried later.",
+      "The job is on the program's stdin, its id in KVD_JOB_ID, and its group in KVD_JOB_GROUP. Exit code 0 completes the job; after any other code it is retried later." +
+      ' KVD_JOB_ATTEMPT has the number of the attempt.\n\n' +
+      'With --workflow, the program runs in rounds. In each round, it writes requests to the file ' +
+      'KVD_JOB_REQUESTS, one per line, and exits with 0. The job is then suspended. When all the ' +
+      'requested waits have ended, the program runs again, with the next number in KVD_JOB_ROUND. A round' +
+      ' that requests no wait completes the job. A failed attempt repeats only the current round.\n\n' +
+      'Requests:\n' +
+      '  {"sleep": NAME, "ms": N}\n' +
+      '      sleeps\n' +
+      '  {"waitFor": SIGNAL, "timeoutMs": N}\n' +
+      '      waits for a signal; the timeout is optional\n' +
+      '  {"call": NAME, "queue": QUEUE, "data": DATA}\n' +
+      '      adds a child job and waits for it; takes job options too, such as "group"\n' +
+      '  {"result": VALUE}\n' +
+      '      completes the job; it must be the only request of its round\n\n' +
+      "The file KVD_JOB_WAITS holds a JSON object with the job's waits by name, each with its outcome and" +
+      ' value. A name that is used again gets a number, as in signed#2. Each resumption counts toward ' +
+      '--limit. A job that is asked to cancel fails instead of beginning another wait or round. To run a ' +
+      'child again, retry the job with --from set to the name of the call.',
     run: (context, { ttl = 10, concurrency = 1, limit = Number.POSITIVE_INFINITY, ...args }) =>
       lazy(queue, 'queueWork')(context, { ...args, concurrency, limit, ttlMs: ttl * 1_000 }),
   }),
