@@ -325,6 +325,25 @@ test('the replica that bootstrapped a cluster restarts first, with an empty disk
   t.equal((await http(elsewhere, 'GET', '/v1/kv/b')).text, 'new', 'and it can be read');
 });
 
+test('the operator of a sole founder is told to use --join, which survives the loss of its disk', async (t) => {
+  const { data, start, first, addresses, addHints } = await grown(t);
+  t.match(addHints.get(2), /start replica 1 with --join/);
+  t.notMatch(addHints.get(3), /--join/);
+  for (const kvd of start.all()) t.notMatch(kvd.stderr, /second cluster/);
+
+  await Promise.all(start.all().map((kvd) => kvd.kill('SIGTERM')));
+  const founder = await start.one(1);
+  const advice = ['--join', addresses.slice(1).join(), '--advertise', addresses[0] ?? ''];
+  await until(async () => founder.stderr.includes(`replace --peers with ${advice.join(' ')}`), 'the warning');
+
+  await founder.kill('SIGTERM');
+  rmSync(data(1), { recursive: true });
+  const advised = new KvdProcess(t, ['--id', '1', '--data', data(1), ...advice]);
+  await until(async () => advised.stderr.includes('join-waits'), 'it to wait for the others');
+  await Promise.all([start.one(2), start.one(3), advised.ready()]);
+  await until(async () => (await http(first, 'GET', '/v1/kv/a')).text === 'kept', 'its data');
+});
+
 /**
  * A cluster that one replica bootstrapped and two others joined. Each replica is started with the same command line
  * every time.
@@ -351,10 +370,15 @@ async function grown(t: Test) {
   await start.one(1);
   await untilReady(first);
   t.equal((await http(first, 'PUT', '/v1/kv/a', { body: 'kept' })).status, 200);
+  const addHints = new Map<number, string>();
   for (const id of [2, 3]) {
     await start.one(id);
     const add = ['member', 'add', `${id}`, '--endpoints', addresses[0] ?? ''];
-    await until(async () => (await runProgram(kvctlBin, add)).code === 0, `replica ${id} to be added`);
+    await until(async () => {
+      const { code, stderr } = await runProgram(kvctlBin, add);
+      addHints.set(id, stderr);
+      return code === 0;
+    }, `replica ${id} to be added`);
   }
-  return { data, start, first, addresses };
+  return { data, start, first, addresses, addHints };
 }

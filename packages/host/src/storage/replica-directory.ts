@@ -128,6 +128,7 @@ async function resolveMembership<Opened extends LogDirectory>(
   const initialMembers =
     storedInitialMembers?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
   warnAboutIgnoredOptions(options, configuration, trace);
+  warnAboutSoleFounder(options, address, membersInLog, trace);
   warnAboutOldAddress(options, address, trace);
   // An incarnation identifies one data directory. If the log lists this one as a member, no discovery is needed.
   const isMember = ownMember?.incarnation === identity.incarnation;
@@ -211,6 +212,22 @@ function warnAboutIgnoredOptions(
       `replica ${options.id}: ${reason}`,
     );
   }
+}
+
+/**
+ * Warns if --peers lists only this replica, although the cluster has grown. On an empty disk, that command line cannot be
+ * told from a first start, so the operator has to change it while the disk still works.
+ */
+function warnAboutSoleFounder(
+  { id, peers }: HostOptions,
+  address: string,
+  members: readonly PeerAddress[],
+  trace: HostTrace,
+): void {
+  const others = members.filter((member) => member.id !== id).map((member) => member.address);
+  if (peers?.length !== 1 || others.length === 0) return;
+  const reason = `--peers lists only this replica, so it could found a second cluster if it loses its disk: replace --peers with --join ${others.join()} --advertise ${address}`;
+  trace.event('warn', 'option-ignored', { option: 'peers', given: formatPeers(peers), reason });
 }
 
 /**

@@ -102,6 +102,7 @@ export async function memberChange(
     await client.list();
   }
   const initialReport = await client.request({ change, plan: false, force });
+  remindSoleFounder(context, change, initialReport);
   if (waitMs === 0) {
     const lines = [initialReport.message, ...layoutWarningLines(initialReport.layout)];
     await context.out.result(initialReport, lines.join('\n'));
@@ -122,6 +123,16 @@ export async function memberChange(
   } finally {
     stop.dispose();
   }
+}
+
+/** When a cluster of one grows, its founder needs another command line (OPERATIONS, "Avoid founding a second cluster"). */
+function remindSoleFounder({ out }: Context, change: MemberChange, { members }: MembersReport): void {
+  if (change.type !== 'add' || change.replaces !== 0) return;
+  const [founder, ...others] = members.filter(({ id }) => id !== change.replicaId);
+  if (founder === undefined || others.length > 0) return;
+  out.hint(
+    `kvctl: start replica ${founder.id} with --join from now on. With only itself in --peers, it could found a second cluster if it loses its disk`,
+  );
 }
 
 /**
