@@ -1,5 +1,5 @@
 # TLS and tokens for the replicas of docker-compose.yml. One certificate serves all replicas of a machine. The user 1000
-# of the containers must be able to read it:
+# of the containers must be able to read it. Run these commands in the checkout:
 #
 #   bin/kvctl cert create --dir ca --hosts kvd1 --also kvd2,kvd3,kvd4,kvd5,127.0.0.1
 #   mkdir tls
@@ -11,6 +11,8 @@
 #
 #   docker compose exec -T kvd1 kvctl auth enable > admin.token
 #   docker compose run --rm -e KVCTL_TOKEN="$(cat admin.token)" client kvctl status
+#
+# Git and Docker ignore the keys and tokens in the checkout, so they reach neither a commit nor an image.
 x-tls: &tls
   environment:
     KVD_TLS_CERT: /tls/kvd1.pem

@@ -6,7 +6,8 @@
 #
 # It evicts pods instead of deleting them. The API server then applies the PodDisruptionBudget, and refuses to evict a
 # healthy pod while another is not ready, even if a node is being drained at the same time. A pod that is not ready
-# serves no writes, so it is replaced at once.
+# serves no writes, so it is replaced at once. If all pods crash, for example for lack of memory, correct the
+# StatefulSet and run this script.
 set -eu
 
 # Without the budget, every eviction would succeed at once.

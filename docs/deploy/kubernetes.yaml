@@ -13,6 +13,7 @@ kind: Service
 metadata:
   name: kvd
 spec:
+  # One address for clients, which leads to the replicas that are ready.
   selector: { app: kvd }
   ports: [{ name: kvd, port: 15000 }]
 ---
@@ -21,12 +22,14 @@ kind: Service
 metadata:
   name: kvd-peers
 spec:
+  # Gives each replica a stable name.
   clusterIP: None
   # Replicas have to find each other before they are ready.
   publishNotReadyAddresses: true
   selector: { app: kvd }
   ports: [{ name: kvd, port: 15000 }]
 ---
+# A node drain or an upgrade may evict a replica only while the other two are ready.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -48,6 +51,7 @@ spec:
   podManagementPolicy: Parallel
   # With Parallel, a RollingUpdate can delete a healthy pod while another is down. After a change to this StatefulSet, run
   # kubernetes-rollout.sh, which obeys the PodDisruptionBudget. The null clears the settings of an earlier RollingUpdate.
+  # (The deletion happens if the feature gate MaxUnavailableStatefulSet is off: https://github.com/kubernetes/kubernetes/issues/96218.)
   updateStrategy: { type: OnDelete, rollingUpdate: null }
   selector: { matchLabels: { app: kvd } }
   template:
@@ -88,6 +92,7 @@ spec:
             failureThreshold: 6
           readinessProbe:
             { httpGet: { path: /readyz, port: kvd, scheme: HTTPS }, periodSeconds: 2, timeoutSeconds: 2 }
+          # docs/guide/SIZING.md shows how to adjust these, and the size of the volume.
           resources:
             requests: { cpu: 500m, memory: 1Gi }
             limits: { memory: 2Gi }

@@ -1,6 +1,6 @@
 /**
  * Performance regression test: the sequential round trips of each operation, from the client to the leader and from the
- * leader to a quorum. They are counted, not timed. docs/guide/SIZING.md, "Round trips", lists them: change both together.
+ * leader to a quorum. They are counted, not timed. BENCHMARKS.md, "Round trips", lists them: change both together.
  */
 import { connect, type Job, op } from '@kvd/client';
 import { RANGE_COMPARE_KEYS_MAX, toRange } from '@kvd/protocol';

@@ -9,7 +9,7 @@ import { type Test, test } from 'tap';
 import { root } from '../support/cluster.js';
 import { Machines } from './support/machines.js';
 
-const manual = readFileSync(path.join(root, 'docs', 'MEMBERS.md'), 'utf8');
+const manual = readFileSync(path.join(root, 'docs/guide/OPERATIONS.md'), 'utf8');
 const ANYWHERE = 'anywhere';
 /** How long `member list` is retried until it shows the expected output. */
 const LIST_MS = 20_000;

@@ -1,6 +1,6 @@
 /**
  * Evaluates each alert of docs/deploy/alerts.yaml with promtool: in cases where it must fire, and in cases where it
- * must not. Also checks the alerts and the Prometheus configuration in docs/guide/MONITORING.md.
+ * must not. Also checks docs/reference/ALERTS.md, and the Prometheus configuration in docs/guide/MONITORING.md.
  */
 import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -211,7 +211,7 @@ test('alerts fire when they should, and only then', { skip }, async (t) => {
 
 test('the manual explains every alert, under its severity', async (t) => {
   const rules = [...readFileSync(RULES, 'utf8').matchAll(/- alert: (\w+)[^]*?severity: (\w+)/g)];
-  const sections = readFileSync(path.join(root, 'docs/guide/MONITORING.md'), 'utf8').split(/^#+ /m);
+  const sections = readFileSync(path.join(root, 'docs/reference/ALERTS.md'), 'utf8').split(/^#+ /m);
   for (const [severity, heading] of Object.entries({ critical: 'Critical alerts', warning: 'Warnings' })) {
     const section = sections.find((text) => text.startsWith(heading)) ?? '';
     const explained = [...section.matchAll(/^\| `(Kvd\w+)` \|/gm)].map(([, name = '']) => name);

@@ -41,7 +41,9 @@ test('the recipe for three machines works as written', {
   const directory = t.testdir({});
   symlinkSync(path.join(root, 'bin'), path.join(directory, 'bin'));
   const [port = 0] = await freePorts(1);
-  const runnable = codeBlocksOf('docs/guide/DEPLOY.md').filter((block) => !block.test?.startsWith('none'));
+  const runnable = codeBlocksOf('docs/guide/DEPLOY.md').filter(
+    (block) => block.language === 'json' || block.test === 'test/security/secure.test.ts',
+  );
   const blocks = runnable.map(({ code }) =>
     code
       .replaceAll('10.0.0.', '127.0.0.')

@@ -11,7 +11,7 @@ import type { LogOutput } from './log-output.js';
 /** How long after a stop request the process is killed. It normally exits by itself before that. */
 const STOP_TIMEOUT_MS = 10_000;
 /**
- * Maps the exit codes of kvd (docs/guide/OPERATIONS.md) to the error codes that the host program sees. 2: bad options. 3: the
+ * Maps the exit codes of kvd (docs/reference/OPTIONS.md) to the error codes that the host program sees. 2: bad options. 3: the
  * data directory is the wrong one or in use. 4: the disk failed. 5: the port is taken. 6: the replica no longer belongs
  * to the cluster. Any other exit code counts as a crash.
  */

@@ -1,5 +1,5 @@
 /**
- * The daemon's exit codes. Scripts and supervisors rely on these numbers (docs/guide/OPERATIONS.md), so their meanings never
+ * The daemon's exit codes. Scripts and supervisors rely on these numbers (docs/reference/OPTIONS.md), so their meanings never
  * change. A library reports the same classes of failure as error codes.
  */
 

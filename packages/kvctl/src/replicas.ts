@@ -160,7 +160,7 @@ export function clustersIn(reports: readonly ReplicaReport[]): ReplicaReport[][]
 export function multipleClustersError(clusters: readonly (readonly ReplicaReport[])[]): KvdError {
   const addressLists = clusters.map((reports) => reports.map(({ address }) => address).join(', '));
   const help =
-    'specify the endpoints of only one. If a replica lost its disk, MEMBERS.md, "Replace a failed disk", says what to do';
+    'specify the endpoints of only one. If a replica lost its disk, docs/guide/OPERATIONS.md, "Replace a failed disk", says what to do';
   return new KvdError(
     'KVD_WRONG_CLUSTER',
     `these are different clusters: ${addressLists.join(' and ')}; ${help}`,

@@ -18,24 +18,25 @@ const rowsOf = (name: string): string[] =>
     .split('\n')
     .filter((line) => line.startsWith('| '));
 
-const configuration = pageOf('CONFIGURATION');
+const deploy = pageOf('guide/DEPLOY');
+const configuration = pageOf('reference/OPTIONS');
 
-test('every flag that CONFIGURATION names exists', async (t) => {
-  const names = [...configuration.matchAll(/`--([a-z][a-z-]*)/g)].map(([, name = '']) => name);
+test('every flag that DEPLOY and OPTIONS name exists', async (t) => {
+  const names = [...(deploy + configuration).matchAll(/`--([a-z][a-z-]*)/g)].map(([, name = '']) => name);
   t.ok(names.length > 10);
-  const known: readonly string[] = [...OPTION_NAMES, 'help', 'config'];
+  const known: readonly string[] = [...OPTION_NAMES, 'help', 'version', 'config'];
   for (const name of new Set(names)) t.ok(known.includes(name), `--${name}`);
 });
 
-test('the kvd command lines in CONFIGURATION.md and SITES.md are valid', async (t) => {
+test('the kvd command lines in DEPLOY.md and SIZING.md are valid', async (t) => {
   // They are parsed but not run, because their addresses belong to other machines.
-  const commandLines = (configuration + pageOf('SITES')).match(/^kvd --.*$/gm) ?? [];
+  const commandLines = (deploy + pageOf('guide/SIZING')).match(/^kvd --.*$/gm) ?? [];
   t.ok(commandLines.length > 0);
   for (const line of commandLines)
     t.match(await parseCommandLine(line.split(' ').slice(1), {}, ''), { type: 'run' }, line);
 });
 
-test('the example configuration file in CONFIGURATION is valid', async (t) => {
+test('the example configuration file in OPTIONS is valid', async (t) => {
   const [, json = ''] = /^```json\n([^]*?)^```$/m.exec(configuration) ?? [];
   const file = path.join(t.testdir(), 'kvd.json');
   writeFileSync(file, json);
@@ -43,8 +44,8 @@ test('the example configuration file in CONFIGURATION is valid', async (t) => {
   t.match(parsed, { type: 'run', options: { id: 1, witness: true, tickMs: 20 } });
 });
 
-test('OPERATIONS explains every exit code of kvd', async (t) => {
-  const rows = rowsOf('OPERATIONS');
+test('OPTIONS explains every exit code of kvd', async (t) => {
+  const rows = rowsOf('reference/OPTIONS');
   for (const [name, code] of Object.entries(EXIT))
     t.equal(rows.filter((row) => row.startsWith(`| ${code} |`)).length, 1, `${name}: ${code}`);
 });
@@ -80,7 +81,7 @@ test('every metric that the operations pages name exists', async (t) => {
   const known = metrics.descriptions('own').map(({ name }) => name);
   metrics.close();
   const names =
-    ['MONITORING', 'SIZING', 'TROUBLESHOOTING']
+    ['guide/MONITORING', 'guide/SIZING', 'guide/TROUBLESHOOTING', 'reference/ALERTS']
       .map(pageOf)
       .join('')
       .match(/\bkvd_[a-z_]+/g) ?? [];
@@ -104,7 +105,7 @@ const ELSEWHERE = [
 
 test('ERRORS explains every error, and gives its HTTP status', async (t) => {
   const statuses: Record<string, number> = {};
-  for (const row of rowsOf('ERRORS')) {
+  for (const row of rowsOf('reference/ERRORS')) {
     const [, codes = '', status] = /^\| (`KVD_[^|]*) \| (\d{3}) \|/.exec(row) ?? [];
     for (const [code] of codes.matchAll(/KVD_[A-Z_]+/g)) statuses[code] = Number(status);
   }
@@ -153,7 +154,7 @@ test('LIMITS matches the limits in the code', async (t) => {
     'concurrent scans, searches, history reads and restores': [count(listings)],
     watches: [count(protocol.WATCHES_PER_CONNECTION_MAX), count(protocol.WATCHES_MAX)],
   };
-  const rows = rowsOf('LIMITS');
+  const rows = rowsOf('reference/LIMITS');
   for (const [name, values] of Object.entries(wanted)) {
     const row = rows.find((each) => each.startsWith(`| ${name} |`)) ?? '';
     for (const value of values) t.match(row, value, `${name}: ${value}`);

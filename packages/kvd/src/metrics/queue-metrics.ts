@@ -1,5 +1,5 @@
 /**
- * The metrics of job queues (MONITORING.md, "Job queues"). They differ from token to token, because they contain the
+ * The metrics of job queues (METRICS.md, "Job queues"). They differ from token to token, because they contain the
  * names of queues, so each scrape has a registry of its own.
  *
  * Rule: a scrape has series for at most QUEUES_MAX queues, and its cost does not depend on the number of jobs.

@@ -31,12 +31,27 @@ const MEMBER_CHANGES = {
 /** Help for a change that needs more than a line. */
 const DETAILS: Readonly<Partial<Record<string, string>>> = {
   add: 'Start the replica first, with kvctl cluster add or kvd --join. It votes once it has caught up.',
-  readmit: 'Replicas are readmitted automatically unless kvd runs with --readmit manual.',
+  readmit: [
+    'Replicas are readmitted automatically unless kvd runs with --readmit manual.',
+    'Until then, the replica is a learner, and serves stale reads.',
+    'It does not regain its vote while another process with the same id is running, or if a majority has lost its disks.',
+  ].join(' '),
   quorum: 'SIZE is a number of replicas. The word majority, or 0, restores the default.',
-  'move-leader':
-    'Without ID, leadership goes to the best candidate. A leader that is moved away from the preferred site is pinned: it stays until it fails, or until the leader preference is set again.',
-  'prefer-leader':
-    'SITES is a list such as berlin,paris, best first. The word none clears the preference. Without SITES, the preference is printed. A site without members requires --force.',
+  'move-leader': [
+    'Without ID, leadership goes to the best candidate.',
+    'If the target stalls, the transfer is retried, and each failed attempt leaves the cluster without a leader for one election timeout.',
+    'If the target is unreachable or fails repeatedly, the command fails with KVD_MEMBERS_REFUSED and exit code 4. Any other voter may then be the leader.',
+    'A leader that is moved away from the preferred site is pinned: it stays until it fails, or until the leader preference is set again, even to the same list.',
+  ].join(' '),
+  'prefer-leader': [
+    'SITES is a list such as berlin,paris, best first. Sites that are left out rank last.',
+    'The word none clears the preference. Without SITES, the preference is printed. A site without members requires --force.',
+    'The preference is stored in the cluster, so it outlasts restarts, upgrades and restores.',
+    'It passes over a voter that is catching up, is repairing its state, or has a full or much slower disk.',
+    'From the second time that a site loses leadership to a worse one, each loss doubles its hold-down time, up to 64 times kvd --leader-hold-down-ms (flap damping).',
+    'The crash of one replica does not count while another voter at its site is running.',
+    'The losses are forgotten when the site has had none for twice that maximum, or when the preference is set again.',
+  ].join(' '),
 };
 
 type ChangeName = keyof typeof MEMBER_CHANGES;
@@ -92,8 +107,15 @@ export const MEMBER_COMMANDS: CommandRows = {
       learner,
       force,
     },
-    epilogue:
-      'In a cluster with sites, it also predicts the latency of a put for each possible leader site, with or without a change. Exits with 1 when the change would be refused.',
+    epilogue: [
+      'Exits with 1 when the change would be refused; the change itself would exit with 4.',
+      'In a cluster with sites, it also predicts the latency of a put for each possible leader site, with or without a change.',
+      'The prediction uses the measured round trips and disk latencies, and assumes that clients are next to the replicas of their site.',
+      'The best leader site has the lowest mean over all sites. If most clients are at one site, compare the values in its column instead.',
+      'A question mark means that a round trip has not been measured, usually because a site is down.',
+      'To evaluate a new site, start a replica there with --join and --site, and plan its addition.',
+      'In JSON, the predictions are in the field `layout` of the result and of each step.',
+    ].join(' '),
     run: async (context, args) => {
       const words = [args.change, args.id, args.new].filter((word) => word !== undefined);
       if (words.length === 0 && (args.learner || args.force))

@@ -33,7 +33,9 @@ export const REPLICA_ROUTES: Routes = {
     tag: 'replica',
     summary: 'Readiness check',
     responses: OK,
-    errors: { 503: 'The replica has no leader, lags behind, or is starting or stopping.' },
+    errors: {
+      503: 'There is no leader or no majority. Or the replica is starting, is stopping, is receiving a snapshot, has not caught up since it started, is more than 1,024 slots or about five seconds behind, or has not regained its vote after losing its disk.',
+    },
     requiredPermissions: NO_PERMISSIONS,
     isHealthCheck: true,
     ignoresQuery: true,

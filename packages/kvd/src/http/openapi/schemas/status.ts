@@ -65,7 +65,9 @@ const APPLY_FAILURE = component(
   object(
     {
       slot: integer(),
-      index: nullable(integer('The position of the command in the slot.')),
+      index: nullable(
+        integer('The position of the command in the slot, or null if the failure is outside any command.'),
+      ),
       type: nullable(string('The type of the command.')),
       error: string('The class of the exception.'),
     },
@@ -155,7 +157,7 @@ export const REPLICA_STATUS = component(
       repairs: arrayOf(REPAIR),
       logKeptFrom: integer('The first slot that is retained for a backup archive.'),
       clockOffsetMs: number(
-        'Present if the clock differs noticeably from those of the others: how far it is ahead.',
+        'Present if the clock differs from those of the others by half a second or more: how far it is ahead.',
       ),
       wallMs: integer("The replica's wall clock, in ms since 1970."),
       local: boolean('True in a local cluster, which allows fault injection.'),
