@@ -75,7 +75,10 @@ t.test('every list has an operation whose only media type is JSON', async (t) =>
 });
 
 t.test('the manual names every operation', async (t) => {
-  const text = readFileSync(path.join(root, 'docs/reference/HTTP.md'), 'utf8').replace(/(?<=\/)[A-Z]+\b/g, '*');
+  const text = readFileSync(path.join(root, 'docs/reference/HTTP.md'), 'utf8').replace(
+    /(?<=\/)[A-Z]+\b/g,
+    '*',
+  );
   for (const operation of api.operations) {
     const route = `${operation.method} ${operation.path.replace(/\{\w+\}/g, '*')}`;
     t.ok(text.includes(`\`${route}\``), route);
@@ -116,6 +119,7 @@ for (const [role, id] of Object.entries({ leader, follower })) {
       { moveJob: { queue: 'other', id: 'absent', to: 'suspended' } },
       { signal: { queue: 'other', id: 'absent', name: 's', data: 1 } },
       { cancel: { queue: 'other', id: 'absent' } },
+      { requestCancel: { queue: 'other', id: 'absent', required: false } },
       { wait: { queue: 'other', id: 'absent', claim: 1, name: 'w', signal: 's', timeoutMs: 1 } },
       {
         call: {

@@ -1,6 +1,6 @@
 /** The exit codes of kvctl, and the formatting of errors. docs/guide/TOOLS.md lists the codes. */
 import { ERRORS, KvdError } from '@kvd/client';
-import { errorMessage } from '@kvd/protocol';
+import { type ErrorCode, errorMessage } from '@kvd/protocol';
 
 export { fsErrorReason } from '@kvd/protocol';
 
@@ -12,11 +12,37 @@ export const EXIT = { done: 0, negative: 1, usage: 2, unavailable: 3, refused: 4
 /** A value of EXIT, or the exit code of a program that kvctl ran. */
 export type ExitCode = number;
 
+/** The codes of kvctl's own errors. docs/reference/ERRORS.md is generated from their docstrings. */
+type CliErrorCode =
+  /** The command line is invalid. `--help` lists the arguments and options of a command. */
+  | 'KVCTL_USAGE'
+  /** A script has a syntax error. */
+  | 'KVCTL_SCRIPT'
+  /** The target could not be reached, and nothing was done. */
+  | 'KVCTL_UNAVAILABLE'
+  /** `kvctl` rejected the request, for example because of a bad argument. */
+  | 'KVCTL_REFUSED'
+  /** A replica answered an HTTP request with an error status. */
+  | 'KVCTL_HTTP'
+  /** The address given to `kvctl cert show` presented no certificate. */
+  | 'KVCTL_NO_CERTIFICATE'
+  /** A drill could not be set up. */
+  | 'KVCTL_DRILL'
+  /** The file given to `kvctl check` is not a valid history. */
+  | 'HISTORY_MALFORMED'
+  /** The history given to `kvctl check` is too large to check. */
+  | 'HISTORY_TOO_LARGE'
+  /** Any other failure. The message gives the cause. */
+  | 'KVCTL_ERROR';
+
+/** withRecoveryModule() composes these codes. */
+type RecoveryErrorCode = `KVCTL_${string}_${string}`;
+
 /** An error that makes kvctl exit with `exitCode`. Its message is printed unchanged. */
 export class CliError extends Error {
   constructor(
     readonly exitCode: ExitCode,
-    readonly code: string,
+    readonly code: CliErrorCode | RecoveryErrorCode | ErrorCode,
     message: string,
   ) {
     super(message);

@@ -7,9 +7,9 @@ import { recognizeAcrossCopies } from '@kvd/protocol';
 
 /** The `code` of a LevelError. */
 export type LevelErrorCode =
-  /** The key is empty and the database has no prefix, or key and prefix exceed 4 KiB. */
+  /** The key is empty and the database has no prefix, or key and prefix exceed the size limit for a key. */
   | 'LEVEL_INVALID_KEY'
-  /** The value exceeds 1 MiB. */
+  /** The value exceeds the size limit. */
   | 'LEVEL_INVALID_VALUE'
   /** The batch does not fit one transaction. Nothing was done. */
   | 'LEVEL_BATCH_TOO_LARGE'
@@ -24,7 +24,7 @@ export type LevelErrorCode =
   | 'LEVEL_OUTCOME_UNKNOWN'
   /** The operation's AbortSignal fired. */
   | 'LEVEL_ABORTED'
-  /** The database is not open. */
+  /** The database is closed, or could not connect. `await db.open()` tries again. */
   | 'LEVEL_DATABASE_NOT_OPEN'
   /** An option is not supported, or a snapshot belongs to another database. */
   | 'LEVEL_NOT_SUPPORTED'

@@ -97,40 +97,43 @@ function codeOf(error: unknown): string {
   return 'code' in error && typeof error.code === 'string' ? error.code : '';
 }
 
-/**
- * - `damaged`: the backup is corrupt or truncated.
- * - `no-backup`: the input is not a backup.
- * - `newer-format`: a later version of kvd wrote it.
- * - `not-empty`: the target directory is not empty.
- * - `bad-request`: the requested cluster configuration is invalid.
- */
-type BackupErrorKind = 'damaged' | 'no-backup' | 'newer-format' | 'not-empty' | 'bad-request';
+/** kvctl makes an error code of each kind, and docs/reference/ERRORS.md shows its docstring. */
+type BackupErrorKind =
+  /** The backup is corrupt or truncated. */
+  | 'damaged'
+  /** The input is not a backup. */
+  | 'no-backup'
+  /** A later release of kvd wrote the backup. Use that release. */
+  | 'newer-format'
+  /** The target directory is not empty. */
+  | 'not-empty'
+  /** The options of the restore, such as the members of the new cluster, are invalid. */
+  | 'bad-request';
 
 /** A backup that cannot be trusted, or a restore that cannot be done. */
 export class BackupError extends ErrorOfKind<BackupErrorKind> {
   override name = 'BackupError';
 }
 
-/**
- * - `damaged`: a file is corrupt.
- * - `no-archive`: the directory is not an archive.
- * - `newer-format`: a later version of kvd wrote it.
- * - `locked`: another process is writing to it.
- * - `other-cluster`: it belongs to another cluster.
- * - `out-of-range`: the archive does not cover the recovery target.
- * - `ambiguous`: several points in the archive match the recovery target.
- * - `differs`: replaying the log produces a different state than it did on the replicas.
- * - `apply-failed`: an entry before the recovery target cannot be applied.
- */
+/** kvctl makes an error code of each kind, and docs/reference/ERRORS.md shows its docstring. */
 type ArchiveErrorKind =
+  /** A file of the archive is corrupt. */
   | 'damaged'
+  /** The directory is not an archive. */
   | 'no-archive'
+  /** A later release of kvd wrote the archive. Use that release. */
   | 'newer-format'
+  /** Another process is writing to the archive. */
   | 'locked'
+  /** The archive belongs to another cluster. */
   | 'other-cluster'
+  /** The archive does not cover the recovery target. */
   | 'out-of-range'
+  /** Several points in the archive match the recovery target. */
   | 'ambiguous'
+  /** Replaying the log produces a different state than it did on the replicas. */
   | 'differs'
+  /** An entry before the recovery target cannot be applied. See docs/guide/BACKUP.md, "A command cannot be applied". */
   | 'apply-failed';
 
 export class ArchiveError extends ErrorOfKind<ArchiveErrorKind> {

@@ -30,7 +30,7 @@ const DOCUMENT_ROUTE: Routes = {
   'GET /v1/openapi.json': {
     operationId: 'getOpenApiDocument',
     tag: 'replica',
-    summary: 'Get this document',
+    summary: 'Get the OpenAPI document',
     responses: { 200: json('The OpenAPI document.', { type: 'object', additionalProperties: true }) },
     requiredPermissions: NO_PERMISSIONS,
     handler: async () => (await import('./openapi/document.js')).openApiResponse(ROUTES),

@@ -2,25 +2,25 @@
  * Errors of a disaster recovery. When one is thrown, nothing was changed; the original directories are never modified.
  */
 
-/**
- * - `no-directory`: not the data directory of a replica.
- * - `locked`: a process has it open.
- * - `other-cluster`: the directories belong to different clusters.
- * - `twice`: a directory was given twice, or two are copies of the same directory (they have the same incarnation).
- * - `io`: a file system operation failed.
- * - `unrecoverable`: no state can be built from what is left.
- * - `apply-failed`: a command cannot be applied, and is not skipped.
- * - `bad-skip`, `bad-key`: the command to skip, or the key to delete, does not exist.
- */
+/** kvctl makes an error code of each kind, and docs/reference/ERRORS.md shows its docstring. */
 export type RecoverErrorKind =
+  /** The path is not the data directory of a replica. */
   | 'no-directory'
+  /** A process is using the directory. Stop it first. */
   | 'locked'
+  /** The directories belong to different clusters. */
   | 'other-cluster'
+  /** A directory was given twice, or two are copies of the same directory. */
   | 'twice'
+  /** A file could not be read or written. */
   | 'io'
+  /** The directories do not contain enough to build a cluster. */
   | 'unrecoverable'
+  /** A command fails, and is not skipped. See docs/guide/BACKUP.md, "A command cannot be applied". */
   | 'apply-failed'
+  /** The command that `--skip` names does not exist. */
   | 'bad-skip'
+  /** The key that `--delete-key` names does not exist. */
   | 'bad-key';
 
 export class RecoverError extends Error {

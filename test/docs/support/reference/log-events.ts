@@ -1,14 +1,18 @@
 /**
- * Reads the log events from the source and from docs/reference/LOG-EVENTS.md. The compiler accepts only the names in the type
- * `LogEvent`, so that list is complete. Levels and fields are read from the calls that log each event.
+ * The tables of docs/reference/LOG-EVENTS.md, from the docstrings in the type `LogEvent`. The compiler accepts only the
+ * names in that type, so the list is complete. loggedEvents() reads the calls, against which the docstrings are checked.
  */
-import { readdirSync, readFileSync } from 'node:fs';
-import path from 'node:path';
 import ts from 'typescript';
+import { codeList, type Reference, row, table, withLinks } from './markdown.js';
+import { docstringsOf, sourcesOf } from './source.js';
 
 export interface EventDescription {
   readonly levels: Set<string>;
   readonly fields: Set<string>;
+}
+
+export interface DeclaredEvent extends EventDescription {
+  readonly meaning: string;
 }
 
 export interface LoggedEvent extends EventDescription {
@@ -25,28 +29,34 @@ const LOG_FUNCTION = /\b(?:event|log|logEvent|logConnection|warnAndPrint)$/;
 const PINO_METHOD = /\blogger\.(\w+)$/;
 const MAY_LOG = /\b(?:event|log|logEvent|logConnection|warnAndPrint|logger\.\w+)\(/;
 
-export function declaredEvents(root: string): string[] {
-  const source = ['log', 'replica']
-    .map((name) => readFileSync(path.join(root, `packages/${name}/src/log-events.ts`), 'utf8'))
-    .join('');
-  return [...source.matchAll(/\| '([^']+)'/g)].map(([, name = '']) => name).sort();
+export function logEventsReference(): Reference {
+  const entries = new Map<string, string>();
+  for (const [name, { levels, fields, meaning }] of declaredEvents())
+    entries.set(name, row(`\`${name}\``, [...levels].join(', '), codeList(fields), withLinks(meaning)));
+  return { entries, join: (rows) => table(['event', 'level', 'fields', 'meaning and what to do'], rows) };
 }
 
-/** Parses the rows of the page's tables: event, level, fields, meaning. */
-export function documentedEvents(page: string): Map<string, EventDescription> {
-  const rows = page.matchAll(/^\| `([a-z-]+)` \| ([a-z, ]+) \|([^|]*)\| \S.* \|$/gm);
-  return new Map(
-    [...rows].map(([, name = '', levels = '', fields = '']) => [
-      name,
-      { levels: new Set(levels.split(', ')), fields: new Set(fields.match(/\w+/g)) },
-    ]),
-  );
+export function declaredEvents(): Map<string, DeclaredEvent> {
+  const events = new Map<string, DeclaredEvent>();
+  for (const file of ['log/src/log-events.ts', 'replica/src/log-events.ts']) {
+    for (const [name, { text, tags }] of docstringsOf(file, 'LogEvent')) {
+      const levels = tags.get('levels')?.split(', ');
+      if (!levels?.every((level) => LEVELS.includes(level)))
+        throw new Error(`the docstring of ${name} needs @levels, with some of: ${LEVELS.join(', ')}`);
+      events.set(name, {
+        meaning: text,
+        levels: new Set(levels),
+        fields: new Set(tags.get('fields')?.split(', ')),
+      });
+    }
+  }
+  return events;
 }
 
-export function loggedEvents(root: string): Map<string, LoggedEvent> {
-  const declared = declaredEvents(root);
+export function loggedEvents(): Map<string, LoggedEvent> {
+  const declared = declaredEvents();
   const events = new Map<string, LoggedEvent>();
-  for (const call of PACKAGES.flatMap((name) => callsIn(path.join(root, 'packages', name, 'src')))) {
+  for (const call of PACKAGES.flatMap(callsIn)) {
     const callee = call.expression.getText();
     const [, pinoLevel] = PINO_METHOD.exec(callee) ?? [];
     if (pinoLevel === undefined && !LOG_FUNCTION.test(callee)) continue;
@@ -54,7 +64,7 @@ export function loggedEvents(root: string): Map<string, LoggedEvent> {
     const properties = call.arguments.find(ts.isObjectLiteralExpression)?.properties;
     const keys = properties?.map((property) => property.name?.getText());
     const names =
-      pinoLevel === undefined ? strings.filter((text) => declared.includes(text)) : eventFieldOf(properties);
+      pinoLevel === undefined ? strings.filter((text) => declared.has(text)) : eventFieldOf(properties);
     const levels = LEVELS.filter((level) => level === pinoLevel || strings.includes(level));
     if (callee === 'warnAndPrint') levels.push('warn');
     for (const name of names) {
@@ -68,14 +78,13 @@ export function loggedEvents(root: string): Map<string, LoggedEvent> {
   return events;
 }
 
-function callsIn(directory: string): ts.CallExpression[] {
+function callsIn(packageName: string): ts.CallExpression[] {
   const calls: ts.CallExpression[] = [];
   const visit = (node: ts.Node): void => {
     if (ts.isCallExpression(node)) calls.push(node);
     ts.forEachChild(node, visit);
   };
-  for (const file of readdirSync(directory, { recursive: true, encoding: 'utf8' })) {
-    const text = file.endsWith('.ts') ? readFileSync(path.join(directory, file), 'utf8') : '';
+  for (const [file, text] of sourcesOf(packageName)) {
     if (MAY_LOG.test(text)) visit(ts.createSourceFile(file, text, ts.ScriptTarget.Latest, true));
   }
   return calls;

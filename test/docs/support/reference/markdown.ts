@@ -5,8 +5,9 @@
  *     <!-- generated: id data tls* -->
  *     <!-- end of generated -->
  */
+import path from 'node:path';
 
-/** The options, commands or metrics of one page, as the source defines them. */
+/** The entries of one page, such as options or error codes, as the source defines them. */
 export interface Reference {
   /** The Markdown of each entry, by name. */
   readonly entries: ReadonlyMap<string, string>;
@@ -15,6 +16,9 @@ export interface Reference {
 }
 
 const REGION = /(?<start><!-- generated:(?<patterns>[^>]*)-->\n)[^]*?(?=<!-- end of generated -->)/g;
+
+/** How the source cites the manual: the path of a page, optionally followed by a comma and a heading in quotes. */
+const CITATION = /\b(docs\/[\w/-]+\.md)(?:, "([^"]+)")?/g;
 
 /** Words of a help text that are typed or printed literally. Text that is already in backticks comes first. */
 const LITERAL = new RegExp(
@@ -69,9 +73,30 @@ export function table(columns: readonly string[], rows: readonly string[]): stri
 
 /** Converts plain help text to Markdown, with code spans and with links to the pages that it names. */
 export function markdownOf(text: string): string {
-  return text
-    .replace(LITERAL, (literal) => (literal.startsWith('`') ? literal : `\`${literal}\``))
-    .replace(/docs\/([\w/]+\.md)/g, '[$&]($1)');
+  return withLinks(
+    text.replace(LITERAL, (literal) => (literal.startsWith('`') ? literal : `\`${literal}\``)),
+  );
+}
+
+/** Converts the citations in a text to links that work in docs/reference/. */
+export function withLinks(text: string): string {
+  return text.replace(CITATION, (_, page: string, heading: string | undefined) => {
+    const target = path.posix.relative('docs/reference', page);
+    return heading === undefined ? `[${page}](${target})` : `[${heading}](${target}#${anchorOf(heading)})`;
+  });
+}
+
+/** The anchor that GitHub gives a heading. */
+export function anchorOf(heading: string): string {
+  return heading
+    .toLowerCase()
+    .replace(/[^\w\- ]/g, '')
+    .replaceAll(' ', '-');
+}
+
+/** Lists names as code, separated by commas. */
+export function codeList(names: Iterable<string>): string {
+  return [...names].map((name) => `\`${name}\``).join(', ');
 }
 
 /** As markdownOf(), with a capital letter (except for the name etcd) and a period. */

@@ -97,7 +97,7 @@ const TOKEN_SECRET = component(
 );
 const AUTH_CHANGE = component(
   'AuthChange',
-  'One change to the tokens.',
+  'Has exactly one of these properties.',
   oneProperty({
     enable: { ...TOKEN_SECRET, description: 'Enable authentication, with this token as the first admin.' },
     disable: { ...boolean('Disable authentication.'), const: true },

@@ -26,7 +26,9 @@ export const CLUSTER_ROUTES: Routes = {
     operationId: 'changeMembers',
     tag: 'cluster',
     summary: 'Change the membership, the leader, its preferred sites or the cluster version',
-    description: 'A change requires an admin token.',
+    description:
+      'A change requires an admin token. To wait until it is `done`, poll with `GET`, because a `POST` with the ' +
+      'same `Idempotency-Key` returns its first report.',
     headers: RETRY_HEADERS,
     body: protocolBody('The change.', MEMBERS_REQUEST, readMembersQuery, {
       bytesMax: MEMBERS_JSON_BYTES_MAX,
@@ -40,6 +42,7 @@ export const CLUSTER_ROUTES: Routes = {
     operationId: 'downloadSnapshot',
     tag: 'cluster',
     summary: 'Download a backup',
+    description: 'With `max_staleness_ms` or `min_revision`, the backup is always linearizable.',
     query: { ...CONSISTENCY, archive: boolean('Make a backup on which the log can be replayed.') },
     headers: TIMEOUT_HEADER,
     responses: {

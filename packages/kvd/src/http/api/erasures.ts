@@ -53,7 +53,7 @@ const ERASE_RESULT = component(
       childrenUnknown: boolean(
         'Present if the job may have had child jobs that the retained history does not link to it.',
       ),
-      wouldErase: integer('The number of keys that would be deleted.'),
+      wouldErase: integer('With `dry_run`: the number of keys that would be deleted.'),
     },
   ),
 );

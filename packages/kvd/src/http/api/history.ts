@@ -76,7 +76,11 @@ const RESTORE_REQUEST = component(
         'Only if no key has changed since this revision. Required with an `Idempotency-Key`.',
       ),
       parts: tolerant(
-        boolean('Allow several transactions if the restore is too large for one.'),
+        boolean(
+          'Allow several transactions if the restore is too large for one. If one of them fails, the message says ' +
+            'how many were applied. Repeat the request without `ifUnchangedSince` to restore the rest. Cannot be ' +
+            'combined with an `Idempotency-Key`.',
+        ),
         (value) => value ?? false,
       ),
     },
@@ -128,8 +132,11 @@ export const HISTORY_ROUTES: Routes = {
     summary: 'Stream changes as server-sent events',
     description:
       'A change is an event of the default type, and the event id is a revision. A client that accepts ' +
-      '`text/event-stream` also gets events of the type `progress`. If the replica ends the watch, the last event ' +
-      'has the type `ended` and holds an error.',
+      '`text/event-stream` also gets events of the type `progress`. If the replica ends the watch, the last ' +
+      'event has the type `ended` and holds an error. A new watch can continue from its `resumeRevision`. If its ' +
+      'code is `KVD_UNAVAILABLE`, the replica may have had no leader for ten seconds, so continue at another ' +
+      'one. While nothing changes, the replica sends comments whose id is the revision up to which everything ' +
+      'has been sent. A client that reconnects with `Last-Event-ID`, as browsers do, misses no change.',
     query: {
       ...KEY_OR_RANGE,
       from_revision: integer('Start at this revision. Default: only changes from now on.', 1),
@@ -137,7 +144,7 @@ export const HISTORY_ROUTES: Routes = {
     },
     headers: {
       'Last-Event-ID': integer(
-        'Continue after this revision. Overrides `from_revision`.',
+        'Continue a watch after this revision. Overrides `from_revision`.',
         0,
         Number.MAX_SAFE_INTEGER - 1,
       ),
@@ -171,7 +178,10 @@ export const HISTORY_ROUTES: Routes = {
     headers: TIMEOUT_HEADER,
     responses: {
       200: {
-        ...jsonLines('One line per revision, oldest first.', REVISION),
+        ...jsonLines(
+          'One line per revision, oldest first. A revision with very many events takes several lines.',
+          REVISION,
+        ),
         headers: {
           ...REVISION_HEADER,
           ...TIME_HEADER,
@@ -192,7 +202,10 @@ export const HISTORY_ROUTES: Routes = {
     tag: 'history',
     summary: 'Restore keys to an earlier state',
     description:
-      'Keys that were created later are deleted. The restore is one transaction, unless `parts` is set.',
+      'Keys that were created later are deleted. The restore is one transaction, unless `parts` is set. Without ' +
+      '`Kvd-Reason`, the history records a reason such as `restored as of revision 12`. A retry with an ' +
+      '`Idempotency-Key` returns the original `revision`, `put` and `deleted`. Its other counts may differ if a ' +
+      'key has since expired, lost its lease or been erased.',
     headers: WRITE_HEADERS,
     body: jsonBody('What to restore.', RESTORE_REQUEST),
     responses: {
@@ -209,7 +222,11 @@ export const HISTORY_ROUTES: Routes = {
         },
       },
     },
-    errors: { 409: 'A key has changed since the plan was made.', ...COMPACTED },
+    errors: {
+      409: 'A key has changed since the plan was made.',
+      ...COMPACTED,
+      413: 'The request is too large, or the restore needs `parts`.',
+    },
     // A restore reads all entries of its range twice.
     isListing: true,
     jsonList: {
@@ -219,7 +236,7 @@ export const HISTORY_ROUTES: Routes = {
       optionalFields: OPTIONAL_RESTORE_COUNTS,
       overrides: {
         summary: 'List the changes that a restore would make, as one JSON object',
-        description: 'The body must have `"plan": true`. To apply the changes, call `restoreKeys`.',
+        description: 'The body must have `"plan": true`. To apply the changes, use `POST /v1/restore`.',
       },
     },
     handler: restore,

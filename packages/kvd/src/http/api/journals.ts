@@ -18,8 +18,8 @@ const JOURNAL = component(
   object({
     name: string(),
     last: integer('The index of the latest entry.'),
-    keepEntries: integer(),
-    keepMs: integer(),
+    keepEntries: integer('How many of the latest entries are retained. 0 disables this bound.'),
+    keepMs: integer('How long entries are retained, in ms. 0 disables this bound.'),
   }),
 );
 const JOURNAL_ENTRY = component(

@@ -81,14 +81,13 @@ export const KEY_ROUTES: Routes = {
     operationId: 'putKey',
     tag: 'keys',
     summary: 'Store a value',
+    description: 'A put can have only one of `lease`, `keep_lease`, `ttl_ms` and `expires_ms`.',
     pathParameters: KEY_IN_PATH,
     query: {
       if_absent: boolean('Only if the key does not exist. Cannot be combined with `if_revision`.'),
       if_revision: IF_REVISION,
       lease: leaseId('Attach the key to this lease.'),
-      keep_lease: boolean(
-        'Keep the current lease or expiry time of the key. Cannot be combined with `lease`.',
-      ),
+      keep_lease: boolean('Keep the current lease or expiry time of the key.'),
       ttl_ms: PUT_EXPIRY.ttlMs,
       expires_ms: PUT_EXPIRY.expiresMs,
     },
@@ -117,7 +116,10 @@ export const KEY_ROUTES: Routes = {
     summary: 'Delete all keys with a prefix',
     requiredQuery: { prefix: { ...string('The prefix.'), minLength: 1 } },
     query: {
-      limit: limit('Delete only the first keys, at most this many. Cannot have an `Idempotency-Key`.'),
+      limit: limit(
+        'Delete only the first keys, at most this many. Repeat the request until `more` is false. It cannot have ' +
+          'an `Idempotency-Key`.',
+      ),
     },
     headers: WRITE_HEADERS,
     responses: { 200: json('The keys are deleted.', DELETE_RESULT) },

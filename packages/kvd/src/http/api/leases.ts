@@ -49,7 +49,9 @@ export const LEASE_ROUTES: Routes = {
     summary: 'List the leases',
     query: CONSISTENCY,
     headers: TIMEOUT_HEADER,
-    responses: { 200: { ...jsonLines('One line per lease.', LEASE_STATUS), headers: REVISION_HEADER } },
+    responses: {
+      200: { ...jsonLines('One line per lease, without its keys.', LEASE_STATUS), headers: REVISION_HEADER },
+    },
     jsonList: { name: 'LeaseList' },
     handler: listLeases,
   },

@@ -40,6 +40,10 @@ import { retryAll, retryJob } from '../routes/queues/retry-routes.js';
 
 const NO_SUCH_JOB = { 404: 'The job does not exist.' };
 
+const IN_SEVERAL_TRANSACTIONS =
+  'This takes several transactions. A repetition with the same `Idempotency-Key` finishes an interrupted ' +
+  'request, and leaves newer jobs alone. The count in the response covers only the attempt that ends first.';
+
 const JOB = component('Job', 'A job of a queue.', object(JOB_FIELDS, JOB_DETAILS));
 const QUEUE_SUMMARY = component(
   'QueueSummary',
@@ -61,7 +65,10 @@ const REFUSED_RETRY = component(
 const RETRY_RESULT = component(
   'RetryResult',
   'The number of jobs that were retried.',
-  object({ retried: integer() }, { refused: arrayOf(REFUSED_RETRY) }),
+  object(
+    { retried: integer() },
+    { refused: arrayOf(REFUSED_RETRY, 'The jobs that stay failed, because their retry needs `from`.') },
+  ),
 );
 const PAUSE_RESULT = component('PauseResult', 'Whether the queue is paused.', object({ paused: boolean() }));
 const RATE_LIMIT = component(
@@ -138,7 +145,7 @@ export const QUEUE_ROUTES: Routes = {
     query: { last: integer('Only this many events, from the end.', 1), ...CONSISTENCY },
     headers: TIMEOUT_HEADER,
     responses: { 200: { ...jsonLines('One line per event.', JOB_EVENT), headers: REVISION_HEADER } },
-    errors: { ...NO_SUCH_JOB, 413: 'The history takes more than 256 MiB.' },
+    errors: { ...NO_SUCH_JOB, 413: 'The history is too large for one response.' },
     jsonList: { name: 'JobEventList' },
     handler: onQueue(getJobHistory),
   },
@@ -157,10 +164,15 @@ export const QUEUE_ROUTES: Routes = {
     operationId: 'retryJob',
     tag: 'queues',
     summary: 'Retry a failed job',
+    description:
+      'This reopens the failed steps and children that no other step has followed. When the worker repeats its ' +
+      '`call`, a child that has failed is retried too.',
     pathParameters: JOB_IN_PATH,
     query: {
       from: string(
-        'Forget this event of the history, and all later ones. Required if the workflow has compensated.',
+        'Forget the event with this name, and all later ones. Required if a handler of `queue.workflow()` has ' +
+          'compensated. The cluster cannot tell whether an HTTP worker has, so without `from` that worker replays ' +
+          'the failure.',
       ),
     },
     headers: WRITE_HEADERS,
@@ -173,6 +185,7 @@ export const QUEUE_ROUTES: Routes = {
     operationId: 'retryFailedJobs',
     tag: 'queues',
     summary: 'Retry all failed jobs of a queue',
+    description: `The jobs are retried in the order in which they were added. ${IN_SEVERAL_TRANSACTIONS}`,
     pathParameters: QUEUE_IN_PATH,
     headers: WRITE_HEADERS,
     responses: { 200: json('The jobs are waiting again.', RETRY_RESULT) },
@@ -183,7 +196,7 @@ export const QUEUE_ROUTES: Routes = {
     operationId: 'clearQueue',
     tag: 'queues',
     summary: 'Remove all jobs of a queue, or those in one state',
-    description: 'Unfinished jobs are canceled. Jobs that are added during the request stay.',
+    description: `Unfinished jobs are canceled. Jobs that are added during the request stay. ${IN_SEVERAL_TRANSACTIONS}`,
     pathParameters: QUEUE_IN_PATH,
     query: { state: { ...JOB_STATE, description: 'Only jobs in this state.' } },
     headers: WRITE_HEADERS,

@@ -28,7 +28,7 @@ const TXN_RESULT = component('TxnResult', 'The result of a transaction.', object
 
 const OUTCOME_REQUEST = component(
   'OutcomeRequest',
-  'Identifies an earlier write.',
+  'Names either an `idempotencyKey` or an `operation`.',
   oneProperty({
     ...bytes('idempotencyKey', 'The `Idempotency-Key` of the write.'),
     operation: string('The operation id of the write, such as `65536.7`.'),
@@ -71,6 +71,7 @@ export const TRANSACTION_ROUTES: Routes = {
     operationId: 'runTransaction',
     tag: 'transactions',
     summary: 'Run a transaction',
+    description: 'The status is 200 even if a condition is false, and `succeeded` says which branch ran.',
     headers: { ...WRITE_HEADERS, ...TRACE_HEADERS },
     body: protocolBody(
       'The transaction. It must have at least one operation.',
@@ -86,10 +87,18 @@ export const TRANSACTION_ROUTES: Routes = {
     operationId: 'resolveOutcome',
     tag: 'transactions',
     summary: 'Find out whether a write was applied',
-    description: 'A write that has not been applied yet is canceled, so the answer is final.',
+    description:
+      'A write that has not been applied yet is canceled, so the answer is final. Some requests store their ' +
+      '`Idempotency-Key` last: taking a job, clearing a queue, retrying all jobs, compacting, and changing the ' +
+      'members. For these, `never` means only that they did not finish, so repeat them instead of asking.',
     headers: TIMEOUT_HEADER,
     body: jsonBody('The write.', OUTCOME_REQUEST),
-    responses: { 200: json('The outcome of the write.', OUTCOME) },
+    responses: {
+      200: json(
+        'The outcome of the write. If it was `applied`, its `result` or its `error` is included.',
+        OUTCOME,
+      ),
+    },
     handler: postOutcome,
   }),
 };

@@ -30,7 +30,7 @@ import {
 } from '../routes/queues/worker-routes.js';
 
 export const CLAIM = {
-  claim: string('Identifies this attempt. `takeJob` returns it, and later requests pass it back.'),
+  claim: string('Identifies the attempt. Taking the job returns it.'),
 };
 export const AFTER = {
   after: integer(
@@ -82,6 +82,7 @@ export const WORKER_ROUTES: Routes = {
     operationId: 'takeJob',
     tag: 'workers',
     summary: 'Take the next job',
+    description: 'A repetition with the same `Idempotency-Key` returns the same claim.',
     pathParameters: QUEUE_IN_PATH,
     query: {
       wait_ms: integer('Wait up to this many ms for a job. Default: 0.', 0, TIMEOUT_MS_MAX),
@@ -90,7 +91,10 @@ export const WORKER_ROUTES: Routes = {
         LEASE_TTL_MS_MIN,
         LEASE_TTL_MS_MAX,
       ),
-      history: boolean('Include the `history` of the job.'),
+      history: boolean(
+        'Include the `history` of the job. A worker that runs calls concurrently needs it to replay their outcomes ' +
+          'in order.',
+      ),
     },
     headers: RETRY_HEADERS,
     responses: { 200: json('The job.', CLAIMED_JOB), 204: { description: 'No job is available.' } },
@@ -102,11 +106,16 @@ export const WORKER_ROUTES: Routes = {
     ...CLAIMED,
     operationId: 'finishJob',
     summary: 'Finish a job',
-    query: { if_signals_read: boolean('Finish the job only if it has received all its signals.') },
+    query: {
+      if_signals_read: boolean(
+        'Finish the job only if it has received all its signals. If it has not, wait for the signal, handle it, ' +
+          'and finish again.',
+      ),
+    },
     body: jobBody('The result.'),
     responses: { 200: json('The job is done.', ENDED_ATTEMPT) },
     errors: {
-      409: `${CLAIMED.errors[409]} Or, with the code KVD_CONDITION_FALSE, the job has unread signals and keeps running.`,
+      409: `${CLAIMED.errors[409]} Or, with the code \`KVD_CONDITION_FALSE\`, the job has unread signals and keeps running.`,
     },
     handler: onQueueOnce(finishJob, endedResponse),
   }),
@@ -125,6 +134,7 @@ export const WORKER_ROUTES: Routes = {
     ...CLAIMED,
     operationId: 'releaseJob',
     summary: 'Return a job to the queue without using an attempt',
+    description: 'A worker should do this with its jobs when it shuts down.',
     query: {
       delay_ms: { ...number('The job does not start again for this many ms. Default: 0.'), minimum: 0 },
     },
@@ -153,9 +163,18 @@ export const WORKER_ROUTES: Routes = {
     operationId: 'storeJobStep',
     summary: 'Store the result of a step',
     description:
-      'Later attempts receive the result with the job. The first result stored under a name is kept.',
+      'Later attempts receive the result with the job. The first result stored under a name is kept. In the ' +
+      'history, a step follows all waits that had ended when it was stored. A worker that lets a step race with ' +
+      'a wait passes `after` to record the order that it saw.',
     requiredQuery: { ...CLAIM, name: string('The name of the step.') },
-    query: { failed: boolean('The step has failed, and the body is its error.'), ...AFTER },
+    query: {
+      failed: boolean(
+        'The step has failed, and the body is its error. This outcome is final: later attempts find it in ' +
+          '`history`, and not in `steps`. To have the next attempt run the step again, fail the attempt without ' +
+          'storing the error.',
+      ),
+      ...AFTER,
+    },
     body: jobBody('The result of the step.', (query) => query.flag('failed')),
     responses: { 200: json('The step is stored.', ID_RESULT) },
     handler: onQueueOnce(storeJobStep, storedResponse),

@@ -75,6 +75,7 @@ export const WORKFLOW_ROUTES: Routes = {
     operationId: 'signalJob',
     tag: 'queues',
     summary: 'Send a signal to a job',
+    description: 'Each request sends another signal, so give it an `Idempotency-Key` if you may retry it.',
     pathParameters: JOB_IN_PATH,
     requiredQuery: { name: string('The name of the signal.') },
     headers: WRITE_HEADERS,
@@ -88,7 +89,11 @@ export const WORKFLOW_ROUTES: Routes = {
     operationId: 'requestJobCancel',
     tag: 'queues',
     summary: 'Ask a job to cancel itself',
-    description: 'Its handler can then compensate. A suspended job is resumed.',
+    description:
+      'Its handler can then compensate. A suspended job is resumed. The responses of `take` and `keep-alive` ' +
+      'have `cancelRequested` from now on. After compensating, the worker ends the job with `fail?permanent`. ' +
+      'The request is an event in the history, and an ended wait named `kvd:cancel`, so that a replay can react ' +
+      'at the same place.',
     pathParameters: JOB_IN_PATH,
     headers: WRITE_HEADERS,
     responses: { 200: json('The request is stored.', ID_RESULT) },
@@ -136,7 +141,9 @@ export const WORKFLOW_ROUTES: Routes = {
     operationId: 'transactJobStep',
     headers: { ...CLAIMED.headers, ...TRACE_HEADERS },
     summary: 'Store a step and apply operations in one transaction',
-    description: 'The operations are applied exactly once, however often the request or the job is repeated.',
+    description:
+      'The operations are applied exactly once, however often the request or the job is repeated. A repetition ' +
+      'has no `results`. The result of the step itself is null.',
     requiredQuery: { ...CLAIM, name: string('The name of the step.') },
     query: AFTER,
     body: protocolBody(
@@ -159,7 +166,9 @@ export const WORKFLOW_ROUTES: Routes = {
     query: {
       signal: string('The name of the signal that ends the wait. Without it, the wait is a sleep.'),
       timeout_ms: {
-        ...number('The wait ends after this many ms at the latest. A fraction is rounded up.'),
+        ...number(
+          'The wait ends after this many ms at the latest. A fraction is rounded up, and a negative number counts as 0.',
+        ),
         maximum: JOB_DELAY_MS_MAX,
       },
     },
@@ -182,7 +191,10 @@ export const WORKFLOW_ROUTES: Routes = {
     ...CLAIMED,
     operationId: 'withdrawJobWait',
     summary: 'Take back a sleep, or a wait for a signal',
-    description: 'If the wait has received a signal, the job can receive that signal again.',
+    description:
+      'If the wait has received a signal, the job can receive that signal again. Withdraw a wait that has lost a ' +
+      'race, because it would otherwise still receive its signal. If the wait is added again, it keeps its ' +
+      'deadline.',
     requiredQuery: { ...CLAIM, ...WAIT_NAME },
     responses: { 200: json('Whether the wait was withdrawn.', WITHDRAWN_WAIT) },
     handler: onQueueOnce(withdrawJobWait, withdrawnResponse),
@@ -191,7 +203,9 @@ export const WORKFLOW_ROUTES: Routes = {
     ...CLAIMED,
     operationId: 'suspendJob',
     summary: 'Free the worker until a wait of the job ends',
-    description: 'This ends the claim, and uses no attempt.',
+    description:
+      'This ends the claim, and uses no attempt. A repetition without an `Idempotency-Key` therefore gets status ' +
+      '409. If the job has nothing to wait for, the status is 400.',
     responses: {
       200: json('The job is `suspended`, or `waiting` if a wait has already ended.', ENDED_ATTEMPT),
     },

@@ -49,7 +49,7 @@ function openApiDocument(routes: readonly TableRoute[]): object {
   };
 }
 
-function accessNoteOf({ requiredPermissions }: TableRoute): string {
+export function accessNoteOf({ requiredPermissions }: TableRoute): string {
   if (requiredPermissions?.length === 0) return 'Requires no token.';
   if (requiredPermissions === ADMIN) return 'If authentication is enabled, requires an admin token.';
   if (requiredPermissions === BACKUP)

@@ -16,7 +16,8 @@ export const CONSISTENCY: Properties = {
     'A stale read that sees every write acknowledged more than this many ms ago. If the replica cannot show that, the read becomes linearizable.',
   ),
   min_revision: integer(
-    'A stale read that sees this revision or a later one. If the replica does not reach it soon, the read becomes linearizable.',
+    'A stale read that sees this revision or a later one. If the replica does not reach it within an election timeout, ' +
+      'the read becomes linearizable. If the cluster has not reached it either, the read returns the current state.',
   ),
 };
 
@@ -56,10 +57,13 @@ export const RETRY_HEADERS: Properties = {
 export const WRITE_HEADERS: Properties = {
   ...RETRY_HEADERS,
   'Kvd-Principal': {
-    ...string('The author of the change, for the history.'),
+    ...string('The author of the change, in UTF-8, for the history.'),
     maxLength: PRINCIPAL_BYTES_MAX,
   },
-  'Kvd-Reason': { ...string('The reason for the change, for the history.'), maxLength: REASON_BYTES_MAX },
+  'Kvd-Reason': {
+    ...string('The reason for the change, in UTF-8, for the history.'),
+    maxLength: REASON_BYTES_MAX,
+  },
 };
 
 /** The headers that submitTraced() reads. */

@@ -59,7 +59,9 @@ export const JOB_WAIT = component(
       endMs: integer('When the wait ended, in ms since 1970.'),
       outcome: enumOf(
         WAIT_OUTCOMES,
-        'A sleep ends with `timeout`. `duplicate` means that the child was not added, because its id was taken.',
+        'A sleep ends with `timeout`, and so does a wait whose `signal` did not arrive in time. The other outcomes ' +
+          'are those of a child. `failed` includes a result that could not be stored. `duplicate` means that the ' +
+          'child was not added, because its id was taken.',
       ),
       sequence: integer('Orders the ended waits of the job.'),
       before: integer('Set if the wait has been moved ahead of the one with this `sequence`.'),
@@ -75,7 +77,7 @@ export const JOB_EVENT = component(
   object(
     {
       position: integer('Counts the events from 1.'),
-      name: string('The name of the step or the wait. `retryJob` takes it as `from`.'),
+      name: string('The name of the step or the wait. A retry takes it as `from`.'),
       type: enumOf(
         ['step', 'transaction', 'sleep', 'signal', 'child', 'cancel'],
         '`cancel` is a request to cancel the job.',
@@ -118,7 +120,7 @@ export const JOB_DETAILS = {
     JOB_WAIT,
     'The waits of the job, by name. A listing has only the pending waits of suspended jobs.',
   ),
-  waitsOmitted: boolean('True if `waits` is incomplete, because the waits take more than 64 MiB.'),
+  waitsOmitted: boolean('True if `waits` is incomplete, because the waits are too large for one response.'),
   ...CANCEL_REQUESTED,
   ...UNREAD_SIGNALS,
   progress: anyJson('The progress that a worker last reported.'),

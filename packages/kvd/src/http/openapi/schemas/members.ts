@@ -20,17 +20,22 @@ const MEMBER_CHANGE = component(
   'A change of the membership. It states the desired result, so it is safe to retry.',
   closedObject(
     {
-      type: enumOf([
-        'add',
-        'remove',
-        'promote',
-        'demote',
-        'readmit',
-        'move-leader',
-        'accept-quorum',
-        'prefer-leader',
-        'finalize-upgrade',
-      ]),
+      type: enumOf(
+        [
+          'add',
+          'remove',
+          'promote',
+          'demote',
+          'readmit',
+          'move-leader',
+          'accept-quorum',
+          'prefer-leader',
+          'finalize-upgrade',
+        ],
+        '`promote` makes a learner a voter, and `demote` does the opposite. `readmit` accepts a member that has ' +
+          'lost its disk. `move-leader` without `id` picks the best candidate. `finalize-upgrade` raises the cluster ' +
+          'version although replicas run with `--hold-upgrade`.',
+      ),
     },
     {
       id: integer(

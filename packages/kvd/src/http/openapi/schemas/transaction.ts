@@ -27,7 +27,7 @@ const INT64 = { ...string('A signed 64-bit integer.'), pattern: '^-?[0-9]+$' };
 const CONDITION = component(
   'Condition',
   'Selects a `key`, a `prefix`, or a range (`from`, `to`), and tests exactly one property. A condition on several ' +
-    'keys holds if it holds for each of them.',
+    'keys holds if it holds for each of them that exists.',
   closedObject(
     {},
     {
@@ -67,7 +67,7 @@ const ENQUEUE = component(
 
 export const OPERATION = component(
   'TxnOperation',
-  'One operation of a transaction.',
+  'One operation of a transaction. It has exactly one of these properties.',
   oneProperty({
     get: component('TxnGet', 'Reads a key.', closedObject({}, KEY)),
     put: component(
@@ -148,6 +148,11 @@ export const OPERATION = component(
       'Ends the delay of a job, or its earliest sleep.',
       closedObject(JOB, REQUIRED),
     ),
+    requestCancel: component(
+      'TxnRequestCancel',
+      'Asks an unfinished job to cancel itself.',
+      closedObject(JOB, REQUIRED),
+    ),
     moveJob: component(
       'TxnMoveJob',
       'Moves a job to another state, ignoring its own backoff and retention.',
@@ -186,12 +191,16 @@ export const OPERATION_RESULTS = arrayOf(
         append: integer('The index of the new journal entry.'),
         enqueue: ADDED_JOB,
         jobState: nullable(
-          string('For `complete`, `fail`, `release`, `retry` and `runNow`: the new state, or null.'),
+          string(
+            'For `complete`, `fail`, `release`, `retry`, `runNow` and `requestCancel`: the new state, or null.',
+          ),
         ),
         moveJob: boolean('Whether the job was moved.'),
         signal: boolean('False if the job does not exist, or is done.'),
         cancel: boolean('False if the job does not exist, or is done.'),
-        wait: boolean('For `wait` and `call`: whether the wait was added.'),
+        wait: boolean(
+          'For `wait` and `call`: false if the job already has the wait, or is not running under the claim.',
+        ),
       },
     ),
   ),
