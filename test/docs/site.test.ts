@@ -23,21 +23,22 @@ const CONTENT_TYPES: Readonly<Record<string, string>> = {
 };
 /** Each query, with the pages that may be its first result. */
 const SEARCHES: Readonly<Record<string, readonly string[]>> = {
-  TTL: ['LEASES.html'],
-  'point-in-time': ['BACKUP.html'],
-  'rate limit': ['QUOTAS.html'],
-  'service discovery': ['DISCOVERY.html'],
-  WAL: ['OPERATIONS.html', 'internals/ARCHITECTURE.html'],
-  ConnectOptions: ['api/kvd/interfaces/ConnectOptions.html'],
+  'state machine': ['guide/STATE-MACHINE.html'],
+  TTL: ['guide/KEYS.html'],
+  'point-in-time': ['guide/BACKUP.html'],
+  'rate limit': ['guide/SECURITY.html', 'guide/JOBS.html'],
+  'service discovery': ['guide/COORDINATION.html'],
+  erasure: ['guide/PERSONAL-DATA.html'],
+  ConnectOptions: ['reference/api/client.html'],
 };
 /** Pages with a hero, wide tables, images, diagrams and long signatures. */
 const LAYOUT_SAMPLES = [
   '',
   'contents.html',
-  'HTTP.html',
-  'CONSOLE.html',
+  'reference/HTTP.html',
+  'guide/TOOLS.html',
   'internals/ARCHITECTURE.html',
-  'api/kvd/classes/KvdClient.html',
+  'reference/api/client.html',
 ];
 const docsScript = path.join(root, 'scripts/docs.mjs');
 
@@ -71,7 +72,7 @@ t.test('the link check finds missing pages, missing anchors and external resourc
 t.test('the site', async (t) => {
   const out = t.testdir({});
   const { code, stderr } = await runProgram(docsScript, ['--base', BASE, '--out', out]);
-  t.equal(code, 0, 'builds without dead links or undocumented API', { stderr });
+  t.equal(code, 0, 'builds without dead links or unlisted pages', { stderr });
 
   await t.test('in a browser', { skip: NO_BROWSER }, async (t) => {
     const home = await serve(t, out);
@@ -89,6 +90,18 @@ t.test('the site', async (t) => {
       await page.waitForFunction("document.querySelector('#app').__vue_app__ !== undefined");
     };
     const sidebar = page.locator('.VPSidebar');
+    const menu = page.locator('.VPNavBarMenu');
+    /** Resolves with the page of each result. */
+    const search = async (query: string): Promise<string[]> => {
+      await open('');
+      await page.evaluate('sessionStorage.clear()');
+      await page.getByRole('button', { name: 'Search' }).click();
+      await page.locator('#localsearch-input').fill(query);
+      const results = page.locator('#localsearch-list a.result');
+      await results.first().waitFor();
+      const links = await Promise.all((await results.all()).map((link) => link.getAttribute('href')));
+      return links.map((link) => link?.slice(BASE.length).replace(/#.*/, '') ?? '');
+    };
 
     await t.test('pages fit a phone and a desktop, in light and dark', async (t) => {
       for (const file of LAYOUT_SAMPLES) {
@@ -106,30 +119,54 @@ t.test('the site', async (t) => {
       }
     });
 
-    await t.test('the navigation lists the pages of docs/README.md, in their order', async (t) => {
+    await t.test(
+      'each part has a sidebar with the pages of its table of contents, in their order',
+      async (t) => {
+        const manual = titlesIn('docs/README.md');
+        const referenceStart = manual.indexOf('JavaScript API');
+        for (const [name, titles] of [
+          ['Guide', manual.slice(0, referenceStart)],
+          ['Reference', manual.slice(referenceStart)],
+          ['Internals', ['Overview', ...titlesIn('docs/internals/README.md')]],
+        ] as const) {
+          await open('');
+          await menu.getByRole('link', { name }).click();
+          await sidebar.waitFor();
+          t.strictSame(await sidebar.locator('a').allTextContents(), titles, name);
+        }
+      },
+    );
+
+    await t.test('the home page begins with the log', async (t) => {
       await open('');
-      await page.getByRole('link', { name: 'Tutorial', exact: true }).click();
-      await sidebar.getByRole('link', { name: 'Transactions' }).click();
-      await heading(page, 'Transactions');
-      const contents = readFileSync(path.join(root, 'docs/README.md'), 'utf8');
-      const titles = [...contents.matchAll(/^\| \[(.+?)\]\(/gm)].map(([, title]) => title);
-      const shown = await sidebar.locator('a').allTextContents();
-      t.strictSame(
-        shown.filter((title) => title !== 'JavaScript API'),
-        titles,
-      );
+      t.match(await page.locator('.VPFeature').first().innerText(), 'replicated log');
+      t.match(await page.locator('pre').innerText(), 'openLog(');
     });
 
+    await t.test(
+      'the addresses that released programs print work, but are not found by a search',
+      async (t) => {
+        await open('MEMBERS.html');
+        await page.locator('main a[href*="guide/"]').first().click();
+        await page.waitForURL(/guide\/OPERATIONS\.html/);
+        await open('FRAMEWORKS.html');
+        t.match(await page.getByRole('main').innerText(), 'Next.js');
+        const found = await search('Next.js');
+        t.ok(found.includes('examples/FRAMEWORKS.html'));
+        t.notOk(found.includes('FRAMEWORKS.html'));
+      },
+    );
+
     await t.test('on a phone, the menu leads to another page', async (t) => {
-      await open('TRANSACTIONS.html', 375);
+      await open('guide/KEYS.html', 375);
       await page.getByRole('button', { name: 'Menu', exact: true }).click();
-      await sidebar.getByRole('link', { name: 'Backup and restore' }).click();
+      await sidebar.getByRole('link', { name: 'Backup and recovery' }).click();
       await heading(page, 'Backup');
-      t.equal(page.url(), `${home}BACKUP.html`);
+      t.equal(page.url(), `${home}guide/BACKUP.html`);
     });
 
     await t.test('a deployment file can be read and downloaded', async (t) => {
-      await open('PRODUCTION.html');
+      await open('guide/DEPLOY.html');
       await page.locator('main a[href*="deploy/kvd.service"]').first().click();
       await heading(page, 'kvd.service');
       const [download] = await Promise.all([
@@ -142,42 +179,38 @@ t.test('the site', async (t) => {
 
     await t.test('the first search result is the page about the subject', async (t) => {
       for (const [query, pages] of Object.entries(SEARCHES)) {
-        await open('');
-        await page.getByRole('button', { name: 'Search' }).click();
-        await page.locator('#localsearch-input').fill(query);
-        const link = await page.locator('#localsearch-list a').first().getAttribute('href');
-        const found = link?.slice(BASE.length).replace(/#.*/, '') ?? '';
+        const [found = ''] = await search(query);
         t.ok(pages.includes(found), `"${query}" finds ${found}`);
       }
     });
 
-    await t.test('the API reference covers every entry point, and hides internal members', async (t) => {
-      for (const [name, text] of [
-        ['connect', 'KVD_UNAVAILABLE'],
-        ['KvdClient', 'revisionAt'],
-        ['startReplica', 'ReplicaOptions'],
-        ['startCluster', 'TestCluster'],
-        ['KvdLevel', 'abstract-level'],
-      ] as const) {
-        await open('');
-        await page.locator('.VPNavBarMenu').getByRole('link', { name: 'API reference' }).click();
-        await page
-          .getByRole('main')
-          .getByRole('link', { name: new RegExp(`^${name}`) })
-          .click();
-        await heading(page, name);
-        t.match(await page.getByRole('main').innerText(), text, name);
-        t.ok(await sidebar.getByRole('link', { name, exact: true }).isVisible(), 'it is in the navigation');
-      }
-      await open('api/kvd/interfaces/Job.html');
-      const job = await page.getByRole('main').innerText();
-      t.match(job, 'setProgress');
-      t.notMatch(job, 'markLost');
+    await t.test('the internals come last in a search', async (t) => {
+      const parts = (await search('ballot')).map((file) =>
+        file.startsWith('internals/') ? 'internals' : 'manual',
+      );
+      t.match(parts.join(' '), /^(manual )+(internals ?)+$/);
     });
+
+    await t.test(
+      'the API reference links the types of a signature, and hides internal members',
+      async (t) => {
+        await open('reference/api/');
+        await sidebar.getByRole('link', { name: 'Client API' }).click();
+        const signature = page.locator('code', {
+          hasText: 'queues(options?: ReadOptions): Promise<QueueSummary[]>',
+        });
+        await signature.getByRole('link', { name: 'QueueSummary' }).click();
+        await heading(page, 'Jobs API');
+        t.equal(page.url(), `${home}reference/api/jobs.html#queuesummary`);
+        const job = await page.getByRole('main').innerText();
+        t.match(job, 'setProgress');
+        t.notMatch(job, 'isEnded');
+      },
+    );
 
     await t.test('the playground runs', async (t) => {
       await open('');
-      await page.locator('.VPNavBarMenu').getByRole('link', { name: 'Playground' }).click();
+      await menu.getByRole('link', { name: 'Playground' }).click();
       await page.waitForFunction('window.playground?.steps === 0');
       await page.getByRole('button', { name: 'Put: replica 1', exact: true }).click();
       await page.waitForFunction('window.playground.steps === 1');
@@ -188,6 +221,16 @@ t.test('the site', async (t) => {
     t.strictSame(errors, [], 'no page logged an error');
   });
 });
+
+/** The titles in a table of contents. That of another README is followed by the titles in it. */
+function titlesIn(readme: string): string[] {
+  const rows = readFileSync(path.join(root, readme), 'utf8').matchAll(
+    /^\| \[([^\]]+)\]\((\w[\w/-]*\.md)\) \|/gm,
+  );
+  return [...rows].flatMap(([, title = '', file = '']) =>
+    file.endsWith('README.md') ? [title, ...titlesIn(path.join(path.dirname(readme), file))] : [title],
+  );
+}
 
 function heading(page: Page, name: string): Promise<void> {
   return page.getByRole('heading', { level: 1, name }).waitFor();

@@ -1,5 +1,4 @@
 // The configuration of VitePress. docs/site/lib/build.mjs stages the pages that it renders.
-import fs from 'node:fs';
 import { slug } from 'github-slugger';
 import { defineConfig } from 'vitepress';
 import { readContents } from '../lib/contents.mjs';
@@ -7,23 +6,19 @@ import { pageOf } from '../lib/pages.mjs';
 import { search } from '../lib/search.mjs';
 
 const base = process.env.KVD_SITE_BASE ?? '/';
-const apiModules = JSON.parse(
-  fs.readFileSync(new URL('../dist/pages/api/sidebar.json', import.meta.url), 'utf8'),
-);
-const API_LINK = { text: 'JavaScript API', link: '/api/' };
+const { guide, reference, internals } = readContents();
 
-const sections = readContents().map(({ title, pages }) => ({
-  text: title,
-  collapsed: title === 'Internals',
-  items: [
-    ...(title === 'Reference' ? [API_LINK] : []),
-    ...pages.map((page) => ({ text: page.title, link: `/${pageOf(page.file)}` })),
-  ],
-}));
+function sidebarOf(entries) {
+  return entries.map(({ title, file, pages }) => ({
+    text: title,
+    ...(file && { link: `/${pageOf(file)}` }),
+    ...(pages.length > 0 && { items: sidebarOf(pages) }),
+  }));
+}
 
 export default defineConfig({
   title: 'kvd',
-  description: 'A replicated key-value store and log on Multi-Paxos, written in TypeScript',
+  description: 'A replicated log and key-value store on Multi-Paxos, written in TypeScript',
   lang: 'en-US',
   base,
   srcDir: 'dist/pages',
@@ -32,8 +27,6 @@ export default defineConfig({
   // docs/site/lib/dead-links.mjs checks the links.
   ignoreDeadLinks: true,
   metaChunk: true,
-  // Prefetching ignores case, so it would mistake the link to playground/ for the page PLAYGROUND.md.
-  router: { prefetchLinks: false },
   markdown: {
     // The manual is also read on GitHub, so its anchors and syntax are GitHub's.
     anchor: { slugify: slug },
@@ -50,12 +43,17 @@ export default defineConfig({
   themeConfig: {
     logo: { src: '/icon.svg', alt: '' },
     nav: [
-      { text: 'Manual', link: '/contents', activeMatch: '^/(?!api/|$)' },
-      { text: 'API reference', link: '/api/', activeMatch: '^/api/' },
+      { text: 'Guide', link: '/contents', activeMatch: '^/(contents|guide/|examples/)' },
+      { text: 'Reference', link: '/reference/api/', activeMatch: '^/reference/' },
+      { text: 'Internals', link: '/internals/', activeMatch: '^/internals/' },
       // A target makes the browser load the page, which VitePress's router does not know.
       { text: 'Playground', link: '/playground/', target: '_self' },
     ],
-    sidebar: { '/api/': [{ ...API_LINK, items: apiModules }], '/': sections },
+    sidebar: {
+      '/reference/': sidebarOf(reference),
+      '/internals/': sidebarOf(internals),
+      '/': sidebarOf(guide),
+    },
     outline: { level: [2, 3] },
     search,
   },

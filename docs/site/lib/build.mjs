@@ -1,10 +1,9 @@
-// Builds the site: stages the manual and the API reference as Markdown in docs/site/dist/pages, renders them with VitePress,
+// Builds the site: stages the manual as Markdown in docs/site/dist/pages, renders it with VitePress,
 // adds the playground, and checks the links of the result.
 import fs from 'node:fs';
 import path from 'node:path';
 import { build } from 'vitepress';
 import { root } from '../../../scripts/lib/run.mjs';
-import { generateApiReference } from './api-reference.mjs';
 import { findDeadLinks } from './dead-links.mjs';
 import { stagePages } from './pages.mjs';
 
@@ -15,8 +14,7 @@ export async function buildSite({ base, out }) {
   // Pages must be below docs/site/, because the code that they are compiled to imports Vue from docs/site/node_modules.
   const pages = path.join(site, 'dist/pages');
   fs.rmSync(pages, { recursive: true, force: true });
-  const apiProblems = await generateApiReference(path.join(pages, 'api'));
-  const { downloads, problems: missingFiles } = stagePages(pages);
+  const { downloads, problems } = stagePages(pages);
 
   fs.rmSync(out, { recursive: true, force: true });
   process.env.KVD_SITE_BASE = base;
@@ -24,5 +22,5 @@ export async function buildSite({ base, out }) {
   for (const [from, to] of [['dist/playground', 'playground'], ['docs/deploy', 'deploy'], ...downloads])
     fs.cpSync(path.join(root, from), path.join(out, to), { recursive: true });
 
-  return [...apiProblems, ...missingFiles, ...findDeadLinks(out, base)];
+  return [...problems, ...findDeadLinks(out, base)];
 }

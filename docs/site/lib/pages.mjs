@@ -4,7 +4,7 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import { root } from '../../../scripts/lib/run.mjs';
-import { readContents } from './contents.mjs';
+import { isMovedPage, listedPages } from './contents.mjs';
 
 const { posix } = path;
 
@@ -40,14 +40,14 @@ export function pageOf(file) {
  * offer for download, as pairs of a repository path and a site path, and the problems found.
  */
 export function stagePages(directory) {
-  const listed = new Set(readContents().flatMap(({ pages }) => pages.map(({ file }) => file)));
+  const listed = new Set(listedPages().map(({ file }) => file));
   const manual = fs
     .readdirSync(path.join(root, 'docs'), { recursive: true, encoding: 'utf8' })
     .map((name) => `docs/${name}`)
     .filter((file) => file.endsWith('.md') && !file.startsWith('docs/site/'));
   const problems = manual
-    .filter((file) => file !== 'docs/README.md' && !listed.has(file))
-    .map((file) => `${file} is missing from the navigation: add it to a table in docs/README.md`);
+    .filter((file) => file !== 'docs/README.md' && !isMovedPage(file) && !listed.has(file))
+    .map((file) => `${file} is missing from the navigation: add it to a table in the nearest README.md`);
   const downloads = [];
   // Iteration over a set also visits the files that are added meanwhile.
   const files = new Set(manual);
@@ -80,6 +80,10 @@ export function stagePages(directory) {
   for (const file of files) {
     if (fs.statSync(path.join(root, file)).isDirectory()) {
       write(pageOf(file), withSiteLinks(`${file}/index.md`, directoryPage(file)));
+    } else if (isMovedPage(file)) {
+      // The links of a page are relative to its real place, also where a symbolic link leads to it.
+      const source = path.relative(root, fs.realpathSync(path.join(root, file)));
+      write(pageOf(file), `---\nprev: false\nnext: false\n---\n\n${withSiteLinks(source, read(source))}`);
     } else if (file.endsWith('.md')) {
       write(pageOf(file), withSiteLinks(file, read(file)));
     } else {

@@ -1,12 +1,10 @@
 // Indexing and ranking for the site's full-text search, which MiniSearch runs in the browser. VitePress sends the
 // functions in `options` and `searchOptions` to the browser as source text, so they must not refer to anything outside
 // themselves.
-import { readContents } from './contents.mjs';
+import { listedPages } from './contents.mjs';
 import { pageOf } from './pages.mjs';
 
-const topics = new Map(
-  readContents().flatMap(({ pages }) => pages.map(({ file, topic }) => [pageOf(file), topic])),
-);
+const topics = new Map(listedPages().map(({ file, topic }) => [pageOf(file), topic]));
 
 export const search = {
   provider: 'local',
@@ -28,11 +26,10 @@ export const search = {
   },
 };
 
-/** Indexes a page's topic from the table of contents with its introduction. Lists of pages and sources are left out. */
+/** Indexes a page's topic from the table of contents with its introduction. Pages that no table lists are left out. */
 function renderForIndex(markdown, env, renderer) {
-  const page = env.relativePath;
-  if (['index.md', 'contents.md'].includes(page) || page.startsWith('files/')) return '';
-  const topic = topics.get(page) ?? '';
+  const topic = topics.get(env.relativePath);
+  if (topic === undefined) return '';
   return renderer.render(
     markdown.replace(/^# .*$/m, (title) => `${title}\n\n${topic}\n`),
     env,
@@ -53,9 +50,10 @@ function processTerm(term) {
     .replace(/(?<=\w{2}[^siu])s$/, '');
 }
 
-/** The manual ranks above the internals and the API reference, and a page about a subject above a section about it. */
+/** The guide ranks above the reference, and a page about a subject above a section about it. The internals come last. */
 function boostDocument(id, term, section) {
-  const isManual = !/\/(api|internals)\/[^#]*(#|$)/.test(id);
+  const weights = { guide: 1, reference: 0.5, examples: 0.5, api: 0.25, internals: 0.001 };
+  const folder = id.split('#')[0].split('/').at(-2);
   const isIntroduction = section.titles.length === 0;
-  return (isManual ? 1 : 0.25) * (isIntroduction ? 2 : 1);
+  return (weights[folder] ?? 1) * (isIntroduction ? 2 : 1);
 }

@@ -50,7 +50,7 @@ export class Entry implements Value {
   // `declare` keeps the property off entries that do not expire.
   declare readonly expiresMs?: number;
 
-  /** `key`: the key as a string, if the caller already has it. */
+  /** @internal `key`: the key as a string, if the caller already has it. */
   constructor(entry: WireEntry, key = utf8(entry.key)) {
     // Copy the bytes: the decoder returns views of a whole frame, which would stay in memory as long as the entry.
     this.keyBytes = copyBytes(entry.key);

@@ -1,5 +1,6 @@
 /** The arguments and results of the calls of `kvd/log`. */
 
+/** The options of every call that waits for the cluster. */
 export interface CallOptions {
   /** How long to wait, in ms, at most an hour. Default: 5,000 for commands and reads, and 600,000 for changes of members. */
   readonly timeoutMs?: number;
@@ -7,6 +8,7 @@ export interface CallOptions {
   readonly signal?: AbortSignal;
 }
 
+/** The options of `log.submit()`. */
 export interface SubmitOptions extends CallOptions {
   /**
    * An idempotency key of at most 256 bytes. For at least an hour, a command with the same id gets the outcome of the
@@ -15,10 +17,13 @@ export interface SubmitOptions extends CallOptions {
   readonly id?: string;
 }
 
+/** A member of the cluster, as `log.status()` lists it. */
 export interface MemberStatus {
+  /** The member's replica id. */
   readonly id: number;
   /** HOST:PORT. Empty in a cluster of one without a port. */
   readonly address: string;
+  /** A learner receives the log, but does not vote. A witness votes, but runs no state machine. */
   readonly role: 'voter' | 'learner' | 'witness';
   /** True if this replica is connected to the member, or is that member. */
   readonly connected: boolean;
@@ -26,6 +31,7 @@ export interface MemberStatus {
 
 /** One replica's view of the cluster. */
 export interface MachineStatus {
+  /** The id of this replica. */
   readonly id: number;
   /** Empty until the cluster is bootstrapped. */
   readonly clusterId: string;
@@ -47,5 +53,6 @@ export interface MachineStatus {
   readonly version: number;
   /** The commands that were submitted here, and have no outcome yet. */
   readonly pendingCommands: number;
+  /** The members of the cluster, as far as this replica knows them. */
   readonly members: readonly MemberStatus[];
 }

@@ -9,6 +9,7 @@ import { asViolation, type Violation } from './checkers/violation.js';
 
 const DEFAULT_SEEDS = 100;
 
+/** The options of {@link simulate}. */
 export interface SimulateOptions<M extends Machine<never> = Machine> {
   /**
    * Creates a machine in its initial state, which shares no state with any other. It is called for every start of a
@@ -46,6 +47,7 @@ export interface SimulateOptions<M extends Machine<never> = Machine> {
 
 /** What the runs have done, in total. */
 export interface SimulationSummary {
+  /** The number of runs. */
   readonly seeds: number;
   /** The commands that were applied, including rejected ones. */
   readonly commands: number;
@@ -57,6 +59,7 @@ export interface SimulationSummary {
 export class SimulationError extends Error {
   override readonly name = 'SimulationError';
 
+  /** Creates the error for the run with this seed. */
   constructor(
     /** Repeats the run, with the same release of kvd. */
     readonly seed: number,

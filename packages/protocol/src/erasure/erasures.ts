@@ -8,6 +8,7 @@ import type { ReplicaId } from '../membership/identifiers.js';
 /** Erasures are numbered from 1, in the order of the log. 0 means none. */
 export type ErasureId = number & { readonly _flavour?: 'ErasureId' };
 
+/** What an erasure covers, as it is recorded. */
 export type ErasureTarget =
   | { readonly type: 'key'; readonly key: Uint8Array }
   /** All keys that begin with the prefix, which is not empty. Keys below `kvd/` match only if it begins with that. */

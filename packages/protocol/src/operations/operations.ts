@@ -112,15 +112,9 @@ const DESCRIPTIONS = {
 /**
  * An operation of a transaction, as the functions of `op` create it. Operations are applied in order, and each sees the
  * effects of the earlier ones. A branch may change each key only once.
- *
- * @useDeclaredType
  */
 export type TxnOperation = Operations[keyof Operations][0];
-/**
- * One result for each operation of the branch that was applied, in order.
- *
- * @useDeclaredType
- */
+/** One result for each operation of the branch that was applied, in order. */
 export type TxnOperationResult = Operations[keyof Operations][1];
 
 type Description = OperationDescription<TxnOperation, TxnOperationResult>;
