@@ -221,3 +221,9 @@ t.test('the comparison of workflow engines runs and checks every case', async (t
   ])
     t.match(stdout, new RegExp(`^\\| ${name} \\| [\\d,.]+ \\|$`, 'm'));
 });
+
+t.test('the restart benchmark reports time and memory', async (t) => {
+  const { code, stdout, stderr } = await run(t, ['restart', '--keys', '250'], t.testdir({}));
+  t.equal(code, 0, stderr);
+  t.match(stdout, /^\| kvd( \| [1-9][\d,.]*){3} \|$/m);
+});

@@ -43,6 +43,10 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
     summary: 'the cost of a put in one replica, without the network: log write, apply and flush',
     load: () => import('./suites/storage.js'),
   },
+  restart: {
+    summary: 'kvd beside etcd with four million keys: the time and memory of a restart',
+    load: () => import('./suites/restart.js'),
+  },
   'queue-start': {
     summary: 'the time and CPU time that a replica takes to start with a large job queue',
     load: () => import('./suites/queue-start.js'),

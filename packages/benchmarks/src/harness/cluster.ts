@@ -14,6 +14,8 @@ import { waitFor } from './wait.js';
 const START_POLL_MS = 100;
 /** Shorter than `START_POLL_MS`, because the duration of a restart is measured and reported. */
 const RESTART_POLL_MS = 5;
+/** A member with millions of keys can take over a minute to start. */
+const START_TIMEOUT_MS = 300_000;
 const STOP_TIMEOUT_MS = 20_000;
 /** The index of `utime` among the fields of /proc/PID/stat that follow the name. `stime`, `cutime` and `cstime` follow. */
 const UTIME_FIELD = 11;
@@ -130,7 +132,7 @@ export class Cluster {
     const name = `${this.system.name} ${member.id}`;
     const probe = async (): Promise<boolean> => hasExited(child) || this.system.isReady(member);
     try {
-      await waitFor(`${name} to be ready`, probe, { intervalMs });
+      await waitFor(`${name} to be ready`, probe, { intervalMs, timeoutMs: START_TIMEOUT_MS });
       if (hasExited(child)) throw new Error(`${name} exited with ${child.exitCode ?? child.signalCode}`);
     } catch (error) {
       throw new Error(`${messageOf(error)}; last output: ${this.sandbox.logTail(member.directory)}`);
