@@ -79,7 +79,7 @@ export const ERASE_COMMANDS: CommandRows = {
     epilogue: [
       '--save adds to the file atomically. If the cluster is down, or the token may not see all erasures, ' +
         'it fails and leaves the file as it was. --forget-before needs an admin token. It keeps the records ' +
-        'that the history still needs, and that of the last purged erasure and all later ones. Once their ' +
+        'that the history still needs. It also keeps all records from the last purged erasure on. Once their ' +
         'records are removed, erased entries at the start of a journal count as trimmed.',
       [
         'Why a purge can be outstanding:',

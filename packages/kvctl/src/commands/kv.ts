@@ -248,7 +248,7 @@ export const KEY_COMMANDS: CommandRows = {
     globalOptions: KEY_WRITE_OPTIONS,
     options: { file: text('the transaction; - reads it from stdin') },
     epilogue:
-      'docs/guide/KEYS.md describes the JSON. Exits with 1 when "if" is false and there is no "else".',
+      'docs/reference/HTTP.md describes the JSON. Exits with 1 when "if" is false and there is no "else".',
     run: async (context, { file }) => {
       const parts = parseTxnText(await readText(file, TXN_BYTES_MAX), context.encoding);
       await context.withClient(async (client) => {

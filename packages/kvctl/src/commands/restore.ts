@@ -56,8 +56,8 @@ export const RESTORE_COMMANDS: CommandRows = {
       'A lease in a backup or archive of another cluster is used only if the key still holds it, or if this cluster inherited it in a restore. ' +
       'If a key in a backup or archive has expired, a newer key of that name is never deleted.\n\n' +
       'Keys that this cluster has erased are left as they are. --erasures is needed only for a copy of another ' +
-      'cluster, or one that is older than a removed erasure record, and the command then warns. Whether a copy ' +
-      'of another cluster is older than an erasure also depends on the clocks of the two clusters.',
+      'cluster, or for one that is older than a removed erasure record. The command warns in these cases. To decide ' +
+      'whether a copy of another cluster is older than an erasure, it also relies on the clocks of the two clusters.',
     run: async (context, { prefix, key, inParts, dryRun, ifUnchangedSince, ...args }) => {
       const { out } = context;
       const { selector, bounds } = selectKeys(context, key, prefix);
