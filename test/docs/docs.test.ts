@@ -80,6 +80,24 @@ test('RELEASES lists the cluster version and the data format of this release', a
   t.match(page, `| ${version} | ${CLUSTER_VERSION} | ${format} |`);
 });
 
+test('every page that a released program names in its output still exists', async (t) => {
+  const pages = [
+    'COMMANDS',
+    'CONFIGURATION',
+    'HTTP',
+    'INSTALL',
+    'KVCTL',
+    'MEMBERS',
+    'OPTIONS',
+    'RECOVERY',
+    'SECURITY',
+    'TRANSACTIONS',
+    'internals/CHECKER',
+    'internals/LIVE',
+  ];
+  for (const page of pages) t.ok(documents.includes(`docs/${page}.md`), page);
+});
+
 test('document sections cited in comments exist', async (t) => {
   let named = 0;
   for (const file of [...sourceFiles.values()].flat().filter((name) => name.endsWith('.ts'))) {

@@ -1,15 +1,25 @@
 /**
  * Runs the JavaScript and the shell commands of every page of the manual as written, each page against a new cluster,
- * and compares the output with the page's `prints:` comments. KVD_PAGES=JOBS,LOCKS selects pages.
+ * and compares the output with the page's `prints:` comments. KVD_PAGES=JOBS,KEYS selects pages. The programs in
+ * docs/examples/patterns run in the same way, and are selected as `patterns`.
  */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, mkdirSync, openSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import {
+  closeSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs';
 import path from 'node:path';
 import { type Test, test } from 'tap';
 import { kvctlBin, root, runProgram, startCluster } from '../support/cluster.js';
 import {
   codeBlocksOf,
+  expectedOutput,
   manualPages,
   programOf,
   type Script,
@@ -27,6 +37,7 @@ const ENTRY_POINTS = {
   './replica': 'embed',
   './test': 'test',
 };
+const PATTERNS = 'docs/examples/patterns';
 const SCRIPT_TIMEOUT_MS = 240_000;
 const selected = process.env.KVD_PAGES?.split(',');
 
@@ -51,6 +62,14 @@ for (const page of manualPages()) {
   const commands = shellScriptOf(page);
   if (commands !== null)
     test(`${page}: the shell commands run`, (t) => runScript(t, commands, ['bash', '-ex', 'page.sh']));
+}
+
+if (selected?.includes('patterns') !== false) {
+  for (const name of readdirSync(path.join(root, PATTERNS))) {
+    const code = readFileSync(path.join(root, PATTERNS, name), 'utf8');
+    test(`${PATTERNS}/${name} runs`, (t) =>
+      runScript(t, { code, prints: expectedOutput([code]) }, [process.execPath, name]));
+  }
 }
 
 async function runScript(t: Test, script: Script, command: readonly [string, ...string[]]): Promise<void> {

@@ -95,7 +95,11 @@ test("no page, script, deployment file or message fetches somebody else's packag
   const found = [...texts].flatMap(([file, text]) =>
     unsafeCommandsIn(text).map((command) => `${file}: ${command}`),
   );
-  t.same(found, [], 'write `npx --no -- COMMAND`, and install from a file or a scope (docs/guide/INSTALL.md)');
+  t.same(
+    found,
+    [],
+    'write `npx --no -- COMMAND`, and install from a file or a scope (docs/guide/INSTALL.md)',
+  );
 });
 
 test("Git and Docker ignore the keys, tokens and backups that the manual's commands create", async (t) => {
