@@ -57,6 +57,10 @@ test('a replica that asks a joining one for a snapshot turns to a member', async
   t.equal((await runApplication(upgrading(STORED), 8800938)).violation, null);
 });
 
+test('a wiped replica that is asked for a snapshot still replays no dropped version', async (t) => {
+  t.equal((await runApplication(upgrading(IN_MEMORY), 9950638)).violation, null);
+});
+
 function finds(name: string, expected: RegExp, overrides: ReplicaOverrides, application = IN_MEMORY): void {
   test(`a planted bug is found: ${name}`, async (t) => {
     for (let seed = 1; seed <= SEEDS_PER_BUG_MAX; seed++) {

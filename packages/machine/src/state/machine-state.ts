@@ -173,14 +173,19 @@ export class MachineState implements StateMachine {
     );
   }
 
+  /** A snapshot from before the first version would count as a base for a replay of all versions (needsSnapshot). */
+  private get mayCapture(): boolean {
+    return this.version > 0 && !this.needsSnapshot;
+  }
+
   get needsFlush(): boolean {
     const { head } = this.metadata;
-    if (this.isClosed || this.unfinishedSlot !== null || this.driver.index > head.index || this.needsSnapshot)
+    if (this.isClosed || this.unfinishedSlot !== null || this.driver.index > head.index || !this.mayCapture)
       return false;
     // The last two cases let a later version of the program recover without a peer.
     return this.schedule.isDue(
       this.durableThrough < head.preparedSlot ||
-        (!this.mayReplayOlderVersions && head.version > 0) ||
+        !this.mayReplayOlderVersions ||
         (this.isStoredBeforeJoining && this.isMemberAt(head)),
     );
   }
@@ -292,8 +297,8 @@ export class MachineState implements StateMachine {
 
   private async openReader(): Promise<SnapshotReader> {
     const { stored } = this;
-    if (stored === null && this.needsSnapshot)
-      throw new SnapshotRefusedError('this replica needs a snapshot itself');
+    if (stored === null && !this.mayCapture)
+      throw new SnapshotRefusedError('this replica has no state to offer yet');
     // A peer refuses a snapshot that its own log has passed, and asks again. So a repeated request causes a newer one.
     if (stored === null || stored.wasSent) this.schedule.isWanted = true;
     if (stored === null) throw new KvdError('KVD_UNAVAILABLE', 'the first snapshot is being written');
