@@ -87,7 +87,8 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    * before the call, then calls `reader` and resolves with its result. `reader` must not change the state. If it awaits
    * anything, later commands may be applied meanwhile.
    *
-   * @throws KvdError if no quorum confirms the read in time; or whatever `reader` throws
+   * @throws KvdError KVD_TIMEOUT: no quorum confirmed the read in time, or this replica did not catch up.
+   *   KVD_OVERLOADED: too many reads are pending. An error of `reader` is passed on.
    */
   read<T>(reader: () => T, options?: CallOptions): Promise<Awaited<T>> {
     if (typeof reader !== 'function') return this.#host.replica.read(reader, options);

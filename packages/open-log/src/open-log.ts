@@ -28,9 +28,11 @@ const directoryByMachine = new WeakMap<object, string>();
  * Starts a replica of a replicated log in this process. It keeps the process alive until it is closed.
  *
  * Resolves once the machine has been recovered from this replica's disk, also without a quorum. It may still lack the
- * latest commands, for which `read()` waits. The only voter of a cluster already leads, and has applied every command.
+ * latest commands, for which `read()` waits. In a cluster of one, it has applied every command.
  *
  * @example
+ * import { text } from 'node:stream/consumers';
+ *
  * let total = 0;
  * const log = await openLog({
  *   data: 'data/counter',
@@ -43,7 +45,8 @@ const directoryByMachine = new WeakMap<object, string>();
  * await log.submit(5);
  *
  * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid. KVD_STORAGE: the directory is in use, is unusable,
- *   or belongs to kvd or to another replica or cluster. KVD_WRONG_CLUSTER: `join` names a replica of kvd.
+ *   or belongs to the key-value store or to another replica or cluster. KVD_WRONG_CLUSTER: `join` names a replica of
+ *   the key-value store.
  *   KVD_UNAVAILABLE: the port is in use, or the replica was removed from its cluster. KVD_CLOSED: `signal` fired. If the
  *   machine fails during recovery, its exception is the error's `cause`. Nothing stays open after any of these.
  */

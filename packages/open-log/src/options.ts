@@ -69,7 +69,10 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
   readonly inFlightSlots?: number | undefined;
   /** The maximum total size of the commands in one slot, in bytes. Default: 1 MiB. */
   readonly batchBytes?: number | undefined;
-  /** The maximum number of groups in one slot. A group has up to 512 commands of one replica. Default: 4,096. */
+  /**
+   * The maximum number of commands in one slot. Up to 512 commands that a replica submits together count as one.
+   * Default: 4,096.
+   */
   readonly batchCommands?: number | undefined;
   /**
    * A snapshot is due after this many slots, or 16 MiB of commands. It is postponed until the log has grown by a quarter

@@ -47,7 +47,7 @@ export const DELETE_RESULT = component(
   'The result of a deletion.',
   object(
     { revision: WRITE_REVISION, deleted: integer('The number of deleted keys.') },
-    { more: boolean('With `limit`: whether keys with the prefix remain.') },
+    { more: boolean('Only if a prefix was deleted with `limit`: whether keys remain.') },
   ),
 );
 

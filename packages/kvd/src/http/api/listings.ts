@@ -42,7 +42,7 @@ const SEARCH_HIT = component(
 );
 const MORE = { more: boolean('True if the listing is incomplete.') };
 const NEXT = bytes('next', 'Pass this as `from` to continue.');
-const KEYS_EXAMINED = { keys: integer('For a search: the number of keys examined.') };
+const KEYS_EXAMINED = { keys: integer('Only for a search of keys: the number of keys examined.') };
 const CONTINUATION = component(
   'Continuation',
   'The last line of an incomplete listing.',

@@ -42,7 +42,7 @@ const NO_SUCH_JOB = { 404: 'The job does not exist.' };
 
 const IN_SEVERAL_TRANSACTIONS =
   'This takes several transactions. A repetition with the same `Idempotency-Key` finishes an interrupted ' +
-  'request, and leaves newer jobs alone. The count in the response covers only the attempt that ends first.';
+  'request, and leaves newer jobs alone. The count in the response then omits the jobs that other attempts handled.';
 
 const JOB = component('Job', 'A job of a queue.', object(JOB_FIELDS, JOB_DETAILS));
 const QUEUE_SUMMARY = component(
@@ -171,8 +171,8 @@ export const QUEUE_ROUTES: Routes = {
     query: {
       from: string(
         'Forget the event with this name, and all later ones. Required if a handler of `queue.workflow()` has ' +
-          'compensated. The cluster cannot tell whether an HTTP worker has, so without `from` that worker replays ' +
-          'the failure.',
+          'compensated. The cluster cannot tell whether an HTTP worker has compensated, so without `from` that worker ' +
+          'replays the failure.',
       ),
     },
     headers: WRITE_HEADERS,
