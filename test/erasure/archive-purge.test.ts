@@ -71,3 +71,23 @@ test('the replicas wait for an absent archiver, and its purge keeps the other ke
   t.equal((await kv.get('data/total'))?.text(), '1250');
   t.notOk(await kv.get('data/patient'));
 });
+
+test('once the archiver has reported an erasure, a restore omits the value, even after a crash', async (t) => {
+  const cluster = await startCluster({ replicas: 1 });
+  t.teardown(() => cluster.close());
+  const kv = await cluster.connect(cluster.address(1));
+  t.teardown(() => kv.close());
+  const archiver = new Archiver(t, cluster.endpoints);
+  await kv.put('data/patient', SECRET);
+  const { revision } = await kv.put('data/total', '1250');
+  archiver.start('--purge-within', '7d');
+  await archiver.until(revision);
+
+  await kv.erase({ key: 'data/patient' });
+  await until(async () => archiver.events('erasure').length > 0, 'the report');
+  await archiver.end('SIGKILL');
+  await restored(t, cluster, archiver, ['--revision', String(revision)], async (past) => {
+    t.equal((await past.get('data/total'))?.text(), '1250');
+    t.notOk(await past.get('data/patient'));
+  });
+});

@@ -254,6 +254,9 @@ export class ArchiveFollower {
           if (decoded.item.type === 'entry')
             await this.#purger.onEntry(decoded.item.slot, decoded.item.value);
           await this.#log.consume(decoded);
+          // A restore learns from the log what was erased, so an erase command does not wait for a full segment.
+          if (decoded.item.type === 'state' && this.#purger.hasEraseAfter(this.#log.savedThrough))
+            await this.#log.flush();
           // `origin` is the stream's header, with the replica's kvd version. `complete` is a heartbeat.
           if (decoded.item.type === 'origin') version = decoded.item.version;
           if (decoded.item.type === 'complete') await this.#onHeartbeat(source, version);
