@@ -92,12 +92,16 @@ t.test('the command table covers the cluster version of every operation', async 
 });
 
 t.test('the manual documents every operation', async (t) => {
-  const [wire, manual] = [page('internals/WIRE'), page('TRANSACTIONS')];
+  const wire = page('internals/WIRE');
+  const json = page('reference/HTTP')
+    .split('\n### ')
+    .find((section) => section.startsWith('TxnOperation\n'));
+  const api = page('reference/api/client');
   for (const [type, { operations }] of samples)
     for (const { bytes } of operations) {
       const number = Number.parseInt(bytes.slice(3, 5), 16);
       t.match(wire, new RegExp(`^\\| .*\`\\[${number}, [^|]* \\| \`\\[`, 'm'), `${type} in WIRE`);
     }
-  for (const name of OPERATION_READERS.keys()) t.match(manual, `\n| \`${name}\` | `, `${name} in JSON`);
-  for (const name of Object.keys(op)) t.match(manual, `\`op.${name}(`, `op.${name}`);
+  for (const name of OPERATION_READERS.keys()) t.match(json, `\n- \`${name}\` `, `${name} in JSON`);
+  for (const name of Object.keys(op)) t.match(api, `# op.${name}()`, `op.${name}`);
 });
