@@ -26,6 +26,12 @@ const ROW_HEIGHT = 28;
 const EQUAL_X = 440;
 const DOUBLING_WIDTH = 42;
 
+/** A ratio within the noise that BENCHMARKS.md states is gray. */
+function colorOf(ratio) {
+  if (ratio > 1.5) return '#1a7f5a';
+  return ratio < 0.7 ? '#c2571a' : '#8c959f';
+}
+
 const { tables } = JSON.parse(readFileSync(process.argv[2], 'utf8'));
 
 const rows = BARS.map(([label, title, columnName, peer], index) => {
@@ -34,7 +40,7 @@ const rows = BARS.map(([label, title, columnName, peer], index) => {
   if (ratio === undefined) throw new Error(`the report has no result for '${label}'`);
   const y = TOP + index * ROW_HEIGHT;
   const endX = Math.round(EQUAL_X + Math.log2(ratio) * DOUBLING_WIDTH);
-  const color = ratio >= 1 ? '#1a7f5a' : '#c2571a';
+  const color = colorOf(ratio);
   return [
     `<text x="16" y="${y + 14}">${label}</text>`,
     `<rect x="${Math.min(endX, EQUAL_X)}" y="${y}" width="${Math.abs(endX - EQUAL_X)}" height="18" fill="${color}"/>`,
@@ -47,7 +53,7 @@ const svg = [
   `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${WIDTH} ${height}" width="${WIDTH}" font-family="sans-serif" font-size="14" fill="#1f2328">`,
   "<title>kvd's throughput as a multiple of etcd's and BullMQ's</title>",
   `<rect width="${WIDTH}" height="${height}" rx="6" fill="#fff"/>`,
-  '<text x="16" y="26" font-weight="bold">Throughput (logarithmic scale)</text>',
+  '<text x="16" y="26" font-weight="bold">Throughput (log scale; gray is level)</text>',
   `<text x="${EQUAL_X - 8}" y="26" text-anchor="end">kvd is slower</text>`,
   `<text x="${EQUAL_X + 8}" y="26">kvd is faster</text>`,
   ...rows,
