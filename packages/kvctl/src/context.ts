@@ -17,7 +17,7 @@ import { PRINCIPAL_BYTES_MAX, reasonOf } from '@kvd/protocol';
 import { once } from 'node:events';
 import { createConnection } from 'node:net';
 import { hostname, userInfo } from 'node:os';
-import { describeError, type ExitCode, usage } from './errors.js';
+import { describeError, EXIT, type ExitCode, exitCodeOf, usage } from './errors.js';
 import { splitAddress } from './http.js';
 import { type Encoding, parseBytes, printableAs } from './io/bytes.js';
 import { type OutputFormat, Output } from './io/output.js';
@@ -65,6 +65,9 @@ const STRAGGLERS_MS = 1_000;
 const BOUNDS = ['prefix', 'from', 'to'] as const;
 type Bound = (typeof BOUNDS)[number];
 
+/** Nothing listens at any of the endpoints. */
+class NoListenerError extends KvdError {}
+
 export class Context {
   readonly out: Output;
   readonly timeoutMs: number;
@@ -76,6 +79,8 @@ export class Context {
   readonly principal: string;
   /** Options to pass to every write: the --reason to record in the history, if one was given. */
   readonly changeOptions: { readonly reason?: string };
+  /** Null until a command uses the endpoints. */
+  private parsedEndpoints: readonly string[] | null = null;
 
   /** @throws CliError usage if options conflict */
   constructor(
@@ -104,10 +109,16 @@ export class Context {
    */
   get endpoints(): readonly string[] {
     try {
-      return parseEndpoints(this.args.endpoints);
+      this.parsedEndpoints ??= parseEndpoints(this.args.endpoints);
+      return this.parsedEndpoints;
     } catch (error) {
       throw error instanceof KvdError ? usage(`--${error.message}`) : error;
     }
+  }
+
+  /** False if the user has named the endpoints, or if the command needs none. */
+  get usesDefaultEndpoint(): boolean {
+    return this.parsedEndpoints !== null && this.args.endpoints === DEFAULT_ENDPOINT;
   }
 
   /**
@@ -150,7 +161,7 @@ export class Context {
    */
   async failIfNoListener(): Promise<void> {
     if (!this.hasExplicitTimeout && (await Promise.all(this.endpoints.map(isRefused))).every(Boolean))
-      throw new KvdError('KVD_UNAVAILABLE', this.noListenerMessage, 'not-done');
+      throw new NoListenerError('KVD_UNAVAILABLE', this.noListenerMessage, 'not-done');
   }
 
   /** How long fetchReplicaReports() waits for unresponsive replicas. An explicit --timeout applies in full. */
@@ -281,11 +292,12 @@ function asFlag(message: string): string {
 }
 
 /** Adds a hint to the error if nothing listens at the default address, or if a token is missing. */
-export function withHint(error: unknown, context: Context): unknown {
+export async function withHint(error: unknown, context: Context): Promise<unknown> {
+  if (!(error instanceof Error) || error instanceof NoListenerError) return error;
   if (error instanceof KvdError && reasonOf(error) === 'token-required')
     error.message = `${error.message}; pass one with --token-file or KVCTL_TOKEN`;
-  const isConnectionRefused = error instanceof Error && /ECONNREFUSED|connection refused/.test(error.message);
-  if (isConnectionRefused && context.args.endpoints === DEFAULT_ENDPOINT)
+  const isUnavailable = exitCodeOf(error) === EXIT.unavailable;
+  if (isUnavailable && context.usesDefaultEndpoint && (await isRefused(DEFAULT_ENDPOINT)))
     error.message = `${error.message}; ${context.noListenerMessage}`;
   return error;
 }

@@ -64,7 +64,7 @@ export async function runCli(
     try {
       exitCode = (await row.run(context, args, { shell, kvdFlags })) ?? EXIT.done;
     } catch (error) {
-      throw withHint(error, context);
+      throw await withHint(error, context);
     }
   });
   // With a parse callback, yargs hands over the text of --help or --version instead of printing it.
