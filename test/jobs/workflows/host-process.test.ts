@@ -11,6 +11,7 @@ import { newLatch, receive, resultOf, send } from './support/signal-races.js';
 import {
   follower,
   kv,
+  newLimiter,
   newQueue,
   QUIET,
   raise,
@@ -214,6 +215,27 @@ t.test('in work(), a first wait that loses to an ordinary promise takes no signa
   onSent();
   t.strictSame(await resultOf(queue), ['rival', 1]);
 });
+
+const IN_A_LIMITER: Record<string, (job: Job, limit: ReturnType<typeof newLimiter>) => Promise<unknown>> = {
+  'a wait for a signal': (job, limit) => limit(() => job.waitFor('x')),
+  'a sleep beside a step': (job, limit) =>
+    Promise.all([job.step('a', String), limit(() => job.step('b', String).then(() => job.sleep('rest', 1)))]),
+  'a background wait beside a step': (job, limit) =>
+    Promise.all([job.step('a', String), limit(() => job.waitFor('x', { background: true }))]),
+};
+for (const [what, handler] of Object.entries(IN_A_LIMITER))
+  t.test(`in work(), the first job releases a shared limiter around ${what}`, async (t) => {
+    const limit = newLimiter();
+    const [sent, onSent] = newLatch();
+    const queue = await startWork(t, async (job) => {
+      await sent;
+      await handler(job, limit);
+      return limit(async () => 'released');
+    });
+    await send(queue, 'x');
+    onSent();
+    t.equal(await resultOf(queue), 'released');
+  });
 
 t.test('only the worker imports the legacy folder, and only its entry', async (t) => {
   const jobs = `${root}/packages/client/src/jobs`;

@@ -57,10 +57,10 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
       this.activate();
     }
     const isUnobserved = !this.isActive || this.firstWait?.isSettled === false;
+    this.losers.hadConcurrentCalls ||= isUnobserved && steps.outstanding.size + waits.outstanding.size > 1;
     // The rival of a wait for a signal need not be a call.
     const mayLoseSignal = this.firstWait !== undefined && call.type === 'signal';
-    if (mayLoseSignal || (isUnobserved && steps.outstanding.size + waits.outstanding.size > 1))
-      this.losers.mayHaveMissedRace = true;
+    this.losers.mayHaveMissedRace ||= mayLoseSignal || this.losers.hadConcurrentCalls;
   }
 
   /** A replay repeats the code outside of steps, so it happens only if a wait may have lost such a race. */
@@ -71,7 +71,9 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
     // The history will not say that an ordinary promise has won, so that race has to be observed from its start.
     const isOnlyCall =
       firstWait?.isSettled === false && steps.outstanding.size + waits.outstanding.size === 1;
-    return losers.hasHiddenWait || (isOnlyCall && firstWait.type === 'signal' && this.mayHaveLost(firstWait));
+    return (
+      losers.hasPossibleLoser || (isOnlyCall && firstWait.type === 'signal' && this.mayHaveLost(firstWait))
+    );
   }
 
   newPromise(call: Call): Deferred<unknown> {

@@ -18,6 +18,10 @@ const RETRACED_WAITS = 8;
 export class Losers {
   /** True if the handler may have formed a race before the combinators were wrapped. */
   mayHaveMissedRace = false;
+  /** True if it had concurrent calls then, so that a function may have lost before it began its wait. */
+  hadConcurrentCalls = false;
+  /** The waits whose trace has reached the handler at some time. */
+  private readonly wasVisible = new WeakSet<WaitCall>();
   /** The unsettled waits that are, or may come to be, inside a loser. Oldest first. */
   private readonly traceable: WaitCall[] = [];
   private readonly isTraceable = new Set<WaitCall>();
@@ -91,6 +95,7 @@ export class Losers {
 
   private async traceEach(waits: readonly WaitCall[]): Promise<void> {
     await Promise.all(waits.map((wait) => promiseOf(wait).findContinuations()));
+    for (const wait of waits) if (promiseOf(wait).isNeeded) this.wasVisible.add(wait);
     if (!this.context.options.strictSignals) return;
     // A wait is refused as early as possible, so that a test finds it whenever its signal comes.
     for (const wait of waits)
@@ -109,13 +114,19 @@ export class Losers {
     return false;
   }
 
-  /** A hidden wait may have lost a race that was missed. It counts as lost, which keeps its signal, until a replay shows the truth. */
+  /** A wait that may have lost a race that was missed counts as lost, which keeps its signal, until a replay shows the truth. */
   isInDoubt(wait: WaitCall): boolean {
-    return this.mayHaveMissedRace && wait.type === 'signal' && !wait.isBackground && isHidden(wait);
+    return isForegroundSignal(wait) && this.isPossibleLoser(wait);
   }
 
-  get hasHiddenWait(): boolean {
-    return this.traceable.some(isHidden);
+  get hasPossibleLoser(): boolean {
+    return this.traceable.some((wait) => this.isPossibleLoser(wait));
+  }
+
+  /** A wait that has always been hidden may be inside a limiter, which a replay would not release. Only a signal is worth that risk. */
+  private isPossibleLoser(wait: WaitCall): boolean {
+    if (!this.mayHaveMissedRace || !isHidden(wait)) return false;
+    return this.wasVisible.has(wait) || (this.hadConcurrentCalls && isForegroundSignal(wait));
   }
 
   get hasStopped(): boolean {
@@ -164,6 +175,10 @@ export class Losers {
 
 function isStopped(wait: WaitCall): boolean {
   return wait.type === 'signal' && promiseOf(wait).isInsideLoser;
+}
+
+function isForegroundSignal(wait: WaitCall): boolean {
+  return wait.type === 'signal' && !wait.isBackground;
 }
 
 function isHidden(wait: WaitCall): boolean {
