@@ -40,7 +40,12 @@ t.test('the console stays available when replicas fail', { skip: NO_BROWSER }, a
     await page.getByRole('button', { name: 'Trace a write' }).click();
     await page.getByText(/Replica \d is the leader\. It proposes the change in slot/).waitFor();
     t.ok((await elections.count()) > before, 'the election is shown');
-    await elections.last().click();
+    // Both survivors may have campaigned, the loser last. A ballot ends with the id of its candidate.
+    const { leader: successor } = await statusOf((leader % 3) + 1);
+    await elections
+      .filter({ hasText: new RegExp(`\\.${successor}$`) })
+      .last()
+      .click();
     await page.getByText(/Replica \d campaigned because/).waitFor();
     await page.getByText(/It has been the leader since/).waitFor();
     const announced = page.getByRole('status').getByText(/^Replica \d is the leader\.$/);
