@@ -50,9 +50,21 @@ assert.equal(createRequire(import.meta.url)('kvd/log').openLog, openLog);
 
 const ports = process.argv.slice(2).map(Number);
 const peers = Object.fromEntries(ports.map((port, i) => [i + 1, `127.0.0.1:${port}`]));
-const machine = { apply: (command) => command.length, snapshot: () => [Buffer.of(1)], restore() {} };
+const newMachine = () => ({
+  apply: (command) => command.length,
+  snapshot: () => [Buffer.of(1)],
+  restore() {},
+});
 const open = (id, options) =>
-  openLog({ id, peers, data: `guest/${id}`, log: 'guest.log', machine, snapshotSlots: 2, ...options });
+  openLog({
+    id,
+    peers,
+    data: `guest/${id}`,
+    log: 'guest.log',
+    machine: newMachine(),
+    snapshotSlots: 2,
+    ...options,
+  });
 const logs = await Promise.all([1, 2].map((id) => open(id)));
 for (let i = 0; i < 10; i++) assert.equal(await logs[i % 2].submit('abc', { timeoutMs: 600_000 }), 3);
 await assert.rejects(open(1, { data: 'guest/same-port' }), KvdError);
@@ -65,7 +77,7 @@ const alone = await open(1, { alpha: 17 });
 await Promise.all([assert.rejects(alone.submit('abc', { timeoutMs: 600_000 })), alone.close()]);
 
 process.removeAllListeners('warning');
-const failing = await openLog({ data: 'guest/failing', machine });
+const failing = await openLog({ data: 'guest/failing', machine: newMachine() });
 const [[warning]] = await Promise.all([once(process, 'warning'), assert.rejects(failing.submit(null))]);
 assert.ok(warning instanceof (await import('kvd')).KvdError);
 assert.deepEqual(
