@@ -125,4 +125,31 @@ export const REGRESSIONS: readonly {
       cancelAtMs: 59,
     },
   },
+  {
+    name: 'a signal behind a loser that has timed out is received before a later event',
+    seed: 831,
+    program: {
+      method: 'workflow',
+      body: {
+        type: 'race',
+        parts: [
+          { type: 'signal', name: 'approve' },
+          {
+            type: 'pool',
+            rounds: 3,
+            parts: [
+              {
+                type: 'race',
+                parts: [
+                  { type: 'signal', name: 'approve', timeoutMs: 30 },
+                  { type: 'signal', name: 'reject', timeoutMs: 23 },
+                ],
+              },
+            ],
+          },
+        ],
+      },
+      signals: [{ name: 'approve', atMs: 56 }],
+    },
+  },
 ];

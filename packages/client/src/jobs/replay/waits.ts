@@ -116,7 +116,8 @@ export class Waits {
     const { record } = wait.end;
     const movesSignal = (each: WaitCall): boolean =>
       this.passesSignalOn(each, record) || this.takesSignalBack(each, record);
-    const reordering: Reordering | undefined = [...this.queued].some(movesSignal)
+    const needsWrite = [...this.queued].some(movesSignal) || this.holdsUpWaitBefore(record);
+    const reordering: Reordering | undefined = needsWrite
       ? { type: 'write' }
       : this.eventOrder.reorderingBefore(wait, isWanted);
     return reordering && !this.hasStoredCallAfter(record) ? reordering : undefined;
@@ -131,6 +132,17 @@ export class Waits {
       this.changeOf(wait) === 'withdraw' &&
       this.rivalsOf(wait).some((rival) => this.isWanted(rival))
     );
+  }
+
+  /** True if a wait whose event precedes `next` cannot be received until the loser ahead of it is withdrawn. */
+  private holdsUpWaitBefore(next: StoredWait): boolean {
+    const names = new Set([...this.queued].filter(({ end }) => end !== undefined).map(({ name }) => name));
+    const isHeldUp = (wait: WaitCall): boolean =>
+      wait.end !== undefined &&
+      precedes(wait.end.record, next) &&
+      this.isWanted(wait) &&
+      this.isBehindLoser(wait);
+    return [...names].some((name) => [...(this.receivers.get(name) ?? [])].some(isHeldUp));
   }
 
   /** True if the wait is about to get its turn back from a wait whose signal is that of `next`, or precedes it. */
