@@ -82,6 +82,8 @@ test('RELEASES lists the cluster version and the data format of this release', a
 
 test('every page that a released program names in its output still exists', async (t) => {
   const pages = [
+    'API',
+    'CHECKER',
     'COMMANDS',
     'CONFIGURATION',
     'HTTP',
