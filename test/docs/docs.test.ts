@@ -77,7 +77,9 @@ test('RELEASES lists the cluster version and the data format of this release', a
   };
   const [, format] = /FORMAT_VERSION = (\d+)/.exec(sourceOf('identity-file.ts')) ?? [];
   const page = readFileSync(path.join(root, 'docs/reference/RELEASES.md'), 'utf8');
-  t.match(page, `| ${version} | ${CLUSTER_VERSION} | ${format} |`);
+  t.match(page, `\n| ${version} | `);
+  // Between releases, the last row is that of the next one.
+  t.match(page.match(/^\| \d+\.\d+\.\d+ .*/gm)?.at(-1), ` | ${CLUSTER_VERSION} | ${format} |`);
 });
 
 test('every page that a released program names in its output still exists', async (t) => {

@@ -28,6 +28,7 @@ const RELEASES = {
   '0.4.0': '3929776',
   '0.5.0': 'b5e8f12',
   '0.6.0': '1f84d7f8',
+  '0.7.0': '927e9820',
 } as const;
 
 /** Paths of kvd and kvctl of a release. @throws Error if the git history does not contain it */

@@ -113,6 +113,10 @@ const CAPABILITIES = {
   'keyed-requests': 9,
   /** A job's signals are ordered by their positions in the log, not by the leader's clock. */
   'log-ordered-signals': 9,
+
+  // Release 0.8.0
+  /** A request to cancel can be final: a job without a history then gets no further attempt. */
+  'final-cancellation': 10,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;
