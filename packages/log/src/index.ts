@@ -16,6 +16,8 @@ export * from './state/configurations.js';
 export { type RefusedSnapshot, SnapshotRefusedError } from './state/snapshot-receiver.js';
 export type { StateManager } from './state/state-manager.js';
 export { WitnessState } from './state/witness-state.js';
+export * from './time/agreed-clock.js';
+export * from './time/clock-poller.js';
 export { Tracer } from './tracer.js';
 export * from './wire/peer-messages.js';
 export * from './live-trace/step.js';

@@ -14,7 +14,15 @@ import type {
   WatchMessage,
   WatchRequest,
 } from '@kvd/protocol';
-import type { LogApi, LogOptions, LogPorts, LogStatus, ResponseSink, WitnessState } from '@kvd/log';
+import type {
+  ClockTrust,
+  LogApi,
+  LogOptions,
+  LogPorts,
+  LogStatus,
+  ResponseSink,
+  WitnessState,
+} from '@kvd/log';
 import type { HistoryBounds, RetainedHistory } from './leadership/retention.js';
 import type { Purger, KvStateMachine } from './ports.js';
 import type { Trace } from './log-events.js';
@@ -109,13 +117,7 @@ export interface TokenUse {
   readonly heldBack: boolean;
 }
 
-/**
- * The evidence for the agreed clock (EXPIRY.md, X5).
- * - unchecked: only this machine's clock is known.
- * - disputed: two clocks are known, and disagree. The agreed clock follows the earlier one.
- * - confirmed: a majority of the known clocks supports it.
- */
-export type ClockTrust = 'unchecked' | 'disputed' | 'confirmed';
+export type { ClockTrust };
 
 /** The host's agreed clock, by which keys expire. */
 export interface HostClock {

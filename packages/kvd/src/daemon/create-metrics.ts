@@ -39,7 +39,7 @@ export function createMetrics(
     slowMs: () => replica.slowMs,
     recentLag: () => meters.loopLag.recent(),
     diskSpace: () => monitors.diskSpace.read(),
-    clockOffsetMs: () => monitors.peerPoller.clockOffsetMs,
+    clockOffsetMs: () => monitors.peerPoller.clocks.clockOffsetMs,
     ...(state !== null && {
       keys: () => state.keys,
       purgeOutstandingMs: () => purgeOutstandingMs(state),

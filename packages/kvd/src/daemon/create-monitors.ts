@@ -1,6 +1,7 @@
 /** Wires up the components that measure the replica and its peers, and the ticker that drives them and the replica. */
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
+import { AgreedClock } from '@kvd/log';
 import type { Replica } from '@kvd/replica';
 import type { PeerMesh } from '@kvd/transport';
 import { SlownessMeter, systemClock, Ticker } from '@kvd/host';
@@ -16,7 +17,6 @@ import { RequestMeter } from '../metrics/request-meter.js';
 import { PeerPoller } from '../network/peer-poller.js';
 import { DirectorySize } from '../storage/directory-size.js';
 import { DiskSpaceMonitor } from '../storage/disk-space.js';
-import { AgreedClock } from '../time/agreed-clock.js';
 import { SYSTEM_CLOCKS, WallClock } from '../time/wall-clock.js';
 import type { Archive } from './create-archive.js';
 import type { DaemonContext, Later } from './context.js';
@@ -109,7 +109,7 @@ export function createMonitors(context: DaemonContext, dependencies: MonitorDepe
     isDiskFull: () => diskSpace.freeBytesOnReserve !== null,
   });
   // The clock for timestamps in the log. It follows the majority of the replicas' wall clocks.
-  const agreedClock = new AgreedClock(peerPoller);
+  const agreedClock = new AgreedClock(peerPoller.clocks, SYSTEM_CLOCKS);
   const agreedMs = (): number => manualClock?.peekMs() ?? agreedClock.nowMs();
   const tickMeters = [slowness, loopLag, wallClock, hourStats];
   const logClock = manualClock ?? agreedClock;

@@ -124,7 +124,7 @@ function dispatchMessage(
     lifecycle.etcd()?.onHostMessage(from, topic, body);
     slotTimes.onHostMessage(from, topic, body);
     hourStats.onHostMessage(from, topic, body);
-    peerPoller.onHostMessage(from, topic, body);
+    peerPoller.clocks.onHostMessage(from, topic, body);
   } catch (error) {
     log('warn', 'bad-message', { from, topic, reason: String(error) });
   }

@@ -280,7 +280,7 @@ class RunningDaemon implements Daemon {
       // The first slot that is kept in spool files for an archiver that is behind.
       logKeptFrom: archive.spool.firstSpooledSlot,
       stateBytesOf: (id) => peerPoller.stateBytesOf(id),
-      clockOffsetMs: peerPoller.clockOffsetMs ?? 0,
+      clockOffsetMs: peerPoller.clocks.clockOffsetMs ?? 0,
       isLocal: localRoutes !== null && isLoopback(this.listening.host),
       tls: certificates === null ? null : tlsStatusOf(certificates, http),
     };

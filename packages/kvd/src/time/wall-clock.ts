@@ -3,12 +3,7 @@
  * follows the system clock when that is set, or after the machine has been suspended.
  */
 import { performance } from 'node:perf_hooks';
-
-export interface Clocks {
-  /** Integer milliseconds. */
-  readonly wallMs: () => number;
-  readonly monotonicMs: () => number;
-}
+import type { Clocks } from '@kvd/log';
 
 export const SYSTEM_CLOCKS: Clocks = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
 

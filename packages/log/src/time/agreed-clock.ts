@@ -11,8 +11,21 @@
  *
  * An *offset* is a clock's time minus this machine's monotonic time.
  */
-import type { ClockTrust, HostClock } from '@kvd/replica';
-import { type Clocks, SYSTEM_CLOCKS } from './wall-clock.js';
+
+/**
+ * The evidence for the agreed clock (EXPIRY.md, X5).
+ * - unchecked: only this machine's clock is known.
+ * - disputed: two clocks are known, and disagree. The agreed clock follows the earlier one.
+ * - confirmed: a majority of the known clocks supports it.
+ */
+export type ClockTrust = 'unchecked' | 'disputed' | 'confirmed';
+
+/** The clocks of this machine. */
+export interface Clocks {
+  /** Integer milliseconds. */
+  readonly wallMs: () => number;
+  readonly monotonicMs: () => number;
+}
 
 /** Properly synchronized clocks differ by less than this. A larger change is a step. */
 const SKEW_TOLERANCE_MS = 500;
@@ -41,7 +54,7 @@ interface Estimate {
   readonly disputedMs?: number;
 }
 
-export class AgreedClock implements HostClock {
+export class AgreedClock {
   readonly #peers: PeerClocks;
   readonly #clocks: Clocks;
   #estimate: Estimate;
@@ -54,7 +67,7 @@ export class AgreedClock implements HostClock {
   /** The time that this clock showed before its last small correction. */
   #earliestMs = Number.NEGATIVE_INFINITY;
 
-  constructor(peers: PeerClocks, clocks = SYSTEM_CLOCKS) {
+  constructor(peers: PeerClocks, clocks: Clocks) {
     this.#peers = peers;
     this.#clocks = clocks;
     this.#localMs = clocks.wallMs() - clocks.monotonicMs();
