@@ -85,8 +85,8 @@ export interface LogOptions {
    */
   readonly supportedVersion?: number;
   /**
-   * Replicas compare hashes of their states, to detect divergence, at slots that are multiples of this. All replicas
-   * need the same value. Defaults to DIGEST_SLOTS.
+   * Without capability `confirmed-history`, replicas compare hashes of their states at slots that are multiples of this.
+   * All replicas need the same value. Defaults to DIGEST_SLOTS.
    */
   readonly digestSlots?: number;
   /** Changes to the state are flushed when they reach this age. Defaults to FLUSH_MS. */

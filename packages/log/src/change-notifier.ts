@@ -23,6 +23,7 @@ export class ChangeNotifier {
   private knownConfiguration: unknown = null;
   private wasWritable = true;
   private wasFarBehind = true;
+  private wasConfirmed = true;
 
   constructor(private readonly deps: ChangeNotifierDependencies) {}
 
@@ -33,6 +34,7 @@ export class ChangeNotifier {
     this.checkForRollback();
     this.checkLog();
     this.checkLag();
+    this.checkConfirmation();
   }
 
   /** Called when a configuration may have been chosen. */
@@ -108,6 +110,15 @@ export class ChangeNotifier {
     const { isFarBehind } = this.deps.serving;
     if (isFarBehind === this.wasFarBehind) return;
     this.wasFarBehind = isFarBehind;
+    this.notifyHost();
+  }
+
+  /** Readiness depends on it, and a leader holds requests back until it is confirmed. */
+  private checkConfirmation(): void {
+    const { isConfirmed } = this.deps.serving;
+    if (isConfirmed === this.wasConfirmed) return;
+    this.wasConfirmed = isConfirmed;
+    if (isConfirmed && this.deps.node.isLeading) this.deps.requests.onLeader();
     this.notifyHost();
   }
 

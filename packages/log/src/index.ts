@@ -24,7 +24,7 @@ export * from './live-trace/step.js';
 export { StepOrder } from './live-trace/step-order.js';
 export type { ReportedStep } from './live-trace/happens-before.js';
 export { ApplyError, type ApplyFailure } from './state/apply-failure.js';
-export { DIGEST_SLOTS } from './state/state-digests.js';
+export { DIGEST_SLOTS, type Divergence } from './state/divergence-detector.js';
 export * from './wire/batch.js';
 export * from './wire/log-codec.js';
 export * from './wire/peer-codec.js';

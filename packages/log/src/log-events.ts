@@ -96,6 +96,12 @@ export type LogEvent =
    */
   | 'giving-up'
   /**
+   * The `hash()` of a machine has thrown, or has returned something invalid. This replica's state is not compared.
+   * @levels error
+   * @fields error
+   */
+  | 'hash-failed'
+  /**
    * A bug in kvd caused an uncaught exception, and the process exits with code 70. Restart it and report the bug. The
    * stack trace is logged at the `debug` level.
    * @levels fatal, debug
@@ -128,6 +134,12 @@ export type LogEvent =
    * @fields leader, leading, ballot
    */
   | 'leader'
+  /**
+   * A task of `whileLeader()` has thrown. It is started again in a second, if this replica still leads.
+   * @levels error
+   * @fields error
+   */
+  | 'leader-task-failed'
   /**
    * The leader transfers leadership on request. If `to` is 0, it picks the successor itself.
    * @levels info
@@ -446,8 +458,8 @@ export type LogEvent =
    */
   | 'snapshot-wanted'
   /**
-   * `kvd/log` could not store a snapshot, for example because the disk is full. It tries again in 5 s, and keeps its
-   * log until then.
+   * `kvd/log` could not store a snapshot, because `snapshot()` failed or the disk is full. It tries again in 5 s, and
+   * keeps its log until then.
    * @levels error
    * @fields error
    */
@@ -497,6 +509,13 @@ export type LogEvent =
    * @fields reason
    */
   | 'sync-not-durable'
+  /**
+   * The command of a timer was applied several times, and `nextTimer()` still returns the same timer. It is repeated every
+   * 5 s. Correct `apply()`, so that it clears what is due.
+   * @levels warn
+   * @fields atMs
+   */
+  | 'timer-not-cleared'
   /**
    * Peers and clients will reject this replica's certificate, for example because it has expired or does not name the
    * replica's host. Issue a new one. See docs/guide/TOOLS.md, "Certificates".

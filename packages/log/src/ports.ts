@@ -63,8 +63,13 @@ export interface StateMachine {
   readonly clusterMs: ClusterMs;
   /** The highest ballot of the applied batches. A batch of a lower ballot has no effect. */
   readonly leader: LeaderBallot;
-  /** Running hash of what was applied, 16 hex digits. */
+  /**
+   * A hash chain over all slots that were applied, 16 hex digits. The log compares it between replicas (S12), so it must
+   * differ for good once two replicas have applied different values.
+   */
   readonly stateHash: string;
+  /** The service's own number for the state, by which it describes a divergence. */
+  readonly index?: number;
   /** The applied configurations (member lists) that still govern later slots, ascending. (S9) */
   readonly configurations: readonly ConfigurationAt[];
   /** How many changed records wait for a flush. Its growth measures the work of a slot. */
@@ -93,6 +98,11 @@ export interface StateMachine {
    * failed. After either, the state must be reloaded.
    */
   apply(slot: Slot, value: Value): readonly unknown[] | null;
+  /**
+   * For a state whose `stateHash` does not cover its contents: a hash of those, 16 hex digits, or null if there is none
+   * now. It is called about once a second while the log grows.
+   */
+  hashContents?(): string | null;
   /** Sets aside the unflushed changes through the last applied slot for writeFrozen(), and returns that slot. */
   freeze(): Slot;
   /** Writes what was frozen, with its appliedThrough, as one atomic, synced batch. One at a time. */

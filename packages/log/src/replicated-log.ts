@@ -186,7 +186,15 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     });
     const { traffic, clock, catchUp } = this;
     this.sites = new SiteTracker({ identity, options, ports, node, neighbors, traffic, slowMs, toTicks });
-    this.freshness = new FreshnessTracker({ identity, options, ports, node, neighbors, traffic });
+    this.freshness = new FreshnessTracker({
+      identity,
+      options,
+      ports,
+      node,
+      neighbors,
+      traffic,
+      isConfirmed: () => this.serving.isConfirmed,
+    });
     const { sites, freshness } = this;
 
     // Membership and the state
@@ -220,6 +228,8 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     });
     this.stateManager = new StateManager({
       service,
+      identity,
+      versions,
       options,
       ports,
       tracer,
@@ -450,6 +460,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.neighbors.onConnected(from, address, supportedVersion, holdsUpgrade);
     this.sites.onConnected();
     this.membership.onConnected(from);
+    this.stateManager.divergence.onPeerConnected();
     if (clusterId !== '') this.node.onClusterExists();
     this.notifier.updatePeers();
     this.notifier.notifyHost();
@@ -476,6 +487,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     if (this.node.leader === from.replicaId)
       this.steps.setCampaignReason(`the connection to the leader, replica ${from.replicaId}, closed`);
     this.node.step({ type: 'disconnected', peer: from.replicaId });
+    this.stateManager.divergence.onPeerDisconnected(from.replicaId);
     this.requests.onForwardsLost(from.replicaId, 'the connection to the leader closed');
     this.loop.drain();
     this.notifier.notifyHost();

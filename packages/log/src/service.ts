@@ -9,6 +9,7 @@ import type { Identity, ReplicaId, Slot } from '@kvd/paxos';
 import type { ClusterMs, LogRequest } from '@kvd/protocol/base';
 import type { PeerCodec, ServiceMessage } from './wire/peer-codec.js';
 import type { PendingRequest, ResponseSink } from './requests/pending-request.js';
+import type { Divergence } from './state/divergence-detector.js';
 import type { RefusedSnapshot } from './state/snapshot-receiver.js';
 import type { Scheduler } from './requests/scheduler.js';
 import type { SnapshotInstaller } from './ports.js';
@@ -68,6 +69,8 @@ export interface LogHooks {
   onStateReplaced?(): void;
   /** The state has failed or diverged, and must not be read until it is replaced. */
   onStateDistrusted?(reason: string): void;
+  /** Precedes onStateDistrusted() if the state differs from those of other replicas. */
+  onDiverged?(divergence: Divergence): void;
   /** True if something waits for every slot, so that a follower learns and applies each at once. */
   isFollowingLog?(): boolean;
   /** True if the leader should announce each chosen slot at once, although applying it is not urgent. */
@@ -75,6 +78,10 @@ export interface LogHooks {
 
   /** The slot through which the log should be truncated as soon as that is safe, regardless of its retention. */
   truncateThrough?(): Slot;
+  /** The first slot that the service wants to keep in the log, whatever the state covers. */
+  retainFrom?(): Slot;
+  /** False while the service would refuse any peer's snapshot. */
+  mayFetchSnapshot?(): boolean;
   /** Replaces the state's method, to put conditions on a snapshot. */
   createInstaller?(): SnapshotInstaller;
   onSnapshotRefused?(snapshot: RefusedSnapshot): void;

@@ -26,7 +26,7 @@ export const WITNESS_REFUSAL = unavailable('a witness keeps no state');
 
 export interface ServingStatusDependencies
   extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'logDriver' | 'killedRoles'> {
-  readonly stateManager: Pick<StateManager, 'unusableReason' | 'copying'>;
+  readonly stateManager: Pick<StateManager, 'unusableReason' | 'copying' | 'isBehindLog' | 'divergence'>;
 }
 
 export class ServingStatus {
@@ -135,14 +135,13 @@ export class ServingStatus {
     return (options.witness ?? false) || stateManager.unusableReason !== '' || killedRoles.has('learner');
   }
 
-  /**
-   * True if the slots that the state needs next are truncated or of no use to it, so only a peer's snapshot can help. Never
-   * true for a witness, which votes but keeps no state.
-   */
   get isStateBehindLog(): boolean {
-    const { options, ports, logDriver } = this.deps;
-    if (ports.state.needsSnapshot === true) return true;
-    return !options.witness && ports.state.appliedThrough < logDriver.truncatedThrough;
+    return this.deps.stateManager.isBehindLog;
+  }
+
+  /** False until the other replicas have confirmed this one's history (S12). Until then, it serves only stale reads. */
+  get isConfirmed(): boolean {
+    return this.deps.stateManager.divergence.isConfirmed;
   }
 }
 

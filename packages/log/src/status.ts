@@ -129,7 +129,7 @@ function isReady(deps: StatusSources, leader: number): boolean {
   // the next replica, and the majority would be lost.
   if (!deps.logDriver.isWritable || deps.node.rolledBack) return false;
   if (deps.ports.transport.whyMuted?.()) return false;
-  if (deps.serving.isStateBehindLog) return false;
+  if (deps.serving.isStateBehindLog || !deps.serving.isConfirmed) return false;
   // Slot 1 holds the initial configuration. Until this replica has learned it, only the leader may know it.
   if (!deps.node.history.isBootstrapped) return false;
   // A leader is established once it knows everything that was chosen under older ballots.

@@ -11,7 +11,6 @@ import { test } from 'tap';
 import type { LogStore } from '../src/index.js';
 import { CatchUpServer } from '../src/log/catch-up.js';
 import { ClusterClock } from '../src/leadership/cluster-clock.js';
-import { SPLIT, StateDigests } from '../src/state/state-digests.js';
 import { LogDriver } from '../src/log/log-driver.js';
 import { LogWindow } from '../src/log/log-window.js';
 import { SnapshotReceiver } from '../src/state/snapshot-receiver.js';
@@ -45,43 +44,6 @@ test("a new leadership starts at the state's cluster time, with no allowance to 
   t.equal(clock.read(750), 2700, 'it is the same leadership');
   clock.startLeadership(ballot(3), 750);
   t.equal(clock.read(750), 750, 'time that was in no batch is forgotten');
-  t.end();
-});
-
-test("a replica whose state hash differs from the majority's detects it, and the majority continues", (t) => {
-  const [leader, follower, wrong] = [new StateDigests(), new StateDigests(), new StateDigests()];
-  leader.onApplied(1024, () => 'aa');
-  follower.onApplied(1024, () => 'aa');
-  wrong.onApplied(1024, () => 'bb');
-  leader.onPeer(2, follower.latest);
-  leader.onPeer(3, wrong.latest);
-  const verdict = leader.tally(1, [1, 2, 3]);
-  t.same(verdict, { slot: 1024, hash: 'aa' });
-  t.equal(follower.compare(verdict), 'agrees');
-  t.equal(leader.compare(verdict), 'agrees');
-  t.equal(wrong.compare(verdict), 'contradicted');
-  t.end();
-});
-
-test('if all replicas responded and no hash has a majority, all of them stop', (t) => {
-  const leader = new StateDigests();
-  leader.onApplied(1024, () => 'aa');
-  t.same(leader.tally(1, [1, 2]), { slot: 0, hash: '' }, 'not before all have answered');
-  leader.onPeer(2, { slot: 1024, hash: 'bb' });
-  const verdict = leader.tally(1, [1, 2]);
-  t.same(verdict, { slot: 1024, hash: SPLIT });
-  t.equal(leader.compare(verdict), 'split');
-  leader.onPeer(2, new StateDigests().latest);
-  t.same(leader.tally(1, [1, 2]), { slot: 0, hash: '' }, 'its state has been replaced');
-  t.end();
-});
-
-test('hashes are compared at every 1,024th slot only', (t) => {
-  const digests = new StateDigests();
-  digests.onApplied(1000, () => {
-    throw new Error('no hash is asked for');
-  });
-  t.equal(digests.latest.slot, 0);
   t.end();
 });
 

@@ -91,6 +91,8 @@ export interface PaxosContext {
    * equal states.)
    */
   digest: Digest;
+  /** What the heartbeats of a leader say about the digests. */
+  verdict: Digest;
   /**
    * True if a peer has reported that the cluster is already bootstrapped. A replica with an empty log then waits to
    * learn that cluster's configuration instead of bootstrapping a second cluster.

@@ -30,6 +30,8 @@ export type PaxosInput =
   | { readonly type: 'read'; readonly token: number }
   /** No upcoming proposal will carry the latest chosen slot to the followers, so notify the waiting ones now. */
   | { readonly type: 'tell-chosen' }
+  /** Makes a leader send its next heartbeat now. */
+  | { readonly type: 'send-heartbeat' }
   /** Requests a write of chosenThrough (Raft: commit index), even if nothing else needs to be written. */
   | { readonly type: 'persist-chosen-through' }
   /** Writes to the log even if there is nothing to write, to test whether it accepts writes. */

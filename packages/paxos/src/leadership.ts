@@ -383,7 +383,7 @@ export class Leadership {
 
   /** Broadcasts the next heartbeat. Our own acceptor responds to it like any other. */
   beginRound(): void {
-    const { acceptor, out, digest } = this.context;
+    const { acceptor, out, verdict } = this.context;
     this.ticksSinceHeartbeat = 0;
     const round = this.reads.begin();
     const heartbeat: Heartbeat = {
@@ -391,7 +391,7 @@ export class Leadership {
       ballot: this.ballot,
       round,
       chosenThrough: this.chosenThrough,
-      digest,
+      digest: verdict,
     };
     out.sendNow(this.peers(), heartbeat);
     this.notifiedThrough = this.chosenThrough;

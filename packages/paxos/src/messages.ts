@@ -128,8 +128,8 @@ export interface Notice {
 }
 
 /**
- * The hash of the state after a slot that is a multiple of 1,024. Replicas compare digests to detect divergence (S12).
- * Until the first such slot, `slot` is 0 and `hash` is empty.
+ * What a replica says about the state after a slot, so that replicas can detect divergence (S12). The core only carries
+ * it. If there is nothing to say, `slot` is 0 and `hash` is empty.
  */
 export interface Digest {
   readonly slot: Slot;

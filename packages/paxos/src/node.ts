@@ -95,6 +95,7 @@ export class PaxosNode {
       acceptor: null,
       learner: null,
       digest: { slot: 0, hash: '' },
+      verdict: { slot: 0, hash: '' },
       bootstrappedElsewhere: false,
     };
     this.context.acceptor = this.buildAcceptor(recovered);
@@ -253,7 +254,12 @@ export class PaxosNode {
     return this.proposer?.leadership?.reads.round ?? 0;
   }
 
-  /** Sets the hash of the state, which heartbeats carry so that replicas can detect divergence. */
+  /** Sets what this replica's heartbeats carry, so that replicas can detect divergence. */
+  set verdict(verdict: Digest) {
+    this.context.verdict = verdict;
+  }
+
+  /** Sets what its responses to heartbeats carry. */
   set digest(digest: Digest) {
     this.context.digest = digest;
   }
@@ -385,6 +391,8 @@ export class PaxosNode {
       // No proposal is about to carry the new chosenThrough, so send it to the followers that are waiting for it.
       case 'tell-chosen':
         return this.proposer?.leadership?.sendChosenNotice();
+      case 'send-heartbeat':
+        return this.proposer?.leadership?.beginRound();
       // Write chosenThrough now, instead of with the next write that is needed anyway.
       case 'persist-chosen-through':
         return this.out.forceChosenThrough();

@@ -314,7 +314,7 @@ test('S12: heartbeats carry the state digest in both directions', async (t) => {
   const cluster = bootstrappedCluster(3);
   lead(cluster, 1, THREE);
   const digest = { slot: 1024, hash: 'abc' };
-  for (const id of THREE) cluster.node(id).digest = digest;
+  for (const id of THREE) Object.assign(cluster.node(id), { digest, verdict: digest });
   cluster.tick(1, 3);
   t.same(underWay(cluster, 'heartbeat')[0]?.digest, digest);
   cluster.deliver(({ to }) => to === 2);

@@ -115,6 +115,14 @@ const CAPABILITIES = {
   'log-ordered-signals': 9,
 
   // Release 0.8.0
+  /** The leader chooses where replicas compare their states, and a restarted replica waits for such a comparison (S12). */
+  'confirmed-history': 10,
+  /** Replicas of `kvd/log` measure each other's clocks. */
+  'agreed-log-time': 10,
+  /** A group of commands in `kvd/log` says how recent its sender's state was, so that it is never applied twice. */
+  'stamped-groups': 10,
+  /** The log of `kvd/log` says how long the ids of commands are remembered. */
+  'id-retention': 10,
   /** A request to cancel can be final: a job without a history then gets no further attempt. */
   'final-cancellation': 10,
 } as const;

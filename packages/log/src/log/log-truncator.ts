@@ -29,6 +29,8 @@ export interface LogTruncatorHandler {
   catchUpNeedsFrom(): Slot;
   /** The next slot that the slowest archive needs, or Infinity if there is no archive. */
   archiveNeedsFrom(): Slot;
+  /** The first slot that the service wants to keep, or Infinity. */
+  serviceNeedsFrom(): Slot;
   /** Every data voter (a voter that is not a witness) has everything through this slot on disk. */
   heldThrough(): Slot;
   /** The slots through this one may contain erased values, and must go as soon as that is safe. 0 if there are none. */
@@ -101,12 +103,13 @@ export class LogTruncator {
     return through <= safeThrough ? through : 0;
   }
 
-  /** The highest slot that is outside the retention for lagging replicas and for archives. */
+  /** The highest slot that is outside the retention for lagging replicas, the service and archives. */
   private unwantedThrough(): Slot {
     const { durableThrough } = this.state;
     return Math.min(
       this.window.truncatableThrough(durableThrough),
       this.handler.catchUpNeedsFrom() - 1,
+      this.handler.serviceNeedsFrom() - 1,
       // Keep what an archive still needs, but no more than the archive window.
       Math.max(this.handler.archiveNeedsFrom() - 1, this.archiveWindow.truncatableThrough(durableThrough)),
     );

@@ -100,7 +100,9 @@ export class PeerInbox {
       steps.setCampaignReason(`replica ${from.replicaId} handed over to it`, 'transfer');
     stateManager.onPeerMessage(from.replicaId, message);
     steps.onMessage(from.replicaId, message);
-    node.step({ type: 'message', from, marker, message });
+    const screened = stateManager.divergence.screen(message);
+    if (screened === null) return;
+    node.step({ type: 'message', from, marker, message: screened });
     if (message.type === 'heartbeat') {
       membership.onHeartbeat();
       freshness.onHeartbeat(from.replicaId);

@@ -103,6 +103,7 @@ export class RequestRouter {
     if (refusal !== null) return pending.fail(refusal.code, refusal.message);
     if (service.intercept?.(pending) === true) return;
     if (this.node.isLeading) {
+      if (!serving.isConfirmed) return this.postpone(pending);
       pending.attempts += 1;
       service.handleAsLeader(pending);
     } else if (pending.forwarded)

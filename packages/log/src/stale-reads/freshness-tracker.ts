@@ -26,10 +26,11 @@ const REQUEST_SPACING = 0.75;
 /** Proofs are urgent for this long after a read with a staleness bound. */
 const URGENT_MS = 10_000;
 
-export type FreshnessDependencies = Pick<
-  ReplicaContext,
-  'identity' | 'options' | 'ports' | 'node' | 'neighbors' | 'traffic'
->;
+export interface FreshnessDependencies
+  extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'neighbors' | 'traffic'> {
+  /** A proof says nothing about a state whose history may be another than the leader's. */
+  readonly isConfirmed: () => boolean;
+}
 
 export class FreshnessTracker {
   readonly prover: FreshnessProver;
@@ -51,7 +52,7 @@ export class FreshnessTracker {
   isWithin(maxStalenessMs: number): boolean {
     const { state } = this.deps.ports;
     const nowMs = this.deps.ports.steadyMs?.();
-    if (nowMs === undefined) return false;
+    if (nowMs === undefined || !this.deps.isConfirmed()) return false;
     this.lastReadMs = nowMs;
     return this.proofs.some(
       ({ atMs, slot }) => slot <= state.appliedThrough && nowMs - atMs < maxStalenessMs,

@@ -45,6 +45,8 @@ export interface RefusedSnapshot extends Readonly<Pick<IncomingSnapshot, 'from' 
 export interface SnapshotReceiverHandler {
   send(to: ReplicaId, message: PeerMessage): void;
   isConnected(peer: ReplicaId): boolean;
+  /** Called with the first chunk. Returns why a snapshot of this slot is of no use, or ''. */
+  whyUnwanted(slot: Slot): string;
   /**
    * Called when all chunks have arrived. Returns why the snapshot may not be installed, or '' if it may. After
    * returning '', the handler applies no log slots until `onInstalled()` or `onAborted()` is called.
@@ -102,6 +104,8 @@ export class SnapshotReceiver {
     if (receiving.snapshotId === 0) {
       receiving.snapshotId = chunk.snapshotId;
       receiving.slot = chunk.slot;
+      const refusal = this.handler.whyUnwanted(chunk.slot);
+      if (refusal !== '') return this.abort(refusal);
     }
     if (chunk.snapshotId !== receiving.snapshotId || chunk.slot !== receiving.slot) return;
     receiving.silentTicks = 0;

@@ -6,8 +6,7 @@
  * is then repaired by a reload from disk or by a peer's snapshot (state-trust.ts). Meanwhile the replica serves nothing
  * and does not lead, but it still votes, because its log is independent of the state.
  *
- * A witness is a member that votes but keeps no state. A *digest* is a slot together with the hash of the state after
- * that slot. Safety rules of PROTOCOL.md that are cited here:
+ * A witness is a member that votes but keeps no state. Safety rules of PROTOCOL.md that are cited here:
  * - S9: the log is truncated only behind the state that is on disk.
  * - S10: a snapshot replaces the state atomically.
  * - S12: replicas that applied the same slots have the same state.
@@ -15,12 +14,10 @@
 import {
   type ChosenEntry,
   type ConfigurationAt,
-  type Digest,
   type PaxosNode,
   type RecoveredLog,
   type ReplicaId,
   type Slot,
-  votersOf,
 } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol/base';
 import type { LogOptions, LogPorts, LogStatus } from '../api.js';
@@ -31,7 +28,7 @@ import type { ReplicaContext } from '../replica-context.js';
 import { Applier, type ApplierHandler } from './applier.js';
 import { ApplyError, type ApplyFailure, ApplyFailureTracker } from './apply-failure.js';
 import { CatchUpRetention } from './catch-up-retention.js';
-import { StateDigests } from './state-digests.js';
+import { type Divergence, DivergenceDetector } from './divergence-detector.js';
 import { StateTrust } from './state-trust.js';
 import { SnapshotReceiver } from './snapshot-receiver.js';
 import { SnapshotSender } from './snapshot-sender.js';
@@ -56,6 +53,7 @@ const LOG_BASE_SNAPSHOT_ID = 1;
 export interface StateManagerDependencies
   extends Pick<
     ReplicaContext,
+    | 'identity'
     | 'options'
     | 'ports'
     | 'service'
@@ -63,6 +61,7 @@ export interface StateManagerDependencies
     | 'node'
     | 'logDriver'
     | 'neighbors'
+    | 'versions'
     | 'traffic'
     | 'logNeededFrom'
     | 'isStopped'
@@ -84,13 +83,15 @@ export class StateManager {
   readonly trust: StateTrust;
   readonly applier: Applier;
   readonly truncator: LogTruncator;
-  readonly digests: StateDigests;
+  readonly divergence: DivergenceDetector;
   readonly sender: SnapshotSender;
   readonly receiver: SnapshotReceiver;
   private readonly catchUpRetention: CatchUpRetention;
   private readonly applyFailures: ApplyFailureTracker;
   /** True if the state is distrusted because of a bug in apply, which implies nothing about the disk. */
   private isDistrustedForBug = false;
+  /** The slot at which the state was found to have diverged, until it is repaired, and otherwise 0. */
+  private divergedAt: Slot = 0;
   /** The number of ticks on which a repair of the distrusted state was possible. */
   private repairTicks = 0;
   /** The last peer that was asked for a snapshot and had none. 0 if there is no such peer. */
@@ -122,7 +123,11 @@ export class StateManager {
     const timeoutTicks = deps.toTicks(SNAPSHOT_TIMEOUT_MS);
     this.trust = new StateTrust(deps.toTicks(RELOAD_PROBATION_MS));
     this.applyFailures = new ApplyFailureTracker(state);
-    this.digests = new StateDigests(options.digestSlots);
+    this.divergence = new DivergenceDetector({
+      ...deps,
+      hasUsableState: () => options.witness !== true && !this.applier.isPaused && !this.isBehindLog,
+      onDiverged: (divergence) => this.onDiverged(divergence),
+    });
     const handler: ApplierHandler = {
       onApplied: (entry, results) => this.onApplied(entry, results),
       onAppliedAsync: () => deps.onProgress(),
@@ -165,6 +170,7 @@ export class StateManager {
           this.lastPeerWithoutSnapshot = from;
           if (snapshot !== undefined) hooks.onSnapshotRefused?.(snapshot);
         },
+        whyUnwanted: (slot) => (slot < this.divergedAt ? 'the snapshot is older than the divergence' : ''),
         beforeInstall: (slot) => this.pauseIfInstallable(slot),
         onInstalled: (slot, configurations, from) => this.onSnapshotInstalled(slot, configurations, from),
         onAborted: (reason, whileInstalling) => this.onSnapshotAborted(reason, whileInstalling),
@@ -180,6 +186,7 @@ export class StateManager {
         snapshotNeedsFrom: () => this.sender.logNeededFrom,
         catchUpNeedsFrom: () => this.catchUpRetention.logNeededFrom,
         archiveNeedsFrom: deps.logNeededFrom,
+        serviceNeedsFrom: () => hooks.retainFrom?.() ?? Number.POSITIVE_INFINITY,
         heldThrough: () => deps.membership.heldThrough,
         purgeThrough: () => hooks.truncateThrough?.() ?? 0,
       },
@@ -207,6 +214,16 @@ export class StateManager {
     return { from: progress.from, bytes: progress.bytes, ms: progress.ticks * this.options.tickMs };
   }
 
+  /**
+   * True if the slots that the state needs next are truncated or of no use to it, so only a peer's snapshot can help. Never
+   * true for a witness, which votes but keeps no state.
+   */
+  get isBehindLog(): boolean {
+    const { state } = this.ports;
+    if (state.needsSnapshot === true) return true;
+    return !this.options.witness && state.appliedThrough < this.driver.truncatedThrough;
+  }
+
   /** Through this slot the replica has every chosen value on its disk. */
   get durableThrough(): Slot {
     return durableThrough(this.trust.isTrusted, this.ports.state, this.driver);
@@ -227,6 +244,7 @@ export class StateManager {
     this.trust.tick();
     this.snapshotBackoffTicks = Math.max(0, this.snapshotBackoffTicks - 1);
     this.applier.tick();
+    this.divergence.tick();
     this.sender.tick();
     this.catchUpRetention.tick();
     this.receiver.tick();
@@ -256,12 +274,12 @@ export class StateManager {
         return this.sender.onReceiverAborted(from, message.snapshotId);
       case 'fetch':
         return this.catchUpRetention.onLogFetch(from, message.fromSlot);
-      // A heartbeat carries the majority's digest, and both kinds of heartbeat response carry their sender's.
+      // A heartbeat carries the leader's verdict on the digests, and both kinds of heartbeat response carry their sender's.
       case 'heartbeat':
-        return this.checkDigest(message.digest);
+        return this.divergence.onHeartbeat(message.digest);
       case 'heartbeat-answer':
       case 'eager-answer':
-        return this.digests.onPeer(from, message.digest);
+        return this.divergence.onResponse(from, message.digest);
       default:
     }
   }
@@ -290,6 +308,7 @@ export class StateManager {
   startSnapshot(preferred: ReplicaId | null): void {
     const isReloading = this.trust.repair?.type === 'reloading';
     if (this.isLearnerDown || isReloading || preferred === null || this.receiver.active) return;
+    if (this.deps.service.hooks.mayFetchSnapshot?.() === false) return;
     // `preferred` may have no state to offer, because it is a witness or needs repair itself. If it has already
     // refused, ask another peer.
     const from =
@@ -340,9 +359,11 @@ export class StateManager {
     from?: ReplicaId,
   ): void {
     this.tracer.event('info', 'snapshot-installed', { slot, stateHash: this.ports.state.stateHash });
-    this.digests.reset();
-    this.node.digest = this.digests.latest;
+    this.divergence.onStateReplaced();
     this.node.step({ type: 'snapshot-installed', slot, configurations, from });
+    // The log above the snapshot is still this replica's own.
+    if (this.divergedAt > 0) this.divergence.requireConfirmation();
+    this.divergedAt = 0;
     this.deps.onSkipped(slot);
     this.resumeTrusted('snapshot');
     this.deps.onProgress();
@@ -423,19 +444,16 @@ export class StateManager {
     this.onDistrusted(error);
   }
 
-  /** Compares our own state with the majority's digest. */
-  private checkDigest(majorityDigest: Digest): void {
-    // A witness has no state that could be wrong.
-    if (!this.trust.isTrusted || majorityDigest.slot === 0 || this.options.witness) return;
-    // `split` means that no hash has a majority.
-    const comparison = this.digests.compare(majorityDigest);
-    if (comparison === 'agrees') return;
-    const what = comparison === 'split' ? 'no majority agrees' : 'the majority disagrees';
+  private onDiverged(divergence: Divergence): void {
+    const { isSplit, slot } = divergence;
+    const what = isSplit ? 'no majority agrees' : 'the majority disagrees';
     const { leader } = this.node;
     // Repair from the leader's snapshot. After a split, or if we are the leader, ask any peer (null).
-    const from = comparison === 'split' || leader === this.driver.replicaId ? null : leader;
-    this.tracer.event('error', 'state-diverged', { slot: majorityDigest.slot, what });
-    const reason = `${what} about the state after slot ${majorityDigest.slot}`;
+    const from = isSplit || leader === this.driver.replicaId ? null : leader;
+    this.tracer.event('error', 'state-diverged', { slot, what });
+    const reason = `${what} about the state after slot ${slot}`;
+    this.divergedAt = slot;
+    this.deps.service.hooks.onDiverged?.(divergence);
     this.trust.onDiverged(reason, from);
     this.onDistrusted(new Error(reason));
   }
@@ -500,29 +518,9 @@ export class StateManager {
   // Applying
 
   private onApplied(entry: ChosenEntry, results: readonly unknown[]): void {
-    this.digests.onApplied(entry.slot, () => this.ports.state.stateHash);
-    this.updateDigest();
     this.truncator.onApplied(entry);
     this.catchUpRetention.onApplied(entry);
     this.deps.onApplied(entry, results);
-  }
-
-  /**
-   * Sets the digest that heartbeats and their responses carry. A follower reports
-   * its own digest. A leader reports the majority's, and also compares its own state with that.
-   */
-  private updateDigest(): void {
-    const configuration = this.node.isLeading ? this.node.history.at(this.node.chosenThrough + 1) : null;
-    if (!configuration) {
-      this.node.digest = this.digests.latest;
-      return;
-    }
-    const dataVoters = votersOf(configuration).filter((member) => member.role === 'voter');
-    const majorityDigest = this.digests.tally(
-      this.driver.replicaId,
-      dataVoters.map((member) => member.replicaId),
-    );
-    this.node.digest = majorityDigest;
-    this.checkDigest(majorityDigest);
+    this.divergence.onApplied(entry.slot);
   }
 }

@@ -139,7 +139,7 @@ export const STORAGE_BUGS: readonly Bug[] = [
     title: 'state hashes are never compared',
     scenario: 'state-diverges',
     replica: ({ log: { stateManager } }) => {
-      stateManager.digests.onApplied = () => undefined;
+      stateManager.divergence.compare = () => undefined;
     },
   },
   {

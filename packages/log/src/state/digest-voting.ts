@@ -1,0 +1,92 @@
+/**
+ * Decides from the voters' digests which state is the right one (safety rule S12 of PROTOCOL.md), and encodes digests
+ * and verdicts for heartbeats and their responses.
+ */
+import { majorityOf } from '@kvd/paxos';
+
+/** The hashes of a state after some slot. */
+export interface StateDigest {
+  /** The running hash of all slots so far. */
+  readonly history: string;
+  /** A hash of the contents, if the running hash does not cover them and the state machine has one. */
+  readonly contents: string | null;
+}
+
+export type Verdict =
+  /** Too few voters have responded, or they disagree and the others have yet to decide. */
+  | { readonly type: 'undecided' }
+  /** The leader's digest, which no voter contradicts. It can confirm a state, but never overrules one. */
+  | { readonly type: 'uncontested'; readonly digest: StateDigest }
+  | { readonly type: 'majority'; readonly digest: StateDigest }
+  /** All voters have responded, and no digest has a majority. */
+  | { readonly type: 'split' };
+
+export const UNDECIDED: Verdict = { type: 'undecided' };
+
+export function conflict(a: StateDigest, b: StateDigest): boolean {
+  return a.history !== b.history || (a.contents !== null && b.contents !== null && a.contents !== b.contents);
+}
+
+/**
+ * Counts the digests of those voters that have one. A replica whose program has no hash of the contents yet, as during a
+ * deployment, votes only on the history.
+ */
+export function tally(
+  digests: readonly StateDigest[],
+  voters: number,
+): Extract<Verdict, { type: 'majority' | 'split' }> | { readonly type: 'contested' | 'too-few' } {
+  const histories = digests.map((digest) => digest.history);
+  const history = majorityIn(histories, voters);
+  const allContents = digests.flatMap((digest) =>
+    digest.history === history ? (digest.contents ?? []) : [],
+  );
+  const contents = majorityIn(allContents, voters);
+  if (history !== null && (contents !== null || new Set(allContents).size <= 1))
+    return { type: 'majority', digest: { history, contents } };
+  if (new Set(histories).size <= 1 && new Set(allContents).size <= 1) return { type: 'too-few' };
+  const hasEveryVote =
+    digests.length === voters &&
+    digests.every((digest) => digest.history !== history || digest.contents !== null);
+  return { type: hasEveryVote ? 'split' : 'contested' };
+}
+
+function majorityIn(hashes: readonly string[], voters: number): string | null {
+  return hashes.find((hash) => hashes.filter((other) => other === hash).length >= majorityOf(voters)) ?? null;
+}
+
+// On the wire, both are the one string that a heartbeat has for a hash (WIRE.md, "Digests").
+
+const SPLIT = 'split';
+const UNCONTESTED_PREFIX = '?';
+const SEPARATOR = ':';
+
+/** Null means that the replica cannot tell. */
+export function encodeDigest(digest: StateDigest | null): string {
+  if (digest === null) return '';
+  return digest.contents === null ? digest.history : digest.history + SEPARATOR + digest.contents;
+}
+
+export function decodeDigest(text: string): StateDigest | null {
+  const [history = '', contents = null] = text.split(SEPARATOR);
+  return history === '' ? null : { history, contents };
+}
+
+export function encodeVerdict(verdict: Verdict): string {
+  switch (verdict.type) {
+    case 'undecided':
+      return '';
+    case 'uncontested':
+      return UNCONTESTED_PREFIX + encodeDigest(verdict.digest);
+    case 'majority':
+      return encodeDigest(verdict.digest);
+    case 'split':
+      return SPLIT;
+  }
+}
+
+export function decodeVerdict(text: string): Verdict {
+  if (text === SPLIT) return { type: 'split' };
+  const isUncontested = text.startsWith(UNCONTESTED_PREFIX);
+  const digest = decodeDigest(isUncontested ? text.slice(UNCONTESTED_PREFIX.length) : text);
+  return digest === null ? UNDECIDED : { type: isUncontested ? 'uncontested' : 'majority', digest };
+}

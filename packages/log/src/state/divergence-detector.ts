@@ -1,0 +1,311 @@
+/**
+ * Checks that replicas that applied the same slots have the same state (safety rule S12 of PROTOCOL.md).
+ *
+ * The leader runs *comparisons*. Its heartbeats name a slot, each replica takes a digest of its state after that slot,
+ * and the voters send theirs with their responses. The heartbeats then also carry the verdict (digest-voting.ts), which
+ * every replica compares with its own digest.
+ *
+ * Rule: a replica that starts with a history is *unconfirmed* until a comparison has covered all of that history. So is a
+ *   leader whose digest a voter contradicts while no majority has decided.
+ * Why it matters: directories that were restored from different moments break the assumptions of Paxos, and no later
+ *   message reveals that they have different values in the same slot.
+ *
+ * Without capability `confirmed-history`, digests are taken at every 1,024th slot instead, and no replica is unconfirmed.
+ */
+import { type Digest, majorityOf, type Message, type ReplicaId, type Slot, votersOf } from '@kvd/paxos';
+import { supports } from '@kvd/protocol/base';
+import type { ReplicaContext } from '../replica-context.js';
+import {
+  conflict,
+  decodeDigest,
+  decodeVerdict,
+  encodeDigest,
+  encodeVerdict,
+  type StateDigest,
+  tally,
+  UNDECIDED,
+  type Verdict,
+} from './digest-voting.js';
+
+export const DIGEST_SLOTS = 1024;
+/** While the log grows, a verdict is announced for this long, and at least in a few heartbeats. */
+const COMPARISON_MS = 1000;
+const COMPARISON_HEARTBEATS_MIN = 3;
+/** Without a majority, the leader waits this many times as long, for voters that lag. */
+const PATIENCE = 5;
+/** A replica remembers this many comparisons. */
+const COMPARISONS_RETAINED = 8;
+/** A voter that lags by more slots than this abstains, so that no leader waits for it. */
+const ABSTAINING_LAG_SLOTS = 1024;
+const NO_DIGEST: Digest = { slot: 0, hash: '' };
+
+/** What a replica has learned about its state. The indexes are those of `StateMachine.index`. */
+export interface Divergence {
+  /** True if no state has a majority. Otherwise the majority has another state than this replica. */
+  readonly isSplit: boolean;
+  readonly slot: Slot;
+  /** The states differed at `index`. They were last seen to agree at `agreedIndex`, which is 0 if this process never saw that. */
+  readonly index: number;
+  readonly agreedIndex: number;
+}
+
+export interface DivergenceDetectorDependencies
+  extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'versions' | 'toTicks'> {
+  /** False while the state is distrusted, is being replaced, or waits for a snapshot, and on a witness. */
+  readonly hasUsableState: () => boolean;
+  readonly onDiverged: (divergence: Divergence) => void;
+}
+
+/** What this replica knows of one comparison. */
+interface Comparison {
+  own: { readonly digest: StateDigest; readonly index: number } | null;
+  verdict: Verdict;
+}
+
+/** The comparison that this replica runs as the leader. */
+interface Poll {
+  readonly slot: Slot;
+  /** The counter of the leadership's ballot. */
+  readonly leadership: number;
+  /** Null for a voter that abstains. */
+  readonly responses: Map<ReplicaId, StateDigest | null>;
+  announced: string;
+  announcedTicks: number;
+}
+
+export class DivergenceDetector {
+  /** While the state is unconfirmed, the slot that a comparison must reach to confirm it. */
+  private unconfirmedThrough: Slot | null = null;
+  /** By slot, the oldest first. */
+  private readonly comparisons = new Map<Slot, Comparison>();
+  private latest = NO_DIGEST;
+  private agreedIndex = 0;
+  private poll: Poll | null = null;
+  /** True if a peer may be waiting to be confirmed. */
+  private isPollWanted = false;
+  /** The highest slot that a follower has claimed to be chosen before this leader knew it (screen()). */
+  private claimedThrough: Slot = 0;
+  private readonly pollTicks: number;
+
+  constructor(private readonly deps: DivergenceDetectorDependencies) {
+    const { options, toTicks, node } = deps;
+    this.pollTicks = toTicks(Math.max(COMPARISON_MS, COMPARISON_HEARTBEATS_MIN * options.heartbeatMs));
+    if (node.chosenThrough > 0) this.requireConfirmation();
+  }
+
+  get isConfirmed(): boolean {
+    return this.unconfirmedThrough === null;
+  }
+
+  /** The leader chooses the slots of comparisons. */
+  private get isPolling(): boolean {
+    return supports(this.deps.versions.current, 'confirmed-history');
+  }
+
+  /** Called for a log that may contain values which the other replicas do not have. */
+  requireConfirmation(): void {
+    const { node, options } = this.deps;
+    if (this.isPolling && options.witness !== true) this.unconfirmedThrough = node.chosenThrough;
+  }
+
+  /** Our digests are meaningless now. */
+  onStateReplaced(): void {
+    this.comparisons.clear();
+    this.latest = NO_DIGEST;
+    this.poll = null;
+    this.deps.node.digest = NO_DIGEST;
+    this.deps.node.verdict = NO_DIGEST;
+  }
+
+  onApplied(slot: Slot): void {
+    const { options, node } = this.deps;
+    if (slot % (options.digestSlots ?? DIGEST_SLOTS) === 0 && !this.isPolling) {
+      this.comparisonAt(slot);
+      if (node.isLeading) this.beginPoll(slot);
+    }
+    if (!this.comparisons.has(slot)) return;
+    this.compare(slot);
+    if (this.poll?.slot === slot) this.count(this.poll);
+  }
+
+  // As a follower
+
+  /** Called before the Paxos core responds to the heartbeat. */
+  onHeartbeat({ slot, hash }: Digest): void {
+    const { node, ports, hasUsableState } = this.deps;
+    if (slot > 0) {
+      const comparison = this.comparisonAt(slot);
+      const verdict = decodeVerdict(hash);
+      if (verdict.type !== 'undecided') comparison.verdict = verdict;
+      this.compare(slot);
+    }
+    const lagSlots = slot - ports.state.appliedThrough;
+    const hasMissedSlot = lagSlots < 0 && !this.comparisons.get(slot)?.own;
+    const abstains = !hasUsableState() || hasMissedSlot || lagSlots > ABSTAINING_LAG_SLOTS;
+    node.digest = abstains && this.isPolling ? { slot, hash: encodeDigest(null) } : this.latest;
+  }
+
+  private comparisonAt(slot: Slot): Comparison {
+    const comparison = this.comparisons.get(slot) ?? { own: null, verdict: UNDECIDED };
+    this.comparisons.set(slot, comparison);
+    for (const oldest of this.comparisons.keys()) {
+      if (this.comparisons.size <= COMPARISONS_RETAINED) break;
+      this.comparisons.delete(oldest);
+    }
+    return comparison;
+  }
+
+  /** Takes the digest if the state is at that slot, and acts on the verdict. */
+  compare(slot: Slot): void {
+    const { ports, hasUsableState, onDiverged } = this.deps;
+    const comparison = this.comparisons.get(slot);
+    if (comparison === undefined || !hasUsableState()) return;
+    if (comparison.own === null && ports.state.appliedThrough === slot)
+      comparison.own = this.takeDigest(slot);
+    const { own, verdict } = comparison;
+    const { agreedIndex } = this;
+    if (verdict.type === 'split')
+      return onDiverged({ isSplit: true, slot, index: own?.index ?? ports.state.index ?? 0, agreedIndex });
+    if (own === null || verdict.type === 'undecided') return;
+    if (conflict(own.digest, verdict.digest)) {
+      if (verdict.type === 'majority') onDiverged({ isSplit: false, slot, index: own.index, agreedIndex });
+      return;
+    }
+    if (verdict.type === 'majority' && own.digest.contents === verdict.digest.contents)
+      this.agreedIndex = Math.max(agreedIndex, own.index);
+    if (slot >= (this.unconfirmedThrough ?? 0)) this.unconfirmedThrough = null;
+  }
+
+  private takeDigest(slot: Slot): Comparison['own'] {
+    const { state } = this.deps.ports;
+    const digest = {
+      history: state.stateHash,
+      contents: this.isPolling ? (state.hashContents?.() ?? null) : null,
+    };
+    this.latest = { slot, hash: encodeDigest(digest) };
+    this.deps.node.digest = this.latest;
+    return { digest, index: state.index ?? 0 };
+  }
+
+  // As the leader
+
+  tick(): void {
+    if (this.poll !== null) this.poll.announcedTicks += 1;
+  }
+
+  /** Called in each pass of the main loop. */
+  pump(): void {
+    const { node } = this.deps;
+    if (this.poll !== null && this.poll.leadership !== node.leadingBallot?.counter) {
+      this.poll = null;
+      this.claimedThrough = 0;
+      node.verdict = NO_DIGEST;
+    }
+    while (node.proposedThrough < this.claimedThrough && node.canPropose) node.propose({ type: 'noop' });
+    if (!node.isEstablished || !this.isPollDue || !this.isPolling) return;
+    // No follower knows a later slot to be chosen before it gets this heartbeat, so each can take its digest.
+    const poll = this.beginPoll(node.chosenThrough);
+    node.verdict = { slot: poll.slot, hash: '' };
+    this.compare(poll.slot);
+    const { currentRound } = node;
+    this.count(poll);
+    if (node.currentRound === currentRound) node.step({ type: 'send-heartbeat' });
+  }
+
+  private get isPollDue(): boolean {
+    const { poll, pollTicks } = this;
+    if (poll === null) return true;
+    if (poll.slot === this.deps.node.chosenThrough) return false;
+    if (this.isPollWanted || poll.slot < (this.unconfirmedThrough ?? 0)) return true;
+    if (poll.announcedTicks < pollTicks) return false;
+    const isDecided = this.comparisons.get(poll.slot)?.verdict.type === 'majority';
+    return isDecided || poll.announcedTicks >= PATIENCE * pollTicks;
+  }
+
+  private beginPoll(slot: Slot): Poll {
+    const leadership = this.deps.node.leadingBallot?.counter ?? 0;
+    this.comparisonAt(slot);
+    this.isPollWanted = false;
+    this.poll = { slot, leadership, responses: new Map(), announced: '', announcedTicks: 0 };
+    return this.poll;
+  }
+
+  /**
+   * Returns what the Paxos core gets of a message, if anything.
+   *
+   * Rule: an established leader learns no chosen values from its peers. It fills the slots that one claims with no-ops.
+   * Why safe: it knows all that was chosen at lower ballots. So such a peer has either heard of a higher ballot, which
+   *   will depose this leader anyway, or has another history, which must not replace the quorum's. The no-ops let a
+   *   comparison cover that history.
+   */
+  screen(message: Message): Message | null {
+    const { node } = this.deps;
+    if (this.poll === null || !node.isEstablished || !this.isPolling) return message;
+    if (message.type === 'chosen' || message.type === 'cut') return null;
+    const isResponse = message.type === 'heartbeat-answer' || message.type === 'eager-answer';
+    if (!isResponse || message.chosenThrough <= node.chosenThrough) return message;
+    this.claimedThrough = Math.max(this.claimedThrough, message.chosenThrough);
+    return { ...message, chosenThrough: node.chosenThrough };
+  }
+
+  onPeerConnected(): void {
+    this.isPollWanted = true;
+  }
+
+  /** The peer may return with another state. */
+  onPeerDisconnected(peer: ReplicaId): void {
+    if (this.poll?.responses.delete(peer) === true) this.count(this.poll);
+  }
+
+  onResponse(from: ReplicaId, { slot, hash }: Digest): void {
+    const { poll } = this;
+    if (poll?.slot !== slot) return;
+    const earlier = poll.responses.get(from);
+    if (earlier !== undefined && encodeDigest(earlier) === hash) return;
+    poll.responses.set(from, decodeDigest(hash));
+    this.count(poll);
+  }
+
+  /** Announces the verdict that the responses so far allow, and acts on it. */
+  private count(poll: Poll): void {
+    const { node } = this.deps;
+    const comparison = this.comparisons.get(poll.slot);
+    if (!comparison?.own || !node.isLeading) return;
+    const wasConfirmed = this.isConfirmed;
+    comparison.verdict = this.verdictOf(poll, comparison.own.digest, comparison.verdict);
+    const hash = encodeVerdict(comparison.verdict);
+    if (hash !== poll.announced) {
+      poll.announced = hash;
+      poll.announcedTicks = 0;
+      node.verdict = { slot: poll.slot, hash };
+      // After a split this replica stops leading, and after a start the followers wait to be confirmed.
+      if (comparison.verdict.type === 'split' || (!wasConfirmed && hash !== ''))
+        node.step({ type: 'send-heartbeat' });
+    }
+    this.compare(poll.slot);
+  }
+
+  private verdictOf({ slot, responses }: Poll, own: StateDigest, earlier: Verdict): Verdict {
+    const { node, identity } = this.deps;
+    const configuration = node.history.at(node.chosenThrough + 1);
+    const voters = configuration === null ? [] : votersOf(configuration);
+    const responseOf = (id: ReplicaId): StateDigest | null | undefined =>
+      id === identity.replicaId ? own : responses.get(id);
+    const dataVoters = voters.filter(({ role }) => role === 'voter');
+    const result = tally(
+      dataVoters.flatMap(({ replicaId }) => responseOf(replicaId) ?? []),
+      dataVoters.length,
+    );
+    if (result.type === 'majority' || result.type === 'split') return result;
+    if (!this.isPolling) return earlier;
+    if (result.type === 'contested') {
+      this.unconfirmedThrough ??= slot;
+      return UNDECIDED;
+    }
+    if (earlier.type === 'majority') return earlier;
+    // Witnesses and voters without a usable state abstain. Waiting for more than a majority would cost availability.
+    const responded = voters.filter(({ replicaId }) => responseOf(replicaId) !== undefined).length;
+    const isSupported = this.isConfirmed || responded >= majorityOf(voters.length);
+    return isSupported ? { type: 'uncontested', digest: own } : UNDECIDED;
+  }
+}
