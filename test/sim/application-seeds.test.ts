@@ -107,7 +107,13 @@ finds(
   'a resent group is applied again',
   /^exactly-once/,
   inMetadata(({ sessions }) =>
-    wrap(sessions, 'admit', (admit) => (group, nowMs) => (admit(group, nowMs) === 'early' ? 'early' : 'new')),
+    wrap(
+      sessions,
+      'admit',
+      (admit) =>
+        (...group) =>
+          admit(...group) === 'early' ? 'early' : 'new',
+    ),
   ),
 );
 finds(
@@ -117,11 +123,12 @@ finds(
     wrap(
       sessions,
       'admit',
-      (admit) => (group, nowMs) =>
-        admit(
-          { ...group, session: group.session.slice(4) + String(group.sequence).padStart(4, '0'), after: 0 },
-          nowMs,
-        ),
+      (admit) =>
+        (group, ...times) =>
+          admit(
+            { ...group, session: group.session.slice(4) + String(group.sequence).padStart(4, '0'), after: 0 },
+            ...times,
+          ),
     ),
   ),
 );

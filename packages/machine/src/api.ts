@@ -1,4 +1,5 @@
 /** The arguments and results of the calls of `kvd/log`. */
+import type { ApplyContext } from './machine.js';
 
 /** The options of every call that waits for the cluster. */
 export interface CallOptions {
@@ -11,11 +12,30 @@ export interface CallOptions {
 /** The options of `log.submit()`. */
 export interface SubmitOptions extends CallOptions {
   /**
-   * An idempotency key of at most 256 bytes. For at least an hour, a command with the same id gets the outcome of the
+   * An idempotency key of at most 256 bytes. For at least `idRetentionMs`, a command with the same id gets the outcome of the
    * first, at any replica and across restarts. A different command with that id fails with KVD_IDEMPOTENCY_CONFLICT.
    */
   readonly id?: string;
 }
+
+/** The options of `log.entries()`. */
+export interface EntriesOptions {
+  /** The index of the first command. It may lie in the future. Default: the oldest command that this replica still has. */
+  readonly from?: number | undefined;
+  /** With false, the iteration ends at the last command that was applied when it began. Default: true, which waits for more. */
+  readonly follow?: boolean | undefined;
+  /** Ends the iteration, which then fails with KVD_CLOSED. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** A command, with the context that `apply()` has received. */
+export interface LogEntry<Command = unknown> extends ApplyContext {
+  /** A copy of the command. */
+  readonly command: Command;
+}
+
+/** The work of `log.whileLeader()`. It should end soon after the signal has fired. */
+export type LeaderTask = (signal: AbortSignal) => unknown;
 
 /** A member of the cluster, as `log.status()` lists it. */
 export interface MemberStatus {
@@ -45,12 +65,16 @@ export interface MachineStatus {
   readonly ready: boolean;
   /** The index of the last command that this replica has applied. */
   readonly index: number;
+  /** The oldest command that `entries()` can deliver at this replica. If there is none, it is `index + 1`. */
+  readonly firstIndex: number;
   /** The index of the last command in this replica's latest snapshot, or 0. */
   readonly snapshotIndex: number;
   /** Why the last snapshot could not be written, or empty. The log grows until a retry succeeds. */
   readonly snapshotError: string;
   /** The version of `apply()` that is in effect. 0 until the first leader has set it. */
   readonly version: number;
+  /** How long the cluster remembers the ids of commands, in ms. */
+  readonly idRetentionMs: number;
   /** The commands that were submitted here, and have no outcome yet. */
   readonly pendingCommands: number;
   /** The members of the cluster, as far as this replica knows them. */

@@ -3,7 +3,7 @@ export type * from './api.js';
 export * from './machine.js';
 export { MachineReplica } from './machine-replica.js';
 export type * from './ports.js';
-export { checkMachine } from './state/machine-driver.js';
+export { checkMachine, digestOfHash, encodeTimer, synchronous } from './state/machine-driver.js';
 export { MachineState } from './state/machine-state.js';
 export { decodeValue, encodeValue } from './values.js';
 export { entryCodec, machinePeerCodec } from './wire.js';

@@ -3,6 +3,7 @@
  * @kvd/log), takes the application's calls, and has the order of startup and shutdown.
  */
 import {
+  type Divergence,
   type ForwardedRequest,
   type LogService,
   type ReplicaListeners,
@@ -11,17 +12,27 @@ import {
 } from '@kvd/log';
 import {
   type ErrorResponse,
+  IDEMPOTENCY_TTL_MS,
   KvdError,
   type MembersRequest,
   type MembersResponse,
   messageOf,
   withCause,
 } from '@kvd/protocol/base';
-import type { CallOptions, MachineStatus, SubmitOptions } from './api.js';
+import type {
+  CallOptions,
+  EntriesOptions,
+  LeaderTask,
+  LogEntry,
+  MachineStatus,
+  SubmitOptions,
+} from './api.js';
+import { LeaderTasks } from './calls/leader-tasks.js';
 import { MemberChanges } from './calls/member-changes.js';
+import { LogClock } from './log-clock.js';
 import type { Machine } from './machine.js';
 import { MachineService } from './machine-service.js';
-import type { MachineOptions, MachinePorts } from './ports.js';
+import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
 import { createRequest, type MachineRequest, sendRequest } from './requests.js';
 import { checkMachine, MachineError } from './state/machine-driver.js';
 import { MachineState } from './state/machine-state.js';
@@ -34,8 +45,12 @@ const RETENTION_BYTES = 64 * 1024 * 1024;
 
 export class MachineReplica<Command = unknown, Result = unknown> {
   readonly log: ReplicatedLog;
+  readonly clock: LogClock;
   /** Null on a witness, and once the machine has failed or the replica has stopped. */
-  private service: MachineService | null;
+  service: MachineService | null;
+  observer: StateObserver | null = null;
+  private reported = { index: 0, wasRestored: false };
+  private readonly leaderTasks: LeaderTasks;
   private readonly memberChanges: MemberChanges;
   private hasStarted = false;
   private failure: KvdError | null = null;
@@ -74,10 +89,12 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         flushMs: Number.POSITIVE_INFINITY,
       },
       { ...ports, state: port, listeners: this.createListeners() },
-      this.createService(),
+      this.createService(options),
     );
     this.memberChanges = new MemberChanges(this.log, ports.steadyMs);
-    this.service = state && new MachineService(this.log, state, ports);
+    this.clock = new LogClock(this.log, ports, () => state?.metadata.head.timeMs ?? 0);
+    this.service = state && new MachineService(this.log, state, options, ports, this.clock);
+    this.leaderTasks = new LeaderTasks(ports, () => this.service?.leadership.current ?? 0);
     if (state !== null) state.onFailure = (error) => this.fail(error);
   }
 
@@ -96,11 +113,12 @@ export class MachineReplica<Command = unknown, Result = unknown> {
           );
         listeners?.onFailure?.(failure);
       },
+      onHostMessage: (from, topic, body) => this.clock.onHostMessage(from, topic, body),
       onInternalError: (error) => this.fail(withCause(new KvdError('KVD_INTERNAL', messageOf(error)), error)),
     };
   }
 
-  private createService(): LogService {
+  private createService({ retainBytes = 0 }: MachineOptions): LogService {
     return {
       codec: machinePeerCodec,
       onForwarded: (_from, { forwardId, request }: ForwardedRequest<Request>, sink) =>
@@ -108,7 +126,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       handleAsLeader: (pending: MachineRequest) => {
         const { request } = pending;
         if (request.type !== 'mutate') this.log.requests.confirm(pending);
-        else if (pending.changesVersion || this.service?.versions.holdsCommands === false)
+        else if (pending.changesSettings || this.service?.versions.holdsCommands === false)
           this.log.requests.propose(pending, request.command);
         else this.log.requests.postpone(pending);
       },
@@ -116,21 +134,65 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         if (pending.request.type === 'members') this.log.membership.handleRequest(pending, pending.request);
         else pending.reply({ type: 'read-index', slot });
       },
-      batchTimeMs: () => Math.max(0, Math.floor(this.ports.wallMs())),
+      batchTimeMs: () => this.clock.nowMs(),
+      mayPropose: () => this.clock.isReady,
       hooks: {
         onTick: () => {
+          this.clock.tick();
           this.memberChanges.tick();
           this.service?.tick();
         },
         afterReads: () => {
           this.service?.pump();
+          this.leaderTasks.pump();
+          this.reportApplied();
           if (this.waiters.length > 0) this.checkWaiters();
         },
-        onStateReplaced: () => this.service?.submitter.onStateReplaced(),
-        isFollowingLog: () => this.waiters.length > 0 || this.service?.hasPendingCalls === true,
+        onApplied: () => this.service?.submitter.onApplied(),
+        onStateReplaced: () => {
+          this.reported.wasRestored = true;
+          this.service?.submitter.onStateReplaced();
+          this.service?.entries.onRepaired();
+        },
+        onDiverged: (divergence) => this.onDiverged(divergence),
+        isFollowingLog: () =>
+          this.waiters.length > 0 ||
+          this.observer?.isActive() === true ||
+          this.service?.hasPendingCalls === true ||
+          this.service?.entries.isWaiting === true,
+        retainFrom: () =>
+          retainBytes > 0 && this.state !== null
+            ? this.state.commands.slotOfLast(retainBytes)
+            : Number.POSITIVE_INFINITY,
+        mayFetchSnapshot: () => this.state?.guard.awaitsReadIndex !== true,
         onPeerMessage: (from, message: Message) => this.service?.onPeerMessage(from, message),
       },
     };
+  }
+
+  private reportApplied(): void {
+    const { state, reported } = this;
+    if (state === null || this.service === null || state.isRestoring) return;
+    if (state.index === reported.index && !reported.wasRestored) return;
+    reported.index = state.index;
+    reported.wasRestored = false;
+    if (this.observer?.isActive() === true) this.observer.onApplied(state.index);
+  }
+
+  /** The log replaces a state that differs from the majority's. Without a majority, only the operator can choose one. */
+  private onDiverged({ isSplit, index, agreedIndex }: Divergence): void {
+    const where = `between index ${agreedIndex} and index ${index}`;
+    if (this.state !== null) this.state.hasDiverged = true;
+    if (!isSplit)
+      return this.service?.entries.onDiverged(`this replica has diverged from the majority ${where}`);
+    const advice =
+      'Make apply() deterministic, and open the replicas again. If they still differ, keep copies of all directories, and continue from the replica that you trust with recoverLog()';
+    this.fail(
+      new KvdError(
+        'KVD_STATE_DIVERGED',
+        `the replicas have diverged ${where}, and no state has a majority. ${advice}`,
+      ),
+    );
   }
 
   /** Starts the log, and replays it. That needs neither ticks nor peers. If it fails, the host must call stop(). */
@@ -174,6 +236,19 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     return this.call(() => this.requireService().reader.read(reader, options) as Promise<Awaited<T>>);
   }
 
+  async *entries(options: EntriesOptions = {}): AsyncGenerator<LogEntry<Command>> {
+    this.checkOpen();
+    yield* this.requireService().entries.entries(options, () => this.checkOpen()) as AsyncGenerator<
+      LogEntry<Command>
+    >;
+  }
+
+  /** @throws KvdError */
+  whileLeader(task: LeaderTask): () => void {
+    this.checkOpen();
+    return this.leaderTasks.add(task);
+  }
+
   addMember(replicaId: number, options?: CallOptions): Promise<void> {
     return this.call(() =>
       this.memberChanges.begin(
@@ -205,13 +280,17 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   /** Never runs the main loop at once, so the state does not change in the middle of the application's code. */
   private call<T>(begin: () => Promise<T>): Promise<T> {
     try {
-      if (this.stopping !== null || this.failure !== null)
-        throw withCause(new KvdError('KVD_CLOSED', `${this.whyClosed}; nothing was done`), this.closeReason);
+      this.checkOpen();
       this.log.loop.drainAtEndOfTurn();
       return begin();
     } catch (error) {
       return Promise.reject(error as Error);
     }
+  }
+
+  private checkOpen(): void {
+    if (this.stopping !== null || this.failure !== null)
+      throw withCause(new KvdError('KVD_CLOSED', `${this.whyClosed}; nothing was done`), this.closeReason);
   }
 
   private requireService(): MachineService {
@@ -237,9 +316,11 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       leader,
       ready: ready && catchingUp === '' && this.failure === null,
       index: this.state?.index ?? 0,
+      firstIndex: this.state?.commands.firstIndex ?? 1,
       snapshotIndex: this.state?.stored?.head.index ?? 0,
       snapshotError: this.state?.snapshotError ?? '',
       version: this.state?.version ?? 0,
+      idRetentionMs: this.state?.metadata.ids.retentionMs ?? IDEMPOTENCY_TTL_MS,
       pendingCommands: this.service?.submitter.pendingCommands ?? 0,
       members: members.map((member) => ({
         id: member.id,
@@ -261,6 +342,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   private async shutDown(isGraceful: boolean): Promise<void> {
     const { log, ports } = this;
     const { node, logDriver } = log;
+    this.leaderTasks.close();
     const waitBriefly = (isDone: () => boolean): Promise<void> => {
       const deadlineMs = ports.steadyMs() + STOP_GRACE_MS;
       log.loop.drainAtEndOfTurn();
@@ -290,6 +372,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     for (const call of [...this.memberChanges.calls, ...(this.service?.calls ?? [])])
       call.giveUp('KVD_CLOSED', this.whyClosed, this.closeReason);
     this.service = null;
+    this.leaderTasks.close();
     this.log.stateManager.applier.stop();
     void this.state?.close();
   }

@@ -5,18 +5,32 @@ import { recognizeAcrossCopies } from '@kvd/protocol/base';
 export interface ApplyContext {
   /** Counts commands from 1 without gaps, including those that `apply()` rejects. */
   readonly index: number;
-  /** The leader's time when it proposed the command, in ms since 1970. It never decreases. */
+  /**
+   * When the leader proposed the command, in ms since 1970, by the clock on which most replicas agree. It never decreases.
+   * After the clocks were set back, it runs a tenth slower until they have caught up.
+   */
   readonly timeMs: number;
   /** The version of `apply()` whose rules this command follows. */
   readonly version: number;
 }
 
-/** The position of a snapshot in the log. */
-export interface RestoreContext {
-  /** The index of the last command that the snapshot includes. */
+/** The position of a state in the log. */
+export interface StatePosition {
+  /** The index of the last command that the state includes. */
   readonly index: number;
-  /** The version that was in effect at that index. */
+  /** The version that is in effect for the state. */
   readonly version: number;
+}
+
+/** The position of a snapshot in the log. */
+export type RestoreContext = StatePosition;
+
+/** Something that is due at a certain time. */
+export interface Timer<Command = unknown> {
+  /** The time, in ms since 1970. Derive it from the `timeMs` of a command. */
+  readonly atMs: number;
+  /** What the leader submits then. */
+  readonly command: Command;
 }
 
 /** The bytes of a snapshot, in chunks of any size. */
@@ -37,8 +51,11 @@ export interface Machine<Command = unknown, Result = unknown> {
   /**
    * Captures the state at the call. The chunks are read later, while `apply()` goes on, and must not reflect later
    * commands. Note that the body of a generator function does not run at the call.
+   *
+   * `position` is what `restore()` will be told. Write a format that every program of that version can read. If this fails,
+   * the replica goes on, reports the error in `status()`, and tries again in 5 s.
    */
-  snapshot(): SnapshotChunks;
+  snapshot(position: StatePosition): SnapshotChunks;
   /**
    * Replaces the whole state. It receives the bytes of a snapshot, perhaps in other chunks, after their checksums were
    * verified. Until it has finished, the log calls no other method, and runs no read.
@@ -54,6 +71,31 @@ export interface Machine<Command = unknown, Result = unknown> {
    * one, as would happen if the rules were dropped before the next version had taken effect. Default: 1.
    */
   readonly oldestVersion?: number;
+  /**
+   * Migrates the state where a version above 1 takes effect, before any command or read of that version. It must be
+   * synchronous and deterministic, and an exception stops this replica. It is called once if a deployment skips versions,
+   * and with index 0 if a cluster begins with a later version. Keep a migration for as long as `restore()` reads the
+   * snapshots from before it. For a machine with `durableIndex()`, it may be called again after a restart.
+   */
+  upgrade?(position: StatePosition): void;
+  /**
+   * Returns the earliest timer, from the state alone, or undefined. The leader calls it after each batch of commands, so it
+   * should be cheap. Once the log's time has reached `atMs`, the leader submits the command, which is applied like any
+   * other, with `timeMs >= atMs`. By then nothing may be due any more, because of another command or a failover.
+   *
+   * Applying the command must change the timer. The same `atMs` and command are otherwise repeated with a growing delay,
+   * of up to 5 s. An exception stops this replica.
+   */
+  nextTimer?(): Timer | undefined;
+  /**
+   * Returns a value that is equal for equal states, also after `restore()`. While commands arrive, replicas call it about
+   * once a second at the same index, and compare the results. One that differs from the majority stops serving, and is
+   * restored from a peer. If no result has a majority, all stop with KVD_STATE_DIVERGED.
+   *
+   * Any deployment may add or remove this method. To change what it returns takes a new `version`. With undefined, this
+   * replica takes no part in that comparison. An exception has the same effect, and causes a process warning.
+   */
+  hash?(position: StatePosition): string | number | bigint | Uint8Array | undefined;
   /**
    * For a machine with storage of its own: the index of the last command that it has on disk, or 0. Store the index
    * atomically with the command's changes. It is called once, when the log is opened, and only later commands are applied.

@@ -37,6 +37,12 @@ export interface DraftFile {
 }
 
 export interface MachineOptions extends Omit<LogOptions, 'flushMs' | 'witness'> {
+  /** The log keeps at least this many bytes of the newest commands. Default: 0. */
+  readonly retainBytes?: number | undefined;
+  /** How long ids are remembered while this replica leads. Default: an hour. */
+  readonly idRetentionMs?: number | undefined;
+  /** How long an idle session is remembered. All replicas need the same value. Default: two hours. */
+  readonly sessionIdleMs?: number;
   /** The most bytes in one block of a snapshot. Default: 1 MiB. */
   readonly snapshotBlockBytes?: number;
   /** Applying yields to the event loop after this long. With 0, it yields after every command. Default: 10. */
@@ -47,10 +53,19 @@ export interface MachinePorts extends Omit<LogPorts, 'state' | 'steadyMs'> {
   readonly files: MachineFiles;
   /** Given on a witness, which never calls its machine. */
   readonly witnessState?: WitnessState;
-  /** A clock that is never set, for timeouts. */
+  /** A clock that is never set, and runs on while the machine sleeps. */
   readonly steadyMs: () => number;
   /** The time in ms since 1970. */
   readonly wallMs: () => number;
   /** Called once, if the machine fails after `start()` has resolved. The host must then call `stop()`. */
   readonly onMachineFailure: (error: KvdError) => void;
+  /** Called for a failure of the application's code that stops nothing. */
+  readonly onWarning?: (message: string) => void;
+}
+
+/** While it is active, a follower applies each slot at once. */
+export interface StateObserver {
+  isActive(): boolean;
+  /** Called inside the main loop, after commands were applied or the state was restored. */
+  onApplied(index: number): void;
 }

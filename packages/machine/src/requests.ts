@@ -6,15 +6,15 @@ import {
   type ResponseSink,
   STOPPING_REFUSAL,
 } from '@kvd/log';
-import { errorResponse } from '@kvd/protocol/base';
-import type { Request, Response } from './wire.js';
+import { encodeAs, errorResponse } from '@kvd/protocol/base';
+import { type Entry, entryCodec, type Request, type Response } from './wire.js';
 
 /** The timeout of one request. A call that waits for longer sends another. */
 export const REQUEST_TIMEOUT_MS = 5_000;
 
 export class MachineRequest extends PendingRequest<Request, Response> {
-  /** True for the entries of the version manager, which are not held back like commands. */
-  changesVersion = false;
+  /** True for the library's own entries, which are not held back like commands during a change of version. */
+  changesSettings = false;
 
   /** Every entry has an effect at most once. */
   protected isDeduplicated(): boolean {
@@ -47,9 +47,27 @@ export function sendRequest(log: ReplicatedLog, request: Request, done: (respons
   else log.requests.add(createRequest(log, { reply: (_id, response) => done(response) }, 0, request, false));
 }
 
+/** Has this replica propose an entry. It is neither forwarded nor repeated. `done` follows, whatever became of it. */
+export function proposeHere(log: ReplicatedLog, entry: Entry, done: () => void): void {
+  const command = encodeAs(entryCodec, entry);
+  const request = createRequest(
+    log,
+    { reply: done },
+    0,
+    { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command },
+    true,
+  );
+  request.changesSettings = !('commands' in entry);
+  log.requests.add(request);
+}
+
 /** True if the replica knows a leader, and would soon apply a slot that is chosen now. */
 export function isCaughtUp({ node, serving }: ReplicatedLog): boolean {
   return (
-    node.leader !== 0 && serving.readRefusal === null && !serving.isFarBehind && !serving.isStateBehindLog
+    node.leader !== 0 &&
+    serving.isConfirmed &&
+    serving.readRefusal === null &&
+    !serving.isFarBehind &&
+    !serving.isStateBehindLog
   );
 }

@@ -7,17 +7,21 @@
  * Why it matters: once a version is in effect, every member has a snapshot of all commands of earlier versions. So a
  *   program without the old rules never replays one of them, whenever the members have crashed.
  *
- * Commands are held back only while every member is reporting and able to take its snapshot.
+ * Commands are held back from when every member is reporting and able to take its snapshot. A member that then falls
+ * silent may be dead, or may be blocked by that snapshot. The leader waits for it for a while, and twice as long in each
+ * further attempt, so that an upgrade ends however slow the snapshot is.
  */
 import type { ReplicatedLog } from '@kvd/log';
-import type { Identity, Incarnation } from '@kvd/paxos';
-import { encodeAs } from '@kvd/protocol/base';
-import { createRequest, isCaughtUp, REQUEST_TIMEOUT_MS } from './requests.js';
+import type { Identity, Incarnation, Slot } from '@kvd/paxos';
+import { isCaughtUp, proposeHere } from './requests.js';
 import type { MachineState } from './state/machine-state.js';
-import { type Entry, entryCodec, type Message, type VersionReport } from './wire.js';
+import type { Entry, Message, VersionReport } from './wire.js';
 
 /** A report counts for this many election timeouts. */
 const REPORT_ELECTIONS = 2;
+/** How long the first attempt waits for a silent member. It is less than the default timeout of a command. */
+const PATIENCE_MS = 2_500;
+const PATIENCE_MS_MAX = 80_000;
 
 export class VersionManager {
   private readonly reports = new Map<Incarnation, VersionReport & { readonly untilTick: number }>();
@@ -25,6 +29,10 @@ export class VersionManager {
   isUpgrading = false;
   private hasChecked = false;
   private isProposing = false;
+  /** The last tick on which every member was able to take its snapshot, or this replica did not lead. */
+  private ableAtTick = 0;
+  /** Every replica counts the attempts, because a slow snapshot also makes the leader change. */
+  private attempt = { preparedSlot: 0 as Slot, patienceMs: PATIENCE_MS / 2 };
 
   constructor(
     private readonly log: ReplicatedLog,
@@ -52,6 +60,10 @@ export class VersionManager {
     const { node, requests } = log;
     this.isUpgrading = false;
     this.hasChecked = node.isEstablished;
+    if (!node.isEstablished) this.ableAtTick = requests.nowTick;
+    const { preparedVersion, preparedSlot } = state.metadata.head;
+    if (preparedVersion > state.version && preparedSlot !== this.attempt.preparedSlot)
+      this.attempt = { preparedSlot, patienceMs: Math.min(PATIENCE_MS_MAX, 2 * this.attempt.patienceMs) };
     for (const [incarnation, { untilTick }] of this.reports)
       if (untilTick < requests.nowTick) this.reports.delete(incarnation);
     // A replica that has nothing newer stays silent, which prevents an upgrade.
@@ -68,7 +80,7 @@ export class VersionManager {
   }
 
   private lead(): void {
-    const { node, neighbors, membership, identity } = this.log;
+    const { node, neighbors, membership, identity, requests, toTicks } = this.log;
     const { head } = this.state.metadata;
     const { progress } = membership;
     const members = (node.history.latest?.configuration.members ?? []).filter(
@@ -88,11 +100,14 @@ export class VersionManager {
         : members;
     const reports = replicas.flatMap(({ incarnation }) => this.reports.get(incarnation) ?? []);
     const version = Math.min(...reports.map((report) => report.version));
+    const isPrepared = head.preparedVersion > head.version;
+    this.isUpgrading = isPrepared && requests.nowTick - this.ableAtTick < toTicks(this.attempt.patienceMs);
     if (reports.length < replicas.length || version <= head.version) return;
     const { preparedSlot } = head;
     if (head.version === 0) return this.propose({ type: 'set-version', version, preparedSlot });
-    this.isUpgrading = reports.every(({ canSnapshot }) => canSnapshot);
-    if (!this.isUpgrading) return;
+    if (!reports.every(({ canSnapshot }) => canSnapshot)) return;
+    this.isUpgrading = true;
+    this.ableAtTick = requests.nowTick;
     if (head.preparedVersion !== version) this.propose({ type: 'prepare-version', version });
     else if (reports.every(({ snapshotSlot }) => snapshotSlot >= preparedSlot))
       this.propose({ type: 'set-version', version, preparedSlot });
@@ -101,18 +116,8 @@ export class VersionManager {
   private propose(entry: Entry): void {
     if (this.isProposing) return;
     this.isProposing = true;
-    const reply = (): void => {
+    proposeHere(this.log, entry, () => {
       this.isProposing = false;
-    };
-    const command = encodeAs(entryCodec, entry);
-    const request = createRequest(
-      this.log,
-      { reply },
-      0,
-      { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command },
-      true,
-    );
-    request.changesVersion = true;
-    this.log.requests.add(request);
+    });
   }
 }

@@ -48,25 +48,28 @@ const command: Codec<EncodedCommand> = codec(
   },
 );
 
+const group = {
+  session: identifier('session'),
+  sequence: uint('sequence'),
+  /** The group of the same session that must be applied first, or 0. */
+  after: uint('previous sequence'),
+  commands: list('commands', GROUP_COMMANDS_MAX, command),
+};
+
 const ENTRIES = {
   /** Commands that one process has submitted together. To the log, they are one command (sessions.ts). */
-  group: [
-    1,
-    {
-      session: identifier('session'),
-      sequence: uint('sequence'),
-      /** The group of the same session that must be applied first, or 0. */
-      after: uint('previous sequence'),
-      commands: list('commands', GROUP_COMMANDS_MAX, command),
-    },
-  ],
+  group: [1, group],
   /** The two steps of a change of version (version-manager.ts). */
   'prepare-version': [2, { version }],
   'set-version': [3, { version, preparedSlot: uint('slot') }],
+  /** A group that was not applied before the cluster time `seenMs`. Requires the capability `stamped-groups`. */
+  'stamped-group': [4, { ...group, seenMs: uint('cluster time') }],
+  /** Requires the capability `id-retention`. */
+  'set-id-retention': [5, { retentionMs: uint('retention') }],
 } as const;
 
 export type Entry = OneOf<typeof ENTRIES>;
-export type Group = OneOf<typeof ENTRIES, 'group'>;
+export type Group = OneOf<typeof ENTRIES, 'group' | 'stamped-group'>;
 export const entryCodec = new Union<Entry>('entry', ENTRIES);
 
 const REQUESTS = {

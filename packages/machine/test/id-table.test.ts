@@ -7,7 +7,7 @@ test('an id is found for exactly its lifetime, also in a copy, and its memory is
   const outcomeOf = (index: number) => Buffer.alloc(index % 5_000 === 0 ? 400_000 : index % 50, index);
   const table = new IdTable();
   const add = (index: number) =>
-    table.add(Buffer.from(`é${index}`), {
+    table.add(`é${index}`, {
       index,
       appliedMs: index,
       fingerprint: 0,
@@ -18,22 +18,26 @@ test('an id is found for exactly its lifetime, also in a copy, and its memory is
   add(count);
   const copy = new IdTable();
   for (const records of captured) copy.load(records);
-  t.equal(copy.get(`é${count}`, count), null);
+  t.equal(copy.get(`é${count}`), null);
 
   const firstAlive = 12_345;
   const nowMs = IDEMPOTENCY_TTL_MS + firstAlive;
   const fullBytes = table.bytes;
   table.expire(nowMs);
+  copy.expire(nowMs);
+  // A longer retention brings nothing back.
+  table.retentionMs *= 2;
+  table.expire(nowMs);
   t.ok(table.bytes < fullBytes / 2);
   for (const each of [table, copy]) {
     const wrong = Array.from({ length: count }, (_, index) => index).filter((index) => {
-      const record = each.get(`é${index}`, nowMs);
+      const record = each.get(`é${index}`);
       return index < firstAlive
         ? record !== null
         : record?.index !== index || !outcomeOf(index).equals(record.outcome);
     });
     t.strictSame(wrong, []);
   }
-  table.expire(nowMs + count);
+  table.expire(nowMs + IDEMPOTENCY_TTL_MS + count);
   t.equal(table.bytes, 0);
 });

@@ -2,13 +2,18 @@
 export {
   type ApplyContext,
   type CallOptions,
+  type EntriesOptions,
+  type LeaderTask,
+  type LogEntry,
   type Machine,
   type MachineStatus,
   type MemberStatus,
   Rejection,
   type RestoreContext,
   type SnapshotChunks,
+  type StatePosition,
   type SubmitOptions,
+  type Timer,
 } from '@kvd/machine';
 export { KvdError } from '@kvd/protocol/base';
 export type { Log, LogEvents } from './log.js';

@@ -7,7 +7,6 @@ import {
   type DiscoveredCluster,
   EXIT,
   freeBytes,
-  type HostOptions,
   logOptionsOf,
   NO_ADDRESS,
   ObservedLog,
@@ -21,13 +20,14 @@ import {
 import { type ReplicaFailure, type TransportHandler, WitnessState } from '@kvd/log';
 import { type Machine, type MachinePorts, MachineReplica } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol/base';
-import { performance, setImmediate, sleep } from '@kvd/socket';
+import { exactSteadyMs, performance, setImmediate, sleep } from '@kvd/socket';
 import { asStoreError, DURABILITY } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';
 import { asKvdError, hostError } from './errors.js';
 import type { EventOutput } from './event-output.js';
 import type { MachineDirectory } from './machine-directory.js';
 import { PeerPort } from './peer-port.js';
+import type { LibraryOptions } from './read-options.js';
 
 /** How long a sole voter may need to elect itself, in addition to ten election timeouts. */
 const SOLE_ELECTION_MS = 30_000;
@@ -36,7 +36,7 @@ const REPLAY_MS_MAX = 3_600_000;
 
 /** What is open before the host is created. The host closes it. */
 export interface HostContext {
-  readonly options: HostOptions;
+  readonly options: LibraryOptions;
   readonly directory: ReplicaDirectory<MachineDirectory>;
   readonly asker: Asker;
   readonly trace: EventOutput;
@@ -243,11 +243,11 @@ export class LogHost<Command, Result> {
       trace,
       // Session ids must be unique even if the application has seeded or mocked Math.random().
       random: () => randomInt(2 ** 32) / 2 ** 32,
-      // It is read for every command, and measures only local timeouts, which may pause while the machine sleeps.
-      steadyMs: () => performance.now(),
+      steadyMs: exactSteadyMs,
       wallMs: () => Date.now(),
       endOfTurn: (task) => void setImmediate(task),
       onMachineFailure: (error) => this.#stopBecause(error),
+      onWarning: (message) => process.emitWarning(message, { code: 'KVD_MACHINE_FAILED' }),
       listeners: {
         onChange: () => this.onChange(),
         onCluster: (clusterId) => this.#markers.recordClusterId(clusterId),

@@ -1,7 +1,14 @@
 /** The object that an application holds: the calls and the events of its replica. */
 import { AsyncResource } from 'node:async_hooks';
 import { EventEmitter } from 'node:events';
-import type { CallOptions, MachineStatus, SubmitOptions } from '@kvd/machine';
+import type {
+  CallOptions,
+  EntriesOptions,
+  LeaderTask,
+  LogEntry,
+  MachineStatus,
+  SubmitOptions,
+} from '@kvd/machine';
 import type { KvdError } from '@kvd/protocol/base';
 import { setImmediate } from '@kvd/socket';
 
@@ -12,6 +19,8 @@ export interface LogEvents {
    * that already leads when `openLog()` resolves reports that in the next turn of the event loop.
    */
   leadership: [isLeader: boolean];
+  /** Commands were applied, or the state was restored. Several changes may be reported as one, with the latest index. */
+  change: [index: number];
   /**
    * The replica has stopped, because its machine or its disk failed. Its directory and port are already released, so the
    * listener may open the log again, with a new machine. Without a listener, the error becomes a process warning.
@@ -25,8 +34,11 @@ export interface LogEvents {
 interface RunningHost<Command, Result> {
   readonly replica: Pick<
     Log<Command, Result>,
-    'submit' | 'read' | 'addMember' | 'removeMember' | 'transferLeadership'
-  > & { status(): MachineStatus };
+    'submit' | 'read' | 'entries' | 'whileLeader' | 'addMember' | 'removeMember' | 'transferLeadership'
+  > & {
+    status(): MachineStatus;
+    observer: { isActive(): boolean; onApplied(index: number): void } | null;
+  };
   readonly address: string | null;
   readonly isLeader: boolean;
   readonly ended: Promise<KvdError | null>;
@@ -46,6 +58,8 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
   readonly #host: RunningHost<Command, Result>;
   readonly #closed: Promise<void>;
   #wasLeader = false;
+  /** The index for the `change` event that is scheduled, if there is one. */
+  #changedIndex: number | null = null;
 
   /** @internal */
   constructor(host: RunningHost<Command, Result>) {
@@ -55,6 +69,10 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
     this.address = host.address;
     this.#closed = host.ended.then((failure) => this.#reportEnd(failure));
     host.onChange = () => this.#reportLeadership();
+    host.replica.observer = {
+      isActive: () => this.listenerCount('change') > 0,
+      onApplied: (index) => this.#reportChange(index),
+    };
     this.#reportLeadership();
   }
 
@@ -95,6 +113,35 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
     // Reads are served in batches, but each reader must see its own caller's AsyncLocalStorage.
     const caller = new AsyncResource('kvd-log-read');
     return this.#host.replica.read(() => caller.runInAsyncScope(reader), options);
+  }
+
+  /**
+   * Yields exactly what `apply()` has received, in order and without gaps, including the commands that it rejected, and then
+   * waits for more. All replicas yield the same, so a reader can continue at another. The commands are read from disk, so a
+   * slow reader costs no memory and delays nothing.
+   *
+   * @example
+   * for await (const { index, command } of log.entries({ from: 41 })) console.log(index, command);
+   *
+   * @throws KvdError KVD_COMPACTED: the next command is no longer at this replica (`firstIndex`, `retainBytes`).
+   *   KVD_CLOSED: the signal has fired, or the log is closed. KVD_STATE_DIVERGED: this replica differs from the majority.
+   */
+  entries(options?: EntriesOptions): AsyncGenerator<LogEntry<Command>> {
+    return this.#host.replica.entries(options);
+  }
+
+  /**
+   * Runs `task` whenever this replica has become the leader, and has applied all that earlier leaders have committed. Its
+   * signal fires when that leadership ends or the log closes. The task is not started again before its last run has ended.
+   * If it throws while it should still run, that becomes a process warning, and it is started again after a second.
+   *
+   * A deposed leader's task may overlap with its successor's for a moment, so give side effects an idempotency key.
+   *
+   * @returns the function that stops the task for good
+   * @throws KvdError KVD_CLOSED if the log is closed
+   */
+  whileLeader(task: LeaderTask): () => void {
+    return this.#host.replica.whileLeader(typeof task === 'function' ? AsyncResource.bind(task) : task);
   }
 
   /** This replica's view of the cluster. It asks no other replica, so it also works without a quorum. */
@@ -147,6 +194,17 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
     if (isLeader === this.#wasLeader) return;
     this.#wasLeader = isLeader;
     setImmediate(() => this.emit('leadership', isLeader));
+  }
+
+  #reportChange(index: number): void {
+    if (this.#changedIndex === null) setImmediate(() => this.#emitChange());
+    this.#changedIndex = index;
+  }
+
+  #emitChange(): void {
+    const index = this.#changedIndex;
+    this.#changedIndex = null;
+    if (index !== null) this.emit('change', index);
   }
 
   /** Each event has a callback of its own, so that a listener that throws cannot suppress what follows. */

@@ -76,9 +76,19 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
   readonly batchCommands?: number | undefined;
   /**
    * A snapshot is due after this many slots, or 16 MiB of commands. It is postponed until the log has grown by a quarter
-   * of the last snapshot's size. Default: 10,000.
+   * of the last snapshot's size. Replicas take their first one at different times, to stagger them. Default: 10,000.
    */
   readonly snapshotSlots?: number | undefined;
+  /**
+   * This replica keeps at least this many bytes of the newest commands for `entries()`, whatever its snapshots cover. A
+   * start verifies all of them. Default: 0, which keeps only what lagging replicas may need.
+   */
+  readonly retainBytes?: number | undefined;
+  /**
+   * How long the `id` of a command is remembered, in ms. Give all replicas the same value: that of the leader applies.
+   * Time without a leader does not count. Default: an hour.
+   */
+  readonly idRetentionMs?: number | undefined;
   /**
    * Where diagnostic events go, as JSON lines (docs/reference/LOG-EVENTS.md): the path of a file to append to, or a function that
    * receives each line. Default: they are discarded.

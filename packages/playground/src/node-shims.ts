@@ -17,16 +17,20 @@ export const isUint8Array = (value: unknown): boolean => value instanceof Uint8A
 
 /** Always SHA-256. */
 export function createHash(): object {
-  const hash = sha256.create();
+  const state = sha256.create();
   return {
     update(data: Uint8Array | string) {
-      hash.update(data);
+      state.update(data);
       return this;
     },
     digest: (encoding?: string) =>
-      encoding ? Buffer.from(hash.digest()).toString(encoding) : Buffer.from(hash.digest()),
+      encoding ? Buffer.from(state.digest()).toString(encoding) : Buffer.from(state.digest()),
   };
 }
+
+/** Always SHA-256, in hex digits. */
+export const hash = (_algorithm: string, data: Uint8Array): string =>
+  Buffer.from(sha256(data)).toString('hex');
 
 /** Uses a message channel, because a timer would take 4 ms. */
 export function setImmediate(task: () => void): void {

@@ -17,6 +17,7 @@
  * - spec/: `npm run spec`, which checks the TLA+ specification and validates runs against it
  */
 export type { Application, ProcessStart } from './application/application.js';
+export { runRestoredDirectories } from './application/restored-directories.js';
 export { runApplication } from './application/run-application.js';
 export { withRules } from './bugs/broken-cores.js';
 export type { Bug } from './bugs/bug.js';

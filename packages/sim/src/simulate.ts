@@ -73,10 +73,12 @@ export class SimulationError extends Error {
 /**
  * Runs a state machine on the code of `kvd/log`, in simulated clusters with a virtual clock, network and disks. Each seed
  * determines a cluster, its commands, and its faults: crashes, pauses, partitions, lost and reordered messages, clock
- * jumps, failing, damaged and wiped disks, and changes of members. A run checks that:
+ * jumps, suspended machines, failing, damaged and wiped disks, and changes of members. A run checks that:
  *
  * - all replicas have the same results and the same state, and the invariant holds;
  * - each acknowledged command was applied once, those of one replica in order, and reads are linearizable;
+ * - `entries()` yields what `apply()` got, and `hash()` and `nextTimer()` are equal for equal states;
+ * - timers fire, never early, and their commands clear them. The clocks jump ahead to reach distant timers;
  * - every member recovers once the faults have ended.
  *
  * It then replays the commands on a few additional replicas, to test that `apply()` is deterministic, that a snapshot is

@@ -6,6 +6,8 @@ import {
   Rejection,
   type RestoreContext,
   type SnapshotChunks,
+  type StatePosition,
+  type Timer,
 } from '@kvd/machine';
 
 export interface Deposit {
@@ -66,3 +68,70 @@ export class StoredLedger extends Ledger {
     this.storage.set('index', index).set('balances', [...this.balances]);
   }
 }
+
+export type HoldCommand = Deposit | { readonly release: string };
+
+/** Uses every optional method. A deposit is held for a while, and version 2 adds a fee to every account. */
+export class HoldingLedger implements Machine<HoldCommand> {
+  state = { schema: 1, balances: {} as Record<string, number>, holds: {} as Record<string, number> };
+
+  /** With `storage`, a crash leaves the machine a few commands behind, and may undo its migration. */
+  constructor(protected readonly storage: Map<string, unknown> | null = null) {
+    if (storage !== null)
+      Object.assign(this, {
+        durableIndex: () => {
+          this.state = structuredClone(
+            (storage.get('state') as HoldingLedger['state'] | undefined) ?? this.state,
+          );
+          return Number(storage.get('index') ?? 0);
+        },
+      });
+  }
+
+  apply(command: HoldCommand, { index, timeMs }: ApplyContext): unknown {
+    const { balances, holds } = this.state;
+    if ('release' in command) {
+      if ((holds[command.release] ?? Number.POSITIVE_INFINITY) > timeMs) throw new Rejection('not due');
+      delete holds[command.release];
+    } else {
+      const { account, cents } = command;
+      if (cents <= 0) throw new Rejection('not a deposit');
+      balances[account] = (balances[account] ?? 0) + cents;
+      holds[account] = timeMs + (cents === 1 ? 900_000 : 100 * cents);
+    }
+    if (index % 8 < 5) this.store(index);
+    return Object.keys(holds).length;
+  }
+
+  upgrade({ version }: StatePosition): void {
+    const { balances, schema } = this.state;
+    if (schema === version) return;
+    for (const [account, cents] of Object.entries(balances)) balances[account] = cents - 1;
+    this.state.schema = version;
+  }
+
+  nextTimer(): Timer<HoldCommand> | undefined {
+    const [earliest] = sorted(this.state.holds).sort((a, b) => a[1] - b[1]);
+    return earliest && { atMs: earliest[1], command: { release: earliest[0] } };
+  }
+
+  hash(): string {
+    return JSON.stringify([sorted(this.state.balances), sorted(this.state.holds)]);
+  }
+
+  snapshot(): SnapshotChunks {
+    return encode(this.state);
+  }
+
+  async restore(chunks: Chunks, { index }: RestoreContext): Promise<void> {
+    this.state = await decode(chunks);
+    this.store(index);
+  }
+
+  private store(index: number): void {
+    this.storage?.set('index', index).set('state', structuredClone(this.state));
+  }
+}
+
+const sorted = (values: Record<string, number>) =>
+  Object.entries(values).sort(([a], [b]) => a.localeCompare(b));

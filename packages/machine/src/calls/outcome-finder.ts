@@ -30,7 +30,7 @@ export class OutcomeFinder {
   }
 
   find(id: string, call: Call<unknown>): void {
-    const record = this.state.metadata.ids.get(id, this.state.clusterMs);
+    const record = this.state.metadata.ids.get(id);
     if (record === null)
       call.reject(
         lost('this replica got it in a snapshot, which has only the outcomes of commands with an id'),
@@ -58,7 +58,7 @@ export class OutcomeFinder {
 
   onQuery(from: ReplicaId, { id, index }: Message<'outcome-query'>): void {
     if (this.state.index < index) return;
-    const record = this.state.metadata.ids.get(id, this.state.clusterMs);
+    const record = this.state.metadata.ids.get(id);
     const outcome = record?.index === index ? record.outcome : new Uint8Array(0);
     this.log.traffic.sendForService<Message>(from, { type: 'outcome-reply', index, outcome });
   }

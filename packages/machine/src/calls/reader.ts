@@ -61,7 +61,7 @@ export class Reader {
       this.rounds.add(round);
       this.request(round);
     }
-    if (this.rounds.size === 0 || this.state.isRestoring) return;
+    if (this.rounds.size === 0 || !this.mayRead) return;
     for (const round of this.rounds)
       if (typeof round.index === 'number' && round.index <= this.state.appliedThrough) this.serve(round);
   }
@@ -77,6 +77,18 @@ export class Reader {
       if (reads.length === 0) this.rounds.delete(round);
       else if (round.index === 'failed') this.request(round);
     }
+  }
+
+  /** A machine with migrations may have nothing to read before its first version has taken effect. */
+  private get mayRead(): boolean {
+    const { serving } = this.log;
+    const { isRestoring, version, driver } = this.state;
+    return (
+      !isRestoring &&
+      serving.isConfirmed &&
+      serving.refusal === null &&
+      (version > 0 || !driver.hasMigrations)
+    );
   }
 
   private request(round: Round): void {

@@ -4,12 +4,20 @@
  * network, and a caller finds its command in the local state.
  */
 import type { ReplicatedLog } from '@kvd/log';
-import { encodeAs, Fifo, IDEMPOTENCY_KEY_BYTES_MAX, KvdError } from '@kvd/protocol/base';
+import {
+  type ClusterMs,
+  encodeAs,
+  Fifo,
+  IDEMPOTENCY_KEY_BYTES_MAX,
+  KvdError,
+  supports,
+} from '@kvd/protocol/base';
 import type { SubmitOptions } from '../api.js';
 import { detached, errorOf, type Outcome } from '../outcome.js';
 import type { MachinePorts } from '../ports.js';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';
+import { newSessionId } from '../state/sessions.js';
 import { type OutcomeListener, outcomeOfRetry } from '../state/slot-applier.js';
 import { encodeValue } from '../values.js';
 import { type EncodedCommand, entryCodec, type Group, GROUP_COMMANDS_MAX } from '../wire.js';
@@ -51,6 +59,8 @@ export class Submitter {
   private readonly groups = new Map<number, SentGroup>();
   private readonly session: string;
   private lastSequence = 0;
+  /** The cluster time up to which this replica has seen that its pending groups were not applied (sessions.ts). */
+  private seenMs: ClusterMs;
   /** True if a command was refused for lack of memory for its id. */
   private wantsIdsExpired = false;
 
@@ -60,7 +70,8 @@ export class Submitter {
     private readonly ports: MachinePorts,
     private readonly finder: OutcomeFinder,
   ) {
-    this.session = Array.from({ length: 32 }, () => Math.floor(ports.random() * 16).toString(16)).join('');
+    this.session = newSessionId(ports.random);
+    this.seenMs = state.clusterMs;
   }
 
   /** @throws KvdError */
@@ -89,12 +100,12 @@ export class Submitter {
       Buffer.byteLength(id) > IDEMPOTENCY_KEY_BYTES_MAX
     )
       throw new KvdError('KVD_BAD_REQUEST', `id must be a string of 1 to ${IDEMPOTENCY_KEY_BYTES_MAX} bytes`);
-    const { ids, head } = this.state.metadata;
-    if (ids.bytes < ID_BYTES_MAX || ids.get(id, head.clusterMs) !== null) return;
+    const { ids } = this.state.metadata;
+    if (ids.bytes < ID_BYTES_MAX || ids.get(id) !== null) return;
     this.wantsIdsExpired = true;
     throw new KvdError(
       'KVD_OVERLOADED',
-      `the ids and results of the last hour take ${ids.bytes} bytes, which is the limit; nothing was done`,
+      `the ids and results of the last ${ids.retentionMs} ms take ${ids.bytes} bytes, which is the limit; nothing was done; a shorter idRetentionMs allows more commands with an id`,
     );
   }
 
@@ -135,11 +146,11 @@ export class Submitter {
 
   private send(sequence: number, after: number, group: SentGroup): void {
     const { commands, bytes } = group;
-    const command = encodeAs(
-      entryCodec,
-      { type: 'group', session: this.session, sequence, after, commands },
-      bytes + 8 * commands.length,
-    );
+    const { session, seenMs } = this;
+    const entry: Group = supports(this.log.versions.current, 'stamped-groups')
+      ? { type: 'stamped-group', session, sequence, after, commands, seenMs }
+      : { type: 'group', session, sequence, after, commands };
+    const command = encodeAs(entryCodec, entry, bytes + 8 * commands.length);
     group.phase = 'sent';
     sendRequest(this.log, { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command }, (response) => {
       group.phase = response.type === 'result' && response.result ? 'chosen' : 'unsent';
@@ -164,14 +175,23 @@ export class Submitter {
     else this.finder.find(submission.id, submission);
   }
 
-  /** Settles the commands that a snapshot has covered. */
+  onApplied(): void {
+    this.seenMs = this.state.clusterMs;
+  }
+
+  /** Settles the commands that a snapshot has covered, or may have covered. */
   onStateReplaced(): void {
     const { sessions, ids, head } = this.state.metadata;
+    const mayBeForgotten = head.clusterMs - this.seenMs > this.state.sessionIdleMs;
+    this.seenMs = head.clusterMs;
     for (const [sequence, group] of this.groups) {
-      if (sequence > sessions.lastSequenceOf(this.session)) return;
+      const isCovered = sequence <= sessions.lastSequenceOf(this.session);
+      if (!isCovered && !mayBeForgotten) return;
       for (const command of group.commands) {
-        const record = ids.get(command.id, head.clusterMs);
-        this.settle(command, record === null ? { type: 'missing' } : outcomeOfRetry(command, record));
+        const record = ids.get(command.id);
+        if (record !== null) this.settle(command, outcomeOfRetry(command, record));
+        else if (isCovered) this.settle(command, { type: 'missing' });
+        else command.giveUp('KVD_UNAVAILABLE', 'this replica was out of touch for too long');
       }
       this.forget(sequence, group);
     }

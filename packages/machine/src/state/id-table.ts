@@ -1,22 +1,19 @@
 /**
- * The outcomes of the commands that had an id, for an hour of cluster time.
+ * The outcomes of the commands that had an id, for a retention period of cluster time.
  *
  * There may be millions, so they are stored outside the JavaScript heap, in append-only segments. A snapshot therefore
- * copies nothing, and expiry drops whole segments. The records of a hash bucket form a chain from the newest to the
- * oldest, which ends at the first expired record.
+ * copies nothing, and expiry drops whole segments. id-index.ts finds a record by the hash of its id.
  */
-import { createHash } from 'node:crypto';
-import { crc32 } from 'node:zlib';
-import { type ClusterMs, IDEMPOTENCY_TTL_MS } from '@kvd/protocol/base';
+import { hash } from 'node:crypto';
+import { type ClusterMs, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_TTL_MS } from '@kvd/protocol/base';
+import { crc32Of } from '@kvd/storage';
+import { IdIndex } from './id-index.js';
 
 const SEGMENT_BYTES = 256 * 1024;
 /** An address is the number of a segment times this, plus an offset. A large record has a segment to itself. */
 const ADDRESSES_PER_SEGMENT = 2 ** 21;
-const BUCKETS = 2 ** 20;
-const NO_ADDRESS = -1;
 
-// The offsets of a record's fields. The id and the outcome follow.
-const PREVIOUS = 0;
+// The offsets of a record's fields. The id and the outcome follow. The first 8 bytes have no meaning.
 const INDEX = 8;
 const APPLIED_MS = 14;
 const FINGERPRINT = 20;
@@ -38,59 +35,52 @@ interface Segment {
   lastMs: ClusterMs;
 }
 
+/** The id that was looked up or added last, in UTF-8. A character that was not valid there takes three bytes. */
+const encodedId = Buffer.alloc(3 * IDEMPOTENCY_KEY_BYTES_MAX);
+
+/** The first 6 bytes of the SHA-256 hash. */
 export function fingerprintOf(command: Uint8Array): number {
-  return createHash('sha256').update(command).digest().readUIntBE(0, 6);
+  return Number.parseInt(hash('sha256', command).slice(0, 12), 16);
 }
 
 export class IdTable {
   /** The memory that the segments take. */
   bytes = 0;
+  retentionMs = IDEMPOTENCY_TTL_MS;
+  /** Earlier records have expired. It never decreases, so a longer retention period brings none of them back. */
+  oldestMs: ClusterMs = 0;
   private readonly segments: Segment[] = [];
   private droppedSegments = 0;
-  private readonly newestByBucket = new Map<number, number>();
+  private index = new IdIndex();
 
-  get(id: string, nowMs: ClusterMs): IdRecord | null {
-    const wanted = Buffer.from(id);
-    let address = this.newestByBucket.get(crc32(wanted) % BUCKETS) ?? NO_ADDRESS;
-    for (;;) {
-      const segment = this.segments[Math.floor(address / ADDRESSES_PER_SEGMENT) - this.droppedSegments];
-      if (segment === undefined) return null;
-      const offset = address % ADDRESSES_PER_SEGMENT;
-      const record = readRecord(segment.bytes, offset);
-      if (isExpired(record.appliedMs, nowMs)) return null;
-      if (wanted.equals(record.id)) return record;
-      address = segment.bytes.readDoubleBE(offset + PREVIOUS);
-    }
+  get(id: string): IdRecord | null {
+    const length = encodedId.write(id);
+    return this.index.find(crc32Of(encodedId, 0, length), (address) => this.recordAt(address, length));
   }
 
-  add(id: Uint8Array, { index, appliedMs, fingerprint, outcome }: IdRecord): void {
-    const length = HEADER_BYTES + id.length + outcome.length;
-    const segment = this.segmentWithRoom(length);
+  add(id: string, { index, appliedMs, fingerprint, outcome }: IdRecord): void {
+    const idLength = encodedId.write(id);
+    const segment = this.segmentWithRoom(HEADER_BYTES + idLength + outcome.length);
     const { bytes, used: offset } = segment;
-    const bucket = crc32(id) % BUCKETS;
-    bytes.writeDoubleBE(this.newestByBucket.get(bucket) ?? NO_ADDRESS, offset + PREVIOUS);
     bytes.writeUIntBE(index, offset + INDEX, 6);
     bytes.writeUIntBE(appliedMs, offset + APPLIED_MS, 6);
     bytes.writeUIntBE(fingerprint, offset + FINGERPRINT, 6);
-    bytes.writeUInt16BE(id.length, offset + ID_LENGTH);
+    bytes.writeUInt16BE(idLength, offset + ID_LENGTH);
     bytes.writeUInt32BE(outcome.length, offset + OUTCOME_LENGTH);
-    bytes.set(id, offset + HEADER_BYTES);
-    bytes.set(outcome, offset + HEADER_BYTES + id.length);
-    segment.used += length;
+    for (let i = 0; i < idLength; i += 1) bytes[offset + HEADER_BYTES + i] = encodedId[i] as number;
+    bytes.set(outcome, offset + HEADER_BYTES + idLength);
+    this.indexNextRecord(segment);
     segment.lastMs = appliedMs;
-    this.newestByBucket.set(
-      bucket,
-      (this.droppedSegments + this.segments.length - 1) * ADDRESSES_PER_SEGMENT + offset,
-    );
   }
 
-  /** Frees memory. What get() returns does not depend on it. */
+  /** Lets the records expire whose retention period has ended, and frees their memory. */
   expire(nowMs: ClusterMs): void {
-    for (let first = this.segments[0]; first && isExpired(first.lastMs, nowMs); first = this.segments[0]) {
+    this.oldestMs = Math.max(this.oldestMs, nowMs - this.retentionMs);
+    for (let first = this.segments[0]; first && first.lastMs < this.oldestMs; first = this.segments[0]) {
       this.bytes -= first.bytes.length;
       this.segments.shift();
       this.droppedSegments += 1;
-      if (this.segments.length === 0) this.newestByBucket.clear();
+      if (this.segments.length === 0) this.index = new IdIndex();
     }
   }
 
@@ -99,33 +89,60 @@ export class IdTable {
     return this.segments.map(({ bytes, used }) => bytes.subarray(0, used));
   }
 
-  load(records: Buffer): void {
-    for (let offset = 0; offset < records.length; ) {
-      const record = readRecord(records, offset);
-      this.add(record.id, record);
-      offset += HEADER_BYTES + record.id.length + record.outcome.length;
+  /** Takes over one captured segment. */
+  load(bytes: Buffer): void {
+    const segment = this.addSegment(bytes);
+    let last = 0;
+    while (segment.used < bytes.length) {
+      last = segment.used;
+      this.indexNextRecord(segment);
     }
+    segment.lastMs = bytes.readUIntBE(last + APPLIED_MS, 6);
+  }
+
+  /** Makes the record that follows the used part of the last segment count. */
+  private indexNextRecord(segment: Segment): void {
+    const { bytes, used: offset } = segment;
+    const idEnd = offset + HEADER_BYTES + bytes.readUInt16BE(offset + ID_LENGTH);
+    const number = this.droppedSegments + this.segments.length - 1;
+    this.index.add(
+      crc32Of(bytes, offset + HEADER_BYTES, idEnd),
+      number * ADDRESSES_PER_SEGMENT + offset,
+      this.droppedSegments * ADDRESSES_PER_SEGMENT,
+    );
+    segment.used = idEnd + bytes.readUInt32BE(offset + OUTCOME_LENGTH);
+  }
+
+  /** Returns null unless the record has the id in `encodedId`, and has not expired. */
+  private recordAt(address: number, idLength: number): IdRecord | null {
+    const bytes = this.segments[Math.floor(address / ADDRESSES_PER_SEGMENT) - this.droppedSegments]?.bytes;
+    if (bytes === undefined) return null;
+    const offset = address % ADDRESSES_PER_SEGMENT;
+    const idEnd = offset + HEADER_BYTES + bytes.readUInt16BE(offset + ID_LENGTH);
+    const appliedMs = bytes.readUIntBE(offset + APPLIED_MS, 6);
+    if (
+      appliedMs < this.oldestMs ||
+      bytes.compare(encodedId, 0, idLength, offset + HEADER_BYTES, idEnd) !== 0
+    )
+      return null;
+    return {
+      index: bytes.readUIntBE(offset + INDEX, 6),
+      appliedMs,
+      fingerprint: bytes.readUIntBE(offset + FINGERPRINT, 6),
+      outcome: bytes.subarray(idEnd, idEnd + bytes.readUInt32BE(offset + OUTCOME_LENGTH)),
+    };
   }
 
   private segmentWithRoom(length: number): Segment {
     const last = this.segments.at(-1);
     if (last !== undefined && last.used + length <= last.bytes.length) return last;
-    const segment = { bytes: Buffer.allocUnsafeSlow(Math.max(SEGMENT_BYTES, length)), used: 0, lastMs: 0 };
+    return this.addSegment(Buffer.alloc(Math.max(SEGMENT_BYTES, length)));
+  }
+
+  private addSegment(bytes: Buffer): Segment {
+    const segment = { bytes, used: 0, lastMs: 0 };
     this.segments.push(segment);
-    this.bytes += segment.bytes.length;
+    this.bytes += bytes.length;
     return segment;
   }
-}
-
-const isExpired = (appliedMs: ClusterMs, nowMs: ClusterMs): boolean => nowMs - appliedMs > IDEMPOTENCY_TTL_MS;
-
-function readRecord(bytes: Buffer, offset: number): IdRecord & { readonly id: Buffer } {
-  const idEnd = offset + HEADER_BYTES + bytes.readUInt16BE(offset + ID_LENGTH);
-  return {
-    index: bytes.readUIntBE(offset + INDEX, 6),
-    appliedMs: bytes.readUIntBE(offset + APPLIED_MS, 6),
-    fingerprint: bytes.readUIntBE(offset + FINGERPRINT, 6),
-    id: bytes.subarray(offset + HEADER_BYTES, idEnd),
-    outcome: bytes.subarray(idEnd, idEnd + bytes.readUInt32BE(offset + OUTCOME_LENGTH)),
-  };
 }

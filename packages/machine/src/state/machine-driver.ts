@@ -1,4 +1,5 @@
 /** Makes all calls of the application's machine, checks that it keeps its contract, and knows which index it is at. */
+import { hash } from 'node:crypto';
 import { Readable } from 'node:stream';
 import { isPromise, isUint8Array } from 'node:util/types';
 import { KvdError, messageOf } from '@kvd/protocol/base';
@@ -8,14 +9,25 @@ import {
   Rejection,
   type RestoreContext,
   type SnapshotChunks,
+  type StatePosition,
+  type Timer,
 } from '../machine.js';
 import type { Outcome } from '../outcome.js';
 import type { MachineFiles } from '../ports.js';
+import { encodeValue } from '../values.js';
+import type { Head } from './metadata.js';
 
 /** Exists while a machine with storage of its own is being restored. */
 const RESTORING = 'restoring';
 /** The index of a machine whose restore has not finished. Every snapshot is ahead of it. */
 const UNKNOWN_INDEX = -1;
+/** No state precedes it, so there is nothing to migrate. */
+const FIRST_VERSION = 1;
+
+export interface EncodedTimer {
+  readonly atMs: number;
+  readonly bytes: Uint8Array;
+}
 
 /** A failure of the application's machine, as opposed to one of the disk. It stops the replica. */
 export class MachineError extends KvdError {
@@ -50,6 +62,8 @@ export class MachineDriver {
   index = 0;
   readonly version: number;
   readonly hasOwnStorage: boolean;
+  readonly hasTimers: boolean;
+  readonly hasMigrations: boolean;
   private readonly oldestVersion: number;
 
   constructor(
@@ -59,6 +73,9 @@ export class MachineDriver {
     this.version = machine.version ?? 1;
     this.oldestVersion = machine.oldestVersion ?? 1;
     this.hasOwnStorage = machine.durableIndex !== undefined;
+    // A machine may have data in fields with these names.
+    this.hasTimers = typeof machine.nextTimer === 'function';
+    this.hasMigrations = typeof machine.upgrade === 'function';
   }
 
   get isRestoring(): boolean {
@@ -103,10 +120,7 @@ export class MachineDriver {
       );
     this.index = index;
     try {
-      const value = this.machine.apply(command, context);
-      if (typeof value !== 'object' || !isPromise(value)) return { type: 'returned', value };
-      value.catch(() => undefined);
-      throw new TypeError('it must be synchronous, but returned a promise');
+      return { type: 'returned', value: synchronous(this.machine.apply(command, context)) };
     } catch (cause) {
       if (cause instanceof Rejection)
         return { type: 'failed', code: 'KVD_REJECTED', message: cause.message, cause };
@@ -114,10 +128,48 @@ export class MachineDriver {
     }
   }
 
-  /** @throws MachineError */
-  snapshot(): SnapshotChunks {
+  /** Called where a version takes effect. A machine that has a later command has been through this. @throws MachineError */
+  upgrade(position: StatePosition): void {
+    this.requireVersion(position.version);
+    if (!this.hasMigrations || position.version === FIRST_VERSION || this.index > position.index) return;
     try {
-      const chunks = this.machine.snapshot();
+      synchronous(this.machine.upgrade?.(position));
+    } catch (cause) {
+      throw new MachineError(
+        `upgrade() to version ${position.version} failed after index ${position.index}`,
+        { cause },
+      );
+    }
+  }
+
+  /** True if a migration may follow the last command. The machine's index then does not say whether it has that state. */
+  mayJustHaveMigrated({ index, version, preparedVersion }: Head): boolean {
+    return this.hasMigrations && version > FIRST_VERSION && (index === 0 || preparedVersion !== 0);
+  }
+
+  /** @throws MachineError */
+  nextTimer(): EncodedTimer | null {
+    try {
+      return encodeTimer(this.machine.nextTimer?.());
+    } catch (cause) {
+      throw new MachineError(`nextTimer() failed after index ${this.index}`, { cause });
+    }
+  }
+
+  /** Returns 16 hex digits, or null if the machine has no hash. @throws MachineError */
+  hash(position: StatePosition): string | null {
+    if (typeof this.machine.hash !== 'function') return null;
+    try {
+      return digestOfHash(this.machine.hash(position));
+    } catch (cause) {
+      throw new MachineError(`hash() failed after index ${position.index}`, { cause });
+    }
+  }
+
+  /** @throws MachineError */
+  snapshot(position: StatePosition): SnapshotChunks {
+    try {
+      const chunks = this.machine.snapshot(position);
       // A stream may fail before it is read, which would end the process. Its iterator reports the error later.
       if (chunks instanceof Readable) chunks.on('error', () => undefined);
       const object: object = Object(chunks);
@@ -128,10 +180,15 @@ export class MachineDriver {
     }
   }
 
-  /** @throws MachineError, or the error with which `chunks` has failed */
-  async restore(chunks: AsyncIterable<Uint8Array>, context: RestoreContext): Promise<void> {
+  /** From now on, also after a crash, the machine is not used until it has been restored. */
+  async discard(): Promise<void> {
     this.index = UNKNOWN_INDEX;
     if (this.hasOwnStorage) await (await this.files.createDraft()).commit(RESTORING);
+  }
+
+  /** @throws MachineError, or the error with which `chunks` has failed */
+  async restore(chunks: AsyncIterable<Uint8Array>, context: RestoreContext): Promise<void> {
+    await this.discard();
     // The first error decides whether the disk or the machine has failed, whatever the machine does with it.
     const errors: unknown[] = [];
     async function* observed(): AsyncGenerator<Uint8Array> {
@@ -154,6 +211,36 @@ export class MachineDriver {
     if (this.hasOwnStorage) await this.files.remove(RESTORING);
     this.index = context.index;
   }
+}
+
+/** Checks and encodes a result of nextTimer(). @throws TypeError, KvdError */
+export function encodeTimer(result: Timer | null | undefined): EncodedTimer | null {
+  const timer = synchronous(result);
+  if (timer === undefined || timer === null) return null;
+  if (typeof timer.atMs !== 'number' || Number.isNaN(timer.atMs) || !('command' in timer))
+    throw new TypeError('it must return { atMs, command } with a number as atMs, or undefined');
+  return { atMs: Math.ceil(timer.atMs), bytes: encodeValue(timer.command) };
+}
+
+/** Turns a result of hash() into 16 hex digits. @throws TypeError */
+export function digestOfHash(result: unknown): string | null {
+  const value = synchronous(result);
+  if (value === undefined) return null;
+  if (
+    typeof value !== 'string' &&
+    typeof value !== 'number' &&
+    typeof value !== 'bigint' &&
+    !isUint8Array(value)
+  )
+    throw new TypeError('it must return a string, a number, a Uint8Array or undefined');
+  return hash('sha256', isUint8Array(value) ? value : Buffer.from(String(value), 'utf16le')).slice(0, 16);
+}
+
+/** @throws TypeError */
+export function synchronous<T>(result: T): T {
+  if (typeof result !== 'object' || !isPromise(result)) return result;
+  result.catch(() => undefined);
+  throw new TypeError('it must be synchronous, but returned a promise');
 }
 
 /** Regroups a machine's chunks into blocks of `blockBytes`. Each is valid until the next is requested. @throws MachineError */

@@ -4,7 +4,7 @@
  *
  * The state has two parts: the metadata, and the machine. Loading a snapshot always replaces the metadata, but restores
  * the machine only if that is behind. Replay then passes over the commands that the machine has. So a machine with
- * storage of its own is neither restored nor replayed at a start, and no machine ever goes back.
+ * storage of its own is neither restored nor replayed at a start, and only a machine that has diverged goes back.
  */
 import {
   type Done,
@@ -14,16 +14,19 @@ import {
   SnapshotRefusedError,
   type StateMachine,
 } from '@kvd/log';
-import { type ConfigurationAt, memberOf, type Slot, type Value } from '@kvd/paxos';
+import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
 import { type ClusterMs, KvdError, messageOf, PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import { StoreError } from '@kvd/storage';
 import type { Machine } from '../machine.js';
-import type { MachineOptions, MachinePorts, ReadableFile } from '../ports.js';
+import type { DraftFile, MachineOptions, MachinePorts, ReadableFile } from '../ports.js';
 import type { Group } from '../wire.js';
+import { type CapturedPages, CommandIndex, type StoredPage } from './command-index.js';
 import type { IdTable } from './id-table.js';
-import { inBlocks, MachineDriver, MachineError } from './machine-driver.js';
+import { type EncodedTimer, inBlocks, MachineDriver, MachineError } from './machine-driver.js';
 import { EMPTY_HEAD, type Head, Metadata } from './metadata.js';
 import { OutcomeJournal } from './outcome-journal.js';
+import { type ReplayBase, ReplayGuard } from './replay-guard.js';
+import { SESSION_IDLE_MS } from './sessions.js';
 import { type OutcomeListener, SlotApplier } from './slot-applier.js';
 import {
   captureMetadata,
@@ -32,7 +35,7 @@ import {
   readMachineBytes,
   readMetadata,
 } from './snapshot-file.js';
-import { SnapshotSchedule } from './snapshot-schedule.js';
+import { type MemberRank, SnapshotSchedule } from './snapshot-schedule.js';
 import { type Complete, SnapshotStore } from './snapshot-store.js';
 
 const APPLY_SLICE_MS = 10;
@@ -44,17 +47,23 @@ interface CapturedSnapshot {
   readonly machineBlocks: AsyncGenerator<Uint8Array>;
   /** The outcomes in the journal's files before this one are in the snapshot. */
   readonly journalFile: number;
+  readonly pages: CapturedPages;
 }
 
 export class MachineState implements StateMachine {
   metadata = new Metadata();
   readonly driver: MachineDriver;
   readonly schedule: SnapshotSchedule;
+  readonly commands: CommandIndex;
+  readonly guard: ReplayGuard;
+  readonly sessionIdleMs: number;
   /** The latest intact snapshot. */
   stored: { readonly name: string; readonly head: Head; wasSent: boolean } | null = null;
   /** Why the last snapshot could not be written, or ''. */
   snapshotError = '';
-  // The replica sets these two.
+  // The replica sets these three.
+  /** True if the next snapshot from a peer must replace the machine, whatever its index. */
+  hasDiverged = false;
   listenerOf: (group: Group) => OutcomeListener | null = () => null;
   onFailure: (error: MachineError) => void = () => undefined;
   private readonly store: SnapshotStore;
@@ -64,9 +73,6 @@ export class MachineState implements StateMachine {
   private readonly earlierIds: IdTable[] = [];
   private unfinishedSlot: Generator<void, readonly boolean[]> | null = null;
   private captured: CapturedSnapshot | null = null;
-  /** What the replay is based on (needsSnapshot). */
-  private base: 'snapshot' | 'nothing' | 'damaged-snapshot' | 'snapshot-before-joining' = 'nothing';
-  private isInitialMember = false;
   /** How much longer applying may run before it yields, and when the current call reaches that limit. */
   private sliceLeftMs = 0;
   private sliceEndMs = 0;
@@ -75,6 +81,7 @@ export class MachineState implements StateMachine {
   /** Incremented to cancel the writing of a snapshot. */
   private generation = 0;
   private isClosed = false;
+  private hasHashFailed = false;
 
   constructor(
     machine: Machine,
@@ -82,7 +89,10 @@ export class MachineState implements StateMachine {
     private readonly ports: MachinePorts,
   ) {
     this.driver = new MachineDriver(machine, ports.files);
-    this.schedule = new SnapshotSchedule(options.snapshotSlots, ports.steadyMs);
+    this.schedule = new SnapshotSchedule(options.snapshotSlots, ports, () => this.rank);
+    this.commands = new CommandIndex(ports.files);
+    this.guard = new ReplayGuard(ports.log.recovered.identity, this.driver.version);
+    this.sessionIdleMs = options.sessionIdleMs ?? SESSION_IDLE_MS;
     this.store = new SnapshotStore(ports.files, this.complete);
     this.journal = new OutcomeJournal(ports.files);
     this.applier = this.createApplier();
@@ -93,7 +103,7 @@ export class MachineState implements StateMachine {
     if (this.driver.hasOwnStorage) await this.journal.recover();
     // A machine need not store the index of a rejected command, and a start must not restore it for that.
     await this.load(this.driver.hasOwnStorage ? 'changedIndex' : 'index');
-    if (this.isStoredBeforeJoining) this.base = 'snapshot-before-joining';
+    if (this.isStoredBeforeJoining) this.guard.base = 'snapshot-before-joining';
   }
 
   /** Resolves when the machine is no longer in use. */
@@ -123,9 +133,42 @@ export class MachineState implements StateMachine {
     return this.metadata.head.configurations;
   }
 
-  /** The machine's state cannot be hashed, so replicas compare only how many commands they have applied. */
+  /** Before there is a hash chain, replicas compare only how many commands they have applied. */
   get stateHash(): string {
-    return this.index.toString(16).padStart(16, '0');
+    return this.metadata.history?.toString() ?? this.index.toString(16).padStart(16, '0');
+  }
+
+  hashContents(): string | null {
+    const { index, version, preparedVersion } = this.metadata.head;
+    // A machine with its own storage may have been migrated already, in an earlier process.
+    if (!this.isAtSlotBoundary || version === 0 || preparedVersion > version) return null;
+    try {
+      const hash = this.driver.hash({ index, version });
+      this.hasHashFailed = false;
+      return hash;
+    } catch (error) {
+      // All replicas call it at the same index, and must not stop together for it.
+      if (!this.hasHashFailed) this.ports.onWarning?.(`${messageOf(error)}; the state is not compared`);
+      this.ports.trace.event('error', 'hash-failed', { error: messageOf(error) });
+      this.hasHashFailed = true;
+      return null;
+    }
+  }
+
+  nextTimer(): EncodedTimer | null {
+    try {
+      return this.driver.nextTimer();
+    } catch (error) {
+      this.onFailure(error as MachineError);
+      return null;
+    }
+  }
+
+  /** True if the machine has exactly the commands of the slots through appliedThrough, and may be called. */
+  get isAtSlotBoundary(): boolean {
+    return (
+      !this.isClosed && this.unfinishedSlot === null && !this.isRestoring && this.driver.index <= this.index
+    );
   }
 
   get index(): number {
@@ -144,49 +187,37 @@ export class MachineState implements StateMachine {
     return this.driver.hasOwnStorage;
   }
 
-  /**
-   * Rule: a replica applies commands of an older version than its program's only on top of a snapshot that it has stored
-   *   as a member or with this program, or as an initial member that has never stored one.
-   * Why safe: a version ends only when every member has a snapshot of all its commands (version-manager.ts). So the
-   *   commands that follow a member's snapshot are of the version in effect, whose rules the program still has. Any
-   *   other replica may have missed the end of a version.
-   */
   get needsSnapshot(): boolean {
-    return (
-      this.isRestoring ||
-      (!this.mayReplayOlderVersions && this.version > 0 && this.version < this.driver.version)
-    );
-  }
-
-  private get mayReplayOlderVersions(): boolean {
-    return this.base === 'snapshot' || (this.base === 'nothing' && this.isInitialMember);
+    return this.isRestoring || !this.guard.mayApply(this.version);
   }
 
   private get isStoredBeforeJoining(): boolean {
-    return this.stored !== null && !this.isMemberAt(this.stored.head);
+    return this.stored !== null && !this.guard.isMemberIn(this.stored.head.configurations);
   }
 
-  private isMemberAt({ configurations }: Head): boolean {
-    const latest = configurations.at(-1);
-    return (
-      latest !== undefined && memberOf(latest.configuration, this.ports.log.recovered.identity) !== undefined
+  private get rank(): MemberRank {
+    const members = (this.configurations.at(-1)?.configuration.members ?? []).filter(
+      ({ role }) => role !== 'witness',
     );
+    const { replicaId } = this.ports.log.recovered.identity;
+    return { rank: members.findIndex((member) => member.replicaId === replicaId), members: members.length };
   }
 
-  /** A snapshot from before the first version would count as a base for a replay of all versions (needsSnapshot). */
+  /** A snapshot from before the first version would count as a base for a replay of all versions (replay-guard.ts). */
   private get mayCapture(): boolean {
-    return this.version > 0 && !this.needsSnapshot;
+    return (
+      this.version > 0 && !this.needsSnapshot && !this.guard.wasRemoved(this.stored?.head, this.metadata.head)
+    );
   }
 
   get needsFlush(): boolean {
     const { head } = this.metadata;
-    if (this.isClosed || this.unfinishedSlot !== null || this.driver.index > head.index || !this.mayCapture)
-      return false;
+    if (!this.isAtSlotBoundary || !this.mayCapture) return false;
     // The last two cases let a later version of the program recover without a peer.
     return this.schedule.isDue(
       this.durableThrough < head.preparedSlot ||
-        !this.mayReplayOlderVersions ||
-        (this.isStoredBeforeJoining && this.isMemberAt(head)),
+        !this.guard.isBaseSafe ||
+        (this.isStoredBeforeJoining && this.guard.isMemberIn(head.configurations)),
     );
   }
 
@@ -195,8 +226,7 @@ export class MachineState implements StateMachine {
   apply(slot: Slot, value: Value): readonly boolean[] | null {
     if (slot !== this.appliedThrough + 1)
       throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
-    if (slot === 1 && value.type === 'configuration')
-      this.isInitialMember = memberOf(value.configuration, this.ports.log.recovered.identity) !== undefined;
+    this.guard.onApplying(slot, value);
     this.unfinishedSlot ??= this.applier.apply(slot, value);
     if (this.sliceLeftMs <= 0) this.sliceLeftMs = this.options.applySliceMs ?? APPLY_SLICE_MS;
     this.sliceEndMs = this.ports.steadyMs() + this.sliceLeftMs;
@@ -223,10 +253,12 @@ export class MachineState implements StateMachine {
   }
 
   private createApplier(): SlotApplier {
-    const { metadata, driver, journal, earlierIds } = this;
+    const { metadata, driver, commands, sessionIdleMs, journal, earlierIds } = this;
     return new SlotApplier({
       metadata,
       driver,
+      commands,
+      sessionIdleMs,
       journal,
       earlierIds,
       listenerOf: (group) => this.listenerOf(group),
@@ -237,10 +269,11 @@ export class MachineState implements StateMachine {
   // Writing a snapshot
 
   freeze(): Slot {
-    this.schedule.restart();
+    const { index, version, preparedSlot } = this.metadata.head;
+    this.schedule.restart(this.durableThrough < preparedSlot);
     try {
       const machineBlocks = inBlocks(
-        this.driver.snapshot(),
+        this.driver.snapshot({ index, version }),
         this.options.snapshotBlockBytes ?? PAGE_BYTES_MAX,
       );
       const blocks = this.untilCanceled(
@@ -252,9 +285,10 @@ export class MachineState implements StateMachine {
         blocks,
         machineBlocks,
         journalFile: this.journal.rotate(),
+        pages: this.commands.capture(this.appliedThrough),
       };
     } catch (error) {
-      this.onFailure(error as MachineError);
+      this.onSnapshotFailed(error);
     }
     return this.appliedThrough;
   }
@@ -262,31 +296,36 @@ export class MachineState implements StateMachine {
   writeFrozen(done: Done<void>): void {
     const { captured, generation } = this;
     this.captured = null;
-    if (captured !== null)
-      this.complete(
-        this.enqueue(() => this.write(captured, generation)),
-        done,
-      );
+    this.complete(
+      captured === null ? Promise.resolve() : this.enqueue(() => this.write(captured, generation)),
+      done,
+    );
   }
 
-  /** A failure of the disk leaves the state in memory intact. So the log only sees that nothing has become durable. */
+  /** A failure of the disk or the machine leaves the state in memory intact. So the log only sees that nothing has become durable. */
   private async write(captured: CapturedSnapshot, generation: number): Promise<void> {
     try {
+      const onStored = await this.commands.write(captured.pages);
       const { name, bytes } = await this.store.write(captured.blocks);
+      onStored();
       this.stored = { name, head: captured.head, wasSent: false };
-      this.base = 'snapshot';
+      this.guard.base = 'snapshot';
       this.snapshotError = '';
       this.schedule.onStored(bytes);
       await this.store.removeOlder();
       if (this.driver.hasOwnStorage) await this.journal.removeBefore(captured.journalFile);
     } catch (error) {
-      if (error instanceof MachineError) throw error;
       await release(captured);
-      if (generation !== this.generation) return;
-      this.schedule.onFailure();
-      this.snapshotError = messageOf(error);
-      this.ports.trace.event('error', 'snapshot-write-failed', { error: this.snapshotError });
+      if (generation === this.generation) this.onSnapshotFailed(error);
     }
+    // The next snapshot tries again.
+    await this.commands.removeUnusedFiles().catch(() => undefined);
+  }
+
+  private onSnapshotFailed(error: unknown): void {
+    this.schedule.onFailure();
+    this.snapshotError = messageOf(error);
+    this.ports.trace.event('error', 'snapshot-write-failed', { error: this.snapshotError });
   }
 
   // Transferring and loading a snapshot
@@ -303,8 +342,6 @@ export class MachineState implements StateMachine {
     if (stored === null || stored.wasSent) this.schedule.isWanted = true;
     if (stored === null) throw new KvdError('KVD_UNAVAILABLE', 'the first snapshot is being written');
     stored.wasSent = true;
-    if (this.isStoredBeforeJoining && stored.head.version < this.driver.version)
-      throw new SnapshotRefusedError('only the snapshot of a member is sure to cover an earlier version');
     const onFailure = (error: unknown): never => {
       // The state in memory is intact, and replaces the file.
       if (this.stored === stored) this.stored = null;
@@ -319,15 +356,25 @@ export class MachineState implements StateMachine {
   }
 
   createInstaller(): SnapshotInstaller {
-    return this.store.createInstaller((draft) => {
-      this.cancelWork();
-      return this.enqueue(async () => {
-        await this.store.commit(draft);
-        await this.load();
-        if (this.stored === null) throw new StoreError('damaged', 'the snapshot was damaged on this disk');
-        await this.store.removeOlder();
-      });
-    });
+    return this.store.createInstaller(
+      (head) => this.guard.mayInstall(head),
+      (draft) => {
+        this.cancelWork();
+        return this.enqueue(() => this.install(draft));
+      },
+    );
+  }
+
+  private async install(draft: DraftFile): Promise<void> {
+    // After a crash, the peer's metadata must not seem to confirm a machine that has diverged.
+    if (this.hasDiverged) await Promise.all([this.driver.discard(), this.journal.clear()]);
+    await this.store.commit(draft);
+    await this.load();
+    if (this.stored === null) throw new StoreError('damaged', 'the snapshot was damaged on this disk');
+    this.hasDiverged = false;
+    this.commands.trim(this.appliedThrough, this.appliedThrough);
+    await this.store.removeOlder();
+    await this.commands.removeUnusedFiles();
   }
 
   reload(done: Done<void>): void {
@@ -348,10 +395,14 @@ export class MachineState implements StateMachine {
     const file = await this.ports.files.open(name);
     try {
       const metadata = await readMetadata(file);
-      this.driver.requireVersion(metadata.head.version);
-      if (this.driver.index < metadata.head[required]) await this.restore(file, metadata.head);
-      this.adopt(metadata, 'snapshot');
-      this.stored = { name, head: { ...metadata.head }, wasSent: false };
+      const { driver } = this;
+      const { head } = metadata;
+      driver.requireVersion(head.version);
+      const chain = await this.commands.readChain(head.slot);
+      if (driver.index < head[required] || (driver.index <= head.index && driver.mayJustHaveMigrated(head)))
+        await this.restore(file, head);
+      this.adopt(metadata, 'snapshot', chain);
+      this.stored = { name, head: { ...head }, wasSent: false };
       this.schedule.onStored(file.size);
     } catch (error) {
       if (!(error instanceof StoreError && error.kind === 'damaged')) throw error;
@@ -369,14 +420,15 @@ export class MachineState implements StateMachine {
     await this.driver.restore(this.untilCanceled(readMachineBytes(file)), { index, version });
   }
 
-  private adopt(metadata: Metadata, base: MachineState['base']): void {
+  private adopt(metadata: Metadata, base: ReplayBase, chain: readonly StoredPage[] = []): void {
     this.earlierIds.push(this.metadata.ids);
     this.metadata = metadata;
-    this.base = base;
+    this.guard.base = base;
+    this.commands.reset(metadata.head, chain);
     this.stored = null;
     this.unfinishedSlot = null;
     this.applier = this.createApplier();
-    this.schedule.restart();
+    this.schedule.restart(true);
   }
 
   // Asynchronous work

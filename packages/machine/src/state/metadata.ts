@@ -1,6 +1,9 @@
 /** The library's own part of the replicated state. It follows from the log, and begins every snapshot. */
-import { configurationsCodec, NO_LEADER } from '@kvd/log';
-import { type Decoded, record, uint } from '@kvd/protocol/base';
+import { crc32 } from 'node:zlib';
+import { clusterVersionAt, configurationsCodec, encodeConfigurations, NO_LEADER } from '@kvd/log';
+import type { Slot, Value } from '@kvd/paxos';
+import { type Decoded, record, supports, uint } from '@kvd/protocol/base';
+import { Hash64 } from '@kvd/storage';
 import { IdTable } from './id-table.js';
 import { Sessions } from './sessions.js';
 
@@ -40,8 +43,38 @@ export class Metadata {
   readonly head: { -readonly [Name in keyof Head]: Head[Name] };
   readonly sessions = new Sessions();
   readonly ids = new IdTable();
+  /** The hash chain over the slots (S12). Null before the capability `confirmed-history`, because no snapshot has it. */
+  history: Hash64 | null = null;
 
   constructor(head: Head = EMPTY_HEAD) {
     this.head = { ...head };
+  }
+
+  /** Called when the slot has been applied. */
+  extendHistory(slot: Slot, value: Value): void {
+    if (
+      this.history === null &&
+      !supports(clusterVersionAt(this.head.configurations, slot), 'confirmed-history')
+    )
+      return;
+    this.history ??= this.hashOfEarlierSlots();
+    this.history.mix(slot);
+    if (value.type === 'noop') return;
+    const bytes =
+      value.type === 'batch'
+        ? value.bytes
+        : encodeConfigurations([{ slot, configuration: value.configuration }]);
+    this.history.mix(crc32(bytes));
+    this.history.mix(bytes.length);
+  }
+
+  /** What the slots before the chain have left. Session ids are random, so different histories have different ones. */
+  private hashOfEarlierSlots(): Hash64 {
+    const hash = new Hash64();
+    for (const { session, sequence } of this.sessions.all)
+      hash.addHalves(crc32(`${session} ${sequence}`), sequence);
+    const { index, clusterMs, timeMs, version } = this.head;
+    for (const value of [index, clusterMs, timeMs, version]) hash.mix(value);
+    return hash;
   }
 }

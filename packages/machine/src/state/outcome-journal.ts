@@ -54,6 +54,12 @@ export class OutcomeJournal {
       if (number < fileNumber) await this.files.remove(name);
   }
 
+  /** Discards the outcomes of a state that has diverged. */
+  clear(): Promise<void> {
+    this.recovered.clear();
+    return this.removeBefore(this.rotate());
+  }
+
   private async read(name: string): Promise<void> {
     const file = await this.files.open(name);
     const reader = new BlockReader(FORMAT);

@@ -8,6 +8,7 @@ import { decodeAs } from '@kvd/protocol/base';
 import { decodeOutcome, encodeOutcome, MISSING, type Outcome } from '../outcome.js';
 import { decodeValue } from '../values.js';
 import { type EncodedCommand, type Entry, entryCodec, type Group } from '../wire.js';
+import type { CommandIndex } from './command-index.js';
 import { fingerprintOf, type IdRecord, type IdTable } from './id-table.js';
 import type { MachineDriver } from './machine-driver.js';
 import type { Metadata } from './metadata.js';
@@ -19,6 +20,8 @@ export type OutcomeListener = (position: number, outcome: Outcome) => void;
 export interface SlotApplierDependencies {
   readonly metadata: Metadata;
   readonly driver: MachineDriver;
+  readonly commands: CommandIndex;
+  readonly sessionIdleMs: number;
   /** Where the outcomes are of commands that the machine has, but the metadata does not. */
   readonly journal: OutcomeJournal;
   readonly earlierIds: IdTable[];
@@ -28,11 +31,21 @@ export interface SlotApplierDependencies {
 }
 
 export class SlotApplier {
+  /** What the command index needs to know of the current slot: how many commands it had so far, and which were applied. */
+  private position = 0;
+  private skipped: number[] = [];
+  private appliedBytes = 0;
+
   constructor(private readonly deps: SlotApplierDependencies) {}
 
   /** Pauses between commands when it has run for long. Returns, for each entry, whether it has taken effect. */
   *apply(slot: Slot, value: Value): Generator<void, readonly boolean[]> {
-    const { head, ids, sessions } = this.deps.metadata;
+    const { metadata, commands, sessionIdleMs } = this.deps;
+    const { head, ids, sessions } = metadata;
+    const firstIndex = head.index + 1;
+    this.position = 0;
+    this.skipped = [];
+    this.appliedBytes = 0;
     const results: boolean[] = [];
     const batch = value.type === 'batch' ? decodeBatch(value.bytes) : null;
     // The batch of a superseded leader has no effect (S6).
@@ -43,13 +56,16 @@ export class SlotApplier {
       ids.expire(head.clusterMs);
       for (const bytes of batch.commands) {
         const entry = decodeAs(entryCodec, bytes, 'entry');
-        if (entry.type !== 'group') {
-          results.push(this.changeVersion(entry, slot));
+        if (!('commands' in entry)) {
+          results.push(this.changeSettings(entry, slot));
           continue;
         }
-        const admission = sessions.admit(entry, head.clusterMs);
+        const admission = sessions.admit(entry, head.clusterMs, sessionIdleMs);
         results.push(admission !== 'early');
-        if (admission !== 'new') continue;
+        if (admission !== 'new') {
+          for (let count = entry.commands.length; count > 0; count -= 1) this.skipped.push(this.position++);
+          continue;
+        }
         const listener = this.deps.listenerOf(entry);
         for (
           let next = this.applyCommands(entry, 0, listener);
@@ -63,6 +79,14 @@ export class SlotApplier {
       head.configurations = addConfiguration(head.configurations, slot, value.configuration);
     head.configurations = trimConfigurations(head.configurations, slot);
     head.slot = slot;
+    metadata.extendHistory(slot, value);
+    const { index: lastIndex, timeMs, version } = head;
+    if (value.type === 'batch' && lastIndex >= firstIndex)
+      commands.add(
+        { slot, firstIndex, lastIndex, timeMs, version, skipped: this.skipped },
+        this.appliedBytes,
+        value.bytes,
+      );
     return results;
   }
 
@@ -71,6 +95,7 @@ export class SlotApplier {
     for (let position = from; position < commands.length; position += 1) {
       const command = commands[position] as EncodedCommand;
       const outcome = command.id === '' ? this.execute(command) : this.executeOnce(command);
+      this.position += 1;
       listener?.(position, outcome);
       if (this.deps.shouldYield()) return position + 1;
     }
@@ -86,9 +111,11 @@ export class SlotApplier {
     const index = head.index + 1;
     const outcome =
       index <= driver.index ? MISSING : driver.apply(decodeValue(bytes), { index, timeMs, version });
+    // A migration has no index of its own, so it counts as a change by the command that follows it.
+    if (outcome.type !== 'failed' || driver.mayJustHaveMigrated(head)) head.changedIndex = index;
     head.index = index;
     head.preparedVersion = 0;
-    if (outcome.type !== 'failed') head.changedIndex = index;
+    this.appliedBytes += bytes.length;
     return outcome;
   }
 
@@ -98,12 +125,15 @@ export class SlotApplier {
       journal,
       metadata: { head, ids },
     } = this.deps;
-    const earlier = ids.get(command.id, head.clusterMs);
-    if (earlier !== null) return outcomeOfRetry(command, earlier);
+    const earlier = ids.get(command.id);
+    if (earlier !== null) {
+      this.skipped.push(this.position);
+      return outcomeOfRetry(command, earlier);
+    }
     const executed = this.execute(command);
     const isNew = executed.type !== 'missing';
     const outcome = isNew ? encodeOutcome(executed) : this.recoverOutcome(command.id);
-    ids.add(Buffer.from(command.id), {
+    ids.add(command.id, {
       index: head.index,
       appliedMs: head.clusterMs,
       fingerprint: fingerprintOf(command.bytes),
@@ -119,15 +149,18 @@ export class SlotApplier {
       earlierIds,
       metadata: { head },
     } = this.deps;
-    const record = earlierIds
-      .map((ids) => ids.get(id, head.clusterMs))
-      .find((each) => each?.index === head.index);
+    const record = earlierIds.map((ids) => ids.get(id)).find((each) => each?.index === head.index);
     return record?.outcome ?? journal.recovered.get(head.index) ?? encodeOutcome(MISSING);
   }
 
-  /** version-manager.ts has the rule. The first version needs no preparation, because no command precedes it. */
-  private changeVersion(entry: Exclude<Entry, Group>, slot: Slot): boolean {
-    const { head } = this.deps.metadata;
+  /** version-manager.ts has the rule for versions. The first needs no preparation, because no command precedes it. */
+  private changeSettings(entry: Exclude<Entry, Group>, slot: Slot): boolean {
+    const { head, ids } = this.deps.metadata;
+    if (entry.type === 'set-id-retention') {
+      ids.retentionMs = entry.retentionMs;
+      ids.expire(head.clusterMs);
+      return true;
+    }
     if (entry.version <= head.version) return false;
     if (entry.type === 'prepare-version') {
       head.preparedVersion = entry.version;
@@ -136,7 +169,7 @@ export class SlotApplier {
     }
     const isPrepared = head.preparedVersion === entry.version && head.preparedSlot === entry.preparedSlot;
     if (head.version > 0 && !isPrepared) return false;
-    this.deps.driver.requireVersion(entry.version);
+    this.deps.driver.upgrade({ index: head.index, version: entry.version });
     head.version = entry.version;
     return true;
   }

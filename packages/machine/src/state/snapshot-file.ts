@@ -1,9 +1,9 @@
 /**
  * The format of a snapshot, on disk and between replicas: a sequence of checksummed blocks (blocks.ts in @kvd/storage).
  *
- *     head | sessions… | ids… | the machine's bytes… | end
+ *     head | sessions… | ids… | extension | the machine's bytes… | end
  *
- * The end block has a checksum of the other blocks' checksums, so that none can be missing or out of order.
+ * The extension exists from the capability `confirmed-history` on. The end block has a checksum of the other blocks' checksums, so that none can be missing or out of order.
  */
 import { crc32 } from 'node:zlib';
 import { decodeAs, encodeAs, identifier, list, record, uint } from '@kvd/protocol/base';
@@ -13,12 +13,13 @@ import {
   damaged,
   decodeBlock,
   encodeBlockFrame,
+  Hash64,
   blockLengthOf,
 } from '@kvd/storage';
 import type { ReadableFile } from '../ports.js';
-import { headCodec, Metadata } from './metadata.js';
+import { type Head, headCodec, Metadata } from './metadata.js';
 
-const KIND = { head: 1, sessions: 2, ids: 3, machine: 4, end: 5 } as const;
+const KIND = { head: 1, sessions: 2, ids: 3, machine: 4, end: 5, extension: 6 } as const;
 const BLOCK_BYTES_MAX = 2 * 1024 * 1024;
 const SESSIONS_PER_BLOCK = 4096;
 
@@ -27,17 +28,26 @@ const sessionsCodec = list(
   SESSIONS_PER_BLOCK,
   record('session', { session: identifier('session'), sequence: uint('sequence'), usedMs: uint('time') }),
 );
+const extensionCodec = record('extension', {
+  history: record('history', { a: uint('hash'), b: uint('hash') }),
+  retentionMs: uint('retention of ids'),
+  oldestMs: uint('oldest id'),
+});
 const endCodec = uint('checksum');
 
 type BlockContent = Pick<Block, 'kind'> & { readonly body: Uint8Array };
 
 /** The blocks of the metadata as it is now. */
-export function captureMetadata({ head, sessions, ids }: Metadata): readonly BlockContent[] {
+export function captureMetadata({ head, sessions, ids, history }: Metadata): readonly BlockContent[] {
   const blocks: BlockContent[] = [{ kind: KIND.head, body: encodeAs(headCodec, head) }];
   const { all } = sessions;
   while (all.length > 0)
     blocks.push({ kind: KIND.sessions, body: encodeAs(sessionsCodec, all.splice(0, SESSIONS_PER_BLOCK)) });
-  return [...blocks, ...ids.capture().map((body) => ({ kind: KIND.ids, body }))];
+  for (const body of ids.capture()) blocks.push({ kind: KIND.ids, body });
+  const { retentionMs, oldestMs } = ids;
+  if (history !== null)
+    blocks.push({ kind: KIND.extension, body: encodeAs(extensionCodec, { history, retentionMs, oldestMs }) });
+  return blocks;
 }
 
 export async function* encodeSnapshot(
@@ -87,11 +97,15 @@ export async function* readBlocks(file: ReadableFile): AsyncGenerator<Block> {
 }
 
 /** Reads one block without verifying it. @throws StoreError damaged */
-async function readBlockAt(file: ReadableFile, position: number): Promise<Buffer> {
+export async function readBlockAt(
+  file: ReadableFile,
+  position: number,
+  bytesMax = BLOCK_BYTES_MAX,
+): Promise<Buffer> {
   const header = await file.read(position, BLOCK_HEADER_BYTES);
   if (header.length < BLOCK_HEADER_BYTES) throw damaged('the file ends early');
   const length = blockLengthOf(header);
-  if (length > BLOCK_BYTES_MAX) throw damaged(`a block has the invalid length ${length}`);
+  if (length > bytesMax) throw damaged(`a block has the invalid length ${length}`);
   return file.read(position, length);
 }
 
@@ -103,9 +117,19 @@ export async function readMetadata(file: ReadableFile): Promise<Metadata> {
     else if (kind === KIND.ids) metadata.ids.load(body);
     else if (kind === KIND.sessions)
       for (const session of decodeAs(sessionsCodec, body, 'sessions')) metadata.sessions.add(session);
-    else break;
+    else if (kind === KIND.extension) {
+      const { history, retentionMs, oldestMs } = decodeAs(extensionCodec, body, 'extension');
+      metadata.history = new Hash64(history.a, history.b);
+      Object.assign(metadata.ids, { retentionMs, oldestMs });
+    } else break;
   }
+  metadata.ids.expire(metadata.head.clusterMs);
   return metadata;
+}
+
+/** Null for any block but the first. */
+export function headIn({ kind, body }: Block): Head | null {
+  return kind === KIND.head ? decodeAs(headCodec, body, 'head') : null;
 }
 
 export async function* readMachineBytes(file: ReadableFile): AsyncGenerator<Uint8Array> {

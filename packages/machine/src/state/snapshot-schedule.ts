@@ -1,6 +1,9 @@
 /**
  * Decides when to take a snapshot. One is due when the log has grown enough, and by a fair part of the last snapshot's
  * size. So a large state is written rarely, and the cost of snapshots per command does not grow with the state.
+ *
+ * Replicas stagger their snapshots, so that a majority is never busy with one. After a snapshot that others may have too,
+ * each member shortens one interval to its own share of it.
  */
 import type { Value } from '@kvd/paxos';
 
@@ -10,6 +13,12 @@ const SNAPSHOT_FRACTION = 1 / 4;
 const SLOT_OVERHEAD_BYTES = 256;
 const RETRY_MS = 5_000;
 
+/** This replica's position among the members that run the machine, from 0. */
+export interface MemberRank {
+  readonly rank: number;
+  readonly members: number;
+}
+
 export class SnapshotSchedule {
   /** True if a snapshot is needed although the log has not grown. */
   isWanted = false;
@@ -18,18 +27,27 @@ export class SnapshotSchedule {
   private logBytes = 0;
   private snapshotBytes = 0;
   private retryAtMs = 0;
+  /** From 0 up to 1 while the next interval is shortened. It keeps a restarted replica from landing on another's slot. */
+  private jitter: number | null = null;
 
   constructor(
     private readonly slotsMin: number,
-    private readonly steadyMs: () => number,
+    private readonly ports: { readonly steadyMs: () => number; readonly random: () => number },
+    private readonly rankOf: () => MemberRank,
   ) {}
 
   isDue(isRequired: boolean): boolean {
-    if (this.hasFailed) return this.steadyMs() >= this.retryAtMs;
-    const hasGrown = this.slots >= this.slotsMin || this.logBytes >= LOG_BYTES_MIN;
-    return (
-      isRequired || this.isWanted || (hasGrown && this.logBytes >= SNAPSHOT_FRACTION * this.snapshotBytes)
-    );
+    if (this.hasFailed) return this.ports.steadyMs() >= this.retryAtMs;
+    if (isRequired || this.isWanted) return true;
+    const share = this.share;
+    const hasGrown = this.slots >= share * this.slotsMin || this.logBytes >= share * LOG_BYTES_MIN;
+    return hasGrown && this.logBytes >= share * SNAPSHOT_FRACTION * this.snapshotBytes;
+  }
+
+  private get share(): number {
+    if (this.jitter === null) return 1;
+    const { rank, members } = this.rankOf();
+    return rank < 0 || members === 1 ? 1 : (rank + 1 - this.jitter / 2) / members;
   }
 
   onApplied(value: Value): void {
@@ -37,11 +55,12 @@ export class SnapshotSchedule {
     this.logBytes += SLOT_OVERHEAD_BYTES + (value.type === 'batch' ? value.bytes.length : 0);
   }
 
-  /** Called when a snapshot of the current state is captured or loaded. */
-  restart(): void {
+  /** Called when a snapshot of the current state is captured or loaded. `isShared`: others may have one of this slot. */
+  restart(isShared: boolean): void {
     this.isWanted = false;
     this.slots = 0;
     this.logBytes = 0;
+    this.jitter = isShared ? this.ports.random() : null;
   }
 
   onStored(bytes: number): void {
@@ -51,6 +70,6 @@ export class SnapshotSchedule {
 
   onFailure(): void {
     this.hasFailed = true;
-    this.retryAtMs = this.steadyMs() + RETRY_MS;
+    this.retryAtMs = this.ports.steadyMs() + RETRY_MS;
   }
 }

@@ -1,10 +1,10 @@
 /** Keeps the latest snapshot in a file, and streams it to and from peers. Each chunk of a transfer is one block. */
-import type { Done, SnapshotInstaller, SnapshotReader } from '@kvd/log';
+import { type Done, type SnapshotInstaller, type SnapshotReader, SnapshotRefusedError } from '@kvd/log';
 import { asBuffer, damaged } from '@kvd/storage';
 import type { DraftFile, MachineFiles, ReadableFile } from '../ports.js';
 import type { Head } from './metadata.js';
 import { numberedFiles } from './numbered-files.js';
-import { readBlocks, SnapshotVerifier } from './snapshot-file.js';
+import { headIn, readBlocks, SnapshotVerifier } from './snapshot-file.js';
 
 const PREFIX = 'snapshot-';
 
@@ -75,12 +75,17 @@ export class SnapshotStore {
   }
 
   /** `install` receives a complete, verified draft. */
-  createInstaller(install: (draft: DraftFile) => Promise<void>): SnapshotInstaller {
+  createInstaller(
+    mayInstall: (head: Head) => boolean,
+    install: (draft: DraftFile) => Promise<void>,
+  ): SnapshotInstaller {
     const verifier = new SnapshotVerifier();
     let draft: DraftFile | undefined;
     let lastStep = Promise.resolve();
     const write = async (block: Uint8Array): Promise<void> => {
-      verifier.verify(asBuffer(block));
+      const head = headIn(verifier.verify(asBuffer(block)));
+      if (head !== null && !mayInstall(head))
+        throw new SnapshotRefusedError(`the snapshot may be followed by commands of version ${head.version}`);
       draft ??= await this.files.createDraft();
       await draft.append(block);
     };

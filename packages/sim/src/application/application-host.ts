@@ -1,24 +1,19 @@
-/** A simulated computer whose process is the production MachineReplica, with the application's state machine. */
-import { openMemoryMachineDirectory } from '@kvd/data-directory';
-import { WitnessState } from '@kvd/log';
+/** A simulated computer that runs the application's state machine, with all its calls checked. */
 import type { LogDirectory } from '@kvd/log-directory';
-import { MachineReplica } from '@kvd/machine';
+import type { MachineOptions, MachineReplica } from '@kvd/machine';
 import type { Incarnation } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol/base';
-import { MemoryContent, StoreError } from '@kvd/storage';
-import { type DirectoryAccess, LogHost } from '../machine/log-host.js';
+import { StoreError } from '@kvd/storage';
+import { safety } from '../checkers/violation.js';
 import type { LogContext } from '../machine/machine-context.js';
-import { observeState } from '../machine/observed-storage.js';
-import { wallClockMsAt } from '../run/clock.js';
 import { CheckedMachine, type Checks } from './checked-machine.js';
 import type { CommandChecker, NumberedCommand } from './command-checker.js';
 import { HostedMachine } from './hosted-machine.js';
+import { MachineHost } from './machine-host.js';
 import type { ApplicationPlan } from './plan.js';
-import { VirtualFiles } from './virtual-files.js';
 
 /** The mean virtual time that the application's asynchronous work takes. */
 const WORK_MS = 10;
-const SNAPSHOT_BLOCK_BYTES = 64 * 1024;
 
 export interface ApplicationContext extends LogContext {
   readonly plan: ApplicationPlan;
@@ -28,36 +23,19 @@ export interface ApplicationContext extends LogContext {
   betweenEvents(work: () => Promise<void>): void;
 }
 
-export class ApplicationHost extends LogHost<ApplicationContext> {
-  /** Null unless the process is up. */
-  replica: MachineReplica<NumberedCommand> | null = null;
+export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCommand> {
   machine: HostedMachine | null = null;
-  private files: VirtualFiles | null = null;
+  /** The commands that had been applied anywhere when this replica last became the leader. */
+  inheritedIndex = 0;
+  /** True while the task of whileLeader() runs. */
+  hasLeaderTask = false;
   private readonly storages = new Map<Incarnation, Map<string, unknown>>();
 
-  get name(): string {
-    return `replica ${this.id}`;
+  protected createMachine(directory: LogDirectory): Promise<HostedMachine> {
+    return this.perform(this.processNumber, () => this.openMachine(directory));
   }
 
-  protected launch({ options, schedule, stateSchedule, ports }: DirectoryAccess): void {
-    const { processNumber, random } = this;
-    this.afterStartupStep(
-      openMemoryMachineDirectory(this.disk.memory, options, schedule, ports),
-      ({ directory, state }) => {
-        this.adopt(directory);
-        const files = new VirtualFiles(state ?? new MemoryContent(), stateSchedule, random, () =>
-          this.isAlive(processNumber),
-        );
-        this.files = files;
-        this.afterStartupStep(
-          this.perform(processNumber, () => this.createMachine(directory)),
-          (machine) => this.openReplica(directory, files, machine),
-        );
-      },
-    );
-  }
-
-  private async createMachine({ identity: { incarnation } }: LogDirectory): Promise<HostedMachine> {
+  private async openMachine({ identity: { incarnation } }: LogDirectory): Promise<HostedMachine> {
     const { world, name, processNumber } = this;
     const { checks, commands } = world;
     const storage = this.storages.get(incarnation) ?? new Map<string, unknown>();
@@ -75,48 +53,55 @@ export class ApplicationHost extends LogHost<ApplicationContext> {
     return this.machine;
   }
 
-  private openReplica(directory: LogDirectory, files: VirtualFiles, machine: HostedMachine): void {
-    const { world, processNumber } = this;
-    const { options, ports } = this.prepareLog(directory);
-    const opening = MachineReplica.open(
-      machine,
-      { ...options, snapshotBlockBytes: SNAPSHOT_BLOCK_BYTES, applySliceMs: this.random.pick([0, 10, 10]) },
-      {
-        ...ports,
-        files,
-        ...(directory.isWitness && { witnessState: new WitnessState(directory.log) }),
-        steadyMs: this.createSteadyClock(),
-        wallMs: () => wallClockMsAt(world.clock.nowMs, this.wallOffsetMs),
-        onMachineFailure: (error) =>
-          world.guard(() => {
-            if (!this.isExpected(error)) throw error;
-            this.exit(processNumber, error.message);
-          }),
-      },
-    );
-    this.afterStartupStep(opening, (replica) => this.startReplica(directory, replica));
+  protected override machineOptions(): Partial<MachineOptions> {
+    const { sessionIdleMs, retainBytes } = this.world.plan;
+    return { sessionIdleMs, retainBytes };
   }
 
-  private startReplica(directory: LogDirectory, replica: MachineReplica<NumberedCommand>): void {
-    const { log } = replica;
-    this.state = log.ports.state;
-    observeState(this.state, directory.identity, this.world);
-    this.world.overrides.machineReplica?.(replica);
-    this.afterStartupStep(replica.start(), () => {
-      this.replica = replica;
-      this.onUp(directory, {
-        log,
-        handler: log,
-        tick: (wallMs) => log.tick(wallMs),
-        stop: (done) => void replica.stop().then(done),
+  /** Runs a task that checks the promises of whileLeader(). It takes a while to end. */
+  protected override onStarted(replica: MachineReplica<NumberedCommand>): void {
+    const { world, name, machine, processNumber } = this;
+    replica.whileLeader(async (signal) => {
+      if (!this.isAlive(processNumber)) return;
+      world.guard(() => {
+        const index = machine?.index ?? 0;
+        if (this.hasLeaderTask)
+          throw safety('leader-task', `${name} starts a task before the last has ended`);
+        if (!world.checks.reference.isCurrent(index, this.inheritedIndex))
+          throw safety(
+            'leader-task',
+            `${name} starts a task at index ${index}, after a leader had committed ${this.inheritedIndex}`,
+          );
       });
+      this.hasLeaderTask = true;
+      await new Promise<void>((resolve) =>
+        signal.addEventListener('abort', () => {
+          if (this.isAlive(processNumber)) this.after(this.random.exponential(10 * WORK_MS), resolve);
+        }),
+      );
+      this.hasLeaderTask = false;
     });
   }
 
-  /** True if a fault explains why the process cannot go on. If it never recovers, the run fails at its end. */
+  /** Makes the machine's hash wrong until it is restored, if it has one. */
+  override diverge(): void {
+    if (this.isUp && this.machine?.hash !== undefined) this.machine.isCorrupt = true;
+  }
+
+  protected override onDiverged(): void {
+    const { plan } = this.world;
+    if (plan.faults.some(({ kind }) => kind === 'diverge')) return;
+    throw safety(
+      'false-alarm',
+      `${this.name} reports a divergence, although all replicas have the same state`,
+    );
+  }
+
   isExpected(error: unknown): boolean {
     if (!(error instanceof KvdError)) return false;
     if (error.code === 'KVD_STORAGE') return error.cause instanceof StoreError || this.disk.isTampered;
+    // Two voters have no majority. onDiverged() has judged whether they differ.
+    if (error.code === 'KVD_STATE_DIVERGED') return true;
     const {
       checks,
       protocol: { chain },
@@ -144,10 +129,8 @@ export class ApplicationHost extends LogHost<ApplicationContext> {
   protected override onProcessEnded(): void {
     const { machine } = this;
     if (machine !== null) this.world.betweenEvents(() => machine.dispose());
-    if (this.random.chance(0.3)) this.files?.loseUnsynced();
-    this.replica = null;
     this.machine = null;
-    this.files = null;
+    this.hasLeaderTask = false;
     super.onProcessEnded();
   }
 }

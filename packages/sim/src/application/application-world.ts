@@ -12,6 +12,8 @@ import { ApplicationHost } from './application-host.js';
 import type { Checks } from './checked-machine.js';
 import { CommandChecker } from './command-checker.js';
 import type { ApplicationPlan } from './plan.js';
+import { Readers } from './readers.js';
+import { TimeChecker } from './time-checker.js';
 import { Workload } from './workload.js';
 
 const RECOVERY_POLL_MS = 200;
@@ -20,11 +22,15 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
   declare readonly plan: ApplicationPlan;
   readonly commands: CommandChecker;
   private readonly workload: Workload;
+  private readonly readers: Readers;
+  private readonly time: TimeChecker;
   private readonly pendingWork: (() => Promise<void>)[] = [];
   /** The replicas that have answered since the faults ended. */
   private readonly responsive = new Set<ApplicationHost>();
+  /** The index that all members and readers must reach. Timers may keep adding commands, so it is fixed once all respond. */
+  private finalIndex: number | null = null;
   private hasUpgraded = false;
-  private hasRecovered = false;
+  private whyNotRecovered = 'the faults have not ended';
 
   constructor(
     plan: ApplicationPlan,
@@ -34,6 +40,8 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     super(plan, machinePeerCodec, options);
     this.commands = new CommandChecker(checks.reference);
     this.workload = new Workload(this);
+    this.readers = new Readers(this, () => this.convergence.dataMembers);
+    this.time = new TimeChecker(this);
   }
 
   get isUnrecoverable(): boolean {
@@ -43,18 +51,21 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
   async run(): Promise<void> {
     this.startHosts();
     this.workload.start();
+    this.readers.start();
+    this.time.start();
     this.startFaults();
     this.checkBounds();
     this.clock.at(this.plan.faultsEndMs, () => this.pollRecovery());
-    while (this.violation === null && !this.hasRecovered && this.step()) {
+    while (this.violation === null && this.whyNotRecovered !== '' && this.step()) {
       // Any event may settle promises of a replica. A tick that is requested from a microtask follows all microtasks.
       await new Promise((resolve) => nextTick(resolve));
       this.network.flush();
+      this.guard(() => this.time.check());
       if (this.pendingWork.length > 0) await this.finishWork();
       if (!this.hasUpgraded && this.commands.appliedVersion === this.checks.application.upgradesTo)
         this.onUpgraded();
     }
-    if (!this.hasRecovered)
+    if (this.whyNotRecovered !== '')
       this.violation ??= liveness('recovery', `long after the last fault, ${this.whyNotRecovered}`);
     for (const { machine } of this.convergence.dataMembers) this.guard(() => machine?.checked.checkState());
     for (const { machine } of this.hosts) if (machine !== null) this.betweenEvents(() => machine.dispose());
@@ -68,6 +79,12 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
   /** The application is not called after a violation, so that the reference ends where the violation is. */
   override guard(run: () => void): void {
     if (this.violation === null) super.guard(run);
+  }
+
+  override onLeading(id: ReplicaId): void {
+    super.onLeading(id);
+    for (const host of this.machines)
+      if (host.id === id) host.inheritedIndex = this.checks.reference.commands.length;
   }
 
   override onRefused(host: ApplicationHost, error: unknown): void {
@@ -105,9 +122,13 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
 
   private pollRecovery(): void {
     const { workload, responsive } = this;
-    this.hasRecovered = this.whyNotRecovered === '';
+    this.whyNotRecovered = this.checkRecovery();
     for (const host of this.convergence.dataMembers)
-      if (host.isUp && !workload.hasPendingCalls(host) && (!responsive.has(host) || this.awaitsUpgrade))
+      if (
+        host.isUp &&
+        !workload.hasPendingCalls(host) &&
+        (!responsive.has(host) || this.awaitsUpgrade || this.isCorrupt(host))
+      )
         workload.probe(host, () => responsive.add(host));
     // A cluster that does not recover is asked less and less often.
     this.clock.after(Math.max(RECOVERY_POLL_MS, (this.clock.nowMs - this.plan.faultsEndMs) / 10), () =>
@@ -119,17 +140,35 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     return this.checks.application.upgradesTo !== undefined && !this.hasUpgraded;
   }
 
-  private get whyNotRecovered(): string {
+  /** The hash of the only voter is always that of the majority. */
+  private isCorrupt({ machine }: ApplicationHost): boolean {
+    const voters = this.protocol.chain.members.filter(({ role }) => role === 'voter');
+    if (machine !== null && voters.length === 1) machine.isCorrupt = false;
+    return machine?.isCorrupt === true;
+  }
+
+  /** Says what the cluster has yet to do, or returns ''. */
+  private checkRecovery(): string {
     const { pendingChange, dataMembers } = this.convergence;
     const { reference } = this.checks;
-    const lastIndex = reference.commands.length;
     if (pendingChange !== '') return pendingChange;
     for (const host of dataMembers) {
-      const index = host.machine?.checked.index ?? 0;
+      if (this.isCorrupt(host)) return `${host.name} goes on with a state whose hash differs`;
       if (!this.responsive.has(host) || this.workload.hasPendingCalls(host))
         return `${host.name} does not respond`;
-      if (!reference.isCurrent(index, lastIndex)) return `${host.name} is at index ${index} of ${lastIndex}`;
     }
-    return this.awaitsUpgrade ? 'the new version is not in effect' : '';
+    if (this.awaitsUpgrade) return 'the new version is not in effect';
+    this.finalIndex ??= reference.commands.length;
+    const { finalIndex, readers } = this;
+    for (const host of dataMembers) {
+      const index = host.machine?.checked.index ?? 0;
+      if (!reference.isCurrent(index, finalIndex))
+        return `${host.name} is at index ${index} of ${finalIndex}`;
+      if (host.hasLeaderTask !== host.replica?.isLeader)
+        return `the task of ${host.name} does not follow its leadership`;
+    }
+    if (readers.index < finalIndex) return `a reader is at index ${readers.index} of ${finalIndex}`;
+    const [host] = dataMembers;
+    return this.time.whyNotDone((done) => host?.deliver(() => this.workload.probeCommand(host, done)));
   }
 }

@@ -1,13 +1,19 @@
 /** Calls one of the application's machines, and compares all that it does with the reference. Its methods throw a Mistake. */
 import { isDeepStrictEqual } from 'node:util';
 import { crc32 } from 'node:zlib';
-import { decodeValue, type Machine, type RestoreContext } from '@kvd/machine';
+import {
+  decodeValue,
+  type Machine,
+  type RestoreContext,
+  type StatePosition,
+  synchronous,
+} from '@kvd/machine';
 import type { Random } from '../run/random.js';
 import type { Application } from './application.js';
 import { show } from './fields.js';
 import type { MachinePool, OpenedMachine } from './machine-pool.js';
 import { failedCall, Mistake } from './mistake.js';
-import { applyTo, type Outcome, type Reference, showOutcome, synchronous } from './reference.js';
+import { applyTo, hashOf, type Outcome, type Reference, showOutcome, timerOf, upgrade } from './reference.js';
 import { excerptOf, inRandomChunks, isEqualApartFromOrder, readAll } from './snapshot-bytes.js';
 
 /** A state with more values is compared after each restore, but only after some of the commands. */
@@ -29,6 +35,8 @@ export interface Checks {
 export class CheckedMachine {
   readonly machine: Machine;
   index: number;
+  /** The version of its state. It is ahead of that of its last command after a migration. */
+  version: number;
   private who: string;
   /**
    * Identifies the snapshot that it last restored. Only snapshots of the same origin are compared, because a restore may
@@ -43,6 +51,7 @@ export class CheckedMachine {
   ) {
     this.machine = machine;
     this.index = index;
+    this.version = checks.reference.versionAt(index);
     this.who = name;
   }
 
@@ -51,6 +60,7 @@ export class CheckedMachine {
     const { bytes, context, outcome: expected, fields } = this.checks.reference.at(index);
     const outcome = applyTo(this.machine, bytes, context, this.who);
     this.index = index;
+    this.version = context.version;
     if (!isDeepStrictEqual(outcome, expected))
       throw new Mistake(
         'result',
@@ -62,18 +72,28 @@ export class CheckedMachine {
   }
 
   applyThrough(index: number): void {
-    while (this.index < index) this.apply(this.index + 1);
+    while (this.index < index) {
+      const version = this.checks.reference.versionAt(this.index + 1);
+      if (version > this.version) this.upgrade({ index: this.index, version });
+      this.apply(this.index + 1);
+    }
     this.checkState();
   }
 
+  upgrade(position: StatePosition): void {
+    upgrade(this.machine, position, this.who);
+    this.version = position.version;
+  }
+
   /** Calls snapshot() now, and returns the function that reads its chunks. */
-  snapshot(): () => Promise<Buffer> {
-    const { index, origin, who } = this;
+  snapshot(position: StatePosition = { index: this.index, version: this.version }): () => Promise<Buffer> {
+    const { index, who } = this;
+    const origin = `${this.origin} ${position.version}`;
     const fail = (cause: unknown): never => {
       throw failedCall(`snapshot() failed at index ${index} on ${who}`, cause);
     };
     try {
-      const chunks = synchronous(this.machine.snapshot());
+      const chunks = synchronous(this.machine.snapshot(position));
       return async () => {
         const bytes = await readAll(chunks).catch(fail);
         this.checkSnapshot(
@@ -99,6 +119,7 @@ export class CheckedMachine {
       throw failedCall(`restore() failed on ${this.who}`, cause);
     }
     this.index = index;
+    this.version = context.version;
     this.origin = `${index} ${crc32(bytes)}`;
     this.checkState();
     this.checkInvariant();
@@ -109,15 +130,32 @@ export class CheckedMachine {
       index,
       checks: { reference },
     } = this;
+    if (index === 0 || this.version !== reference.versionAt(index)) return;
     // A machine that keeps its last index gets that of a rejected command from restore(), but not from apply().
-    if (index === 0 || reference.at(index).outcome.type === 'rejected') return;
-    const difference = reference.differenceOf(this.machine, index);
-    if (difference === null) return;
+    const isRejected = reference.at(index).outcome.type === 'rejected';
+    const difference = isRejected ? null : reference.differenceOf(this.machine, index);
+    if (difference === null) return this.checkHashAndTimer();
     const { path, actual, expected } = difference;
     throw new Mistake(
       'state',
       `the state differs at index ${index}, in ${path}\n  ${this.who}: ${show(actual)}\n  ${REFERENCE_NAME}: ${show(expected)}`,
     );
+  }
+
+  private checkHashAndTimer(): void {
+    const { machine, index, who } = this;
+    const expected = this.checks.reference.at(index);
+    if (hashOf(machine, expected.context, who) !== expected.hash)
+      throw new Mistake(
+        'hash',
+        `hash() differs at index ${index} between ${who} and ${REFERENCE_NAME}, so the cluster would report a divergence`,
+      );
+    const timer = timerOf(machine, index, who);
+    if (!isDeepStrictEqual(timer, expected.timer))
+      throw new Mistake(
+        'timer',
+        `nextTimer() differs at index ${index}\n  ${who}: ${show(timer)}\n  ${REFERENCE_NAME}: ${show(expected.timer)}`,
+      );
   }
 
   private checkInvariant(): void {

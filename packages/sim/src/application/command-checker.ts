@@ -3,7 +3,7 @@
  * and in the order of submission; callers learn the true outcome; reads are linearizable; snapshots arrive unchanged.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { type ApplyContext, decodeValue } from '@kvd/machine';
+import { type ApplyContext, decodeValue, encodeValue } from '@kvd/machine';
 import { MESSAGE_TEXT_BYTES_MAX } from '@kvd/protocol/base';
 import { safety } from '../checkers/violation.js';
 import type { Restore } from './contract.js';
@@ -11,7 +11,10 @@ import { show } from './fields.js';
 import { type Outcome, type Reference, showOutcome } from './reference.js';
 
 /** What goes through the log. The number tells equal commands apart, and the application's machine does not see it. */
-export type NumberedCommand = readonly [number: number, command: unknown];
+export type NumberedCommand = readonly [number: number, command: unknown, atMs?: number];
+
+/** The number of a timer's command, which no caller has submitted. */
+export const TIMER = -2;
 
 export interface TrackedCommand {
   readonly number: number;
@@ -52,15 +55,34 @@ export class CommandChecker {
     return command;
   }
 
-  onApply(who: string, [number, value]: NumberedCommand, context: ApplyContext): void {
+  onApply(who: string, [number, value, atMs = 0]: NumberedCommand, context: ApplyContext): void {
     const { reference } = this;
     const { index } = context;
+    if (number === TIMER) return this.onTimer(who, value, atMs, context);
     const command = this.commands[number];
     if (command === undefined || !isDeepStrictEqual(value, decodeValue(command.bytes)))
       throw safety('command', `${who} got ${show(value)} at index ${index}, which nobody submitted`);
     if (index === reference.commands.length + 1) this.onFirstApply(who, command, context);
     if (command.index !== index || !isDeepStrictEqual(context, reference.at(index).context))
       throw safety('agreement', `${who} got command ${number} with ${show(context)}, unlike another replica`);
+  }
+
+  private onTimer(who: string, value: unknown, atMs: number, context: ApplyContext): void {
+    const { reference } = this;
+    const { index, timeMs } = context;
+    if (timeMs < atMs)
+      throw safety('timer', `${who} got a timer's command ${atMs - timeMs} ms early, at index ${index}`);
+    if (index === reference.commands.length + 1) this.append(who, encodeValue(value), context);
+    const expected = reference.at(index);
+    if (!isDeepStrictEqual([value, context], [decodeValue(expected.bytes), expected.context]))
+      throw safety('agreement', `${who} got a timer's command with ${show(context)}, unlike another replica`);
+  }
+
+  private append(who: string, bytes: Uint8Array, context: ApplyContext): void {
+    const previous = this.reference.commands.at(-1)?.context ?? context;
+    if (context.timeMs < previous.timeMs || context.version < previous.version)
+      throw safety('monotonic', `${who} got ${show(context)} after ${show(previous)}`);
+    this.reference.append(bytes, context, who);
   }
 
   private onFirstApply(who: string, command: TrackedCommand, context: ApplyContext): void {
@@ -72,9 +94,6 @@ export class CommandChecker {
       );
     command.index = context.index;
     this.checkRefusals(command);
-    const previous = this.reference.commands.at(-1)?.context ?? context;
-    if (context.timeMs < previous.timeMs || context.version < previous.version)
-      throw safety('monotonic', `${who} got ${show(context)} after ${show(previous)}`);
     const [submitter, ...retries] = submitters;
     if (submitter !== undefined && retries.length === 0) {
       if (number < (this.lastNumbers.get(submitter) ?? 0))
@@ -84,7 +103,7 @@ export class CommandChecker {
         );
       this.lastNumbers.set(submitter, number);
     }
-    this.reference.append(command.bytes, context, who);
+    this.append(who, command.bytes, context);
   }
 
   /** `outcome` is null if the caller was told only that the command was applied. */

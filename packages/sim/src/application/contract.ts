@@ -29,6 +29,9 @@ const CAUSES = {
   replacement: 'restore() keeps old state. It must replace the whole state, not add to it.',
 } as const;
 
+const HASH_CAUSE =
+  'hash() depends on more than the state, such as the order of insertion, or a field that restore() does not bring back.';
+
 export class ContractTest {
   private readonly checks: Checks;
   private readonly lastIndex: number;
@@ -59,6 +62,8 @@ export class ContractTest {
       return null;
     } catch (mistake) {
       if (!(mistake instanceof Mistake)) throw mistake;
+      // The states are equal, or another check would have failed first.
+      if (mistake.rule === 'hash') return { mistake, cause: HASH_CAUSE };
       const failsAnyway = this.clause === 'determinism' && ['invariant', 'call'].includes(mistake.rule);
       return { mistake, cause: failsAnyway ? '' : CAUSES[this.clause] };
     }

@@ -8,11 +8,13 @@ import {
   Rejection,
   type RestoreContext,
   type SnapshotChunks,
+  type StatePosition,
+  type Timer,
 } from '@kvd/machine';
 import { safety } from '../checkers/violation.js';
 import type { CheckedMachine, Checks } from './checked-machine.js';
-import type { CommandChecker, NumberedCommand } from './command-checker.js';
-import type { Outcome } from './reference.js';
+import { type CommandChecker, type NumberedCommand, TIMER } from './command-checker.js';
+import { hashOf, type Outcome, timerOf } from './reference.js';
 import { readAll } from './snapshot-bytes.js';
 
 /** The key in a machine's storage that exists from the beginning of a restore to its end. */
@@ -32,6 +34,11 @@ export class HostedMachine implements Machine<NumberedCommand> {
   readonly version: number;
   readonly oldestVersion: number;
   readonly durableIndex?: () => number;
+  readonly upgrade?: (position: StatePosition) => void;
+  readonly hash?: (position: StatePosition) => string | undefined;
+  readonly nextTimer?: () => Timer<NumberedCommand> | undefined;
+  /** True after a fault has changed the state, which only hash() shows. */
+  isCorrupt = false;
   private wasAskedForIndex = false;
   private readonly unreadSnapshots = new Set<() => Promise<Buffer>>();
 
@@ -47,6 +54,27 @@ export class HostedMachine implements Machine<NumberedCommand> {
         this.wasAskedForIndex = true;
         return index;
       };
+    if (typeof machine.upgrade === 'function')
+      this.upgrade = (position) => process.guard(() => checked.upgrade(position));
+    if (typeof machine.hash === 'function')
+      this.hash = (position) =>
+        this.isCorrupt ? process.name : this.call(() => hashOf(machine, position, process.name) ?? undefined);
+    if (typeof machine.nextTimer === 'function')
+      this.nextTimer = () =>
+        this.call(() => {
+          const timer = timerOf(machine, this.index, process.name);
+          return timer === null
+            ? undefined
+            : { atMs: timer.atMs, command: [TIMER, timer.command, timer.atMs] };
+        });
+  }
+
+  private call<T>(method: () => T): T | undefined {
+    let result: T | undefined;
+    this.process.guard(() => {
+      result = method();
+    });
+    return result;
   }
 
   /** The last command that the machine has. @throws Violation if the machine must not be used now */
@@ -62,6 +90,11 @@ export class HostedMachine implements Machine<NumberedCommand> {
     let outcome = { type: 'returned', value: undefined } as Outcome;
     process.guard(() => {
       this.checkIsNext(context.index);
+      if (this.upgrade !== undefined && context.version > Math.max(1, this.checked.version))
+        throw safety(
+          'upgrade',
+          `${process.name} got a command of version ${context.version} without upgrade()`,
+        );
       process.commands.onApply(process.name, command, context);
       outcome = this.checked.apply(context.index);
     });
@@ -81,10 +114,10 @@ export class HostedMachine implements Machine<NumberedCommand> {
       throw safety('S6', `${process.name} got index ${next} after index ${index}`);
   }
 
-  snapshot(): SnapshotChunks {
+  snapshot(position: StatePosition): SnapshotChunks {
     let chunks: SnapshotChunks = [];
     this.process.guard(() => {
-      const read = this.checked.snapshot();
+      const read = this.checked.snapshot(position);
       this.unreadSnapshots.add(read);
       chunks = this.readLater(this.index, read);
     });
@@ -113,6 +146,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
       return checked.restore(bytes, context);
     });
     process.storage.delete(RESTORING);
+    this.isCorrupt = false;
   }
 
   /** A simulated crash closes no real file. Reading a snapshot to its end does. */

@@ -3,7 +3,10 @@ import { messageOf } from '@kvd/protocol/base';
 import { Violation } from '../checkers/violation.js';
 
 export class Mistake extends Violation {
-  constructor(rule: 'result' | 'state' | 'snapshot' | 'invariant' | 'call', message: string) {
+  constructor(
+    rule: 'result' | 'state' | 'snapshot' | 'hash' | 'timer' | 'invariant' | 'call',
+    message: string,
+  ) {
     super('safety', rule, message);
   }
 }

@@ -1,5 +1,5 @@
 /** The plan of a run with an application's machine. It has the faults of kvd's runs, closer together. */
-import { crash, FaultRandom, isolate, sortedByTime, wipe } from '../plan/fault-random.js';
+import { crash, FaultRandom, isolate, memberChange, sortedByTime, wipe } from '../plan/fault-random.js';
 import { drawShape } from '../plan/generate.js';
 import { drawFaults } from '../plan/generate-faults.js';
 import { withMembershipChanges } from '../plan/generate-members.js';
@@ -10,11 +10,17 @@ import type { Application } from './application.js';
 const FAULTS_END_MS = 6_000;
 /** A run ends as soon as the cluster has recovered, so a generous limit costs nothing. */
 const RECOVERY_MS_MAX = 90_000;
+const DAY_MS = 86_400_000;
 const SIZES = [3, 3, 3, 3, 3, 3, 3, 3, 1, 2, 4, 5];
 
 export interface ApplicationPlan extends Plan {
   /** When each initial member gets the new program. Empty without a rolling upgrade. */
   readonly newProgramMs: readonly number[];
+  /** How likely a replica is suspended after it has submitted commands. */
+  readonly suspendProbability: number;
+  /** It is short, so that sessions are forgotten during a suspension. */
+  readonly sessionIdleMs: number;
+  readonly retainBytes: number;
 }
 
 export function applicationPlan(
@@ -22,8 +28,9 @@ export function applicationPlan(
   { usesStorage = false, upgradesTo }: Application,
 ): ApplicationPlan {
   const random = new Random(seed, 'plan');
+  const hasRemovedMember = upgradesTo !== undefined && seed % 5 === 0;
   const shape: PlanShape = {
-    ...drawShape(random, random.pick(SIZES), random),
+    ...drawShape(random, hasRemovedMember ? 3 : random.pick(SIZES), random),
     tickMs: 75,
     heartbeatMs: 150,
     electionTimeoutMs: random.pick([450, 600]),
@@ -36,12 +43,11 @@ export function applicationPlan(
     ...(seed % 4 === 0 && { failoverClockStepMs: 60_000 }),
   };
   const faultRandom = new FaultRandom(seed, 'faults', shape);
+  const base = { ...shape, seed, scenario: 'application', operations: [], ...drawSettings(seed) };
+  if (hasRemovedMember) return withRemovedMember(base, faultRandom);
   const plan = withMembershipChanges(random, {
-    ...shape,
-    seed,
-    scenario: 'application',
-    faults: [...drawFaults(faultRandom), ...drawRestores(faultRandom)],
-    operations: [],
+    ...base,
+    faults: [...drawFaults(faultRandom), ...drawRestores(faultRandom), ...drawWrongStates(seed, shape)],
   });
   const newProgramMs = upgradesTo === undefined ? [] : faultRandom.ids.map(() => random.between(1500, 3000));
   const restarts = newProgramMs.map((atMs, i): Fault => ({ kind: 'stop', replica: i + 1, downMs: 1, atMs }));
@@ -52,7 +58,65 @@ export function applicationPlan(
   const faults = plan.faults.filter(
     (fault) => !(needsSyncedFiles && fault.kind === 'lose-tail' && fault.part === 'state'),
   );
-  return { ...plan, newProgramMs, faults: sortedByTime([...faults, ...restarts]) };
+  return { ...base, ...plan, newProgramMs, faults: sortedByTime([...faults, ...restarts]) };
+}
+
+function drawSettings(
+  seed: number,
+): Pick<ApplicationPlan, 'suspendProbability' | 'sessionIdleMs' | 'retainBytes'> {
+  const random = new Random(seed, 'settings');
+  return {
+    suspendProbability: random.pick([0, 0, 0.2]),
+    sessionIdleMs: random.pick([300, 600, 7_200_000]),
+    retainBytes: random.pick([0, 0, 300, 1_000_000]),
+  };
+}
+
+/** Sometimes one clock is a day ahead, from the start or for a while, or one machine's state is corrupted. */
+function drawWrongStates(seed: number, shape: PlanShape): Fault[] {
+  const random = new FaultRandom(seed, 'wrong states', shape);
+  const replica = random.initialMember();
+  const atMs = random.pick([0, random.between(1000, 3000)]);
+  const ahead: Fault = { kind: 'clock-jump', replica, byMs: DAY_MS, atMs };
+  const corrected: Fault = { ...ahead, byMs: -DAY_MS, atMs: atMs + random.between(1000, 2500) };
+  const corrupted: Fault = {
+    kind: 'diverge',
+    replica: random.anyReplica(),
+    atMs: random.between(1000, FAULTS_END_MS),
+  };
+  return [...random.pick([[], [], [ahead], [ahead, corrected]]), ...(random.chance(0.3) ? [corrupted] : [])];
+}
+
+/**
+ * Replica 3 is replaced while it is down, and misses the upgrade. After an outage it returns with its old directory and
+ * program, and for a while is the only peer of replica 2, which has a new disk.
+ */
+function withRemovedMember(
+  base: Omit<ApplicationPlan, 'faults' | 'newProgramMs'>,
+  random: FaultRandom,
+): ApplicationPlan {
+  const outageMs = FAULTS_END_MS + 2000;
+  const faultsEndMs = outageMs + 2000;
+  const newProgramMs = [random.between(3000, 3500), random.between(3500, 4000), Number.POSITIVE_INFINITY];
+  const faults: Fault[] = [
+    crash(3, outageMs - 1500, 'all', null, 1500),
+    memberChange(1600, { type: 'replace', replica: 4, replaces: 3 }),
+    ...[1, 2].map(
+      (replica): Fault => ({ kind: 'stop', replica, downMs: 1, atMs: newProgramMs[replica - 1] ?? 0 }),
+    ),
+    wipe(2, 200, outageMs - 100),
+    ...[1, 4].map((replica) => crash(replica, 2000, 'all', null, outageMs - 50)),
+  ];
+  return {
+    ...base,
+    spares: 1,
+    clockRates: [...base.clockRates, 1],
+    snapshotSlots: 10_000,
+    suspendProbability: 0,
+    faultsEndMs,
+    newProgramMs,
+    faults: sortedByTime(faults),
+  };
 }
 
 /** One replica falls behind and is restored while it runs. Another is restored at a start. */

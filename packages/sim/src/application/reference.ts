@@ -2,21 +2,42 @@
  * The oracle of a run: one more machine of the application, which applies each command once, and is never restored.
  * Every replica must behave like it. It records the commands, with the outcome and the state after each.
  */
-import { isPromise } from 'node:util/types';
-import { type ApplyContext, decodeValue, encodeValue, type Machine, Rejection } from '@kvd/machine';
+import { isDeepStrictEqual } from 'node:util';
+import {
+  type ApplyContext,
+  decodeValue,
+  digestOfHash,
+  encodeTimer,
+  encodeValue,
+  type Machine,
+  Rejection,
+  type StatePosition,
+  synchronous,
+} from '@kvd/machine';
 import type { Application } from './application.js';
 import { differingPaths, type Fields, flatten, publicFieldsOf, show } from './fields.js';
-import { failedCall } from './mistake.js';
+import { failedCall, Mistake } from './mistake.js';
+
+/** A timer after the year 10000 stands for never. */
+const TIME_MS_MAX = Date.UTC(10_000, 0);
 
 export type Outcome =
   | { readonly type: 'returned'; readonly value: unknown }
   | { readonly type: 'rejected'; readonly message: string };
+
+export interface ExpectedTimer {
+  readonly atMs: number;
+  readonly command: unknown;
+}
 
 export interface AppliedCommand {
   readonly bytes: Uint8Array;
   readonly context: ApplyContext;
   readonly outcome: Outcome;
   readonly fields: Fields;
+  /** The results of hash() and nextTimer() after the command. */
+  readonly hash: string | null;
+  readonly timer: ExpectedTimer | null;
 }
 
 /** The outcome as a caller of submit() gets it. */
@@ -41,10 +62,33 @@ export function applyTo(machine: Machine, bytes: Uint8Array, context: ApplyConte
   }
 }
 
-export function synchronous<T>(result: T): T {
-  if (!isPromise(result)) return result;
-  result.catch(() => undefined);
-  throw new TypeError('it must be synchronous, but returned a promise');
+/** @throws Mistake */
+export function hashOf(machine: Machine, { index, version }: StatePosition, who: string): string | null {
+  try {
+    return typeof machine.hash === 'function' ? digestOfHash(machine.hash({ index, version })) : null;
+  } catch (cause) {
+    throw failedCall(`hash() failed at index ${index} on ${who}`, cause);
+  }
+}
+
+/** @throws Mistake */
+export function timerOf(machine: Machine, index: number, who: string): ExpectedTimer | null {
+  try {
+    const timer = typeof machine.nextTimer === 'function' ? encodeTimer(machine.nextTimer()) : null;
+    return timer && { atMs: timer.atMs, command: decodeValue(timer.bytes) };
+  } catch (cause) {
+    throw failedCall(`nextTimer() failed at index ${index} on ${who}`, cause);
+  }
+}
+
+/** @throws Mistake */
+export function upgrade(machine: Machine, { index, version }: StatePosition, who: string): void {
+  try {
+    if (version > 1 && typeof machine.upgrade === 'function')
+      synchronous(machine.upgrade({ index, version }));
+  } catch (cause) {
+    throw failedCall(`upgrade() to version ${version} failed at index ${index} on ${who}`, cause);
+  }
 }
 
 export class Reference {
@@ -69,15 +113,37 @@ export class Reference {
     return command;
   }
 
+  /** The version of the command at this index, or 0 before the first. */
+  versionAt(index: number): number {
+    return this.commands[index - 1]?.context.version ?? 0;
+  }
+
+  /** The earliest timer after the last command, unless it is never due. */
+  get timer(): ExpectedTimer | null {
+    const timer = this.commands.at(-1)?.timer ?? null;
+    return timer !== null && timer.atMs < TIME_MS_MAX ? timer : null;
+  }
+
   /** Applies the next command, which `who` is the first replica to get. */
   append(bytes: Uint8Array, context: ApplyContext, who: string): void {
+    const { index, version } = context;
+    const earlierTimer = this.timer;
     this.hasFailed = true;
+    if (version > this.versionAt(index - 1)) upgrade(this.machine, { index: index - 1, version }, who);
     const outcome = applyTo(this.machine, bytes, context, who);
     const fields = this.fieldsOf(this.machine);
     for (const path of differingPaths(fields, this.fields)) this.changedPaths.add(path);
     this.fields = fields;
+    const timer = timerOf(this.machine, index, who);
+    const isTimerCommand =
+      timer !== null && timer.atMs <= context.timeMs && isDeepStrictEqual(timer.command, decodeValue(bytes));
+    if (isTimerCommand && isDeepStrictEqual(timer, earlierTimer))
+      throw new Mistake(
+        'timer',
+        `apply(${show(timer.command)}) at index ${index} on ${who} does not clear its timer, which nextTimer() still returns`,
+      );
+    this.commands.push({ bytes, context, outcome, fields, hash: hashOf(this.machine, context, who), timer });
     this.hasFailed = false;
-    this.commands.push({ bytes, context, outcome, fields });
   }
 
   /** True if a machine at `index` lacks no change through `through`. */

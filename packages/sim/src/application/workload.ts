@@ -1,17 +1,18 @@
 /** The application's callers. They submit commands and read at any replica, and retry the commands that have an id. */
-import { decodeValue, encodeValue } from '@kvd/machine';
+import { decodeValue, encodeValue, synchronous } from '@kvd/machine';
 import { type ErrorCode, KvdError } from '@kvd/protocol/base';
 import { safety } from '../checkers/violation.js';
 import { Random } from '../run/random.js';
 import type { ApplicationContext, ApplicationHost } from './application-host.js';
 import type { TrackedCommand } from './command-checker.js';
 import { failedCall } from './mistake.js';
-import { type Outcome, returned, synchronous } from './reference.js';
+import { type Outcome, returned } from './reference.js';
 
 const BURSTS = 18;
 const FIRST_BURST_MS = 500;
 const TIMEOUTS_MS = [100, 1000, 3000, 3000];
 const RETRIES_MAX = 2;
+const SUSPEND_MS_MAX = 2_500;
 /** The errors that say that nothing was done. */
 const REFUSALS: readonly ErrorCode[] = ['KVD_UNAVAILABLE', 'KVD_TIMEOUT', 'KVD_CLOSED', 'KVD_OVERLOADED'];
 
@@ -45,6 +46,11 @@ export class Workload {
     this.submit(host, this.newCommand(), null, () => this.read(host, done));
   }
 
+  /** Calls `done` if the replica answers a command. */
+  probeCommand(host: ApplicationHost, done: () => void): void {
+    this.submit(host, this.newCommand(), null, done);
+  }
+
   /** Some commands share a turn of the event loop, and others follow while those are in flight. */
   private burst(host: ApplicationHost): void {
     const { random, world } = this;
@@ -57,6 +63,12 @@ export class Workload {
           if (random.chance(0.4)) this.atAnyReplica((other) => this.read(other));
         });
     }
+    // The machine goes to sleep while its commands are in flight.
+    if (
+      random.chance(world.plan.suspendProbability) &&
+      world.clock.nowMs + SUSPEND_MS_MAX < world.plan.faultsEndMs
+    )
+      world.clock.after(random.exponential(5), () => host.suspend(random.between(500, SUSPEND_MS_MAX)));
     if (random.chance(0.35))
       world.clock.after(random.exponential(5), () => host.deliver(() => this.burst(host)));
   }

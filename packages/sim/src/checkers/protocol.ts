@@ -56,6 +56,8 @@ export class ProtocolChecker {
   readonly chain = new ConfigurationChain();
   readonly directories = new DirectoryRecords();
   readonly members: MembershipChecker;
+  /** Set by a run that breaks the assumptions of Paxos on purpose. Nothing is checked from then on. */
+  isSuspended = false;
   /** All proposals, by slot and by ballot. */
   private readonly proposals = new Map<Slot, Map<string, Proposal>>();
   /** Every proposed configuration, by the hash of its value. */
@@ -97,6 +99,7 @@ export class ProtocolChecker {
 
   /** Called when a directory is opened. Everything that it promised and reported to peers must still be on disk. */
   onOpened({ identity, promised, chosenThrough, configurations }: RecoveredLog): void {
+    if (this.isSuspended) return;
     const directory = this.directories.recordOf(identity);
     if (directory.reportedBallot && isLowerBallot(promised, directory.reportedBallot)) {
       throw safety(
@@ -124,6 +127,7 @@ export class ProtocolChecker {
    * `batch.cutThrough` is the slot through which the write truncates the log.
    */
   onWritten(identity: Identity, batch: Persist, durableThrough: Slot): void {
+    if (this.isSuspended) return;
     const directory = this.directories.recordOf(identity);
     if ((batch.cutThrough ?? 0) > durableThrough) {
       throw safety(
@@ -177,6 +181,7 @@ export class ProtocolChecker {
 
   /** Called when a state is read from disk, dropped, or installed from a snapshot. */
   onLoaded(identity: Identity, { durableThrough, appliedThrough, configurations }: LoadedStateSummary): void {
+    if (this.isSuspended) return;
     this.directories.recordOf(identity).stateThrough = durableThrough;
     if (configurations === null) return;
     this.assertHoldsConfigurations(
@@ -190,6 +195,7 @@ export class ProtocolChecker {
 
   /** Called when a replica installs a snapshot. The log must still contain every entry after it. */
   onInstalled(identity: Identity, slot: Slot): void {
+    if (this.isSuspended) return;
     const { truncatedThrough } = this.directories.recordOf(identity);
     if (slot < truncatedThrough)
       throw safety(
@@ -203,6 +209,7 @@ export class ProtocolChecker {
    * use the same ballot.
    */
   onSent(identity: Identity, processNumber: number, message: PeerMessage): void {
+    if (this.isSuspended) return;
     const directory = this.directories.recordOf(identity);
     const who = `replica ${identity.replicaId}`;
     switch (message.type) {
@@ -239,6 +246,7 @@ export class ProtocolChecker {
 
   /** Called when a replica applies a slot. */
   onApplied(identity: Identity, slot: Slot, value: Value): void {
+    if (this.isSuspended) return;
     if (value.type === 'configuration') this.members.onConfigurationApplied(identity, value.configuration);
     const hash = hashOf(value);
     const chosen = this.chosen.get(slot);

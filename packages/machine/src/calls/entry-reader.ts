@@ -1,0 +1,177 @@
+/**
+ * Reads the commands that apply() has received, for entries(). The batches come from the log, and the command index says
+ * which of their commands were applied. A reader holds at most one page of the log in memory, and retains nothing on disk.
+ */
+import { decodeBatch, type ReplicatedLog } from '@kvd/log';
+import type { LogEntry as StoredEntry, Slot } from '@kvd/paxos';
+import {
+  checkOptionNames,
+  decodeAs,
+  KvdError,
+  messageOf,
+  PAGE_BYTES_MAX,
+  withCause,
+} from '@kvd/protocol/base';
+import type { EntriesOptions, LogEntry } from '../api.js';
+import type { AppliedSlot } from '../state/command-index.js';
+import type { MachineState } from '../state/machine-state.js';
+import { decodeValue } from '../values.js';
+import { entryCodec } from '../wire.js';
+import { Call, checkCallOptions } from './call.js';
+
+interface Waiter {
+  readonly call: Call<unknown>;
+  readonly isDone: () => boolean;
+}
+
+export class EntryReader {
+  private waiters: Waiter[] = [];
+  /** Replaced when the state diverges, which ends the readers that have begun before. */
+  private epoch: { failure: KvdError | null } = { failure: null };
+
+  constructor(
+    private readonly log: ReplicatedLog,
+    private readonly state: MachineState,
+  ) {}
+
+  get isWaiting(): boolean {
+    return this.waiters.length > 0;
+  }
+
+  get calls(): readonly Call<unknown>[] {
+    return this.waiters.map(({ call }) => call);
+  }
+
+  /** @param checkOpen throws once the log is closed */
+  async *entries(options: EntriesOptions, checkOpen: () => void): AsyncGenerator<LogEntry> {
+    const { state, epoch } = this;
+    const { commands } = state;
+    const { from = commands.firstIndex, follow = true, signal } = checkOptions(options);
+    const lastIndex = follow ? Number.POSITIVE_INFINITY : state.index;
+    const check = (): void => {
+      checkOpen();
+      if (epoch.failure !== null) throw epoch.failure;
+      if (signal?.aborted === true) checkCallOptions('entries()', { signal });
+    };
+    check();
+    for (let next = from; next <= lastIndex; ) {
+      await this.until(() => next <= commands.lastIndex && (!follow || this.log.serving.isConfirmed), signal);
+      check();
+      const batches = await this.readBatches(next).finally(check);
+      for (const [slot, batch] of batches) {
+        const { firstIndex, timeMs, version } = slot;
+        for (const bytes of appliedCommandsOf(slot, batch).slice(next - firstIndex)) {
+          yield { index: next, timeMs, version, command: decodeValue(bytes) };
+          next += 1;
+          if (next > lastIndex) return;
+          check();
+        }
+      }
+    }
+  }
+
+  pump(): void {
+    if (this.waiters.length === 0) return;
+    for (const { call, isDone } of this.waiters) if (isDone()) call.resolve(undefined);
+    this.waiters = this.waiters.filter(({ call }) => !call.isSettled);
+  }
+
+  tick(nowMs: number): void {
+    for (const { call } of this.waiters) call.check(nowMs, 'KVD_TIMEOUT', 'a command');
+  }
+
+  /** What the readers have delivered may not be the history of the other replicas. */
+  onDiverged(reason: string): void {
+    this.epoch.failure = new KvdError('KVD_STATE_DIVERGED', `${reason}; read at another replica`);
+    for (const { call } of this.waiters) call.reject(this.epoch.failure);
+  }
+
+  onRepaired(): void {
+    if (this.epoch.failure !== null) this.epoch = { failure: null };
+  }
+
+  private async until(isDone: () => boolean, signal: AbortSignal | undefined): Promise<void> {
+    if (isDone()) return;
+    const call = new Call<unknown>(Number.POSITIVE_INFINITY, signal);
+    this.waiters.push({ call, isDone });
+    await call.promise;
+  }
+
+  /** The batch with this command, and perhaps later ones. None if the state was replaced meanwhile. @throws KvdError */
+  private async readBatches(index: number): Promise<readonly (readonly [AppliedSlot, Uint8Array])[]> {
+    const { commands } = this.state;
+    this.checkRetained(index);
+    if (index > commands.lastIndex) return [];
+    try {
+      const slots = await commands.slotsFrom(index);
+      const batches = await this.batchesOf(slots.map(({ slot }) => slot));
+      const found = slots
+        .slice(0, batches.length)
+        .map((slot, at) => [slot, batches[at] as Uint8Array] as const);
+      if (found.length === 0) throw new Error('the log lacks its slot');
+      return found;
+    } catch (cause) {
+      this.checkRetained(index);
+      throw withCause(
+        new KvdError('KVD_STORAGE', `command ${index} cannot be read: ${messageOf(cause)}`),
+        cause,
+      );
+    }
+  }
+
+  private checkRetained(index: number): void {
+    const { commands } = this.state;
+    commands.trim(this.log.stateManager.truncator.truncatedThrough, this.log.logDriver.chosenThrough);
+    if (index < commands.firstIndex)
+      throw new KvdError(
+        'KVD_COMPACTED',
+        `command ${index} is no longer in this replica's log, which begins at index ${commands.firstIndex}; the option retainBytes keeps more`,
+      );
+  }
+
+  /** The batches of the first few slots. Above its chosenThrough, the log on disk may have values that have lost. */
+  private async batchesOf(slots: readonly Slot[]): Promise<readonly Uint8Array[]> {
+    const { recentBatches } = this.state.commands;
+    const stored = slots.filter((slot) => !recentBatches.has(slot));
+    const [first] = stored;
+    if (first === undefined) return slots.flatMap((slot) => recentBatches.get(slot) ?? []);
+    const wanted = new Set(stored);
+    const entries = await new Promise<readonly StoredEntry[]>((resolve, reject) =>
+      this.log.ports.log.read(first, stored.at(-1) ?? first, PAGE_BYTES_MAX, (error, result) =>
+        error === null ? resolve(result) : reject(error),
+      ),
+    );
+    return entries.flatMap(({ slot, value }) =>
+      wanted.has(slot) && value.type === 'batch' ? value.bytes : [],
+    );
+  }
+}
+
+/** @throws KvdError KVD_BAD_REQUEST */
+function checkOptions(options: EntriesOptions): EntriesOptions {
+  const {
+    from = 1,
+    follow = true,
+    signal,
+  } = checkOptionNames('entries()', options, ['from', 'follow', 'signal']);
+  if (!Number.isSafeInteger(from) || from < 1)
+    throw new KvdError('KVD_BAD_REQUEST', 'from must be the index of a command, an integer of at least 1');
+  if (typeof follow !== 'boolean') throw new KvdError('KVD_BAD_REQUEST', 'follow must be true or false');
+  if (signal !== undefined) checkCallOptions('entries()', { signal });
+  return options;
+}
+
+/** @throws KvdError KVD_STORAGE */
+function appliedCommandsOf(
+  { slot, firstIndex, lastIndex, skipped }: AppliedSlot,
+  batch: Uint8Array,
+): readonly Uint8Array[] {
+  const all = decodeBatch(batch).commands.flatMap((bytes) => {
+    const entry = decodeAs(entryCodec, bytes, 'entry');
+    return 'commands' in entry ? entry.commands.map((command) => command.bytes) : [];
+  });
+  const positions = new Set(skipped);
+  const applied = positions.size === 0 ? all : all.filter((_, position) => !positions.has(position));
+  if (applied.length === lastIndex - firstIndex + 1) return applied;
+  throw new KvdError('KVD_STORAGE', `slot ${slot} of the log does not have the commands that were applied`);
+}

@@ -1,0 +1,25 @@
+/** Tells whether this replica is a leader whose state has everything that earlier leaders have committed. */
+import type { ReplicatedLog } from '@kvd/log';
+import type { Slot } from '@kvd/paxos';
+import type { MachineState } from './state/machine-state.js';
+
+export class Leadership {
+  /** The ballot counter of the latest established leadership, and the slots that it has inherited. */
+  private established: { readonly counter: number; readonly through: Slot } | null = null;
+
+  constructor(
+    private readonly log: ReplicatedLog,
+    private readonly state: MachineState,
+  ) {}
+
+  /** A number that is different for each leadership, or 0 if this replica is no such leader now. */
+  get current(): number {
+    const { node, serving } = this.log;
+    const counter = node.leadingBallot?.counter;
+    if (counter === undefined || !node.isEstablished) return 0;
+    if (this.established?.counter !== counter) this.established = { counter, through: node.chosenThrough };
+    const { appliedThrough, version, isRestoring } = this.state;
+    const isUpToDate = appliedThrough >= this.established.through && version > 0 && !isRestoring;
+    return isUpToDate && serving.isConfirmed && serving.refusal === null ? counter : 0;
+  }
+}

@@ -1,0 +1,100 @@
+/**
+ * The time that this replica writes into its batches, which becomes the `timeMs` of their commands (CLOCKS.md). It is the
+ * agreed time, so one wrong clock of three moves nothing.
+ *
+ * Rule: while the agreed time is behind the log's time, or is unchecked, the log's time goes on at nine tenths of the
+ *   rate of the steady clock.
+ * Why: `timeMs` never decreases. After a correction it must not stand still, yet the agreed time must catch up with it.
+ */
+import { AgreedClock, CLOCK_POLL_MS, ClockPoller, type ReplicatedLog } from '@kvd/log';
+import type { ReplicaId } from '@kvd/paxos';
+import { supports } from '@kvd/protocol/base';
+import type { MachinePorts } from './ports.js';
+
+const SLEW_RATE = 0.9;
+/** How long commands wait for the first samples of the peers' clocks. */
+const SAMPLE_WAIT_MS = 2_000;
+
+export class LogClock {
+  private readonly poller: ClockPoller;
+  private readonly agreed: AgreedClock;
+  /** The log's time at a moment of the steady clock. */
+  private base = { timeMs: 0, steadyMs: 0 };
+  private promisedMs = 0;
+  private ticksSincePoll = 0;
+  /** The ticks for which the agreed clock has been waiting for samples. */
+  private waitingTicks = 0;
+
+  /** @param appliedTimeMs returns the time of the last batch that was applied */
+  constructor(
+    private readonly log: ReplicatedLog,
+    private readonly ports: Pick<MachinePorts, 'steadyMs' | 'wallMs'>,
+    private readonly appliedTimeMs: () => number,
+  ) {
+    const clocks = { wallMs: ports.wallMs, monotonicMs: ports.steadyMs };
+    this.poller = new ClockPoller({
+      clocks,
+      peers: () => this.otherMembers.filter((id) => log.neighbors.supports(id, 'agreed-log-time')),
+      sendToHost: (to, topic, body) => log.sendToHost(to, topic, body),
+    });
+    this.agreed = new AgreedClock(this.poller, clocks);
+  }
+
+  /** False for a moment after a start, until the peers have checked this machine's clock. */
+  get isReady(): boolean {
+    return !this.awaitsSamples || this.waitingTicks >= this.log.toTicks(SAMPLE_WAIT_MS);
+  }
+
+  /** The time for the next batch. */
+  nowMs(): number {
+    const steadyMs = this.ports.steadyMs();
+    // Reading the clock can reveal a step, so that comes first.
+    const peekedMs = this.agreed.peekMs();
+    const earliestMs = Math.max(this.appliedTimeMs(), this.promisedMs);
+    const agreedMs = earliestMs > 0 && this.isUnchecked ? 0 : peekedMs;
+    const continuedMs = Math.floor(this.base.timeMs + SLEW_RATE * (steadyMs - this.base.steadyMs));
+    if (this.base.timeMs > 0 && continuedMs >= earliestMs && continuedMs > agreedMs) return continuedMs;
+    this.base = { timeMs: earliestMs, steadyMs };
+    return Math.max(earliestMs, agreedMs);
+  }
+
+  /** No later batch of this replica has an earlier time. */
+  promise(timeMs: number): void {
+    this.promisedMs = Math.max(this.promisedMs, timeMs);
+  }
+
+  tick(): void {
+    this.ticksSincePoll = (this.ticksSincePoll + 1) % this.log.toTicks(CLOCK_POLL_MS);
+    if (this.ticksSincePoll === 0) this.poller.poll();
+    this.agreed.nowMs();
+    // A member that connects later must count too, before one of the others is found to be wrong.
+    if (this.poller.lacksSamples) this.poller.refresh(Number.MIN_SAFE_INTEGER);
+    this.waitingTicks = this.awaitsSamples ? this.waitingTicks + 1 : 0;
+    this.nowMs();
+  }
+
+  onHostMessage(from: ReplicaId, topic: string, body: Uint8Array): void {
+    this.poller.onHostMessage(from, topic, body);
+    this.agreed.nowMs();
+  }
+
+  private get awaitsSamples(): boolean {
+    return this.agreed.trust !== 'confirmed' && this.poller.lacksSamples;
+  }
+
+  /** A sole voter has to do without other clocks, and so has a replica whose peers run an older release. */
+  private get isUnchecked(): boolean {
+    if (this.agreed.trust !== 'unchecked') return false;
+    const members = this.log.node.history.latest?.configuration.members ?? [];
+    return (
+      members.filter(({ role }) => role !== 'learner').length > 1 &&
+      supports(this.log.versions.current, 'agreed-log-time')
+    );
+  }
+
+  private get otherMembers(): ReplicaId[] {
+    const { node, identity } = this.log;
+    const members = node.history.latest?.configuration.members ?? [];
+    return members.map(({ replicaId }) => replicaId).filter((id) => id !== identity.replicaId);
+  }
+}

@@ -1,0 +1,63 @@
+/**
+ * Keeps a replica from applying commands of a version whose rules its program may have dropped.
+ *
+ * Rule: commands of an older version than the program's are applied only on top of a *safe base*:
+ *   1. a snapshot that the replica has stored as a member or with this program;
+ *   2. the empty state, on an initial member that has never stored a snapshot; or
+ *   3. a peer's snapshot that follows a safe base, or covers a read index which this process has obtained.
+ * Why safe: a version ends only when every member has a snapshot of all its commands (version-manager.ts). So the commands
+ *   that follow 1 and 2 are of the version in effect, whose rules the program still has. Those that follow a read index
+ *   were chosen after this program had started, when their version had not ended.
+ */
+import { type ConfigurationAt, type Identity, memberOf, type Slot, type Value } from '@kvd/paxos';
+import type { Head } from './metadata.js';
+
+export type ReplayBase = 'snapshot' | 'nothing' | 'damaged-snapshot' | 'snapshot-before-joining';
+
+export class ReplayGuard {
+  base: ReplayBase = 'nothing';
+  /** Is obtained only once a snapshot depends on it. */
+  readIndex: Slot | 'unneeded' | 'wanted' | 'requested' = 'unneeded';
+  private isInitialMember = false;
+
+  constructor(
+    private readonly identity: Identity,
+    private readonly programVersion: number,
+  ) {}
+
+  get isBaseSafe(): boolean {
+    return this.base === 'snapshot' || (this.base === 'nothing' && this.isInitialMember);
+  }
+
+  /** True while another snapshot would only be refused again. */
+  get awaitsReadIndex(): boolean {
+    return this.readIndex === 'wanted' || this.readIndex === 'requested';
+  }
+
+  onApplying(slot: Slot, value: Value): void {
+    if (slot === 1 && value.type === 'configuration')
+      this.isInitialMember = memberOf(value.configuration, this.identity) !== undefined;
+  }
+
+  mayApply(version: number): boolean {
+    return this.isBaseSafe || version === 0 || version >= this.programVersion;
+  }
+
+  /** Judges a peer's snapshot by its head alone. The peer may be a removed member, or an old copy of one. */
+  mayInstall({ version, slot }: Head): boolean {
+    if (this.isBaseSafe || version >= this.programVersion) return true;
+    if (this.readIndex === 'unneeded') this.readIndex = 'wanted';
+    return typeof this.readIndex === 'number' && slot >= this.readIndex;
+  }
+
+  isMemberIn(configurations: readonly ConfigurationAt[]): boolean {
+    const latest = configurations.at(-1);
+    return latest !== undefined && memberOf(latest.configuration, this.identity) !== undefined;
+  }
+
+  /** A removed member's base is not safe, but it learns that only from its removal. Its state must go no further. */
+  wasRemoved(stored: Head | undefined, current: Head): boolean {
+    const wasMember = stored === undefined ? this.isInitialMember : this.isMemberIn(stored.configurations);
+    return wasMember && !this.isMemberIn(current.configurations);
+  }
+}

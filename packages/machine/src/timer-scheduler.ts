@@ -1,0 +1,82 @@
+/**
+ * Runs the timers of a machine with nextTimer(). The leader submits the command of the earliest one when it is due, and
+ * waits until that is applied before it asks for the next. Timers are part of the state, so nothing else is stored.
+ *
+ * Rule: a timer's command is applied with a `timeMs` of at least its `atMs`.
+ * Why safe: the command is never forwarded or resent, so only a batch of this replica can contain it. The log's clock
+ *   promises that time for all its later batches.
+ */
+import type { ReplicatedLog } from '@kvd/log';
+import type { Slot } from '@kvd/paxos';
+import type { Leadership } from './leadership.js';
+import type { LogClock } from './log-clock.js';
+import type { MachinePorts } from './ports.js';
+import { proposeHere } from './requests.js';
+import type { EncodedTimer } from './state/machine-driver.js';
+import type { MachineState } from './state/machine-state.js';
+import { newSessionId } from './state/sessions.js';
+
+/** A timer that its command has not changed is repeated after this long, and then half as often each time. */
+const REPEAT_MS_MIN = 100;
+const REPEAT_MS_MAX = 5_000;
+
+export interface TimerSchedulerDependencies {
+  readonly log: ReplicatedLog;
+  readonly state: MachineState;
+  readonly ports: Pick<MachinePorts, 'steadyMs' | 'random'>;
+  readonly clock: LogClock;
+  readonly leadership: Leadership;
+}
+
+export class TimerScheduler {
+  /** What nextTimer() has returned, and for which state. */
+  private next: {
+    readonly leadership: number;
+    readonly slot: Slot;
+    readonly timer: EncodedTimer | null;
+  } | null = null;
+  private lastFired: {
+    readonly timer: EncodedTimer;
+    readonly delayMs: number;
+    readonly repeatAtMs: number;
+  } | null = null;
+  private isProposing = false;
+  private readonly session: string;
+  private sequence = 0;
+
+  constructor(private readonly deps: TimerSchedulerDependencies) {
+    this.session = newSessionId(deps.ports.random);
+  }
+
+  pump(): void {
+    const { state, clock, ports } = this.deps;
+    const leadership = this.deps.leadership.current;
+    if (leadership === 0 || this.isProposing || !state.isAtSlotBoundary) return;
+    const slot = state.appliedThrough;
+    if (this.next?.slot !== slot || this.next.leadership !== leadership)
+      this.next = { leadership, slot, timer: state.nextTimer() };
+    const { timer } = this.next;
+    if (this.lastFired !== null && !isSameTimer(timer, this.lastFired.timer)) this.lastFired = null;
+    if (timer === null || !clock.isReady || clock.nowMs() < timer.atMs) return;
+    if (this.lastFired === null || ports.steadyMs() >= this.lastFired.repeatAtMs) this.fire(timer);
+  }
+
+  private fire(timer: EncodedTimer): void {
+    const { log, clock, ports } = this.deps;
+    const delayMs = Math.min(REPEAT_MS_MAX, 2 * (this.lastFired?.delayMs ?? REPEAT_MS_MIN / 2));
+    if (delayMs === REPEAT_MS_MAX) log.tracer.event('warn', 'timer-not-cleared', { atMs: timer.atMs });
+    clock.promise(timer.atMs);
+    this.isProposing = true;
+    this.sequence += 1;
+    const { session, sequence } = this;
+    const commands = [{ id: '', bytes: timer.bytes }];
+    proposeHere(log, { type: 'group', session, sequence, after: 0, commands }, () => {
+      this.isProposing = false;
+      this.lastFired = { timer, delayMs, repeatAtMs: ports.steadyMs() + delayMs };
+    });
+  }
+}
+
+function isSameTimer(a: EncodedTimer | null, b: EncodedTimer): boolean {
+  return a?.atMs === b.atMs && Buffer.compare(a.bytes, b.bytes) === 0;
+}
