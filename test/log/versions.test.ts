@@ -1,6 +1,9 @@
 /** A new version of `apply()`, and programs that have dropped the rules of the old one. */
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
 import { rmSync } from 'node:fs';
-import type { ApplyContext } from '@kvd/machine';
+import path from 'node:path';
+import type { ApplyContext, StatePosition } from '@kvd/machine';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 
@@ -56,4 +59,60 @@ test('a program that drops the old rules too early is refused, if it says so', a
   );
   await closeAll();
   t.equal(await (await open(declared())).submit(1, PATIENT), 201);
+});
+
+/** Version 2 counts in cents. */
+class Migrating extends Counter {
+  version = 2;
+  readonly calls: string[] = [];
+
+  upgrade({ version, index }: StatePosition): void {
+    this.calls.push(`upgrade to ${version} at ${index}`);
+    this.state = { ...this.state, total: 100 * this.state.total };
+  }
+
+  override snapshot(position?: StatePosition): Iterable<Uint8Array> {
+    this.calls.push(`snapshot of ${position?.version} at ${position?.index}`);
+    return super.snapshot();
+  }
+}
+
+test('upgrade() migrates every replica before the first read of its version', async (t) => {
+  const { open, openThree, closeAll, dataOf } = await logCluster(t, 3);
+  await (await openThree(() => new Counter()))[0].submit(3, PATIENT);
+  await closeAll();
+  const machines = [new Migrating(), new Migrating(), new Migrating()];
+  const logs = await openThree((id) => machines[id - 1] as Counter);
+  for (const [at, log] of logs.entries()) {
+    await until(async () => (await log.status()).version === 2);
+    t.equal(await log.read(() => machines[at]?.state.total, PATIENT), 300);
+    t.strictSame([...new Set(machines[at]?.calls)], ['snapshot of 1 at 1', 'upgrade to 2 at 1']);
+  }
+
+  t.comment('a restart replays the migration, and a new disk gets a snapshot from after it');
+  await closeAll();
+  rmSync(dataOf(3), { recursive: true });
+  const restarted = [new Migrating(), new Migrating(), new Migrating()];
+  const reopened = await Promise.all(restarted.map((machine, at) => open(machine, at + 1)));
+  for (const [at, log] of reopened.entries())
+    t.equal(await log.read(() => restarted[at]?.state.total, PATIENT), 300);
+});
+
+test('a cluster that begins with a later version is migrated before anything else', async (t) => {
+  const machine = new Migrating();
+  await (await logCluster(t, 1)).open(machine);
+  t.strictSame(machine.calls, ['upgrade to 2 at 0']);
+});
+
+test('a version takes effect although a snapshot blocks its replica for several election timeouts', async (t) => {
+  const { open, openThree, closeAll, optionsOf } = await logCluster(t, 3);
+  await (await openThree(() => new Counter()))[0].submit(1, PATIENT);
+  await closeAll();
+  const program = path.join(import.meta.dirname, 'support/slow-snapshot.mjs');
+  const child = spawn(process.execPath, [program, JSON.stringify(optionsOf(3))], { stdio: 'inherit' });
+  const [log] = await Promise.all([open(new BothRules(), 1), open(new BothRules(), 2)]);
+  while ((await log.status()).version < 2 && child.exitCode === null) await log.submit(1, PATIENT);
+  t.equal(child.exitCode, null);
+  child.kill('SIGKILL');
+  await once(child, 'exit');
 });

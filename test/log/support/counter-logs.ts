@@ -5,7 +5,7 @@ import path from 'node:path';
 import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ApplyContext, Machine } from '@kvd/machine';
-import { openLog, Rejection } from '@kvd/open-log';
+import { openLog, type OpenLogOptions, Rejection } from '@kvd/open-log';
 import type { Test } from 'tap';
 import { freePorts } from '../../support/ports.js';
 
@@ -39,23 +39,28 @@ export async function until(isDone: () => boolean | Promise<boolean>): Promise<v
 }
 
 /** `open()` opens a replica, for the first time or again. A cluster of one has no port. */
-export async function logCluster(t: Test, size: number, settings: { snapshotSlots?: number } = {}) {
+export async function logCluster(
+  t: Test,
+  size: number,
+  settings: Omit<OpenLogOptions, 'data' | 'machine'> = {},
+) {
   const root = mkdtempSync(path.join(tmpdir(), 'kvd-log-'));
   const ports = await freePorts(size);
   const peers = Object.fromEntries(ports.map((port, at) => [at + 1, `127.0.0.1:${port}`]));
   const opened: { close(): Promise<void> }[] = [];
   const closeAll = () => Promise.all(opened.splice(0).map((log) => log.close()));
   const dataOf = (id: number) => path.join(root, String(id));
+  const optionsOf = (id: number) => ({ id, ...(size > 1 && { peers }), data: dataOf(id), ...settings });
   t.teardown(async () => {
     await closeAll();
     rmSync(root, { recursive: true });
   });
   async function open<Command, Result>(machine: Machine<Command, Result>, id = 1) {
-    const log = await openLog({ id, ...(size > 1 && { peers }), data: dataOf(id), machine, ...settings });
+    const log = await openLog({ ...optionsOf(id), machine });
     opened.push(log);
     return log;
   }
   const openThree = <Command, Result>(machineOf: (id: number) => Machine<Command, Result>) =>
     Promise.all([open(machineOf(1), 1), open(machineOf(2), 2), open(machineOf(3), 3)]);
-  return { open, openThree, closeAll, dataOf };
+  return { open, openThree, closeAll, dataOf, optionsOf };
 }

@@ -54,7 +54,7 @@ function majorityIn(hashes: readonly string[], voters: number): string | null {
   return hashes.find((hash) => hashes.filter((other) => other === hash).length >= majorityOf(voters)) ?? null;
 }
 
-// On the wire, both are the one string that a heartbeat has for a hash (WIRE.md, "Digests").
+// On the wire, both are the one string that a heartbeat has for a hash (WIRE.md).
 
 const SPLIT = 'split';
 const UNCONTESTED_PREFIX = '?';

@@ -1,0 +1,138 @@
+/** Replicas whose histories or states differ notice it, and those that agree raise no alarm. */
+import { once } from 'node:events';
+import { cpSync, renameSync, rmSync } from 'node:fs';
+import type { ApplyContext } from '@kvd/machine';
+import type { Log } from '@kvd/open-log';
+import { test } from 'tap';
+import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
+
+class HashedCounter extends Counter {
+  hashes = 0;
+
+  hash(): number {
+    this.hashes += 1;
+    return this.state.total;
+  }
+}
+
+/** Has its state in `storage`, which outlives it. */
+class StoredCounter extends HashedCounter {
+  constructor(private readonly storage: { state: Counter['state'] }) {
+    super();
+  }
+
+  durableIndex(): number {
+    this.state = this.storage.state;
+    return this.state.index;
+  }
+
+  override apply(amount: number, context: ApplyContext): number {
+    const total = super.apply(amount, context);
+    this.storage.state = this.state;
+    return total;
+  }
+
+  override async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    await super.restore(chunks);
+    this.storage.state = this.state;
+  }
+}
+
+const untilReady = (log: Log<number, number>) => until(async () => (await log.status()).ready);
+
+test('a restored directory with another history is never ready with it, and takes over that of the quorum', async (t) => {
+  const { open, openThree, closeAll, dataOf } = await logCluster(t, 3);
+  const copy = (id: number) => cpSync(dataOf(id), `${dataOf(id)}.copy`, { recursive: true });
+  await (await openThree(() => new Counter()))[0].submit(1, PATIENT);
+  await closeAll();
+  copy(1);
+  copy(2);
+  const [, , newest] = await openThree(() => new Counter());
+  for (let i = 0; i < 20; i++) await newest.submit(1000, PATIENT);
+  await closeAll();
+  for (const id of [1, 2]) {
+    rmSync(dataOf(id), { recursive: true });
+    renameSync(`${dataOf(id)}.copy`, dataOf(id));
+  }
+
+  const [first] = await Promise.all([open(new Counter(), 1), open(new Counter(), 2)]);
+  t.equal(await first.submit(2, PATIENT), 3);
+  const machine = new Counter();
+  const third = await open(machine, 3);
+  t.equal(machine.state.total, 20_001, 'it starts with its own history');
+  const read = third.read(() => machine.state.total, PATIENT);
+  await untilReady(third);
+  t.equal(machine.state.total, 3);
+  t.equal(await read, 3);
+  t.equal(await third.submit(1, PATIENT), 4);
+});
+
+test('a leader whose hash differs from the majority is restored from a peer', async (t) => {
+  const { openThree } = await logCluster(t, 3);
+  const machines = [new HashedCounter(), new HashedCounter(), new HashedCounter()] as const;
+  const [first, second] = await openThree((id) => machines[id - 1] as Counter);
+  await first.submit(1, PATIENT);
+  await first.transferLeadership(1, PATIENT);
+  const reader = first.entries({ from: 3 }).next();
+  machines[0].state = { total: 500, index: 1 };
+  await second.submit(1, PATIENT);
+  await t.rejects(reader, { code: 'KVD_STATE_DIVERGED' });
+  t.equal(await first.read(() => machines[0].state.total, PATIENT), 2);
+  t.strictSame(
+    machines.map(({ restores }) => restores > 0),
+    [true, false, false],
+  );
+});
+
+test('without a majority, all replicas stop and say where they parted', async (t) => {
+  const { openThree } = await logCluster(t, 3);
+  const logs = await openThree(
+    (id) =>
+      new (class extends HashedCounter {
+        override apply(amount: number, context: ApplyContext): number {
+          return super.apply(context.index === 2 ? id : amount, context);
+        }
+      })(),
+  );
+  const errors = logs.map((log) => once(log, 'error'));
+  for (const log of logs) await untilReady(log);
+  await logs[0].submit(1, PATIENT);
+  await logs[0].submit(1, PATIENT);
+  for (const [error] of await Promise.all(errors))
+    t.match(error, { code: 'KVD_STATE_DIVERGED', message: /between index [01] and index 2,/ });
+});
+
+test('restarts and a deployment that adds hash() raise no alarm, but a changed database does', async (t) => {
+  const { open, openThree, closeAll } = await logCluster(t, 3);
+  const storages = [1, 2, 3].map(() => ({ state: new Counter().state }));
+  const machines: StoredCounter[] = [];
+  const machineOf = (id: number, hasHash: boolean) => {
+    const machine = new StoredCounter(storages[id - 1] as never);
+    machines.push(machine);
+    return hasHash ? machine : Object.assign(machine, { hash: undefined });
+  };
+  const logs = await openThree((id) => machineOf(id, false));
+  for (const id of [1, 2, 3]) {
+    await logs[id - 1]?.submit(id, PATIENT);
+    await logs[id - 1]?.close();
+    await untilReady((logs[id - 1] = await open(machineOf(id, true), id)));
+  }
+  t.ok(machines.slice(3).every(({ hashes }) => hashes > 0));
+  t.ok(machines.every(({ restores }) => restores === 0));
+
+  await closeAll();
+  const [, , changed] = storages;
+  Object.assign(changed ?? {}, { state: { total: 77, index: 3 } });
+  await Promise.all([1, 2].map(async (id) => untilReady(await open(machineOf(id, true), id))));
+  await untilReady(await open(machineOf(3, true), 3));
+  t.equal(changed?.state.total, 6);
+});
+
+test('a hash() that fails causes a warning, and stops nothing', async (t) => {
+  const { open } = await logCluster(t, 1);
+  const warned = once(process, 'warning');
+  const log = await open(Object.assign(new Counter(), { hash: () => ({}) as never }));
+  await log.submit(1);
+  t.match((await warned)[0].message, /hash\(\) failed .* must return a string/);
+  t.equal(await log.submit(1), 2);
+});

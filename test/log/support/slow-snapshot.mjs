@@ -1,0 +1,13 @@
+// A replica of version 2 whose snapshot() blocks the event loop for three seconds.
+import { openLog } from '@kvd/open-log';
+
+const machine = {
+  version: 2,
+  apply() {},
+  restore() {},
+  snapshot() {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3000);
+    return [];
+  },
+};
+await openLog({ ...JSON.parse(process.argv[2]), machine });
