@@ -2,12 +2,19 @@
  * Tests the log with machines that are not kvd's: fresh seeds must pass, and planted bugs must be found. KVD_SIM_FROM and
  * KVD_SIM_SEEDS set the first seed, and the number of seeds for each machine.
  */
-import type { MachineState } from '@kvd/machine';
-import { type Application, PLANTED_BUGS, type ReplicaOverrides, runApplication, wrap } from '@kvd/sim';
+import type { MachineReplica, MachineState } from '@kvd/machine';
+import {
+  type Application,
+  PLANTED_BUGS,
+  type ReplicaOverrides,
+  runApplication,
+  runRestoredDirectories,
+  wrap,
+} from '@kvd/sim';
 import { test } from 'tap';
 import { scaled } from '../support/scale.js';
 import { firstSeed } from './support/first-seed.js';
-import { deposit, Ledger, StoredLedger } from './support/ledger.js';
+import { deposit, HoldingLedger, Ledger, StoredLedger } from './support/ledger.js';
 import { say } from './support/say.js';
 
 const SEEDS = Number(process.env['KVD_SIM_SEEDS'] ?? scaled(25, 250));
@@ -19,6 +26,10 @@ const STORED: Application = {
   command: deposit,
   usesStorage: true,
 };
+
+/** These have timers, a hash and a migration. */
+const HOLDING: Application = { machine: () => new HoldingLedger(), command: deposit };
+const HOLDING_STORED: Application = { ...STORED, machine: ({ storage }) => new HoldingLedger(storage) };
 
 /** The new program drops the old rules as soon as any replica has applied a command of the new version. */
 function upgrading(application: Application): Application {
@@ -36,8 +47,8 @@ function upgrading(application: Application): Application {
 const APPLICATIONS = {
   'a machine in memory': IN_MEMORY,
   'a machine with storage of its own': STORED,
-  'a rolling upgrade in memory': upgrading(IN_MEMORY),
-  'a rolling upgrade with storage': upgrading(STORED),
+  'a rolling upgrade in memory': upgrading(HOLDING),
+  'a rolling upgrade with storage': upgrading(HOLDING_STORED),
 };
 
 for (const [position, [name, application]] of Object.entries(APPLICATIONS).entries())
@@ -52,6 +63,17 @@ for (const [position, [name, application]] of Object.entries(APPLICATIONS).entri
     t.strictSame(found, []);
   });
 
+test('fresh seeds pass with directories that are restored from different moments', async (t) => {
+  const from = firstSeed();
+  const found: string[] = [];
+  for (let seed = from; seed < from + SEEDS; seed++) {
+    const { violation } = await runRestoredDirectories(seed);
+    if (violation !== null) found.push(`seed ${seed}: ${violation.rule}: ${violation.message}`);
+  }
+  say(`restored directories: ${SEEDS} seeds from ${from}`);
+  t.strictSame(found, []);
+});
+
 test('a replica that asks a joining one for a snapshot turns to a member', async (t) => {
   t.equal((await runApplication(upgrading(IN_MEMORY), 8800743)).violation, null);
   t.equal((await runApplication(upgrading(STORED), 8800938)).violation, null);
@@ -61,10 +83,17 @@ test('a wiped replica that is asked for a snapshot still replays no dropped vers
   t.equal((await runApplication(upgrading(IN_MEMORY), 9950638)).violation, null);
 });
 
-function finds(name: string, expected: RegExp, overrides: ReplicaOverrides, application = IN_MEMORY): void {
+function finds(
+  name: string,
+  expected: RegExp,
+  overrides: ReplicaOverrides,
+  application: Application | 'restored directories' = IN_MEMORY,
+): void {
   test(`a planted bug is found: ${name}`, async (t) => {
     for (let seed = 1; seed <= SEEDS_PER_BUG_MAX; seed++) {
-      const { violation } = await runApplication(application, seed, { overrides });
+      const { violation } = await (application === 'restored directories'
+        ? runRestoredDirectories(seed, { overrides })
+        : runApplication(application, seed, { overrides }));
       if (violation !== null)
         return void t.match(`${violation.rule}: ${violation.message}`, expected, `seed ${seed}`);
     }
@@ -81,6 +110,10 @@ const PROTOCOL_BUGS = {
 };
 for (const [name, expected] of Object.entries(PROTOCOL_BUGS))
   finds(name, expected, PLANTED_BUGS.find((bug) => bug.name === name) ?? {});
+
+function inReplica(plant: (replica: MachineReplica) => unknown): ReplicaOverrides {
+  return { machineReplica: (replica) => void plant(replica) };
+}
 
 function inState(plant: (state: MachineState) => unknown): ReplicaOverrides {
   return { machineReplica: ({ state }) => void (state !== null && plant(state)) };
@@ -164,4 +197,99 @@ finds(
     Object.defineProperty(state, 'needsSnapshot' satisfies keyof MachineState, { value: false }),
   ),
   upgrading(IN_MEMORY),
+);
+
+finds(
+  'a restarted replica serves before its history is confirmed',
+  /^S12/,
+  inReplica(({ log }) => Object.defineProperty(log.serving, 'isConfirmed', { value: true })),
+  'restored directories',
+);
+finds(
+  'the hash chain leaves out the commands',
+  /^S12/,
+  inMetadata((metadata) =>
+    wrap(metadata, 'extendHistory', (extend) => (slot) => extend(slot, { type: 'noop' })),
+  ),
+  'restored directories',
+);
+finds(
+  "a wiped replica installs a removed member's snapshot",
+  /oldestVersion/,
+  inState(({ guard }) => wrap(guard, 'mayInstall', () => () => true)),
+  upgrading(IN_MEMORY),
+);
+finds(
+  'a group is applied although its session may have been forgotten',
+  /^exactly-once/,
+  inMetadata(({ sessions }) =>
+    wrap(
+      sessions,
+      'admit',
+      (admit) =>
+        (group, ...times) =>
+          admit({ ...group, type: 'group' }, ...times),
+    ),
+  ),
+);
+finds(
+  "time follows the leader's own clock",
+  /^time/,
+  inReplica(({ clock, log }) => wrap(clock, 'nowMs', () => () => log.requests.wallMs)),
+);
+finds(
+  'time stands still after a correction',
+  /time of the log stands still/,
+  inReplica(({ clock }) => wrap(clock, 'nowMs', () => () => 1_700_000_000_000)),
+);
+finds(
+  'a reader gets a retry in place of a command',
+  /^entries/,
+  inState(({ commands }) =>
+    wrap(
+      commands,
+      'add',
+      (add) =>
+        (applied, ...rest) =>
+          add({ ...applied, skipped: applied.skipped.map((_, at) => at) }, ...rest),
+    ),
+  ),
+);
+finds(
+  'a timer fires early',
+  /^timer/,
+  inState((state) =>
+    wrap(state, 'nextTimer', (nextTimer) => () => {
+      const timer = nextTimer();
+      return timer && { ...timer, atMs: timer.atMs - 200 };
+    }),
+  ),
+  HOLDING,
+);
+finds(
+  'a task starts as soon as its replica leads',
+  /^leader-task/,
+  inReplica(({ service, log }) =>
+    Object.defineProperty(service?.leadership ?? {}, 'current', {
+      get: () => log.node.leadingBallot?.counter ?? 0,
+    }),
+  ),
+);
+finds(
+  'hash() is not compared',
+  /state whose hash differs/,
+  inState((state) => wrap(state, 'hashContents', () => () => null)),
+  HOLDING,
+);
+finds(
+  'a diverged machine is not restored from an older snapshot',
+  /state whose hash differs|does not respond/,
+  inState(({ driver }) => wrap(driver, 'discard', () => async () => undefined)),
+  HOLDING,
+);
+finds(
+  'a migration is missed',
+  /^(upgrade|state|hash)/,
+  inState(({ driver }) => wrap(driver, 'mayJustHaveMigrated', () => () => false)),
+  upgrading(HOLDING_STORED),
 );

@@ -18,6 +18,7 @@ import {
   type Deposit,
   deposit,
   encode,
+  HoldingLedger,
   Ledger,
   StoredLedger,
 } from './support/ledger.js';
@@ -237,6 +238,46 @@ finds('an invariant that returns false', [/it returned false\nTo repeat/], {
   invariant: ({ balances }) => balances.size < 3,
 });
 
+finds(
+  'a hash() that depends on the order of keys, which restore() changes',
+  [/hash\(\) differs/, /Likely cause: hash\(\) depends on more/],
+  {
+    ...ledger({
+      hash() {
+        return JSON.stringify([...this.balances]);
+      },
+      async restore(chunks) {
+        this.balances = new Map((await decode(chunks)).reverse());
+      },
+    }),
+    state: ({ balances }) => balances,
+  },
+);
+finds(
+  'a timer that is never cleared',
+  [/does not clear its timer/],
+  ledger({ nextTimer: () => ({ atMs: 0, command: { account: 'a0', cents: 1 } }) }),
+);
+
+test('it runs a timer that is a day away', async (t) => {
+  let fired = 0;
+  const options = closure((accounts) => ({
+    apply({ account }, { timeMs }) {
+      if (account === 'due') fired += Number(accounts.delete('timer'));
+      else if (!accounts.has('timer')) accounts.set('timer', { cents: timeMs + 86_400_000 });
+    },
+    nextTimer() {
+      const atMs = accounts.get('timer')?.cents;
+      return atMs === undefined ? undefined : { atMs, command: { account: 'due', cents: 0 } };
+    },
+  }));
+  await simulate({ ...options, command: deposit, seeds: 1 });
+  t.ok(fired > 0);
+});
+
+passes('timers, a hash and a migration', {
+  machine: () => Object.assign(new HoldingLedger(), { version: 2 }),
+});
 passes(
   'a closure',
   closure(() => ({})),

@@ -11,6 +11,7 @@ const FAULTS_END_MS = 6_000;
 /** A run ends as soon as the cluster has recovered, so a generous limit costs nothing. */
 const RECOVERY_MS_MAX = 90_000;
 const DAY_MS = 86_400_000;
+const DISK_LOSSES: readonly Fault['kind'][] = ['flip-bit', 'lose-tail', 'wipe', 'roll-back', 'swap-disks'];
 const SIZES = [3, 3, 3, 3, 3, 3, 3, 3, 1, 2, 4, 5];
 
 export interface ApplicationPlan extends Plan {
@@ -58,7 +59,14 @@ export function applicationPlan(
   const faults = plan.faults.filter(
     (fault) => !(needsSyncedFiles && fault.kind === 'lose-tail' && fault.part === 'state'),
   );
-  return { ...base, ...plan, newProgramMs, faults: sortedByTime([...faults, ...restarts]) };
+  const decidable = withMajorityOfStates([...faults, ...restarts]);
+  return { ...base, ...plan, newProgramMs, faults: sortedByTime(decidable) };
+}
+
+/** With one state corrupted and one disk lost, the other two of three cannot decide, and rightly wait for an operator. */
+function withMajorityOfStates(faults: Fault[]): Fault[] {
+  const hasCorruptedState = faults.some(({ kind }) => kind === 'diverge');
+  return hasCorruptedState ? faults.filter(({ kind }) => !DISK_LOSSES.includes(kind)) : faults;
 }
 
 function drawSettings(

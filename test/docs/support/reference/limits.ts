@@ -124,7 +124,7 @@ const SECTIONS: Readonly<Record<string, () => Record<string, string>>> = {
     'pending commands at one replica': `${count(submitter('PENDING_COMMANDS_MAX'))}, or ${size(submitter('PENDING_BYTES_MAX'))} (\`KVD_OVERLOADED\`)`,
     'pending reads at one replica': `${count(reader('PENDING_READS_MAX'))} (\`KVD_OVERLOADED\`)`,
     'an `id`': `${size(limits.IDEMPOTENCY_KEY_BYTES_MAX)} (\`KVD_BAD_REQUEST\`)`,
-    'memory for the ids of the last hour, each with its result and about 40 bytes': `${size(submitter('ID_BYTES_MAX'))} (\`KVD_OVERLOADED\` for a new \`id\`)`,
+    'memory for the ids within `idRetentionMs`, each with its result and about 40 bytes': `${size(submitter('ID_BYTES_MAX'))} (\`KVD_OVERLOADED\` for a new \`id\`)`,
   }),
   members: () => ({
     'members of a cluster': count(limits.MEMBERS_MAX),
