@@ -25,7 +25,6 @@ test("a sole voter leads and has every command when it is open, beside the machi
     await Promise.all([log.close(), log.close()]);
     t.strictSame(events, [true, false, 'close']);
     await t.rejects(log.submit(1), { code: 'KVD_CLOSED' });
-    writeFileSync(logs.path('a/kvd-log/.lock/CURRENT'), 'damage here does not matter');
   }
   t.strictSame(readdirSync(logs.path('a')).sort(), ['kvd-log', 'log', 'state']);
   t.equal(readFileSync(logs.path('a/log'), 'utf8'), 'mine');

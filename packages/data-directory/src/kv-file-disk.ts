@@ -53,7 +53,7 @@ const STATE_WRITE_BUFFER_BYTES = [32 * MIB, 26 * MIB, 39 * MIB, 29 * MIB, 35 * M
 
 /**
  * Opens the data directory of a replica, or formats a new one. Waits for an unresponsive disk. Only one process may
- * have it open. To close it, call `close()` on the result, or close both its log and its state.
+ * have it open. `close()` on the result releases it.
  * @throws DirectoryError it cannot be used by this replica; nothing in it was changed
  * @throws StoreError the disk failed
  */

@@ -284,7 +284,7 @@ function refuseIfRemoved(disk: DirectoryDisk): void {
 }
 
 /** A directory of another service, replica or format is rejected, not quarantined. */
-export function checkOwner(
+function checkOwner(
   disk: DirectoryDisk,
   service: Service,
   replicaId: ReplicaId,

@@ -41,6 +41,7 @@ import {
   verifyWith,
   LOG_VERIFIER,
 } from './verify/verify-child.js';
+import { lockDirectory } from './directory-lock.js';
 import type { DirectoryDisk, DataDirectoryPart, StorePart, VerificationResult } from './directory-disk.js';
 
 const MIB = 1024 * 1024;
@@ -73,14 +74,19 @@ export const LOG_STORE_OPTIONS: LevelStoreOptions = {
   tableBytes: 8 * MIB,
 };
 
+interface Closable {
+  close(): Promise<void>;
+}
+
 /** Retry interval for an unreachable disk. */
 const UNREACHABLE_RETRY_MS = 5_000;
 
 /**
- * Creates the directory if necessary, and runs `open` on it. Waits for an unresponsive disk.
+ * Creates the directory if necessary, locks it, and runs `open` on it. Waits for an unresponsive disk. The lock is held
+ * until the result is closed.
  * @throws DirectoryError, StoreError
  */
-export async function openWhenResponsive<Opened>(
+export async function openWhenResponsive<Opened extends Closable>(
   disk: LogFileDisk,
   open: () => Promise<Opened>,
 ): Promise<Opened> {
@@ -89,7 +95,7 @@ export async function openWhenResponsive<Opened>(
       await waitUntilDiskResponds(disk.name, disk.diskWait);
       const isUnused = isEmptyOwnedAndWorldReadable(disk.name);
       makeDirectory(disk.name);
-      const opened = await open();
+      const opened = await openWithLock(disk.name, open);
       if (isUnused) restrictToOwner(disk.name);
       // Null tells the listener that the wait for the disk is over.
       disk.diskWait.onWait?.(null);
@@ -104,6 +110,20 @@ export async function openWhenResponsive<Opened>(
       disk.diskWait.onWait?.(message);
       await setTimeout(UNREACHABLE_RETRY_MS, undefined, { signal: disk.diskWait.signal });
     }
+  }
+}
+
+async function openWithLock<Opened extends Closable>(
+  directory: string,
+  open: () => Promise<Opened>,
+): Promise<Opened> {
+  const lock = await lockDirectory(directory);
+  try {
+    const opened = await open();
+    return { ...opened, close: () => opened.close().finally(() => lock.release()) };
+  } catch (error) {
+    lock.release();
+    throw error;
   }
 }
 

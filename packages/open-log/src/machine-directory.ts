@@ -5,7 +5,6 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import {
-  checkOwner,
   decodeIdentity,
   type DirectoryIdentity,
   type DiskWaitOptions,
@@ -17,10 +16,8 @@ import {
   openWhenResponsive,
   serviceOf,
   type StateStorage,
-  withReserveFallback,
 } from '@kvd/log-directory';
 import { DirectoryError, StoreError } from '@kvd/storage';
-import { lockDirectory } from './directory-lock.js';
 import { DiskFiles } from './disk-files.js';
 
 export const LOG_SUBDIRECTORY = 'kvd-log';
@@ -38,28 +35,7 @@ export async function openMachineDirectory(
   makeDirectory(data);
   refuseReplicaDirectory(new LogFileDisk(data));
   const disk = new LogFileDisk(join(data, LOG_SUBDIRECTORY), diskWait);
-  return openWhenResponsive(disk, async () => {
-    // Taking the lock writes files, so another replica's directory is refused before that.
-    const identity = identityOf(disk);
-    if (identity !== null) checkOwner(disk, 'kvd/log', options.replicaId, identity);
-    const unlock = await withReserveFallback(disk, () => lockDirectory(disk.name));
-    try {
-      const opened = await openLocked(disk, options);
-      return {
-        ...opened,
-        async close() {
-          try {
-            await opened.close();
-          } finally {
-            await unlock();
-          }
-        },
-      };
-    } catch (error) {
-      await unlock();
-      throw error;
-    }
-  });
+  return openWhenResponsive(disk, () => openLocked(disk, options));
 }
 
 async function openLocked(disk: LogFileDisk, options: LogDirectoryOptions): Promise<MachineDirectory> {
