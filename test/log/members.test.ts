@@ -3,6 +3,7 @@ import { rmSync } from 'node:fs';
 import { openLog } from '@kvd/open-log';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
+import { Counters, freeAddress } from './support/counters.js';
 
 test('the next disk can be replaced as soon as a replica is ready', async (t) => {
   const { open, openThree, dataOf } = await logCluster(t, 3);
@@ -35,4 +36,44 @@ test('a cluster of one without a port grows', async (t) => {
   t.teardown(() => second.close());
   await first.addMember(2);
   t.equal(await second.submit(1, PATIENT), 2);
+});
+
+test('later starts use only the addresses in peers, through additions and removals', async (t) => {
+  const logs = new Counters(t);
+  const [one, two, three, four] = [
+    await freeAddress(),
+    await freeAddress(),
+    await freeAddress(),
+    await freeAddress(),
+  ];
+  const initial = { 1: one, 2: two, 3: `${three}/witness` };
+  const start = (id: number, peers: Record<number, string>) => logs.open(`r${id}`, { id, peers });
+  await (await start(1, initial)).close();
+  await t.rejects(
+    start(1, { 1: one }),
+    { message: /initial members given/ },
+    'before the bootstrap, the list counts',
+  );
+  let [first, second, witness] = await Promise.all([start(1, initial), start(2, initial), start(3, initial)]);
+  let total = await first.submit(1, PATIENT);
+  const restartFirst = async (peers: Record<number, string>): Promise<void> => {
+    await first.close();
+    first = await start(1, peers);
+    t.equal(await first.submit(1, PATIENT), (total += 1));
+  };
+  const future = { ...initial, 4: four };
+  await restartFirst(future);
+  const fourth = await start(4, future);
+  await until(async () => /call addMember\(4\)/.test((await fourth.status()).reason));
+  await second.addMember(4, PATIENT);
+  await witness.close();
+  witness = await start(3, { 1: one, 3: three });
+  await until(async () => (await witness.status()).role === 'witness');
+  await second.removeMember(3, PATIENT);
+  await restartFirst(future);
+  await restartFirst({ 2: two });
+  const moved = await freeAddress();
+  await Promise.all([second.close(), fourth.close()]);
+  second = await start(2, { 1: one, 2: moved });
+  await restartFirst({ 1: one, 2: moved });
 });

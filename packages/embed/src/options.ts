@@ -41,13 +41,13 @@ export interface KvdSettings {
   readonly allowHost?: List;
   /** Origins (URLs) of web pages that may use this replica from a browser (CORS). */
   readonly allowOrigin?: List;
-  /** A PEM file with the certificate of this replica. Enables TLS. */
+  /** The certificate of this replica. Enables TLS. This option and the next three take the path of a PEM file, or PEM text. */
   readonly tlsCert?: string;
-  /** A PEM file with the private key of the certificate. */
+  /** The private key of the certificate. */
   readonly tlsKey?: string;
-  /** A PEM file with the CA of the cluster. */
+  /** The CA of the cluster. */
   readonly tlsCa?: string;
-  /** A PEM file with the certificate revocation list (CRL). */
+  /** The certificate revocation list (CRL). */
   readonly tlsCrl?: string;
   /**
    * `accept` also allows connections without TLS, for migrating a cluster. Default: `require` if a certificate is

@@ -29,6 +29,7 @@ export * from './time/ticker.js';
 export * from './time/timeout.js';
 export * from './tls/certificates.js';
 export * from './tls/credentials.js';
+export { isPemText } from './tls/pem-files.js';
 export * from './tls/tls-port.js';
 export * from './tls/tls-settings.js';
 export * from './warn.js';

@@ -18,4 +18,4 @@ export {
 export { KvdError } from '@kvd/protocol/base';
 export type { Log, LogEvents } from './log.js';
 export { openLog } from './open-log.js';
-export type { OpenLogOptions } from './options.js';
+export type { OpenLogOptions, Pem } from './options.js';

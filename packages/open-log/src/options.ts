@@ -1,6 +1,9 @@
 /** Declares and documents the options of openLog(). read-options.ts validates them. */
 import type { Machine } from '@kvd/machine';
 
+/** The path of a PEM file, or what node:tls takes: PEM text, as a string or as bytes, or an array of them. */
+export type Pem = string | Uint8Array | readonly (string | Uint8Array)[];
+
 /** The options of {@link openLog}. With only `data` and `machine`, the log is a cluster of one without a port. */
 export interface OpenLogOptions<Command = unknown, Result = unknown> {
   /** The state machine. Every replica of a cluster must run the same one. */
@@ -14,7 +17,8 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
   readonly id?: number | undefined;
   /**
    * The initial members, which bootstrap a cluster together: `{ 1: '10.0.0.1:17000', 2: … }`, or
-   * `'1=10.0.0.1:17000,2=…'`. The address of a witness ends in `/witness`. On later starts, only the addresses are used.
+   * `'1=10.0.0.1:17000,2=…'`. The address of a witness ends in `/witness`. Once the cluster is
+   * bootstrapped, later starts use only the addresses, so the list may also name former and future members.
    */
   readonly peers?: Readonly<Record<number, string>> | string | undefined;
   /**
@@ -29,16 +33,16 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
   /** Overrides the addresses of other replicas, for example to go through a proxy or a tunnel. */
   readonly dial?: Readonly<Record<number, string>> | string | undefined;
   /**
-   * A PEM file with this replica's certificate, which must name its advertised host. Enables mutual TLS. Without it,
-   * anyone who can reach the port can act as a replica. The TLS files are reloaded when they change.
+   * This replica's certificate, which must name its advertised host. Enables mutual TLS. Without it, anyone who can
+   * reach the port can act as a replica. TLS files are reloaded when they change.
    */
-  readonly tlsCert?: string | undefined;
-  /** A PEM file with the private key of the certificate. */
-  readonly tlsKey?: string | undefined;
-  /** A PEM file with the CA of the cluster. */
-  readonly tlsCa?: string | undefined;
-  /** A PEM file with a certificate revocation list (CRL). */
-  readonly tlsCrl?: string | undefined;
+  readonly tlsCert?: Pem | undefined;
+  /** The private key of the certificate. */
+  readonly tlsKey?: Pem | undefined;
+  /** The CA of the cluster. */
+  readonly tlsCa?: Pem | undefined;
+  /** A certificate revocation list (CRL). */
+  readonly tlsCrl?: Pem | undefined;
   /** `accept` also allows connections without TLS, for migrating a cluster. Default: `require`, with a certificate. */
   readonly tls?: 'require' | 'accept' | undefined;
   /** Whether reading the list of members from the port needs a certificate. Peers always need one. Default: `required`. */
@@ -96,6 +100,9 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
   readonly log?: string | ((line: string) => void) | undefined;
   /** The minimum level of those events. Default: `info`. */
   readonly logLevel?: 'trace' | 'debug' | 'info' | 'warn' | 'error' | 'fatal' | 'silent' | undefined;
-  /** Cancels `openLog()`, which then fails with KVD_CLOSED. It has no effect once the log is open. */
+  /**
+   * Cancels `openLog()`, which then fails with KVD_CLOSED. It does not wait for a running `durableIndex()` or `restore()`,
+   * so let those end before you use the machine's storage again. It has no effect once the log is open.
+   */
   readonly signal?: AbortSignal | undefined;
 }

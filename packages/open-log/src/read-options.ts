@@ -1,15 +1,17 @@
 /** Validates the options of openLog(), with the same table and rules as the daemon's. */
-import { resolve } from 'node:path';
+import { join, resolve } from 'node:path';
 import {
   badUsage,
+  belongsToCluster,
   HOST_OPTION_TABLE,
   type HostOptions,
+  isPemText,
   type OptionTaker,
   programOptionSources,
   readValues,
   toHostOptions,
 } from '@kvd/host';
-import { checkMachine } from '@kvd/machine';
+import { checkMachine, untilAborted } from '@kvd/machine';
 import { LOG_SUBDIRECTORY } from './machine-directory.js';
 import type { OpenLogOptions } from './options.js';
 
@@ -31,15 +33,19 @@ export async function readOptions<Command, Result>(
   const { machine, log, signal, retainBytes, idRetentionMs, ...flags } = given;
   checkInteger('retainBytes', retainBytes, 0);
   checkInteger('idRetentionMs', idRetentionMs, 1);
-  if (log !== undefined && typeof log !== 'string' && typeof log !== 'function')
+  if (log !== undefined && typeof log !== 'function' && (typeof log !== 'string' || isPemText(log)))
     throw badUsage('log must be the path of a file, or a function');
   if (signal !== undefined && !(signal instanceof AbortSignal))
     throw badUsage('signal must be an AbortSignal');
+  signal?.throwIfAborted();
   // The port serves only replicas, and all of them have a certificate.
   if (flags.tlsCert !== undefined) flags.tlsClients ??= 'required';
   const sourceOf = await programOptionSources(OPEN_LOG, flags, { signal });
   checkMachine(machine);
-  const options = toHostOptions(await readValues(HOST_OPTION_TABLE, sourceOf), sourceOf);
+  const values = await untilAborted(readValues(HOST_OPTION_TABLE, sourceOf), signal);
+  // A program keeps one list in its configuration, which is edited before or after each change of the members.
+  const isLaterStart = belongsToCluster(join(values.data ?? '', LOG_SUBDIRECTORY));
+  const options = toHostOptions(values, sourceOf, isLaterStart ? 'addresses' : 'members');
   // The application may change its working directory later.
   return { ...options, retainBytes, idRetentionMs, dataDirectory: resolve(options.dataDirectory) };
 }

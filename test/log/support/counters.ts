@@ -50,7 +50,7 @@ export class Counters {
     const log = await openLog({
       data: this.path(name),
       machine: new Counter(),
-      log: (line) => this.#events.set(name, `${this.#eventsOf(name)}${line}\n`),
+      log: (line) => this.#events.set(name, `${this.eventsOf(name)}${line}\n`),
       ...options,
     });
     this.#logs.push(log);
@@ -59,13 +59,13 @@ export class Counters {
 
   untilLogged(name: string, pattern: RegExp): Promise<void> {
     return until(
-      () => pattern.test(this.#eventsOf(name)),
+      () => pattern.test(this.eventsOf(name)),
       String(pattern),
-      () => this.#eventsOf(name),
+      () => this.eventsOf(name),
     );
   }
 
-  #eventsOf(name: string): string {
+  eventsOf(name: string): string {
     return this.#events.get(name) ?? '';
   }
 }

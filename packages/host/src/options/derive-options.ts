@@ -18,9 +18,18 @@ type OptionValues = ValuesOf<typeof HOST_OPTION_TABLE>;
 const HEARTBEAT_MS = 100;
 const TICK_MS = 50;
 
-/** `sourceOf` tells which values were given explicitly. @throws StartError (exit 2) */
-export function toHostOptions(values: OptionValues, sourceOf: OptionSources): HostOptions {
-  const { peers = null, listen = null } = values;
+/**
+ * `sourceOf` tells which values were given explicitly. With `peersAre: 'addresses'`, --peers says only where replicas
+ * are, and is not compared with the members.
+ * @throws StartError (exit 2)
+ */
+export function toHostOptions(
+  values: OptionValues,
+  sourceOf: OptionSources,
+  peersAre: 'members' | 'addresses' = 'members',
+): HostOptions {
+  const { listen = null } = values;
+  const peers = peersAre === 'members' ? (values.peers ?? null) : null;
   const id = required(values, 'id', HOST_OPTION_TABLE.id.allowed);
   const address = addressOf(values, id);
   const electionTimeoutMs = required(values, 'election-timeout-ms');
@@ -34,11 +43,12 @@ export function toHostOptions(values: OptionValues, sourceOf: OptionSources): Ho
   const options: HostOptions = {
     id,
     peers,
+    peerAddresses: values.peers ?? [],
     join: values.join?.filter((other) => other !== address) ?? null,
     listen,
     address,
     dialOverrides: values.dial ?? [],
-    witness: witnessOf(values, id),
+    witness: witnessOf(values, peers, id),
     dataDirectory: withoutDetours(required(values, 'data', HOST_OPTION_TABLE.data.allowed)),
     tls: tlsOf(values),
     tickMs: values['tick-ms'] ?? fractionOf(heartbeatMs, 2, TICK_MS),
@@ -102,7 +112,11 @@ function tlsOf(values: OptionValues): TlsSettings | null {
  * Whether this replica is a witness, which votes but stores no keys. Null if none of --witness, --peers and --join
  * says, so that the role stored in the data directory applies.
  */
-function witnessOf({ witness = false, peers, join }: OptionValues, id: number): boolean | null {
+function witnessOf(
+  { witness = false, join }: OptionValues,
+  peers: HostOptions['peers'],
+  id: number,
+): boolean | null {
   const ownEntry = peers?.find((peer) => peer.id === id);
   if (ownEntry !== undefined) return witness || ownEntry.role === 'witness';
   if (witness) return true;

@@ -45,8 +45,10 @@ function parseSite(name: string): string {
   return name;
 }
 
-const file = (describe: string): OptionSpec<string> =>
-  parsedOption(describe, 'the path of a file', parsePath);
+const file = (describe: string): OptionSpec<string> => ({
+  ...parsedOption(describe, 'the path of a file, or PEM text', parsePath),
+  takesPem: true,
+});
 
 function parseLogLevel(text: string): (typeof LOG_LEVELS)[number] {
   const level = LOG_LEVELS.find((known) => known === text);

@@ -10,6 +10,8 @@ export interface HostOptions {
    * whose data directory was used before.
    */
   readonly peers: readonly InitialMember[] | null;
+  /** The addresses in --peers, also where it does not name the initial members. */
+  readonly peerAddresses: readonly PeerAddress[];
   /**
    * HOST:PORT of the replicas to query for the membership, excluding this one. Null if this replica bootstraps the
    * cluster or does not need discovery.

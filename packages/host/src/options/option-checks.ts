@@ -68,6 +68,6 @@ function checkJoining({ address, listen, acceptQuorum }: HostOptions, join: read
   );
   checkUsage(
     acceptQuorum === 0,
-    '--accept-quorum takes effect only when a cluster is founded; use kvctl member quorum to change a running cluster',
+    '--accept-quorum takes effect only when a cluster is founded, so it cannot be given with --join',
   );
 }

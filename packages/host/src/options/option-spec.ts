@@ -11,6 +11,8 @@ export interface OptionSpec<T = unknown> {
   /** The type in a configuration file: a number, true or false, a string, or an array of strings. */
   readonly kind: 'number' | 'switch' | 'text' | 'list';
   readonly schema: v.GenericSchema<unknown, T>;
+  /** True if the value may be PEM text. No other option takes any. */
+  readonly takesPem?: true;
   readonly defaultValue?: T | undefined;
   /** Describes the default when it depends on other options. */
   readonly defaultDescription?: string | undefined;

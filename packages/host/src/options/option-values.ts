@@ -1,5 +1,6 @@
 /** Validates each option against its entry in a table, and applies the fixed defaults. */
 import { badUsage } from '../exit-codes.js';
+import { isPemText } from '../tls/pem-files.js';
 import { withFreePort } from './free-port.js';
 import type { OptionSpec } from './option-spec.js';
 import * as v from 'valibot';
@@ -34,15 +35,26 @@ export async function readValues<Table extends OptionTable>(
 
 /** @throws StartError (exit 2) */
 export function parseValue(name: string, spec: OptionSpec, source: OptionSource): unknown {
-  const result = v.safeParse(spec.schema, source.value);
-  if (!result.success) {
-    const issue = result.issues[0];
-    // A `raw_transform` issue comes from one of kvd's own parsers, whose message is meant for the user.
-    const reason =
-      issue.type === 'raw_transform' ? `${issue.message}` : `not ${JSON.stringify(source.value)}`;
-    throw badUsage(`--${name} must be ${spec.allowed}: ${reason} (${source.origin})`);
-  }
-  return result.output;
+  const { value, origin } = source;
+  const invalid = (reason: string): Error =>
+    badUsage(`--${name} must be ${spec.allowed}: ${reason} (${origin})`);
+  // The parsers quote their input, which must not be a private key.
+  const hasPem = [value].flat().some((item) => typeof item === 'string' && isPemText(item));
+  if (hasPem && spec.takesPem !== true) throw invalid('not PEM text');
+  const result = v.safeParse(spec.schema, value);
+  if (result.success) return result.output;
+  const issue = result.issues[0];
+  // A `raw_transform` issue comes from one of kvd's own parsers, whose message is meant for the user.
+  throw invalid(issue.type === 'raw_transform' ? `${issue.message}` : `not ${describeValue(value)}`);
+}
+
+/** The contents of an object may be secret, as in `tls: { key }`. */
+function describeValue(value: unknown): string {
+  if (typeof value === 'string') return JSON.stringify(value);
+  if (typeof value === 'function') return 'a function';
+  if (typeof value === 'bigint') return `${value}n`;
+  if (typeof value !== 'object' || value === null) return String(value);
+  return Array.isArray(value) ? 'an array' : 'an object';
 }
 
 /** @throws StartError if the option was not given, and has no default */

@@ -3,11 +3,13 @@
  * names. Lists may be given as arrays, and `ID=HOST:PORT,…` as an object.
  */
 import { readFileSync } from 'node:fs';
+import { isUint8Array } from 'node:util/types';
 import { type DiskWaitOptions, waitUntilDiskResponds } from '@kvd/log-directory';
 import { closestName } from '@kvd/protocol/base';
 import { isWildcard, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import { expandHome } from '../options/home-path.js';
 import { badUsage, type StartError } from '../exit-codes.js';
+import { isPemText } from '../tls/pem-files.js';
 import { HOST_OPTION_TABLE } from './host-option-table.js';
 import { type OptionSources, type OptionTable, parseValue } from './option-values.js';
 import type { OptionSpec } from './option-spec.js';
@@ -53,7 +55,7 @@ export async function programOptionSources(
 
 /** Turns `--tls-cert` into `tlsCert` in a message. */
 export function withCamelCaseNames(table: OptionTable, message: string): string {
-  return message.replace(/--([a-z]+(?:-[a-z]+)*)/g, (flag, name: string) =>
+  return message.replace(/(?<![^\s(])--([a-z]+(?:-[a-z]+)*)/g, (flag, name: string) =>
     Object.hasOwn(table, name) ? toCamelCase(name) : flag,
   );
 }
@@ -72,7 +74,8 @@ function unknownOption(taker: OptionTaker, name: string): StartError {
 }
 
 /** Converts a list to the string form that the command-line flag takes. */
-function toFlagValue({ kind, allowed }: OptionSpec, value: unknown): unknown {
+function toFlagValue({ kind, allowed, takesPem }: OptionSpec, value: unknown): unknown {
+  if (takesPem === true) return pemTextOf(value) ?? value;
   // `allowed` is the option's help text. For list options it begins with "a list".
   if (kind !== 'text' || !allowed.startsWith('a list') || typeof value !== 'object' || value === null)
     return value;
@@ -80,6 +83,21 @@ function toFlagValue({ kind, allowed }: OptionSpec, value: unknown): unknown {
   return Object.entries(value)
     .map(([id, address]) => `${id}=${String(address)}`)
     .join(',');
+}
+
+/** Takes PEM in the forms that node:tls does: text, bytes, or an array of them. Null for anything else. */
+function pemTextOf(value: unknown): string | null {
+  const texts = [value]
+    .flat()
+    .map((item) => (isUint8Array(item) ? Buffer.from(item).toString('latin1') : item));
+  return texts.length > 0 && texts.every((text) => typeof text === 'string' && isPemText(text))
+    ? texts.join('\n')
+    : null;
+}
+
+/** True if the directory has belonged to a cluster, whose log then says who the members are. */
+export function belongsToCluster(directory: string): boolean {
+  return Boolean(readIdentity(directory)?.clusterId);
 }
 
 /**
@@ -140,10 +158,15 @@ function isWildcardAddress(listen: string): boolean {
   }
 }
 
+interface StoredIdentity {
+  readonly replicaId?: number;
+  readonly clusterId?: string;
+}
+
 /** Returns null if the directory is new or unreadable. The latter is reported when the directory is opened. */
-function readIdentity(directory: string): { readonly replicaId?: number } | null {
+function readIdentity(directory: string): StoredIdentity | null {
   try {
-    return JSON.parse(readFileSync(path.join(directory, 'identity.json'), 'utf8')) as { replicaId?: number };
+    return JSON.parse(readFileSync(path.join(directory, 'identity.json'), 'utf8')) as StoredIdentity;
   } catch {
     return null;
   }

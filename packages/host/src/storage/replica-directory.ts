@@ -122,7 +122,7 @@ async function resolveMembership<Opened extends LogDirectory>(
   const initialAddress = storedInitialMembers?.find((each) => each.id === id)?.address;
   const ownMember = membersInLog.find((each) => each.id === id);
   const address = advertisedAddressOf(options, initialAddress, ownMember?.address);
-  const peersFromFlag = options.peers ?? [];
+  const peersFromFlag = options.peerAddresses;
   const currentAddress = (each: PeerAddress): string =>
     each.id === id ? address : (peersFromFlag.find((peer) => peer.id === each.id)?.address ?? each.address);
   const initialMembers =
@@ -132,7 +132,8 @@ async function resolveMembership<Opened extends LogDirectory>(
   warnAboutOldAddress(options, address, trace);
   // An incarnation identifies one data directory. If the log lists this one as a member, no discovery is needed.
   const isMember = ownMember?.incarnation === identity.incarnation;
-  const knowsPeers = storedInitialMembers !== null || membersInLog.length > 0;
+  const knowsPeers =
+    storedInitialMembers !== null || membersInLog.length > 0 || peersFromFlag.some((each) => each.id !== id);
   const cluster = isMember ? null : await clusterToJoin(options, knowsPeers, trace, asker, onJoinWait);
   if (cluster !== null) adoptCluster(opened, cluster, id, trace);
   const fallbackPeers = storedInitialMembers === null ? membersInLog : [];
@@ -219,15 +220,19 @@ function warnAboutIgnoredOptions(
  * told from a first start, so the operator has to change it while the disk still works.
  */
 function warnAboutSoleFounder(
-  { id, peers }: HostOptions,
+  { id, peerAddresses }: HostOptions,
   address: string,
   members: readonly PeerAddress[],
   trace: HostTrace,
 ): void {
   const others = members.filter((member) => member.id !== id).map((member) => member.address);
-  if (peers?.length !== 1 || others.length === 0) return;
+  if (peerAddresses.length !== 1 || peerAddresses[0]?.id !== id || others.length === 0) return;
   const reason = `--peers lists only this replica, so it could found a second cluster if it loses its disk: replace --peers with --join ${others.join()} --advertise ${address}`;
-  trace.event('warn', 'option-ignored', { option: 'peers', given: formatPeers(peers), reason });
+  trace.event('warn', 'option-ignored', {
+    option: 'peers',
+    given: `${id}=${peerAddresses[0].address}`,
+    reason,
+  });
 }
 
 /**

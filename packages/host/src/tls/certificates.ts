@@ -4,9 +4,8 @@
  * that a peer is a replica.
  */
 import type { X509Certificate } from 'node:crypto';
-import { readFile } from 'node:fs/promises';
 import { type ConnectionOptions, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
-import { fsErrorReason, describeCertificateError, messageOf } from '@kvd/protocol/base';
+import { describeCertificateError, messageOf } from '@kvd/protocol/base';
 import type { Trace } from '@kvd/log';
 import { clearInterval, setInterval } from '@kvd/socket';
 import type { PeerTls } from '@kvd/transport';
@@ -24,7 +23,7 @@ import {
   type Pems,
   replicaCertificateProblemOf,
 } from './credentials.js';
-import { PEM_PARTS, readPemFile, unreadableFileError } from './pem-files.js';
+import { PEM_PARTS, pemSourceName, readPem, readPemSync } from './pem-files.js';
 import type { Revocations } from './revocations.js';
 import type { TlsReport, TlsSettings } from './tls-settings.js';
 
@@ -66,9 +65,9 @@ export class Certificates implements PeerTls {
     const { paths } = settings;
     try {
       const pems = {
-        cert: readPemFile('cert', paths),
-        key: readPemFile('key', paths),
-        ca: readPemFile('ca', paths),
+        cert: readPemSync('cert', paths.cert),
+        key: readPemSync('key', paths.key),
+        ca: readPemSync('ca', paths.ca),
       };
       this.#credentials = parseCredentials(pems, paths);
       this.#secureContext = createSecureContext(pems);
@@ -86,16 +85,20 @@ export class Certificates implements PeerTls {
     const { crl } = this.settings.paths;
     if (crl === undefined) return;
     try {
-      await this.#readRevocations(await readFile(crl, 'latin1'));
+      await this.#readRevocations(crl, await readPem('crl', crl));
     } catch (error) {
-      const message = `--tls-crl: ${crl}: ${fsErrorReason(error)}`;
-      throw badUsage(message, { cause: error });
+      throw badUsage(messageOf(error), { cause: error });
     }
   }
 
-  async #readRevocations(text: string): Promise<void> {
+  /** `crl` is the value of the option, and `text` what it holds. */
+  async #readRevocations(crl: string, text: string): Promise<void> {
     const { readRevocations } = await import('./revocations.js');
-    this.#revocations = readRevocations(text, this.#credentials.authorities);
+    try {
+      this.#revocations = readRevocations(text, this.#credentials.authorities);
+    } catch (cause) {
+      throw new Error(`--tls-crl: ${pemSourceName(crl)}: ${messageOf(cause)}`, { cause });
+    }
     this.#crlText = text;
   }
 
@@ -210,9 +213,7 @@ export class Certificates implements PeerTls {
     await this.#pollRevocations();
     const { paths } = this.settings;
     const contents = await Promise.all(
-      PEM_PARTS.map((part) =>
-        readFile(paths[part], 'latin1').catch((error: unknown) => unreadableFileError(part, paths, error)),
-      ),
+      PEM_PARTS.map((part) => readPem(part, paths[part]).catch((error: Error) => error)),
     );
     const readError = contents.find((each) => each instanceof Error);
     const [cert = '', key = '', ca = ''] = contents.map(String);
@@ -240,14 +241,14 @@ export class Certificates implements PeerTls {
     const { crl } = this.settings.paths;
     if (crl === undefined) return;
     try {
-      const text = await readFile(crl, 'latin1');
+      const text = await readPem('crl', crl);
       if (text === this.#crlText) return;
-      await this.#readRevocations(text);
+      await this.#readRevocations(crl, text);
       this.#crlProblem = '';
       this.#trace.event('info', 'tls-crl-renewed', {});
       this.#closeUntrusted();
     } catch (error) {
-      const reason = `--tls-crl: ${crl}: ${fsErrorReason(error)}`;
+      const reason = messageOf(error);
       if (reason !== this.#crlProblem) this.#trace.event('error', 'tls-files-refused', { reason });
       this.#crlProblem = reason;
     }

@@ -11,8 +11,9 @@ import {
   parseAltNames,
 } from '@kvd/protocol/base';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
+import { pemSourceName } from './pem-files.js';
 
-/** The options --tls-cert, --tls-key, --tls-ca and --tls-crl: paths of PEM files. */
+/** The options --tls-cert, --tls-key, --tls-ca and --tls-crl. Each is the path of a PEM file, or PEM text, so none may be logged. */
 export interface TlsPaths {
   readonly cert: string;
   readonly key: string;
@@ -54,10 +55,14 @@ export function parseCredentials(pems: Pems, paths: TlsPaths): Credentials {
   try {
     keyMatches = leaf.checkPrivateKey(createPrivateKey(pems.key));
   } catch {
-    throw new Error(`--tls-key: ${paths.key} contains no unencrypted private key in PEM format`);
+    throw new Error(
+      `--tls-key: ${pemSourceName(paths.key)} contains no unencrypted private key in PEM format`,
+    );
   }
   if (!keyMatches)
-    throw new Error(`--tls-key: ${paths.key} is not the key of the certificate in ${paths.cert}`);
+    throw new Error(
+      `--tls-key: ${pemSourceName(paths.key)} is not the key of the certificate in ${pemSourceName(paths.cert)}`,
+    );
   return { pems, chain: [leaf, ...intermediates], authorities };
 }
 
@@ -68,7 +73,7 @@ function readCertificates(part: 'cert' | 'ca', pems: Pems, paths: TlsPaths): X50
   } catch {
     // The error below covers that.
   }
-  throw new Error(`--tls-${part}: ${paths[part]} contains no certificate in PEM format`);
+  throw new Error(`--tls-${part}: ${pemSourceName(paths[part])} contains no certificate in PEM format`);
 }
 
 /** Returns the problems that make others reject this replica's certificate when it advertises `host`. */

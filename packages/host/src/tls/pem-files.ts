@@ -1,19 +1,49 @@
-/** Reads the PEM files of --tls-cert, --tls-key and --tls-ca. Errors name the option. */
-import { readFileSync } from 'node:fs';
+/**
+ * Reads --tls-cert, --tls-key, --tls-ca and --tls-crl, each of which is PEM text or the path of a PEM file. Errors name
+ * the option, and never repeat a value that may be a private key.
+ */
+import { existsSync, readFileSync } from 'node:fs';
+import { readFile } from 'node:fs/promises';
+import { dirname } from 'node:path';
 import { fsErrorReason } from '@kvd/protocol/base';
-import type { TlsPaths } from './credentials.js';
 
 export const PEM_PARTS = ['cert', 'key', 'ca'] as const;
-type PemPart = (typeof PEM_PARTS)[number];
+type PemPart = (typeof PEM_PARTS)[number] | 'crl';
 
-export function readPemFile(part: PemPart, paths: TlsPaths): string {
+export function isPemText(value: string): boolean {
+  return value.includes('-----BEGIN ');
+}
+
+/** How a message refers to a value that has been read. */
+export function pemSourceName(value: string): string {
+  return isPemText(value) ? 'the given text' : value;
+}
+
+export function readPemSync(part: PemPart, value: string): string {
   try {
-    return readFileSync(paths[part], 'latin1');
+    return isPemText(value) ? value : readFileSync(value, 'latin1');
   } catch (error) {
-    throw unreadableFileError(part, paths, error);
+    throw unreadableError(part, value, error);
   }
 }
 
-export function unreadableFileError(part: PemPart, paths: TlsPaths, error: unknown): Error {
-  return new Error(`--tls-${part}: cannot read ${paths[part]}: ${fsErrorReason(error)}`, { cause: error });
+export async function readPem(part: PemPart, value: string): Promise<string> {
+  try {
+    return isPemText(value) ? value : await readFile(value, 'latin1');
+  } catch (error) {
+    throw unreadableError(part, value, error);
+  }
+}
+
+function unreadableError(part: PemPart, value: string, cause: unknown): Error {
+  // The cause has the value too.
+  if (!isEvidentlyPath(value))
+    return new Error(`--tls-${part} is neither PEM text nor the path of a readable file`);
+  return new Error(`--tls-${part}: cannot read ${value}: ${fsErrorReason(cause)}`, { cause });
+}
+
+/** A key in base64, hex or JSON has no file extension, and does not begin with an existing directory. */
+function isEvidentlyPath(value: string): boolean {
+  const directory = dirname(value);
+  return /^.*\.\w+$/.test(value) || (!['.', '/'].includes(directory) && existsSync(directory));
 }
