@@ -1,6 +1,8 @@
 /** What `submit()` and `read()` promise: values, order, ids, limits, and failures of `apply()`. */
 import { once } from 'node:events';
 import { isDeepStrictEqual } from 'node:util';
+import { runInNewContext } from 'node:vm';
+import { type KvdError, Rejection } from '@kvd/open-log';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT } from './support/counter-logs.js';
 
@@ -61,14 +63,59 @@ test('an id keeps its outcome through snapshots and restarts', async (t) => {
   t.equal(machine.state.total, total);
 });
 
+test('a retry gets the same Rejection as the first attempt, also from a snapshot', async (t) => {
+  const { open, closeAll } = await logCluster(t, 1, { snapshotSlots: 20 });
+  const message = `${'long '.repeat(1_000)}\ud83d`;
+  const machine = () =>
+    stateless((isRejected: boolean) => {
+      const cause = Object.assign(new Error('below', { cause: [1n] }), { code: 'E_BELOW' });
+      if (isRejected) throw Object.assign(new Rejection(message, { cause }), { name: 'Overdrawn', cents: 5 });
+    });
+  const log = await open(machine());
+  const attempt = (at: typeof log) => at.submit(true, { id: 'a' }).catch((error: KvdError) => error);
+  const describe = (error: unknown): unknown =>
+    error instanceof Error
+      ? [error.constructor, error.message, { ...error, cause: describe(error.cause) }]
+      : error;
+  const first = await attempt(log);
+  t.match(first, { code: 'KVD_REJECTED', cause: { cents: 5 } });
+  t.equal(first?.message, message);
+  const retries = [await attempt(log)];
+  while ((await log.status()).snapshotIndex === 0) await log.submit(false);
+  await closeAll();
+  retries.push(await attempt(await open(machine())));
+  for (const retry of retries) t.strictSame(describe(retry), describe(first));
+  t.strictSame({ ...(retries[0]?.cause as object) }, { name: 'Overdrawn', cents: 5 });
+});
+
 test('a value arrives the same, with or without binary data beside it', async (t) => {
   const log = await (await logCluster(t, 1)).open(stateless((command: unknown) => command));
-  const values = [0, 32, -1, 1e300, Number.NaN, '', '\uFEFFé\ud83d', null, true, [], { toJSON: 1, a: [{}] }];
+  const values = [
+    0,
+    -0,
+    { at: [-0, 1] },
+    5n,
+    32,
+    -1,
+    1e300,
+    Number.NaN,
+    '',
+    '\uFEFFé\ud83d',
+    null,
+    true,
+    [],
+    { toJSON: 1, a: [{}] },
+  ];
   for (const value of [...values, '\0'.repeat(500_000)]) {
     t.ok(isDeepStrictEqual(await log.submit(value), value));
     t.ok(isDeepStrictEqual(await log.submit([value, Uint8Array.of(1)]), [value, Uint8Array.of(1)]));
   }
   t.strictSame(await log.submit({ omitted: undefined, list: [undefined] }), { list: [null] });
+  t.strictSame(await log.submit(runInNewContext('[new Date(5), Uint8Array.of(1), {}]')), [
+    new Date(5),
+    Uint8Array.of(1),
+    {},
+  ]);
 });
 
 test('commands and results are copies, and what cannot be copied is refused', async (t) => {
@@ -95,6 +142,15 @@ test('commands and results are copies, and what cannot be copied is refused', as
     [new Set()],
     { f() {} },
     Float64Array.of(1),
+    Object.assign([], { 1: 'after a hole' }),
+    Object.assign([1], { length: 2 ** 32 - 1 }),
+    Object.assign([], { 1: 'as many fields as holes', name: 'a' }),
+    Object.assign([1], { name: 'a' }),
+    Object.assign(new Date(5), { zone: 'UTC' }),
+    { [Symbol('key')]: 1 },
+    new (class extends Array {})(),
+    new (class extends Date {})(),
+    new (class extends Uint8Array {})(1),
     2n ** 64n,
     cycle,
     JSON.parse('{"__proto__":1}'),

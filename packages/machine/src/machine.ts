@@ -106,7 +106,11 @@ export interface Machine<Command = unknown, Result = unknown> {
   durableIndex?(): number | Promise<number>;
 }
 
-/** Thrown by `apply()` to refuse a command. `submit()` then fails with KVD_REJECTED and the same message. */
+/**
+ * Thrown by `apply()` to refuse a command. `submit()` then fails with KVD_REJECTED, the same message, and the Rejection as
+ * its `cause`. A retry with the same `id` gets a copy: a Rejection with the same name, message, cause and fields, as far
+ * as a result could hold them. So tell your subclasses apart by a field, and not with `instanceof`.
+ */
 export class Rejection extends Error {
   static {
     recognizeAcrossCopies(this, 'Rejection');

@@ -9,9 +9,12 @@ import {
   messageOf,
   messageText,
   type OneOf,
+  supports,
   Union,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol/base';
+import { Rejection } from './machine.js';
+import { decodeRejection, encodeRejection } from './stored-rejection.js';
 import { decodeValue, encodeValue } from './values.js';
 
 export type Outcome =
@@ -27,13 +30,22 @@ const STORED = {
   value: [1, { bytes: bin('result', VALUE_BYTES_MAX) }],
   undefined: [2, {}],
   failed: [3, { code: errorCode, message: messageText }],
+  rejected: [4, { bytes: bin('rejection', VALUE_BYTES_MAX) }],
 } as const;
 const storedCodec = new Union<OneOf<typeof STORED>>('outcome', STORED);
 
-/** A missing outcome has no bytes. */
-export function encodeOutcome(outcome: Outcome): Uint8Array {
+/**
+ * A missing outcome has no bytes. Peers get these bytes too, so a Rejection is stored in full only at a cluster version
+ * at which all of them can read that. Otherwise only the beginning of its message is.
+ */
+export function encodeOutcome(outcome: Outcome, clusterVersion = 0): Uint8Array {
   if (outcome.type === 'missing') return new Uint8Array(0);
-  if (outcome.type === 'failed') return encodeAs(storedCodec, outcome);
+  if (outcome.type === 'failed') {
+    const { cause } = outcome;
+    const isStorable = cause instanceof Rejection && supports(clusterVersion, 'stored-rejections');
+    const bytes = isStorable ? encodeRejection(cause) : null;
+    return encodeAs(storedCodec, bytes === null ? outcome : { type: 'rejected', bytes });
+  }
   if (outcome.value === undefined) return encodeAs(storedCodec, { type: 'undefined' });
   try {
     return encodeAs(storedCodec, { type: 'value', bytes: encodeValue(outcome.value, 'its result') });
@@ -46,8 +58,14 @@ export function encodeOutcome(outcome: Outcome): Uint8Array {
 export function decodeOutcome(bytes: Uint8Array): Outcome {
   if (bytes.length === 0) return MISSING;
   const stored = decodeAs(storedCodec, bytes, 'outcome');
-  if (stored.type === 'failed') return stored;
+  if (stored.type === 'rejected') return rejected(decodeRejection(stored.bytes));
+  if (stored.type === 'failed')
+    return stored.code === 'KVD_REJECTED' ? rejected(new Rejection(stored.message)) : stored;
   return { type: 'returned', value: stored.type === 'value' ? decodeValue(stored.bytes) : undefined };
+}
+
+function rejected(cause: Error): Outcome {
+  return { type: 'failed', code: 'KVD_REJECTED', message: cause.message, cause };
 }
 
 /** The outcome as its caller gets it. A result may be a part of the state, which later commands would change. */

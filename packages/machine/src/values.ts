@@ -14,7 +14,10 @@ const UTF16_EXTENSION = 1;
 /** The decoder keeps the byte order mark of a string of up to this length, such as the first column name of a CSV file. */
 const SHORT_STRING_LENGTH = 64;
 
-const encoder = new Encoder({ useBigInt64: true, ignoreUndefined: true, maxDepth: DEPTH_MAX });
+const ENCODER_OPTIONS = { useBigInt64: true, ignoreUndefined: true, maxDepth: DEPTH_MAX };
+const encoder = new Encoder(ENCODER_OPTIONS);
+/** For a value that contains -0, which the other would write as the integer 0. */
+const floatEncoder = new Encoder({ ...ENCODER_OPTIONS, forceIntegerToFloat: true });
 const utf8 = new TextDecoder();
 const decoder = new Decoder({ useBigInt64: true });
 
@@ -28,7 +31,9 @@ export function encodeValue(value: unknown, what = 'the command'): Uint8Array {
     // Escapes can make it much longer than MessagePack.
     if (text.length <= VALUE_BYTES_MAX) return text;
   }
-  const bytes = encoder.encodeSharedRef(toEncodable(value, what, 1));
+  const conversion = { what, hasNegativeZero: false };
+  const encodable = toEncodable(value, conversion, 1);
+  const bytes = (conversion.hasNegativeZero ? floatEncoder : encoder).encodeSharedRef(encodable);
   if (bytes.length > VALUE_BYTES_MAX)
     throw new KvdError(
       'KVD_TOO_LARGE',
@@ -44,12 +49,12 @@ export function decodeValue(bytes: Uint8Array): unknown {
 
 function isPlainJson(value: unknown, depth: number): boolean {
   if (depth > DEPTH_MAX) return false;
-  if (typeof value !== 'object')
-    return typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value);
+  if (typeof value === 'number') return Number.isFinite(value) && !Object.is(value, -0);
+  if (typeof value !== 'object') return typeof value === 'string' || typeof value === 'boolean';
   if (value === null) return true;
-  if ('toJSON' in value) return false;
+  if ('toJSON' in value || isUint8Array(value) || problemOf(value) !== null) return false;
   if (Array.isArray(value)) return value.every((item) => isPlainJson(item ?? null, depth + 1));
-  if (problemOf(value) !== null || isUint8Array(value) || Object.hasOwn(value, '__proto__')) return false;
+  if (Object.hasOwn(value, '__proto__')) return false;
   return Object.values(value).every((field) => isPlainJson(field ?? null, depth + 1));
 }
 
@@ -68,37 +73,71 @@ function fromDecoded(value: unknown): unknown {
 const survivesUtf8 = (text: string): boolean =>
   text.isWellFormed() && !(text.startsWith('\uFEFF') && text.length > SHORT_STRING_LENGTH);
 
-/** Returns the value, or a copy in which the strings that UTF-8 would change are UTF-16. @throws KvdError */
-function toEncodable(value: unknown, what: string, depth: number): unknown {
+interface Conversion {
+  readonly what: string;
+  hasNegativeZero: boolean;
+}
+
+/** Returns a copy for the encoder, in which the strings that UTF-8 would change are UTF-16. @throws KvdError */
+function toEncodable(value: unknown, conversion: Conversion, depth: number): unknown {
   const problem = depth > DEPTH_MAX ? `a cycle, or more than ${DEPTH_MAX} levels` : problemOf(value);
-  if (problem !== null) throw notEncodable(what, problem);
+  if (problem !== null) throw notEncodable(conversion.what, problem);
   if (typeof value === 'string')
     return survivesUtf8(value) ? value : new ExtData(UTF16_EXTENSION, Buffer.from(value, 'utf16le'));
+  conversion.hasNegativeZero ||= Object.is(value, -0);
   if (typeof value !== 'object' || value === null || isUint8Array(value)) return value;
-  if (Array.isArray(value)) return value.map((item) => toEncodable(item, what, depth + 1));
-  let copy: Record<string, unknown> | undefined;
+  // The encoder does not recognize the Date of another realm, such as a test runner's.
+  if (isDate(value)) return new Date(value.getTime());
+  if (Array.isArray(value)) return value.map((item) => toEncodable(item, conversion, depth + 1));
+  const copy: Record<string, unknown> = {};
   for (const [name, field] of Object.entries(value)) {
     if (name === '__proto__' || !survivesUtf8(name))
-      throw notEncodable(what, `a field named ${JSON.stringify(name)}`);
-    const encodable = toEncodable(field, what, depth + 1);
-    if (!Object.is(encodable, field)) (copy ??= { ...value })[name] = encodable;
+      throw notEncodable(conversion.what, `a field named ${JSON.stringify(name)}`);
+    copy[name] = toEncodable(field, conversion, depth + 1);
   }
-  return copy ?? value;
+  return copy;
 }
 
 const notEncodable = (what: string, problem: string): KvdError =>
   new KvdError('KVD_BAD_REQUEST', `${what} contains ${problem}, which MessagePack cannot carry`);
 
-/** Describes a value that cannot be encoded, whatever its fields are. Returns null for any other. */
+/** Describes a value that cannot be encoded, whatever its fields hold. Returns null for any other. */
 function problemOf(value: unknown): string | null {
   if (typeof value === 'function' || typeof value === 'symbol') return `a ${typeof value}`;
   if (typeof value === 'bigint')
     return value >= -(2n ** 63n) && value < 2n ** 64n ? null : 'a bigint of more than 64 bits';
-  if (typeof value !== 'object' || value === null || isUint8Array(value)) return null;
-  if (isDate(value)) return Number.isNaN(value.getTime()) ? 'an invalid Date' : null;
+  if (typeof value !== 'object' || value === null) return null;
+  if (isUint8Array(value))
+    return Buffer.isBuffer(value) || isBuiltIn(value, 'BYTES_PER_ELEMENT')
+      ? null
+      : 'a subclass of Uint8Array';
+  if (
+    Object.getOwnPropertySymbols(value).some((key) => Object.prototype.propertyIsEnumerable.call(value, key))
+  )
+    return 'a field whose key is a symbol';
+  if (Array.isArray(value)) return problemOfArray(value);
+  if (isDate(value)) return problemOfDate(value);
   // The encoder would turn a Map, a Set or an Error into an empty object.
   const tag = Object.prototype.toString.call(value);
-  return tag === '[object Object]' || tag === '[object Array]'
-    ? null
-    : `an instance of ${tag.slice('[object '.length, -1)}`;
+  return tag === '[object Object]' ? null : `an instance of ${tag.slice('[object '.length, -1)}`;
+}
+
+function problemOfArray(array: readonly unknown[]): string | null {
+  if (!isBuiltIn(array, 'length')) return 'a subclass of Array';
+  // Indexes come first, in ascending order.
+  const keys = Object.keys(array);
+  if (array.length > 0 && keys[array.length - 1] !== String(array.length - 1)) return 'a sparse array';
+  return keys.length > array.length ? 'an array with named fields' : null;
+}
+
+function problemOfDate(date: Date): string | null {
+  if (!isBuiltIn(date, 'setUTCFullYear')) return 'a subclass of Date';
+  if (Object.keys(date).length > 0) return 'a Date with fields';
+  return Number.isNaN(date.getTime()) ? 'an invalid Date' : null;
+}
+
+/** Tells a built-in class from its subclasses, in any realm, by a property that only its own prototype has. */
+function isBuiltIn(value: object, property: string): boolean {
+  const prototype: unknown = Object.getPrototypeOf(value);
+  return prototype !== null && Object.hasOwn(prototype as object, property);
 }

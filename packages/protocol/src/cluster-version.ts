@@ -125,6 +125,8 @@ const CAPABILITIES = {
   'id-retention': 10,
   /** A request to cancel can be final: a job without a history then gets no further attempt. */
   'final-cancellation': 10,
+  /** `kvd/log` stores the whole Rejection of a command with an id, and not only the beginning of its message. */
+  'stored-rejections': 10,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

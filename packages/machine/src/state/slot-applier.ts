@@ -3,7 +3,7 @@
  * version. Which commands get which index follows from the log alone, never from what the machine returns.
  */
 import { addConfiguration, compareLeaders, decodeBatch, trimConfigurations } from '@kvd/log';
-import type { Slot, Value } from '@kvd/paxos';
+import { clusterVersionOf, type Slot, type Value } from '@kvd/paxos';
 import { decodeAs } from '@kvd/protocol/base';
 import { decodeOutcome, encodeOutcome, MISSING, type Outcome } from '../outcome.js';
 import { decodeValue } from '../values.js';
@@ -132,7 +132,8 @@ export class SlotApplier {
     }
     const executed = this.execute(command);
     const isNew = executed.type !== 'missing';
-    const outcome = isNew ? encodeOutcome(executed) : this.recoverOutcome(command.id);
+    const clusterVersion = clusterVersionOf(head.configurations[0]?.configuration);
+    const outcome = isNew ? encodeOutcome(executed, clusterVersion) : this.recoverOutcome(command.id);
     ids.add(command.id, {
       index: head.index,
       appliedMs: head.clusterMs,
