@@ -47,13 +47,19 @@ export async function main(): Promise<string | undefined> {
   kv.queue<{ at: Date }>('q').work(async (job) => job.data.at.toUpperCase() + (await job.fail('internal')));
   await own.close();
   const log = await openLog({ data: 'log', machine: { apply: (text: string) => text.length, snapshot: () => [], restore() {} } });
-  const typed: Log<string, number> = log.on('error', (error) => error.code);
+  const typed: Log<string, number> = log.on('error', (error) => error.index?.toFixed());
   (await typed.submit('a', { id: 'b' })).toFixed();
   await simulate({
     machine: () => ({ total: 0, apply: (text: string) => text.length, snapshot: () => [], restore() {} }),
     command: (random) => random().toFixed(),
     invariant: (machine) => machine.total >= 0,
   });
+  type Tagged = { op: 'add'; amounts: number[] } | { op: 'reset'; at: Date };
+  const machine = () => ({ apply: (command: Tagged) => command.op, snapshot: () => [], restore() {} });
+  await simulate({ machine, command: (random) => (random() < 0.9 ? { op: 'add', amounts: [1] } : { op: 'reset', at: new Date(0) }) });
+  // @ts-expect-error
+  await simulate({ machine, command: () => ({ op: 'subtract' }) });
+  await openLog({ data: 'log', machine: machine(), tlsCert: 'a.pem', tlsKey: Buffer.from(''), tlsCa: [''] });
   try {
     await connect({ endpoints: 'a:1', token: () => 't', tls: { ca: 'ca.pem' } });
   } catch (error) {

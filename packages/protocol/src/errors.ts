@@ -240,6 +240,8 @@ export class KvdError extends Error {
   declare resumeRevision?: number;
   /** For an erasure that was applied, but whose wait for the purge failed: its id, for `kv.waitForPurge()`. */
   declare erasureId?: number;
+  /** For KVD_MACHINE_FAILED: the index of the command that could not be applied, if that is what failed. */
+  declare index?: number;
 
   /** Creates an error. `outcome` defaults to the usual outcome of `code`, as listed in ERRORS. */
   constructor(code: ErrorCode, message: string, outcome: Outcome = ERRORS[code].outcome) {

@@ -9,8 +9,16 @@ import { asViolation, type Violation } from './checkers/violation.js';
 
 const DEFAULT_SEEDS = 100;
 
+/** The commands that a machine applies. */
+export type CommandOf<M extends Machine<never>> = Parameters<M['apply']>[0];
+
+/** A value as `as const` types it. It serves as a command, because `apply()` receives a copy. */
+export type DeepReadonly<T> = T extends Date | Uint8Array
+  ? T
+  : { readonly [Key in keyof T]: DeepReadonly<T[Key]> };
+
 /** The options of {@link simulate}. */
-export interface SimulateOptions<M extends Machine<never> = Machine> {
+export interface SimulateOptions<M extends Machine<never> = Machine, Command = CommandOf<M>> {
   /**
    * Creates a machine in its initial state, which shares no state with any other. It is called for every start of a
    * simulated replica. A machine with `durableIndex()` needs new, empty storage each time, such as a temporary
@@ -22,7 +30,7 @@ export interface SimulateOptions<M extends Machine<never> = Machine> {
    * Creates a command. `random()` returns a number from 0 up to 1, and must be its only source of variation. A seed
    * applies about 50 commands, so draw from a few keys, and include commands that delete or are rejected.
    */
-  readonly command: (random: () => number) => Parameters<M['apply']>[0];
+  readonly command: (random: () => number) => Command;
   /** Called on every replica after each command and each restore. It fails by throwing or returning false, synchronously. */
   readonly invariant?: (machine: M) => unknown;
   /**
@@ -97,9 +105,11 @@ export class SimulationError extends Error {
  * @throws SimulationError for the first seed that fails
  * @throws KvdError KVD_BAD_REQUEST if an option is invalid
  */
-export async function simulate<M extends Machine<never>>(
-  options: SimulateOptions<M>,
-): Promise<SimulationSummary> {
+export async function simulate<
+  M extends Machine<never>,
+  // Without `const`, TypeScript widens the tag of `{ op: 'add' }` to a string before it knows the machine.
+  const Command extends CommandOf<M> | DeepReadonly<CommandOf<M>> = CommandOf<M>,
+>(options: SimulateOptions<M, Command>): Promise<SimulationSummary> {
   checkOptions(options);
   const { seed: firstSeed = 1, seeds = options.seed === undefined ? DEFAULT_SEEDS : 1 } = options;
   const application: Application<M> = { ...options, machine: () => options.machine() };
@@ -118,7 +128,7 @@ export async function simulate<M extends Machine<never>>(
   return summary;
 }
 
-function checkOptions<M extends Machine<never>>(options: SimulateOptions<M>): void {
+function checkOptions<M extends Machine<never>>(options: SimulateOptions<M, unknown>): void {
   checkOptionNames('simulate()', options, [
     'machine',
     'command',
