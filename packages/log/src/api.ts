@@ -49,6 +49,8 @@ export interface LogOptions {
   readonly acceptQuorum?: number;
   /** Whether a leader automatically readmits a member that has lost its disk. */
   readonly readmit?: 'auto' | 'manual';
+  /** How the service's user adds this replica to the cluster, for the status. Default: by kvctl. */
+  readonly howToAdd?: string;
   /** The name of this replica's site. */
   readonly site?: string;
   /** How long a voter at a preferred site must be healthy before it gets leadership. Defaults to LEADER_HOLD_DOWN_MS. */
@@ -145,6 +147,8 @@ export interface LogStatus {
   readonly incarnation: string;
   /** Can this replica serve linearizable requests, itself or through the leader? */
   readonly ready: boolean;
+  /** Present whenever `ready` is false. GET /v1/status leaves it to the readiness check. */
+  readonly whyNotReady?: string;
   /** Why the others should not rely on this replica yet, although it responds. Absent if they may. */
   readonly catchingUp?: string;
   /** Present while the replica is stuck: applying this slot has failed at least twice, and not because of the disk. */

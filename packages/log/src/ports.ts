@@ -184,6 +184,10 @@ export interface Transport {
   isReplaced?(id: ReplicaId): boolean;
   /** Why peers ignore this replica, or '' if they do not. If absent, they never do. */
   whyMuted?(): string;
+  /** Why there is no connection with the peer in both directions, as the end of "replica 2 …". Otherwise ''. */
+  whyUnreachable?(id: ReplicaId): string;
+  /** The address of a running member whose id this replica has too, or ''. */
+  readonly duplicateIdAddress?: string;
 }
 
 /** What a transport reports to the replica. */

@@ -9,6 +9,7 @@
 import type { Configuration, Member } from '@kvd/paxos';
 import type { LogStatus } from './api.js';
 import type { ReplicaComponents } from './components.js';
+import { WAITING_FOR_SNAPSHOT, whyNotReady, whyStopped } from './readiness.js';
 
 export type StatusSources = Pick<
   ReplicaComponents,
@@ -34,6 +35,7 @@ export function describeStatus(deps: StatusSources): LogStatus {
   const { state } = ports;
   const { copying, applyFailure } = deps.stateManager;
   const [role, reason] = roleOf(deps, phase, votes, isBootstrapped);
+  const notReady = whyNotReady(deps, reason);
   const catchingUp = catchingUpReason(deps);
   const configuration = node.history.latest?.configuration;
   const layout = configuration === undefined ? null : deps.sites.layoutOf(configuration);
@@ -50,7 +52,8 @@ export function describeStatus(deps: StatusSources): LogStatus {
     cutThrough: logDriver.truncatedThrough,
     stateHash: state.stateHash,
     incarnation: identity.incarnation,
-    ready: isReady(deps, leader),
+    ready: notReady === '',
+    ...(notReady !== '' && { whyNotReady: notReady }),
     ...(catchingUp !== '' && { catchingUp }),
     ...(applyFailure !== null && { applyFailure }),
     // The Paxos roles that chaos testing has killed.
@@ -81,60 +84,40 @@ function roleOf(
   votes: boolean,
   isBootstrapped: boolean,
 ): [LogStatus['role'], string] {
-  if (deps.isStopped()) return ['stopped', 'stopped'];
-  if (!deps.logDriver.isWritable) return ['stopped', 'its log failed, so it does not vote'];
-  if (deps.node.rolledBack) return ['stopped', 'its data directory was rolled back to an older copy'];
-  // Why peers ignore this replica, or '' if they do not.
-  const muted = deps.ports.transport.whyMuted?.() ?? '';
-  if (muted !== '') return ['stopped', muted];
-  if (!isBootstrapped) {
-    if (deps.node.knowsCluster)
-      return ['founding', 'its data directory is new: it is copying all data from the other replicas'];
-    // Quarantine (moving damaged files aside) forbids a replica to take part in bootstrapping.
-    const reason = deps.options.mayBootstrap
-      ? 'waiting for all founding members'
-      : 'its data directory was quarantined: it is waiting for a peer that knows the cluster';
-    return ['founding', reason];
-  }
+  const stopped = whyStopped(deps);
+  if (stopped !== '') return ['stopped', stopped];
+  if (!isBootstrapped) return ['founding', foundingReason(deps)];
   if (!votes) return ['learner', learnerReason(deps)];
   if (deps.stateManager.unusableReason !== '') return ['follower', deps.stateManager.unusableReason];
   if (phase === 'leading') return ['leader', ''];
   if (deps.options.witness) return ['witness', ''];
-  const why = deps.serving.isStateBehindLog
-    ? 'it is waiting for a snapshot from a peer: the slots that its state needs are no longer in its log'
-    : '';
+  const why = deps.serving.isStateBehindLog ? WAITING_FOR_SNAPSHOT : '';
   return [phase === 'idle' ? 'follower' : 'candidate', why];
+}
+
+function foundingReason({ node, options }: StatusSources): string {
+  if (node.knowsCluster) return 'its data directory is new: it is copying all data from the other replicas';
+  if (options.initialMembers === null) return 'it is waiting for the members of the cluster to connect';
+  // Quarantine (moving damaged files aside) forbids a replica to take part in bootstrapping.
+  return options.mayBootstrap
+    ? 'waiting for all founding members'
+    : 'its data directory was quarantined: it is waiting for a peer that knows the cluster. If there is none, restore the directory from a backup';
 }
 
 function learnerReason({ node, identity, options }: StatusSources): string {
   const members = node.history.latest?.configuration.members ?? [];
   const listed = members.find(({ replicaId }) => replicaId === identity.replicaId);
   if (listed === undefined) {
-    // A replica that an earlier configuration lists, or that was started as an initial member, was once a member.
-    const hint =
-      node.history.listsMember(identity) || options.initialMembers?.length
-        ? 'it was removed'
-        : 'add it with kvctl member add';
-    return `it is not a member: ${hint}`;
+    if (node.history.listsMember(identity)) return 'it is not a member: it was removed';
+    const { howToAdd = 'add it with kvctl member add' } = options;
+    // The initial members that it was started with may be those of the past, or of the future.
+    return options.initialMembers?.length
+      ? `it is not a member: it was removed, or has not been added yet; ${howToAdd}`
+      : `it is not a member: ${howToAdd}`;
   }
   if (listed.incarnation !== identity.incarnation)
     return 'it lost its disk (the configuration lists another incarnation), and does not vote until it is readmitted';
   return listed.promoteTo === undefined ? '' : `it will be a ${listed.promoteTo} when it has caught up`;
-}
-
-/** Can a linearizable request be served, here or by the leader? */
-function isReady(deps: StatusSources, leader: number): boolean {
-  if (deps.isStopped() || deps.stateManager.unusableReason !== '' || leader === 0) return false;
-  // The replica could forward requests. But if it counted as ready while unable to vote, a rolling restart would stop
-  // the next replica, and the majority would be lost.
-  if (!deps.logDriver.isWritable || deps.node.rolledBack) return false;
-  if (deps.ports.transport.whyMuted?.()) return false;
-  if (deps.serving.isStateBehindLog || !deps.serving.isConfirmed) return false;
-  // Slot 1 holds the initial configuration. Until this replica has learned it, only the leader may know it.
-  if (!deps.node.history.isBootstrapped) return false;
-  // A leader is established once it knows everything that was chosen under older ballots.
-  if (leader === deps.identity.replicaId) return deps.node.isEstablished;
-  return deps.neighbors.has(leader);
 }
 
 /**

@@ -55,9 +55,12 @@ export interface MachineStatus {
   readonly id: number;
   /** Empty until the cluster is bootstrapped. */
   readonly clusterId: string;
-  /** A replica that is joining, or has lost its disk, is a `learner`. `founding` means that it knows no members yet. */
+  /**
+   * A replica that is joining, or has lost its disk, is a `learner`. `founding` means that it knows no members yet. One
+   * that is closed is `stopped`, and so is one that stays open but cannot vote, as while its disk is full.
+   */
   readonly role: 'leader' | 'follower' | 'candidate' | 'learner' | 'witness' | 'founding' | 'stopped';
-  /** Why the replica is not an ordinary, up-to-date voter. Empty if it is. */
+  /** Why the replica is not ready, or is not an ordinary, up-to-date voter. It is never empty while `ready` is false. */
   readonly reason: string;
   /** The leader's id, or 0 if none is known. */
   readonly leader: number;

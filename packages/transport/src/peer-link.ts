@@ -93,6 +93,8 @@ export type PeerCounts = typeof ZERO_PEER_COUNTS;
 /** With this much in flight the link is backlogged. At 1 MB per second, that takes 65 ms to send. */
 const BACKLOG_BYTES = 64 * 1024;
 
+const NOT_CONNECTED = 'is not connected';
+
 export class PeerLink {
   private state: LinkState;
   /** The bytes sent on this connection: in total, before the last ping, and known to be read by the peer. */
@@ -106,6 +108,10 @@ export class PeerLink {
   private triesPlaintext = false;
   /** True if a replica of another cluster was found at the peer's address, and the peer has not been found since. */
   isReplaced = false;
+  /** Why the link is down, as the end of a sentence about the peer. */
+  problem = NOT_CONNECTED;
+  /** True once the current attempt has set `problem`. Its later failures are only consequences. */
+  private hasProblem = false;
   /** The index of the address being dialed. It advances to the next one when the peer is not found there. */
   private addressIndex = 0;
 
@@ -211,9 +217,12 @@ export class PeerLink {
   private dial(): LinkState {
     const { limits } = this.host;
     const tls = this.triesPlaintext ? null : this.host.tls;
+    // After a fallback to plaintext, the failure of TLS remains the cause.
+    this.hasProblem = this.triesPlaintext;
     this.triesPlaintext = false;
     const deadline = new DialDeadline(this.address, limits.handshakeMs, (reason) => {
       this.log('warn', 'peer-unreachable', reason);
+      this.noteProblem(`cannot be reached at ${this.address}: ${reason}`);
       ws.terminate();
     });
     let ws: WebSocket;
@@ -270,7 +279,9 @@ export class PeerLink {
       if (!this.isCurrent(ws)) return;
       // describeTlsError() is undefined for failures unrelated to TLS, for instance when nothing listens on the port.
       const tlsError = describeTlsError(error);
-      this.log('warn', 'peer-unreachable', tlsError ?? withHint(errorMessage(error)));
+      const reason = tlsError ?? withHint(errorMessage(error));
+      this.log('warn', 'peer-unreachable', reason);
+      this.noteProblem(`cannot be reached at ${this.address}: ${reason}`);
       if (tlsError !== undefined) this.fallBackToPlaintext(ws, tls);
     });
     ws.on('close', (code, reason) => {
@@ -338,13 +349,18 @@ export class PeerLink {
     const stable = setTimeout(() => (this.failures = 0), this.host.limits.stableMs);
     this.state = { phase: 'up', ws, peer, stable };
     this.isReplaced = false;
+    this.problem = NOT_CONNECTED;
+    this.hasProblem = false;
     this.full = false;
     this.flow = { sent: 0, pinged: 0, read: 0 };
     this.log('info', 'peer-link-up', `incarnation ${peer.incarnation}`);
   }
 
   private refuse(ws: WebSocket, code: CloseCode, reason: string, isExpected = false): void {
-    if (!isExpected) this.log('error', 'peer-refused', reason);
+    if (!isExpected) {
+      this.log('error', 'peer-refused', reason);
+      this.noteProblem(`was refused at ${this.address}: ${reason}`);
+    }
     ws.close(code, closeReason(reason));
     this.retryLater();
   }
@@ -355,11 +371,19 @@ export class PeerLink {
     if (code === CLOSE.duplicateIncarnation) this.host.onDuplicateDetected(reason);
     this.isReplaced ||= code === CLOSE.wrongCluster;
     // Close codes from `protocolVersion` up are kvd's refusals, except `replaced`: a newer connection took over.
-    if (code >= CLOSE.protocolVersion && code !== CLOSE.replaced)
+    if (code >= CLOSE.protocolVersion && code !== CLOSE.replaced) {
       this.log('error', 'peer-refused-us', reason);
-    else if (state.phase === 'up')
+      const refusal = code === CLOSE.wrongCluster ? 'belongs to another cluster' : 'refuses this replica';
+      this.noteProblem(`at ${this.address} ${refusal}: ${reason}`);
+    } else if (state.phase === 'up')
       this.log('warn', 'peer-link-down', reason === '' ? `closed (${code})` : reason);
     this.retryLater();
+  }
+
+  private noteProblem(problem: string): void {
+    // The peer should be at the first address. That it is not at a fallback address explains nothing.
+    if (!this.hasProblem && this.addressIndex === 0) this.problem = problem;
+    this.hasProblem = true;
   }
 
   private retryLater(): void {
@@ -430,7 +454,15 @@ export class PeerLink {
   }
 }
 
-/** Adds a likely cause to the error for HTTP status 400, because the `ws` library reports only the status. */
+/** What a replica means by each HTTP status with which it refuses a connection. */
+const HINT_BY_STATUS: Readonly<Record<string, string>> = {
+  400: 'the port may accept only TLS',
+  404: 'the port belongs to another service',
+  503: 'it may be starting or stopping',
+};
+
+/** Adds a likely cause to the error for an HTTP status, because the `ws` library reports only the status. */
 function withHint(message: string): string {
-  return message.endsWith('response: 400') ? `${message} (the port may accept only TLS)` : message;
+  const hint = HINT_BY_STATUS[/response: (\d+)$/.exec(message)?.[1] ?? ''];
+  return hint === undefined ? message : `${message} (${hint})`;
 }

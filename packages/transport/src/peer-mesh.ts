@@ -64,6 +64,10 @@ export interface PeerMeshOptions {
   readonly onAuthenticated?: (socket: Duplex) => void;
   /** Called when a replica of another cluster has dialed this replica as one of its members. */
   readonly onForeignCluster?: (theirs: PeerHandshake) => void;
+  /** Makes the mesh begin isolated, until its replica has started. Default: false. */
+  readonly isStarting?: boolean;
+  /** Called when the mesh is closed. */
+  readonly onClosed?: () => void;
   /** The source of jitter for the reconnect backoff. */
   readonly random?: Random;
 }
@@ -84,6 +88,8 @@ const PARTITIONED_REASON = 'partitioned by fault injection';
 const NO_CONNECTIONS: ReadonlyMap<Incarnation, InboundPeerConnection> = new Map();
 
 export class PeerMesh implements Transport {
+  /** Set by the host, which asks the peers (duplicate-id-detector.ts). */
+  duplicateIdAddress = '';
   private readonly limits: PeerLimits;
   private readonly server = new WebSocketServer(serverOptions(PEER_FRAME_BYTES_MAX));
   private readonly liveness: LivenessCheck;
@@ -108,7 +114,9 @@ export class PeerMesh implements Transport {
   private clusterId: ClusterId;
   private clusterVersion = 0;
   private closed = false;
-  private isolated = false;
+  private isolated: boolean;
+  /** True until the first isolation ends, which is no fault. */
+  private isStarting: boolean;
   private blocked: ReadonlySet<ReplicaId> = new Set();
   /** The peers that setPeers() was last called with. */
   private requestedPeers: readonly PeerAddresses[] = [];
@@ -118,6 +126,8 @@ export class PeerMesh implements Transport {
     this.liveness = new LivenessCheck(this.limits);
     this.logLimiter = new LogLimiter(this.limits.logIntervalMs);
     this.clusterId = options.clusterId;
+    this.isStarting = options.isStarting ?? false;
+    this.isolated = this.isStarting;
     this.host = this.createHost();
     this.duplicates = new DuplicateIncarnationDetector({
       // How long only one of two duplicate processes must be connected before it is unmuted.
@@ -191,6 +201,7 @@ export class PeerMesh implements Transport {
     // Close all links while setPeers() still acts. During isolation it only remembers the peers, to dial them later.
     if (isIsolated) this.setPeers([]);
     this.isolated = isIsolated;
+    this.isStarting = false;
     this.setPeers(requestedPeers);
     if (isIsolated) for (const inbound of this.inbounds) inbound.close(CLOSE.stopping, PARTITIONED_REASON);
   }
@@ -247,7 +258,7 @@ export class PeerMesh implements Transport {
   handleUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     const reason = this.whyNoUpgrade(socket);
     if (reason !== null) {
-      this.host.log('warn', 'peer-refused', reason, { reason });
+      if (!this.isStarting) this.host.log('warn', 'peer-refused', reason, { reason });
       refuseUpgrade(socket, reason);
       return;
     }
@@ -258,6 +269,7 @@ export class PeerMesh implements Transport {
 
   private whyNoUpgrade(socket: Duplex): string | null {
     if (this.closed) return 'stopping';
+    if (this.isStarting) return 'starting';
     if (this.isolated) return PARTITIONED_REASON;
     if (!hasCertificate(socket)) return 'a replica must present a certificate';
     return this.inbounds.size >= this.limits.incomingMax ? 'too many connections' : null;
@@ -271,6 +283,15 @@ export class PeerMesh implements Transport {
   /** True if a replica of another cluster was found at the peer's address, and the peer has not been found since. */
   isReplaced(id: ReplicaId): boolean {
     return this.links.get(id)?.isReplaced ?? false;
+  }
+
+  whyUnreachable(id: ReplicaId): string {
+    const link = this.links.get(id);
+    if (link === undefined) return '';
+    if (!link.connected) return link.problem;
+    return this.inboundsOf(id).size > 0
+      ? ''
+      : `accepts connections, but has not connected to this replica at ${this.options.address}`;
   }
 
   /** Why peers ignore this replica, or '' if no peer has said so recently. */
@@ -296,6 +317,7 @@ export class PeerMesh implements Transport {
   close(): void {
     if (this.closed) return;
     this.closed = true;
+    this.options.onClosed?.();
     this.duplicates.close();
     for (const link of this.links.values()) link.close();
     for (const inbound of this.inbounds) inbound.close(CLOSE.stopping, 'stopping');

@@ -55,7 +55,7 @@ export interface Asker {
   readonly service: Service;
   /** Null without TLS. */
   readonly certificates: Certificates | null;
-  /** Ends the polling, which then throws. */
+  /** Ends the queries, and the polling, which then throws. */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -162,7 +162,7 @@ export async function queryAll(
     try {
       clustersByAddress.set(address, await queryCluster(address, asker));
     } catch (error) {
-      onProblem(address, errorMessage(error), error);
+      if (asker.signal?.aborted !== true) onProblem(address, errorMessage(error), error);
     }
   });
   await Promise.all(queries);
@@ -194,9 +194,12 @@ export async function queryCluster(address: string, asker: Asker): Promise<Disco
 }
 
 /** Tries TLS first, and falls back to plaintext only if this replica also accepts connections without TLS. */
-async function getStatus(address: string, { service, certificates }: Asker): Promise<HttpGetResponse> {
+async function getStatus(
+  address: string,
+  { service, certificates, signal }: Asker,
+): Promise<HttpGetResponse> {
   const get = (tls = certificates?.dialWithHostCheck() ?? null): Promise<HttpGetResponse> =>
-    httpGet(address, SERVICE_PATHS[service].status, RESPONSE_TIMEOUT_MS, tls);
+    httpGet(address, SERVICE_PATHS[service].status, RESPONSE_TIMEOUT_MS, tls, signal);
   try {
     return await get();
   } catch (error) {

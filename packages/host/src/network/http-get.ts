@@ -27,8 +27,10 @@ export function httpGet(
   path: string,
   timeoutMs: number,
   tls: ConnectionOptions | null = null,
+  signal?: AbortSignal,
 ): Promise<HttpGetResponse> {
   return new Promise((resolve, reject) => {
+    signal?.throwIfAborted();
     const deadline = new DialDeadline(address, timeoutMs, (reason) => request.destroy(new Error(reason)));
     const onResponse = (response: IncomingMessage): void => {
       const chunks: Buffer[] = [];
@@ -53,6 +55,11 @@ export function httpGet(
       const noTls = describeTlsError(error);
       reject(noTls === undefined ? error : new NoTlsError(noTls));
     });
-    request.on('close', () => deadline.clear());
+    const abort = (): void => void request.destroy(new Error('the request was canceled'));
+    signal?.addEventListener('abort', abort);
+    request.on('close', () => {
+      deadline.clear();
+      signal?.removeEventListener('abort', abort);
+    });
   });
 }

@@ -6,10 +6,12 @@ import { DEFAULT_PEER_LIMITS, PeerMesh, type PeerMeshOptions } from '@kvd/transp
 import { RivalClusterDetector } from '../network/rival-cluster-detector.js';
 import { startupPeersOf, type ReplicaDirectory } from '../storage/replica-directory.js';
 import type { HostOptions } from '../options/host-options.js';
+import { type DuplicateIdDetectorPorts, watchForDuplicateId } from './duplicate-id-detector.js';
 import type { RivalClusterDetectorPorts } from './rival-cluster-detector.js';
 import { SERVICE_PATHS } from './services.js';
 
-type MeshPorts = RivalClusterDetectorPorts &
+type MeshPorts = DuplicateIdDetectorPorts &
+  RivalClusterDetectorPorts &
   Pick<PeerMeshOptions, 'handler' | 'trace' | 'holdsUpgrade' | 'onAuthenticated'>;
 
 /**
@@ -21,8 +23,11 @@ export function createIsolatedMesh(
   directory: ReplicaDirectory,
   ports: MeshPorts,
 ): PeerMesh {
+  // The host's own signal cancels only the startup.
+  const closed = new AbortController();
+  const detectorPorts = { ...ports, asker: { ...ports.asker, signal: closed.signal } };
   // Detects that this replica bootstrapped a new cluster by mistake, although it is a member of another one.
-  const rivalDetector = new RivalClusterDetector(ports);
+  const rivalDetector = new RivalClusterDetector(detectorPorts);
   const { identity, clusterId, initialCluster } = directory.opened;
   const mesh = new PeerMesh({
     ...ports,
@@ -37,8 +42,10 @@ export function createIsolatedMesh(
       duplicateAloneMs: Math.max(DEFAULT_PEER_LIMITS.duplicateAloneMs, 3 * options.electionTimeoutMs),
     },
     onForeignCluster: (handshake) => void rivalDetector.onRivalConnected(handshake),
+    isStarting: true,
+    onClosed: () => closed.abort(),
   });
-  mesh.isIsolated = true;
+  watchForDuplicateId(mesh, options.join ?? [], detectorPorts);
   // These addresses are used until the replica learns a configuration.
   mesh.setPeers(
     startupPeersOf(directory).map((peer) => options.dialOverrides.find(({ id }) => id === peer.id) ?? peer),

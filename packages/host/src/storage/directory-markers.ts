@@ -61,7 +61,7 @@ export class DirectoryMarkers {
     const problem = `replica ${id} founded cluster ${ownClusterId} on an empty directory, but it is a member of cluster ${clusterId}`;
     if (this.#ports.isUnused()) {
       this.writeMarker(() => this.#directory.leaveCluster(problem));
-      this.#ports.shutDown(`${problem}: rejoining that cluster`, EXIT.removed);
+      this.#ports.shutDown(`${problem}: the next start rejoins that cluster`, EXIT.removed);
       return true;
     }
     const path = this.#ports.dataDirectory;

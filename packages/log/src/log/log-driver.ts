@@ -29,6 +29,8 @@ export class LogDriver {
    * also works on a full disk.
    */
   isWritable = true;
+  /** Why the last write failed, such as a full disk. Empty if it did not. */
+  failureMessage = '';
   /** The messages that wait for the current write. */
   private deferredMessages: readonly Envelope[] = [];
   private writing = false;
@@ -65,6 +67,7 @@ export class LogDriver {
         return;
       }
       this.isWritable = true;
+      this.failureMessage = '';
       this.marker = marker;
       this.chosenThrough = Math.max(this.chosenThrough, persist.chosenThrough ?? 0);
       // `cutThrough` is the stored name of truncatedThrough.
@@ -120,6 +123,7 @@ export class LogDriver {
   }
 
   private fail(error: Error): void {
+    this.failureMessage = error.message;
     this.setFailed();
     this.deferredMessages = [];
     this.heldWrite = null;

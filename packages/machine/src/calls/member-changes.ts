@@ -19,7 +19,8 @@ interface PendingChange {
   readonly change: Change;
   readonly call: Call<void>;
   isRequestInFlight: boolean;
-  refusedSinceMs: number | null;
+  /** The latest refusal, and since when the change has been refused without interruption. */
+  refusal: { readonly message: string; readonly sinceMs: number } | null;
 }
 
 export class MemberChanges {
@@ -34,14 +35,11 @@ export class MemberChanges {
     return this.pending.map(({ call }) => call);
   }
 
-  /** Empty, unless this replica was opened with `join` and waits to be added. Until then it knows no leader. */
-  get whyNotMember(): string {
-    const { node, identity, options } = this.log;
-    const members = node.history.latest?.configuration.members ?? [];
-    const isKnown =
-      node.history.listsMember(identity) || members.some(({ replicaId }) => replicaId === identity.replicaId);
-    if (isKnown || options.initialMembers?.length) return '';
-    return `replica ${identity.replicaId} is not a member yet: call addMember(${identity.replicaId}) at a member`;
+  /** A replica that waits to be added knows no leader, so it can request nothing. */
+  private get isOutsider(): boolean {
+    const { node, identity } = this.log;
+    const members = node.history.latest?.configuration.members;
+    return node.leader === 0 && members?.every(({ replicaId }) => replicaId !== identity.replicaId) === true;
   }
 
   /** @throws KvdError */
@@ -51,18 +49,27 @@ export class MemberChanges {
       throw new KvdError('KVD_BAD_REQUEST', `${name} takes the id of a replica, a positive integer`);
     checkCallOptions(name, options);
     const call = new Call<void>(this.steadyMs() + (options.timeoutMs ?? DEFAULT_TIMEOUT_MS), options.signal);
-    const pending = { change, call, isRequestInFlight: false, refusedSinceMs: null };
+    const pending = { change, call, isRequestInFlight: false, refusal: null };
     this.pending.push(pending);
     this.request(pending, null);
     return call.promise;
   }
 
   tick(): void {
-    this.pending = this.pending.filter(({ call, change }) =>
-      call.check(this.steadyMs(), 'KVD_UNAVAILABLE', `the change of replica ${change.replicaId}`),
-    );
+    this.pending = this.pending.filter(({ call, change, refusal }) => {
+      const obstacle = refusal === null ? '' : ` (${refusal.message})`;
+      return call.check(
+        this.steadyMs(),
+        'KVD_UNAVAILABLE',
+        `the change of replica ${change.replicaId}${obstacle}`,
+      );
+    });
     for (const pending of this.pending) {
-      if (this.log.node.leader === 0 && this.whyNotMember !== '') this.onRefused(pending, this.whyNotMember);
+      if (this.isOutsider)
+        this.onRefused(
+          pending,
+          `replica ${this.log.identity.replicaId} is not a member: make this call at a member`,
+        );
       else if (!pending.isRequestInFlight) this.request(pending, null);
     }
   }
@@ -92,37 +99,46 @@ export class MemberChanges {
   private onReport(pending: PendingChange, report: MembersReport): void {
     const { change, call } = pending;
     const progress = progressOf(change, report);
-    if (progress === 'done') call.resolve();
-    else if (progress === 'begun') call.mayHaveEffect = true;
-    else if (
-      change.type === 'add' &&
-      !report.waiting.some(({ id }) => id === change.replicaId) &&
-      !report.members.some(({ id }) => id === change.replicaId)
-    )
-      this.onRefused(
-        pending,
-        `replica ${change.replicaId} is not connected: open it with the option join, and try again`,
-      );
-    else this.request(pending, change);
+    const problem = change.type === 'add' ? whyNotAdded(change.replicaId, report) : '';
+    if (problem !== '') this.onRefused(pending, problem);
+    else if (progress === 'done') call.resolve();
+    else if (progress === 'begun') {
+      call.mayHaveEffect = true;
+      pending.refusal = null;
+    } else this.request(pending, change);
   }
 
   private onResponse(pending: PendingChange, response: Response): void {
     if (response.type === 'error' && response.code === 'KVD_MEMBERS_REFUSED')
       this.onRefused(pending, response.message);
-    else pending.refusedSinceMs = null;
+    else pending.refusal = null;
   }
 
   private onRefused(pending: PendingChange, message: string): void {
-    pending.refusedSinceMs ??= this.steadyMs();
-    if (this.steadyMs() - pending.refusedSinceMs >= REFUSED_MS)
+    const sinceMs = pending.refusal?.sinceMs ?? this.steadyMs();
+    pending.refusal = { message, sinceMs };
+    if (this.steadyMs() - sinceMs >= REFUSED_MS)
       pending.call.reject(new KvdError('KVD_MEMBERS_REFUSED', message));
   }
+}
+
+function whyNotAdded(id: number, { members, waiting }: MembersReport): string {
+  const member = members.find((each) => each.id === id);
+  if (member === undefined)
+    return waiting.some((each) => each.id === id)
+      ? ''
+      : `replica ${id} is not connected: open it with the option join, and try again`;
+  return member.reachable && member.stranger !== ''
+    ? `the id ${id} is already in use by the member that runs at ${member.address}: open the new replica with another id and a new data directory`
+    : '';
 }
 
 function progressOf({ type, replicaId }: Change, report: MembersReport): 'not-begun' | 'begun' | 'done' {
   if (type === 'move-leader') return report.leader === replicaId ? 'done' : 'not-begun';
   const member = report.members.find(({ id }) => id === replicaId);
   if (type === 'add' && member?.role === 'learner') return member.promoteTo === null ? 'not-begun' : 'begun';
+  // It has lost its disk, and the leader is about to readmit it.
+  if (type === 'add' && member !== undefined && member.stranger !== '') return 'begun';
   if ((member === undefined) === (type === 'add')) return 'not-begun';
   return report.done ? 'done' : 'begun';
 }
