@@ -1,8 +1,9 @@
 /** Starts of a machine that has `durableIndex()`, and of one whose snapshot is damaged. */
-import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { once } from 'node:events';
+import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { test } from 'tap';
-import { Counter, logCluster, PATIENT } from './support/counter-logs.js';
+import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 
 /** `state` is what its storage holds at the start. */
 class Stored extends Counter {
@@ -51,6 +52,45 @@ test('the machine gets exactly what its storage lacks', async (t) => {
     rebuilt,
     'the index of a partial restore is not believed',
   );
+});
+
+test('storage that is ahead of its log is given up only if a peer has the data', async (t) => {
+  const alone = await logCluster(t, 1);
+  await t.rejects(alone.open(storedThrough(5)), {
+    message: /no other replica.*only copy of the data, so keep it/,
+  });
+
+  const { open, openThree, dataOf } = await logCluster(t, 3);
+  const [first] = await openThree(() => new Stored());
+  await first.submit(7, PATIENT);
+  await first.close();
+  rmSync(dataOf(1), { recursive: true });
+  await t.rejects(open(new Stored({ total: 7, index: 1 })), {
+    message:
+      /If another member is ready and has this data, move the machine's storage aside.*Otherwise.*keep it/,
+  });
+  const empty = new Stored();
+  t.equal(await (await open(empty)).read(() => empty.state.total, PATIENT), 7);
+});
+
+test('after its disk was rolled back, a machine is rebuilt from its peers, whatever it holds', async (t) => {
+  const { open, openThree, dataOf } = await logCluster(t, 3);
+  const [first, second] = await openThree(() => new Stored());
+  await first.submit(1, PATIENT);
+  await first.close();
+  cpSync(dataOf(1), dataOf(9), { recursive: true });
+  const later = await open(storedThrough(1));
+  await later.transferLeadership(1, PATIENT);
+  for (let count = 0; count < 20; count++) await later.submit(1, PATIENT);
+  await later.close();
+  rmSync(dataOf(1), { recursive: true });
+  cpSync(dataOf(9), dataOf(1), { recursive: true });
+  t.match(await once(await open(storedThrough(1)), 'error'), [{ message: /the next start .* resyncs/ }]);
+  const wrong = new Stored({ total: -5, index: 1 });
+  const log = await open(wrong);
+  await until(async () => (await log.status()).ready);
+  await second.submit(1, PATIENT);
+  t.equal(await log.read(() => wrong.state.total, PATIENT), 22);
 });
 
 test('an outcome that a power failure has lost comes from a peer, and is never recomputed', async (t) => {

@@ -131,6 +131,20 @@ test('a replica that starts slowly reports no fault', async (t) => {
   t.notMatch(logs.eventsOf('r3'), /fault injection|peer-refused"/);
 });
 
+test("without a leader, a lost log does not cost the machine's own storage too", async (t) => {
+  const logs = new Counters(t);
+  const { open, first, third } = await threeReplicas(logs);
+  await Promise.all([first.close(), third.close()]);
+  rmSync(logs.path('r1/kvd-log/log'), { recursive: true });
+  const machine = Object.assign(new Counter(), { total: -1, durableIndex: () => 3 });
+  const log = await open(1, { machine });
+  await untilReason(t, log, /lost its disk.*no quorum/);
+  t.notMatch(logs.eventsOf('r1'), /snapshot-wanted/);
+  await open(3);
+  await untilReason(t, log, /^$/);
+  t.equal(machine.total, 3);
+});
+
 test('the only replica with a port says what to do after its log was lost', async (t) => {
   const logs = new Counters(t);
   const listen = await freeAddress();

@@ -7,3 +7,4 @@ export { checkMachine, digestOfHash, encodeTimer, synchronous } from './state/ma
 export { MachineState } from './state/machine-state.js';
 export { decodeValue, encodeValue } from './values.js';
 export { entryCodec, machinePeerCodec } from './wire.js';
+export { untilAborted } from './until-aborted.js';

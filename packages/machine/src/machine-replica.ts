@@ -33,6 +33,7 @@ import { LogClock } from './log-clock.js';
 import type { Machine } from './machine.js';
 import { MachineService } from './machine-service.js';
 import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
+import { checkRecovered } from './recovery-check.js';
 import { createRequest, type MachineRequest, sendRequest } from './requests.js';
 import { checkMachine, MachineError } from './state/machine-driver.js';
 import { MachineState } from './state/machine-state.js';
@@ -52,26 +53,40 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   private reported = { index: 0, wasRestored: false };
   private readonly leaderTasks: LeaderTasks;
   private readonly memberChanges: MemberChanges;
+  private readonly hasLostLog: boolean;
   private hasStarted = false;
   private failure: KvdError | null = null;
   private stopping: { readonly reason: Error | undefined; readonly done: Promise<void> } | null = null;
   /** What start() and stop() wait for. The conditions are checked in each pass of the main loop. */
   private waiters: { readonly isDone: () => boolean; readonly resolve: () => void }[] = [];
 
-  /** Loads the latest snapshot. */
+  /** Loads the latest snapshot. It fails as soon as `signal` fires. */
   static async open<Command, Result>(
     machine: Machine<Command, Result>,
     options: MachineOptions,
     ports: MachinePorts,
+    signal?: AbortSignal,
   ): Promise<MachineReplica<Command, Result>> {
     checkMachine(machine);
     if (ports.witnessState !== undefined) return new MachineReplica(null, ports.witnessState, options, ports);
     const state = new MachineState(machine, options, ports);
-    await state.open().catch((error: unknown) => {
+    const cancel = (): void => {
+      void state.close();
+      state.driver.abandoned.abort();
+    };
+    signal?.addEventListener('abort', cancel);
+    try {
+      signal?.throwIfAborted();
+      await state.open();
+      // Without the log that it came from, nothing shows that the machine's state is a part of the cluster's history.
+      if (options.hasLostLog === true && state.driver.index > 0) await state.driver.discard();
+    } catch (error) {
       throw error instanceof MachineError
         ? error
         : withCause(new KvdError('KVD_STORAGE', `the snapshot cannot be read: ${messageOf(error)}`), error);
-    });
+    } finally {
+      signal?.removeEventListener('abort', cancel);
+    }
     return new MachineReplica(state, state, options, ports);
   }
 
@@ -81,9 +96,11 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     options: MachineOptions,
     private readonly ports: MachinePorts,
   ) {
+    this.hasLostLog = options.hasLostLog === true;
     this.log = new ReplicatedLog(
       {
         retentionBytes: RETENTION_BYTES,
+        howToAdd: `call addMember(${ports.log.recovered.identity.replicaId}) at a member`,
         ...options,
         witness: state === null,
         flushMs: Number.POSITIVE_INFINITY,
@@ -164,10 +181,15 @@ export class MachineReplica<Command = unknown, Result = unknown> {
           retainBytes > 0 && this.state !== null
             ? this.state.commands.slotOfLast(retainBytes)
             : Number.POSITIVE_INFINITY,
-        mayFetchSnapshot: () => this.state?.guard.awaitsReadIndex !== true,
+        mayFetchSnapshot: () => this.state?.guard.awaitsReadIndex !== true && !this.mayHoldOnlyCopy,
         onPeerMessage: (from, message: Message) => this.service?.onPeerMessage(from, message),
       },
     };
+  }
+
+  /** Only a leader shows that the cluster still has what it acknowledged. Until then, a restore might destroy that. */
+  private get mayHoldOnlyCopy(): boolean {
+    return this.hasLostLog && this.state?.isRestoring === true && this.log.node.leader === 0;
   }
 
   private reportApplied(): void {
@@ -204,26 +226,8 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       () => state === null || state.appliedThrough >= chosenThrough || log.serving.isStateBehindLog,
     );
     if (this.failure !== null) throw this.failure;
-    if (state !== null) this.checkRecovered(state);
+    if (state !== null) checkRecovered(log, state);
     this.hasStarted = true;
-  }
-
-  private checkRecovered({ driver, index }: MachineState): void {
-    const { serving, node, identity } = this.log;
-    if (serving.isStateBehindLog) {
-      const members = node.history.latest?.configuration.members ?? [];
-      if (members.some(({ replicaId, role }) => replicaId !== identity.replicaId && role !== 'witness'))
-        return;
-      throw new KvdError(
-        'KVD_STORAGE',
-        'the snapshot is damaged or missing, and neither the log nor another member can replace it; nothing was changed',
-      );
-    }
-    // The machine gets a command only once the log has it on disk (`persistsOnApply`), so no crash explains this.
-    if (driver.index > index)
-      throw new MachineError(
-        `durableIndex() is ${driver.index}, but this replica's log ends at index ${index}, so the two do not belong together. The machine was not changed. To rebuild it from the cluster, remove its storage`,
-      );
   }
 
   // The application's calls
@@ -303,7 +307,8 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   }
 
   status(): MachineStatus {
-    const { id, clusterId, role, reason, leader, ready, catchingUp = '', members } = this.log.status();
+    const status = this.log.status();
+    const { id, clusterId, role, reason, leader, ready, catchingUp = '', members } = status;
     const upgrading = this.service?.versions.isUpgrading
       ? 'commands wait until every member has a snapshot for the new version'
       : '';
@@ -311,8 +316,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       id,
       clusterId,
       role,
-      reason:
-        this.closeReason?.message ?? (this.memberChanges.whyNotMember || reason || catchingUp || upgrading),
+      reason: this.closeReason?.message ?? status.whyNotReady ?? (reason || catchingUp || upgrading),
       leader,
       ready: ready && catchingUp === '' && this.failure === null,
       index: this.state?.index ?? 0,

@@ -43,6 +43,8 @@ export interface MachineOptions extends Omit<LogOptions, 'flushMs' | 'witness'> 
   readonly idRetentionMs?: number | undefined;
   /** How long an idle session is remembered. All replicas need the same value. Default: two hours. */
   readonly sessionIdleMs?: number;
+  /** True from a quarantine of the log until the readmission. A machine's own storage is then rebuilt from a peer. */
+  readonly hasLostLog?: boolean;
   /** The most bytes in one block of a snapshot. Default: 1 MiB. */
   readonly snapshotBlockBytes?: number;
   /** Applying yields to the event loop after this long. With 0, it yields after every command. Default: 10. */

@@ -18,14 +18,14 @@ import {
   Ticker,
 } from '@kvd/host';
 import { type ReplicaFailure, type TransportHandler, WitnessState } from '@kvd/log';
-import { type Machine, type MachinePorts, MachineReplica } from '@kvd/machine';
+import { type Machine, type MachinePorts, MachineReplica, untilAborted } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol/base';
 import { exactSteadyMs, performance, setImmediate, sleep } from '@kvd/socket';
 import { asStoreError, DURABILITY } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';
 import { asKvdError, hostError } from './errors.js';
 import type { EventOutput } from './event-output.js';
-import type { MachineDirectory } from './machine-directory.js';
+import { hasLostLog, type MachineDirectory } from './machine-directory.js';
 import { PeerPort } from './peer-port.js';
 import type { LibraryOptions } from './read-options.js';
 
@@ -114,7 +114,7 @@ export class LogHost<Command, Result> {
   /** If this rejects, everything is closed. */
   async start(machine: Machine<Command, Result>): Promise<void> {
     try {
-      await this.#listen();
+      await untilAborted(this.#listen(), this.#context.asker.signal);
       await this.#recover(machine);
       this.#throwIfInterrupted();
       this.#ticker = new Ticker(this.#context.options.tickMs, this.replica.log, [this.#slowness]);
@@ -140,6 +140,7 @@ export class LogHost<Command, Result> {
     const { options, asker, trace } = this.#context;
     if (this.address === null) return;
     await this.#port.listen(options.listen ?? parseAddress(this.address));
+    this.#throwIfInterrupted();
     asker.certificates?.startWatching(options.id, this.address, trace, (pems) =>
       this.#port.renewCertificates(pems),
     );
@@ -158,8 +159,9 @@ export class LogHost<Command, Result> {
     }
     this.#replica = await MachineReplica.open(
       machine,
-      logOptionsOf(options, directory),
+      { ...logOptionsOf(options, directory), hasLostLog: hasLostLog(opened) },
       this.#machinePorts(),
+      asker.signal,
     );
     this.#guard = new StorageGuard({
       replica: this.#replica.log,
@@ -291,7 +293,10 @@ export class LogHost<Command, Result> {
     const { directory, asker, trace } = this.#context;
     this.#guard?.stop();
     asker.certificates?.stop();
-    await this.#replica?.stop(this.#stopReason ?? undefined);
+    // Whatever fails here, the directory and the port must be released, and the application must be told.
+    await this.#replica
+      ?.stop(this.#stopReason ?? undefined)
+      .catch((error) => this.#stopBecause(asKvdError(error)));
     // Only now is it certain whether a command was applied here.
     if (this.#rival !== null) this.#markers.yieldToCluster(this.#rival);
     this.#ticker?.stop();

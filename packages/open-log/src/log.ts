@@ -155,7 +155,8 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
   /**
    * Adds the replica `id`, which was opened with `join`. Call it at a member. Resolves once `id` has caught up and votes.
    *
-   * @throws KvdError KVD_MEMBERS_REFUSED: the change is not possible now, and the message says why
+   * @throws KvdError KVD_MEMBERS_REFUSED: the change is not possible now, or a running member has that id. The message
+   *   says why
    */
   addMember(id: number, options?: CallOptions): Promise<void> {
     return this.#host.replica.addMember(id, options);

@@ -58,6 +58,15 @@ async function openLocked(disk: LogFileDisk, options: LogDirectoryOptions): Prom
   }
 }
 
+/** True if the log was quarantined, and the replica has not been readmitted since. */
+export function hasLostLog({ repairs, log, identity }: LogDirectory): boolean {
+  const members = log.recovered.configurations.at(-1)?.configuration.members ?? [];
+  return (
+    repairs.some(({ part }) => part === 'log') &&
+    members.every(({ incarnation }) => incarnation !== identity.incarnation)
+  );
+}
+
 /** Refuses a `data` that has a replica's files at its top level, even if its identity file is lost or not written yet. */
 function refuseReplicaDirectory(data: LogFileDisk): void {
   if (!statSync(data.name).isDirectory()) throw new DirectoryError('io', `${data.name} is not a directory`);

@@ -5,6 +5,8 @@ import {
   type Asker,
   badUsage,
   Certificates,
+  EXIT,
+  type JoinWaitListener,
   openReplicaDirectory,
   queryAll,
   requireReplicaPlatform,
@@ -13,7 +15,7 @@ import { LOG_VERIFIER } from '@kvd/log-directory';
 import type { Machine } from '@kvd/machine';
 import { KvdError, withCause } from '@kvd/protocol/base';
 import { requireRealTimers } from '@kvd/socket';
-import { asKvdError } from './errors.js';
+import { asKvdError, hostError } from './errors.js';
 import { EventOutput } from './event-output.js';
 import { type HostContext, LogHost } from './log-host.js';
 import { Log } from './log.js';
@@ -53,20 +55,25 @@ const directoryByMachine = new WeakMap<object, string>();
 export async function openLog<Command = unknown, Result = unknown>(
   options: OpenLogOptions<Command, Result>,
 ): Promise<Log<Command, Result>> {
+  /** The last problem with each address of `join`. */
+  const joinProblems = new Map<string, string>();
   try {
-    const context = await openContext(options);
+    const context = await openContext(options, (address, reason) => joinProblems.set(address, reason));
+    joinProblems.clear();
     const host = new LogHost<Command, Result>(context);
     await host.start(options.machine);
     warnOfMistakes(options.machine, context.options.dataDirectory);
     return new Log(host);
   } catch (error) {
     // JavaScript callers may pass no options at all.
-    if (options?.signal?.aborted)
-      throw withCause(
-        new KvdError('KVD_CLOSED', 'openLog() was canceled by its signal'),
-        options.signal.reason,
-      );
-    throw asKvdError(error);
+    if (options?.signal?.aborted !== true) throw asKvdError(error);
+    const waits = [...joinProblems].map(
+      ([address, reason]) => `; it could not join through ${address}: ${reason}`,
+    );
+    throw withCause(
+      hostError(EXIT.clean, `openLog() was canceled by its signal${waits.join('')}`),
+      options.signal.reason,
+    );
   }
 }
 
@@ -86,7 +93,10 @@ function warnOfMistakes(machine: Machine<never>, directory: string): void {
   directoryByMachine.set(machine, directory);
 }
 
-async function openContext<Command, Result>(given: OpenLogOptions<Command, Result>): Promise<HostContext> {
+async function openContext<Command, Result>(
+  given: OpenLogOptions<Command, Result>,
+  onJoinWait: JoinWaitListener,
+): Promise<HostContext> {
   requireReplicaPlatform();
   requireRealTimers();
   // Only a restart needs this program, but that would be a bad time to miss it.
@@ -104,6 +114,7 @@ async function openContext<Command, Result>(given: OpenLogOptions<Command, Resul
     const directory = await openReplicaDirectory(options, {
       trace,
       asker,
+      onJoinWait,
       open: (request) => openMachineDirectory(options.dataDirectory, request, { signal }),
     });
     const context = { options, directory, asker, trace };

@@ -1,6 +1,7 @@
 /** A call of the application that waits for the cluster, with its deadline and its AbortSignal. */
 import { checkOptionNames, type ErrorCode, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol/base';
 import type { CallOptions } from '../api.js';
+import { unwatchSignal, watchSignal } from './abort-listeners.js';
 
 export const DEFAULT_TIMEOUT_MS = 5_000;
 
@@ -13,7 +14,10 @@ export function checkCallOptions<Options extends CallOptions>(
   const { timeoutMs = 1, signal } = checkOptionNames(name, options, ['timeoutMs', 'signal', ...otherNames]);
   if (typeof timeoutMs !== 'number' || !(timeoutMs > 0 && timeoutMs <= TIMEOUT_MS_MAX))
     throw new KvdError('KVD_BAD_REQUEST', `timeoutMs must be a positive number of at most ${TIMEOUT_MS_MAX}`);
-  if (signal !== undefined && typeof signal?.aborted !== 'boolean')
+  if (
+    signal !== undefined &&
+    (typeof signal?.aborted !== 'boolean' || typeof signal.addEventListener !== 'function')
+  )
     throw new KvdError('KVD_BAD_REQUEST', 'signal must be an AbortSignal');
   if (signal?.aborted === true)
     throw withCause(new KvdError('KVD_CLOSED', 'the call was aborted; nothing was done'), signal.reason);
@@ -35,16 +39,27 @@ export class Call<Result> {
       this.resolvePromise = resolve;
       this.rejectPromise = reject;
     });
+    if (signal !== undefined) watchSignal(signal, this);
   }
 
   resolve(result: Result): void {
-    this.isSettled = true;
+    this.settle();
     this.resolvePromise(result);
   }
 
   reject(error: unknown): void {
-    this.isSettled = true;
+    this.settle();
     this.rejectPromise(error);
+  }
+
+  private settle(): void {
+    this.isSettled = true;
+    if (this.signal !== undefined) unwatchSignal(this.signal, this);
+  }
+
+  /** Called when the signal fires. Whoever holds the call drops it at the next check(). */
+  abort(reason: unknown): void {
+    this.giveUp('KVD_CLOSED', 'the call was aborted', reason);
   }
 
   /** Stops waiting. `code` applies only if nothing was done. */
@@ -57,11 +72,11 @@ export class Call<Result> {
   }
 
   /**
-   * Gives up if the time is over or the signal has fired, and returns true if the call still waits. Signals are polled,
-   * because thousands of calls may share one.
+   * Gives up if the time is over, and returns true if the call still waits. It also looks at the signal, whose event
+   * an earlier listener may have stopped.
    */
   check(nowMs: number, timeoutCode: ErrorCode, waitingFor: string): boolean {
-    if (this.signal?.aborted === true) this.giveUp('KVD_CLOSED', 'the call was aborted', this.signal.reason);
+    if (this.signal?.aborted === true) this.abort(this.signal.reason);
     else if (nowMs >= this.deadlineMs) this.giveUp(timeoutCode, `timed out waiting for ${waitingFor}`);
     return !this.isSettled;
   }

@@ -14,6 +14,7 @@ import {
 } from '../machine.js';
 import type { Outcome } from '../outcome.js';
 import type { MachineFiles } from '../ports.js';
+import { untilAborted } from '../until-aborted.js';
 import { encodeValue } from '../values.js';
 import type { Head } from './metadata.js';
 
@@ -31,9 +32,6 @@ export interface EncodedTimer {
 
 /** A failure of the application's machine, as opposed to one of the disk. It stops the replica. */
 export class MachineError extends KvdError {
-  /** The index of the command that could not be applied, if that is what failed. */
-  declare index?: number;
-
   constructor(message: string, details: { readonly cause?: unknown; readonly index?: number } = {}) {
     super('KVD_MACHINE_FAILED', 'cause' in details ? `${message}: ${messageOf(details.cause)}` : message);
     Object.assign(this, details);
@@ -65,6 +63,8 @@ export class MachineDriver {
   readonly hasTimers: boolean;
   readonly hasMigrations: boolean;
   private readonly oldestVersion: number;
+  /** Ends the wait for durableIndex() and restore(), which cannot be stopped. A restore then counts as interrupted. */
+  readonly abandoned = new AbortController();
 
   constructor(
     private readonly machine: Machine,
@@ -92,7 +92,7 @@ export class MachineDriver {
 
   private async readDurableIndex(): Promise<number> {
     try {
-      const index = await this.machine.durableIndex?.();
+      const index = await untilAborted(this.machine.durableIndex?.(), this.abandoned.signal);
       if (index !== undefined && Number.isSafeInteger(index) && index >= 0) return index;
       throw new TypeError(
         `it must return an integer of at least 0, but returned ${String(index)} (${typeof index})`,
@@ -203,7 +203,7 @@ export class MachineDriver {
       }
     }
     try {
-      await this.machine.restore(observed(), context);
+      await untilAborted(this.machine.restore(observed(), context), this.abandoned.signal);
     } catch (cause) {
       errors.push(new MachineError(`restore() failed for the snapshot at index ${context.index}`, { cause }));
     }

@@ -1,0 +1,40 @@
+/** Decides whether a replica may go on with what it has recovered from its disk, and says what to do if it may not. */
+import type { ReplicatedLog } from '@kvd/log';
+import { KvdError } from '@kvd/protocol/base';
+import { MachineError } from './state/machine-driver.js';
+import type { MachineState } from './state/machine-state.js';
+
+/** Called after the replay. @throws KvdError */
+export function checkRecovered(log: ReplicatedLog, { driver, index }: MachineState): void {
+  const mayHavePeer = mayHavePeerWithState(log);
+  if (log.serving.isStateBehindLog) {
+    if (mayHavePeer) return;
+    throw new KvdError(
+      'KVD_STORAGE',
+      'the snapshot is damaged or missing, and neither the log nor another member can replace it; nothing was changed: restore the directory from a backup',
+    );
+  }
+  // The machine gets a command only once the log has it on disk (`persistsOnApply`), so no crash explains this.
+  if (driver.index <= index) return;
+  const problem = `durableIndex() is ${driver.index}, but this replica's log ends at index ${index}, so the two do not belong together. The machine was not changed`;
+  const keep =
+    'its storage may be the only copy of the data, so keep it: check the option data, restore kvd-log from the same backup, or import the data into a new cluster through commands';
+  // Whether a peer really has the data is unknown: all replicas may have been restored in the same way.
+  throw new MachineError(
+    mayHavePeer
+      ? `${problem}. If another member is ready and has this data, move the machine's storage aside, and the next start copies the state from that member. Otherwise ${keep}`
+      : `${problem}. There is no other replica, and ${keep}`,
+  );
+}
+
+function mayHavePeerWithState({ node, identity, options }: ReplicatedLog): boolean {
+  const members = node.history.latest?.configuration.members.map(({ replicaId, role }) => ({
+    id: replicaId,
+    role,
+  }));
+  // A replica that joins, or whose log was quarantined, does not know the members yet.
+  if (members === undefined && !options.mayBootstrap) return true;
+  return (members ?? options.initialMembers ?? []).some(
+    ({ id, role }) => id !== identity.replicaId && role !== 'witness',
+  );
+}

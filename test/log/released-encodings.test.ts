@@ -1,0 +1,43 @@
+/** During a rolling upgrade, replicas of release 0.7.0 get the bytes of commands and outcomes, and must read them alike. */
+import path from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { test } from 'tap';
+import { root } from '../support/cluster.js';
+import { releasedProgram } from '../support/released.js';
+
+interface Encodings {
+  encodeValue(value: unknown): Uint8Array;
+  decodeValue(bytes: Uint8Array): unknown;
+  encodeOutcome(outcome: object, clusterVersion: number): Uint8Array;
+  decodeOutcome(bytes: Uint8Array): object;
+  Rejection: new (message: string) => Error;
+}
+
+async function encodingsOf(checkout: string): Promise<Encodings> {
+  const load = (name: string) => import(path.join(checkout, `packages/machine/dist/${name}.js`));
+  return { ...(await load('values')), ...(await load('outcome')), ...(await load('machine')) };
+}
+
+const current = await encodingsOf(root);
+const released = await encodingsOf(path.resolve(releasedProgram('0.7.0').kvd, '../..'));
+
+test('0.7.0 decodes every value as it was sent', async (t) => {
+  for (const value of [-0, { at: [-0, 1, 2 ** 40, 5n, new Date(-1), '\ud83d', Uint8Array.of(1)] }])
+    t.ok(isDeepStrictEqual(released.decodeValue(current.encodeValue(value)), value));
+});
+
+test('a command keeps its bytes, by which the retry of its id is recognized', async (t) => {
+  for (const value of [
+    { a: [1, undefined], b: undefined },
+    { b: 1n, 2: new Date(5), c: undefined },
+    Buffer.of(1),
+  ])
+    t.strictSame(current.encodeValue(value), released.encodeValue(value));
+});
+
+test('a Rejection is stored as 0.7.0 stores it, while that may be a member', async (t) => {
+  const failed = { type: 'failed', code: 'KVD_REJECTED', message: 'no' };
+  const bytes = current.encodeOutcome({ ...failed, cause: new current.Rejection('no') }, 9);
+  t.strictSame(released.decodeOutcome(bytes), failed);
+  t.match(current.decodeOutcome(bytes), { ...failed, cause: { name: 'Rejection', message: 'no' } });
+});
