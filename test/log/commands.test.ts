@@ -75,7 +75,7 @@ test('a retry gets the same Rejection as the first attempt, also from a snapshot
   const attempt = (at: typeof log) => at.submit(true, { id: 'a' }).catch((error: KvdError) => error);
   const describe = (error: unknown): unknown =>
     error instanceof Error
-      ? [error.constructor, error.message, { ...error, cause: describe(error.cause) }]
+      ? [error.constructor, error.message, { ...(error as object), cause: describe(error.cause) }]
       : error;
   const first = await attempt(log);
   t.match(first, { code: 'KVD_REJECTED', cause: { cents: 5 } });
