@@ -147,7 +147,7 @@ export interface LogStatus {
   readonly incarnation: string;
   /** Can this replica serve linearizable requests, itself or through the leader? */
   readonly ready: boolean;
-  /** Present whenever `ready` is false. GET /v1/status leaves it to the readiness check. */
+  /** Present whenever `ready` is false. It is not a field of GET /v1/status. */
   readonly whyNotReady?: string;
   /** Why the others should not rely on this replica yet, although it responds. Absent if they may. */
   readonly catchingUp?: string;

@@ -86,7 +86,7 @@ export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
     ...(isLocal && { local: true }),
     ...(tls !== null && { tls }),
   };
-  const { copying, whyNotReady: _, ...replicaFields } = status;
+  const { copying, ...replicaFields } = status;
   return {
     ...replicaFields,
     reachable: true,
@@ -158,7 +158,10 @@ export function readinessResponse(status: ReplicaStatus, info: DaemonInfo): Http
   const { catchingUp } = status;
   if (status.ready && catchingUp === undefined) return OK;
   if (status.needsToken) return httpErrorResponse('KVD_UNAVAILABLE', 'not ready');
-  return httpErrorResponse('KVD_UNAVAILABLE', status.whyNotReady ?? catchingUp ?? '');
+  if (status.ready) return httpErrorResponse('KVD_UNAVAILABLE', catchingUp ?? '');
+  const cause =
+    status.leader === 0 ? 'no leader is known' : `the leader, replica ${status.leader}, is not responding`;
+  return httpErrorResponse('KVD_UNAVAILABLE', status.reason === '' ? cause : status.reason);
 }
 
 export function chaosResponse(chaos: Chaos, status: ReplicaStatus): HttpResponse {
