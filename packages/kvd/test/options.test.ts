@@ -142,6 +142,11 @@ test('the defaults suit a LAN, and chaos is off', async (t) => {
       { id: 2, address: '127.0.0.1:15001', role: 'voter' },
       { id: 3, address: '127.0.0.1:15002', role: 'voter' },
     ],
+    peerAddresses: [
+      { id: 1, address: '127.0.0.1:15000', role: 'voter' },
+      { id: 2, address: '127.0.0.1:15001', role: 'voter' },
+      { id: 3, address: '127.0.0.1:15002', role: 'voter' },
+    ],
     join: null,
     listen: null,
     address: '127.0.0.1:15000',
