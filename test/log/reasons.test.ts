@@ -90,7 +90,7 @@ test('during the bootstrap, the reason says why a member is missing', async (t) 
 
 test('a replica with the id of a running member is told so, and another id helps', async (t) => {
   const logs = new Counters(t);
-  const { peers, first } = await threeReplicas(logs);
+  const { peers, first, third } = await threeReplicas(logs);
   const inUse = new RegExp(`id 3 is already in use by the member that runs at ${peers[3]}`);
   const listed = await logs.open('listed', { id: 3, peers: { ...peers, 3: await freeAddress() } });
   await untilReason(t, listed, inUse);
@@ -99,6 +99,9 @@ test('a replica with the id of a running member is told so, and another id helps
   await untilReason(t, duplicate, inUse);
   const renamed = await logs.open('renamed', { id: 4, join: peers[1], listen: await freeAddress() });
   await untilReason(t, renamed, /not a member: call addMember\(4\) at a member/);
+  await first.transferLeadership(1, PATIENT);
+  await t.rejects(third.addMember(3, PATIENT), { message: inUse }, 'the leader sees the duplicate');
+  await first.transferLeadership(3, PATIENT);
   await Promise.all([
     t.rejects(first.addMember(3, PATIENT), { code: 'KVD_MEMBERS_REFUSED', message: inUse }),
     t.rejects(renamed.addMember(4, PATIENT), {

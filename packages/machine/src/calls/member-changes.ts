@@ -99,13 +99,28 @@ export class MemberChanges {
   private onReport(pending: PendingChange, report: MembersReport): void {
     const { change, call } = pending;
     const progress = progressOf(change, report);
-    const problem = change.type === 'add' ? whyNotAdded(change.replicaId, report) : '';
+    const problem = change.type === 'add' ? this.whyNotAdded(change.replicaId, report) : '';
     if (problem !== '') this.onRefused(pending, problem);
     else if (progress === 'done') call.resolve();
     else if (progress === 'begun') {
       call.mayHaveEffect = true;
       pending.refusal = null;
     } else this.request(pending, change);
+  }
+
+  private whyNotAdded(id: number, { members, waiting }: MembersReport): string {
+    const member = members.find((each) => each.id === id);
+    if (member === undefined)
+      return waiting.some((each) => each.id === id)
+        ? ''
+        : `replica ${id} is not connected: open it with the option join, and try again`;
+    // A replica connects to every id but its own, so a leader cannot see a duplicate of itself.
+    const isDuplicated =
+      member.stranger !== '' ||
+      this.log.neighbors.withId(id).some(({ identity }) => identity.incarnation !== member.incarnation);
+    return member.reachable && isDuplicated
+      ? `the id ${id} is already in use by the member that runs at ${member.address}: open the new replica with another id and a new data directory`
+      : '';
   }
 
   private onResponse(pending: PendingChange, response: Response): void {
@@ -120,17 +135,6 @@ export class MemberChanges {
     if (this.steadyMs() - sinceMs >= REFUSED_MS)
       pending.call.reject(new KvdError('KVD_MEMBERS_REFUSED', message));
   }
-}
-
-function whyNotAdded(id: number, { members, waiting }: MembersReport): string {
-  const member = members.find((each) => each.id === id);
-  if (member === undefined)
-    return waiting.some((each) => each.id === id)
-      ? ''
-      : `replica ${id} is not connected: open it with the option join, and try again`;
-  return member.reachable && member.stranger !== ''
-    ? `the id ${id} is already in use by the member that runs at ${member.address}: open the new replica with another id and a new data directory`
-    : '';
 }
 
 function progressOf({ type, replicaId }: Change, report: MembersReport): 'not-begun' | 'begun' | 'done' {
