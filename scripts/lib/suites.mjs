@@ -29,7 +29,6 @@ const TIERS = {
   quick: [
     'packages',
     'packages/data-directory/test/memory-disk.test.ts',
-    'packages/recovery/test/recover/log-analysis.test.ts',
     'test/backup/log-readers.test.ts',
     'test/benchmarks/round-trips.test.ts',
     'test/client/clients-through-faults.test.ts',

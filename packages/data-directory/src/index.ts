@@ -1,13 +1,19 @@
 /** @kvd/data-directory: a data directory of kvd. It extends @kvd/log-directory with the key-value state. */
 export {
+  type ClusterSettings,
+  createLog,
   decodeIdentity,
   type DirectoryIdentity,
   type DiskWaitListener,
   type DiskWaitOptions,
   encodeIdentity,
+  firstConfiguration,
   FORMAT_OF_CLUSTER_VERSION_0,
   FORMAT_VERSION,
+  inspectLog,
   makeDirectory,
+  newClusterId,
+  openSurvivorLog,
   probeDisk,
   type Repair,
   runReaderProcess,
@@ -15,6 +21,7 @@ export {
   SHARED_DIRECTORY,
   Verification,
   verifyLogPart,
+  writeIdentity,
 } from '@kvd/log-directory';
 export type { OpenedDirectory } from './kv-directory.js';
 export { FileDisk, levelDbOptions, openDirectory, openStateStore } from './kv-file-disk.js';

@@ -6,6 +6,8 @@ export { ReplicatedLog, STOPPING_REFUSAL } from './replicated-log.js';
 export type { LogEvent } from './log-events.js';
 export { rethrowAsInternalError } from './loop.js';
 export type { MembershipManager } from './membership/membership.js';
+export * from './recovery/evidence.js';
+export * from './recovery/log-analysis.js';
 export type { ReplicaContext } from './replica-context.js';
 export * from './requests/pending-request.js';
 export { RoundRobinQueue } from './requests/round-robin-queue.js';

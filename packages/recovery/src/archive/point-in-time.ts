@@ -5,7 +5,7 @@
  * The state is built in a scratch directory, by installing a base backup and replaying the log up to the target. A
  * recovery window is a stretch of archived log without gaps, together with its base backups.
  */
-import { randomBytes } from 'node:crypto';
+import { newClusterId } from '@kvd/data-directory';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -270,7 +270,7 @@ export async function bootstrapFromRestoredState(
   // 'present': only the current records, without the history.
   const snapshot = await asPromise<SnapshotReader>((done) => state.openFlushed('present', done));
   return bootstrapCluster(directory, {
-    clusterId: randomBytes(16).toString('hex'),
+    clusterId: newClusterId(),
     members,
     slot: Math.max(state.appliedThrough, newest.slot) + SLOT_STEP,
     snapshot,

@@ -11,7 +11,6 @@
  */
 import { clusterVersionOf } from '@kvd/paxos';
 import { type Erasure, versionOf } from '@kvd/protocol';
-import { randomBytes } from 'node:crypto';
 import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
@@ -25,11 +24,11 @@ import { SLOT_STEP } from '../bootstrap/convert-snapshot.js';
 import { type ReappliedErasures, reapplyErasures, restorePointOf } from '../erasure/reapply-erasures.js';
 import { salvageBestState, withoutDamagedHistory } from './damaged-states.js';
 import { deleteKeys } from './delete-keys.js';
-import { evidenceOf, inspect, type Survivor, withSalvage } from './inspect.js';
-import type { DiskWaitOptions } from '@kvd/data-directory';
+import { inspect, type Survivor, withSalvage } from './inspect.js';
+import { type DiskWaitOptions, newClusterId } from '@kvd/data-directory';
 import { copyInChild } from './inspect-child.js';
 import { dryRunLeaderCommands } from './leader-dry-run.js';
-import { type LogAnalysis, analyzeLogs } from './log-analysis.js';
+import { analyzeLogs, evidenceOf, type LogAnalysis } from '@kvd/log';
 import { describePlan, type RecoveryPlan } from './plan.js';
 import { RecoverError } from './recover-error.js';
 import { baseOf, type RecoveryReplayResult, lastReachableSlot, replay } from './replay.js';
@@ -238,7 +237,7 @@ async function bootstrap(
     state.openFlushed('present', done),
   );
   const cluster = await bootstrapCluster(directory, {
-    clusterId: randomBytes(16).toString('hex'),
+    clusterId: newClusterId(),
     members,
     // Sessions and leases are identified by log positions. The lost members may have used positions above the known
     // slots, so the new log starts far above them.

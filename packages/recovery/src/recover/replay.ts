@@ -8,12 +8,12 @@
  */
 import type { LogEntry, Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
-import { decodeBatch } from '@kvd/log';
+import { FileDisk, openSurvivorLog } from '@kvd/data-directory';
+import { decodeBatch, type LogAnalysis } from '@kvd/log';
 import { DEFAULT_STATE_OPTIONS, flushOffline, type KvState } from '@kvd/state';
 import { asPromise, closeStore, damaged, type OrderedLogStore } from '@kvd/storage';
-import { createState, openLog, openState } from './open-copy.js';
+import { createState, openState } from './open-copy.js';
 import type { Survivor } from './inspect.js';
-import type { LogAnalysis } from './log-analysis.js';
 import { RecoverError } from './recover-error.js';
 import type { SalvagedState } from './salvage-state.js';
 import type { CommandSkipper } from './skipped-commands.js';
@@ -152,7 +152,7 @@ class SurvivorLogs {
   private readonly open = new Map<Survivor, OrderedLogStore>();
 
   async read(survivor: Survivor, from: Slot, through: Slot): Promise<readonly LogEntry[]> {
-    const log = this.open.get(survivor) ?? (await openLog(survivor.copy));
+    const log = this.open.get(survivor) ?? (await openSurvivorLog(new FileDisk(survivor.copy)));
     this.open.set(survivor, log);
     const entries = await asPromise<LogEntry[]>((done) => log.read(from, through, PAGE_BYTES_MAX, done));
     if (entries.length === 0) throw damaged(`slot ${from} is missing from the log of ${survivor.directory}`);

@@ -15,7 +15,7 @@ import {
   ZERO_BALLOT,
 } from '@kvd/paxos';
 import t from 'tap';
-import { type LogAnalysis, analyzeLogs, type SurvivorLog } from '../../src/recover/log-analysis.js';
+import { type LogAnalysis, analyzeLogs, type SurvivorLog } from '@kvd/log';
 import { randomFrom } from '../../../state/test/helpers.js';
 
 const RUNS = 4_000;

@@ -4,7 +4,7 @@
  */
 import type { Ballot, Configuration, ConfigurationAt, LogEntry, Member, Value } from '@kvd/paxos';
 import t from 'tap';
-import { type LogAnalysis, analyzeLogs, type SurvivorLog } from '../../src/recover/log-analysis.js';
+import { type LogAnalysis, analyzeLogs, type SurvivorLog } from '../src/index.js';
 
 const ALPHA = 4;
 const CLUSTER = 'c'.repeat(32);

@@ -1,0 +1,59 @@
+/**
+ * For disaster recovery after quorum loss: verifies and reads the log of a surviving replica (a survivor). Unlike a
+ * start, it never quarantines or formats anything.
+ */
+import { ZERO_BALLOT } from '@kvd/paxos';
+import type { InspectedLog } from '@kvd/log';
+import { closeStore, loadFrom, loadLog, OrderedLogStore } from '@kvd/storage';
+import type { DirectoryDisk } from './directory-disk.js';
+import type { DirectoryIdentity } from './identity-file.js';
+import { readMarkerFile } from './open-helpers.js';
+
+/** @throws DirectoryError locked; StoreError */
+export async function inspectLog(
+  disk: DirectoryDisk,
+  identityFile: DirectoryIdentity | null,
+): Promise<InspectedLog> {
+  const fileIdentity =
+    identityFile === null
+      ? null
+      : { replicaId: identityFile.replicaId, incarnation: identityFile.incarnation };
+  const emptyLog = {
+    identity: fileIdentity,
+    promised: ZERO_BALLOT,
+    chosenThrough: 0,
+    truncatedThrough: 0,
+    configurations: [],
+    accepted: [],
+  };
+  if (disk.exists('formatting'))
+    return { ...emptyLog, logDamage: 'the formatting of the directory was interrupted' };
+  if (!disk.exists('log')) return { ...emptyLog, logDamage: 'log/ is missing' };
+  // A replica that finds its log corrupt writes the reason to `log-condemned`.
+  const damage = readMarkerFile(disk, 'log-condemned') ?? (await disk.verify(['log'])).logDamage;
+  if (damage !== null) return { ...emptyLog, logDamage: damage };
+  const log = await openSurvivorLog(disk);
+  await closeStore(log);
+  const {
+    identity,
+    promised,
+    chosenThrough,
+    cutThrough: truncatedThrough,
+    configurations,
+    accepted,
+  } = log.recovered;
+  const isForeign = fileIdentity !== null && fileIdentity.incarnation !== identity.incarnation;
+  const logDamage = isForeign ? 'log/ and identity.json were not formatted together' : null;
+  return { identity, logDamage, promised, chosenThrough, truncatedThrough, configurations, accepted };
+}
+
+/** Opens the log for reading. It must have been verified, which also replayed its WAL into its database. */
+export async function openSurvivorLog(disk: DirectoryDisk): Promise<OrderedLogStore> {
+  const store = await disk.openLog(false);
+  const loaded = await loadFrom(store, loadLog);
+  // `verify` is called only after a failed write. This log is only read, so a stub is enough.
+  return new OrderedLogStore(
+    { store, ackFile: disk.openAckFile(), verify: (done) => done(null, undefined) },
+    loaded,
+  );
+}
