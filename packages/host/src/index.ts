@@ -1,5 +1,7 @@
 /** @kvd/host: what the daemon and kvd/log both need to run a log on a real machine. It knows nothing about keys. */
 export * from './exit-codes.js';
+export * from './metrics/log-metrics.js';
+export * from './metrics/prometheus.js';
 export * from './network/bind-port.js';
 export * from './network/discovery.js';
 export * from './network/http-get.js';
@@ -19,8 +21,11 @@ export * from './options/option-values.js';
 export * from './options/program-options.js';
 export * from './platform.js';
 export * from './storage/directory-markers.js';
+export * from './storage/directory-size.js';
+export * from './storage/disk-space.js';
 export * from './storage/free-bytes.js';
 export * from './storage/observed-log.js';
+export * from './storage/observed-storage.js';
 export * from './storage/replica-directory.js';
 export * from './storage/storage-guard.js';
 export * from './time/clock.js';

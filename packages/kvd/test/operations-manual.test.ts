@@ -79,7 +79,6 @@ test('every metric that the operations pages name exists', async (t) => {
     }),
   });
   const known = metrics.descriptions('own').map(({ name }) => name);
-  metrics.close();
   const names =
     ['guide/MONITORING', 'guide/SIZING', 'guide/TROUBLESHOOTING', 'reference/ALERTS']
       .map(pageOf)

@@ -1,8 +1,9 @@
 /** The metrics of queues, from statistics, a history and a clock that the test sets. */
+import { renderMetrics } from '@kvd/host';
 import { NO_TOKEN } from '@kvd/protocol';
 import type { QueueStatistics } from '@kvd/state';
 import { test } from 'tap';
-import { QueueMetrics } from '../src/metrics/queue-metrics.js';
+import { QUEUE_METRICS, QueueMetrics } from '../src/metrics/queue-metrics.js';
 
 type Fields = Partial<QueueStatistics> & { readonly waiting?: number; readonly lastFailure?: number };
 
@@ -30,7 +31,7 @@ function start(queues: QueueStatistics[], readTime: (revision: number) => Promis
     nowMs: () => now.ms,
     isAllowed: () => true,
   });
-  return { now, scrape: async () => (await metrics.scrape(NO_TOKEN)).metrics() };
+  return { now, scrape: async () => renderMetrics(QUEUE_METRICS, await metrics.scrape(NO_TOKEN)) };
 }
 
 test('of very many queues, the stuck one and the failing one are reported', async (t) => {

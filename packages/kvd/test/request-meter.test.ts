@@ -1,6 +1,6 @@
+import { renderMetrics } from '@kvd/host';
 import type { Request, Response } from '@kvd/protocol';
 import type { ReplySink } from '@kvd/replica';
-import { Registry } from 'prom-client';
 import { test } from 'tap';
 import { RequestMeter } from '../src/metrics/request-meter.js';
 
@@ -24,11 +24,9 @@ function meterOf(): { meter: RequestMeter; waiting: { sink: ReplySink; id: numbe
 }
 
 /** Returns the number of requests by type and result, without zeros. */
-async function counts(meter: RequestMeter): Promise<Record<string, number>> {
-  const registry = new Registry();
-  registry.registerMetric(meter.histogram);
+function counts(meter: RequestMeter): Record<string, number> {
   const found: Record<string, number> = {};
-  for (const line of (await registry.metrics()).split('\n')) {
+  for (const line of renderMetrics([meter.histogram], undefined).split('\n')) {
     const match = /^kvd_request_seconds_count\{type="(.*)",result="(.*)"\} (.*)$/.exec(line);
     if (match !== null && match[3] !== '0') found[`${match[1]} ${match[2]}`] = Number(match[3]);
   }
@@ -45,15 +43,15 @@ test('every request is counted once by its result, regardless of the order of re
     timed.reply(id, FOUND);
   }
   t.equal(answered.length, 10_000, 'passed on as they are; who asked knows what to do with a second one');
-  t.strictSame(await counts(meter), { 'get ok': 2_500, 'get unknown': 2_500 });
+  t.strictSame(counts(meter), { 'get ok': 2_500, 'get unknown': 2_500 });
   meter.request(sink, 1, { type: 'mutate', timeoutMs: 1, command: new Uint8Array(1) });
   waiting[0]?.sink.reply(1, REFUSED);
-  t.match(await counts(meter), { 'mutate refused': 1 });
+  t.match(counts(meter), { 'mutate refused': 1 });
   const nothing = new Uint8Array(0);
   const range = { from: nothing, to: nothing, start: { revision: 0, index: 0 }, limit: 0 };
   meter.request(sink, 2, { type: 'history', timeoutMs: 1, consistency: 'stale', ...range });
   waiting[1]?.sink.reply(2, { type: 'history', revisions: [], next: null, revision: 1, compactRevision: 0 });
-  t.match(await counts(meter), { 'mutate refused': 1, 'history ok': 1 }, 'the last type is no other one');
+  t.match(counts(meter), { 'mutate refused': 1, 'history ok': 1 }, 'the last type is no other one');
 });
 
 test('two clients may use the same request ids, and a disconnected client is removed', async (t) => {
@@ -65,7 +63,7 @@ test('two clients may use the same request ids, and a disconnected client is rem
   meter.request(two, 7, GET);
   waiting[1]?.sink.reply(7, FOUND);
   t.strictSame(heard, ['two 7']);
-  t.strictSame(await counts(meter), { 'get ok': 1 });
+  t.strictSame(counts(meter), { 'get ok': 1 });
   meter.dropRequests(one);
   meter.dropRequests(one);
   t.strictSame(gone, [waiting[0]?.sink], 'as the replica knows it, once');

@@ -143,7 +143,6 @@ export async function serve(
   t.teardown(async () => {
     chaos.stop();
     live.stop();
-    metrics.close();
     requester.close();
     await server.close(0);
   });

@@ -1,7 +1,6 @@
 import { StoreError } from '@kvd/storage';
 import { test } from 'tap';
-import { StorageGuard } from '@kvd/host';
-import { DiskSpaceMonitor } from '../src/storage/disk-space.js';
+import { StorageGuard, DiskSpaceMonitor } from '@kvd/host';
 import { FakeClock } from './fake-clock.js';
 import { FakeReplica } from './fake-replica.js';
 

@@ -4,11 +4,17 @@ import { Replica } from '@kvd/replica';
 import { exactSteadyMs } from '@kvd/socket';
 import { isUnreadable } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';
-import { type DirectoryMarkers, ObservedLog, type StorageGuard, logOptionsOf } from '@kvd/host';
+import {
+  type DirectoryMarkers,
+  ObservedLog,
+  type StorageGuard,
+  logOptionsOf,
+  stateListener,
+  type StorageObserver,
+} from '@kvd/host';
 import type { SlowLog } from '../faults/slow-log.js';
 import type { Metrics } from '../metrics/metrics.js';
 import { daemonPurger } from '../storage/daemon-purger.js';
-import { stateListener, type StorageObserver } from '../storage/observed-storage.js';
 import { createStalenessClock } from '../time/staleness-clock.js';
 import type { TableScrubber } from '../storage/table-scrubber.js';
 import type { DaemonContext, Later } from './context.js';

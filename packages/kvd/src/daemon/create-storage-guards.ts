@@ -1,9 +1,8 @@
 /** Wires up the components that watch the data directory and handle its failures. */
 import { checkTablesInChild } from '@kvd/data-directory';
 import type { Replica } from '@kvd/replica';
-import { EXIT, freeBytes, StorageGuard, systemClock } from '@kvd/host';
+import { EXIT, freeBytes, StorageGuard, systemClock, type DiskSpaceMonitor } from '@kvd/host';
 import { StateMarkers } from '../storage/state-markers.js';
-import type { DiskSpaceMonitor } from '../storage/disk-space.js';
 import { TableScrubber } from '../storage/table-scrubber.js';
 import type { DaemonContext, Later } from './context.js';
 

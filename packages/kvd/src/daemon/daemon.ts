@@ -289,14 +289,14 @@ class RunningDaemon implements Daemon {
   /** Called when the leader, the members or the readiness have changed. */
   #onChange(): void {
     const { directory } = this.#context;
-    const { monitors, meters, metrics, access, clients } = this.#components;
+    const { monitors, replica, metrics, access, clients } = this.#components;
     monitors.live.onChange();
     monitors.hourStats.onChange();
     // The welcome message tells clients the members and the leader. Leader id 0 means none.
     const welcome = welcomeOf(this.status(), startupPeersOf(directory));
     if (welcome.leaderId !== 0 && welcome.leaderId !== this.#lastLeader) {
       this.#lastLeader = welcome.leaderId;
-      metrics.onLeaderChange(meters.recorder.hasWonElection);
+      metrics.onLeader(welcome.leaderId, replica.log.steps.hasWonElection);
       // Deferred, because this is called from within the replica.
       setImmediate(() => access.authorizer.refreshAuthEnabled());
     }
@@ -333,7 +333,7 @@ class RunningDaemon implements Daemon {
    */
   async #shutDown(onReplicaStopped?: () => void): Promise<void> {
     const { localRoutes, chaos, guard, tableScrubber, replica, monitors, archive } = this.#components;
-    const { access, clients, mesh, http, metrics } = this.#components;
+    const { access, clients, mesh, http } = this.#components;
     localRoutes?.stop();
     chaos.stop();
     guard.stop();
@@ -355,6 +355,5 @@ class RunningDaemon implements Daemon {
     // WebSockets count as connections of the server until the other end has closed them.
     await withTimeout(CLOSE_CONNECTIONS_MS, Promise.all([http.close(DRAIN_MS), this.#etcd?.close(DRAIN_MS)]));
     await withTimeout(CLOSE_STORES_MS, this.#context.directory.opened.close());
-    metrics.close();
   }
 }

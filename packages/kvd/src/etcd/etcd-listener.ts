@@ -13,7 +13,15 @@ import { ADMIN, ANY_TOKEN, KvdError, INTERNAL_TOKEN } from '@kvd/protocol';
 import type { ReplicaApi, Trace } from '@kvd/replica';
 import type { KeysHash, KeysHashQuery, KvState } from '@kvd/state';
 import { LogLimiter } from '@kvd/transport';
-import { bindPort, type HostPort, freeBytes, type Certificates, type Pems, TlsPort } from '@kvd/host';
+import {
+  bindPort,
+  type HostPort,
+  freeBytes,
+  type Certificates,
+  type Pems,
+  TlsPort,
+  DirectorySize,
+} from '@kvd/host';
 import type { Authorizer } from '../auth/authorizer.js';
 import { certificateTokenOf } from '../auth/identity.js';
 import { insecureMembers, insecureMembersMessage } from '../auth/insecure-members.js';
@@ -27,7 +35,6 @@ import { sendRawError } from '../http/refuse.js';
 import { SocketBytes } from '../metrics/socket-bytes.js';
 import type { EtcdOptions } from '../options/kvd-options.js';
 import type { RequesterCache } from '../requests/requester-cache.js';
-import { DirectorySize } from '../storage/directory-size.js';
 import { EtcdAddresses } from './etcd-addresses.js';
 import { FullDiskTracker } from './full-disk-tracker.js';
 

@@ -3,7 +3,7 @@
  * It uses a small, constant amount of memory, and is lost on restart. A "row" is one data point: the requests of one
  * 15-second interval.
  */
-import type { DiskSpace } from '../storage/disk-space.js';
+import type { DiskSpace } from '@kvd/host';
 import type { RequestCounts } from '../metrics/request-meter.js';
 
 /**

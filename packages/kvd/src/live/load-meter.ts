@@ -1,7 +1,6 @@
 /** Measures the resource usage of this process, for the web console. Measurements are taken only on demand. */
 import { performance } from 'node:perf_hooks';
-import { freeBytes } from '@kvd/host';
-import { DirectorySize } from '../storage/directory-size.js';
+import { freeBytes, DirectorySize } from '@kvd/host';
 
 export interface Load {
   /** The fraction of one core used since the last reading. */

@@ -47,8 +47,6 @@ export class StepRecorder implements Recorder {
   isRecording = false;
   readonly times = new SlotTimes();
   leadership: Leadership = { leader: 0, since: 0, why: '' };
-  /** True if this replica leads, and not because of a leadership transfer. */
-  hasWonElection = false;
   readonly #replicaId: number;
   readonly #nowMs: () => number;
   readonly #onNewSteps: () => void;
@@ -97,8 +95,8 @@ export class StepRecorder implements Recorder {
   }
 
   step(step: Step): void {
-    if (step.type === 'leading') this.#setLeader(this.#replicaId, step.why, step.campaign === 'election');
-    if (step.type === 'following') this.#setLeader(step.leader, '', false);
+    if (step.type === 'leading') this.#setLeader(this.#replicaId, step.why);
+    if (step.type === 'following') this.#setLeader(step.leader, '');
     if (ELECTION_STEPS.has(step.type))
       this.#electionSteps = [
         ...this.#electionSteps.slice(1 - ELECTION_STEPS_KEPT),
@@ -154,8 +152,7 @@ export class StepRecorder implements Recorder {
     this.#onNewSteps();
   }
 
-  #setLeader(leader: number, why: string, hasWonElection: boolean): void {
-    this.hasWonElection = hasWonElection;
+  #setLeader(leader: number, why: string): void {
     this.leadership = { leader, since: this.#nowMs(), why };
   }
 }

@@ -1,6 +1,6 @@
 /**
  * The metrics of job queues (METRICS.md, "Job queues"). They differ from token to token, because they contain the
- * names of queues, so each scrape has a registry of its own.
+ * names of queues, so each scrape selects the queues for its token.
  *
  * Rule: a scrape has series for at most QUEUES_MAX queues, and its cost does not depend on the number of jobs.
  */
@@ -12,8 +12,7 @@ import {
   type TokenId,
 } from '@kvd/protocol';
 import type { QueueStatistics } from '@kvd/state';
-import { Counter, Gauge, Registry } from 'prom-client';
-import { withTimeout } from '@kvd/host';
+import { byName, defineMetrics, type Reading, withTimeout } from '@kvd/host';
 import { RevisionTimes } from './revision-times.js';
 
 export interface QueueMetricSources {
@@ -39,30 +38,50 @@ interface ReportedQueue extends QueueStatistics {
   readonly oldestWaitingSeconds: number;
 }
 
-/** The number of queues without series, by the value of the label `reason`. */
-type OmittedCounts = Readonly<Record<'limit' | 'permission', number>>;
+/** What one scrape reports. */
+interface ScrapedQueues {
+  readonly queues: readonly ReportedQueue[];
+  /** The number of queues without series, by the value of the label `reason`. */
+  readonly omitted: Readonly<Record<'limit' | 'permission', number>>;
+}
 
-/** The metrics with one series for each queue. A name that ends with `_total` is a counter. */
-const PER_QUEUE: readonly (readonly [name: string, help: string, read: (queue: ReportedQueue) => number])[] =
+export const QUEUE_METRICS = defineMetrics<ScrapedQueues>([
   [
-    [
-      'kvd_queue_oldest_waiting_seconds',
-      'How long the oldest job that is ready to run has been ready, or 0 if there is none',
-      (queue) => queue.oldestWaitingSeconds,
-    ],
-    ['kvd_queue_paused', '1 while the queue is paused', (queue) => Number(queue.isPaused)],
-    ['kvd_queue_completed_total', 'Jobs that have completed', (queue) => queue.outcomes.completed],
-    [
-      'kvd_queue_failed_total',
-      'Jobs that have failed and will not be retried',
-      (queue) => queue.outcomes.failed,
-    ],
-    [
-      'kvd_queue_failed_attempts_total',
-      'Attempts that workers have reported as failed, including the last attempts of failed jobs',
-      (queue) => queue.outcomes.failedAttempts,
-    ],
-  ];
+    'kvd_queue_jobs queue state',
+    'Jobs of the queue in each state',
+    byQueue(({ jobs }) => byName(STATES, (state) => jobs[state])),
+  ],
+  [
+    'kvd_queue_oldest_waiting_seconds queue',
+    'How long the oldest job that is ready to run has been ready, or 0 if there is none',
+    byQueue((queue) => queue.oldestWaitingSeconds),
+  ],
+  ['kvd_queue_paused queue', '1 while the queue is paused', byQueue((queue) => queue.isPaused)],
+  [
+    'kvd_queue_completed_total queue',
+    'Jobs that have completed',
+    byQueue((queue) => queue.outcomes.completed),
+  ],
+  [
+    'kvd_queue_failed_total queue',
+    'Jobs that have failed and will not be retried',
+    byQueue((queue) => queue.outcomes.failed),
+  ],
+  [
+    'kvd_queue_failed_attempts_total queue',
+    'Attempts that workers have reported as failed, including the last attempts of failed jobs',
+    byQueue((queue) => queue.outcomes.failedAttempts),
+  ],
+  [
+    'kvd_queues_omitted reason',
+    `Queues without series, because of the limit of ${QUEUES_MAX} queues or because the token lacks permission`,
+    ({ omitted }) => omitted,
+  ],
+]);
+
+function byQueue(read: (queue: ReportedQueue) => Reading): (scraped: ScrapedQueues) => Reading {
+  return ({ queues }) => Object.fromEntries(queues.map((queue) => [queue.name, read(queue)]));
+}
 
 export class QueueMetrics {
   readonly #times: RevisionTimes;
@@ -71,7 +90,7 @@ export class QueueMetrics {
     this.#times = new RevisionTimes(sources.timeOfRevision);
   }
 
-  async scrape(token: TokenId): Promise<Registry> {
+  async scrape(token: TokenId): Promise<ScrapedQueues> {
     const { sources } = this;
     const nowMs = sources.nowMs();
     const all = sources.statistics(nowMs);
@@ -90,10 +109,8 @@ export class QueueMetrics {
       const sinceMs = Math.min(nowMs, readyMs, queue.overdueSinceMs ?? nowMs);
       return { ...queue, oldestWaitingSeconds: Math.round(nowMs - sinceMs) / 1e3 };
     });
-    return queueRegistry(reported, {
-      limit: visible.length - selected.length,
-      permission: all.length - visible.length,
-    });
+    const omitted = { limit: visible.length - selected.length, permission: all.length - visible.length };
+    return { queues: reported, omitted };
   }
 }
 
@@ -124,29 +141,4 @@ function waitingRank({ isPaused, oldestReady, overdueSinceMs }: QueueStatistics)
 
 function jobsIn({ jobs }: QueueStatistics): number {
   return jobs.waiting + jobs.delayed + jobs.running + jobs.suspended + jobs.failed;
-}
-
-/** Without arguments, the registry only describes the metrics. prom-client escapes the values of labels. */
-export function queueRegistry(
-  queues: readonly ReportedQueue[] = [],
-  omitted: OmittedCounts = { limit: 0, permission: 0 },
-): Registry {
-  const registry = new Registry();
-  const create = (name: string, help: string, ...labelNames: string[]): Counter | Gauge =>
-    new (name.endsWith('_total') ? Counter : Gauge)({ name, help, labelNames, registers: [registry] });
-
-  const jobs = create('kvd_queue_jobs', 'Jobs of the queue in each state', 'queue', 'state');
-  for (const queue of queues)
-    for (const state of STATES) jobs.labels(queue.name, state).inc(queue.jobs[state]);
-  for (const [name, help, read] of PER_QUEUE) {
-    const metric = create(name, help, 'queue');
-    for (const queue of queues) metric.labels(queue.name).inc(read(queue));
-  }
-  const omittedQueues = create(
-    'kvd_queues_omitted',
-    `Queues without series, because of the limit of ${QUEUES_MAX} queues or because the token lacks permission`,
-    'reason',
-  );
-  for (const [reason, count] of Object.entries(omitted)) omittedQueues.labels(reason).inc(count);
-  return registry;
 }

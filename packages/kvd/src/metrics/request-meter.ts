@@ -2,13 +2,12 @@
  * Counts and times the requests to a replica, by type and result, for the histogram `kvd_request_seconds`. RequestMeter
  * wraps the replica: it notes when each request arrives, and intercepts the response on its way to the client's
  * ReplySink (the object that receives the responses for one connection). This is the hot path, so it stores only two
- * numbers per request and allocates no object. prom-client's own histogram would sort and join label names on every
- * call.
+ * numbers per request and allocates no object.
  */
 import { performance } from 'node:perf_hooks';
 import { NO_TOKEN, type Request, type Response, type TokenId } from '@kvd/protocol';
 import type { ReplicaApi, ReplySink } from '@kvd/replica';
-import { Histogram } from 'prom-client';
+import { Histogram, type Metric, type Sample } from '@kvd/host';
 
 /** The values of the label `type`: the request types of the client protocol. `mutate` is any write. */
 const TYPES = [
@@ -52,9 +51,7 @@ type LabelName = 'type' | 'result';
 /** The histogram for one combination of type and result. */
 interface Series {
   readonly labels: Readonly<Record<LabelName, string>>;
-  /** The count of each bucket. The last one counts the requests above the last bound. */
-  readonly counts: Float64Array;
-  sumSeconds: number;
+  readonly histogram: Histogram;
 }
 
 /** Counts of answered requests since the start. */
@@ -72,19 +69,17 @@ export interface RequestCounts {
   readonly times: readonly number[];
 }
 
-/** Has the interface of a prom-client histogram, but keeps its own counts. */
-class RequestHistogram extends Histogram<LabelName> {
+class RequestHistogram implements Metric {
+  readonly name = NAME;
+  readonly help = HELP;
+  readonly type = 'histogram';
+  readonly labelNames: readonly LabelName[] = ['type', 'result'];
   readonly #series: readonly Series[] = TYPES.flatMap((type) =>
     RESULTS.map((result) => ({
       labels: { type, result },
-      counts: new Float64Array(BOUNDS_SECONDS.length + 1),
-      sumSeconds: 0,
+      histogram: new Histogram(NAME, HELP, BOUNDS_SECONDS),
     })),
   );
-
-  constructor() {
-    super({ name: NAME, help: HELP, labelNames: ['type', 'result'], registers: [] });
-  }
 
   /** How many requests of these types and results were recorded in each bucket. */
   bucketCounts(types: readonly string[] = TYPES, results: readonly string[] = RESULTS): number[] {
@@ -92,36 +87,19 @@ class RequestHistogram extends Histogram<LabelName> {
       ({ labels }) => types.includes(labels.type) && results.includes(labels.result),
     );
     return Array.from({ length: BOUNDS_SECONDS.length + 1 }, (_, i) =>
-      sumOf(series.map(({ counts }) => counts[i] ?? 0)),
+      sumOf(series.map(({ histogram }) => histogram.counts[i] ?? 0)),
     );
   }
 
   /** `type` and `result` are indexes into TYPES and RESULTS. */
   record(type: number, result: number, seconds: number): void {
-    const series = this.#series[type * RESULTS.length + result];
-    if (series === undefined) return;
-    let bucket = 0;
-    while (bucket < BOUNDS_SECONDS.length && seconds > (BOUNDS_SECONDS[bucket] ?? 0)) bucket += 1;
-    series.counts[bucket] = (series.counts[bucket] ?? 0) + 1;
-    series.sumSeconds += seconds;
+    this.#series[type * RESULTS.length + result]?.histogram.observe(seconds);
   }
 
-  /** Called by prom-client's registry and by its own get(). */
-  getForPromString(): Promise<object> {
-    const values = this.#series.flatMap(({ labels: sharedLabels, counts, sumSeconds }) => {
-      const sample = (suffix: string, value: number, labels = {}): object => ({
-        metricName: `${NAME}_${suffix}`,
-        sharedLabels,
-        labels,
-        value,
-      });
-      let cumulativeCount = 0;
-      const buckets = [...counts].map((count, i) =>
-        sample('bucket', (cumulativeCount += count), { le: BOUNDS_SECONDS[i] ?? '+Inf' }),
-      );
-      return [...buckets, sample('sum', sumSeconds), sample('count', cumulativeCount)];
-    });
-    return Promise.resolve({ name: NAME, help: HELP, type: 'histogram', values, aggregator: 'sum' });
+  samples(): Sample[] {
+    return this.#series.flatMap(({ labels: seriesLabels, histogram }) =>
+      histogram.samples().map((sample) => ({ ...sample, seriesLabels })),
+    );
   }
 }
 

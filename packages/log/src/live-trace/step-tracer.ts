@@ -31,6 +31,8 @@ interface Proposal {
 }
 
 export class StepTracer {
+  /** True if this replica leads, and not because of a leadership transfer. */
+  hasWonElection = false;
   /** The ballot and the slot of this replica's last proposal. A retransmitted `accept` is not a new step. */
   private lastProposalBallot: Ballot | null = null;
   private lastProposalSlot: Slot = 0;
@@ -202,6 +204,7 @@ export class StepTracer {
 
   /** Called when the leader changes. `leader` is 0 if none is known. */
   onLeader(leader: ReplicaId, isLeading: boolean, ballot: string): void {
+    this.hasWonElection = isLeading && this.nextCampaignKind === 'election';
     if (isLeading)
       this.recorder?.step({
         type: 'leading',

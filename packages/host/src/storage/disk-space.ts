@@ -6,7 +6,7 @@
 import { existsSync, statfsSync } from 'node:fs';
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import type { Repair } from '@kvd/data-directory';
+import type { Repair } from '@kvd/log-directory';
 import { DirectorySize } from './directory-size.js';
 
 export interface DiskSpace {
@@ -43,6 +43,11 @@ export class DiskSpaceMonitor {
   read(): DiskSpace {
     const dataBytes = this.#size.read(performance.now());
     return { disk: this.disk, dataBytes, isReserveReleased: !this.#hasReserve(), repairs: this.repairs };
+  }
+
+  /** Brings `dataBytes` up to date. */
+  measure(): Promise<void> {
+    return this.#size.measure(performance.now());
   }
 
   /** Repairs are reported until the operator deletes the file that records them. */

@@ -25,13 +25,14 @@ export class DirectorySize {
     const isUnchanged = version !== undefined && version === this.#measuredVersion;
     if (nowMs - this.#measuredAtMs >= (isUnchanged ? UNCHANGED_REFRESH_MS : REFRESH_MS)) {
       this.#measuredVersion = version;
-      this.#measuredAtMs = nowMs;
-      void this.#measure();
+      void this.measure(nowMs);
     }
     return this.#bytes;
   }
 
-  async #measure(): Promise<void> {
+  /** Measures now. It never rejects. */
+  async measure(nowMs: number): Promise<void> {
+    this.#measuredAtMs = nowMs;
     try {
       let bytes = 0;
       for (const entry of await readdir(this.#path, { recursive: true, withFileTypes: true })) {

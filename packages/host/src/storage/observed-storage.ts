@@ -1,10 +1,10 @@
 /**
  * Reports the writes, flushes and failures of a replica's two stores to the metrics. The stores are the Paxos log and
- * the state (the key-value data).
+ * the state.
  */
 import { performance } from 'node:perf_hooks';
 import type { ReplicaListeners } from '@kvd/log';
-import { type LogObserver, secondsSince } from '@kvd/host';
+import { type LogObserver, secondsSince } from './observed-log.js';
 
 export type StorePart = 'log' | 'state';
 
@@ -17,7 +17,9 @@ export interface StorageObserver extends LogObserver {
  * Returns a listener that the replica calls when an operation on its state store begins. The listener returns a
  * function, which the replica calls when that operation ends.
  */
-export function stateListener(observer: StorageObserver): NonNullable<ReplicaListeners['onStateWork']> {
+export function stateListener(
+  observer: Pick<StorageObserver, 'onStateFlushed' | 'onFailure'>,
+): NonNullable<ReplicaListeners['onStateWork']> {
   return (work) => {
     const startMs = performance.now();
     return (error) => {
