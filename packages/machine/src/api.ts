@@ -37,6 +37,18 @@ export interface LogEntry<Command = unknown> extends ApplyContext {
 /** The work of `log.whileLeader()`. It should end soon after the signal has fired. */
 export type LeaderTask = (signal: AbortSignal) => unknown;
 
+/** The options of `log.backup()`. Its `timeoutMs` is 5,000 by default, and does not include writing the snapshot. */
+export interface BackupOptions extends CallOptions {
+  /** Saves what this replica has applied, without asking a quorum. Acknowledged commands may be missing. Default: false. */
+  readonly stale?: boolean;
+}
+
+/** The options of `log.addMember()`. */
+export interface AddMemberOptions extends CallOptions {
+  /** Adds a learner, which applies every command and serves calls, but neither votes nor leads. Default: false. */
+  readonly learner?: boolean;
+}
+
 /** A member of the cluster, as `log.status()` lists it. */
 export interface MemberStatus {
   /** The member's replica id. */
@@ -47,6 +59,11 @@ export interface MemberStatus {
   readonly role: 'voter' | 'learner' | 'witness';
   /** True if this replica is connected to the member, or is that member. */
   readonly connected: boolean;
+  /**
+   * How many commands the leader has applied and the member has not, by the member's last report. Members report about once
+   * per `heartbeatMs`. Null at any replica but the leader, for a witness, and until the member has reported to this leader.
+   */
+  readonly lagCommands: number | null;
 }
 
 /** One replica's view of the cluster. */

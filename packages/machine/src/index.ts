@@ -3,6 +3,12 @@ export type * from './api.js';
 export * from './machine.js';
 export { MachineReplica } from './machine-replica.js';
 export type * from './ports.js';
+export {
+  createFromBackup,
+  createFromSurvivor,
+  type NewCluster,
+  type NewReplica,
+} from './recovery/new-cluster.js';
 export { checkMachine, digestOfHash, encodeTimer, synchronous } from './state/machine-driver.js';
 export { MachineState } from './state/machine-state.js';
 export { decodeValue, encodeValue } from './values.js';

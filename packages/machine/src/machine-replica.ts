@@ -2,6 +2,7 @@
  * One replica of an application's state machine. This class plugs the machine into the replicated log (service.ts in
  * @kvd/log), takes the application's calls, and has the order of startup and shutdown.
  */
+import type { Readable } from 'node:stream';
 import {
   type Divergence,
   type ForwardedRequest,
@@ -20,6 +21,8 @@ import {
   withCause,
 } from '@kvd/protocol/base';
 import type {
+  AddMemberOptions,
+  BackupOptions,
   CallOptions,
   EntriesOptions,
   LeaderTask,
@@ -249,14 +252,12 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     return this.leaderTasks.add(task);
   }
 
-  addMember(replicaId: number, options?: CallOptions): Promise<void> {
-    return this.call(() =>
-      this.memberChanges.begin(
-        'addMember()',
-        { type: 'add', replicaId, promote: true, replaces: 0 },
-        options,
-      ),
-    );
+  backup(options?: BackupOptions): Promise<Readable> {
+    return this.call(() => this.requireService().backups.begin(options));
+  }
+
+  addMember(replicaId: number, options?: AddMemberOptions): Promise<void> {
+    return this.call(() => this.memberChanges.add(replicaId, options));
   }
 
   removeMember(replicaId: number, options?: CallOptions): Promise<void> {
@@ -295,7 +296,10 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   private requireService(): MachineService {
     if (this.service !== null) return this.service;
-    throw new KvdError('KVD_BAD_REQUEST', 'a witness keeps no state; submit and read at another replica');
+    throw new KvdError(
+      'KVD_BAD_REQUEST',
+      'a witness keeps no state; submit, read and back up at another replica',
+    );
   }
 
   get isLeader(): boolean {
@@ -327,6 +331,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         address: member.address,
         role: member.role,
         connected: member.connected,
+        lagCommands: this.ports.lagOf?.(member.id) ?? null,
       })),
     };
   }
@@ -371,6 +376,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   private releaseMachine(): void {
     for (const call of [...this.memberChanges.calls, ...(this.service?.calls ?? [])])
       call.giveUp('KVD_CLOSED', this.whyClosed, this.closeReason);
+    this.service?.backups.close(new KvdError('KVD_CLOSED', `${this.whyClosed}; the backup is incomplete`));
     this.service = null;
     this.leaderTasks.close();
     this.log.stateManager.applier.stop();

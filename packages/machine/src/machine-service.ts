@@ -10,6 +10,7 @@ import { Submitter } from './calls/submitter.js';
 import { Leadership } from './leadership.js';
 import type { LogClock } from './log-clock.js';
 import type { MachineOptions, MachinePorts } from './ports.js';
+import { Backups } from './recovery/backups.js';
 import { proposeHere, sendRequest } from './requests.js';
 import type { MachineState } from './state/machine-state.js';
 import { TimerScheduler } from './timer-scheduler.js';
@@ -20,6 +21,7 @@ export class MachineService {
   readonly submitter: Submitter;
   readonly reader: Reader;
   readonly entries: EntryReader;
+  readonly backups: Backups;
   readonly versions: VersionManager;
   readonly leadership: Leadership;
   /** Null unless the machine has nextTimer(). */
@@ -40,6 +42,7 @@ export class MachineService {
     this.submitter = new Submitter(log, state, ports, this.finder);
     this.reader = new Reader(log, state, ports.steadyMs);
     this.entries = new EntryReader(log, state);
+    this.backups = new Backups(log, state, this.reader, ports.steadyMs);
     this.versions = new VersionManager(log, state);
     this.timers = state.driver.hasTimers
       ? new TimerScheduler({ log, state, ports, clock, leadership })
@@ -70,6 +73,7 @@ export class MachineService {
     this.versions.tick();
     this.submitter.tick();
     this.reader.tick();
+    this.backups.tick();
     this.finder.tick(nowMs);
     this.entries.tick(nowMs);
     this.proposeIdRetention();

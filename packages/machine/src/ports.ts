@@ -57,6 +57,8 @@ export interface MachinePorts extends Omit<LogPorts, 'state' | 'steadyMs'> {
   readonly steadyMs: () => number;
   /** The time in ms since 1970. */
   readonly wallMs: () => number;
+  /** The `lagCommands` of a member. Without this port, it is unknown. */
+  readonly lagOf?: (replicaId: number) => number | null;
   /** Called once, if the machine fails after `start()` has resolved. The host must then call `stop()`. */
   readonly onMachineFailure: (error: KvdError) => void;
   /** Called for a failure of the application's code that stops nothing. */

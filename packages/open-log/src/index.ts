@@ -1,6 +1,8 @@
 /** `kvd/log`: a replicated log inside the application's process, which runs the application's own state machine. */
 export {
+  type AddMemberOptions,
   type ApplyContext,
+  type BackupOptions,
   type CallOptions,
   type EntriesOptions,
   type LeaderTask,
@@ -19,3 +21,6 @@ export { KvdError } from '@kvd/protocol/base';
 export type { Log, LogEvents } from './log.js';
 export { openLog } from './open-log.js';
 export type { OpenLogOptions } from './options.js';
+export type { RecoverLogOptions, RestoredLog, RestoreLogOptions } from './recovery/options.js';
+export { recoverLog } from './recovery/recover-log.js';
+export { restoreLog } from './recovery/restore-log.js';

@@ -13,6 +13,7 @@ import {
   parseAddress,
   type ReplicaDirectory,
   SlownessMeter,
+  stateListener,
   StorageGuard,
   systemClock,
   Ticker,
@@ -25,7 +26,9 @@ import { asStoreError, DURABILITY } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';
 import { asKvdError, hostError } from './errors.js';
 import type { EventOutput } from './event-output.js';
+import { LagTracker } from './lag-tracker.js';
 import type { MachineDirectory } from './machine-directory.js';
+import { MachineMetrics } from './machine-metrics.js';
 import { PeerPort } from './peer-port.js';
 import type { LibraryOptions } from './read-options.js';
 
@@ -54,6 +57,8 @@ export class LogHost<Command, Result> {
   readonly #slowness = new SlownessMeter((slowMs) => {
     this.replica.log.slowMs = slowMs;
   });
+  readonly #lag = new LagTracker(() => this.replica);
+  readonly #metrics: MachineMetrics;
   #replica: MachineReplica<Command, Result> | null = null;
   #guard: StorageGuard | null = null;
   #ticker: Ticker | null = null;
@@ -91,6 +96,7 @@ export class LogHost<Command, Result> {
       trace,
       cluster: () => this.#cluster(),
     });
+    this.#metrics = new MachineMetrics(directory.opened, asker.certificates, this.#mesh, () => this.replica);
     // As a promise reaction, the shutdown never runs inside the main loop, from which failures are reported.
     this.ended = new Promise<void>((resolve) => {
       this.#beginShutdown = resolve;
@@ -117,7 +123,7 @@ export class LogHost<Command, Result> {
       await this.#listen();
       await this.#recover(machine);
       this.#throwIfInterrupted();
-      this.#ticker = new Ticker(this.#context.options.tickMs, this.replica.log, [this.#slowness]);
+      this.#ticker = new Ticker(this.#context.options.tickMs, this.replica.log, [this.#slowness, this.#lag]);
       this.#ticker.start();
       this.#mesh.isIsolated = false;
       await this.#leadIfSoleVoter();
@@ -127,6 +133,11 @@ export class LogHost<Command, Result> {
       await this.ended;
       throw this.#stopReason ?? error;
     }
+  }
+
+  async metrics(): Promise<string> {
+    if (this.#isClosing) throw new KvdError('KVD_CLOSED', 'the log is closed');
+    return this.#metrics.text();
   }
 
   /** Begins the shutdown. */
@@ -149,7 +160,7 @@ export class LogHost<Command, Result> {
     const { options, directory, asker, trace } = this.#context;
     const { opened } = directory;
     if (DURABILITY.warning !== null) trace.event('warn', 'sync-not-durable', { reason: DURABILITY.warning });
-    if (this.address === null && !opened.mayBootstrap) {
+    if (this.address === null && !opened.mayBootstrap && opened.log.recovered.chosenThrough === 0) {
       const problem = `the log in ${options.dataDirectory} was damaged, and has no other replica`;
       throw new KvdError(
         'KVD_STORAGE',
@@ -226,11 +237,13 @@ export class LogHost<Command, Result> {
     } = this.#context;
     const log = new ObservedLog(opened.log, {
       onLogWriteStart: () => this.#slowness.onWriteStart(),
-      onLogWritten: () => {
+      onLogWritten: (...write) => {
+        this.#metrics.log.onLogWritten(...write);
         this.#slowness.onWriteEnd();
         this.#guard?.onLogWritten();
       },
-      onFailure: (_part, error) => {
+      onFailure: (part, error) => {
+        this.#metrics.log.onFailure(part);
         this.#slowness.onWriteEnd();
         this.#guard?.onStoreError(error);
       },
@@ -248,8 +261,14 @@ export class LogHost<Command, Result> {
       endOfTurn: (task) => void setImmediate(task),
       onMachineFailure: (error) => this.#stopBecause(error),
       onWarning: (message) => process.emitWarning(message, { code: 'KVD_MACHINE_FAILED' }),
+      lagOf: (id) => this.#lag.lagOf(id),
       listeners: {
-        onChange: () => this.onChange(),
+        onChange: () => {
+          this.#metrics.onChange();
+          this.onChange();
+        },
+        onStateWork: stateListener(this.#metrics.log),
+        onHostMessage: (...message) => this.#lag.onHostMessage(...message),
         onCluster: (clusterId) => this.#markers.recordClusterId(clusterId),
         onFailure: (failure) => this.#onFailure(failure),
       },

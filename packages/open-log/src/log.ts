@@ -1,7 +1,10 @@
 /** The object that an application holds: the calls and the events of its replica. */
 import { AsyncResource } from 'node:async_hooks';
 import { EventEmitter } from 'node:events';
+import type { Readable } from 'node:stream';
 import type {
+  AddMemberOptions,
+  BackupOptions,
   CallOptions,
   EntriesOptions,
   LeaderTask,
@@ -9,7 +12,7 @@ import type {
   MachineStatus,
   SubmitOptions,
 } from '@kvd/machine';
-import type { KvdError } from '@kvd/protocol/base';
+import { checkNoOptions, type KvdError } from '@kvd/protocol/base';
 import { setImmediate } from '@kvd/socket';
 
 /** The events of a {@link Log}. Listeners run outside the log's main loop, so they may call any of its methods. */
@@ -34,7 +37,7 @@ export interface LogEvents {
 interface RunningHost<Command, Result> {
   readonly replica: Pick<
     Log<Command, Result>,
-    'submit' | 'read' | 'entries' | 'whileLeader' | 'addMember' | 'removeMember' | 'transferLeadership'
+    'submit' | 'read' | 'entries' | 'whileLeader' | 'backup' | 'addMember' | 'removeMember' | 'transferLeadership'
   > & {
     status(): MachineStatus;
     observer: { isActive(): boolean; onApplied(index: number): void } | null;
@@ -43,6 +46,7 @@ interface RunningHost<Command, Result> {
   readonly isLeader: boolean;
   readonly ended: Promise<KvdError | null>;
   onChange: () => void;
+  metrics(): Promise<string>;
   close(): void;
 }
 
@@ -153,11 +157,39 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
   }
 
   /**
+   * This replica's metrics in the Prometheus text format (docs/reference/METRICS.md). It asks no other replica. Metrics of
+   * the process are left to the application.
+   */
+  async metrics(): Promise<string> {
+    checkNoOptions('metrics()', arguments[0]);
+    return this.#host.metrics();
+  }
+
+  /**
+   * Returns a backup for {@link restoreLog}, as a stream. It has every command that was acknowledged before the call, and
+   * commands go on meanwhile. The replica first writes a snapshot, unless its latest is current.
+   *
+   * Read the stream to its end, or destroy it. It fails with KVD_CLOSED if the log closes first.
+   *
+   * @example
+   * await pipeline(await log.backup(), fs.createWriteStream('ledger.backup', { flush: true }));
+   *
+   * @throws KvdError KVD_TIMEOUT: no quorum confirmed the call in time, this replica did not catch up, or no snapshot can
+   *   be written. KVD_BAD_REQUEST: this replica is a witness.
+   */
+  backup(options?: BackupOptions): Promise<Readable> {
+    return this.#host.replica.backup(options);
+  }
+
+  /**
    * Adds the replica `id`, which was opened with `join`. Call it at a member. Resolves once `id` has caught up and votes.
+   * If `id` is a learner, this promotes it.
+   *
+   * With `learner`, it resolves once `id` is a member and, unless it is down, has caught up. A voter is never demoted.
    *
    * @throws KvdError KVD_MEMBERS_REFUSED: the change is not possible now, and the message says why
    */
-  addMember(id: number, options?: CallOptions): Promise<void> {
+  addMember(id: number, options?: AddMemberOptions): Promise<void> {
     return this.#host.replica.addMember(id, options);
   }
 

@@ -22,6 +22,7 @@ import {
 import { DirectoryError, StoreError } from '@kvd/storage';
 import { lockDirectory } from './directory-lock.js';
 import { DiskFiles } from './disk-files.js';
+import { Replacement } from './recovery/replacement.js';
 
 export const LOG_SUBDIRECTORY = 'kvd-log';
 
@@ -44,6 +45,7 @@ export async function openMachineDirectory(
     if (identity !== null) checkOwner(disk, 'kvd/log', options.replicaId, identity);
     const unlock = await withReserveFallback(disk, () => lockDirectory(disk.name));
     try {
+      new Replacement(disk).settle();
       const opened = await openLocked(disk, options);
       return {
         ...opened,
@@ -83,7 +85,7 @@ async function openLocked(disk: LogFileDisk, options: LogDirectoryOptions): Prom
 }
 
 /** Refuses a `data` that has a replica's files at its top level, even if its identity file is lost or not written yet. */
-function refuseReplicaDirectory(data: LogFileDisk): void {
+export function refuseReplicaDirectory(data: LogFileDisk): void {
   if (!statSync(data.name).isDirectory()) throw new DirectoryError('io', `${data.name} is not a directory`);
   const identity = identityOf(data);
   const hasLog = data.exists('log') && (data.exists('acknowledged') || data.exists('formatting'));
@@ -96,7 +98,7 @@ function refuseReplicaDirectory(data: LogFileDisk): void {
 }
 
 /** Null if the file is missing or damaged. */
-function identityOf(disk: LogFileDisk): DirectoryIdentity | null {
+export function identityOf(disk: LogFileDisk): DirectoryIdentity | null {
   try {
     const text = disk.readText('identity.json');
     return text === null ? null : decodeIdentity(text);

@@ -4,7 +4,7 @@
  */
 import type { ReplicatedLog } from '@kvd/log';
 import { KvdError, type MemberChange, type MembersReport, REPLICA_ID_MAX } from '@kvd/protocol/base';
-import type { CallOptions } from '../api.js';
+import type { AddMemberOptions, CallOptions } from '../api.js';
 import { REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import type { Response } from '../wire.js';
 import { Call, checkCallOptions } from './call.js';
@@ -42,6 +42,14 @@ export class MemberChanges {
       node.history.listsMember(identity) || members.some(({ replicaId }) => replicaId === identity.replicaId);
     if (isKnown || options.initialMembers?.length) return '';
     return `replica ${identity.replicaId} is not a member yet: call addMember(${identity.replicaId}) at a member`;
+  }
+
+  /** @throws KvdError */
+  add(replicaId: number, options: AddMemberOptions = {}): Promise<void> {
+    checkCallOptions('addMember()', options, 'learner');
+    const { learner = false, ...callOptions } = options;
+    if (typeof learner !== 'boolean') throw new KvdError('KVD_BAD_REQUEST', 'learner must be true or false');
+    return this.begin('addMember()', { type: 'add', replicaId, promote: !learner, replaces: 0 }, callOptions);
   }
 
   /** @throws KvdError */
@@ -93,6 +101,13 @@ export class MemberChanges {
     const { change, call } = pending;
     const progress = progressOf(change, report);
     if (progress === 'done') call.resolve();
+    else if (progress === 'impossible')
+      call.reject(
+        new KvdError(
+          'KVD_MEMBERS_REFUSED',
+          `replica ${change.replicaId} votes or is about to, and cannot become a learner`,
+        ),
+      );
     else if (progress === 'begun') call.mayHaveEffect = true;
     else if (
       change.type === 'add' &&
@@ -119,9 +134,17 @@ export class MemberChanges {
   }
 }
 
-function progressOf({ type, replicaId }: Change, report: MembersReport): 'not-begun' | 'begun' | 'done' {
+type Progress = 'not-begun' | 'begun' | 'done' | 'impossible';
+
+function progressOf(change: Change, report: MembersReport): Progress {
+  const { type, replicaId } = change;
   if (type === 'move-leader') return report.leader === replicaId ? 'done' : 'not-begun';
   const member = report.members.find(({ id }) => id === replicaId);
+  if (type === 'add' && !change.promote && member !== undefined) {
+    if (member.role !== 'learner' || member.promoteTo !== null) return 'impossible';
+    const isCatchingUp = member.reachable && (member.durableThrough ?? 0) < report.slot;
+    return report.done && !isCatchingUp ? 'done' : 'begun';
+  }
   if (type === 'add' && member?.role === 'learner') return member.promoteTo === null ? 'not-begun' : 'begun';
   if ((member === undefined) === (type === 'add')) return 'not-begun';
   return report.done ? 'done' : 'begun';

@@ -18,7 +18,7 @@ import { encodeValue } from '../values.js';
 import type { Head } from './metadata.js';
 
 /** Exists while a machine with storage of its own is being restored. */
-const RESTORING = 'restoring';
+export const RESTORING = 'restoring';
 /** The index of a machine whose restore has not finished. Every snapshot is ahead of it. */
 const UNKNOWN_INDEX = -1;
 /** No state precedes it, so there is nothing to migrate. */

@@ -135,3 +135,19 @@ export function headIn({ kind, body }: Block): Head | null {
 export async function* readMachineBytes(file: ReadableFile): AsyncGenerator<Uint8Array> {
   for await (const { kind, body } of readBlocks(file)) if (kind === KIND.machine) yield body;
 }
+
+/** The same snapshot with another head. All other blocks are kept, whatever their kind. */
+export async function* withHead(
+  blocks: AsyncIterable<Block>,
+  change: (head: Head) => Head,
+): AsyncGenerator<Buffer> {
+  let checksum = 0;
+  for await (const { kind, body, bytes } of blocks) {
+    let block = bytes;
+    if (kind === KIND.head)
+      block = encodeBlockFrame(kind, encodeAs(headCodec, change(decodeAs(headCodec, body, 'head'))));
+    if (kind === KIND.end) block = encodeBlockFrame(kind, encodeAs(endCodec, checksum));
+    checksum = withBlock(checksum, block);
+    yield block;
+  }
+}

@@ -6,7 +6,7 @@ import type { Head } from './metadata.js';
 import { numberedFiles } from './numbered-files.js';
 import { headIn, readBlocks, SnapshotVerifier } from './snapshot-file.js';
 
-const PREFIX = 'snapshot-';
+export const PREFIX = 'snapshot-';
 
 /** Passes the result of asynchronous work to the log. */
 export type Complete = <T>(work: Promise<T>, done: Done<T>) => void;

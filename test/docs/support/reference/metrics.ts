@@ -1,16 +1,14 @@
-/** The tables of docs/reference/METRICS.md, from the metrics that a replica and `kvctl archive run` register. */
+/** The tables of docs/reference/METRICS.md, from the metrics that a replica, `kvd/log` and `kvctl archive run` register. */
+import type { MetricDescription } from '@kvd/host';
 import { metricsText } from '../../../../packages/kvctl/src/archive/metrics-port.js';
-import {
-  type MetricDescription,
-  Metrics,
-  type MetricSources,
-} from '../../../../packages/kvd/src/metrics/metrics.js';
+import { Metrics, type MetricSources } from '../../../../packages/kvd/src/metrics/metrics.js';
 import { RequestMeter } from '../../../../packages/kvd/src/metrics/request-meter.js';
 import { FakeReplica } from '../../../../packages/kvd/test/fake-replica.js';
+import { MACHINE_METRICS } from '../../../../packages/open-log/src/machine-metrics.js';
 import { type Reference, row, sentenceOf, table } from './markdown.js';
 
 export function metricsReference(): Reference {
-  const metrics = [...replicaMetrics(), ...archiveMetrics()];
+  const metrics = [...replicaMetrics(), ...MACHINE_METRICS, ...archiveMetrics()];
   return {
     entries: new Map(metrics.map((metric) => [metric.name, metricRow(metric)])),
     join: (rows) => table(['metric', 'type', 'labels', 'meaning'], rows),

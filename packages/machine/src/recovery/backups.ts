@@ -1,0 +1,125 @@
+/**
+ * Takes backups. A backup is a snapshot that covers a read index, so it has every command that was acknowledged before
+ * the call (S7). It is streamed from the snapshot's file, so a slow consumer holds up neither the machine nor the log.
+ *
+ * A backup has no commands to replay. It can therefore be restored by a program that has dropped the rules of its version.
+ */
+import { Readable } from 'node:stream';
+import type { ReplicatedLog, SnapshotReader } from '@kvd/log';
+import type { Slot } from '@kvd/paxos';
+import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import type { BackupOptions } from '../api.js';
+import { Call, checkCallOptions, DEFAULT_TIMEOUT_MS } from '../calls/call.js';
+import type { Reader } from '../calls/reader.js';
+import type { MachineState } from '../state/machine-state.js';
+import { BACKUP_MAGIC } from './backup-format.js';
+
+/** A backup that waits for its snapshot. */
+interface PendingBackup {
+  readonly call: Call<Readable>;
+  /** The snapshot must cover both. The index is that of a later slot if this was applied only in part. */
+  readonly slot: Slot;
+  readonly index: number;
+  /** The time in which a snapshot was being written, which does not count toward the timeout. */
+  writingMs: number;
+  checkedAtMs: number;
+  isOpening: boolean;
+  /** Why the last attempt to open the snapshot failed, or ''. */
+  openError: string;
+}
+
+export class Backups {
+  private pending: PendingBackup[] = [];
+  private readonly streams = new Set<Readable>();
+  private closeError: KvdError | null = null;
+
+  constructor(
+    private readonly log: ReplicatedLog,
+    private readonly state: MachineState,
+    private readonly reader: Reader,
+    private readonly steadyMs: () => number,
+  ) {}
+
+  async begin(options: BackupOptions = {}): Promise<Readable> {
+    checkCallOptions('backup()', options, 'stale');
+    const { stale = false, ...callOptions } = options;
+    if (typeof stale !== 'boolean') throw new KvdError('KVD_BAD_REQUEST', 'stale must be true or false');
+    const deadlineMs = this.steadyMs() + (options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
+    if (!stale) await this.reader.read(() => undefined, callOptions);
+    if (this.closeError !== null) throw this.closeError;
+    const call = new Call<Readable>(deadlineMs, options.signal);
+    const { appliedThrough: slot, index } = this.state;
+    this.pending.push({
+      call,
+      slot,
+      index,
+      writingMs: 0,
+      checkedAtMs: this.steadyMs(),
+      isOpening: false,
+      openError: '',
+    });
+    return call.promise;
+  }
+
+  /** Called before the service checks whether a snapshot is due. */
+  tick(): void {
+    if (this.pending.length === 0) return;
+    for (const backup of this.pending) if (!backup.isOpening && !backup.call.isSettled) this.advance(backup);
+    this.pending = this.pending.filter(({ call }) => !call.isSettled);
+  }
+
+  /** Ends the calls and the streams. */
+  close(error: KvdError): void {
+    this.closeError = error;
+    for (const { call } of this.pending.splice(0)) call.reject(error);
+    for (const stream of this.streams) stream.destroy(error);
+  }
+
+  private advance(backup: PendingBackup): void {
+    const { state, log } = this;
+    const { applier, trust } = log.stateManager;
+    const nowMs = this.steadyMs();
+    const head = state.stored?.head;
+    const isStored = head !== undefined && head.slot >= backup.slot && head.index >= backup.index;
+    const mayOpen = isStored && trust.isTrusted;
+    const isWriting = applier.isFlushing && !log.logDriver.hasFailed;
+    if (isWriting || (mayOpen && backup.openError === '')) backup.writingMs += nowMs - backup.checkedAtMs;
+    backup.checkedAtMs = nowMs;
+    const problem = trust.reason || state.snapshotError || backup.openError;
+    const waitingFor = `a snapshot of this replica's state${problem === '' ? '' : ` (${problem})`}`;
+    if (!backup.call.check(nowMs - backup.writingMs, 'KVD_TIMEOUT', waitingFor)) return;
+    if (mayOpen) this.open(backup);
+    // A snapshot that is being written may cover the slot.
+    else if (!applier.isFlushing) state.schedule.isWanted = true;
+  }
+
+  private open(backup: PendingBackup): void {
+    backup.isOpening = true;
+    this.state.openSnapshot((error, reader) => {
+      backup.isOpening = false;
+      if (error !== null) backup.openError = error.message;
+      else if (backup.call.isSettled) reader.close();
+      else backup.call.resolve(this.streamOf(reader));
+    });
+  }
+
+  private streamOf(reader: SnapshotReader): Readable {
+    const stream: Readable = new Readable({
+      read: () =>
+        reader.next(PAGE_BYTES_MAX, (error, block) => {
+          if (error === null) stream.push(block);
+          else stream.destroy(error);
+        }),
+      destroy: (error, done) => {
+        this.streams.delete(stream);
+        reader.close();
+        done(error);
+      },
+    });
+    // The log may close before the caller listens, which would end the process. A later reader still gets the error.
+    stream.on('error', () => undefined);
+    stream.push(BACKUP_MAGIC);
+    this.streams.add(stream);
+    return stream;
+  }
+}

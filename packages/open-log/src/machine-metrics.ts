@@ -1,0 +1,76 @@
+/** The page of `log.metrics()`: the metrics of the log, as in the daemon, and those of the application's machine. */
+import { type Certificates, defineMetrics, DiskSpaceMonitor, LogMetrics, renderMetrics } from '@kvd/host';
+import type { ReplicatedLog } from '@kvd/log';
+import type { LogDirectory } from '@kvd/log-directory';
+import type { MachineStatus } from '@kvd/machine';
+import type { PeerMesh } from '@kvd/transport';
+
+/** `npm run docs:reference` copies them to docs/reference/METRICS.md. */
+export const MACHINE_METRICS = defineMetrics<MachineStatus>([
+  ['kvd_machine_index', 'The index of the last command that this replica has applied', ({ index }) => index],
+  ['kvd_machine_version', 'The version of `apply()` that is in effect', ({ version }) => version],
+  [
+    'kvd_machine_pending_commands',
+    'Commands that were submitted at this replica, and have no outcome yet',
+    ({ pendingCommands }) => pendingCommands,
+  ],
+  [
+    'kvd_machine_lag_commands member',
+    'Commands that a member has yet to apply; only the leader reports it, and only where it is known',
+    ({ members }) =>
+      Object.fromEntries(
+        members.flatMap(({ id, lagCommands }) => (lagCommands === null ? [] : [[id, lagCommands]])),
+      ),
+  ],
+  [
+    'kvd_machine_snapshot_index',
+    "The index of the last command in this replica's latest snapshot",
+    ({ snapshotIndex }) => snapshotIndex,
+  ],
+  [
+    'kvd_machine_snapshot_failed',
+    '1 if the last snapshot could not be written',
+    ({ snapshotError }) => snapshotError !== '',
+  ],
+]);
+
+interface MeasuredReplica {
+  readonly log: ReplicatedLog;
+  status(): MachineStatus;
+}
+
+export class MachineMetrics {
+  readonly log: LogMetrics;
+  readonly #diskSpace: DiskSpaceMonitor;
+
+  constructor(
+    directory: LogDirectory,
+    certificates: Certificates | null,
+    mesh: PeerMesh,
+    private readonly replica: () => MeasuredReplica,
+  ) {
+    this.#diskSpace = new DiskSpaceMonitor(directory.name, () => directory.hasReserve(), directory.repairs);
+    this.log = new LogMetrics({
+      peers: () => mesh.stats(),
+      slowMs: () => replica().log.slowMs,
+      diskSpace: () => this.#diskSpace.read(),
+      ...(certificates !== null && { tls: () => certificates.report() }),
+    });
+  }
+
+  /** Called when the leader may have changed. */
+  onChange(): void {
+    const { node, steps } = this.replica().log;
+    this.log.onLeader(node.leader, steps.hasWonElection);
+  }
+
+  async text(): Promise<string> {
+    await this.#diskSpace.measure();
+    const replica = this.replica();
+    const status = replica.status();
+    const labels = { replica: String(status.id) };
+    // The replica is ready for the application only once it has caught up.
+    const logPage = renderMetrics(this.log.metrics, { ...replica.log.status(), ready: status.ready }, labels);
+    return `${logPage}\n${renderMetrics(MACHINE_METRICS, status, labels)}`;
+  }
+}
