@@ -145,6 +145,7 @@ const TIERS = {
     'packages/recovery/test/recover',
     'packages/storage/test/leveldb',
     'test',
+    'test/log/large-backup.test.ts',
     'test/log/large-snapshot.test.ts',
   ],
 };

@@ -5,7 +5,7 @@ import path from 'node:path';
 import { text } from 'node:stream/consumers';
 import { type Log, type Machine, openLog, type OpenLogOptions } from '@kvd/open-log';
 import type { Test } from 'tap';
-import { until } from '../../support/kvd-process.js';
+import { peersOf, until } from '../../support/kvd-process.js';
 import { freePorts } from '../../support/ports.js';
 
 export const PATIENT = { timeoutMs: 60_000 };
@@ -55,6 +55,13 @@ export class Counters {
     });
     this.#logs.push(log);
     return log;
+  }
+
+  /** Bootstraps a cluster in the directories 1 to 3. */
+  async openThree(options: Partial<OpenLogOptions<number, number>> = {}) {
+    const peers = peersOf(await freePorts(3));
+    const open = (id: number) => this.open(`${id}`, { id, peers, ...options });
+    return Promise.all([open(1), open(2), open(3)]);
   }
 
   untilLogged(name: string, pattern: RegExp): Promise<void> {

@@ -1,9 +1,11 @@
 /** Runs replicas of a program that is built like docs/examples, from the packed file and outside the checkout. */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { closeSync, cpSync, createWriteStream, openSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { get } from 'node:http';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { pipeline } from 'node:stream/promises';
 import type { MachineStatus } from '@kvd/open-log';
 import type { Test } from 'tap';
 import { root } from '../../support/cluster.js';
@@ -66,21 +68,38 @@ export class ExampleCluster {
           ? [`--peers=${peersOf(initial)}`]
           : [
               `--join=${initial.map((port) => `127.0.0.1:${port}`).join()}`,
-              `--listen=127.0.0.1:${this.ports[id - 1]}`,
+              `--listen=${this.addressOf(id)}`,
             ];
-      const own = [
-        `--id=${id}`,
-        `--http=${this.#httpPort(id)}`,
-        `--data=${this.#data(id)}`,
-        `--log=${this.#data(id)}.log`,
-      ];
-      const child = spawn(process.execPath, [this.program, ...own, ...members, ...this.flags]);
-      child.stderr.on('data', (chunk) => (this.stderr += chunk));
-      child.once('close', () => this.#children.delete(id));
-      this.#children.set(id, child);
+      this.#spawn(id, members);
     }
-    for (const id of ids)
-      await this.until(async () => (await this.status(id)) !== null, `replica ${id} to open`);
+    for (const id of ids) await this.#untilOpen(id);
+  }
+
+  /** Starts a replica with these flags in place of `peers` and `join`. */
+  async startWith(id: number, ...flags: string[]): Promise<void> {
+    this.#spawn(id, flags);
+    await this.#untilOpen(id);
+  }
+
+  /** The address for its peers. */
+  addressOf(id: number): string {
+    return `127.0.0.1:${this.ports[id - 1]}`;
+  }
+
+  /** Streams a backup of the replica into a file. */
+  async backUp(id: number, file: string): Promise<void> {
+    const [response] = await once(get(`http://127.0.0.1:${this.#httpPort(id)}/backup`), 'response');
+    await pipeline(response, createWriteStream(file));
+  }
+
+  /** Replaces the replica's log with a backup, and keeps the machine's own files. Returns the index. */
+  restore(id: number, file: string): number {
+    rmSync(path.join(this.#data(id), 'kvd-log'), { recursive: true });
+    const program = path.join(path.dirname(this.program), 'restore.mjs');
+    const input = openSync(file, 'r');
+    const output = execFileSync(process.execPath, [program, this.#data(id)], { stdio: [input], encoding: 'utf8' });
+    closeSync(input);
+    return Number(output.split(' ').at(-1));
   }
 
   async kill(...ids: number[]): Promise<void> {
@@ -131,6 +150,23 @@ export class ExampleCluster {
     return until(condition, what, () =>
       [this.stderr, ...this.running.map((id) => this.events(id).slice(-1_500))].join('\n'),
     );
+  }
+
+  #spawn(id: number, members: readonly string[]): void {
+    const own = [
+      `--id=${id}`,
+      `--http=${this.#httpPort(id)}`,
+      `--data=${this.#data(id)}`,
+      `--log=${this.#data(id)}.log`,
+    ];
+    const child = spawn(process.execPath, [this.program, ...own, ...members, ...this.flags]);
+    child.stderr.on('data', (chunk) => (this.stderr += chunk));
+    child.once('close', () => this.#children.delete(id));
+    this.#children.set(id, child);
+  }
+
+  #untilOpen(id: number): Promise<void> {
+    return this.until(async () => (await this.status(id)) !== null, `replica ${id} to open`);
   }
 
   #data(id: number): string {
