@@ -1,5 +1,13 @@
 /** log.backup() and restoreLog(). */
-import { createReadStream, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  createReadStream,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import path from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { type ApplyContext, restoreLog } from '@kvd/open-log';
@@ -50,7 +58,9 @@ test('a program that has dropped the rules of the backup restores it', async (t)
   await restoreLog({ from: [await smallBackup(logs)], data: logs.path('new') });
   const contexts: ApplyContext[] = [];
   const apply = (_amount: number, context: ApplyContext): number => contexts.push(context);
-  const upgraded = await logs.open('new', { machine: Object.assign(new Counter(), { version: 3, oldestVersion: 3, apply }) });
+  const upgraded = await logs.open('new', {
+    machine: Object.assign(new Counter(), { version: 3, oldestVersion: 3, apply }),
+  });
   await upgraded.submit(1, PATIENT);
   t.match(contexts, [{ index: 4, version: 3 }]);
 
@@ -72,7 +82,12 @@ test('without a quorum, only a stale backup is taken', async (t) => {
 test('storage of the machine is rebuilt, whether it is missing, behind, ahead or foreign', async (t) => {
   const logs = new Counters(t);
   const backup = await smallBackup(logs);
-  for (const [total, index] of [[0, 0], [1, 1], [10, 4], [-5, 3]] as const) {
+  for (const [total, index] of [
+    [0, 0],
+    [1, 1],
+    [10, 4],
+    [-5, 3],
+  ] as const) {
     const name = `stored-${index}`;
     await restoreLog({ from: [backup], data: logs.path(name) });
     const log = await logs.open(name, { machine: new StoredCounter(total, index) });
@@ -95,7 +110,10 @@ test('a damaged or incomplete backup is refused, and leaves nothing behind', asy
   }
   // Whole blocks: the machine's, which holds '6', and the last one.
   const machineAt = backup.lastIndexOf(Buffer.of(4, 0, 0, 0, 1));
-  inputs.push(Buffer.concat([backup.subarray(0, machineAt), backup.subarray(machineAt + 10)]), backup.subarray(0, machineAt + 10));
+  inputs.push(
+    Buffer.concat([backup.subarray(0, machineAt), backup.subarray(machineAt + 10)]),
+    backup.subarray(0, machineAt + 10),
+  );
   const data = logs.path('parent/new');
   const codes = new Set<unknown>();
   for (const input of inputs) codes.add(await restoreLog({ from: [input], data }).catch(({ code }) => code));
@@ -125,7 +143,9 @@ test('restoreLog() never overwrites a log', async (t) => {
   await t.rejects(restoreLog({ from: [backup], data }), refusal);
   await log.close();
   await t.rejects(restoreLog({ from: [backup], data }), refusal);
-  await t.rejects(restoreLog({ from: [backup], data: path.join(data, 'kvd-log') }), { message: /inner directory/ });
+  await t.rejects(restoreLog({ from: [backup], data: path.join(data, 'kvd-log') }), {
+    message: /inner directory/,
+  });
   const identityFile = path.join(data, 'kvd-log/identity.json');
   const identity = readFileSync(identityFile);
   rmSync(identityFile);
@@ -133,8 +153,13 @@ test('restoreLog() never overwrites a log', async (t) => {
   writeFileSync(identityFile, identity);
   t.equal(await (await logs.open('other')).submit(1), 51);
 
-  const twice = await Promise.allSettled([1, 2].map(() => restoreLog({ from: [backup], data: logs.path('new') })));
-  t.strictSame(twice.map(({ status }) => status), ['fulfilled', 'rejected']);
+  const twice = await Promise.allSettled(
+    [1, 2].map(() => restoreLog({ from: [backup], data: logs.path('new') })),
+  );
+  t.strictSame(
+    twice.map(({ status }) => status),
+    ['fulfilled', 'rejected'],
+  );
   t.equal(await (await logs.open('new')).submit(1), 7);
 });
 
@@ -174,7 +199,9 @@ test('a backup waits for a slow snapshot, and ends with its signal or the log', 
     await released;
     yield Buffer.alloc(4 * 2 ** 20);
   }
-  const log = await logs.open('slow', { machine: Object.assign(new Counter(), { snapshot: () => chunks() }) });
+  const log = await logs.open('slow', {
+    machine: Object.assign(new Counter(), { snapshot: () => chunks() }),
+  });
   await log.submit(1);
   const slow = log.backup({ timeoutMs: 2_000 });
   const signal = AbortSignal.timeout(2_200);

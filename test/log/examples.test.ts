@@ -127,38 +127,47 @@ t.test('the SQLite database survives crashes, a wiped disk and a replaced member
   });
 });
 
-t.test('a backup of the SQLite database is taken under load, restored, and grown back to three', async (t) => {
-  // The replicas' directories are named for their program.
-  const program = path.join(project, 'sqlite-backup.mjs');
-  cpSync(path.join(project, 'sqlite.mjs'), program);
-  const cluster = await ExampleCluster.start(t, program, FLAGS);
-  await cluster.call(1, '/execute', [['CREATE TABLE notes (name NOT NULL)']]);
-  const insert = (name: string) => [['INSERT INTO notes VALUES (?)', name]];
-  const load = new ExampleLoad(cluster, '/execute', insert, WRITERS);
-  await load.untilMore(200);
-  const before = [...load.acknowledged.keys()];
-  const file = path.join(project, 'sqlite.backup');
-  await cluster.backUp(1 + ((await cluster.untilVoting()) % 3), file);
-  await load.untilMore(100);
-  await load.stop();
-  await cluster.kill(1, 2, 3);
+t.test(
+  'a backup of the SQLite database is taken under load, restored, and grown back to three',
+  async (t) => {
+    // The replicas' directories are named for their program.
+    const program = path.join(project, 'sqlite-backup.mjs');
+    cpSync(path.join(project, 'sqlite.mjs'), program);
+    const cluster = await ExampleCluster.start(t, program, FLAGS);
+    await cluster.call(1, '/execute', [['CREATE TABLE notes (name NOT NULL)']]);
+    const insert = (name: string) => [['INSERT INTO notes VALUES (?)', name]];
+    const load = new ExampleLoad(cluster, '/execute', insert, WRITERS);
+    await load.untilMore(200);
+    const before = [...load.acknowledged.keys()];
+    const file = path.join(project, 'sqlite.backup');
+    await cluster.backUp(1 + ((await cluster.untilVoting()) % 3), file);
+    await load.untilMore(100);
+    await load.stop();
+    await cluster.kill(1, 2, 3);
 
-  t.comment('replica 1 keeps its database, which is ahead of the backup');
-  const index = cluster.restore(1, file);
-  await cluster.startWith(1, `--listen=${cluster.addressOf(1)}`);
-  for (const id of [2, 3]) {
-    cluster.wipe(id);
-    await cluster.startWith(id, `--listen=${cluster.addressOf(id)}`, `--join=${cluster.addressOf(1)}`);
-    await cluster.call(1, '/members/add', { id });
-  }
-  const expected = [...load.acknowledged].filter(([, at]) => (at ?? 0) <= index).map(([name]) => name);
-  t.ok(expected.length < load.acknowledged.size && before.every((name) => expected.includes(name)));
-  t.match(await cluster.call(2, '/execute', insert('c0'), 'c0'), { index: load.acknowledged.get('c0') });
-  for (const id of cluster.running) {
-    const rows = await cluster.call<{ name: string }[]>(id, '/query', ['SELECT name FROM notes ORDER BY name']);
-    t.strictSame(rows.map(({ name }) => name), expected.sort(), `replica ${id} has the commands through ${index}`);
-  }
-  t.match(await cluster.call(3, '/execute', insert('next')), { index: index + 1 });
-  t.strictSame(load.unexpectedErrors, []);
-  t.equal(cluster.stderr, '');
-});
+    t.comment('replica 1 keeps its database, which is ahead of the backup');
+    const index = cluster.restore(1, file);
+    await cluster.startWith(1, `--listen=${cluster.addressOf(1)}`);
+    for (const id of [2, 3]) {
+      cluster.wipe(id);
+      await cluster.startWith(id, `--listen=${cluster.addressOf(id)}`, `--join=${cluster.addressOf(1)}`);
+      await cluster.call(1, '/members/add', { id });
+    }
+    const expected = [...load.acknowledged].filter(([, at]) => (at ?? 0) <= index).map(([name]) => name);
+    t.ok(expected.length < load.acknowledged.size && before.every((name) => expected.includes(name)));
+    t.match(await cluster.call(2, '/execute', insert('c0'), 'c0'), { index: load.acknowledged.get('c0') });
+    for (const id of cluster.running) {
+      const rows = await cluster.call<{ name: string }[]>(id, '/query', [
+        'SELECT name FROM notes ORDER BY name',
+      ]);
+      t.strictSame(
+        rows.map(({ name }) => name),
+        expected.sort(),
+        `replica ${id} has the commands through ${index}`,
+      );
+    }
+    t.match(await cluster.call(3, '/execute', insert('next')), { index: index + 1 });
+    t.strictSame(load.unexpectedErrors, []);
+    t.equal(cluster.stderr, '');
+  },
+);

@@ -19,40 +19,50 @@ function measure(call: string): { index: number; peakMib: number; ms: number } {
   return JSON.parse(execFileSync(process.execPath, ['-e', program], { cwd: project, encoding: 'utf8' }));
 }
 
-t.test('a backup of 1 GiB runs beside commands, and is restored and recovered, in bounded memory', async (t) => {
-  const program = path.join(project, 'large-machine.mjs');
-  const cluster = await ExampleCluster.start(t, program, ['--electionTimeoutMs=2000', '--snapshotSlots=1000000']);
-  const load = new ExampleLoad(cluster, '/count', (name) => name, 2);
-  await load.untilMore(PADDED_FROM + 2_000);
-  const leader = await cluster.untilVoting();
-  const reportAt = (id: number) => cluster.call<{ count: number; restoredBytes: number; peakMib: number }>(id, '/report');
-  /** Returns the number of commands that were acknowledged meanwhile. */
-  async function beside(what: string, work: () => Promise<void>): Promise<number> {
-    const startMs = performance.now();
-    const before = load.acknowledged.size;
-    await work();
-    const seconds = (performance.now() - startMs) / 1e3;
-    const commands = load.acknowledged.size - before;
-    const { peakMib } = await reportAt(leader);
-    t.ok(peakMib < PEAK_MIB_MAX, `${what}: ${seconds.toFixed(1)} s, ${Math.round(commands / seconds)} commands/s, ${Math.round(peakMib)} MiB`);
-    return commands;
-  }
-  await beside('before', () => load.untilMore(2_000));
-  const acknowledged = load.acknowledged.size;
-  const file = path.join(project, 'large.backup');
-  t.ok((await beside('backup', () => cluster.backUp(leader, file))) > 20, 'commands go on');
-  t.ok(statSync(file).size > 2 ** 30);
-  await load.stop();
-  await cluster.kill(1, 2, 3);
+t.test(
+  'a backup of 1 GiB runs beside commands, and is restored and recovered, in bounded memory',
+  async (t) => {
+    const program = path.join(project, 'large-machine.mjs');
+    const cluster = await ExampleCluster.start(t, program, [
+      '--electionTimeoutMs=2000',
+      '--snapshotSlots=1000000',
+    ]);
+    const load = new ExampleLoad(cluster, '/count', (name) => name, 2);
+    await load.untilMore(PADDED_FROM + 2_000);
+    const leader = await cluster.untilVoting();
+    const reportAt = (id: number) =>
+      cluster.call<{ count: number; restoredBytes: number; peakMib: number }>(id, '/report');
+    /** Returns the number of commands that were acknowledged meanwhile. */
+    async function beside(what: string, work: () => Promise<void>): Promise<number> {
+      const startMs = performance.now();
+      const before = load.acknowledged.size;
+      await work();
+      const seconds = (performance.now() - startMs) / 1e3;
+      const commands = load.acknowledged.size - before;
+      const { peakMib } = await reportAt(leader);
+      t.ok(
+        peakMib < PEAK_MIB_MAX,
+        `${what}: ${seconds.toFixed(1)} s, ${Math.round(commands / seconds)} commands/s, ${Math.round(peakMib)} MiB`,
+      );
+      return commands;
+    }
+    await beside('before', () => load.untilMore(2_000));
+    const acknowledged = load.acknowledged.size;
+    const file = path.join(project, 'large.backup');
+    t.ok((await beside('backup', () => cluster.backUp(leader, file))) > 20, 'commands go on');
+    t.ok(statSync(file).size > 2 ** 30);
+    await load.stop();
+    await cluster.kill(1, 2, 3);
 
-  cluster.wipe(1);
-  const data = JSON.stringify(`${program}.1`);
-  const restored = measure(`log.restoreLog({ from: fs.createReadStream('large.backup'), data: ${data} })`);
-  const recovered = measure(`log.recoverLog({ data: ${data} })`);
-  for (const [what, { index, peakMib, ms }] of Object.entries({ restored, recovered }))
-    t.ok(index >= acknowledged && peakMib < PEAK_MIB_MAX, `${what}: ${ms} ms, ${peakMib} MiB`);
-  await cluster.startWith(1);
-  t.match(await reportAt(1), { count: restored.index, restoredBytes: 2 ** 30 + 4 });
-  t.strictSame(load.unexpectedErrors, []);
-  t.equal(cluster.stderr, '');
-});
+    cluster.wipe(1);
+    const data = JSON.stringify(`${program}.1`);
+    const restored = measure(`log.restoreLog({ from: fs.createReadStream('large.backup'), data: ${data} })`);
+    const recovered = measure(`log.recoverLog({ data: ${data} })`);
+    for (const [what, { index, peakMib, ms }] of Object.entries({ restored, recovered }))
+      t.ok(index >= acknowledged && peakMib < PEAK_MIB_MAX, `${what}: ${ms} ms, ${peakMib} MiB`);
+    await cluster.startWith(1);
+    t.match(await reportAt(1), { count: restored.index, restoredBytes: 2 ** 30 + 4 });
+    t.strictSame(load.unexpectedErrors, []);
+    t.equal(cluster.stderr, '');
+  },
+);

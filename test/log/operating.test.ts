@@ -60,7 +60,10 @@ test('a learner serves calls, survives restarts and a lost disk, and is promoted
   learner = await logs.open('learner', learnerOptions);
   t.equal(await learner.submit(1, PATIENT), 6);
   t.strictSame(await rolesAt(learner), ['voter', 'voter']);
-  for (const [options, message] of [[{ learner: 1 }, /true or false/], [{ lerner: true }, /no option 'lerner'/]] as const)
+  for (const [options, message] of [
+    [{ learner: 1 }, /true or false/],
+    [{ lerner: true }, /no option 'lerner'/],
+  ] as const)
     await t.rejects(voter.addMember(3, options as never), { code: 'KVD_BAD_REQUEST', message });
 });
 
@@ -126,14 +129,19 @@ test("each log in a process has metrics of its own, under the daemon's names", a
     'kvd_data_bytes{replica="1"}',
   ])
     t.ok((samples[name] ?? 0) > 0, name);
-  await until(async () => (await samplesAt(first))['kvd_state_flush_seconds_count{replica="1"}'] === 1, 'the flush');
+  await until(
+    async () => (await samplesAt(first))['kvd_state_flush_seconds_count{replica="1"}'] === 1,
+    'the flush',
+  );
   t.has(await samplesAt(alone), {
     'kvd_machine_index{replica="1"}': 0,
     'kvd_ready{replica="1"}': 1,
     'kvd_role{role="leader",replica="1"}': 1,
     'kvd_elections_won_total{replica="1"}': 1,
   });
-  await t.rejects((alone.metrics as (options: object) => Promise<string>)({ format: 'json' }), { code: 'KVD_BAD_REQUEST' });
+  await t.rejects((alone.metrics as (options: object) => Promise<string>)({ format: 'json' }), {
+    code: 'KVD_BAD_REQUEST',
+  });
   await alone.close();
   await t.rejects(alone.metrics(), { code: 'KVD_CLOSED' });
 });

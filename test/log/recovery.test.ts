@@ -12,7 +12,11 @@ import { backupOf, runUntilKilled, StoredCounter } from './support/recovery.js';
 const COMMANDS = 60;
 
 /** Leaves the directories 1 to 3 of a cluster that has acknowledged COMMANDS commands. Returns its addresses. */
-async function killedCluster(logs: Counters, snapshotSlots: number, library = '@kvd/open-log'): Promise<string[]> {
+async function killedCluster(
+  logs: Counters,
+  snapshotSlots: number,
+  library = '@kvd/open-log',
+): Promise<string[]> {
   const addresses = [await freeAddress(), await freeAddress(), await freeAddress()];
   await runUntilKilled('killed-cluster.mjs', library, logs.path('.'), COMMANDS, snapshotSlots, ...addresses);
   return addresses;
@@ -33,25 +37,41 @@ for (const [name, snapshotSlots, library] of [
 ] as const)
   test(`a follower ${name} keeps every acknowledged command, and grows back to three`, async (t) => {
     const logs = new Counters(t);
-    const [oldAddress = '', listen = '', thirdAddress = ''] = await killedCluster(logs, snapshotSlots, library());
+    const [oldAddress = '', listen = '', thirdAddress = ''] = await killedCluster(
+      logs,
+      snapshotSlots,
+      library(),
+    );
     t.strictSame(await recoverLog({ data: logs.path('2') }), { index: COMMANDS });
     const alone = await logs.open('2');
-    t.match(await alone.status(), { id: 2, role: 'leader', index: COMMANDS, version: 1, members: { length: 1 } });
+    t.match(await alone.status(), {
+      id: 2,
+      role: 'leader',
+      index: COMMANDS,
+      version: 1,
+      members: { length: 1 },
+    });
     t.equal(alone.address, null);
     t.equal(await alone.submit(1, { id: 'c1' }), 1);
     t.equal(await alone.submit(1, { id: 'last' }), COMMANDS);
     t.equal(await alone.submit(1), COMMANDS + 1);
     await alone.close();
 
+    t.comment('the former members even have a quorum when they find the survivor at its old address');
+    const formers = await Promise.all([logs.open('1'), logs.open('3')]);
+    for (const former of formers) await former.submit(1_000, PATIENT);
     const survivor = await logs.open('2', { listen });
-    const former = await logs.open('1');
-    await t.rejects(former.submit(1_000, { timeoutMs: 1_000 }), { code: 'KVD_UNAVAILABLE' });
-    t.match((await former.status()).members, [{ id: 1 }, { id: 2, connected: false }, { id: 3 }]);
-    await former.close();
+    await logs.untilLogged('2', /belongs to cluster/);
+    for (const former of formers) await former.submit(1_000, PATIENT);
+    t.match((await formers[0].status()).members, [{ id: 1 }, { id: 2, connected: false }, { id: 3 }]);
+    await Promise.all(formers.map((former) => former.close()));
     await t.rejects(logs.open('1', { join: listen, listen: oldAddress }), { message: /belongs to cluster/ });
 
     const added = [];
-    for (const [id, address] of [[1, oldAddress], [3, thirdAddress]] as const) {
+    for (const [id, address] of [
+      [1, oldAddress],
+      [3, thirdAddress],
+    ] as const) {
       added.push(await logs.open(`new-${id}`, { id, listen: address, join: listen }));
       await survivor.addMember(id);
     }
@@ -83,7 +103,12 @@ test('storage of the machine is rebuilt, whether it is missing, behind, ahead or
   const logs = new Counters(t);
   await killedCluster(logs, 20);
   await recoverLog({ data: logs.path('2') });
-  for (const [total, index] of [[0, 0], [COMMANDS - 1, COMMANDS - 1], [COMMANDS + 9, COMMANDS + 9], [-5, COMMANDS]] as const) {
+  for (const [total, index] of [
+    [0, 0],
+    [COMMANDS - 1, COMMANDS - 1],
+    [COMMANDS + 9, COMMANDS + 9],
+    [-5, COMMANDS],
+  ] as const) {
     copy(logs, '2', `stored-${index}`);
     const log = await logs.open(`stored-${index}`, { machine: new StoredCounter(total, index) });
     t.equal(await log.submit(1), COMMANDS + 1);
@@ -109,7 +134,12 @@ test('a learner is recovered, with the version in effect', async (t) => {
   await (await logs.open('voter', { listen })).close();
   const secondVersion = () => Object.assign(new Counter(), { version: 2 });
   const voter = await logs.open('voter', { listen, machine: secondVersion() });
-  const learner = await logs.open('learner', { id: 7, listen: await freeAddress(), join: listen, machine: secondVersion() });
+  const learner = await logs.open('learner', {
+    id: 7,
+    listen: await freeAddress(),
+    join: listen,
+    machine: secondVersion(),
+  });
   await voter.addMember(7, { learner: true });
   await learner.submit(4, PATIENT);
   await learner.close();
@@ -123,7 +153,8 @@ test('a learner is recovered, with the version in effect', async (t) => {
 
 test('what cannot be recovered is refused, and stays as it is', async (t) => {
   const logs = new Counters(t);
-  const refuses = (data: string, message: RegExp) => t.rejects(recoverLog({ data }), { code: 'KVD_STORAGE', message });
+  const refuses = (data: string, message: RegExp) =>
+    t.rejects(recoverLog({ data }), { code: 'KVD_STORAGE', message });
   await refuses(logs.path('missing'), /ENOENT/);
   t.notOk(existsSync(logs.path('missing')));
   await refuses(logs.path('.'), /has no log/);
@@ -145,18 +176,26 @@ test('what cannot be recovered is refused, and stays as it is', async (t) => {
   await log.close();
   const snapshots = (data: string): string[] => {
     const directory = path.join(data, 'kvd-log/snapshots');
-    return readdirSync(directory).filter((name) => name.startsWith('snapshot-')).map((name) => path.join(directory, name));
+    return readdirSync(directory)
+      .filter((name) => name.startsWith('snapshot-'))
+      .map((name) => path.join(directory, name));
   };
   const damages: [damage: (data: string) => void, message: RegExp][] = [
     [(data) => snapshots(data).forEach((file) => rmSync(file)), /snapshot is missing/],
-    [(data) => snapshots(data).forEach((file) => writeFileSync(file, readFileSync(file).subarray(0, -1))), /checksum/],
+    [
+      (data) => snapshots(data).forEach((file) => writeFileSync(file, readFileSync(file).subarray(0, -1))),
+      /checksum/,
+    ],
     [(data) => rmSync(path.join(data, 'kvd-log/log/CURRENT')), /log is damaged/],
     [(data) => writeFileSync(path.join(data, 'kvd-log/identity.json'), '{'), /identity file is damaged/],
   ];
   for (const [at, [damage, message]] of damages.entries()) {
     const data = copy(logs, 'source', `damaged-${at}`);
     damage(data);
-    const contents = () => [readdirSync(path.join(data, 'kvd-log')), readFileSync(path.join(data, 'kvd-log/identity.json'))];
+    const contents = () => [
+      readdirSync(path.join(data, 'kvd-log')),
+      readFileSync(path.join(data, 'kvd-log/identity.json')),
+    ];
     const before = contents();
     await refuses(data, message);
     t.strictSame(contents(), before);

@@ -86,6 +86,8 @@ export class LogHost<Command, Result> {
       handler: this.#transportHandler(),
       status: () => this.replica.log.status(),
       yieldToCluster: (cluster) => {
+        // A restored or recovered cluster was not bootstrapped by mistake, even if its former members are running.
+        if (!directory.opened.mayBootstrap) return;
         this.#rival = cluster;
         this.close();
       },

@@ -1,7 +1,18 @@
 /** Runs replicas of a program that is built like docs/examples, from the packed file and outside the checkout. */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { closeSync, cpSync, createWriteStream, openSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import {
+  closeSync,
+  cpSync,
+  createWriteStream,
+  openSync,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs';
 import { get } from 'node:http';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
@@ -66,10 +77,7 @@ export class ExampleCluster {
       const members =
         id <= INITIAL_MEMBERS
           ? [`--peers=${peersOf(initial)}`]
-          : [
-              `--join=${initial.map((port) => `127.0.0.1:${port}`).join()}`,
-              `--listen=${this.addressOf(id)}`,
-            ];
+          : [`--join=${initial.map((port) => `127.0.0.1:${port}`).join()}`, `--listen=${this.addressOf(id)}`];
       this.#spawn(id, members);
     }
     for (const id of ids) await this.#untilOpen(id);
@@ -97,7 +105,10 @@ export class ExampleCluster {
     rmSync(path.join(this.#data(id), 'kvd-log'), { recursive: true });
     const program = path.join(path.dirname(this.program), 'restore.mjs');
     const input = openSync(file, 'r');
-    const output = execFileSync(process.execPath, [program, this.#data(id)], { stdio: [input], encoding: 'utf8' });
+    const output = execFileSync(process.execPath, [program, this.#data(id)], {
+      stdio: [input],
+      encoding: 'utf8',
+    });
     closeSync(input);
     return Number(output.split(' ').at(-1));
   }

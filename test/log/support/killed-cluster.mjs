@@ -12,7 +12,14 @@ function open(id) {
     snapshot: () => [Buffer.from(String(total))],
     restore: async (chunks) => void (total = Number(await text(chunks))),
   };
-  return openLog({ id, peers, data: `${root}/${id}`, machine, alpha: 8, snapshotSlots: Number(snapshotSlots) });
+  return openLog({
+    id,
+    peers,
+    data: `${root}/${id}`,
+    machine,
+    alpha: 8,
+    snapshotSlots: Number(snapshotSlots),
+  });
 }
 
 const logs = await Promise.all([1, 2, 3].map(open));

@@ -34,7 +34,9 @@ export async function backupOf(log: Log<number, number>, options: { stale?: bool
 /** Runs a program of this folder. Returns false if it ended by itself. @throws Error if it failed */
 export async function runUntilKilled(program: string, ...args: (string | number)[]): Promise<boolean> {
   const file = path.join(root, 'test/log/support', program);
-  const child = spawn(process.execPath, [file, ...args.map(String)], { stdio: ['ignore', 'ignore', 'inherit'] });
+  const child = spawn(process.execPath, [file, ...args.map(String)], {
+    stdio: ['ignore', 'ignore', 'inherit'],
+  });
   const [code, signal] = await once(child, 'close');
   if (signal === null && code !== 0) throw new Error(`${program} has failed with ${code}`);
   return signal === 'SIGKILL';
