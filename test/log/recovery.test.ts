@@ -128,6 +128,22 @@ test('without a snapshot, storage of the machine continues with its outcomes, un
   t.equal(await recovered.submit(1), 6);
 });
 
+test('the commands that the survivor retains can still be read', async (t) => {
+  const logs = new Counters(t);
+  const options = { snapshotSlots: 2, alpha: 2, retainBytes: 2 ** 20 };
+  const log = await logs.open('source', options);
+  const amounts = Array.from({ length: 20 }, (_, at) => at);
+  for (const amount of amounts) await log.submit(amount);
+  await backupOf(log);
+  await log.submit(20);
+  await log.close();
+  await recoverLog({ data: logs.path('source') });
+  const recovered = await logs.open('source', options);
+  const commands = [];
+  for await (const { command } of recovered.entries({ from: 1, follow: false })) commands.push(command);
+  t.strictSame(commands, [...amounts, 20]);
+});
+
 test('a learner is recovered, with the version in effect', async (t) => {
   const logs = new Counters(t);
   const listen = await freeAddress();

@@ -116,7 +116,10 @@ export class MachineReplica<Command = unknown, Result = unknown> {
           );
         listeners?.onFailure?.(failure);
       },
-      onHostMessage: (from, topic, body) => this.clock.onHostMessage(from, topic, body),
+      onHostMessage: (from, topic, body) => {
+        this.clock.onHostMessage(from, topic, body);
+        listeners?.onHostMessage?.(from, topic, body);
+      },
       onInternalError: (error) => this.fail(withCause(new KvdError('KVD_INTERNAL', messageOf(error)), error)),
     };
   }
