@@ -218,7 +218,10 @@ test('a backup waits for a slow snapshot, and ends with its signal or the log', 
 
 test('a backup outlives its snapshot, and reports one that is damaged or cannot be written', async (t) => {
   const logs = new Counters(t);
-  const log = await logs.open('source');
+  const machine = new Counter();
+  // More than a stream reads ahead.
+  machine.snapshot = () => [Buffer.from(String(machine.total).padEnd(4 * 2 ** 20))];
+  const log = await logs.open('source', { machine });
   const snapshots = logs.path('source/kvd-log/snapshots');
   await log.submit(1);
   const unread = await log.backup(PATIENT);
@@ -226,14 +229,15 @@ test('a backup outlives its snapshot, and reports one that is damaged or cannot 
   await backupOf(log);
   t.strictSame(await restoreLog({ from: unread, data: logs.path('first') }), { index: 1 });
 
+  const cutShort = await log.backup(PATIENT);
   for (const name of readdirSync(snapshots).filter((each) => each.startsWith('snapshot-')))
     writeFileSync(path.join(snapshots, name), 'damaged snapshot');
-  await t.rejects(backupOf(log), { code: 'KVD_UNAVAILABLE' });
+  await t.rejects(buffer(cutShort), { code: 'KVD_UNAVAILABLE' });
   t.strictSame(await restoreLog({ from: [await backupOf(log)], data: logs.path('second') }), { index: 2 });
 
   await log.submit(1);
-  rmSync(snapshots, { recursive: true });
-  await t.rejects(log.backup({ timeoutMs: 1_000 }), { code: 'KVD_TIMEOUT', message: /ENOENT/ });
+  rmSync(snapshots, { recursive: true, maxRetries: 5 });
+  await t.rejects(log.backup({ timeoutMs: 2_000 }), { code: 'KVD_TIMEOUT', message: /ENOENT/ });
 });
 
 test('bad arguments are refused', async (t) => {

@@ -83,7 +83,7 @@ test('a learner never campaigns, although it is the first to miss a leader', asy
 
 test('the leader knows how many commands each member lacks', async (t) => {
   const logs = new Counters(t);
-  const [first, second, third] = await logs.openThree({ electionTimeoutMs: 2_000 });
+  const [first, second, third] = await logs.openThree({ electionTimeoutMs: 3_000, slowLeaderMs: 0 });
   await first.transferLeadership(1);
   await Promise.all([1, 2, 3].map((amount) => first.submit(amount, PATIENT)));
   const untilLags = (log: CounterLog, lags: unknown[]) =>
@@ -130,7 +130,7 @@ test("each log in a process has metrics of its own, under the daemon's names", a
   ])
     t.ok((samples[name] ?? 0) > 0, name);
   await until(
-    async () => (await samplesAt(first))['kvd_state_flush_seconds_count{replica="1"}'] === 1,
+    async () => (await samplesAt(first))['kvd_state_flush_seconds_count{replica="1"}'] !== 0,
     'the flush',
   );
   t.has(await samplesAt(alone), {

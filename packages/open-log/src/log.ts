@@ -37,7 +37,14 @@ export interface LogEvents {
 interface RunningHost<Command, Result> {
   readonly replica: Pick<
     Log<Command, Result>,
-    'submit' | 'read' | 'entries' | 'whileLeader' | 'backup' | 'addMember' | 'removeMember' | 'transferLeadership'
+    | 'submit'
+    | 'read'
+    | 'entries'
+    | 'whileLeader'
+    | 'backup'
+    | 'addMember'
+    | 'removeMember'
+    | 'transferLeadership'
   > & {
     status(): MachineStatus;
     observer: { isActive(): boolean; onApplied(index: number): void } | null;

@@ -1,5 +1,6 @@
-// Runs three replicas of the given library, and is killed as soon as a follower has acknowledged the last of its commands.
+// Runs three replicas of the given library, and is killed as soon as the last of its commands is acknowledged.
 import { text } from 'node:stream/consumers';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 const [library, root, commands, snapshotSlots, ...addresses] = process.argv.slice(2);
 const { openLog } = await import(library);
@@ -25,6 +26,8 @@ function open(id) {
 const logs = await Promise.all([1, 2, 3].map(open));
 const timeoutMs = 60_000;
 for (let i = 1; i < Number(commands); i++) await logs[i % 3].submit(1, { id: `c${i}`, timeoutMs });
+if (Number(snapshotSlots) < Number(commands))
+  while ((await logs[1].status()).snapshotIndex === 0) await sleep(10);
 // With replica 3 gone, the last command needs the vote of replica 2, which has no time to record that it was chosen.
 await logs[2].close();
 await logs[0].transferLeadership(1);

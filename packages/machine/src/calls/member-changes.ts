@@ -142,7 +142,8 @@ function progressOf(change: Change, report: MembersReport): Progress {
   const member = report.members.find(({ id }) => id === replicaId);
   if (type === 'add' && !change.promote && member !== undefined) {
     if (member.role !== 'learner' || member.promoteTo !== null) return 'impossible';
-    const isCatchingUp = member.reachable && (member.durableThrough ?? 0) < report.slot;
+    // The leader knows the cluster version (`level`) of exactly those members that it is connected to.
+    const isCatchingUp = member.level !== null && (member.durableThrough ?? 0) < report.slot;
     return report.done && !isCatchingUp ? 'done' : 'begun';
   }
   if (type === 'add' && member?.role === 'learner') return member.promoteTo === null ? 'not-begun' : 'begun';
