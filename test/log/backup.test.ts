@@ -102,7 +102,7 @@ test('storage of the machine is rebuilt, whether it is missing, behind, ahead or
 test('a damaged or incomplete backup is refused, and leaves nothing behind', async (t) => {
   const logs = new Counters(t);
   const backup = await smallBackup(logs);
-  const inputs = [Buffer.concat([backup, backup]), Buffer.concat([backup, Buffer.of(0)])];
+  const inputs: Buffer[] = [Buffer.concat([backup, backup]), Buffer.concat([backup, Buffer.of(0)])];
   for (let at = 0; at < backup.length; at += 11) {
     const flipped = Buffer.from(backup);
     flipped.writeUInt8(flipped.readUInt8(at) ^ 4, at);
@@ -260,6 +260,6 @@ test('bad arguments are refused', async (t) => {
     [() => restoreLog({ from: createReadStream(logs.path('missing')) } as never), /data must be/],
     [() => restoreLog({ data, from: [], force: true } as never), /no option 'force'/],
   ] as const)
-    await t.rejects(call(), { code: 'KVD_BAD_REQUEST', message });
+    await t.rejects(call() as Promise<unknown>, { code: 'KVD_BAD_REQUEST', message });
   t.notOk(existsSync(data));
 });
