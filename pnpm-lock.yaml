@@ -67,6 +67,9 @@ importers:
       playwright-core:
         specifier: ^1.56.0
         version: 1.66.1
+      prom-client:
+        specifier: ^15.1.3
+        version: 15.1.3
       rollup:
         specifier: ^4.50.0
         version: 4.71.1
@@ -402,9 +405,6 @@ importers:
       pino-pretty:
         specifier: ^13.2.0
         version: 13.2.0
-      prom-client:
-        specifier: ^15.1.3
-        version: 15.1.3
       valibot:
         specifier: ^1.5.0
         version: 1.5.0(typescript@6.0.3)

@@ -18,10 +18,10 @@ const HOLD_MS_MAX = 3_600_000;
 class Reservations {
   /** By seat: the customer, and `untilMs` until the hold has become a booking. */
   seats = new Map();
-  /** The confirmations that may not have been sent yet, by the index of their booking. */
+  /** The confirmations that may not have been sent yet, by their idempotency key. */
   outbox = new Map();
 
-  apply({ type, seat, customer, forMs, booking }, { index, timeMs }) {
+  apply({ type, seat, customer, forMs, key }, { index, timeMs }) {
     const current = this.seats.get(seat);
     const hasExpired = current?.untilMs <= timeMs;
     switch (type) {
@@ -33,13 +33,14 @@ class Reservations {
         if (current?.customer !== customer || !current.untilMs || hasExpired)
           throw new Rejection(`${customer} has no hold on seat ${seat}`);
         this.seats.set(seat, { customer });
-        this.outbox.set(index, { seat, customer });
+        // An index alone is no key, because a recovery can give it to another command.
+        this.outbox.set(`${timeMs}-${index}`, { seat, customer });
         return { index };
       case 'expire':
         // The seat may have been booked since the leader saw its timer.
         return hasExpired && this.seats.delete(seat);
       case 'sent':
-        return this.outbox.delete(booking);
+        return this.outbox.delete(key);
       default:
         throw new Rejection(`unknown command ${type}`);
     }
@@ -75,9 +76,9 @@ async function sendConfirmations(signal) {
       await once(log, 'change', { signal });
       continue;
     }
-    const [booking, confirmation] = next;
-    await send(`booking-${booking}`, JSON.stringify(confirmation), signal);
-    await log.submit({ type: 'sent', booking }, { signal });
+    const [key, confirmation] = next;
+    await send(key, JSON.stringify(confirmation), signal);
+    await log.submit({ type: 'sent', key }, { signal });
   }
 }
 
@@ -113,10 +114,10 @@ const log = await openLog({ ...options, machine: reservations, retainBytes: 256 
 log.whileLeader(sendConfirmations);
 
 serve(log, http, {
-  'POST /holds': (hold, { id }) => log.submit(checked('hold', hold), { id }),
-  'POST /bookings': (booking, { id }) => log.submit(checked('book', booking), { id }),
+  'POST /holds': (hold, options) => log.submit(checked('hold', hold), options),
+  'POST /bookings': (booking, options) => log.submit(checked('book', booking), options),
   'GET /seats': () => log.read(() => Object.fromEntries(reservations.seats)),
-  async 'GET /events'(_, { headers, signal }) {
+  async 'GET /events'(_body, _options, { headers, signal }) {
     const { index, firstIndex } = await log.status();
     const from = Number(headers['last-event-id'] ?? index) + 1;
     if (from >= firstIndex) return Readable.from(events(from, signal));

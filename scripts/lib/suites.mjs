@@ -29,7 +29,6 @@ const TIERS = {
   quick: [
     'packages',
     'packages/data-directory/test/memory-disk.test.ts',
-    'packages/recovery/test/recover/log-analysis.test.ts',
     'test/backup/log-readers.test.ts',
     'test/benchmarks/round-trips.test.ts',
     'test/client/clients-through-faults.test.ts',
@@ -146,6 +145,7 @@ const TIERS = {
     'packages/recovery/test/recover',
     'packages/storage/test/leveldb',
     'test',
+    'test/log/large-backup.test.ts',
     'test/log/large-snapshot.test.ts',
   ],
 };

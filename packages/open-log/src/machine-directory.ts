@@ -19,6 +19,7 @@ import {
 } from '@kvd/log-directory';
 import { DirectoryError, StoreError } from '@kvd/storage';
 import { DiskFiles } from './disk-files.js';
+import { Replacement } from './recovery/replacement.js';
 
 export const LOG_SUBDIRECTORY = 'kvd-log';
 
@@ -39,6 +40,7 @@ export async function openMachineDirectory(
 }
 
 async function openLocked(disk: LogFileDisk, options: LogDirectoryOptions): Promise<MachineDirectory> {
+  new Replacement(disk).settle();
   const openFiles = (): Promise<DiskFiles> => DiskFiles.open(join(disk.name, 'snapshots'));
   // A snapshot has checksums of its own, which are verified when it is read.
   const storage: StateStorage<DiskFiles> = {
@@ -68,7 +70,7 @@ export function hasLostLog({ repairs, log, identity }: LogDirectory): boolean {
 }
 
 /** Refuses a `data` that has a replica's files at its top level, even if its identity file is lost or not written yet. */
-function refuseReplicaDirectory(data: LogFileDisk): void {
+export function refuseReplicaDirectory(data: LogFileDisk): void {
   if (!statSync(data.name).isDirectory()) throw new DirectoryError('io', `${data.name} is not a directory`);
   const identity = identityOf(data);
   const hasLog = data.exists('log') && (data.exists('acknowledged') || data.exists('formatting'));
@@ -81,7 +83,7 @@ function refuseReplicaDirectory(data: LogFileDisk): void {
 }
 
 /** Null if the file is missing or damaged. */
-function identityOf(disk: LogFileDisk): DirectoryIdentity | null {
+export function identityOf(disk: LogFileDisk): DirectoryIdentity | null {
   try {
     const text = disk.readText('identity.json');
     return text === null ? null : decodeIdentity(text);

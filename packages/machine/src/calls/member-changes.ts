@@ -4,7 +4,7 @@
  */
 import type { ReplicatedLog } from '@kvd/log';
 import { KvdError, type MemberChange, type MembersReport, REPLICA_ID_MAX } from '@kvd/protocol/base';
-import type { CallOptions } from '../api.js';
+import type { AddMemberOptions, CallOptions } from '../api.js';
 import { REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import type { Response } from '../wire.js';
 import { Call, checkCallOptions } from './call.js';
@@ -40,6 +40,14 @@ export class MemberChanges {
     const { node, identity } = this.log;
     const members = node.history.latest?.configuration.members;
     return node.leader === 0 && members?.every(({ replicaId }) => replicaId !== identity.replicaId) === true;
+  }
+
+  /** @throws KvdError */
+  add(replicaId: number, options: AddMemberOptions = {}): Promise<void> {
+    checkCallOptions('addMember()', options, 'learner');
+    const { learner = false, ...callOptions } = options;
+    if (typeof learner !== 'boolean') throw new KvdError('KVD_BAD_REQUEST', 'learner must be true or false');
+    return this.begin('addMember()', { type: 'add', replicaId, promote: !learner, replaces: 0 }, callOptions);
   }
 
   /** @throws KvdError */
@@ -102,6 +110,13 @@ export class MemberChanges {
     const problem = change.type === 'add' ? this.whyNotAdded(change.replicaId, report) : '';
     if (problem !== '') this.onRefused(pending, problem);
     else if (progress === 'done') call.resolve();
+    else if (progress === 'impossible')
+      call.reject(
+        new KvdError(
+          'KVD_MEMBERS_REFUSED',
+          `replica ${change.replicaId} votes or is about to, and cannot become a learner`,
+        ),
+      );
     else if (progress === 'begun') {
       call.mayHaveEffect = true;
       pending.refusal = null;
@@ -137,9 +152,18 @@ export class MemberChanges {
   }
 }
 
-function progressOf({ type, replicaId }: Change, report: MembersReport): 'not-begun' | 'begun' | 'done' {
+type Progress = 'not-begun' | 'begun' | 'done' | 'impossible';
+
+function progressOf(change: Change, report: MembersReport): Progress {
+  const { type, replicaId } = change;
   if (type === 'move-leader') return report.leader === replicaId ? 'done' : 'not-begun';
   const member = report.members.find(({ id }) => id === replicaId);
+  if (type === 'add' && !change.promote && member !== undefined) {
+    if (member.role !== 'learner' || member.promoteTo !== null) return 'impossible';
+    // The leader knows the cluster version (`level`) of exactly those members that it is connected to.
+    const isCatchingUp = member.level !== null && (member.durableThrough ?? 0) < report.slot;
+    return report.done && !isCatchingUp ? 'done' : 'begun';
+  }
   if (type === 'add' && member?.role === 'learner') return member.promoteTo === null ? 'not-begun' : 'begun';
   // It has lost its disk, and the leader is about to readmit it.
   if (type === 'add' && member !== undefined && member.stranger !== '') return 'begun';
