@@ -69,7 +69,8 @@ export const ERRORS = {
    * The revision is older than the retained history, or the journal entry has been trimmed. Typically, a consumer was
    * offline for a long time, or the cluster was restored. Read the current state, watch again from there, and consider
    * a longer retention. If this happens sooner than you expect, the range may include keys under `kvd/`, which have a
-   * much shorter history.
+   * much shorter history. In `kvd/log`, this replica no longer has the command that `entries()` needs: read the state, or
+   * raise `retainBytes`.
    */
   KVD_COMPACTED: meaning(410, 4, 'not-done', false),
   /**
