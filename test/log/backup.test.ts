@@ -68,6 +68,30 @@ test('a program that has dropped the rules of the backup restores it', async (t)
   await t.rejects(logs.open('newer'), { code: 'KVD_MACHINE_FAILED', message: /version 3/ });
 });
 
+test('an old backup is migrated before any read, timer, task or command', async (t) => {
+  const logs = new Counters(t);
+  const backup = await smallBackup(logs);
+  for (const machine of [new Counter(), new StoredCounter(0, 0)]) {
+    const { name } = machine.constructor;
+    await restoreLog({ from: [backup], data: logs.path(name) });
+    const calls: string[] = [];
+    Object.assign(machine, {
+      version: 2,
+      oldestVersion: 2,
+      upgrade: () => void calls.push('upgrade'),
+      nextTimer: () => void calls.push('nextTimer'),
+      apply: (_amount: number, { version }: ApplyContext) => calls.push(`apply ${version}`),
+    });
+    const log = await logs.open(name, { machine });
+    t.equal(calls[0], 'upgrade');
+    await log.submit(1, PATIENT);
+    t.strictSame(
+      calls.filter((call) => call !== 'nextTimer'),
+      ['upgrade', 'apply 2'],
+    );
+  }
+});
+
 test('without a quorum, only a stale backup is taken', async (t) => {
   const logs = new Counters(t);
   const [first, second, third] = await logs.openThree();
@@ -140,7 +164,7 @@ test('restoreLog() never overwrites a log', async (t) => {
   const log = await logs.open('other');
   await log.submit(50);
   const refusal = { code: 'KVD_STORAGE', message: /has a log already/ };
-  await t.rejects(restoreLog({ from: [backup], data }), refusal);
+  await t.rejects(restoreLog({ from: [backup], data }), { ...refusal, message: /in use/ });
   await log.close();
   await t.rejects(restoreLog({ from: [backup], data }), refusal);
   await t.rejects(restoreLog({ from: [backup], data: path.join(data, 'kvd-log') }), {

@@ -62,9 +62,12 @@ test('a restored directory with another history is never ready with it, and take
   t.equal(machine.state.total, 20_001, 'it starts with its own history');
   const read = third.read(() => machine.state.total, PATIENT);
   await untilReady(third);
-  t.equal(machine.state.total, 3);
-  t.equal(await read, 3);
-  t.equal(await third.submit(1, PATIENT), 4);
+  // If it takes part in an election, the quorum appends its later commands. Only the quorum's history has the 2.
+  t.equal(machine.state.total % 1000, 3);
+  t.equal((await read) % 1000, 3);
+  const total = await third.submit(1, PATIENT);
+  t.equal(total % 1000, 4);
+  t.equal(await first.submit(1, PATIENT), total + 1);
 });
 
 test('a leader whose hash differs from the majority is restored from a peer', async (t) => {
@@ -82,6 +85,24 @@ test('a leader whose hash differs from the majority is restored from a peer', as
     machines.map(({ restores }) => restores > 0),
     [true, false, false],
   );
+});
+
+test('two replicas that differ say so, and wait for the third to decide', async (t) => {
+  const { open, openThree } = await logCluster(t, 3);
+  const machines = [new HashedCounter(), new HashedCounter(), new HashedCounter()] as const;
+  const [first, second, third] = await openThree((id) => machines[id - 1] as Counter);
+  await third.submit(1, PATIENT);
+  await second.read(() => undefined, PATIENT);
+  await third.close();
+  machines[1].state = { total: 500, index: 1 };
+  const submitted = first.submit(1, PATIENT);
+  for (const log of [first, second]) {
+    await until(async () => /states of the replicas differ/.test((await log.status()).reason));
+    t.match(await log.status(), { ready: false });
+  }
+  await open(new HashedCounter(), 3);
+  t.equal(await submitted, 2);
+  t.equal(await second.read(() => machines[1].state.total, PATIENT), 2);
 });
 
 test('without a majority, all replicas stop and say where they parted', async (t) => {

@@ -472,6 +472,13 @@ export type LogEvent =
    */
   | 'state-distrusted'
   /**
+   * The states of two replicas differ, and this one serves nothing until a majority of the voters decides between them.
+   * Start every voter, with the same program. If their disks are lost, recover the cluster from the replica that you trust.
+   * @levels error
+   * @fields slot
+   */
+  | 'state-contested'
+  /**
    * This replica's state differs from the majority's, or no majority agrees. The replica tries to replace its state
    * with a snapshot. See docs/guide/OPERATIONS.md, "Data corruption".
    * @levels error

@@ -45,6 +45,9 @@ export function whyNotReady(deps: ReadinessSources, roleReason: string): string 
     return 'it was just elected, and is learning what earlier leaders have committed';
   if (node.leader !== identity.replicaId && !neighbors.has(node.leader))
     return `the leader, replica ${node.leader}, is not responding`;
+  const { contestedSlot } = deps.stateManager.divergence;
+  if (contestedSlot !== null)
+    return `the states of the replicas differ after slot ${contestedSlot}, and too few voters have compared theirs to decide which is right: start every voter, with the same program`;
   return deps.serving.isConfirmed ? '' : 'it is waiting for the other replicas to confirm its history';
 }
 

@@ -403,9 +403,12 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     const { leadingBallot } = this.node;
     if (leadingBallot !== null) {
       this.clock.startLeadership(leadingBallot, this.ports.state.clusterMs);
-      this.clock.tick(this.node.confirmedRound);
+      // An unconfirmed leader renews no lease, so it must not let one expire either.
+      const { isConfirmed } = this.serving;
+      if (isConfirmed) this.clock.tick(this.node.confirmedRound);
       // Established: this leader knows everything that was chosen under older ballots.
-      if (this.node.isEstablished) hooks.onLeaderTick?.(this.clock.read(this.ports.state.clusterMs));
+      if (this.node.isEstablished && isConfirmed)
+        hooks.onLeaderTick?.(this.clock.read(this.ports.state.clusterMs));
     }
     this.sites.tick();
     this.membership.tick();

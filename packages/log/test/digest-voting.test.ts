@@ -21,7 +21,7 @@ test('the majority of all voters decides, whichever responds first', async (t) =
   t.equal(verdictOf(3, 'b', 'a', 'a'), 'a');
   t.equal(verdictOf(3, 'a:y', 'a:x', 'a:x'), 'a:x');
   t.equal(verdictOf(1, 'a:x'), 'a:x');
-  t.equal(verdictOf(5, 'a', 'a'), 'too-few');
+  t.equal(verdictOf(5, 'a', 'a'), 'undecided');
   t.equal(verdictOf(5, 'a', 'a', 'b'), 'contested');
 });
 
@@ -45,6 +45,7 @@ test('verdicts survive the wire, and that of an older leader is a majority', asy
     { type: 'undecided' },
     { type: 'split' },
     { type: 'majority', digest },
+    { type: 'contested' },
     { type: 'uncontested', digest },
   ];
   t.strictSame(verdicts.map(encodeVerdict).map(decodeVerdict), verdicts);

@@ -18,8 +18,9 @@ export class Leadership {
     const counter = node.leadingBallot?.counter;
     if (counter === undefined || !node.isEstablished) return 0;
     if (this.established?.counter !== counter) this.established = { counter, through: node.chosenThrough };
-    const { appliedThrough, version, isRestoring } = this.state;
-    const isUpToDate = appliedThrough >= this.established.through && version > 0 && !isRestoring;
+    const { appliedThrough, version, isRestoring, awaitsMigration } = this.state;
+    const isUsable = version > 0 && !isRestoring && !awaitsMigration;
+    const isUpToDate = isUsable && appliedThrough >= this.established.through;
     return isUpToDate && serving.isConfirmed && serving.refusal === null ? counter : 0;
   }
 }

@@ -53,7 +53,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   /** Null on a witness, and once the machine has failed or the replica has stopped. */
   service: MachineService | null;
   observer: StateObserver | null = null;
-  private reported = { index: 0, wasRestored: false };
+  private reported = { index: 0, migratedVersion: 0, wasRestored: false };
   private readonly leaderTasks: LeaderTasks;
   private readonly memberChanges: MemberChanges;
   private readonly hasLostLog: boolean;
@@ -201,10 +201,12 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   private reportApplied(): void {
     const { state, reported } = this;
     if (state === null || this.service === null || state.isRestoring) return;
-    if (state.index === reported.index && !reported.wasRestored) return;
-    reported.index = state.index;
-    reported.wasRestored = false;
-    if (this.observer?.isActive() === true) this.observer.onApplied(state.index);
+    const { machineIndex: index } = state;
+    const { migratedVersion } = state.driver;
+    if (index === reported.index && migratedVersion === reported.migratedVersion && !reported.wasRestored)
+      return;
+    this.reported = { index, migratedVersion, wasRestored: false };
+    if (this.observer?.isActive() === true) this.observer.onApplied(index);
   }
 
   /** The log replaces a state that differs from the majority's. Without a majority, only the operator can choose one. */

@@ -43,6 +43,9 @@ export class VersionManager {
   get holdsCommands(): boolean {
     const { version, driver } = this.state;
     if (version === 0) return true;
+    // As after the restore of an old backup. With other members, this replica stops instead, and one of them leads.
+    const isOnlyMember = this.log.node.history.latest?.configuration.members.length === 1;
+    if (isOnlyMember && version < driver.oldestVersion) return true;
     // A new leader first checks for an upgrade, so that the only member's commands get its version at once.
     return version < driver.version && (this.isUpgrading || !this.hasChecked);
   }
@@ -59,7 +62,7 @@ export class VersionManager {
     const { log, state } = this;
     const { node, requests } = log;
     this.isUpgrading = false;
-    this.hasChecked = node.isEstablished;
+    this.hasChecked = node.isEstablished && log.serving.isConfirmed;
     if (!node.isEstablished) this.ableAtTick = requests.nowTick;
     const { preparedVersion, preparedSlot } = state.metadata.head;
     if (preparedVersion > state.version && preparedSlot !== this.attempt.preparedSlot)

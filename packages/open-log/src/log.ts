@@ -22,7 +22,7 @@ export interface LogEvents {
    * that already leads when `openLog()` resolves reports that in the next turn of the event loop.
    */
   leadership: [isLeader: boolean];
-  /** Commands were applied, or the state was restored. Several changes may be reported as one, with the latest index. */
+  /** Commands were applied, or the state was restored or migrated. Several changes may be reported as one, with the latest index. */
   change: [index: number];
   /**
    * The replica has stopped, because its machine or its disk failed. Its directory and port are already released, so the

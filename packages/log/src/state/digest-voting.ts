@@ -13,15 +13,17 @@ export interface StateDigest {
 }
 
 export type Verdict =
-  /** Too few voters have responded, or they disagree and the others have yet to decide. */
+  /** Too few voters have responded. */
   | { readonly type: 'undecided' }
+  /** Voters disagree, and the others have yet to decide. */
+  | { readonly type: 'contested' }
   /** The leader's digest, which no voter contradicts. It can confirm a state, but never overrules one. */
   | { readonly type: 'uncontested'; readonly digest: StateDigest }
   | { readonly type: 'majority'; readonly digest: StateDigest }
   /** All voters have responded, and no digest has a majority. */
   | { readonly type: 'split' };
 
-export const UNDECIDED: Verdict = { type: 'undecided' };
+export const UNDECIDED = { type: 'undecided' } as const;
 
 export function conflict(a: StateDigest, b: StateDigest): boolean {
   return a.history !== b.history || (a.contents !== null && b.contents !== null && a.contents !== b.contents);
@@ -34,7 +36,7 @@ export function conflict(a: StateDigest, b: StateDigest): boolean {
 export function tally(
   digests: readonly StateDigest[],
   voters: number,
-): Extract<Verdict, { type: 'majority' | 'split' }> | { readonly type: 'contested' | 'too-few' } {
+): Exclude<Verdict, { type: 'uncontested' }> {
   const histories = digests.map((digest) => digest.history);
   const history = majorityIn(histories, voters);
   const allContents = digests.flatMap((digest) =>
@@ -43,7 +45,7 @@ export function tally(
   const contents = majorityIn(allContents, voters);
   if (history !== null && (contents !== null || new Set(allContents).size <= 1))
     return { type: 'majority', digest: { history, contents } };
-  if (new Set(histories).size <= 1 && new Set(allContents).size <= 1) return { type: 'too-few' };
+  if (new Set(histories).size <= 1 && new Set(allContents).size <= 1) return UNDECIDED;
   const hasEveryVote =
     digests.length === voters &&
     digests.every((digest) => digest.history !== history || digest.contents !== null);
@@ -56,7 +58,6 @@ function majorityIn(hashes: readonly string[], voters: number): string | null {
 
 // On the wire, both are the one string that a heartbeat has for a hash (WIRE.md).
 
-const SPLIT = 'split';
 const UNCONTESTED_PREFIX = '?';
 const SEPARATOR = ':';
 
@@ -79,13 +80,14 @@ export function encodeVerdict(verdict: Verdict): string {
       return UNCONTESTED_PREFIX + encodeDigest(verdict.digest);
     case 'majority':
       return encodeDigest(verdict.digest);
+    case 'contested':
     case 'split':
-      return SPLIT;
+      return verdict.type;
   }
 }
 
 export function decodeVerdict(text: string): Verdict {
-  if (text === SPLIT) return { type: 'split' };
+  if (text === 'contested' || text === 'split') return { type: text };
   const isUncontested = text.startsWith(UNCONTESTED_PREFIX);
   const digest = decodeDigest(isUncontested ? text.slice(UNCONTESTED_PREFIX.length) : text);
   return digest === null ? UNDECIDED : { type: isUncontested ? 'uncontested' : 'majority', digest };

@@ -5,8 +5,8 @@
  * and the voters send theirs with their responses. The heartbeats then also carry the verdict (digest-voting.ts), which
  * every replica compares with its own digest.
  *
- * Rule: a replica that starts with a history is *unconfirmed* until a comparison has covered all of that history. So is a
- *   leader whose digest a voter contradicts while no majority has decided.
+ * Rule: a replica that starts with a history is *unconfirmed* until a comparison has covered all of that history. So is
+ *   every replica while digests differ and no majority has decided.
  * Why it matters: directories that were restored from different moments break the assumptions of Paxos, and no later
  *   message reveals that they have different values in the same slot.
  *
@@ -50,7 +50,10 @@ export interface Divergence {
 }
 
 export interface DivergenceDetectorDependencies
-  extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'versions' | 'toTicks'> {
+  extends Pick<
+    ReplicaContext,
+    'identity' | 'options' | 'ports' | 'node' | 'neighbors' | 'tracer' | 'versions' | 'toTicks'
+  > {
   /** False while the state is distrusted, is being replaced, or waits for a snapshot, and on a witness. */
   readonly hasUsableState: () => boolean;
   readonly onDiverged: (divergence: Divergence) => void;
@@ -74,6 +77,8 @@ interface Poll {
 }
 
 export class DivergenceDetector {
+  /** While the state is unconfirmed because digests differ, the slot at which they do. */
+  contestedSlot: Slot | null = null;
   /** While the state is unconfirmed, the slot that a comparison must reach to confirm it. */
   private unconfirmedThrough: Slot | null = null;
   /** By slot, the oldest first. */
@@ -84,7 +89,7 @@ export class DivergenceDetector {
   /** True if a peer may be waiting to be confirmed. */
   private isPollWanted = false;
   /** The highest slot that a follower has claimed to be chosen before this leader knew it (screen()). */
-  private claimedThrough: Slot = 0;
+  private peerChosenThrough: Slot = 0;
   private readonly pollTicks: number;
 
   constructor(private readonly deps: DivergenceDetectorDependencies) {
@@ -111,6 +116,7 @@ export class DivergenceDetector {
   /** Our digests are meaningless now. */
   onStateReplaced(): void {
     this.comparisons.clear();
+    this.contestedSlot = null;
     this.latest = NO_DIGEST;
     this.poll = null;
     this.deps.node.digest = NO_DIGEST;
@@ -120,7 +126,7 @@ export class DivergenceDetector {
   onApplied(slot: Slot): void {
     const { options, node } = this.deps;
     if (slot % (options.digestSlots ?? DIGEST_SLOTS) === 0 && !this.isPolling) {
-      this.comparisonAt(slot);
+      if (this.deps.hasUsableState()) this.comparisonAt(slot).own = this.takeDigest(slot);
       if (node.isLeading) this.beginPoll(slot);
     }
     if (!this.comparisons.has(slot)) return;
@@ -160,20 +166,29 @@ export class DivergenceDetector {
     const { ports, hasUsableState, onDiverged } = this.deps;
     const comparison = this.comparisons.get(slot);
     if (comparison === undefined || !hasUsableState()) return;
-    if (comparison.own === null && ports.state.appliedThrough === slot)
+    if (comparison.own === null && ports.state.appliedThrough === slot && this.isPolling)
       comparison.own = this.takeDigest(slot);
     const { own, verdict } = comparison;
     const { agreedIndex } = this;
     if (verdict.type === 'split')
       return onDiverged({ isSplit: true, slot, index: own?.index ?? ports.state.index ?? 0, agreedIndex });
+    if (verdict.type === 'contested') return this.onContested(slot);
     if (own === null || verdict.type === 'undecided') return;
     if (conflict(own.digest, verdict.digest)) {
-      if (verdict.type === 'majority') onDiverged({ isSplit: false, slot, index: own.index, agreedIndex });
-      return;
+      if (verdict.type === 'uncontested') return this.onContested(slot);
+      return onDiverged({ isSplit: false, slot, index: own.index, agreedIndex });
     }
     if (verdict.type === 'majority' && own.digest.contents === verdict.digest.contents)
       this.agreedIndex = Math.max(agreedIndex, own.index);
-    if (slot >= (this.unconfirmedThrough ?? 0)) this.unconfirmedThrough = null;
+    if (slot < (this.unconfirmedThrough ?? 0)) return;
+    this.unconfirmedThrough = null;
+    this.contestedSlot = null;
+  }
+
+  private onContested(slot: Slot): void {
+    if (this.contestedSlot === null) this.deps.tracer.event('error', 'state-contested', { slot });
+    this.contestedSlot ??= slot;
+    this.unconfirmedThrough ??= slot;
   }
 
   private takeDigest(slot: Slot): Comparison['own'] {
@@ -190,7 +205,10 @@ export class DivergenceDetector {
   // As the leader
 
   tick(): void {
-    if (this.poll !== null) this.poll.announcedTicks += 1;
+    const { poll } = this;
+    if (poll === null) return;
+    poll.announcedTicks += 1;
+    if (poll.announcedTicks === this.pollTicks && !this.isConfirmed) this.count(poll);
   }
 
   /** Called in each pass of the main loop. */
@@ -198,10 +216,10 @@ export class DivergenceDetector {
     const { node } = this.deps;
     if (this.poll !== null && this.poll.leadership !== node.leadingBallot?.counter) {
       this.poll = null;
-      this.claimedThrough = 0;
+      this.peerChosenThrough = 0;
       node.verdict = NO_DIGEST;
     }
-    while (node.proposedThrough < this.claimedThrough && node.canPropose) node.propose({ type: 'noop' });
+    while (node.proposedThrough < this.peerChosenThrough && node.canPropose) node.propose({ type: 'noop' });
     if (!node.isEstablished || !this.isPollDue || !this.isPolling) return;
     // No follower knows a later slot to be chosen before it gets this heartbeat, so each can take its digest.
     const poll = this.beginPoll(node.chosenThrough);
@@ -244,7 +262,7 @@ export class DivergenceDetector {
     if (message.type === 'chosen' || message.type === 'cut') return null;
     const isResponse = message.type === 'heartbeat-answer' || message.type === 'eager-answer';
     if (!isResponse || message.chosenThrough <= node.chosenThrough) return message;
-    this.claimedThrough = Math.max(this.claimedThrough, message.chosenThrough);
+    this.peerChosenThrough = Math.max(this.peerChosenThrough, message.chosenThrough);
     return { ...message, chosenThrough: node.chosenThrough };
   }
 
@@ -285,8 +303,8 @@ export class DivergenceDetector {
     this.compare(poll.slot);
   }
 
-  private verdictOf({ slot, responses }: Poll, own: StateDigest, earlier: Verdict): Verdict {
-    const { node, identity } = this.deps;
+  private verdictOf({ responses, announcedTicks }: Poll, own: StateDigest, earlier: Verdict): Verdict {
+    const { node, identity, neighbors } = this.deps;
     const configuration = node.history.at(node.chosenThrough + 1);
     const voters = configuration === null ? [] : votersOf(configuration);
     const responseOf = (id: ReplicaId): StateDigest | null | undefined =>
@@ -298,14 +316,14 @@ export class DivergenceDetector {
     );
     if (result.type === 'majority' || result.type === 'split') return result;
     if (!this.isPolling) return earlier;
-    if (result.type === 'contested') {
-      this.unconfirmedThrough ??= slot;
-      return UNDECIDED;
-    }
+    if (result.type === 'contested') return result;
     if (earlier.type === 'majority') return earlier;
-    // Witnesses and voters without a usable state abstain. Waiting for more than a majority would cost availability.
+    // Witnesses and voters without a usable state abstain. Waiting long for more than a majority would cost availability.
     const responded = voters.filter(({ replicaId }) => responseOf(replicaId) !== undefined).length;
-    const isSupported = this.isConfirmed || responded >= majorityOf(voters.length);
+    const expectsResponse =
+      announcedTicks < this.pollTicks &&
+      dataVoters.some((voter) => responseOf(voter.replicaId) === undefined && neighbors.find(voter));
+    const isSupported = this.isConfirmed || (responded >= majorityOf(voters.length) && !expectsResponse);
     return isSupported ? { type: 'uncontested', digest: own } : UNDECIDED;
   }
 }

@@ -47,7 +47,7 @@ export class EntryReader {
     const { state, epoch } = this;
     const { commands } = state;
     const { from = commands.firstIndex, follow = true, signal } = checkOptions(options);
-    const lastIndex = follow ? Number.POSITIVE_INFINITY : state.index;
+    const lastIndex = follow ? Number.POSITIVE_INFINITY : state.machineIndex;
     const check = (): void => {
       checkOpen();
       if (epoch.failure !== null) throw epoch.failure;
@@ -149,14 +149,11 @@ export class EntryReader {
 
 /** @throws KvdError KVD_BAD_REQUEST */
 function checkOptions(options: EntriesOptions): EntriesOptions {
-  const {
-    from = 1,
-    follow = true,
-    signal,
-  } = checkOptionNames('entries()', options, ['from', 'follow', 'signal']);
-  if (!Number.isSafeInteger(from) || from < 1)
+  const { from, follow, signal } = checkOptionNames('entries()', options, ['from', 'follow', 'signal']);
+  if (from !== undefined && (!Number.isSafeInteger(from) || from < 1))
     throw new KvdError('KVD_BAD_REQUEST', 'from must be the index of a command, an integer of at least 1');
-  if (typeof follow !== 'boolean') throw new KvdError('KVD_BAD_REQUEST', 'follow must be true or false');
+  if (follow !== undefined && typeof follow !== 'boolean')
+    throw new KvdError('KVD_BAD_REQUEST', 'follow must be true or false');
   if (signal !== undefined) checkCallOptions('entries()', { signal });
   return options;
 }

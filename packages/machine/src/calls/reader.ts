@@ -79,16 +79,10 @@ export class Reader {
     }
   }
 
-  /** A machine with migrations may have nothing to read before its first version has taken effect. */
   private get mayRead(): boolean {
     const { serving } = this.log;
-    const { isRestoring, version, driver } = this.state;
-    return (
-      !isRestoring &&
-      serving.isConfirmed &&
-      serving.refusal === null &&
-      (version > 0 || !driver.hasMigrations)
-    );
+    const { isRestoring, awaitsMigration } = this.state;
+    return !isRestoring && !awaitsMigration && serving.isConfirmed && serving.refusal === null;
   }
 
   private request(round: Round): void {

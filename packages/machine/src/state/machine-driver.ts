@@ -58,11 +58,13 @@ export function checkMachine(machine: Machine<never>): void {
 export class MachineDriver {
   /** The last command that the machine has. It is ahead of the metadata while that is being rebuilt from the log. */
   index = 0;
+  /** The version whose shape this process has given the state. It is ahead of the metadata in the same way. */
+  migratedVersion = 0;
   readonly version: number;
   readonly hasOwnStorage: boolean;
   readonly hasTimers: boolean;
   readonly hasMigrations: boolean;
-  private readonly oldestVersion: number;
+  readonly oldestVersion: number;
   /** Ends the wait for durableIndex() and restore(), which cannot be stopped. A restore then counts as interrupted. */
   readonly abandoned = new AbortController();
 
@@ -132,6 +134,8 @@ export class MachineDriver {
   upgrade(position: StatePosition): void {
     this.requireVersion(position.version);
     if (!this.hasMigrations || position.version === FIRST_VERSION || this.index > position.index) return;
+    if (position.version <= this.migratedVersion) return;
+    this.migratedVersion = position.version;
     try {
       synchronous(this.machine.upgrade?.(position));
     } catch (cause) {
@@ -210,6 +214,7 @@ export class MachineDriver {
     if (errors.length > 0) throw errors[0];
     if (this.hasOwnStorage) await this.files.remove(RESTORING);
     this.index = context.index;
+    this.migratedVersion = context.version;
   }
 }
 

@@ -166,9 +166,18 @@ export class MachineState implements StateMachine {
 
   /** True if the machine has exactly the commands of the slots through appliedThrough, and may be called. */
   get isAtSlotBoundary(): boolean {
-    return (
-      !this.isClosed && this.unfinishedSlot === null && !this.isRestoring && this.driver.index <= this.index
-    );
+    const isMachineAhead = this.driver.index > this.index || this.driver.migratedVersion > this.version;
+    return !this.isClosed && this.unfinishedSlot === null && !this.isRestoring && !isMachineAhead;
+  }
+
+  /** True while the state has a shape that the program has dropped, as in a new cluster or an old backup. */
+  get awaitsMigration(): boolean {
+    return this.driver.hasMigrations && this.version < this.driver.oldestVersion;
+  }
+
+  /** The last command that the machine has. Unlike `index`, it does not go back when the metadata is reloaded. */
+  get machineIndex(): number {
+    return Math.max(this.index, this.driver.index);
   }
 
   get index(): number {
@@ -326,6 +335,8 @@ export class MachineState implements StateMachine {
     this.schedule.onFailure();
     this.snapshotError = messageOf(error);
     this.ports.trace.event('error', 'snapshot-write-failed', { error: this.snapshotError });
+    // Such a program can do nothing before the upgrade, which needs this snapshot.
+    if (error instanceof MachineError && this.awaitsMigration) this.onFailure(error);
   }
 
   // Transferring and loading a snapshot
