@@ -59,7 +59,9 @@ const STATE_WRITE_BUFFER_BYTES = [32 * MIB, 26 * MIB, 39 * MIB, 29 * MIB, 35 * M
  */
 export async function openDirectory(path: string, options: OpenDirectoryOptions): Promise<OpenedDirectory> {
   const disk = new FileDisk(resolve(path), options.replicaId, options.diskWait);
-  return openWhenResponsive(disk, () => openOnDisk(disk, options));
+  return openWhenResponsive(disk, { service: 'kvd', replicaId: options.replicaId }, () =>
+    openOnDisk(disk, options),
+  );
 }
 
 export class FileDisk extends LogFileDisk implements StateDisk {

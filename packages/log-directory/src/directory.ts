@@ -239,12 +239,8 @@ function refuseUnknownSubdirectories(disk: DirectoryDisk): void {
 
 /** After interrupted formatting: adopts the identity file, which is either the old one or already the new one. */
 function adoptAfterInterruptedFormat(context: OpenContext): void {
-  try {
-    const text = context.disk.readText('identity.json');
-    if (text !== null) adoptIdentity(context, decodeIdentity(text));
-  } catch (error) {
-    if (!(error instanceof StoreError)) throw error;
-  }
+  const identity = identityOf(context.disk);
+  if (identity !== null) adoptIdentity(context, identity);
 }
 
 /**
@@ -281,6 +277,23 @@ async function refuseIfLocked(disk: DirectoryDisk): Promise<void> {
 function refuseIfRemoved(disk: DirectoryDisk): void {
   const message = readMarkerFile(disk, 'removed');
   if (message !== null) throw new DirectoryError('removed', message);
+}
+
+/** Checks the owner of a directory that is not locked yet. A missing or damaged identity file is dealt with later. */
+export function refuseOtherOwner(disk: DirectoryDisk, service: Service, replicaId: ReplicaId): void {
+  const identity = identityOf(disk);
+  if (identity !== null) checkOwner(disk, service, replicaId, identity);
+}
+
+/** Null if the file is missing or damaged. */
+export function identityOf(disk: DirectoryDisk): DirectoryIdentity | null {
+  try {
+    const text = disk.readText('identity.json');
+    return text === null ? null : decodeIdentity(text);
+  } catch (error) {
+    if (error instanceof StoreError) return null;
+    throw error;
+  }
 }
 
 /** A directory of another service, replica or format is rejected, not quarantined. */

@@ -19,6 +19,7 @@ import {
 } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
+import type { ReplicaId } from '@kvd/paxos';
 import {
   asStoreError,
   damaged,
@@ -41,6 +42,8 @@ import {
   verifyWith,
   LOG_VERIFIER,
 } from './verify/verify-child.js';
+import { refuseOtherOwner } from './directory.js';
+import type { Service } from './identity-file.js';
 import { lockDirectory } from './directory-lock.js';
 import type { DirectoryDisk, DataDirectoryPart, StorePart, VerificationResult } from './directory-disk.js';
 
@@ -88,6 +91,7 @@ const UNREACHABLE_RETRY_MS = 5_000;
  */
 export async function openWhenResponsive<Opened extends Closable>(
   disk: LogFileDisk,
+  owner: { readonly service: Service; readonly replicaId: ReplicaId },
   open: () => Promise<Opened>,
 ): Promise<Opened> {
   for (;;) {
@@ -95,6 +99,8 @@ export async function openWhenResponsive<Opened extends Closable>(
       await waitUntilDiskResponds(disk.name, disk.diskWait);
       const isUnused = isEmptyOwnedAndWorldReadable(disk.name);
       makeDirectory(disk.name);
+      // That it is the wrong directory says more than that it is in use.
+      refuseOtherOwner(disk, owner.service, owner.replicaId);
       const opened = await openWithLock(disk.name, open);
       if (isUnused) restrictToOwner(disk.name);
       // Null tells the listener that the wait for the disk is over.

@@ -5,9 +5,8 @@
 import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import {
-  decodeIdentity,
-  type DirectoryIdentity,
   type DiskWaitOptions,
+  identityOf,
   type LogDirectory,
   type LogDirectoryOptions,
   LogFileDisk,
@@ -17,7 +16,7 @@ import {
   serviceOf,
   type StateStorage,
 } from '@kvd/log-directory';
-import { DirectoryError, StoreError } from '@kvd/storage';
+import { DirectoryError } from '@kvd/storage';
 import { DiskFiles } from './disk-files.js';
 import { Replacement } from './recovery/replacement.js';
 
@@ -36,7 +35,9 @@ export async function openMachineDirectory(
   makeDirectory(data);
   refuseReplicaDirectory(new LogFileDisk(data));
   const disk = new LogFileDisk(join(data, LOG_SUBDIRECTORY), diskWait);
-  return openWhenResponsive(disk, () => openLocked(disk, options));
+  return openWhenResponsive(disk, { service: 'kvd/log', replicaId: options.replicaId }, () =>
+    openLocked(disk, options),
+  );
 }
 
 async function openLocked(disk: LogFileDisk, options: LogDirectoryOptions): Promise<MachineDirectory> {
@@ -80,15 +81,4 @@ export function refuseReplicaDirectory(data: LogFileDisk): void {
       ? 'is the inner directory of a log; nothing was changed: use its parent'
       : 'belongs to kvd, not to kvd/log; nothing was changed: use another directory';
   throw new DirectoryError('foreign', `${data.name} ${problem}`);
-}
-
-/** Null if the file is missing or damaged. */
-export function identityOf(disk: LogFileDisk): DirectoryIdentity | null {
-  try {
-    const text = disk.readText('identity.json');
-    return text === null ? null : decodeIdentity(text);
-  } catch (error) {
-    if (error instanceof StoreError) return null;
-    throw error;
-  }
 }

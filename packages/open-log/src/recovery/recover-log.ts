@@ -1,6 +1,7 @@
 /** Makes the survivor of a cluster that has lost its majority a new cluster. */
 import { join } from 'node:path';
 import {
+  identityOf,
   checkOwner,
   inspectLog,
   lockDirectory,
@@ -12,7 +13,7 @@ import { createFromSurvivor } from '@kvd/machine';
 import { checkOptionNames, KvdError } from '@kvd/protocol/base';
 import { closeStore } from '@kvd/storage';
 import { DiskFiles } from '../disk-files.js';
-import { identityOf, LOG_SUBDIRECTORY, refuseReplicaDirectory } from '../machine-directory.js';
+import { LOG_SUBDIRECTORY, refuseReplicaDirectory } from '../machine-directory.js';
 import { dataDirectoryOf, failureOf, stageClusterOfOne } from './cluster-of-one.js';
 import type { RecoverLogOptions, RestoredLog } from './options.js';
 import { Replacement } from './replacement.js';
