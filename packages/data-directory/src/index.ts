@@ -12,6 +12,7 @@ export {
   FORMAT_VERSION,
   inspectLog,
   makeDirectory,
+  markAsUsed,
   newClusterId,
   openSurvivorLog,
   probeDisk,

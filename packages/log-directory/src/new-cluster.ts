@@ -1,6 +1,6 @@
 /**
  * Creates the directory of a member of a cluster that begins with an existing state: after a restore from a backup, or a
- * disaster recovery. The service adds its state between the two steps, `createLog()` and `writeIdentity()`.
+ * disaster recovery. The steps are `markAsUsed()`, `createLog()`, the service's own state, and `writeIdentity()`.
  *
  * In an ordinary new cluster, the initial members agree on their first configuration in slot 1. Here it is written
  * directly into each log, which starts out chosen, so Paxos phase 1 starts above it. It is in effect at once, because the
@@ -62,21 +62,24 @@ export function firstConfiguration(
 }
 
 /**
- * Creates a member's Paxos log, and makes these writes to it. The ack file comes first, so that an interrupted directory
- * looks like a used one without an identity, from which no cluster is ever bootstrapped.
+ * Creates the ack file. An interrupted directory then looks like a used one without an identity, from which no cluster is
+ * ever bootstrapped.
  */
+export function markAsUsed(disk: DirectoryDisk, identity: Identity): void {
+  disk.createAckFile(formatAckFile(emptyLog(identity).recovered.marker));
+}
+
+/** Creates a member's Paxos log, and makes these writes to it. */
 export async function createLog(
   disk: DirectoryDisk,
   identity: Identity,
   writes: Iterable<Persist> | AsyncIterable<Persist>,
 ): Promise<void> {
-  const initialLog = emptyLog(identity);
-  disk.createAckFile(formatAckFile(initialLog.recovered.marker));
   // Only called when a failed log is reopened, which does not happen here.
   const verify = (done: Done<void>): void =>
     done(damaged('cannot verify a log that is still being created'), undefined);
   const store = await disk.openLog(true);
-  const log = new OrderedLogStore({ store, ackFile: disk.openAckFile(), verify }, initialLog);
+  const log = new OrderedLogStore({ store, ackFile: disk.openAckFile(), verify }, emptyLog(identity));
   try {
     await writeAll(store, initialLogOps(identity));
     for await (const write of writes) await asPromise<number>((done) => log.write(write, done));

@@ -5,6 +5,7 @@ import {
   createLog,
   firstConfiguration,
   type LogFileDisk,
+  markAsUsed,
   newClusterId,
   writeIdentity,
 } from '@kvd/log-directory';
@@ -35,6 +36,7 @@ export async function stageClusterOfOne(
   const members = [{ ...identity, address: NO_ADDRESS, role: 'voter' } as const];
   try {
     replacement.begin();
+    markAsUsed(staged, identity);
     const { index, configuration } = await create({
       identity,
       files: await DiskFiles.open(join(staged.name, 'snapshots')),

@@ -29,6 +29,7 @@ import {
   FileDisk,
   firstConfiguration,
   makeDirectory,
+  markAsUsed,
   writeIdentity,
 } from '@kvd/data-directory';
 import { initialStateOps, freshState, KvState } from '@kvd/state';
@@ -128,6 +129,7 @@ async function createDirectories(
     };
   });
   const incarnations = replicas.map(({ identity }) => identity.incarnation);
+  for (const { disk, identity } of replicas) markAsUsed(disk, identity);
   const firstChunk = await nextChunk(request);
   // The members' sites are not carried over: the new members may be elsewhere, and announce their own.
   const placement = { sites: [], preferredSites: firstChunk === null ? [] : preferredSitesIn(firstChunk) };
