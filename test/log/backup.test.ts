@@ -140,7 +140,7 @@ test('restoreLog() never overwrites a log', async (t) => {
   const log = await logs.open('other');
   await log.submit(50);
   const refusal = { code: 'KVD_STORAGE', message: /has a log already/ };
-  await t.rejects(restoreLog({ from: [backup], data }), refusal);
+  await t.rejects(restoreLog({ from: [backup], data }), { code: 'KVD_STORAGE', message: /in use/ });
   await log.close();
   await t.rejects(restoreLog({ from: [backup], data }), refusal);
   await t.rejects(restoreLog({ from: [backup], data: path.join(data, 'kvd-log') }), {

@@ -40,8 +40,8 @@ t.test(
       const seconds = (performance.now() - startMs) / 1e3;
       const commands = load.acknowledged.size - before;
       const { peakMib } = await reportAt(leader);
-      t.ok(
-        peakMib < PEAK_MIB_MAX,
+      t.ok(peakMib < PEAK_MIB_MAX, what);
+      console.error(
         `${what}: ${seconds.toFixed(1)} s, ${Math.round(commands / seconds)} commands/s, ${Math.round(peakMib)} MiB`,
       );
       return commands;
@@ -58,8 +58,10 @@ t.test(
     const data = JSON.stringify(`${program}.1`);
     const restored = measure(`log.restoreLog({ from: fs.createReadStream('large.backup'), data: ${data} })`);
     const recovered = measure(`log.recoverLog({ data: ${data} })`);
-    for (const [what, { index, peakMib, ms }] of Object.entries({ restored, recovered }))
-      t.ok(index >= acknowledged && peakMib < PEAK_MIB_MAX, `${what}: ${ms} ms, ${peakMib} MiB`);
+    for (const [what, { index, peakMib, ms }] of Object.entries({ restored, recovered })) {
+      t.ok(index >= acknowledged && peakMib < PEAK_MIB_MAX, what);
+      console.error(`${what}: ${ms} ms, ${peakMib} MiB`);
+    }
     await cluster.startWith(1);
     t.match(await reportAt(1), { count: restored.index, restoredBytes: 2 ** 30 + 4 });
     t.strictSame(load.unexpectedErrors, []);
