@@ -156,10 +156,7 @@ test('restoreLog() never overwrites a log', async (t) => {
   const twice = await Promise.allSettled(
     [1, 2].map(() => restoreLog({ from: [backup], data: logs.path('new') })),
   );
-  t.strictSame(
-    twice.map(({ status }) => status),
-    ['fulfilled', 'rejected'],
-  );
+  t.strictSame(twice.map(({ status }) => status).sort(), ['fulfilled', 'rejected']);
   t.equal(await (await logs.open('new')).submit(1), 7);
 });
 
