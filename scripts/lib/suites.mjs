@@ -29,6 +29,7 @@ const TIERS = {
   quick: [
     'packages',
     'packages/data-directory/test/memory-disk.test.ts',
+    'packages/recovery/test/recover/describe-commands.test.ts',
     'test/backup/log-readers.test.ts',
     'test/benchmarks/round-trips.test.ts',
     'test/client/clients-through-faults.test.ts',
