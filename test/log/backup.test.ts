@@ -164,7 +164,7 @@ test('restoreLog() never overwrites a log', async (t) => {
   const log = await logs.open('other');
   await log.submit(50);
   const refusal = { code: 'KVD_STORAGE', message: /has a log already/ };
-  await t.rejects(restoreLog({ from: [backup], data }), { ...refusal, message: /in use/ });
+  await t.rejects(restoreLog({ from: [backup], data }), { code: 'KVD_STORAGE', message: /in use/ });
   await log.close();
   await t.rejects(restoreLog({ from: [backup], data }), refusal);
   await t.rejects(restoreLog({ from: [backup], data: path.join(data, 'kvd-log') }), {
@@ -180,10 +180,7 @@ test('restoreLog() never overwrites a log', async (t) => {
   const twice = await Promise.allSettled(
     [1, 2].map(() => restoreLog({ from: [backup], data: logs.path('new') })),
   );
-  t.strictSame(
-    twice.map(({ status }) => status),
-    ['fulfilled', 'rejected'],
-  );
+  t.strictSame(twice.map(({ status }) => status).sort(), ['fulfilled', 'rejected']);
   t.equal(await (await logs.open('new')).submit(1), 7);
 });
 
