@@ -117,6 +117,8 @@ const CAPABILITIES = {
   // Release 0.8.0
   /** A request to cancel can be final: a job without a history then gets no further attempt. */
   'final-cancellation': 10,
+  /** The leader can bring a schedule's next run forward after a wrong clock has postponed it. */
+  'schedule-rewind': 10,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

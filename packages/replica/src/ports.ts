@@ -230,8 +230,10 @@ export interface DueQueueWork {
   readonly schedules: readonly DueSchedule[];
 }
 
-/** A schedule that is due, or a new one, whose `atMs` is 0. */
+/** A schedule that is due, a new one, whose `atMs` is 0, or one to plan again, whose `atMs` is in the future (rule J13). */
 export interface DueSchedule extends Omit<ScheduleTime, 'nextMs'> {
+  /** The time of its latest run. */
+  readonly lastMs?: number | undefined;
   readonly timetable: Timetable;
 }
 

@@ -155,11 +155,20 @@ function drawWithClockSteps(random: Random, lease: number, pair: Pair): Command 
   return random.chance(0.15) ? drawMalformed(random, lease) : drawHistoryCommand(random, lease, pair);
 }
 
+function drawWithCorrectedClocks(random: Random, lease: number, pair: Pair): Command {
+  if (random.chance(0.1)) pair.behindMs += random.pick([30_000, 100_000, -100_000]);
+  const timetable = random.pick(['{"everyMs":900}', '{"cron":"* * * * * *"}']);
+  return random.chance(0.1)
+    ? txn(op.put(`kvd/queue/q/schedule/${random.pick(['s', 't'])}`, timetable))
+    : random.pick([timersOf(pair), drawCommand(random, lease)]);
+}
+
 const DRAWS = [
   ['ordinary operations', drawCommand, 'event-history'],
   ['the event history', drawHistoryCommand, 'event-history'],
   ['malformed records', drawMalformed, 'event-history'],
   ['a clock that goes backward', drawWithClockSteps, 'log-ordered-signals'],
+  ['schedules under a clock that is corrected', drawWithCorrectedClocks, 'schedule-rewind'],
   ['ordinary operations at cluster version 7', drawCommand, 'workflows'],
   ['malformed records at cluster version 7', drawMalformed, 'workflows'],
 ] as const;

@@ -295,7 +295,9 @@ export abstract class StateQueries {
   /** Returns the queues and schedules whose timers are due, for the leader to propose. `isWanted` filters schedules. */
   dueQueueWork(now: ClockReading, isWanted: ScheduleFilter = () => true): DueQueueWork {
     const { queues, keySpace } = this.model;
-    return queues.timers.nextRound(now, keySpace, isWanted, queues.isStrict);
+    // After a restart, the table learns the cluster version only with the first batch.
+    const mayRewind = supports(this.model.clusterVersionAt(this.model.appliedThrough + 1), 'schedule-rewind');
+    return queues.timers.nextRound(now, keySpace, isWanted, queues.isStrict, mayRewind);
   }
 
   get hasQueues(): boolean {

@@ -535,8 +535,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * - A schedule without a further run stays listed, with `nextMs: null`. A timetable that matches a future time
    *   restarts it.
    * - A run is skipped if the token that declared the schedule has reached its quota.
-   * - A schedule never goes back before its latest run. If the clock was set ahead and then corrected, the schedule
-   *   waits until that time comes. To resume it sooner, remove it and declare it again.
+   * - If the clock is set back by more than a minute, the schedule follows it. It does not repeat its latest run, but
+   *   may repeat earlier ones. Below cluster version 10 it waits for the clock, unless you remove it and declare it again.
    *
    * @throws KvdError KVD_BAD_REQUEST: the expression is invalid or never matches, or the time zone is unknown or
    *   ambiguous. KVD_LEVEL_TOO_LOW: the cluster version is too low for an option

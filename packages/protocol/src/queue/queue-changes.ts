@@ -28,7 +28,7 @@ import {
 import { checkOptionNames } from '../text/option-names.js';
 import { type EnqueueOptions, SCHEDULE_OPTION_NAMES, type ScheduleOptions } from './job-options.js';
 
-/** A queue ignores a record above the limit, and each run of a schedule adds `lastMs`, `nextMs` or `skipped` to it. */
+/** A queue ignores a record above the limit, and each run of a schedule adds its times and `skipped` to it. */
 const SCHEDULE_BYTES_MAX = QUEUE_RECORD_BYTES_MAX - 128;
 
 /** The order in which jobs of all states are listed. */

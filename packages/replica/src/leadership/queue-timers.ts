@@ -112,14 +112,17 @@ export class LeaderQueueTimers {
 
   /** The wall-clock time of the schedule's next occurrence, or NEVER, or UNKNOWN. */
   private nextMsOf(schedule: DueSchedule, now: ClockReading): number | typeof UNKNOWN {
-    const { timetable, atMs } = schedule;
-    if ('everyMs' in timetable) return nextOccurrence(timetable.everyMs, atMs, now.wallMs);
-    const next = this.nextTime(timetable, now.wallMs);
+    const { timetable, atMs, lastMs } = schedule;
+    const isRewind = atMs > now.wallMs;
+    if ('everyMs' in timetable) return nextOccurrence(timetable.everyMs, isRewind ? 0 : atMs, now.wallMs);
+    let next = this.nextTime(timetable, now.wallMs);
+    // Rule J13: the latest run is not repeated, and the next one is never postponed.
+    if (isRewind && next.kind === 'at' && next.atMs === lastMs) next = this.nextTime(timetable, lastMs);
     switch (next.kind) {
       case 'at':
-        return next.atMs;
+        return isRewind ? Math.min(next.atMs, atMs) : next.atMs;
       case 'never':
-        return NEVER;
+        return isRewind ? atMs : NEVER;
       case 'unknown-time-zone': {
         const timeZone = timetable.timeZone ?? '';
         // No release of the time zone database will have such a name, so no other leader could do better.

@@ -6,7 +6,7 @@
  * listed under `ready/`.
  */
 import { op, type ScheduleTime, type SkipReason, type TxnOperation, supports } from '@kvd/protocol';
-import { isLabel, memberOf, stateOf, viewOf } from './job-records.js';
+import { isCount, isLabel, memberOf, stateOf, viewOf } from './job-records.js';
 import { parseJsonRecord, type MvccModel, nonNegativeInteger } from './versions.js';
 
 /**
@@ -24,7 +24,15 @@ export function scheduleOperations(
   const key = `${prefix}schedule/${id}`;
   const record = parseJsonRecord(versions.get(key)?.value);
   const isSchedule = nonNegativeInteger(record['everyMs']) > 0 || typeof record['cron'] === 'string';
-  if (!isSchedule || nonNegativeInteger(record['nextMs']) !== atMs || atMs > wallMs) return [];
+  if (!isSchedule || nonNegativeInteger(record['nextMs']) !== atMs) return [];
+  const isCron = typeof record['cron'] === 'string';
+  const hasRewind = supports(clusterVersion, 'schedule-rewind');
+  const plannedMs = isCron
+    ? nonNegativeInteger([record['plannedMs'], record['lastMs']].find(isCount))
+    : atMs - nonNegativeInteger(record['everyMs']);
+  // Rule J13.
+  const isRewind = hasRewind && plannedMs > wallMs + 60_000 && nextMs > 0 && nextMs <= atMs;
+  if (atMs > wallMs && !isRewind) return [];
   const data = Buffer.from(versions.get(`${prefix}scheduled/${id}`)?.value ?? 'null', 'latin1');
   const hasGroups = supports(clusterVersion, 'workflows');
   const { group, maxBackoffMs } = record;
@@ -41,11 +49,12 @@ export function scheduleOperations(
   // A paused queue gets no new job while the schedule's previous job still waits.
   const isCoalesced = versions.get(`${prefix}paused`) !== null && isLastWaiting;
   // `atMs` is 0 if the schedule has no run time yet. That firing only stores the first one.
-  const isRun = atMs > 0 && !isCoalesced && skipped === undefined;
+  const isRun = atMs > 0 && atMs <= wallMs && !isCoalesced && skipped === undefined;
   const next = {
     ...record,
     ...(isRun && { lastMs: atMs }),
     nextMs: nextMs === 0 ? null : nextMs,
+    ...(hasRewind && isCron && { plannedMs: wallMs }),
     ...((isRun || skipped !== undefined) && { skipped }),
   };
   const put = op.put(key, JSON.stringify(next), { keepLease: true });

@@ -75,8 +75,8 @@ export interface Assignment {
   readonly worker: string;
 }
 
-/** When a schedule adds its next job. */
-interface NextRun {
+/** A time of a schedule. */
+interface ScheduleEntry {
   readonly scheduleId: string;
   readonly atMs: number;
 }
@@ -108,8 +108,12 @@ export class QueueIndex {
   /** The recurring jobs, by schedule id. */
   readonly schedules = new Map<string, ScheduleRecord>();
   /** Earliest first. A schedule that will never run again has no entry. */
-  readonly nextRuns = new SortedSet<NextRun>(
+  readonly nextRuns = new SortedSet<ScheduleEntry>(
     (a, b) => a.atMs - b.atMs || compareText(a.scheduleId, b.scheduleId),
+  );
+  /** The same schedules, each with its `plannedMs`. Latest first. */
+  readonly plannings = new SortedSet<ScheduleEntry>(
+    (a, b) => b.atMs - a.atMs || compareText(a.scheduleId, b.scheduleId),
   );
 
   isPaused = false;
@@ -460,12 +464,17 @@ export class QueueIndex {
   }
 
   private updateSchedule(scheduleId: string, schedule: ScheduleRecord | null): void {
-    const previousMs = this.schedules.get(scheduleId)?.nextMs ?? null;
-    if (previousMs !== null) this.nextRuns.delete({ scheduleId, atMs: previousMs });
+    const previous = this.schedules.get(scheduleId);
+    if (previous !== undefined && previous.nextMs !== null) {
+      this.nextRuns.delete({ scheduleId, atMs: previous.nextMs });
+      this.plannings.delete({ scheduleId, atMs: previous.plannedMs });
+    }
     this.schedules.delete(scheduleId);
     if (schedule === null) return;
     this.schedules.set(scheduleId, schedule);
-    if (schedule.nextMs !== null) this.nextRuns.add({ scheduleId, atMs: schedule.nextMs });
+    if (schedule.nextMs === null) return;
+    this.nextRuns.add({ scheduleId, atMs: schedule.nextMs });
+    this.plannings.add({ scheduleId, atMs: schedule.plannedMs });
   }
 }
 

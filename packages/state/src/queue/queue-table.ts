@@ -48,6 +48,8 @@ export class QueueTable {
   hasLifeCycle = false;
   /** True if the cluster version supports capability `log-ordered-signals`. */
   hasJobClocks = false;
+  /** True if the cluster version supports capability `schedule-rewind`. */
+  hasScheduleRewind = false;
   /**
    * The existing keys that are malformed or of STRICT_KINDS, and so must be reindexed when `isStrict` changes. Null
    * once the cluster has reached capability `strict-queues`, since the cluster version never decreases.
@@ -95,6 +97,7 @@ export class QueueTable {
   /** Must be called before each slot is applied. Reindexes the keys whose meaning changes with the cluster version. */
   setClusterVersion(clusterVersion: number, keys: { lookup(key: string): KvRecord | null }): void {
     this.hasJobClocks = supports(clusterVersion, 'log-ordered-signals');
+    this.hasScheduleRewind = supports(clusterVersion, 'schedule-rewind');
     const hasLifeCycle = supports(clusterVersion, 'job-life-cycle');
     if (hasLifeCycle !== this.hasLifeCycle) {
       this.hasLifeCycle = hasLifeCycle;

@@ -15,6 +15,7 @@ import { hasOnlyLegacyDelayedJob, isSafeInOldCluster } from './legacy/timer-cond
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, isQueueName, isScheduleId, keyIn } from './queue-keys.js';
 import { remainingJobStarts } from './rate-limit.js';
+import { isPlannedAhead } from './schedules.js';
 
 // Costs are estimates, in units of one job move.
 
@@ -35,6 +36,12 @@ const BYTES_PER_COST_UNIT = 1_024;
  * skipped, the queue's schedules are left out of one round. That bounds the average cost of a round.
  */
 const SKIPPED_SCHEDULES_PER_ROUND = 1_000;
+
+/** A schedule, and its stored `nextMs`. */
+interface NextRun {
+  readonly id: string;
+  readonly atMs: number;
+}
 
 interface ScheduleScan {
   readonly schedules: readonly DueSchedule[];
@@ -77,9 +84,15 @@ export class QueueTimers {
   /**
    * Returns the work that the leader should propose now. Only schedules that pass `isWanted` are included. The returned
    * queues move to the end of the round-robin order. `isStrict` is false in clusters without capability
-   * `strict-queues`.
+   * `strict-queues`, and `mayRewind` in those without `schedule-rewind`.
    */
-  nextRound(now: ClockReading, keys: KeyReader, isWanted: ScheduleFilter, isStrict: boolean): DueQueueWork {
+  nextRound(
+    now: ClockReading,
+    keys: KeyReader,
+    isWanted: ScheduleFilter,
+    isStrict: boolean,
+    mayRewind: boolean,
+  ): DueQueueWork {
     for (const queue of this.changed) this.dueMs.set(queue, earliestWorkMs(queue));
     this.changed.clear();
     this.round += 1;
@@ -90,11 +103,12 @@ export class QueueTimers {
     let lightQueuesCost = 0;
     let hasServedHeavyQueue = false;
     for (const [queue, dueMs] of this.dueMs) {
-      if (dueMs > now.wallMs || !isQueueName(queue.name)) continue;
+      const rewinds = mayRewind && isPlannedAhead(queue.plannings.first?.atMs ?? 0, now.wallMs);
+      if ((dueMs > now.wallMs && !rewinds) || !isQueueName(queue.name)) continue;
       const moveCount = hasOnlyLegacyDelayedJob(queue, keys) ? 0 : countDueMoves(queue, now);
       const isScanDue = this.round >= (this.nextScanRound.get(queue) ?? 0);
       const dueSchedules = isScanDue
-        ? findDueSchedules(queue, now.wallMs, keys, isWanted, isStrict)
+        ? findDueSchedules(queue, schedulesToServe(queue, now.wallMs, rewinds), keys, isWanted, isStrict)
         : NOT_SCANNED;
       const roundsLeftOut = Math.floor(dueSchedules.skipped / SKIPPED_SCHEDULES_PER_ROUND);
       if (roundsLeftOut > 0) this.nextScanRound.set(queue, this.round + 1 + roundsLeftOut);
@@ -167,10 +181,23 @@ function countDueMoves(queue: QueueIndex, now: ClockReading): number {
   return moveCount;
 }
 
-/** Returns the due schedules, oldest first, and their cost. A new schedule has the run time 0, and so is due. */
+/** The due schedules, oldest first, and then those to plan again. A new schedule has the run time 0, and so is due. */
+function* schedulesToServe(queue: QueueIndex, wallMs: number, rewinds: boolean): Generator<NextRun> {
+  for (const { scheduleId: id, atMs } of queue.nextRuns) {
+    if (atMs > wallMs) break;
+    yield { id, atMs };
+  }
+  for (const { scheduleId: id, atMs: plannedMs } of queue.plannings) {
+    if (!rewinds || !isPlannedAhead(plannedMs, wallMs)) break;
+    const atMs = queue.schedules.get(id)?.nextMs ?? 0;
+    if (atMs > wallMs) yield { id, atMs };
+  }
+}
+
+/** Returns the schedules that this round has room for, and their cost. */
 function findDueSchedules(
   queue: QueueIndex,
-  wallMs: number,
+  runs: Iterable<NextRun>,
   keys: KeyReader,
   isWanted: ScheduleFilter,
   isStrict: boolean,
@@ -178,8 +205,7 @@ function findDueSchedules(
   const schedules: DueSchedule[] = [];
   let cost = 0;
   let scanned = 0;
-  for (const { scheduleId: id, atMs } of queue.nextRuns) {
-    if (atMs > wallMs) break;
+  for (const { id, atMs } of runs) {
     scanned += 1;
     const record = queue.schedules.get(id);
     if (record === undefined || !isScheduleId(id)) continue;
@@ -188,6 +214,7 @@ function findDueSchedules(
       queue: fromKeyString(queue.name),
       id: fromKeyString(id),
       atMs,
+      lastMs: record.lastMs,
       timetable: record.timetable,
     };
     if (!isWanted(schedule)) continue;

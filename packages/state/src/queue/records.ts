@@ -50,6 +50,8 @@ export interface ScheduleRecord {
   readonly nextMs: number | null;
   /** The time of the latest run. */
   readonly lastMs: number | undefined;
+  /** When the leader computed `nextMs`, or an earlier time if the record does not say. */
+  readonly plannedMs: number;
   readonly job: ScheduledJobOptions;
   /** The size of the stored JSON, and its levels of nesting. */
   readonly bytes: number;
@@ -281,10 +283,16 @@ export function parseSchedule(value: Uint8Array): ScheduleRecord | null {
   if (timetable === null) return null;
   const integerField = (name: string, fallback = 0): number =>
     Number.isSafeInteger(fields[name]) ? (fields[name] as number) : fallback;
+  const nextMs = fields['nextMs'] === null ? null : (asNonNegativeInteger(fields['nextMs']) ?? 0);
+  const lastMs = asNonNegativeInteger(fields['lastMs']);
   return {
     timetable,
-    nextMs: fields['nextMs'] === null ? null : (asNonNegativeInteger(fields['nextMs']) ?? 0),
-    lastMs: asNonNegativeInteger(fields['lastMs']),
+    nextMs,
+    lastMs,
+    plannedMs:
+      'everyMs' in timetable
+        ? (nextMs ?? 0) - timetable.everyMs
+        : (asNonNegativeInteger(fields['plannedMs']) ?? lastMs ?? 0),
     job: {
       attempts: integerField('attempts', DEFAULT_JOB_ATTEMPTS),
       backoffMs: integerField('backoffMs', DEFAULT_JOB_BACKOFF_MS),

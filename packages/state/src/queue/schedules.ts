@@ -5,6 +5,9 @@
  * Rule: a run takes effect only if its time is still the schedule's next run time.
  * Why: two leaders may propose the same run.
  *
+ * Rule J13: a schedule that was planned at a time which is now well in the future is planned again, and adds no job for that.
+ * Why: the clock was ahead then, and the schedule would stand still until it has caught up.
+ *
  * The key `schedule/ID` holds a schedule's timetable and job options, and `scheduled/ID` the data of its jobs.
  *
  * Both keys are below `kvd/queue/NAME/`. This file only builds the operations of a run; apply-queue-timers.ts commits
@@ -28,11 +31,19 @@ import type { QueueIndex } from './queue-index.js';
 import { toKeyString, prefixOf } from './queue-keys.js';
 import type { QueueTable } from './queue-table.js';
 
+/** A schedule waits out a smaller step of the clock, so that no time is run twice because of it. */
+const REWIND_MS_MIN = 60_000;
+
+/** Rule J13. */
+export function isPlannedAhead(plannedMs: number, wallMs: number): boolean {
+  return plannedMs > wallMs + REWIND_MS_MIN;
+}
+
 /** One run of a schedule. */
 export interface ScheduledRun {
   /**
-   * Null if only the next run time is stored, because the schedule is new or its last job is still waiting in a paused
-   * queue.
+   * Null if only the next run time is stored, because the schedule is new, is planned again, or its last job is still
+   * waiting in a paused queue.
    */
   readonly job: Enqueue | null;
   /** The accounts whose storage quotas the keys `schedule/ID` and `scheduled/ID` count against. 0 means none. */
@@ -54,10 +65,15 @@ export function scheduledRunOf(
 ): ScheduledRun | null {
   const queue = table.get(toKeyString(queueName));
   const schedule = queue?.schedules.get(toKeyString(id));
-  if (queue === undefined || schedule?.nextMs !== atMs || atMs > wallMs) return null;
+  if (queue === undefined || schedule?.nextMs !== atMs) return null;
+  const isDue = atMs <= wallMs;
+  // A run that was proposed just before the clock went back has a later `nextMs`, and must not be skipped.
+  const isRewind =
+    table.hasScheduleRewind && nextMs > 0 && nextMs <= atMs && isPlannedAhead(schedule.plannedMs, wallMs);
+  if (!isDue && !isRewind) return null;
   const scheduleRecord = keySpace.lookup(`${prefixOf(queue.name)}schedule/${toKeyString(id)}`);
   const dataRecord = keySpace.lookup(`${prefixOf(queue.name)}scheduled/${toKeyString(id)}`);
-  const addsJob = atMs > 0 && !isCoalescedWhilePaused(queue, id, schedule.lastMs);
+  const addsJob = isDue && atMs > 0 && !isCoalescedWhilePaused(queue, id, schedule.lastMs);
   const { attempts, backoffMs, priority, attemptTimeoutMs, keepMs, group, maxBackoffMs, named } =
     schedule.job;
   const job: Enqueue = {
@@ -78,6 +94,7 @@ export function scheduledRunOf(
     const jsonFields = jsonMembers(scheduleRecord === null ? '' : valueOf(scheduleRecord).toString());
     if (addsJob && skipReason === undefined) jsonFields.set('lastMs', String(atMs));
     jsonFields.set('nextMs', nextMs === 0 ? 'null' : String(nextMs));
+    if (table.hasScheduleRewind && 'cron' in schedule.timetable) jsonFields.set('plannedMs', String(wallMs));
     if (skipReason !== undefined) jsonFields.set('skipped', JSON.stringify(skipReason));
     else if (addsJob && table.isStrict) jsonFields.delete('skipped');
     const text = joinJsonMembers(jsonFields);
