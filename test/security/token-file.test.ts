@@ -29,6 +29,12 @@ writeFileSync(adminFile, admin);
 const kv = await connect({ endpoints: cluster.endpoints, token: admin });
 t.teardown(() => kv.close());
 
+async function clientCount(): Promise<number> {
+  const headers = { Authorization: `Bearer ${admin}` };
+  const metrics = await (await fetch(`http://${cluster.address(1)}/metrics`, { headers })).text();
+  return Number(/^kvd_client_connections\S* (\d+)/m.exec(metrics)?.[1]);
+}
+
 /** Returns a function that waits for a text in the command's output. */
 function start(t: Test, ...words: readonly string[]): (text: string) => Promise<unknown> {
   const child = spawn(process.execPath, [kvctlBin, ...connection, '--token-file', file, ...words]);
@@ -69,4 +75,36 @@ t.test('a watch and a worker move to the next token when theirs is revoked', asy
   await kv.put('color', 'green');
   await kv.queue('paint').add('green');
   await t.resolves(Promise.all([watched('green'), worked('green')]));
+});
+
+t.test('a watch, a worker and a lock wait until the rotated secret is in their file', async (t) => {
+  writeFileSync(file, await token('create', 'rotated', '--admin'));
+  const { revision } = await kv.put('shape', 'round');
+  const watched = start(t, 'watch', 'shape', '--from-revision', String(revision));
+  const worked = start(t, 'queue', 'work', 'cut', '--', 'sh', '-c', 'cat >&2');
+  const done = path.join(cluster.dir, 'done');
+  const program = `echo locked >&2; until [ -e ${done} ] || ! kill -0 $PPID; do sleep 0.1; done; echo finished >&2`;
+  const locked = start(t, 'lock', 'saw', '--ttl', '600', '--', 'sh', '-c', program);
+  await kv.queue('cut').add('round');
+  await Promise.all([watched('round'), worked('round'), locked('locked')]);
+  writeFileSync(file, '');
+  const secret = await token('rotate', 'rotated');
+  await kv.put('shape', 'square');
+  await kv.queue('cut').add('square');
+  await until(async () => (await clientCount()) === 1, 'the commands to be refused');
+  writeFileSync(file, secret);
+  await t.resolves(Promise.all([watched('square'), worked('square')]));
+  writeFileSync(done, '');
+  await t.resolves(locked('finished'));
+  // Unless it is released, its lease keeps the lock for minutes.
+  await t.resolves(kvctl('--token-file', adminFile, 'lock', 'saw', '--timeout', '60000', '--', 'true'));
+});
+
+t.test('a watch exits if no new secret arrives, and at once if its token has never worked', async (t) => {
+  writeFileSync(file, await token('create', 'revoked', '--admin'));
+  const watched = start(t, 'watch', 'shape', '--from-revision', '1', '--timeout', '3000');
+  await watched('square');
+  await token('revoke', 'revoked');
+  await t.resolves(watched('KVD_UNAUTHENTICATED'));
+  await t.resolves(start(t, 'watch', 'shape', '--timeout', '3600000')('KVD_UNAUTHENTICATED'));
 });

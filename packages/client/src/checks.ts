@@ -34,6 +34,7 @@ export interface ClientSettings {
   readonly principal: string;
   /** Returns the current auth token, or '' for none. */
   readonly token: () => string;
+  readonly tokenWaitMs: number;
   /** Limits on the operations that have been sent and await a response. */
   readonly inFlightMax: number;
   readonly inFlightBytesMax: number;
@@ -54,6 +55,7 @@ const CONNECT_OPTION_NAMES: Readonly<Record<keyof ConnectOptions, true>> = {
   name: true,
   principal: true,
   token: true,
+  tokenWaitMs: true,
   inFlightMax: true,
   inFlightBytesMax: true,
   queueMax: true,
@@ -98,6 +100,7 @@ export function toSettings(options: ConnectOptions): ClientSettings {
     name: checkText('name', options.name ?? 'kvd-client', CLIENT_NAME_BYTES_MAX),
     principal: checkText('principal', options.principal ?? '', PRINCIPAL_BYTES_MAX),
     token: checkToken(options.token ?? ''),
+    tokenWaitMs: options.tokenWaitMs ?? 0,
     inFlightMax: checkCount('inFlightMax', options.inFlightMax ?? 16_384),
     inFlightBytesMax: checkCount('inFlightBytesMax', options.inFlightBytesMax ?? 32 * 1024 * 1024),
     queueMax: checkCount('queueMax', options.queueMax ?? 65_536),

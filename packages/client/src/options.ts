@@ -65,6 +65,11 @@ export interface ConnectOptions {
    */
   readonly token?: string | (() => string);
   /**
+   * @internal If the cluster stops accepting the token, the client stays disconnected until the function `token`
+   * returns another one. After this many ms it closes, with KVD_UNAUTHENTICATED. Default: 0, which does not wait.
+   */
+  readonly tokenWaitMs?: number;
+  /**
    * The maximum number of operations in flight. Further operations wait in the client's send queue. Default: 16,384.
    */
   readonly inFlightMax?: number;

@@ -22,7 +22,7 @@ import { splitAddress } from './http.js';
 import { type Encoding, parseBytes, printableAs } from './io/bytes.js';
 import { type OutputFormat, Output } from './io/output.js';
 import { fetchReplicaReports, type ReplicaReport } from './replicas.js';
-import { getToken, loadTokenFrom, tokenSource } from './auth/current-token.js';
+import { getToken, loadTokenFrom, mayTokenChange, tokenSource } from './auth/current-token.js';
 import { type StopHandler, stoppable } from './stop.js';
 
 /** Global options as yargs parses them. */
@@ -54,6 +54,8 @@ export interface ShellSession {
 
 export const DEFAULT_ENDPOINT = '127.0.0.1:15000';
 export const DEFAULT_TIMEOUT_MS = 5_000;
+/** How long a command whose token stops working waits for a new one in its --token-file, unless --timeout is given. */
+const TOKEN_WAIT_MS = 60_000;
 /** If there is no connection after this long, check whether anything is listening. */
 const LISTENER_CHECK_DELAY_MS = 100;
 /** Matches loopback addresses. */
@@ -240,6 +242,7 @@ export class Context {
       principal,
       name: `kvctl-${process.pid}`,
       token: tokenSource(),
+      tokenWaitMs: mayTokenChange() ? (this.args.timeout ?? TOKEN_WAIT_MS) : 0,
     };
     // The client would keep retrying a refused connection. If it has not connected after a short delay, check whether
     // anything listens at the endpoints, and abort the attempt if nothing does.

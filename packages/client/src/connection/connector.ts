@@ -48,6 +48,8 @@ export interface ConnectorHost {
   onWatchMessage(link: Link, watchId: number, message: WatchMessage): void;
   /** Called when a different cluster now answers at this cluster's addresses, as after a restore from a backup. */
   onClusterReplaced(error: KvdError): void;
+  /** Called when `tokenWaitMs` has passed without a new token. */
+  onTokenNotReplaced(): void;
 }
 
 export interface ConnectorOptions {
@@ -55,6 +57,8 @@ export interface ConnectorOptions {
   readonly name: string;
   /** Returns the token to authenticate with, or an empty string for none. */
   readonly token?: () => string;
+  /** How long to wait for the successor of a token that has stopped working. Default: 0. */
+  readonly tokenWaitMs?: number;
   /** The client's default consistency. */
   readonly consistency: Consistency;
   /** The site that the application has named, or an empty string. */
@@ -95,6 +99,10 @@ export class Connector implements SenderHost<Link> {
   /** The number of failovers since the last useful response. */
   private failovers = 0;
   private lastTickMs = 0;
+  /** The latest token with which a request has succeeded. */
+  private acceptedToken: string | undefined;
+  /** A token that has stopped working, and until when the client waits for another. */
+  private outdated: { readonly token: string; readonly untilMs: number } | undefined;
   private closed = false;
 
   constructor(
@@ -224,18 +232,26 @@ export class Connector implements SenderHost<Link> {
   }
 
   /**
-   * Handles the rejection of a request on `link`, which may cause a failover. Closes the link if the application's
-   * token has changed since the link authenticated, and returns whether it did.
+   * Handles the rejection of a request on `link`, which may cause a failover. Closes the link if its token is out
+   * of date, and returns whether it did.
    */
   onRefused(link: Link, code: ErrorCode, operation: Operation): boolean {
     if (!this.failOverIfUnavailable(link, code, operation.usesNearest)) this.onProgress(link, this.now());
-    return code === 'KVD_UNAUTHENTICATED' && this.dropIfTokenChanged(link);
+    return code === 'KVD_UNAUTHENTICATED' && this.dropIfTokenOutdated(link);
   }
 
-  /** Closes the link if the application's token has changed since the link authenticated, and returns whether it did. */
-  dropIfTokenChanged(link: Link): boolean {
+  /**
+   * For a link whose token was refused. Closes it if the application has another token, or may soon have one, and returns
+   * whether it did. In a rotation, the old secret stops working before the new one can be stored.
+   */
+  dropIfTokenOutdated(link: Link): boolean {
     const token = this.currentToken();
-    if (token === link.token || token instanceof KvdError) return false;
+    const { tokenWaitMs = 0 } = this.options;
+    if (token instanceof KvdError) return false;
+    if (token === link.token) {
+      if (tokenWaitMs === 0 || token !== this.acceptedToken) return false;
+      if (token !== this.outdated?.token) this.outdated = { token, untilMs: this.now() + tokenWaitMs };
+    }
     this.drop(link, new KvdError('KVD_UNAUTHENTICATED', 'its token is out of date'), 'unneeded');
     return true;
   }
@@ -336,6 +352,10 @@ export class Connector implements SenderHost<Link> {
     const { name, handshakeTimeoutMs, openSocket } = this.options;
     const token = this.currentToken();
     if (token instanceof KvdError) return this.onFailed(address, token);
+    if (token === this.outdated?.token) {
+      if (nowMs >= this.outdated.untilMs) return this.host.onTokenNotReplaced();
+      return this.onFailed(address, new KvdError('KVD_UNAVAILABLE', 'waiting for a new token'));
+    }
     const link: Link = new Link(address, purpose, nowMs, token, {
       now: this.now,
       onMeasured: () => this.onMeasured(link),
@@ -351,8 +371,14 @@ export class Connector implements SenderHost<Link> {
     link.attach(
       openSocket(address, socketOptions, {
         onWelcome: (welcome) => this.onWelcome(link, welcome),
-        onResponse: (requestId, response) => this.host.onResponse(link, requestId, response),
-        onWatchMessage: (watchId, message) => this.host.onWatchMessage(link, watchId, message),
+        onResponse: (requestId, response) => {
+          if (response.type !== 'error') this.acceptedToken = token;
+          this.host.onResponse(link, requestId, response);
+        },
+        onWatchMessage: (watchId, message) => {
+          if (message.type === 'created') this.acceptedToken = token;
+          this.host.onWatchMessage(link, watchId, message);
+        },
         onTransferProgress: () => link.onTransferProgress(this.now()),
         onClosed: (error) => this.drop(link, error, 'failed'),
       }),

@@ -69,6 +69,7 @@ export class SenderDriver {
           this.watches.onMessage(link, watchId, message);
         },
         onClusterReplaced: (error) => this.onClusterReplaced(error),
+        onTokenNotReplaced: () => this.onTokenNotReplaced(),
       },
       now,
     );
@@ -81,7 +82,7 @@ export class SenderDriver {
         },
         wake: () => this.startSweeper(false),
         onRefused: (link, error) => this.connector.failOverIfUnavailable(link, error.code, watchesUseNearest),
-        dropIfTokenChanged: (link) => this.connector.dropIfTokenChanged(link),
+        dropIfTokenOutdated: (link) => this.connector.dropIfTokenOutdated(link),
       },
       now,
       options.random,
@@ -183,6 +184,11 @@ export class SenderDriver {
       'KVD_WRONG_CLUSTER',
       `another cluster has replaced this client's cluster; call connect() again: ${message}`,
     );
+    void this.close();
+  }
+
+  private onTokenNotReplaced(): void {
+    this.failAll('KVD_UNAUTHENTICATED', 'the token is no longer valid, and was not replaced in time');
     void this.close();
   }
 

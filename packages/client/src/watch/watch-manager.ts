@@ -19,8 +19,8 @@ export interface WatchManagerHost {
   wake(): void;
   /** Called when the replica at the end of `link` cannot serve a watch for now, so that the client can fail over. */
   onRefused(link: Link, error: KvdError): void;
-  /** Closes `link` if the application has a newer token, and returns whether it did. */
-  dropIfTokenChanged(link: Link): boolean;
+  /** Closes `link` if the application has a newer token or may soon have one, and returns whether it did. */
+  dropIfTokenOutdated(link: Link): boolean;
 }
 
 /** How often the link is checked while only watches use it. */
@@ -48,7 +48,7 @@ export class WatchManager {
       nextWatchId: () => ++this.lastWatchId,
       onWaiting: () => this.onWaiting(),
       onRefused: (link: Link, error: KvdError) => host.onRefused(link, error),
-      dropIfTokenChanged: (link: Link) => host.dropIfTokenChanged(link),
+      dropIfTokenOutdated: (link: Link) => host.dropIfTokenOutdated(link),
       onClosed: (subscription: Subscription) => this.onClosed(subscription),
     };
   }

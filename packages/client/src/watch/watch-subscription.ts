@@ -21,8 +21,8 @@ export interface SubscriptionHost {
   onWaiting(): void;
   /** The replica at the end of `link` cannot serve the watch. */
   onRefused(link: Link, error: KvdError): void;
-  /** Closes `link` if the application has a newer token, and returns whether it did. */
-  dropIfTokenChanged(link: Link): boolean;
+  /** Closes `link` if the application has a newer token or may soon have one, and returns whether it did. */
+  dropIfTokenOutdated(link: Link): boolean;
   onClosed(subscription: Subscription): void;
 }
 
@@ -130,7 +130,7 @@ export class Subscription {
       this.retry();
       return;
     }
-    if (code === 'KVD_UNAUTHENTICATED' && this.host.dropIfTokenChanged(link)) {
+    if (code === 'KVD_UNAUTHENTICATED' && this.host.dropIfTokenOutdated(link)) {
       this.linkLost(link);
       return;
     }

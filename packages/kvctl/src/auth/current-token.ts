@@ -7,6 +7,7 @@ import { fsErrorReason, usage } from '../errors.js';
 
 const environmentToken = process.env.KVCTL_TOKEN?.trim() ?? '';
 let currentSource = (): string => environmentToken;
+let isRereadable = false;
 
 /**
  * The file is read again whenever the token is needed, so that a long-running command follows a rotation.
@@ -14,6 +15,7 @@ let currentSource = (): string => environmentToken;
  */
 export function loadTokenFrom(file: string): void {
   let token = readToken(file);
+  isRereadable = statSync(file, { throwIfNoEntry: false })?.isFile() === true;
   currentSource = () => {
     try {
       // A pipe can be read only once.
@@ -33,6 +35,11 @@ export function getToken(): string {
 /** Returns a function like getToken() that keeps its file, even if a later command of the shell names another one. */
 export function tokenSource(): () => string {
   return currentSource;
+}
+
+/** True if the token comes from a file that a rotation can replace. */
+export function mayTokenChange(): boolean {
+  return isRereadable;
 }
 
 function readToken(file: string): string {

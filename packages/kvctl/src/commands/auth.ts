@@ -178,9 +178,9 @@ export const AUTH_COMMANDS: CommandRows = {
     globalOptions: CONNECTION_OPTIONS,
     options: { name },
     epilogue:
-      'The token keeps its locks, leases and sessions. kvctl rereads its --token-file for each new ' +
-      'connection, so a long-running command follows a rotation. The archiver waits for the new secret. ' +
-      'Other commands may exit with KVD_UNAUTHENTICATED if they are refused before it is in the file.',
+      'The token keeps its locks, leases and sessions. kvctl rereads its --token-file, so a ' +
+      'long-running command follows a rotation. It waits a minute for the new secret, or as long as its ' +
+      '--timeout, and then exits with KVD_UNAUTHENTICATED. The archiver waits without a limit.',
     run: (context, { name }) => issueToken(context, name, (id) => ({ rotate: { name, id } })),
   }),
 
