@@ -107,6 +107,7 @@ const TIERS = {
     'test/jobs/queue-drill.test.ts',
     'test/jobs/repair-conformance.test.ts',
     'test/jobs/schedules.test.ts',
+    'test/jobs/workflows/canceled-children.test.ts',
     'test/jobs/workflows/enrollment.test.ts',
     'test/jobs/workflows/half-done-workflows.test.ts',
     'test/jobs/workflows/http-workflows.test.ts',

@@ -180,6 +180,8 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
         });
         await job.step('insure', () => Promise.reject(new PermanentError('no cover'))).catch(() => undefined);
         try {
+          if (job.data === 'saga')
+            await job.step('charge', () => Promise.reject(new PermanentError('declined')));
           await job.waitFor('confirmed');
         } catch (error) {
           await job.step('release', () => undefined);
@@ -207,14 +209,18 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
     await press(page, 'Retry t');
     await page.getByRole('alert').getByText("ran 'release' after its failure").waitFor();
     expectStatus(400);
+    await trips.add('saga', { id: 'u' });
+    await trips.result('u').catch(() => undefined);
     await open(page, 'jobs?queue=trips&state=failed');
+    await page.getByRole('link', { name: 'u', exact: true }).waitFor();
+    t.equal(await page.getByText('canceled', { exact: true }).count(), 1);
     await press(page, 'Retry all');
     await page.getByRole('alert').getByText('Retried 0 jobs, and refused 1').waitFor();
     await open(page, 'jobs?queue=trips&job=t');
     await page.getByLabel('First step to run again').selectOption('reserve');
     await press(page, 'Retry from there');
     await timeline.getByText('Wait confirmed').waitFor();
-    await trips.cancel('t');
+    for (const id of ['t', 'u']) await trips.cancel(id);
   });
 
   await t.test('a queue shows its workers, and a failed workflow the attempts of its step', async (t) => {

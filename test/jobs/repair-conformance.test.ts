@@ -51,6 +51,7 @@ const HANDLERS = {
   plain: async (job: Job) => [await step(job, 'reserve'), await step(job, 'charge')],
   saga: (job: Job) => compensating(job, () => step(job, 'charge')),
   approval: (job: Job) => compensating(job, () => job.waitFor('approved')),
+  trial: (job: Job) => job.waitFor('over').then(() => step(job, 'charge')),
   parent: (job: Job) => job.call('book', QUEUE, 'plain'),
   varied: async (job: Job) => {
     await job.step('send', ({ attempt }) => (attempt < 2 ? Promise.reject(new Error('busy')) : 'sent'), {
@@ -130,6 +131,23 @@ const CASES: Record<string, (t: Test, operator: Operator) => Promise<void>> = {
     t.match(await operator.retryAll(QUEUE), { retried: 1, refusal: /job 'saga' ran 'release'/ });
     await reaches('plain', 'done');
     t.match(await queue.get('saga'), { state: 'failed' });
+  },
+
+  'retry all leaves a canceled job alone, which is listed as such and can be retried by itself': async (
+    t,
+    operator,
+  ) => {
+    await add('trial', 'suspended');
+    await operator.requestCancel(QUEUE, 'trial');
+    await reaches('trial', 'failed');
+    await add('plain', 'failed');
+    t.strictSame(await operator.canceledIds(QUEUE), ['trial']);
+    isCardDeclined = false;
+    t.strictSame(await operator.retryAll(QUEUE), { retried: 1, refusal: '' });
+    t.match(await queue.get('trial'), { state: 'failed', cancelRequested: true });
+    await operator.retry(QUEUE, 'trial');
+    await queue.signal('trial', 'over');
+    await reaches('trial', 'done');
   },
 
   'a workflow that is asked to cancel compensates, and can be started over': async (t, operator) => {

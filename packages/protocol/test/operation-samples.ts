@@ -448,6 +448,11 @@ export const SAMPLES: {
         bytes: '94 20 a171 a169 c3',
         level: 8,
       },
+      {
+        operation: { type: 'request-cancel', ...theJob, isFinal: true },
+        bytes: '95 26 a171 a169 c3 c3',
+        level: 10,
+      },
     ],
     any: () => record({ type: ofType('request-cancel'), ...anyChange }),
     ...jobChanged,

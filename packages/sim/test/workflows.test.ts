@@ -163,11 +163,29 @@ function drawWithCorrectedClocks(random: Random, lease: number, pair: Pair): Com
     : random.pick([timersOf(pair), drawCommand(random, lease)]);
 }
 
+/** Most of these jobs have no history. */
+function drawWithFinalRequests(random: Random, lease: number, pair: Pair): Command {
+  if (random.chance(0.15)) return drawHistoryCommand(random, lease, pair);
+  if (random.chance(0.1)) return txn(op.put('kvd/queue/q/worker/w', '{"room":4,"version":10}', { lease }));
+  const job = { queue: 'q', id: random.pick(['a', 'é']), required: false };
+  const attempt = { ...job, claim: 0, byWorker: true };
+  const draw = (): TxnOperation =>
+    random.pick<TxnOperation>([
+      op.enqueue('q', 1, { id: job.id, attempts: 9, backoffMs: 0, attemptTimeoutMs: 400 }),
+      { type: 'request-cancel', ...job, isFinal: random.chance(0.7) },
+      attemptEnd.fail(attempt, 'why', false),
+      op.retry('q', job.id, { required: false }),
+      random.pick([op.cancel('q', job.id), recordStepOperation(attempt, { name: 'x', result: '1' })]),
+    ]);
+  return txn(...times(random.pick([1, 1, 2]), draw));
+}
+
 const DRAWS = [
   ['ordinary operations', drawCommand, 'event-history'],
   ['the event history', drawHistoryCommand, 'event-history'],
   ['malformed records', drawMalformed, 'event-history'],
   ['a clock that goes backward', drawWithClockSteps, 'log-ordered-signals'],
+  ['final requests to cancel', drawWithFinalRequests, 'final-cancellation'],
   ['schedules under a clock that is corrected', drawWithCorrectedClocks, 'schedule-rewind'],
   ['ordinary operations at cluster version 7', drawCommand, 'workflows'],
   ['malformed records at cluster version 7', drawMalformed, 'workflows'],

@@ -1,5 +1,5 @@
 /** The drivers of repair-conformance.test.ts. Each one inspects, retries and cancels workflows through one interface of kvd. */
-import type { JobHistoryEvent, KvdClient } from '@kvd/client';
+import type { JobHistoryEvent, JobView, KvdClient } from '@kvd/client';
 import { jsonLines, kvctlBin, runProgram } from '../../support/cluster.js';
 
 /** A request that fails rejects with an error whose `code` is that of the interface. */
@@ -9,6 +9,12 @@ export interface Operator {
   /** `refusal` is the reason why a job was not retried, or empty. */
   retryAll(queue: string): Promise<{ readonly retried: number; readonly refusal: string }>;
   requestCancel(queue: string, id: string): Promise<unknown>;
+  /** The failed jobs that are listed as canceled. */
+  canceledIds(queue: string): Promise<readonly string[]>;
+}
+
+function idsOfCanceled(jobs: readonly unknown[]): string[] {
+  return (jobs as readonly JobView[]).filter(({ cancelRequested }) => cancelRequested).map(({ id }) => id);
 }
 
 export interface Access {
@@ -36,6 +42,11 @@ export function clientOperator({ kv }: Access): Operator {
       process.off('warning', onWarning);
       return { retried, refusal };
     },
+    canceledIds: async (queue) => {
+      const jobs: unknown[] = [];
+      for await (const job of kv.queue(queue).failed()) jobs.push(job);
+      return idsOfCanceled(jobs);
+    },
     requestCancel: async (queue, id) => {
       if (!(await kv.queue(queue).requestCancel(id))) throw errorOf('{"code":"KVD_NOT_FOUND"}');
     },
@@ -61,6 +72,7 @@ export function httpOperator({ endpoint, token }: Access): Operator {
       );
       return { retried: Number(body?.retried), refusal: body?.refused?.[0]?.message ?? '' };
     },
+    canceledIds: async (queue) => idsOfCanceled(await request('GET', `${queue}?state=failed`)),
     requestCancel: (queue, id) => request('POST', `${queue}/${id}/request-cancel`),
   };
 }
@@ -82,6 +94,16 @@ export function kvctlOperator({ endpoint, token }: Access): Operator {
       const ended = await run('retry', queue, '--all');
       const refusal = ended.code === 1 ? errorOf(ended.stderr).message : '';
       return { retried: Number(jsonLines(ended)[0]?.['retried']), refusal };
+    },
+    canceledIds: async (queue) => {
+      const { stdout } = await runProgram(
+        kvctlBin,
+        ['queue', 'list', queue, '-e', endpoint, '--timeout', '60000'],
+        { env: { KVCTL_TOKEN: token } },
+      );
+      return idsOfCanceled(await kvctl('failed', queue)).filter((id) =>
+        new RegExp(`^${id}\tfailed\t.*\tcanceled$`, 'm').test(stdout),
+      );
     },
     requestCancel: (queue, id) => kvctl('request-cancel', queue, id),
   };

@@ -9,6 +9,7 @@ import {
   type AttemptReference,
   attemptTimeoutMessage,
   type CachedHandler,
+  CANCEL_REQUEST,
   type Capability,
   countedAttempt,
   ERROR_CAUSE_BYTES_MAX,
@@ -25,6 +26,7 @@ import {
   KvdError,
   moveOf,
   needsStartReport,
+  parseStoredWait,
   type QueueKeys,
   type QueueOptions,
   stateAfter,
@@ -77,6 +79,8 @@ export interface JobNotes {
   /** The stored progress, as JSON. */
   progress: string | undefined;
   readonly hasParent: boolean;
+  /** True if the job had a step or a wait when it was dispatched, other than a request to cancel. */
+  readonly hasHistory: boolean;
   /** The claim under which this worker suspended the job, or 0. */
   readonly resumes: number;
 }
@@ -104,6 +108,8 @@ export class Dispatch {
   readonly notes: JobNotes;
   /** The announcements of ended waits that the handler's execution has not taken yet, as JSON. */
   readonly endedWaits: string[] = [];
+  /** True once it is known that a structured parent has canceled the job (rule J12). */
+  isCancelFinal: boolean;
   lastWriteRevision = 0;
   listener: DispatchListener | undefined;
   private readonly deliveredMs = performance.now();
@@ -119,12 +125,17 @@ export class Dispatch {
     this.reference = { queue: context.keys.queue, id, required: false, claim, byWorker: true };
     const text = notes.length === 0 ? '' : Buffer.from(notes).toString();
     const fields = jsonMembers(text);
+    const waits = jsonMembers(fields.has('cancelRequested') ? (fields.get('waits') ?? '') : '');
+    this.isCancelFinal = hasFinalRequest(waits);
     this.notes = {
       text,
       hasStepKeys: fields.has('storedSteps'),
       hasWaits: fields.has('waits') || fields.has('waitsOmitted'),
       progress: fields.get('progress'),
       hasParent: fields.has('parent'),
+      hasHistory:
+        ['storedSteps', 'steps', 'waitsOmitted'].some((name) => fields.has(name)) ||
+        (fields.has('waits') && !(waits.size === 1 && waits.has(CANCEL_REQUEST))),
       resumes: Number(fields.get('resumes') ?? 0),
     };
     this.addEndedWaits(fields);
@@ -138,7 +149,9 @@ export class Dispatch {
 
   private addEndedWaits(fields: ReadonlyMap<string, string>): void {
     const json = fields.get('endedWaits');
-    if (json !== undefined) this.endedWaits.push(json);
+    if (json === undefined) return;
+    this.endedWaits.push(json);
+    this.isCancelFinal ||= this.notes.hasParent && hasFinalRequest(jsonMembers(json));
   }
 
   /** Rule J7. */
@@ -394,6 +407,12 @@ export class Dispatch {
     this.lastWriteRevision = txnResult.revision;
     return txnResult;
   }
+}
+
+/** `waits` has the records of waits, by name. */
+function hasFinalRequest(waits: ReadonlyMap<string, string>): boolean {
+  const record = waits.get(CANCEL_REQUEST);
+  return record !== undefined && parseStoredWait(CANCEL_REQUEST, record)?.final === true;
 }
 
 export function jobLostError(id: string): KvdError {

@@ -25,7 +25,7 @@ import { TIMER_MS_MAX } from '../timeouts.js';
 import { attemptTimeoutError, type Dispatch, type DispatchListener, jobLostError } from './dispatch.js';
 import { dropEvicted, keepEvicted, type WatchedHandler, watchForDeadlock } from './evicted-handlers.js';
 import { isPermanent } from './permanent-error.js';
-import type { Failure, JobScope } from './replay/call.js';
+import { cancelRequestError, type Failure, type JobScope } from './replay/call.js';
 import type { ExecutionHost, ReplayOptions, SkippedErrors } from './replay/context.js';
 import type { ScopeTask } from './replay/control-flow.js';
 import { Execution, type NewControlFlow } from './replay/execution.js';
@@ -58,6 +58,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   /** Set once the worker has given the run up. `isStopped`: its job was lost, canceled or timed out, or cannot go on. */
   abandonment: { readonly reason: unknown; readonly isStopped: boolean } | undefined;
   private controller: AbortController | undefined;
+  /** Set if a final request to cancel has arrived before the handler has made any call. */
+  private cancellation: KvdError | undefined;
   private current: Execution | undefined;
   private settlement: Settlement | undefined;
   private endDispatch: ((end: RunEnd) => void) | undefined;
@@ -90,7 +92,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   /** Created on demand, because that is slow. */
   get signal(): AbortSignal {
     this.controller ??= new AbortController();
-    const { abandonment } = this;
+    const { abandonment, cancellation } = this;
+    if (cancellation !== undefined) this.controller.abort(cancellation);
     if (abandonment !== undefined && (abandonment.isStopped || this.settlement === undefined))
       this.controller.abort(abandonment.reason);
     return this.controller.signal;
@@ -135,6 +138,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       id: reference.id,
       context: parseTraceContext(record.traceparent, record.tracestate),
     });
+    this.interruptIfCanceled();
     // A workflow is compared with its history even if it makes no call.
     if (this.options.isWorkflow) void this.execution;
     this.inSpanUntil(end, () => (this.runner as TaskRunner).run(handler)).then(
@@ -219,7 +223,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
         );
       return this.giveUp({ type: 'returned', value });
     }
-    const permanent = this.options.isWorkflow || isPermanent(value);
+    const permanent = this.options.isWorkflow || this.isPermanentFailure(value);
     const operations = execution?.retryOperations(value, permanent || this.dispatch.isLastAttempt) ?? [];
     this.giveUp({ type: 'failed', error: value, isPermanent: permanent, operations });
   }
@@ -303,7 +307,22 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     return this.current?.steps.releaseOperations() ?? [];
   }
 
+  /** Rule J12. Any other handler receives the cancellation from its calls, and may need `job.signal` for its compensation. */
+  private interruptIfCanceled(): void {
+    const { isCancelFinal, notes, reference } = this.dispatch;
+    if (!isCancelFinal || this.options.isWorkflow || notes.hasHistory || this.current?.calls.length) return;
+    this.cancellation ??= cancelRequestError(reference.id);
+    this.controller?.abort(this.cancellation);
+  }
+
+  /** Rule J12: after a final request to cancel, only an attempt that may have been compensating is repeated. */
+  private isPermanentFailure(error: unknown): boolean {
+    const isCanceled = this.dispatch.isCancelFinal && !this.options.isWorkflow && !this.current?.isCanceled;
+    return isCanceled || isPermanent(error);
+  }
+
   onWaitsEnded(): void {
+    this.interruptIfCanceled();
     this.current?.schedule();
   }
 
@@ -355,7 +374,10 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   }
 
   failAttempt(error: unknown): void {
-    this.giveUp({ type: 'failed', error, isPermanent: isPermanent(error), operations: [] }, error);
+    this.giveUp(
+      { type: 'failed', error, isPermanent: this.isPermanentFailure(error), operations: [] },
+      error,
+    );
   }
 
   /** Drops the run from memory. The job is suspended, or is another worker's by now. */

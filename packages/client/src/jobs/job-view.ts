@@ -46,6 +46,8 @@ export interface JobView<Data = unknown, Result = unknown> {
    * for a job that is not done. `queue.jobs()` returns only the pending waits of suspended jobs.
    */
   readonly waits?: Readonly<Record<string, WaitRecord>>;
+  /** True if the job was asked to cancel and is not done. A failed job then counts as canceled. Otherwise missing. */
+  readonly cancelRequested?: true;
   /** What the worker reported with setProgress(). */
   readonly progress?: unknown;
   /** What the handler returned. */

@@ -98,7 +98,8 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /**
    * Fires when the job was canceled, the attempt timed out, another worker may have taken the job over, or the worker
-   * has stopped waiting for this handler, as when it evicts a waiting handler from memory.
+   * has stopped waiting for this handler, as when it evicts a waiting handler from memory. In `queue.work()`, it also fires
+   * when a structured parent cancels a job that has no step or wait. That job can still complete.
    */
   get signal(): AbortSignal {
     return this.#run.signal;
@@ -220,7 +221,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * `data`, or if the child would wait forever behind an ancestor in its group.
    *
    * If this job completes or fails without awaiting the child, the child continues. A cancellation deletes a child
-   * that has not started, and also one that was released before its first call.
+   * that is not running and has no step or wait, unless it has lost a worker.
    *
    * @throws KvdError KVD_JOB_FAILED: the child has failed or was canceled, its result cannot be stored, or its id was taken.
    *   Its `cause` is the child's error. If the handler does not catch this error, the job fails without further attempts.

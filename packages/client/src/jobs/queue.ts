@@ -14,6 +14,7 @@ import {
   clearJobs,
   type EnqueueDone,
   type EnqueueOptions,
+  hasCancelRequest,
   hasChangedJob,
   hasScheduleEnded,
   historyJson,
@@ -125,6 +126,8 @@ export interface FailedJob<Data = unknown> {
   readonly error: string;
   /** When the last attempt failed, in ms since 1970. */
   readonly failedMs: number;
+  /** True if the job was asked to cancel, so that `retryAll()` leaves it alone. Otherwise missing. */
+  readonly cancelRequested?: true;
 }
 
 /** Options of `queue.clear()`. */
@@ -626,13 +629,17 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
         attempts: integerFieldOrZero(parseJsonFields(jobEntry), 'attempts'),
         error: JSON.parse(failure.get('error') ?? '"its record was edited by hand"') as string,
         failedMs: integerFieldOrZero(failure, 'failedMs'),
+        ...((await hasCancelRequest(historyReader(this.kv, options), this.keys, id)) && {
+          cancelRequested: true,
+        }),
       };
     }
   }
 
   /**
    * Retries a failed job with a full set of attempts. The step or child that has failed runs again, and so do those
-   * that its failure has canceled. Completed steps stay completed. With `from`, the job goes further back.
+   * that its failure has canceled. Completed steps stay completed. With `from`, the job goes further back. A job that was
+   * canceled goes on as if it had not been, unless it has compensated.
    *
    * @throws KvdError KVD_NOT_FOUND: no failed job has this id. KVD_BAD_REQUEST: its history has no outcome named `from`, or
    *   it is a workflow that has compensated, and `from` is missing. KVD_LEVEL_TOO_LOW: `from` requires cluster version 8
@@ -665,8 +672,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   }
 
   /**
-   * Like retry(), for all jobs that have failed so far, oldest first. Resolves with their number. A workflow that needs
-   * `from` stays failed.
+   * Like retry(), for all jobs that have failed so far, oldest first. Resolves with their number. A job that was asked to
+   * cancel stays failed, and so does a workflow that needs `from`.
    */
   async retryAll(retryOptions: RetryAllOptions = {}): Promise<number> {
     const { onRefused, ...options } = checkObject('options', retryOptions);
@@ -684,6 +691,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     await this.versionCache.refresh(waitOptionsOf(options));
     const { retried, refusals } = await retryInOrder(
       failedJobs(),
+      (id) => hasCancelRequest(historyReader(kv, { ...waitOptionsOf(options), ...LINEARIZABLE }), keys, id),
       (id) => this.prepareRetry(id, undefined, options),
       (id) => this.retryFailed(id, options),
     );

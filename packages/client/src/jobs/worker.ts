@@ -45,6 +45,7 @@ import { Job } from './job.js';
 import type { Jsonified } from './json-types.js';
 import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy/claiming.js';
 import type { QueryJobs, QueueClient } from './operations.js';
+import { cancelRequestError } from './replay/call.js';
 import type { NewControlFlow } from './replay/execution.js';
 import { LegacyHandlers } from './replay/legacy/legacy-handlers.js';
 import { StructuredFlow } from './replay/structured/structured-flow.js';
@@ -535,10 +536,11 @@ export class Worker<Data = unknown> {
     if (assigned === undefined || context.session.signal.aborted) return;
     const { lastLeaseExpiry } = this;
     const earlierLoss = lastLeaseExpiry?.ids.has(assigned.id) ? lastLeaseExpiry.reason : undefined;
-    const { record, problem } = readJob(assigned, earlierLoss);
+    const { record, problem: ownProblem } = readJob(assigned, earlierLoss);
     const dispatch = new Dispatch(context, assigned, record);
     task.dispatch = dispatch;
     for (const notes of task.earlyNotes) dispatch.onNotes(notes);
+    const problem = ownProblem ?? this.cancellationOf(dispatch);
     // The dispatch can arrive before the response to the suspension that it ends.
     const { resumes } = dispatch.notes;
     if (resumes > 0) await this.tasks.get(taskKeyOf({ id: assigned.id, claim: resumes }))?.done;
@@ -555,6 +557,13 @@ export class Worker<Data = unknown> {
         ? await this.runAttempt(dispatch, task, cached !== undefined)
         : { type: 'failed', error: problem, isPermanent: true, operations: [] };
     await this.endDispatch(dispatch, task, end);
+  }
+
+  /** Rule J12. The cluster requeues such a job after a crash, because a workflow has to find out what its first step did. */
+  private cancellationOf({ isCancelFinal, notes, assigned }: Dispatch): KvdError | undefined {
+    const isFurtherAttempt =
+      isCancelFinal && !this.options.isWorkflow && !notes.hasHistory && assigned.attempt > 1;
+    return isFurtherAttempt ? cancelRequestError(assigned.id) : undefined;
   }
 
   private newHandler(

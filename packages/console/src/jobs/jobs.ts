@@ -29,7 +29,6 @@ export interface Job extends JobRef {
   /** False if the job is known to have no pending sleep. A listing does not report the waits of its jobs. */
   readonly maySleep: boolean;
   readonly pendingWaits: readonly CallEntry[];
-  /** A listing does not report this. */
   readonly isCancelRequested: boolean;
 }
 

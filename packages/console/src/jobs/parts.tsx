@@ -78,6 +78,11 @@ export function JobSummary({ job }: { readonly job: Job }) {
   const failedStep = useFailedStep(job);
   return (
     <small class="help">
+      {job.isCancelRequested && (
+        <>
+          <span class="badge warning">{state === 'failed' ? 'canceled' : 'canceling'}</span>{' '}
+        </>
+      )}
       {group !== undefined && `group ${escapeForDisplay(group)}, `}
       {failedStep !== undefined &&
         `step ${escapeForDisplay(failedStep.name)} failed after ${plural(failedStep.attempt ?? 1, 'attempt')}; job: `}

@@ -72,7 +72,7 @@ export function QueueView({ queue, state }: QueueProps) {
           <ActionButton
             actions={actions}
             caption="Retry all"
-            confirmation="All failed jobs will be retried."
+            confirmation="All failed jobs will be retried, except those that were canceled."
             path={() => apiPath('queues', queue, 'retry')}
             check={checkAllRetried}
           />

@@ -239,6 +239,7 @@ const listJobs = queueCommand(async (queue, { state }: { readonly state: JobStat
       data,
       errorLine(job.error),
       job.state === 'suspended' ? pendingWaitsText(job.waits) : '',
+      job.cancelRequested ? (job.state === 'failed' ? 'canceled' : 'canceling') : '',
     ];
     await out.result(new JsonText(job.json()), columns.join('\t').trimEnd());
   }
@@ -279,7 +280,7 @@ function errorJson(error: unknown): string {
 }
 
 export const queueFailed = queueCommand(async (queue, _, { out }) => {
-  for await (const { id, text, attempts, error, failedMs } of queue.failed()) {
+  for await (const { id, text, attempts, error, failedMs, cancelRequested } of queue.failed()) {
     const time = timeJson(failedMs);
     const fields = {
       id: JSON.stringify(id),
@@ -287,10 +288,11 @@ export const queueFailed = queueCommand(async (queue, _, { out }) => {
       attempts: String(attempts),
       error: errorJson(error),
       time: JSON.stringify(time),
+      cancelRequested: JSON.stringify(cancelRequested),
     };
     await out.result(
       new JsonText(joinJsonMembers(Object.entries(fields))),
-      `${id}\t${time}\t${errorLine(error)}`,
+      `${id}\t${time}\t${errorLine(error)}${cancelRequested ? '\tcanceled' : ''}`,
     );
   }
 });

@@ -407,6 +407,7 @@ const TYPES: readonly (CommandType | undefined)[] = [
     { text: optional(boundedText('response', STORED_RESPONSE_BYTES_MAX)) },
     versionOf('keyed-requests'),
   ),
+  defineType('txn', 'session', txnCodec(versionOf('final-cancellation')), versionOf('final-cancellation')),
 ];
 /** The type number of the newest, most expressive form of a command. */
 const newestTypeNumber = (name: Command['type']): number =>

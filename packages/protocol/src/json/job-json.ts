@@ -84,6 +84,7 @@ export function jobJson(job: StoredJob, extraFields: object = {}): string {
     parent: notes.get('parent'),
     progress: notes.get('progress'),
     waits: notes.get('waits'),
+    cancelRequested: state !== 'done' && notes.get('cancelRequested') === 'true' ? 'true' : undefined,
     result: validJson(job.result),
     resultError: state === 'done' ? notes.get('resultError') : undefined,
     unreadSignals: state === 'done' ? ifNonNegativeInteger(notes.get('unreadSignals')) : undefined,

@@ -106,6 +106,8 @@ export interface ResumeJob extends JobReference {
 export interface RequestCancel extends JobReference {
   /** Identifies this kind of operation. */
   readonly type: 'request-cancel';
+  /** @internal Set by a structured parent. Unless the job has a history, it gets no further attempt (rule J12). */
+  readonly isFinal?: boolean;
 }
 
 /** Gives a failed job all its attempts again. */
@@ -430,6 +432,15 @@ export const resumeJob = {
 
 export const requestCancel = {
   ...describe<RequestCancel>(32, jobFields),
+  encodings: [
+    {
+      number: 38,
+      clusterVersion: versionOf('final-cancellation'),
+      fields: { ...jobFields, isFinal: bool('isFinal') },
+      matches: ({ isFinal }) => isFinal !== undefined,
+    },
+    { number: 32, clusterVersion: versionOf('job-life-cycle'), fields: jobFields },
+  ],
   json: { requestCancel: readerOf(buildRequestCancel, ['required']) },
   build: {
     /** Raises KVD_JOB_CANCELED in the handler of an unfinished job, as `queue.requestCancel()` does. */

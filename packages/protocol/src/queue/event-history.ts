@@ -9,7 +9,14 @@
 import { joinJsonMembers, jsonMembers, parseRecordJson } from '../json/json-scan.js';
 import type { QueueKeys } from './queue-changes.js';
 import { callEventOf, ERRORS_SUFFIX, parseStep, type StepRecord } from './step-records.js';
-import { CANCEL_REQUEST, WAIT_OUTCOMES, type WaitOutcome, type WaitRecord, waitsPrefix } from './waits.js';
+import {
+  CANCEL_REQUEST,
+  WAIT_OUTCOMES,
+  type WaitOutcome,
+  type WaitRecord,
+  waitKey,
+  waitsPrefix,
+} from './waits.js';
 
 export interface StoredStep extends StepRecord {
   /** Null for a step that a 0.4.0 worker or an old cluster keeps inside `notes/ID`. */
@@ -83,6 +90,13 @@ export async function readHistory(read: HistoryReader, keys: QueueKeys, id: stri
   return { steps, waits };
 }
 
+/** True if the job was asked to cancel, and no retry has forgotten that. A job that has failed then counts as canceled. */
+export async function hasCancelRequest(read: HistoryReader, keys: QueueKeys, id: string): Promise<boolean> {
+  for await (const { value } of read({ key: keys.prefix + waitKey(id, CANCEL_REQUEST) }))
+    return parseStoredWait(CANCEL_REQUEST, value)?.outcome !== undefined;
+  return false;
+}
+
 /**
  * Returns null if the wait is withdrawn or malformed. Without `revision`, the record must have that field. A client can store
  * any bytes, so this has to agree with the state machine on which waits are pending and which have ended (wait-records.ts).
@@ -111,6 +125,7 @@ const WAIT_FIELDS = new Map<string, (value: unknown) => boolean>([
   ['moveRevision', isCount],
   ['outcome', (value) => WAIT_OUTCOMES.includes(value as WaitOutcome)],
   ['reopened', (value) => value === true],
+  ['final', (value) => value === true],
   ['cause', isText],
   ['signal', isText],
   [

@@ -74,6 +74,7 @@ type QueueKeyKind =
   | 'ready'
   | 'later'
   | 'running'
+  | 'suspended'
   | 'failed'
   | 'done'
   | 'tries'

@@ -47,6 +47,8 @@ export interface WaitRecord {
   readonly cause?: string;
   /** Set if a retry has reopened this failed call, so that repeating it runs the child again. */
   readonly reopened?: true;
+  /** Set on a request to cancel that comes from a structured parent, and so also ends the job's attempts. */
+  readonly final?: true;
   /** When the wait began. */
   readonly sinceMs?: number;
   /** When a sleep ends, or a wait for a signal times out. */

@@ -6,6 +6,7 @@ import {
   type JobEventOperation,
   type MoveJob,
   type RecordStep,
+  supports,
   type TxnOperationResult,
 } from '@kvd/protocol';
 import { text, utf8 } from './entries.js';
@@ -19,8 +20,9 @@ import {
   signalsOf,
   stateOf,
   subkeyPrefix,
+  waitFieldsOf,
 } from './job-records.js';
-import { jobOptionsOf, retryDelayOf } from './life-cycle-model.js';
+import { cancelRequestOf, hasNoFurtherAttempt, jobOptionsOf, retryDelayOf } from './life-cycle-model.js';
 import { endSuspension, type MoveDetails, moveJob } from './move-model.js';
 import {
   currentEntry,
@@ -32,6 +34,7 @@ import {
   writeOnce,
   eventMsOf,
 } from './txn-branch.js';
+import { nonNegativeInteger } from './versions.js';
 
 type Outcome = TxnOperationResult | ErrorCode;
 type NewState = JobChanged['state'];
@@ -96,7 +99,10 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
       return move('done', { value: operation.result, keepMs }, { resultError: operation.resultError });
     }
     case 'fail-job': {
-      const isFinal = operation.permanent || before === 'failed';
+      const isFinal =
+        operation.permanent ||
+        before === 'failed' ||
+        hasNoFurtherAttempt(stored, queue, id, branch.context.clusterVersion);
       const counters = branch.reset.has(jobKey) ? currentView(branch) : stored;
       const delayMs = isFinal ? null : retryDelayOf(counters, queue, id, branch.context.wallMs);
       return delayMs === null
@@ -123,9 +129,16 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
       return endSuspension(branch, { queue, id, state: storedState }) ?? 'waiting';
     case 'request-cancel':
       if (before === 'failed' || before === 'done') return null;
-      return requestCancel(branch, queue, id, storedState);
-    case 'retry-job':
-      return before === 'failed' ? move('waiting') : null;
+      return requestCancel(branch, queue, id, storedState, operation.isFinal === true);
+    case 'retry-job': {
+      const state = before === 'failed' ? move('waiting') : null;
+      const request = cancelRequestOf(stored, queue, id);
+      if (state !== 'waiting' || request === null || branch.changed.has(request.key)) return state;
+      // Rule J12.
+      if (!supports(branch.context.clusterVersion, 'final-cancellation')) return state;
+      if (request.isAlone) return writeOnce(branch, request.key, null) ?? state;
+      return (request.isFinal ? rewriteRequest(branch, request.key, false) : null) ?? state;
+    }
     case 'run-job-now':
       return before === 'running' || before === 'failed' ? null : move('waiting');
     case 'remove-job': {
@@ -147,18 +160,32 @@ function requestCancel(
   queue: string,
   id: string,
   state: JobState | null,
+  isFinal: boolean,
 ): NewState | ErrorCode {
   const { changed } = branch;
   if (currentEntry(branch, `${queue}job/${id}`) === null || changed.has(`${queue}done/${id}`)) return null;
   const key = subkeyPrefix(queue, 'wait', id) + CANCEL_REQUEST;
   const unchanged = state?.name ?? 'waiting';
+  const earlier = changed.has(key) ? null : cancelRequestOf(storedView(branch), queue, id);
+  if (isFinal && earlier?.isAlone && !earlier.isFinal) return rewriteRequest(branch, key, true) ?? unchanged;
   if (currentEntry(branch, key) !== null) return unchanged;
   if (state?.name === 'running' && changed.has(`${queue}suspended/${id}`)) return 'KVD_BAD_REQUEST';
   const endMs = eventMsOf(branch, { queue, id });
-  const end = { outcome: 'canceled', endMs, sequence: nextSequenceOf(branch, queue, id) };
-  const failure = writeOnce(branch, key, endedWaitValueOf({ sinceMs: endMs }, end));
+  const failure = writeOnce(branch, key, requestValueOf(endMs, nextSequenceOf(branch, queue, id), isFinal));
   if (failure !== null || state?.name !== 'suspended') return failure ?? unchanged;
   return endSuspension(branch, { queue, id, state }) ?? 'waiting';
+}
+
+function requestValueOf(endMs: number, sequence: number | undefined, isFinal: boolean): string {
+  const value = endedWaitValueOf({ sinceMs: endMs }, { outcome: 'canceled', endMs, sequence });
+  return isFinal ? value.replace(/\}$/, ',"final":true}') : value;
+}
+
+/** The request keeps its time and its place. */
+function rewriteRequest(branch: TxnBranchState, key: string, isFinal: boolean): ErrorCode | null {
+  const { endMs, sequence } = waitFieldsOf(storedView(branch), key);
+  const place = Math.min(nonNegativeInteger(sequence), 2 ** 52);
+  return writeOnce(branch, key, requestValueOf(nonNegativeInteger(endMs), place, isFinal));
 }
 
 export function recordStep(branch: TxnBranchState, operation: RecordStep): Outcome {

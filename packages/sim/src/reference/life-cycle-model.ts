@@ -2,8 +2,9 @@
  * The reference model of what a job's options promise (JOBS.md in the manual): its backoff, its number of attempts and its
  * retention. move-model.ts and queue-model.ts write the keys.
  */
+import { CANCEL_REQUEST, supports } from '@kvd/protocol';
 import { crc32Of } from '@kvd/storage';
-import type { KeyView } from './job-records.js';
+import { type KeyView, subkeyPrefix, waitAt, waitFieldsOf, waitsOf, withdrawnKeysOf } from './job-records.js';
 import { nonNegativeInteger, parseJsonRecord } from './versions.js';
 
 const DAY_MS = 86_400_000;
@@ -63,6 +64,34 @@ export function retryDelayOf(keys: KeyView, queue: string, id: string, wallMs: n
   delayMs = Math.min(delayMs, maxBackoffMs);
   const chance = (Math.imul(crc32Of(Buffer.from(`${id} ${wallMs}`, 'latin1')), 0x9e3779b1) >>> 0) / 2 ** 32;
   return delayMs - Math.floor(delayMs * jitter * chance);
+}
+
+/** A job's request to cancel. `isAlone`: the job has no step, and no other wait. */
+export function cancelRequestOf(
+  keys: KeyView,
+  queue: string,
+  id: string,
+): { readonly key: string; readonly isFinal: boolean; readonly isAlone: boolean } | null {
+  const key = subkeyPrefix(queue, 'wait', id) + CANCEL_REQUEST;
+  if (waitAt(keys, key)?.condition !== null) return null;
+  const steps = keys
+    .keysUnder(subkeyPrefix(queue, 'step', id))
+    .filter((each) => /\/(?!0{5})(0\d{4}|10000)$/.test(each));
+  const count = steps.length + waitsOf(keys, queue, id).length + withdrawnKeysOf(keys, queue, id).length;
+  return { key, isFinal: waitFieldsOf(keys, key)['final'] === true, isAlone: count === 1 };
+}
+
+/** Rule J12. */
+export function hasNoFurtherAttempt(
+  keys: KeyView,
+  queue: string,
+  id: string,
+  clusterVersion: number,
+): boolean {
+  const request = cancelRequestOf(keys, queue, id);
+  return (
+    supports(clusterVersion, 'final-cancellation') && request !== null && request.isFinal && request.isAlone
+  );
 }
 
 /** The fields with which the key `failed/ID` ends. */

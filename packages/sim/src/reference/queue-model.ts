@@ -34,7 +34,13 @@ import {
   withdrawnKeysOf,
   workflowKeysOf,
 } from './job-records.js';
-import { attemptsCountedOf, failureSuffixOf, jobOptionsOf, retryDelayOf } from './life-cycle-model.js';
+import {
+  attemptsCountedOf,
+  failureSuffixOf,
+  hasNoFurtherAttempt,
+  jobOptionsOf,
+  retryDelayOf,
+} from './life-cycle-model.js';
 import { QueueDraft } from './queue-draft.js';
 import type { ModelTxnResult } from './txn-model.js';
 import {
@@ -240,7 +246,7 @@ export class QueueModel {
       const error = `"the attempt took longer than ${jobOptionsOf(draft, queue, id).attemptTimeoutMs} ms"`;
       const delayMs = retryDelayOf(draft, queue, id, wallMs);
       this.delete(`${queue}running/${id}`);
-      if (delayMs === null) {
+      if (delayMs === null || hasNoFurtherAttempt(draft, queue, id, this.time.clusterVersion)) {
         this.fail(queue, job, error, this.get(`${queue}started/${worker}`) === null ? undefined : 'timeout');
       } else {
         this.put(`${queue}tries/${id}`, String(this.attemptsUsed(queue, id) + 1));

@@ -113,6 +113,7 @@ export function runJobEvents(caller: WorkloadClient, lease: number, pauseMs: num
     return random.pick<TxnOperation>([
       { type: 'retry-job', ...job },
       { type: 'run-job-now', ...job },
+      { type: 'request-cancel', ...job, isFinal: true },
       { type: 'remove-job', ...job, state, addedByRevision: random.pick([null, 100]) },
     ]);
   }

@@ -160,13 +160,14 @@ export class BranchJobs {
 
   /** Returns the record of a wait that this branch ends. */
   endedWaitValue(target: Target, condition: WaitCondition, outcome: WaitOutcome): Buffer {
-    const { queues } = this.context;
-    const job = this.inBranch(target);
-    const sequence = queues.hasLifeCycle
-      ? nextSequence(target.queue, target.id, this.branch.revision, job.endedWaits)
-      : undefined;
-    job.endedWaits += 1;
+    const number = this.takeSequence(target);
+    const sequence = this.context.queues.hasLifeCycle ? number : undefined;
     return endedWaitValue(condition, { outcome, endMs: this.eventMs(target), sequence });
+  }
+
+  /** Counts a wait that this branch ends, and returns its sequence. */
+  takeSequence(target: Target): number {
+    return nextSequence(target.queue, target.id, this.branch.revision, this.inBranch(target).endedWaits++);
   }
 
   write({ prefix }: Target, changes: readonly KeyChange[]): ErrorResult | null {

@@ -39,6 +39,7 @@ import { parseJobOptions } from './job-record.js';
 import { mayBeByReleasedWorker, transitionOfMove } from './legacy/released-clients.js';
 import { type JobFacts, transitionOf } from './life-cycle.js';
 import type { QueueIndex } from './queue-index.js';
+import { cancelRequestValue, type EndedWait } from './wait-records.js';
 
 /** An attempt that the branch has ended. */
 export interface EndedAttempt {
@@ -134,6 +135,7 @@ export class JobEvents {
       wallMs: this.context.wallMs,
       attempt: this.jobs.inBranch(target).hasResetAttempts ? 1 : queue.extras.countedAttempt(id),
       options: () => parseJobOptions(this.storedValueOf(jobKey)),
+      hasNoFurtherAttempt: () => queue.hasNoFurtherAttempt(id),
       maySuspend: () => job.state === 'running' && this.maySuspend(target, queue, job),
       waits: {
         lastSequence: () =>
@@ -158,16 +160,36 @@ export class JobEvents {
       case 'running':
         return 'running';
       case 'cancel-requested':
-        return this.requestCancel(target, queue, job);
+        return this.requestCancel(target, queue, job, transition.isFinal);
       case 'reported': {
         const key = `${prefix}failed/${id}`;
         return (
           this.branch.putOrDelete(key, reportedFailure(this.storedValueOf(key) as Uint8Array)) ?? 'failed'
         );
       }
-      default:
-        return this.writeMove(target, queue, job, transition, operation);
+      default: {
+        const state = this.writeMove(target, queue, job, transition, operation);
+        return (operation.type === 'retry-job' && !isError(state) && this.revive(target, queue)) || state;
+      }
     }
+  }
+
+  /**
+   * Rule J12: a job that is retried has all its attempts again. If it has a history, the place of the request in it may matter, so
+   * only a retry that reopens the request forgets it.
+   */
+  private revive(target: Target, queue: QueueIndex): ErrorResult | null {
+    const request = this.unchangedRequest(target, queue);
+    if (request === undefined || !this.context.queues.hasFinalCancellation) return null;
+    const key = waitKey(target.id, CANCEL_REQUEST);
+    if (queue.hasOnlyCancelRequest(target.id)) return this.jobs.write(target, [[key, null]]);
+    return request.isFinal ? this.jobs.write(target, [[key, cancelRequestValue(request, false)]]) : null;
+  }
+
+  /** The job's stored request to cancel, unless this branch has changed it. */
+  private unchangedRequest({ id, prefix }: Target, queue: QueueIndex): EndedWait | undefined {
+    const key = prefix + waitKey(id, CANCEL_REQUEST);
+    return this.branch.exists(key) && !this.branch.hasChanged(key) ? queue.cancelRequestOf(id) : undefined;
   }
 
   private storedValueOf(key: string): Uint8Array | null {
@@ -278,19 +300,22 @@ export class JobEvents {
     return this.jobs.write(target, [...before, ...changes]) ?? (delayMs === 0 ? 'waiting' : 'delayed');
   }
 
-  /** A repeated request changes nothing. */
-  private requestCancel(target: Target, queue: QueueIndex, { state }: IndexedJob): Applied {
+  /** A repeated request changes nothing, except that it can become final while nothing depends on it. */
+  private requestCancel(target: Target, queue: QueueIndex, { state }: IndexedJob, isFinal: boolean): Applied {
     const { id, prefix } = target;
     if (!this.jobs.isUnfinished(target)) return null;
     const listed = state === 'blocked' || state === 'admitted' ? 'waiting' : state;
     const key = waitKey(id, CANCEL_REQUEST);
+    const earlier = this.unchangedRequest(target, queue);
+    if (isFinal && earlier?.isFinal === false && queue.hasOnlyCancelRequest(id))
+      return this.jobs.write(target, [[key, cancelRequestValue(earlier, true)]]) ?? listed;
     if (this.branch.exists(prefix + key)) return listed;
     // Rule J4: the request would not end a suspension that is not indexed yet.
     if (state === 'running' && this.branch.hasChanged(`${prefix}suspended/${id}`))
       return CANCELS_NEW_SUSPENSION;
     if (queue.waits.waitCount(id) >= JOB_WAITS_MAX) return TOO_MANY_WAITS;
-    const condition = { sinceMs: this.jobs.eventMs(target), untilMs: null, signal: null, child: null };
-    const request: KeyChange = [key, this.jobs.endedWaitValue(target, condition, 'canceled')];
+    const end = { endMs: this.jobs.eventMs(target), sequence: this.jobs.takeSequence(target) };
+    const request: KeyChange = [key, cancelRequestValue(end, isFinal)];
     if (state === 'suspended') return this.resume(target, queue, 0, [request]);
     return this.jobs.write(target, [request]) ?? listed;
   }

@@ -10,6 +10,7 @@
  *     waitsOmitted    true if the waits were too large to include
  *     resumes         the claim under which this worker suspended the job. The steps and waits are then omitted
  *     endedWaits      the waits that have ended since then, or null if they were too large to include
+ *     cancelRequested true if the job was asked to cancel. A listing has this field too
  *     parent          the job's parent, from the key `parent/ID`
  *     crashes         how often the job's worker was lost, from the key `crashes/ID`
  *
@@ -36,6 +37,7 @@ const COMPUTED_FIELDS = [
   'resumes',
   'endedWaits',
   'unreadSignals',
+  'cancelRequested',
 ] as const;
 
 /**
@@ -57,6 +59,7 @@ export function notesForWorker(
   const fields = jsonMembers(storedNotes.toString());
   for (const name of COMPUTED_FIELDS) fields.delete(name);
   if (crashes !== null) fields.set('crashes', JSON.stringify(crashes));
+  if (queue.cancelRequestOf(id) !== undefined) fields.set('cancelRequested', 'true');
   const parent = queue.waits.parents.get(id);
   if (parent !== undefined)
     fields.set(
@@ -98,7 +101,7 @@ export function notesForWorker(
 export function withoutCopiedWaits(storedNotes: Uint8Array): Uint8Array {
   if (!mayContainComputedFields(asBuffer(storedNotes))) return storedNotes;
   const fields = jsonMembers(asBuffer(storedNotes).toString());
-  const copies = ['waits', 'parent'].filter((name) => fields.delete(name));
+  const copies = ['waits', 'parent', 'cancelRequested'].filter((name) => fields.delete(name));
   return (copies.length > 0 && encodeIfFits(fields)) || storedNotes;
 }
 
@@ -127,6 +130,11 @@ export function notesOfDone(
     encodeIfFits(added) ??
     storedNotes
   );
+}
+
+/** Adds to the notes of a listed job that it was asked to cancel. */
+export function withCancelRequest(notes: Uint8Array): Uint8Array {
+  return encodeIfFits(jsonMembers(asBuffer(notes).toString()).set('cancelRequested', 'true')) ?? notes;
 }
 
 /** The notes of a suspended job in a listing: its progress, and the waits that are pending. */

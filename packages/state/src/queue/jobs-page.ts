@@ -37,6 +37,7 @@ import {
   notesOfDone,
   notesOfEndedWaits,
   notesOfSuspended,
+  withCancelRequest,
   withoutCopiedWaits,
 } from './job-notes.js';
 import type { QueueIndex } from './queue-index.js';
@@ -247,7 +248,11 @@ class JobReader {
           resultErrorOfDone(readValue(`done/${id}`)),
           queue.waits.signalCount(id),
         );
-      return state === 'suspended' ? notesOfSuspended(queue, id, storedNotes(), readValue) : storedNotes();
+      const notes =
+        state === 'suspended' ? notesOfSuspended(queue, id, storedNotes(), readValue) : storedNotes();
+      return detail === 'no contents' || queue.cancelRequestOf(id) === undefined
+        ? notes
+        : withCancelRequest(notes);
     };
     const hasSteps = detail === 'with steps' || detail === 'for its worker';
     const resumes = detail === 'for its worker' && indexed.state === 'running' ? indexed.resumes : 0;

@@ -12,6 +12,7 @@ import {
   type JobEventOperation,
   LAST_WORKER_GONE,
   type RemoveJob,
+  type RequestCancel,
 } from '@kvd/protocol';
 import { crc32Of } from '@kvd/storage';
 import type { FailureCause, IndexedJob } from './indexed-job.js';
@@ -36,7 +37,7 @@ export type Transition =
   /** The job keeps running, because its worker has yet to see the end of a wait. */
   | { readonly to: 'running' }
   /** The request enters the job's history, and ends a suspension. */
-  | { readonly to: 'cancel-requested' }
+  | { readonly to: 'cancel-requested'; readonly isFinal: boolean }
   /** The job stays failed, and a worker has taken over calling `onFailed`. */
   | { readonly to: 'reported' }
   | { readonly to: 'removed' };
@@ -48,6 +49,8 @@ export interface JobFacts<Job extends IndexedJob = IndexedJob> {
   /** The number of the current attempt, without the excused ones. */
   readonly attempt: number;
   readonly options: () => StoredOptions;
+  /** Rule J12: a final request to cancel makes this attempt the last, unless the job has something to undo. */
+  readonly hasNoFurtherAttempt: () => boolean;
   /** Rule J4. */
   readonly maySuspend: () => boolean;
   /** The job's waits and signals. Only the operations of a worker need them. */
@@ -74,7 +77,7 @@ const REMOVED: Transition = { to: 'removed' };
 /** What every unfinished job allows. */
 const CANCELLATION = {
   'cancel-job': () => REMOVED,
-  'request-cancel': (): Transition => ({ to: 'cancel-requested' }),
+  'request-cancel': ({ isFinal = false }: RequestCancel): Transition => ({ to: 'cancel-requested', isFinal }),
 };
 
 const removedIf =
@@ -158,7 +161,8 @@ export function mayReport(job: Extract<IndexedJob, { state: 'failed' }>, claim: 
 
 function failedAttempt(facts: JobFacts, error: Uint8Array, unreported: FailureCause | null): Move {
   const options = facts.options();
-  if (facts.attempt >= options.attempts) return finalFailure(facts, error, unreported);
+  if (facts.attempt >= options.attempts || facts.hasNoFurtherAttempt())
+    return finalFailure(facts, error, unreported);
   return { to: 'delayed', error, delayMs: backoffMsOf(options, facts) };
 }
 

@@ -196,6 +196,7 @@ function decide(
     wallMs,
     attempt: queue.extras.countedAttempt(job.id),
     options: () => optionsOf(draft, queue, job.id),
+    hasNoFurtherAttempt: () => queue.hasNoFurtherAttempt(job.id),
     maySuspend: () => false,
   }) as Move;
 }

@@ -14,6 +14,7 @@
  * queue order.
  */
 import {
+  CANCEL_REQUEST,
   DEFAULT_QUEUE_CONCURRENCY,
   type QueueConcurrency,
   type QueueLimit,
@@ -66,6 +67,7 @@ import {
   parseWait,
   parseWaitKey,
   parseWithdrawnWait,
+  type EndedWait,
 } from './wait-records.js';
 import { type AvailableWorker, hasStarted, type Worker, WorkerPool } from './worker-pool.js';
 
@@ -126,7 +128,11 @@ export class QueueIndex {
   /** @param rules of the cluster version in effect. They change what the index answers, never what it holds. */
   constructor(
     readonly name: string,
-    readonly rules: { readonly hasLifeCycle: boolean; readonly hasJobClocks: boolean },
+    readonly rules: {
+      readonly hasLifeCycle: boolean;
+      readonly hasJobClocks: boolean;
+      readonly hasFinalCancellation: boolean;
+    },
   ) {
     this.waits = new JobWaits((id) => this.done.get(id) !== undefined, rules);
   }
@@ -286,6 +292,26 @@ export class QueueIndex {
   /** The number of the job's steps, waits and signals. Each is a key. */
   subkeyCount(id: string): number {
     return this.extras.stepCount(id) + this.waits.keyCount(id);
+  }
+
+  cancelRequestOf(id: string): EndedWait | undefined {
+    return this.waits.isEmpty ? undefined : this.waits.getEnded({ id, name: CANCEL_REQUEST });
+  }
+
+  /** True if the job has a request to cancel, and neither a step nor another wait. It then has nothing to undo. */
+  hasOnlyCancelRequest(id: string): boolean {
+    return (
+      this.cancelRequestOf(id) !== undefined && this.extras.stepCount(id) + this.waits.waitCount(id) === 1
+    );
+  }
+
+  /** Rule J12. */
+  hasNoFurtherAttempt(id: string): boolean {
+    return (
+      this.rules.hasFinalCancellation &&
+      this.cancelRequestOf(id)?.isFinal === true &&
+      this.hasOnlyCancelRequest(id)
+    );
   }
 
   /** True if `keysOf()` would return any key. */

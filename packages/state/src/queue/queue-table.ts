@@ -50,6 +50,8 @@ export class QueueTable {
   hasJobClocks = false;
   /** True if the cluster version supports capability `schedule-rewind`. */
   hasScheduleRewind = false;
+  /** True if the cluster version supports capability `final-cancellation`. */
+  hasFinalCancellation = false;
   /**
    * The existing keys that are malformed or of STRICT_KINDS, and so must be reindexed when `isStrict` changes. Null
    * once the cluster has reached capability `strict-queues`, since the cluster version never decreases.
@@ -98,6 +100,7 @@ export class QueueTable {
   setClusterVersion(clusterVersion: number, keys: { lookup(key: string): KvRecord | null }): void {
     this.hasJobClocks = supports(clusterVersion, 'log-ordered-signals');
     this.hasScheduleRewind = supports(clusterVersion, 'schedule-rewind');
+    this.hasFinalCancellation = supports(clusterVersion, 'final-cancellation');
     const hasLifeCycle = supports(clusterVersion, 'job-life-cycle');
     if (hasLifeCycle !== this.hasLifeCycle) {
       this.hasLifeCycle = hasLifeCycle;

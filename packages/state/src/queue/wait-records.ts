@@ -58,6 +58,8 @@ export interface EndedWait extends JobItem {
   readonly sequence: number;
   /** True for a failed call that a retry has reopened. */
   readonly isReopened: boolean;
+  /** True for a final request to cancel. */
+  readonly isFinal: boolean;
   /** Null unless the job had added a child. */
   readonly childOutcome: (typeof CHILD_OUTCOMES)[number] | null;
   /** That child, if the record names it. */
@@ -112,6 +114,7 @@ export function parseWait(
       endMs: asNonNegativeInteger(ended['endMs']) ?? 0,
       sequence: Math.min(asNonNegativeInteger(ended['sequence']) ?? 0, SEQUENCE_MAX),
       isReopened: ended['reopened'] === true,
+      isFinal: ended['final'] === true,
       childOutcome,
       child: childOutcome && jobRefIn(ended['child']),
     };
@@ -205,6 +208,15 @@ export function movedWaitValue(
     if (value.length <= VALUE_BYTES_MAX) return value;
   }
   return null;
+}
+
+/** The record of a request to cancel. */
+export function cancelRequestValue(
+  { endMs, sequence }: Pick<EndedWait, 'endMs' | 'sequence'>,
+  isFinal: boolean,
+): Buffer {
+  const record = { endMs, outcome: 'canceled', sequence, sinceMs: endMs };
+  return Buffer.from(JSON.stringify(isFinal ? { ...record, final: true } : record));
 }
 
 /** The record of a failed call that a retry has reopened. It keeps only what leads to the child. */

@@ -148,7 +148,10 @@ const OPERATIONS: Record<TxnOperation['type'], fc.Arbitrary<TxnOperation>> = {
     cached: fc.option(fc.record({ seenSequence: uint, recheckMs: duration })),
   }),
   'resume-job': operationOf('resume-job', { ...anyJob, claim: mostly(one(0), uint) }),
-  'request-cancel': operationOf('request-cancel', anyJob),
+  'request-cancel': fc.oneof(
+    operationOf('request-cancel', anyJob),
+    operationOf('request-cancel', { ...anyJob, isFinal: fc.boolean() }),
+  ),
   'retry-job': operationOf('retry-job', anyJob),
   'run-job-now': operationOf('run-job-now', anyJob),
   'remove-job': operationOf('remove-job', {

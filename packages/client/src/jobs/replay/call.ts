@@ -140,6 +140,10 @@ export function replayError(problem: string): KvdError {
   return new KvdError('KVD_NONDETERMINISTIC', `the job cannot be replayed: ${problem}`);
 }
 
+export function cancelRequestError(id: string): KvdError {
+  return canceledError(`job '${id}' was asked to cancel`);
+}
+
 export function canceledError(message: string): KvdError {
   return markPermanent(new KvdError('KVD_JOB_CANCELED', message));
 }

@@ -6,6 +6,7 @@ import {
   queuePrefix,
   readHistory,
   readWaits,
+  supports,
   type Compare,
 } from '@kvd/protocol';
 import { compare } from '../../txn.js';
@@ -14,8 +15,6 @@ import { LINEARIZABLE, retryTransient } from '../retry.js';
 import { historyReader } from './history-store.js';
 
 const BATCH_REQUESTS_MAX = 64;
-/** A job that has one of these keys has been dispatched. */
-const DISPATCH_KEYS = ['running', 'tries', 'crashes'] as const;
 
 interface LinkedChild {
   readonly queue: string;
@@ -25,11 +24,14 @@ interface LinkedChild {
   readonly isLinked: Compare;
 }
 
-/** `names` are those of the waits, which have the children's ids. A replay repeats the requests, without effect. */
+/**
+ * `names` are those of the waits, which have the children's ids. A replay repeats the requests, without effect. With `isFinal`, no
+ * child waits for a further attempt (rule J12).
+ */
 export async function cancelChildren(
   { context, reference }: Dispatch,
   names: ReadonlySet<string>,
-  { deletesUnstarted = false } = {},
+  { isFinal = false } = {},
 ): Promise<void> {
   if (names.size === 0) return;
   const { kv, keys, session } = context;
@@ -38,6 +40,7 @@ export async function cancelChildren(
     () => readWaits(historyReader(kv, LINEARIZABLE), keys, id),
     session.signal,
   );
+  const finality = isFinal && supports(context.clusterVersion, 'final-cancellation') && { isFinal };
   const requests = waits.flatMap(({ name, child, outcome, revision }) => {
     if (child === undefined || outcome !== undefined || !names.has(name)) return [];
     // Rule J5: any client that may write this queue can name any job as a child, so the child has to confirm the link.
@@ -50,7 +53,7 @@ export async function cancelChildren(
       ...child,
       revision,
       isLinked,
-      operation: op.requestCancel(child.queue, child.id, { required: false }),
+      operation: { ...op.requestCancel(child.queue, child.id, { required: false }), ...finality },
     };
   });
   const commit = async (batch: typeof requests): Promise<void> => {
@@ -69,34 +72,62 @@ export async function cancelChildren(
   while (requests.length > 0) {
     const batch = requests.splice(0, BATCH_REQUESTS_MAX);
     await commit(batch);
-    if (deletesUnstarted)
+    if (isFinal)
       await Promise.all(
-        batch.map((child) => retryTransient(() => deleteIfUnstarted(context, child), session.signal)),
+        batch.map((child) => retryTransient(() => deleteOrWake(context, child), session.signal)),
       );
   }
 }
 
 /**
+ * Deletes a child that has nothing to undo: it has no history, and has not started or waits for another attempt. Any other child
+ * that is delayed runs now, so that it receives the request.
+ *
  * Why safe: the conditions exclude a dispatch in the same transaction. They cannot cover the whole history, but the child has already
  * been asked to cancel, so a run that comes and goes after the read begins nothing that it would have to undo.
  */
-async function deleteIfUnstarted(
+async function deleteOrWake(
   { kv }: WorkerContext,
   { queue, id, revision, isLinked }: LinkedChild,
 ): Promise<void> {
   const keys = new QueueKeys(queue);
-  const isUnstarted = [
+  const triesKey = keys.keyOf('tries', id);
+  const [{ steps, waits }, tries] = await Promise.all([
+    readHistory(historyReader(kv, LINEARIZABLE), keys, id),
+    kv.get(triesKey, LINEARIZABLE),
+  ]);
+  const request = waits.find(({ name }) => name === CANCEL_REQUEST);
+  if (request === undefined) return;
+  if (steps.length === 0 && waits.length === 1) {
+    const isIdle = [
+      isLinked,
+      compare.absent(keys.step(id, 1)),
+      compare.absent(keys.keyOf('running', id)),
+      // A lost worker may have run the first step of a workflow.
+      compare.absent(keys.keyOf('crashes', id)),
+      // A successor or a retried child continues earlier work, and has to run once.
+      ...(tries === undefined ? [compare.modRevision(keys.keyOf('job', id), '=', revision)] : []),
+    ];
+    if (
+      (
+        await kv
+          .txn()
+          .if(...isIdle)
+          .then(op.cancel(queue, id))
+          .commit()
+      ).succeeded
+    )
+      return;
+  }
+  // A later backoff is that of a compensation, and the sleep of a suspended child may be part of one.
+  const isDelayedByEarlierAttempt = [
     isLinked,
-    // A successor or a retried child continues earlier work.
-    compare.modRevision(keys.keyOf('job', id), '=', revision),
-    compare.absent(keys.step(id, 1)),
-    ...DISPATCH_KEYS.map((kind) => compare.absent(keys.keyOf(kind, id))),
+    compare.modRevision(triesKey, '<', request.revision),
+    compare.absent(keys.keyOf('suspended', id)),
   ];
-  const { steps, waits } = await readHistory(historyReader(kv, LINEARIZABLE), keys, id);
-  if (steps.length === 0 && waits.every(({ name }) => name === CANCEL_REQUEST))
-    await kv
-      .txn()
-      .if(...isUnstarted)
-      .then(op.cancel(queue, id))
-      .commit();
+  await kv
+    .txn()
+    .if(...isDelayedByEarlierAttempt)
+    .then(op.runNow(queue, id, { required: false }))
+    .commit();
 }

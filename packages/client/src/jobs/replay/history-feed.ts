@@ -18,6 +18,8 @@ import type { Waits } from './waits.js';
 export class HistoryFeed {
   /** When the job was asked to cancel. */
   requestMs = 0;
+  /** A request is reported again when it becomes final. */
+  private hasRequest = false;
 
   constructor(
     private readonly context: CallContext,
@@ -76,6 +78,8 @@ export class HistoryFeed {
 
   private onCancelRequest({ endMs = 0 }: StoredWait): void {
     const { order } = this.context;
+    if (this.hasRequest) return;
+    this.hasRequest = true;
     this.requestMs = endMs;
     const receive = (): void => this.context.flow.onCancelRequest();
     order.offer(order.append(CANCEL_REQUEST, 'step', true), { isWanted: () => true, receive });

@@ -148,7 +148,7 @@ export const QUEUE_COMMANDS: CommandRows = {
     options: {
       name,
       id: optionalText('the id of the job'),
-      all: flag('retry all failed jobs'),
+      all: flag('retry all failed jobs, except those that were canceled'),
       from: optionalText('forget this event of the history, and all later ones'),
     },
     epilogue:

@@ -185,7 +185,7 @@ export const QUEUE_ROUTES: Routes = {
     operationId: 'retryFailedJobs',
     tag: 'queues',
     summary: 'Retry all failed jobs of a queue',
-    description: `The jobs are retried in the order in which they were added. ${IN_SEVERAL_TRANSACTIONS}`,
+    description: `The jobs are retried in the order in which they were added. Those that were asked to cancel stay failed. ${IN_SEVERAL_TRANSACTIONS}`,
     pathParameters: QUEUE_IN_PATH,
     headers: WRITE_HEADERS,
     responses: { 200: json('The jobs are waiting again.', RETRY_RESULT) },

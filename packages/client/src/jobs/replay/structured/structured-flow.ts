@@ -8,6 +8,7 @@ import {
   type BranchLoss,
   type Call,
   canceledError,
+  cancelRequestError,
   type Demand,
   type Failure,
   FINISH_STEP,
@@ -193,7 +194,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
   }
 
   onCancelRequest(): void {
-    this.cancelRequest.error = canceledError(`job '${this.context.target.id}' was asked to cancel`);
+    this.cancelRequest.error = cancelRequestError(this.context.target.id);
     this.cancel(this.root, this.cancelRequest.error);
   }
 
@@ -243,7 +244,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     if (stage !== 'matched' || turns.handlerEnd !== undefined || !this.hasWork) return false;
     const children = cancellations.interrupt();
     if (children.size > 0)
-      turns.loop.waitFor(cancelChildren(turns.host.dispatch, children, { deletesUnstarted: true }));
+      turns.loop.waitFor(cancelChildren(turns.host.dispatch, children, { isFinal: true }));
     else if (cancellations.hasWork) {
       context.clock += 1;
       context.react(() => cancellations.rejectDue());

@@ -65,6 +65,7 @@ export const JOB_WAIT = component(
       ),
       sequence: integer('Orders the ended waits of the job.'),
       before: integer('Set if the wait has been moved ahead of the one with this `sequence`.'),
+      final: boolean('Set on a request to cancel that comes from a structured parent.'),
       sentMs: integer('When the signal was sent, in ms since 1970.'),
       value: anyJson('The data of the signal, or the result or the error of the child.'),
     },
@@ -99,7 +100,9 @@ export const JOB_EVENT = component(
   ),
 );
 
-export const CANCEL_REQUESTED = { cancelRequested: boolean('True if the job was asked to cancel.') };
+export const CANCEL_REQUESTED = {
+  cancelRequested: boolean('True if the job was asked to cancel. A failed job then counts as canceled.'),
+};
 export const UNREAD_SIGNALS = {
   unreadSignals: integer('How many signals a finished job had not received. Missing if there were none.'),
 };

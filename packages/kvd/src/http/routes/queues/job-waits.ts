@@ -35,11 +35,7 @@ export async function jobJsonWithWaits(
     delivered === null ? await readRecords(queue, job, consistency) : { records: delivered };
   const waits = [...records].map(([name, record]) => [name, waitJson(record)] as const);
   const notes = jsonMembers(Buffer.from(job.notes).toString()).set('waits', joinJsonMembers(waits));
-  const cancelRequested = (await isCancelRequested(queue, job, waitsOmitted ? null : records)) || undefined;
-  return jobJson(
-    { ...job, notes: Buffer.from(joinJsonMembers(notes)) },
-    { ...extraFields, waitsOmitted, cancelRequested },
-  );
+  return jobJson({ ...job, notes: Buffer.from(joinJsonMembers(notes)) }, { ...extraFields, waitsOmitted });
 }
 
 async function readRecords(
@@ -77,13 +73,11 @@ export async function readWait(
   return waitJson(withRevision(Buffer.from(entry.value).toString(), entry.modRevision));
 }
 
-/** `waits` are all waits of the job, or null if they are not at hand. */
-export async function isCancelRequested(
-  queue: QueueCall,
-  job: StoredJob,
-  waits = deliveredWaitsOf(job),
-): Promise<boolean> {
-  return waits?.has(CANCEL_REQUEST) ?? (await readWait(queue, CANCEL_REQUEST, job.id)) !== undefined;
+export async function isCancelRequested(queue: QueueCall, job: StoredJob): Promise<boolean> {
+  return (
+    deliveredWaitsOf(job)?.has(CANCEL_REQUEST) ??
+    (await readWait(queue, CANCEL_REQUEST, job.id)) !== undefined
+  );
 }
 
 /** The highest `sequence` among the job's ended waits, or 0. */

@@ -1,6 +1,7 @@
 /** The HTTP routes that retry failed jobs. reopen.ts in @kvd/protocol decides which outcomes a retry forgets. */
 import {
   errorMessage,
+  hasCancelRequest,
   hasChangedJob,
   isJobId,
   prefixEnd,
@@ -57,6 +58,7 @@ export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
   const idOfError = new Map<unknown, string>();
   const { retried, refusals } = await retryInOrder(
     failedJobs(),
+    (id) => hasCancelRequest(historyReader(queue), keys, id),
     (id) =>
       prepare(queue, id).catch((error: unknown) => {
         idOfError.set(error, id);

@@ -1,0 +1,70 @@
+/** A final request to cancel ends the attempts of a job that has nothing to undo (JOBS.md, J12). */
+import {
+  attemptEnd,
+  CANCEL_REQUEST,
+  op,
+  recordStepOperation,
+  type TxnOperation,
+  versionOf,
+} from '@kvd/protocol';
+import { test } from 'tap';
+import { text } from '../helpers.js';
+import { startQueues } from './workflow-fixture.js';
+
+const attempt = { queue: 'q', id: 'p', claim: 0, required: true, byWorker: true };
+const request = op.requestCancel('q', 'p');
+const finalRequest: TxnOperation = { ...request, isFinal: true };
+const failure = attemptEnd.fail(attempt, 'down', false);
+const step = recordStepOperation(attempt, { name: 'reserve', result: '1' });
+
+async function after(operations: readonly TxnOperation[], version = versionOf('final-cancellation')) {
+  const queues = await startQueues(10, version);
+  await queues.commit(
+    op.put('kvd/queue/q/worker/w', JSON.stringify({ room: 1, version }), { keepLease: true }),
+  );
+  await queues.commit(op.enqueue('q', null, { id: 'p', attempts: 5, attemptTimeoutMs: 1_000 }));
+  for (const operation of operations) await queues.commit(operation);
+  return { ...queues, state: () => queues.job('p')?.state };
+}
+
+test('a failed attempt is the last, unless the request is an ordinary one or the job has a history', async (t) => {
+  t.equal((await after([finalRequest, failure])).state(), 'failed');
+  t.equal((await after([request, finalRequest, request, failure])).state(), 'failed');
+  t.equal((await after([request, failure])).state(), 'delayed');
+  t.equal((await after([step, finalRequest, failure])).state(), 'delayed');
+});
+
+test('so is an attempt that times out, also after a restart', async (t) => {
+  const { cluster, advance, state } = await after([finalRequest]);
+  await cluster.reload();
+  await advance(1_000);
+  t.equal(state(), 'failed');
+});
+
+test('a retry forgets the request of a job without a history', async (t) => {
+  const { wait, state } = await after([finalRequest, failure, op.retry('q', 'p'), failure]);
+  t.same([state(), wait('p', CANCEL_REQUEST)], ['delayed', null]);
+});
+
+test('a retry leaves the request in its place in a history, and it is no longer final', async (t) => {
+  const { commit, wait } = await after([step, finalRequest, attemptEnd.fail(attempt, 'canceled', true)]);
+  const { final, ...others } = wait('p', CANCEL_REQUEST) ?? {};
+  await commit(op.retry('q', 'p'));
+  t.strictSame([final, wait('p', CANCEL_REQUEST)], [true, others]);
+});
+
+test('at cluster version 9, a record that claims to be final has no effect', async (t) => {
+  const record = op.put(
+    `kvd/queue/q/wait/p/${CANCEL_REQUEST}`,
+    '{"endMs":1,"outcome":"canceled","final":true}',
+  );
+  t.equal((await after([record, failure], versionOf('log-ordered-signals'))).state(), 'delayed');
+});
+
+test('a listing says which jobs were asked to cancel', async (t) => {
+  const { page } = await after([finalRequest, failure]);
+  t.same(
+    page({ of: 'failed' }).jobs.map(({ notes }) => text(notes)),
+    ['{"cancelRequested":true}'],
+  );
+});

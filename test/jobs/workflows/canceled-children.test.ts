@@ -1,0 +1,163 @@
+/** The child of a canceled branch does not hold up its parent with further attempts (docs/internals/JOBS.md, J12). */
+import { once } from 'node:events';
+import type { EnqueueOptions, Job, Queue, WorkOptions } from '@kvd/client';
+import t, { type Test } from 'tap';
+import { until } from '../../support/kvd-process.js';
+import { newLatch, resultOf } from './support/signal-races.js';
+import { DAY_MS, kv, newQueue, QUIET, raise, reaches, start } from './support/workflow-cluster.js';
+
+const aborted = (signal: AbortSignal): Promise<unknown> =>
+  signal.aborted ? Promise.resolve() : once(signal, 'abort');
+const unavailable = (): never => raise(new Error('503'));
+
+/** The job `a` races the child `k` against a signal. Its result is that of the child, or the code of the call's error. */
+async function race(
+  t: Test,
+  handler: (job: Job) => unknown,
+  options: EnqueueOptions = {},
+  worker: WorkOptions = {},
+) {
+  const children = newQueue();
+  const attempts: number[] = [];
+  const startWorker = (): void => {
+    const started = children[worker.structured ? 'workflow' : 'work'](
+      (job) => {
+        attempts.push(job.attempt);
+        return handler(job);
+      },
+      { ...QUIET, ...worker },
+    );
+    t.teardown(() => started.close({ timeoutMs: 0 }));
+  };
+  startWorker();
+  const parents = await start(
+    t,
+    async (job) => {
+      let end: unknown;
+      await job.race({
+        child: async (job) => {
+          end = await job
+            .call('quote', children, null, { id: 'k', attempts: 5, backoffMs: DAY_MS, ...options })
+            .catch(({ code }: { code: string }) => code);
+        },
+        late: (job) => job.waitFor('deadline'),
+      });
+      return end;
+    },
+    { structured: true },
+  );
+  await until(async () => attempts.length > 0, 'the first attempt');
+  const lose = async (): Promise<unknown> => {
+    await parents.signal('a', 'deadline');
+    return resultOf(parents);
+  };
+  return { children, attempts, lose };
+}
+
+const isCanceled = async (queue: Queue): Promise<boolean> => {
+  const { state, cancelRequested } = (await queue.get('k')) ?? {};
+  return state === 'failed' && cancelRequested === true;
+};
+
+t.test('a plain child in its backoff is deleted', async (t) => {
+  const { children, attempts, lose } = await race(t, unavailable);
+  await reaches(children, 'delayed', 'k');
+  t.strictSame([await lose(), attempts, await children.get('k')], ['KVD_JOB_CANCELED', [1], undefined]);
+});
+
+for (const wasAsked of [false, true])
+  t.test(
+    `the signal of a running one fires, and only retry() runs it again${wasAsked ? ', also after an ordinary request' : ''}`,
+    async (t) => {
+      let isRevived = false;
+      const { children, attempts, lose } = await race(t, ({ signal }) =>
+        isRevived ? signal.aborted : aborted(signal).then(unavailable),
+      );
+      if (wasAsked) await children.requestCancel('k');
+      t.strictSame([await lose(), attempts, await isCanceled(children)], ['KVD_JOB_CANCELED', [1], true]);
+      t.equal(await children.retryAll(), 0);
+      isRevived = true;
+      await children.retry('k');
+      t.equal(await children.result('k'), false);
+    },
+  );
+
+t.test('a running one that completes anyway gives its result', async (t) => {
+  const { lose } = await race(t, ({ signal }) => aborted(signal).then(() => 'quoted'));
+  t.equal(await lose(), 'quoted');
+});
+
+t.test('one whose worker is lost does not start again', async (t) => {
+  const [fired, onFired] = newLatch();
+  const { children, attempts, lose } = await race(
+    t,
+    ({ signal }) => aborted(signal).then(() => new Promise(() => onFired())),
+    { attempts: 1_000 },
+  );
+  const lost = lose();
+  await fired;
+  const prefix = `kvd/queue/${children.name}/`;
+  const claim = (await children.get('k'))?.claim ?? 0;
+  const [worker] = await kv.list({ prefix: `${prefix}worker/` });
+  const started = `${prefix}started/${worker?.key.split('/').at(-1)}`;
+  await until(async () => Number((await kv.get(started))?.text()) >= claim, 'the start report');
+  await kv.delete(worker?.key ?? '');
+  t.strictSame([await lost, attempts, await isCanceled(children)], ['KVD_JOB_CANCELED', [1], true]);
+});
+
+t.test(
+  'a child of work() with a step leaves its backoff at once, and compensates with all its attempts',
+  async (t) => {
+    const seen: unknown[] = [];
+    const { children, lose } = await race(t, async (job) => {
+      await job.step('reserve', String);
+      if (job.attempt === 1) unavailable();
+      await job.waitFor('confirmed').catch(() =>
+        job.nonCancelable((job) =>
+          job.step('release', () => {
+            seen.push(job.signal.aborted);
+            return job.attempt === 2 ? unavailable() : null;
+          }),
+        ),
+      );
+      return 'released';
+    });
+    await reaches(children, 'delayed', 'k');
+    const lost = lose();
+    await until(
+      async () => seen.length === 1 && (await children.get('k'))?.state === 'delayed',
+      'the backoff of the compensation',
+    );
+    await children.runNow('k');
+    t.strictSame([await lost, seen], ['released', [false, false]]);
+  },
+);
+
+t.test('one that fails again before it receives the cancellation stays failed', async (t) => {
+  const { children, attempts, lose } = await race(t, (job) => job.step('prepare', String).then(unavailable));
+  await reaches(children, 'delayed', 'k');
+  t.strictSame([await lose(), attempts, await isCanceled(children)], ['KVD_JOB_CANCELED', [1, 2], true]);
+});
+
+t.test(
+  'a workflow whose attempt has timed out in its first step still finds out what that did',
+  async (t) => {
+    const { children, lose } = await race(
+      t,
+      (job) => job.step('reserve', ({ signal }) => aborted(signal).then(() => 'room 12')),
+      { attemptTimeoutMs: 3_000 },
+      { structured: true },
+    );
+    await reaches(children, 'delayed', 'k');
+    t.equal(await lose(), 'room 12');
+  },
+);
+
+t.test('an ordinary request leaves a plain job its signal and its attempts', async (t) => {
+  const queue = newQueue();
+  await queue.add(null, { id: 'a', backoffMs: 1 });
+  await queue.requestCancel('a');
+  const worker = queue.work((job) => (job.attempt === 1 ? unavailable() : job.signal.aborted), QUIET);
+  t.teardown(() => worker.close());
+  t.equal(await resultOf(queue), false);
+});
