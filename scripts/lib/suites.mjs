@@ -111,6 +111,7 @@ const TIERS = {
     'test/jobs/workflows/enrollment.test.ts',
     'test/jobs/workflows/half-done-workflows.test.ts',
     'test/jobs/workflows/http-workflows.test.ts',
+    'test/jobs/workflows/interleaving-property.test.ts',
     'test/jobs/workflows/late-signals.test.ts',
     'test/jobs/workflows/queue-drill-workflows.test.ts',
     'test/jobs/workflows/workflow-backlog.test.ts',

@@ -119,6 +119,8 @@ const CAPABILITIES = {
   'final-cancellation': 10,
   /** The leader can bring a schedule's next run forward after a wrong clock has postponed it. */
   'schedule-rewind': 10,
+  /** The call records of a structured workflow do not count toward the limit on its waits. */
+  'call-records': 10,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

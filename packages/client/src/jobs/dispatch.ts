@@ -110,6 +110,8 @@ export class Dispatch {
   readonly endedWaits: string[] = [];
   /** True once it is known that a structured parent has canceled the job (rule J12). */
   isCancelFinal: boolean;
+  /** True once a handler has replayed the attempt that a retry is about to reopen (rule H13). */
+  hasReplayedFailure = false;
   lastWriteRevision = 0;
   listener: DispatchListener | undefined;
   private readonly deliveredMs = performance.now();

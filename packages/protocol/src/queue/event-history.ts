@@ -68,18 +68,18 @@ export function stepsInNotes(notes: string): StoredStep[] {
   return [...steps].map(([name, result]) => ({ name, result, key: null, revision: 0 }));
 }
 
-/** `onWithdrawn` receives the name and the revision of each wait that is left out. */
+/** `onWithdrawn` receives the name, the revision and the record of each wait that is left out. */
 export async function readWaits(
   read: HistoryReader,
   keys: QueueKeys,
   id: string,
-  onWithdrawn?: (name: string, revision: number) => void,
+  onWithdrawn?: (name: string, revision: number, record: string) => void,
 ): Promise<StoredWait[]> {
   const prefix = keys.prefix + waitsPrefix(id);
   const waits: StoredWait[] = [];
   for await (const { key, value, modRevision } of read({ prefix })) {
     const wait = parseStoredWait(key.slice(prefix.length), value, modRevision);
-    if (wait === null) onWithdrawn?.(key.slice(prefix.length), modRevision);
+    if (wait === null) onWithdrawn?.(key.slice(prefix.length), modRevision, value);
     else waits.push(wait);
   }
   return waits;

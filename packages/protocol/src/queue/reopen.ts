@@ -50,21 +50,42 @@ export function pendingRetryOf({ steps }: StoredHistory): RetryEvent | undefined
   return event?.type === 'retry' && !event.isApplied ? event : undefined;
 }
 
+/** What follows the first outcome that the retry reopens, including the pending waits. The handler may get there in another order. */
+export function historyBehind(history: StoredHistory, retry: RetryEvent): StoredHistory {
+  const entries = orderedEntries(history);
+  const first = entries.findIndex(reopenedBy(retry));
+  if (first < 0) return { steps: [], waits: [] };
+  const later = entries.slice(first + 1);
+  const pending = history.waits.filter(({ outcome }) => outcome === undefined);
+  return {
+    steps: later.flatMap(({ step }) => step ?? []),
+    waits: [...later.flatMap(({ wait }) => wait ?? []), ...pending],
+  };
+}
+
+function reopenedBy(
+  retry: RetryEvent,
+): (entry: { readonly step?: StoredStep | undefined; readonly wait?: StoredWait | undefined }) => boolean {
+  const [stepNames, waitNames] = [new Set(retry.steps), new Set(retry.waits)];
+  return ({ step, wait }) =>
+    step === undefined
+      ? waitNames.has(wait?.name ?? '')
+      : stepNames.has(callEventOf(step)?.call ?? step.name);
+}
+
 /** The operations that carry out `pendingRetryOf(history)`, in transactions. The last one marks it as done. */
 export function applyRetry(job: ReopenedJob, history: StoredHistory, retry: RetryEvent): TxnOperation[][] {
-  const [stepNames, waitNames] = [new Set(retry.steps), new Set(retry.waits)];
   const record = history.steps.at(-1) as StoredStep;
-  const isReopened = (step: StoredStep): boolean => stepNames.has(callEventOf(step)?.call ?? step.name);
-  const steps = history.steps.filter(isReopened);
-  const waits = history.waits.filter(({ name }) => waitNames.has(name));
+  const isForgotten = reopenedBy(retry);
+  const steps = history.steps.filter((step) => isForgotten({ step }));
+  const waits = history.waits.filter((wait) => isForgotten({ wait }));
   // The record stays if the handler may now pass over outcomes that followed the reopened ones, and no earlier one says so.
   const others = orderedEntries(history).filter(({ step }) => step !== record);
-  const isForgotten = ({ step, wait }: (typeof others)[number]): boolean =>
-    step === undefined ? waitNames.has(wait.name) : isReopened(step);
   const isFollowed = others
     .slice(Math.max(0, others.findIndex(isForgotten)))
     .some((each) => !isForgotten(each));
-  const applied = stepValue({ ...record, event: APPLIED_RETRY });
+  const lastSequence = history.waits.reduce((highest, { sequence = 0 }) => Math.max(highest, sequence), 0);
+  const applied = stepValue({ ...record, event: { ...APPLIED_RETRY, lastSequence } });
   const last = isFollowed ? op.put(record.key as string, applied) : op.delete(record.key as string);
   return inTransactions([...forget(job, history, steps, waits), last]);
 }

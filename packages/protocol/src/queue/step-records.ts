@@ -35,6 +35,8 @@ export interface RetryEvent {
   readonly needsFrom: boolean;
   /** True once a retry has reopened them. The handler may then pass over earlier outcomes. */
   readonly isApplied: boolean;
+  /** The highest `sequence` among the waits that had ended by then. Releases up to 0.7.0 do not store it. */
+  readonly lastSequence?: number;
 }
 
 export interface StepRecord {

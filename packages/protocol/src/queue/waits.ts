@@ -72,6 +72,14 @@ export function deadlineMsOf(wait: { readonly sinceMs?: number; readonly untilMs
 /** A request to cancel a job is stored as an ended wait with this name, and so has a place in the job's history. */
 export const CANCEL_REQUEST = 'kvd:cancel';
 
+/**
+ * The names of a job's *call records* begin with this text. They say which scope each of its calls belongs to (rule H13), and have the
+ * form of a withdrawn wait, which every release ignores, and deletes with the job.
+ */
+export const CALL_RECORD_PREFIX = 'kvd:calls/';
+/** This many call records do not count as waits. That is enough for three times the steps and waits that a job can have. */
+export const CALL_RECORDS_MAX = 1_000;
+
 /** Parses the fields of a WaitRecord that precede `value`, which comes last. A malformed record has none. */
 export function waitWithoutValue(record: Uint8Array): Readonly<Record<string, unknown>> {
   const head = Buffer.from(record.buffer, record.byteOffset, Math.min(record.length, QUEUE_RECORD_BYTES_MAX));

@@ -124,7 +124,8 @@ function deletionsOf(
   const index = queues.get(job.queue);
   if (
     index &&
-    (index.waits.waitCount(job.id) > JOB_WAITS_MAX || index.waits.signalCount(job.id) > JOB_SIGNALS_MAX)
+    (index.waits.countTowardLimit(job.id) > JOB_WAITS_MAX ||
+      index.waits.signalCount(job.id) > JOB_SIGNALS_MAX)
   )
     return null;
   const indexed = index?.keysOf(job.id).map((key) => keyIn(index, key)) ?? [];

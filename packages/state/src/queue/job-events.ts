@@ -313,7 +313,7 @@ export class JobEvents {
     // Rule J4: the request would not end a suspension that is not indexed yet.
     if (state === 'running' && this.branch.hasChanged(`${prefix}suspended/${id}`))
       return CANCELS_NEW_SUSPENSION;
-    if (queue.waits.waitCount(id) >= JOB_WAITS_MAX) return TOO_MANY_WAITS;
+    if (queue.waits.countTowardLimit(id) >= JOB_WAITS_MAX) return TOO_MANY_WAITS;
     const end = { endMs: this.jobs.eventMs(target), sequence: this.jobs.takeSequence(target) };
     const request: KeyChange = [key, cancelRequestValue(end, isFinal)];
     if (state === 'suspended') return this.resume(target, queue, 0, [request]);

@@ -7,7 +7,15 @@
  *
  * The two halves of a link between a parent and a child may be in different queues, so child-links.ts compares them.
  */
-import { deadlineMsOf, JOB_SIGNALS_MAX, JOB_WAITS_MAX, signalKey, waitKey } from '@kvd/protocol';
+import {
+  CALL_RECORD_PREFIX,
+  CALL_RECORDS_MAX,
+  deadlineMsOf,
+  JOB_SIGNALS_MAX,
+  JOB_WAITS_MAX,
+  signalKey,
+  waitKey,
+} from '@kvd/protocol';
 import { compareText } from '@kvd/storage';
 import { JobClocks, type TimedEvent } from './job-clocks.js';
 import { SortedSet } from './sorted-set.js';
@@ -44,6 +52,7 @@ export class JobWaits {
   private readonly endedInOrder = new SortedSet<EndedWait>(bySequence);
   private readonly withdrawn = new SortedSet<JobItem>(byName);
   private readonly withdrawnCounts = new Map<string, number>();
+  private readonly callRecordCounts = new Map<string, number>();
   private readonly results = new SortedSet<WaitWithResult>((a, b) => byJob(a.child, b.child) || byName(a, b));
   /** The pending waits for signals, in the order in which they receive them. */
   private readonly receivers = new SortedSet<PendingWait>(
@@ -71,7 +80,11 @@ export class JobWaits {
   /** @param rules Withdrawn waits count only from capability `event-history` on. */
   constructor(
     private readonly isDone: (id: string) => boolean,
-    private readonly rules: { readonly hasLifeCycle: boolean; readonly hasJobClocks: boolean },
+    private readonly rules: {
+      readonly hasLifeCycle: boolean;
+      readonly hasJobClocks: boolean;
+      readonly hasCallRecords: boolean;
+    },
   ) {}
 
   get isEmpty(): boolean {
@@ -97,6 +110,15 @@ export class JobWaits {
     return (this.waitCounts.get(id) ?? 0) + this.withdrawnCount(id);
   }
 
+  /** How many of the job's waits count toward JOB_WAITS_MAX. */
+  countTowardLimit(id: string): number {
+    return this.waitCount(id) - this.exemptCount(id);
+  }
+
+  private exemptCount(id: string): number {
+    return this.rules.hasCallRecords ? Math.min(this.callRecordCounts.get(id) ?? 0, CALL_RECORDS_MAX) : 0;
+  }
+
   private withdrawnCount(id: string): number {
     return this.rules.hasLifeCycle ? (this.withdrawnCounts.get(id) ?? 0) : 0;
   }
@@ -107,7 +129,9 @@ export class JobWaits {
 
   /** About how many keys `keysOf()` returns. */
   keyCount(id: string): number {
-    return Math.min(this.waitCount(id), JOB_WAITS_MAX) + Math.min(this.signalCount(id), JOB_SIGNALS_MAX);
+    return (
+      Math.min(this.countTowardLimit(id), JOB_WAITS_MAX) + Math.min(this.signalCount(id), JOB_SIGNALS_MAX)
+    );
   }
 
   hasKeysOf(id: string): boolean {
@@ -209,7 +233,8 @@ export class JobWaits {
   /** Returns the job's keys, relative to the queue's prefix. Keys that a client wrote beyond the limits are left out. */
   keysOf(id: string): readonly string[] {
     if (!this.hasKeysOf(id)) return [];
-    const withdrawn = this.withdrawnCount(id) > 0 ? itemsOf(this.withdrawn, id, JOB_WAITS_MAX) : [];
+    const withdrawn =
+      this.withdrawnCount(id) > 0 ? itemsOf(this.withdrawn, id, JOB_WAITS_MAX + this.exemptCount(id)) : [];
     return [
       ...(this.parents.has(id) ? [`parent/${id}`] : []),
       ...this.signalKeysOf(id),
@@ -239,6 +264,8 @@ export class JobWaits {
     if (isWithdrawn) this.withdrawn.add(key);
     else if (before > 0) this.withdrawn.delete(key);
     addTo(this.withdrawnCounts, key.id, this.withdrawn.size - before);
+    if (key.name.startsWith(CALL_RECORD_PREFIX))
+      addTo(this.callRecordCounts, key.id, this.withdrawn.size - before);
   }
 
   /** Indexes the key of a signal. A null time means that it was deleted. */

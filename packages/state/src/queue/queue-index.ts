@@ -132,6 +132,7 @@ export class QueueIndex {
       readonly hasLifeCycle: boolean;
       readonly hasJobClocks: boolean;
       readonly hasFinalCancellation: boolean;
+      readonly hasCallRecords: boolean;
     },
   ) {
     this.waits = new JobWaits((id) => this.done.get(id) !== undefined, rules);

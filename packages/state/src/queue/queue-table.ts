@@ -52,6 +52,8 @@ export class QueueTable {
   hasScheduleRewind = false;
   /** True if the cluster version supports capability `final-cancellation`. */
   hasFinalCancellation = false;
+  /** True if the cluster version supports capability `call-records`. */
+  hasCallRecords = false;
   /**
    * The existing keys that are malformed or of STRICT_KINDS, and so must be reindexed when `isStrict` changes. Null
    * once the cluster has reached capability `strict-queues`, since the cluster version never decreases.
@@ -101,6 +103,7 @@ export class QueueTable {
     this.hasJobClocks = supports(clusterVersion, 'log-ordered-signals');
     this.hasScheduleRewind = supports(clusterVersion, 'schedule-rewind');
     this.hasFinalCancellation = supports(clusterVersion, 'final-cancellation');
+    this.hasCallRecords = supports(clusterVersion, 'call-records');
     const hasLifeCycle = supports(clusterVersion, 'job-life-cycle');
     if (hasLifeCycle !== this.hasLifeCycle) {
       this.hasLifeCycle = hasLifeCycle;

@@ -223,7 +223,7 @@ export class WaitOperations {
     )
       return { type: 'wait-added', added: false };
     const { pendingWaits, endedWaits } = this.jobs.inBranch(target);
-    const isFull = queue.waits.waitCount(id) + pendingWaits + endedWaits >= JOB_WAITS_MAX;
+    const isFull = queue.waits.countTowardLimit(id) + pendingWaits + endedWaits >= JOB_WAITS_MAX;
     return isFull && !(hasLifeCycle && this.branch.isStored(key)) ? TOO_MANY_WAITS : null;
   }
 

@@ -58,8 +58,9 @@ export interface CallIdentity {
 
 export abstract class Call {
   readonly name: string;
-  readonly id: string;
-  readonly storedId: string;
+  /** In a structured workflow, these two are final once the history is loaded (call-ids.ts). */
+  id: string;
+  storedId: string;
   readonly begunAt: number;
   abstract readonly type: 'step' | 'transaction' | 'sleep' | 'signal' | 'child';
   readonly promise: Promise<unknown>;

@@ -4,7 +4,7 @@ import {
   op,
   QueueKeys,
   queuePrefix,
-  readHistory,
+  readSteps,
   readWaits,
   supports,
   type Compare,
@@ -92,13 +92,16 @@ async function deleteOrWake(
 ): Promise<void> {
   const keys = new QueueKeys(queue);
   const triesKey = keys.keyOf('tries', id);
-  const [{ steps, waits }, tries] = await Promise.all([
-    readHistory(historyReader(kv, LINEARIZABLE), keys, id),
+  const read = historyReader(kv, LINEARIZABLE);
+  let withdrawnWaits = 0;
+  const [steps, waits, tries] = await Promise.all([
+    readSteps(read, keys, id),
+    readWaits(read, keys, id, () => (withdrawnWaits += 1)),
     kv.get(triesKey, LINEARIZABLE),
   ]);
   const request = waits.find(({ name }) => name === CANCEL_REQUEST);
   if (request === undefined) return;
-  if (steps.length === 0 && waits.length === 1) {
+  if (steps.length + waits.length + withdrawnWaits === 1) {
     const isIdle = [
       isLinked,
       compare.absent(keys.step(id, 1)),

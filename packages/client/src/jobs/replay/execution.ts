@@ -13,6 +13,7 @@ import {
 } from '@kvd/protocol';
 import { nextTick, queueMicrotask } from '@kvd/socket';
 import type { Call, CallIdentity, JobScope } from './call.js';
+import { CallIds } from './call-ids.js';
 import { CallLog } from './call-log.js';
 import type { ExecutionHost, ReplayOptions, SkippedErrors } from './context.js';
 import type { ControlFlow } from './control-flow.js';
@@ -36,7 +37,8 @@ export class Execution implements TurnContext {
   readonly scope = new StepScope();
   readonly order = new ReplayOrder();
   readonly writes = new WriteQueue();
-  readonly store = new HistoryStore(() => this.host.dispatch);
+  readonly ids = new CallIds();
+  readonly store = new HistoryStore(() => this.host.dispatch, this.ids);
   readonly check: ReplayCheck;
   clock = 0;
   isReacting = false;

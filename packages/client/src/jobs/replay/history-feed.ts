@@ -6,6 +6,7 @@ import {
   orderedEntries,
   repetitionsIn,
   RETRY_STEP,
+  type RetryEvent,
   type StoredHistory,
   type StoredWait,
 } from '@kvd/protocol';
@@ -42,7 +43,12 @@ export class HistoryFeed {
       ({ step }) => step?.name === RETRY_STEP && step.event?.type === 'retry' && step.event.isApplied,
     );
     this.check.hasRetried = lastRetry >= 0;
-    for (const [index, entry] of entries.entries()) this.loadEntry(entry, index > lastRetry, backoffs);
+    // The record of a retry comes as early as it can, and so precedes the waits that ended after the last step.
+    const { lastSequence = 0 } = (entries[lastRetry]?.step?.event ?? {}) as Partial<RetryEvent>;
+    for (const [index, entry] of entries.entries()) {
+      const isAfterRetry = index > lastRetry && (entry.wait === undefined || entry.sequence > lastSequence);
+      this.loadEntry(entry, isAfterRetry, backoffs);
+    }
     order.stored.outcomes = order.length;
   }
 

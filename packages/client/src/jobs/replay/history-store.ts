@@ -8,6 +8,7 @@
 import {
   applyRetry,
   byEnd,
+  historyBehind,
   type HistoryReader,
   JOB_STEPS_MAX,
   joinJsonMembers,
@@ -27,6 +28,7 @@ import {
   type StoredHistory,
   type StoredWait,
   supports,
+  TXN_OPERATIONS_MAX,
   type TxnOperation,
   VALUE_BYTES_MAX,
   waitKey,
@@ -38,9 +40,14 @@ import { op } from '../../txn.js';
 import type { Dispatch } from '../dispatch.js';
 import type { QueueClient } from '../operations.js';
 import { LINEARIZABLE, retryTransient } from '../retry.js';
+import type { CallIds } from './call-ids.js';
 
 /** A step of this length fits into a value, even if each character has to be escaped. */
 const SMALL_STEP_CHARACTERS_MAX = VALUE_BYTES_MAX / 8;
+/** Together with a batch of writes, this many call records are still well below the limits of a transaction. */
+const CALL_RECORDS_PER_COMMIT = 64;
+
+type Commit = (operations: readonly TxnOperation[]) => Promise<number>;
 
 export function historyReader(
   kv: QueueClient,
@@ -63,9 +70,14 @@ export class HistoryStore {
   seenSequence = 0;
   /** The revisions at which earlier runs withdrew waits, by name. */
   readonly withdrawals = new Map<string, number>();
+  /** True if the history is that of the failed attempt, although the job has been retried. See readAndReopen(). */
+  isRetryDeferred = false;
 
   /** @param dispatch returns the current one, while the job is running */
-  constructor(private readonly dispatch: () => Dispatch) {}
+  constructor(
+    private readonly dispatch: () => Dispatch,
+    private readonly ids: CallIds,
+  ) {}
 
   get isFull(): boolean {
     return this.lastStepNumber >= JOB_STEPS_MAX;
@@ -77,25 +89,30 @@ export class HistoryStore {
   }
 
   /** Returns the history at once if the job was delivered with all of it. `onRetry` learns what a retry reopens. */
-  load(onRetry: (retry: RetryEvent) => void): StoredHistory | Promise<StoredHistory> {
+  load(isStructured: boolean, onRetry: (retry: RetryEvent) => void): StoredHistory | Promise<StoredHistory> {
     const dispatch = this.dispatch();
     const { hasStepKeys, hasWaits, text } = dispatch.notes;
     this.knownRevision = dispatch.lastWriteRevision;
     if (!hasStepKeys && !hasWaits) return this.remember({ steps: stepsInNotes(text), waits: [] });
-    return this.readAndReopen(dispatch, onRetry).then((history) => this.remember(history));
+    return this.readAndReopen(dispatch, isStructured, onRetry).then((history) => this.remember(history));
   }
 
   private async readAndReopen(
     dispatch: Dispatch,
+    isStructured: boolean,
     onRetry: (retry: RetryEvent) => void,
   ): Promise<StoredHistory> {
     const { reference, notes, context } = dispatch;
     const { queue, id, claim } = reference;
     const read = historyReader(context.kv, LINEARIZABLE);
+    const onWithdrawn = (name: string, revision: number, record: string): void => {
+      this.withdrawals.set(name, revision);
+      this.ids.addRecord(name, record);
+    };
     const readAll = async (): Promise<StoredHistory> => {
       const [steps, waits] = await Promise.all([
         notes.hasStepKeys ? readSteps(read, context.keys, id) : stepsInNotes(notes.text),
-        notes.hasWaits ? readWaits(read, context.keys, id, (name, at) => this.withdrawals.set(name, at)) : [],
+        notes.hasWaits ? readWaits(read, context.keys, id, onWithdrawn) : [],
       ]);
       return { steps, waits };
     };
@@ -103,6 +120,12 @@ export class HistoryStore {
     const retry = pendingRetryOf(history);
     // A job that needs `from` was retried by an operation, which cannot know. It is replayed, and fails as before.
     if (retry === undefined || retry.needsFrom) return history;
+    // Rule H13: only a replay of the unchanged history shows which calls the outcomes without an entry belong to.
+    this.isRetryDeferred =
+      isStructured &&
+      !dispatch.hasReplayedFailure &&
+      this.ids.hasCallWithoutEntry(historyBehind(history, retry));
+    if (this.isRetryDeferred) return history;
     onRetry(retry);
     for (const operations of applyRetry({ queue, id, claim }, history, retry))
       await dispatch.commit(operations);
@@ -229,6 +252,27 @@ export class HistoryStore {
       // A repetition after a lost response is stored again, and ignored by the replay.
       return recordStepOperation(reference, { name, result, event }, { replaces: true, resetsAttempts });
     });
+  }
+
+  /** Rule H13: commits the changed call records before `operations`, in the same transaction if that has room. Returns its revision. */
+  async withCallRecords(operations: readonly TxnOperation[], commit: Commit): Promise<number> {
+    const room =
+      operations.length + CALL_RECORDS_PER_COMMIT <= TXN_OPERATIONS_MAX ? CALL_RECORDS_PER_COMMIT : 0;
+    while (this.ids.unsavedCount > room)
+      await this.commitCallRecords([], (puts) => this.dispatch().commit(puts));
+    return this.commitCallRecords(operations, commit);
+  }
+
+  private async commitCallRecords(operations: readonly TxnOperation[], commit: Commit): Promise<number> {
+    const { context, reference } = this.dispatch();
+    const changes = this.ids.changes(CALL_RECORDS_PER_COMMIT);
+    const keyOf = (name: string): string => context.keys.prefix + waitKey(reference.id, name);
+    const revision = await commit([
+      ...changes.records.map(([name, value]) => op.put(keyOf(name), value)),
+      ...operations,
+    ]);
+    changes.onSaved();
+    return revision;
   }
 
   async saveProgress(progress: string): Promise<void> {

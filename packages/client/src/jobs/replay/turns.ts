@@ -5,9 +5,10 @@
  * Rule H2: the handler has reacted to an outcome before it receives the next, and receives none while a write is in flight.
  * Why: the order in which it receives outcomes is then the order in which they are stored, which a replay follows.
  */
-import type { CachedHandler, StoredHistory, StoredWait } from '@kvd/protocol';
+import type { CachedHandler, StoredHistory, StoredWait, TxnOperation } from '@kvd/protocol';
 import type { Dispatch } from '../dispatch.js';
-import type { Call } from './call.js';
+import { type Call, isRefusal, refusalError } from './call.js';
+import type { CallIds } from './call-ids.js';
 import type { CallLog } from './call-log.js';
 import type { CallContext, ExecutionHost } from './context.js';
 import { HistoryFeed } from './history-feed.js';
@@ -29,11 +30,13 @@ export interface TurnContext extends CallContext {
   readonly steps: Steps;
   readonly waits: Waits;
   readonly calls: CallLog;
+  readonly ids: CallIds;
   readonly skippedCalls: SkippedCalls;
   readonly progress: Progress;
   readonly check: ReplayCheck;
   readonly rechecks: Rechecks;
   readonly isWaiting: boolean;
+  readonly isUsed: boolean;
   clock: number;
   react(action: () => void): void;
 }
@@ -129,6 +132,7 @@ export class Turns {
     if (waits.eventOrder.isExpectingEnds) return this.awaitExpectedEnds();
     if (flow.takeTurn('matched')) return;
     if (this.handleProgress()) return;
+    if (this.context.store.isRetryDeferred) return this.replayFailure(dispatch);
     const reordering = this.reordering();
     if (reordering !== undefined && reordering.type !== 'write') return this.loop.waitFor(reordering.run());
     if (reordering === undefined && this.handlerEnd === undefined && this.deliverNext()) return;
@@ -137,6 +141,18 @@ export class Turns {
     // No step starts meanwhile, because its outcome would precede the waits that are about to be moved.
     if (reordering !== undefined) return this.commit(dispatch, writes.takeBatch());
     if (!flow.takeTurn('delivered')) this.advance(dispatch);
+  }
+
+  /** Rule H13. This run receives what is stored and starts nothing. It stores the ids of its calls, for the run that carries out the retry. */
+  private replayFailure(dispatch: Dispatch): void {
+    const { order, writes, isUsed } = this.context;
+    if (this.handlerEnd === undefined && !isUsed) return;
+    if (this.handlerEnd === undefined && order.next !== undefined) return this.deliver(order.next);
+    this.saveCallRecords(dispatch, () => {
+      writes.clear();
+      dispatch.hasReplayedFailure = true;
+      this.host.onEnd('replay');
+    });
   }
 
   /** Rule H6. An earlier run has received every outcome that a stored step follows. */
@@ -180,7 +196,9 @@ export class Turns {
 
   /** Returns false if the history is being read. */
   private load(): boolean {
-    const history = this.context.store.load((retry) => this.host.onRetry(retry));
+    const history = this.context.store.load(this.context.options.structured, (retry) =>
+      this.host.onRetry(retry),
+    );
     if ('then' in history) this.loop.waitFor(history.then((loaded) => this.onLoaded(loaded)));
     else this.onLoaded(history);
     return !('then' in history);
@@ -189,6 +207,16 @@ export class Turns {
   private onLoaded(history: StoredHistory): void {
     if (this.phase === 'closed') return;
     for (const { endMs, sinceMs } of history.waits) this.context.rechecks.onEvent(endMs ?? sinceMs ?? 0);
+    this.context.ids.onLoaded(history);
+    const { record, notes } = this.host.dispatch;
+    // Rule J12: after a timeout in its first step, the parent would take a job without a history for one with nothing to undo.
+    if (
+      this.context.options.isWorkflow &&
+      record.attemptTimeoutMs !== undefined &&
+      notes.hasParent &&
+      !notes.hasHistory
+    )
+      this.context.ids.touch();
     this.feed.load(history);
     this.phase = 'running';
   }
@@ -262,9 +290,13 @@ export class Turns {
       return true;
     }
     if (this.timer.purpose !== 'announced end') this.timer.clear();
-    this.context.clock += 1;
-    this.context.react(() => order.deliver(outcome));
+    this.deliver(outcome);
     return true;
+  }
+
+  private deliver(outcome: Outcome): void {
+    this.context.clock += 1;
+    this.context.react(() => this.context.order.deliver(outcome));
   }
 
   missingBeforeNewCall(): { readonly outcome: Outcome; readonly call: Call } | undefined {
@@ -295,6 +327,7 @@ export class Turns {
       // A running step may end only when another branch cancels it, so that branch has to go on.
       !steps.hasDueRival;
     if (steps.startable.length > 0 && !isHandingOver) {
+      if (this.mustSaveIdsFirst()) return this.saveCallRecords(dispatch);
       Object.assign(order.stored, { outcomes: 0, steps: 0 });
       steps.startAll();
       // A function runs at once, and may have made further calls.
@@ -321,10 +354,17 @@ export class Turns {
       return this.suspend(dispatch, batch);
     if (batch.writes.length > 0) return this.commit(dispatch, batch);
     if (this.phase !== 'running' || !writes.isEmpty) return this.schedule();
+    // Rule H13: a replay of a released worker's history may have had nothing else to store, and a retry is about to change that history.
+    if (handlerEnd === 'threw' && this.context.ids.unsavedCount > 0) return this.saveCallRecords(dispatch);
 
     for (const resolve of this.idleWaiters.splice(0)) resolve();
     if (isHandingOver && !steps.isRunning) this.host.onEnd('handed-over');
     if (handlerEnd !== undefined && !this.awaitsLeftoverSteps()) this.host.onEnd('drained');
+  }
+
+  /** Rule H13: a step that starts shows its idempotency key to other systems. */
+  mustSaveIdsFirst(): boolean {
+    return this.context.ids.unsavedCount > 0;
   }
 
   /** After an error there is no limit, because the next attempt would repeat a step that is still running. */
@@ -341,15 +381,30 @@ export class Turns {
   }
 
   private commit(dispatch: Dispatch, batch: Batch): void {
-    this.loop.waitFor(this.context.writes.settle(batch, commitBatch(dispatch, batch)));
+    const { writes, store } = this.context;
+    const commit = (operations: readonly TxnOperation[]): Promise<number> =>
+      commitBatch(dispatch, { ...batch, operations });
+    this.loop.waitFor(writes.settle(batch, store.withCallRecords(batch.operations, commit)));
+  }
+
+  private saveCallRecords(dispatch: Dispatch, onSaved?: () => void): void {
+    const commit = (operations: readonly TxnOperation[]): Promise<number> =>
+      commitBatch(dispatch, { operations, writes: [] });
+    const onError = (error: unknown): void => {
+      if (!isRefusal(error)) throw error;
+      this.context.failJob(
+        refusalError('the calls of the job cannot be stored, so it is not retried', error),
+      );
+    };
+    this.loop.waitFor(this.context.store.withCallRecords([], commit).then(onSaved, onError));
   }
 
   private suspend(dispatch: Dispatch, batch: Batch): void {
     const { writes, flow, rechecks } = this.context;
     this.timer.clear();
-    const suspended = dispatch.suspend(
-      batch.operations,
-      this.context.hasEventHistory ? this.cachedHandler(dispatch) : null,
+    const cached = this.context.hasEventHistory ? this.cachedHandler(dispatch) : null;
+    const suspended = this.context.store.withCallRecords(batch.operations, (operations) =>
+      dispatch.suspend(operations, cached),
     );
     this.loop.waitFor(
       writes.settle(batch, suspended).then(() => {

@@ -55,6 +55,10 @@ export class WriteQueue {
     this.writes = this.writes.filter(({ newCall }) => newCall === undefined);
   }
 
+  clear(): void {
+    this.writes = [];
+  }
+
   dropCalls(calls: ReadonlySet<Call | undefined>): void {
     this.writes = this.writes.filter(({ newCall }) => !calls.has(newCall?.()));
   }
@@ -89,7 +93,7 @@ export class WriteQueue {
     if (this.writes.length < 2) return this.writes.length;
     let count = 0;
     let bytes = 0;
-    const idLengths = new Map<string, number>();
+    const lastIds = new Map<string, string>();
     const [added, displaced] = [new Set<string | undefined>(), new Set<string | undefined>()];
     for (const write of this.writes) {
       const [receiver, signal] = [write.receiver?.(), write.displaces?.()];
@@ -99,8 +103,8 @@ export class WriteQueue {
       if (signal !== undefined) displaced.add(signal);
       // The waits of one transaction receive a signal in the alphabetical order of their ids, in which `go#10` precedes `go#2`.
       const { name = '', storedId = '' } = receiver ?? {};
-      if (storedId.length > (idLengths.get(name) ?? Infinity)) break;
-      if (storedId !== name) idLengths.set(name, storedId.length);
+      if (storedId < (lastIds.get(name) ?? '')) break;
+      lastIds.set(name, storedId);
       bytes += write.bytes;
       const mustSplit = write.isolation !== undefined || this.writes[0]?.isolation !== undefined;
       if (count > 0 && (mustSplit || count === BATCH_WRITES_MAX || bytes > BATCH_BYTES_MAX)) break;

@@ -65,7 +65,8 @@ export class BranchGroup {
   }
 
   private start(index: number): void {
-    const scope = new Scope(this.parent, this.fork);
+    const { fork } = this;
+    const scope = new Scope(this.parent, fork, fork.type === 'race' ? fork.keys[index] : index);
     const onEnded = (how: Settlement): void => this.onEnded(scope, index, how);
     this.open.add(scope);
     this.runner.runScope(scope, this.tasks[index] as ScopeTask, onEnded, (how) => {

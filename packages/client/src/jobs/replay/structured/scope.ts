@@ -11,6 +11,8 @@ import { WAIT_METHODS } from '../wait-requests.js';
 /** A call that opens scopes. Unlike the other calls, it is not stored. */
 export interface Fork {
   readonly type: 'race' | 'all' | 'nonCancelable';
+  /** Counts the forks of this type in the scope that has made it. */
+  readonly number: number;
 }
 
 export class Scope implements JobScope {
@@ -22,12 +24,27 @@ export class Scope implements JobScope {
   readonly calls = new Set<Call>();
   private readonly signalWaits = new Set<Call>();
 
-  /** Without arguments: the scope of the handler. */
+  /** The same in every run, however the branches interleave. */
+  readonly id: string;
+  /** How many calls or forks of each kind and name it has made. */
+  private counts: Map<string, number> | undefined;
+
+  /** Without arguments: the scope of the handler. `branch` is its key in a race, or its index in `all`. */
   constructor(
     readonly parent?: Scope,
     private readonly fork?: Fork,
+    branch: string | number = 0,
   ) {
     this.path = [this, ...(parent?.path ?? [])];
+    this.id = parent === undefined ? '' : parent.id + JSON.stringify([fork?.type, fork?.number, branch]);
+  }
+
+  /** Numbers the calls or forks that have the same description, from 1. */
+  nextNumber(description: string): number {
+    this.counts ??= new Map();
+    const number = (this.counts.get(description) ?? 0) + 1;
+    this.counts.set(description, number);
+    return number;
   }
 
   get isNonCancelable(): boolean {

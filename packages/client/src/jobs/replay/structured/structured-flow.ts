@@ -14,6 +14,7 @@ import {
   FINISH_STEP,
   type JobScope,
 } from '../call.js';
+import { kindOf } from '../call-ids.js';
 import { cancelChildren } from '../cancel-children.js';
 import type { ControlFlow, End, ScopeTask, TurnStage } from '../control-flow.js';
 import { type Deferred, deferred } from '../deferred.js';
@@ -36,6 +37,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
   private readonly cleanupErrors = new Set<unknown>();
   /** The error of the latest cancellation. */
   private lastError: KvdError | undefined;
+  private hasForked = false;
 
   constructor(
     private readonly context: TurnContext,
@@ -54,8 +56,12 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
 
   admits(call: Call): boolean {
     call.scope ??= this.root;
-    if (!this.enter(scopeOf(call), call)) return false;
+    const scope = scopeOf(call);
+    if (!this.enter(scope, call)) return false;
+    const numberInScope = scope.nextNumber(`${kindOf(call)} ${call.name}`);
     const isHeld = this.cancellations.holds(call);
+    if (!isHeld)
+      this.context.ids.assign({ call, scopeId: scope.id, numberInScope, needsEntry: this.hasForked });
     if (isHeld || isProtectedStep(call)) this.ends.addCleanup(call);
     return !isHeld;
   }
@@ -91,11 +97,20 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
   }
 
   race(parent: JobScope | undefined, branches: ReadonlyMap<string, ScopeTask>): Promise<unknown> {
-    return this.runGroup(parent, { type: 'race', keys: [...branches.keys()] }, [...branches.values()]);
+    const fork: GroupFork = { ...this.newFork(parent, 'race'), keys: [...branches.keys()] };
+    return this.runGroup(parent, fork, [...branches.values()]);
   }
 
   all(parent: JobScope | undefined, branches: readonly ScopeTask[], concurrency: number): Promise<unknown> {
-    return this.runGroup(parent, { type: 'all', concurrency }, branches);
+    return this.runGroup(parent, { ...this.newFork(parent, 'all'), concurrency }, branches);
+  }
+
+  private newFork<Type extends Fork['type']>(
+    parent: JobScope | undefined,
+    type: Type,
+  ): Fork & { readonly type: Type } {
+    this.hasForked = true;
+    return { type, number: ((parent ?? this.root) as Scope).nextNumber(type) };
   }
 
   private runGroup(
@@ -109,7 +124,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
   }
 
   runNonCancelable(parent: JobScope | undefined, task: ScopeTask): Promise<unknown> {
-    const fork: Fork = { type: 'nonCancelable' };
+    const fork = this.newFork(parent, 'nonCancelable');
     return this.runFork(parent, fork, (outer, settle) => {
       const scope = new Scope(outer, fork);
       const onOver = (how: Settlement): void => {

@@ -1,0 +1,177 @@
+/**
+ * Keeps the id of each call of a structured workflow, such as `page#2`, with that call. No I/O.
+ *
+ * A call is identified by its scope, its name, and its number within that scope. Its id is numbered across the job, in the order in which
+ * the calls were first made. The id names the call's outcome, wait and child, and gives a step its idempotency key.
+ *
+ * Rule H13: from the first scope that a handler opens on, a call's id is stored before the call has any effect, and never changes.
+ * Why: a retry or new code can change how the branches interleave, and the same order would then give the ids to other calls.
+ * Why the ids are not derived from the scopes: released workers number the calls in order, and must be able to take over the job.
+ * Persists: the call records `wait/ID/kvd:calls/NUMBER`. A retry forgets none of them.
+ */
+import { createHash } from 'node:crypto';
+import {
+  backoffWaitsOf,
+  CALL_RECORD_PREFIX,
+  CANCEL_REQUEST,
+  callEventOf,
+  jsonMembers,
+  type StoredHistory,
+} from '@kvd/protocol';
+import type { Call } from './call.js';
+import { SKIPPED_STEP } from './skipped-calls.js';
+
+/** A record is rewritten until it is full, so it has to be small. */
+const ENTRIES_PER_RECORD = 64;
+const HASH_LENGTH = 12;
+
+/** Steps and waits have separate keys, and can share an id after a step has failed (step-scope.ts). */
+type Kind = 'step' | 'wait';
+
+/** Names can be long, so a record has hashes: that of a call's identity, the number in its id, and that of its kind and id. */
+type Entry = readonly [identity: string, number: number, id: string];
+
+/** A call, with its scope and its number in that. */
+interface Identified {
+  readonly call: Call;
+  readonly scopeId: string;
+  readonly numberInScope: number;
+  /** False before the first scope. The order of those calls cannot change. */
+  readonly needsEntry: boolean;
+}
+
+export class CallIds {
+  private readonly numbers = new Map<string, number>();
+  /** The hashes of the ids that have an entry. */
+  private readonly owned = new Set<string>();
+  /** The ids that the history has, and those that this run has given out, each after its kind. */
+  private readonly stored = new Set<string>();
+  private readonly given = new Set<string>();
+  /** For each name, the number from which to look for an unused id. */
+  private readonly nextUnused = new Map<string, number>();
+  /** The calls that were made before the history was loaded. Null afterward. */
+  private early: Identified[] | null = [];
+  private lastRecord = { number: 0, entries: [] as Entry[] };
+  /** The records that have changed, by number. */
+  private readonly unsaved = new Map<number, Entry[]>();
+
+  /** Takes every withdrawn wait of the history, and keeps the call records. A client can store any bytes there. */
+  addRecord(name: string, record: string): void {
+    const number = Number(name.slice(CALL_RECORD_PREFIX.length));
+    if (!name.startsWith(CALL_RECORD_PREFIX) || !Number.isSafeInteger(number)) return;
+    const calls: unknown = JSON.parse(jsonMembers(record).get('calls') ?? '[]');
+    const entries = (Array.isArray(calls) ? calls : []).filter(isEntry);
+    for (const [identity, numberInId, id] of entries) {
+      this.numbers.set(identity, numberInId);
+      this.owned.add(id);
+    }
+    if (number >= this.lastRecord.number) this.lastRecord = { number, entries };
+  }
+
+  /** True if a call in this history has no entry, as when a released worker has made it. Only the order of the calls then identifies it. */
+  hasCallWithoutEntry(history: StoredHistory): boolean {
+    return idsIn(history).some((id) => !this.owned.has(hashOf(id)));
+  }
+
+  onLoaded(history: StoredHistory): void {
+    if (this.owned.size > 0) for (const id of idsIn(history)) this.stored.add(id);
+    const { early } = this;
+    this.early = null;
+    for (const identified of early ?? []) this.assign(identified);
+  }
+
+  /** The call has the id that the order of this run gives it. It keeps that, unless it already has another, or that one is taken. */
+  assign(identified: Identified): void {
+    if (this.early !== null) return void this.early.push(identified);
+    const { call, scopeId, numberInScope, needsEntry } = identified;
+    const kind = kindOf(call);
+    const proposed = kind === 'step' ? call.id : call.storedId;
+    if (!needsEntry && this.owned.size === 0) return void this.given.add(`${kind} ${proposed}`);
+    const identity = hashOf(JSON.stringify([scopeId, kind, call.name, numberInScope]));
+    let number = this.numbers.get(identity);
+    if (number === undefined) {
+      const isFree = !this.isTaken(`${kind} ${proposed}`);
+      number = isFree ? Number(proposed.slice(call.name.length + 1) || 1) : this.unusedNumber(call.name);
+      if (needsEntry || !isFree)
+        this.addEntry([identity, number, hashOf(`${kind} ${idOf(call.name, number)}`)]);
+    }
+    const id = idOf(call.name, number);
+    this.given.add(`${kind} ${id}`);
+    if (id === proposed) return;
+    call.id = id;
+    if (kind === 'wait') call.storedId = id;
+  }
+
+  private isTaken(id: string): boolean {
+    return this.given.has(id) || this.owned.has(hashOf(id));
+  }
+
+  private unusedNumber(name: string): number {
+    const isUsed = (id: string): boolean => this.stored.has(id) || this.isTaken(id);
+    let number = this.nextUnused.get(name) ?? 1;
+    while (isUsed(`step ${idOf(name, number)}`) || isUsed(`wait ${idOf(name, number)}`)) number += 1;
+    this.nextUnused.set(name, number + 1);
+    return number;
+  }
+
+  private addEntry(entry: Entry): void {
+    if (this.lastRecord.entries.length >= ENTRIES_PER_RECORD)
+      this.lastRecord = { number: this.lastRecord.number + 1, entries: [] };
+    this.lastRecord.entries.push(entry);
+    this.owned.add(entry[2]);
+    this.touch();
+  }
+
+  /** Has the last record stored, even if it is empty. */
+  touch(): void {
+    this.unsaved.set(this.lastRecord.number, this.lastRecord.entries);
+  }
+
+  get unsavedCount(): number {
+    return this.unsaved.size;
+  }
+
+  /** Returns up to `max` changed records, and what to call when they are stored. A call may change one of them meanwhile. */
+  changes(max: number): { readonly records: readonly [name: string, value: string][]; onSaved(): void } {
+    const taken = [...this.unsaved]
+      .slice(0, max)
+      .map(([number, calls]) => ({ number, calls, length: calls.length }));
+    return {
+      records: taken.map(({ number, calls }) => [
+        CALL_RECORD_PREFIX + number,
+        JSON.stringify({ withdrawn: { sinceMs: 0 }, calls }),
+      ]),
+      onSaved: () => {
+        for (const { number, calls, length } of taken)
+          if (calls.length === length) this.unsaved.delete(number);
+      },
+    };
+  }
+}
+
+export function kindOf({ type }: Call): Kind {
+  return type === 'step' || type === 'transaction' ? 'step' : 'wait';
+}
+
+function idOf(name: string, number: number): string {
+  return number === 1 ? name : `${name}#${number}`;
+}
+
+/** The ids of the handler's own calls, each after its kind. */
+function idsIn({ steps, waits }: StoredHistory): string[] {
+  const backoffs = backoffWaitsOf(steps);
+  const stepIds = steps.flatMap((step) => callEventOf(step)?.call ?? []).filter((id) => id !== SKIPPED_STEP);
+  const waitIds = waits
+    .map(({ name }) => name)
+    .filter((name) => name !== CANCEL_REQUEST && !backoffs.has(name));
+  return [...stepIds.map((id) => `step ${id}`), ...waitIds.map((id) => `wait ${id}`)];
+}
+
+function hashOf(text: string): string {
+  return createHash('sha256').update(text).digest('base64url').slice(0, HASH_LENGTH);
+}
+
+function isEntry(entry: unknown): entry is Entry {
+  const [identity, number, id] = Array.isArray(entry) ? (entry as unknown[]) : [];
+  return typeof identity === 'string' && Number.isSafeInteger(number) && typeof id === 'string';
+}
