@@ -9,6 +9,7 @@ import { root } from '../../support/cluster.js';
 import { until } from '../../support/kvd-process.js';
 import { newLatch, receive, resultOf, send } from './support/signal-races.js';
 import {
+  DAY_MS,
   follower,
   kv,
   newLimiter,
@@ -236,6 +237,39 @@ for (const [what, handler] of Object.entries(IN_A_LIMITER))
     onSent();
     t.equal(await resultOf(queue), 'released');
   });
+
+const answerOrTimeout = (job: Job): Promise<unknown> =>
+  Promise.race([job.waitFor('x'), job.sleep('give up', DAY_MS)]);
+/** Each runs inside a limiter, with how often the handler starts. */
+const LIMITED_RACES: Record<string, readonly [starts: number, task: (job: Job) => Promise<unknown>]> = {
+  'a step': [1, (job) => job.step('dial', String).then(() => answerOrTimeout(job))],
+  'concurrent steps': [
+    1,
+    (job) => Promise.all([job.step('a', String), job.step('b', String)]).then(() => answerOrTimeout(job)),
+  ],
+  'concurrent functions': [
+    2,
+    async (job) => {
+      await Promise.all(['a', 'b'].map(async (name) => String(await job.step(name, String))));
+      return answerOrTimeout(job);
+    },
+  ],
+};
+for (const [what, [expectedStarts, task]] of Object.entries(LIMITED_RACES))
+  t.test(
+    `in work(), the first job ends although it races a wait in a shared limiter, after ${what}`,
+    async (t) => {
+      const limit = newLimiter();
+      let starts = 0;
+      const queue = await startWork(t, async (job) => {
+        starts += 1;
+        return [await limit(() => task(job)), await limit(async () => 'released')];
+      });
+      await waitsFor(queue, 'x');
+      await send(queue, 'x');
+      t.strictSame([await resultOf(queue), starts], [[1, 'released'], expectedStarts]);
+    },
+  );
 
 t.test('only the worker imports the legacy folder, and only its entry', async (t) => {
   const jobs = `${root}/packages/client/src/jobs`;

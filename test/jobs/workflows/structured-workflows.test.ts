@@ -321,6 +321,24 @@ t.test('canceled children that have not started are deleted, and a retry adds th
   t.strictSame(await resultOf(queue), [1, 2, false]);
 });
 
+t.test('a canceled pool compensates only the items whose step has succeeded', async (t) => {
+  const released: string[] = [];
+  const book = async (job: Job, city: string): Promise<void> => {
+    const room = await job.step('reserve', () => city);
+    try {
+      await job.waitFor(city);
+    } catch {
+      await job.nonCancelable((job) => job.step('release', () => released.push(room)));
+    }
+  };
+  const branches = ['York', 'Bath', 'Ely'].map((city) => (job: Job) => book(job, city));
+  const queue = await start(t, (job) => job.all(branches, { concurrency: 1 }), { structured: true });
+  await waitsFor(queue, 'York');
+  await queue.requestCancel('a');
+  await t.rejects(resultOf(queue), /asked to cancel/);
+  t.strictSame(released, ['York']);
+});
+
 t.test('a branch without a result is null in the result of the job', async (t) => {
   const run = async (job: Job): Promise<unknown> => ({
     all: await job.all([(job) => job.sleep('nap', 0), () => 1]),

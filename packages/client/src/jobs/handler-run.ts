@@ -57,6 +57,7 @@ const REJECTIONS_PER_MS = 100;
 export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandler {
   /** Set once the worker has given the run up. `isStopped`: its job was lost, canceled or timed out, or cannot go on. */
   abandonment: { readonly reason: unknown; readonly isStopped: boolean } | undefined;
+  readonly startedMs = performance.now();
   private controller: AbortController | undefined;
   /** Set if a final request to cancel has arrived before the handler has made any call. */
   private cancellation: KvdError | undefined;

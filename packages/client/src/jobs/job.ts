@@ -113,7 +113,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Runs a durable step: a part of the job whose outcome is stored, so that a replay does not repeat it. The result is
    * stored as JSON, and every run gets its own copy of it: a `Date` becomes a string, and `undefined` becomes `null`.
-   * Calls with the same name are numbered in call order. In `queue.workflow()`, a step that throws is retried, and the call
+   * Calls with the same name are numbered in call order. In a structured workflow, each branch keeps its own. In `queue.workflow()`, a step that throws is retried, and the call
    * rejects only with its last error. `task` may run again if the process died before its result was stored, so pass its
    * `idempotencyKey` to other systems.
    *

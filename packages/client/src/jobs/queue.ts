@@ -398,7 +398,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Asks a job to cancel itself. Its handler receives KVD_JOB_CANCELED from the wait that it awaits or from its next
    * step or wait, and can then compensate (see `job.nonCancelable()`). Returns false if there is no such job, or if it has ended.
    *
-   * A job that makes no further call does not notice the request: it runs to its end, with all its attempts. The
+   * A job that makes no further call does not notice the request: it runs to its end, with all its attempts. If it
+   * fails, `retryAll()` leaves it alone. The
    * history records the request as `kvd:cancel`. If the request keeps steps, transactions or children from starting, a
    * final entry `kvd:skipped` names them.
    *

@@ -1,5 +1,13 @@
 /** Sleeps, signals and child jobs in the state machine (WORKFLOWS.md, J3 to J6). */
-import { JOB_DATA_BYTES_MAX, JOB_SIGNALS_MAX, NO_ORIGIN, op } from '@kvd/protocol';
+import {
+  CALL_RECORD_PREFIX,
+  JOB_DATA_BYTES_MAX,
+  JOB_SIGNALS_MAX,
+  JOB_WAITS_MAX,
+  NO_ORIGIN,
+  op,
+  versionOf,
+} from '@kvd/protocol';
 import { test } from 'tap';
 import { bytes, text } from '../helpers.js';
 import { startQueues, waitOf } from './workflow-fixture.js';
@@ -141,6 +149,25 @@ test('a signal reaches a job of the same transaction, but no job that is done or
     op.cancel('q', 'p'),
   );
   t.match(results.slice(1), [{ signaled: false }, { signaled: false }, { canceled: false }]);
+});
+
+test('from cluster version 10 on, call records leave room for all waits, and are deleted with their job', async (t) => {
+  for (const capability of ['log-ordered-signals', 'call-records'] as const) {
+    const { commit, jobKeys } = await startQueues(10, versionOf(capability));
+    const withdrawn = (name: string) => op.put(`kvd/queue/q/wait/p/${name}`, '{"withdrawn":{"sinceMs":0}}');
+    await commit(op.enqueue('q', null, { id: 'p' }), withdrawn(`${CALL_RECORD_PREFIX}0`));
+    for (let first = 1; first < JOB_WAITS_MAX; first += 1_000)
+      await commit(
+        ...Array.from({ length: Math.min(1_000, JOB_WAITS_MAX - first) }, (_, i) =>
+          withdrawn(`w${first + i}`),
+        ),
+      );
+    const [last] = await commit(op.wait(waitOf('p', 'x'), { timeoutMs: 1_000 }));
+    t.equal(last?.type, capability === 'call-records' ? 'wait-added' : 'error', capability);
+    await commit({ type: 'withdraw-wait', wait: waitOf('p', 'x'), signal: null, reopens: false });
+    await commit(op.cancel('q', 'p'));
+    t.same(await jobKeys(), [], capability);
+  }
 });
 
 test('signals beyond the limit are refused', async (t) => {

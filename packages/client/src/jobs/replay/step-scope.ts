@@ -3,7 +3,8 @@
  *
  * Within a scope, calls with the same name are numbered in call order: `send`, `send#2`, `send#3`. A call has two such
  * numbers. Its `id` is its own for good. Its `storedId` names its key, and is free again when the call throws, because
- * released workers take the next call with that name for its retry, and must be able to take over the job.
+ * released workers take the next call with that name for its retry, and must be able to take over the job. In a
+ * structured workflow, a call keeps the id that an earlier run has given it (call-ids.ts).
  *
  * Rule: a step nested in another step is numbered in the scope of the outer step: `order#2 > send`.
  * Why: a replay skips the function of a finished step. The calls inside it must not shift the numbers of other calls.

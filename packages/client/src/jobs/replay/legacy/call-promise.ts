@@ -160,6 +160,13 @@ export class CallPromise<T> extends NativePromise<T> {
     return awaiting.length > 0 && awaiting.every(({ waiter }) => mayBeRace(waiter));
   }
 
+  /** If only combinators await it: an object that it shares with the other inputs of the latest one, if that is `race()` or `all()`. */
+  get combinator(): unknown {
+    const isInput =
+      this.awaits === 0 && this.subscriptions.every(({ onFulfilled }) => isResolver(onFulfilled));
+    return isInput ? this.subscriptions.at(-1)?.onRejected : undefined;
+  }
+
   get hasLost(): boolean {
     const { demand } = this;
     return demand === 'lost' || demand === 'abandoned';

@@ -7,6 +7,7 @@ import type { Deferred } from '../deferred.js';
 import type { Outcome } from '../replay-order.js';
 import type { TurnContext, Turns } from '../turns.js';
 import { WaitCall } from '../wait-call.js';
+import type { AbandonedRuns } from './abandoned-runs.js';
 import { BlockedBranches } from './blocked-branches.js';
 import { CallPromise, promiseOf } from './call-promise.js';
 import { CANCEL_TIMEOUT_STEP, Cancellation } from './cancellation/cancellation.js';
@@ -27,11 +28,16 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
   private isActive = false;
   /** The wait that has activated it. */
   private firstWait: WaitCall | undefined;
+  private hasNewConcurrentCall = false;
 
   constructor(
     private readonly context: TurnContext,
     private readonly turns: Turns,
-    private readonly worker: { readonly isActive: boolean; activate(): void },
+    private readonly worker: {
+      readonly isActive: boolean;
+      readonly abandonedRuns: AbandonedRuns;
+      activate(): void;
+    },
   ) {
     const { steps, waits } = context;
     this.options = context.options;
@@ -40,6 +46,7 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
     this.ends = new DeferredEnds(context, steps, waits, this.losers, this.cancellation);
     this.blocked = new BlockedBranches(context, turns, this.losers, this.combinations, this.cancellation);
     if (worker.isActive) this.activate();
+    worker.abandonedRuns.onStarted(context, turns.host);
   }
 
   private activate(): void {
@@ -57,10 +64,23 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
       this.activate();
     }
     const isUnobserved = !this.isActive || this.firstWait?.isSettled === false;
-    this.losers.hadConcurrentCalls ||= isUnobserved && steps.outstanding.size + waits.outstanding.size > 1;
+    const isConcurrent = isUnobserved && steps.outstanding.size + waits.outstanding.size > 1;
+    this.hasNewConcurrentCall ||= isConcurrent;
     // The rival of a wait for a signal need not be a call.
     const mayLoseSignal = this.firstWait !== undefined && call.type === 'signal';
-    this.losers.mayHaveMissedRace ||= mayLoseSignal || this.losers.hadConcurrentCalls;
+    this.losers.mayHaveMissedRace ||= mayLoseSignal || isConcurrent;
+  }
+
+  /** The inputs of one combinator are like a single call: no function is waiting for any one of them. */
+  private countBranches(): void {
+    const { steps, waits } = this.context;
+    if (!this.hasNewConcurrentCall || this.losers.hadConcurrentBranches) return;
+    this.hasNewConcurrentCall = false;
+    const promises = [...steps.outstanding, ...waits.outstanding].map(promiseOf);
+    const branches = promises
+      .filter(({ hasLostItself }) => !hasLostItself)
+      .map((each) => each.combinator ?? each);
+    this.losers.hadConcurrentBranches = new Set(branches).size > 1;
   }
 
   /** A replay repeats the code outside of steps, so it happens only if a wait may have lost such a race. */
@@ -217,11 +237,12 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
     const { context, turns, ends } = this;
     const { children } = this.cancellation;
     const isRunning = turns.handlerEnd === undefined;
+    this.countBranches();
     const operation = children.hasUnasked
       ? cancelChildren(turns.host.dispatch, children.takeUnasked())
       : this.traceLosers();
     if (operation !== undefined) turns.loop.waitFor(operation);
-    else if (isRunning && this.needsReplay) turns.host.onEnd('replay');
+    else if (isRunning && this.needsReplay) this.worker.abandonedRuns.replace(context, turns.host);
     else if (!turns.isEndingItself && !context.progress.isOrdered && ends.isDue())
       context.react(() => ends.takeNext());
     else if (isRunning && this.blocked.reviveForBranch()) context.schedule();

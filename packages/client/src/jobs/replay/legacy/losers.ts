@@ -18,8 +18,8 @@ const RETRACED_WAITS = 8;
 export class Losers {
   /** True if the handler may have formed a race before the combinators were wrapped. */
   mayHaveMissedRace = false;
-  /** True if it had concurrent calls then, so that a function may have lost before it began its wait. */
-  hadConcurrentCalls = false;
+  /** True if it had calls in concurrent functions then, so that a function may have lost before it began its wait. */
+  hadConcurrentBranches = false;
   /** The waits whose trace has reached the handler at some time. */
   private readonly wasVisible = new WeakSet<WaitCall>();
   /** The unsettled waits that are, or may come to be, inside a loser. Oldest first. */
@@ -126,7 +126,7 @@ export class Losers {
   /** A wait that has always been hidden may be inside a limiter, which a replay would not release. Only a signal is worth that risk. */
   private isPossibleLoser(wait: WaitCall): boolean {
     if (!this.mayHaveMissedRace || !isHidden(wait)) return false;
-    return this.wasVisible.has(wait) || (this.hadConcurrentCalls && isForegroundSignal(wait));
+    return this.wasVisible.has(wait) || (this.hadConcurrentBranches && isForegroundSignal(wait));
   }
 
   get hasStopped(): boolean {
