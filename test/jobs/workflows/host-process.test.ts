@@ -271,6 +271,14 @@ for (const [what, [expectedStarts, task]] of Object.entries(LIMITED_RACES))
     },
   );
 
+t.test('in work(), a replay for alwaysReplay gets the limiter that its earlier run holds', async (t) => {
+  const limit = newLimiter();
+  const queue = await startWork(t, (job) => limit(() => answerOrTimeout(job)), { alwaysReplay: true });
+  await waitsFor(queue, 'x');
+  await send(queue, 'x');
+  t.equal(await resultOf(queue), 1);
+});
+
 t.test('only the worker imports the legacy folder, and only its entry', async (t) => {
   const jobs = `${root}/packages/client/src/jobs`;
   const imports = readdirSync(jobs, { recursive: true, encoding: 'utf8' })

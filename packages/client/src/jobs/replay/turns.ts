@@ -151,7 +151,7 @@ export class Turns {
     this.saveCallRecords(dispatch, () => {
       writes.clear();
       dispatch.hasReplayedFailure = true;
-      this.host.onEnd('replay');
+      this.startOver();
     });
   }
 
@@ -244,7 +244,13 @@ export class Turns {
       steps.outstanding.size === 0 && writes.isEmpty && this.handlerEnd === undefined && this.holds === 0;
     // A handler must not go on with an erased value just because it was cached.
     const mustReplay = (hasOutcome && options.alwaysReplay) || ended.some((wait) => waits.isErased(wait));
-    if (mustReplay && isIdle) this.host.onEnd('replay');
+    if (mustReplay && isIdle) this.startOver();
+  }
+
+  /** Gives the handler up, and has it replayed. */
+  startOver(): void {
+    this.context.flow.onReplaced?.();
+    this.host.onEnd('replay');
   }
 
   private match(call: Call): void {

@@ -242,7 +242,7 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
       ? cancelChildren(turns.host.dispatch, children.takeUnasked())
       : this.traceLosers();
     if (operation !== undefined) turns.loop.waitFor(operation);
-    else if (isRunning && this.needsReplay) this.worker.abandonedRuns.replace(context, turns.host);
+    else if (isRunning && this.needsReplay) turns.startOver();
     else if (!turns.isEndingItself && !context.progress.isOrdered && ends.isDue())
       context.react(() => ends.takeNext());
     else if (isRunning && this.blocked.reviveForBranch()) context.schedule();
@@ -311,6 +311,10 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
   onSuspended(): void {
     this.blocked.suspendedAt = this.context.clock;
     this.cancellation.inference?.onSuspended();
+  }
+
+  onReplaced(): void {
+    if (!this.options.isWorkflow) this.worker.abandonedRuns.watch(this.context, this.turns.host);
   }
 
   close(reason: unknown): void {
