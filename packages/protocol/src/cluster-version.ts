@@ -127,6 +127,10 @@ const CAPABILITIES = {
   'final-cancellation': 10,
   /** `kvd/log` stores the whole Rejection of a command with an id, and not only the beginning of its message. */
   'stored-rejections': 10,
+  /** The leader can bring a schedule's next run forward after a wrong clock has postponed it. */
+  'schedule-rewind': 10,
+  /** The call records of a structured workflow do not count toward the limit on its waits. */
+  'call-records': 10,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

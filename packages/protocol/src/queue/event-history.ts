@@ -9,7 +9,14 @@
 import { joinJsonMembers, jsonMembers, parseRecordJson } from '../json/json-scan.js';
 import type { QueueKeys } from './queue-changes.js';
 import { callEventOf, ERRORS_SUFFIX, parseStep, type StepRecord } from './step-records.js';
-import { CANCEL_REQUEST, WAIT_OUTCOMES, type WaitOutcome, type WaitRecord, waitsPrefix } from './waits.js';
+import {
+  CANCEL_REQUEST,
+  WAIT_OUTCOMES,
+  type WaitOutcome,
+  type WaitRecord,
+  waitKey,
+  waitsPrefix,
+} from './waits.js';
 
 export interface StoredStep extends StepRecord {
   /** Null for a step that a 0.4.0 worker or an old cluster keeps inside `notes/ID`. */
@@ -61,18 +68,18 @@ export function stepsInNotes(notes: string): StoredStep[] {
   return [...steps].map(([name, result]) => ({ name, result, key: null, revision: 0 }));
 }
 
-/** `onWithdrawn` receives the name and the revision of each wait that is left out. */
+/** `onWithdrawn` receives the name, the revision and the record of each wait that is left out. */
 export async function readWaits(
   read: HistoryReader,
   keys: QueueKeys,
   id: string,
-  onWithdrawn?: (name: string, revision: number) => void,
+  onWithdrawn?: (name: string, revision: number, record: string) => void,
 ): Promise<StoredWait[]> {
   const prefix = keys.prefix + waitsPrefix(id);
   const waits: StoredWait[] = [];
   for await (const { key, value, modRevision } of read({ prefix })) {
     const wait = parseStoredWait(key.slice(prefix.length), value, modRevision);
-    if (wait === null) onWithdrawn?.(key.slice(prefix.length), modRevision);
+    if (wait === null) onWithdrawn?.(key.slice(prefix.length), modRevision, value);
     else waits.push(wait);
   }
   return waits;
@@ -81,6 +88,13 @@ export async function readWaits(
 export async function readHistory(read: HistoryReader, keys: QueueKeys, id: string): Promise<StoredHistory> {
   const [steps, waits] = await Promise.all([readSteps(read, keys, id), readWaits(read, keys, id)]);
   return { steps, waits };
+}
+
+/** True if the job was asked to cancel, and no retry has forgotten that. A job that has failed then counts as canceled. */
+export async function hasCancelRequest(read: HistoryReader, keys: QueueKeys, id: string): Promise<boolean> {
+  for await (const { value } of read({ key: keys.prefix + waitKey(id, CANCEL_REQUEST) }))
+    return parseStoredWait(CANCEL_REQUEST, value)?.outcome !== undefined;
+  return false;
 }
 
 /**
@@ -111,6 +125,7 @@ const WAIT_FIELDS = new Map<string, (value: unknown) => boolean>([
   ['moveRevision', isCount],
   ['outcome', (value) => WAIT_OUTCOMES.includes(value as WaitOutcome)],
   ['reopened', (value) => value === true],
+  ['final', (value) => value === true],
   ['cause', isText],
   ['signal', isText],
   [

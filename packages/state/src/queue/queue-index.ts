@@ -14,6 +14,7 @@
  * queue order.
  */
 import {
+  CANCEL_REQUEST,
   DEFAULT_QUEUE_CONCURRENCY,
   type QueueConcurrency,
   type QueueLimit,
@@ -66,6 +67,7 @@ import {
   parseWait,
   parseWaitKey,
   parseWithdrawnWait,
+  type EndedWait,
 } from './wait-records.js';
 import { type AvailableWorker, hasStarted, type Worker, WorkerPool } from './worker-pool.js';
 
@@ -75,8 +77,8 @@ export interface Assignment {
   readonly worker: string;
 }
 
-/** When a schedule adds its next job. */
-interface NextRun {
+/** A time of a schedule. */
+interface ScheduleEntry {
   readonly scheduleId: string;
   readonly atMs: number;
 }
@@ -108,8 +110,12 @@ export class QueueIndex {
   /** The recurring jobs, by schedule id. */
   readonly schedules = new Map<string, ScheduleRecord>();
   /** Earliest first. A schedule that will never run again has no entry. */
-  readonly nextRuns = new SortedSet<NextRun>(
+  readonly nextRuns = new SortedSet<ScheduleEntry>(
     (a, b) => a.atMs - b.atMs || compareText(a.scheduleId, b.scheduleId),
+  );
+  /** The same schedules, each with its `plannedMs`. Latest first. */
+  readonly plannings = new SortedSet<ScheduleEntry>(
+    (a, b) => b.atMs - a.atMs || compareText(a.scheduleId, b.scheduleId),
   );
 
   isPaused = false;
@@ -122,7 +128,12 @@ export class QueueIndex {
   /** @param rules of the cluster version in effect. They change what the index answers, never what it holds. */
   constructor(
     readonly name: string,
-    readonly rules: { readonly hasLifeCycle: boolean; readonly hasJobClocks: boolean },
+    readonly rules: {
+      readonly hasLifeCycle: boolean;
+      readonly hasJobClocks: boolean;
+      readonly hasFinalCancellation: boolean;
+      readonly hasCallRecords: boolean;
+    },
   ) {
     this.waits = new JobWaits((id) => this.done.get(id) !== undefined, rules);
   }
@@ -282,6 +293,26 @@ export class QueueIndex {
   /** The number of the job's steps, waits and signals. Each is a key. */
   subkeyCount(id: string): number {
     return this.extras.stepCount(id) + this.waits.keyCount(id);
+  }
+
+  cancelRequestOf(id: string): EndedWait | undefined {
+    return this.waits.isEmpty ? undefined : this.waits.getEnded({ id, name: CANCEL_REQUEST });
+  }
+
+  /** True if the job has a request to cancel, and neither a step nor another wait. It then has nothing to undo. */
+  hasOnlyCancelRequest(id: string): boolean {
+    return (
+      this.cancelRequestOf(id) !== undefined && this.extras.stepCount(id) + this.waits.waitCount(id) === 1
+    );
+  }
+
+  /** Rule J12. */
+  hasNoFurtherAttempt(id: string): boolean {
+    return (
+      this.rules.hasFinalCancellation &&
+      this.cancelRequestOf(id)?.isFinal === true &&
+      this.hasOnlyCancelRequest(id)
+    );
   }
 
   /** True if `keysOf()` would return any key. */
@@ -460,12 +491,17 @@ export class QueueIndex {
   }
 
   private updateSchedule(scheduleId: string, schedule: ScheduleRecord | null): void {
-    const previousMs = this.schedules.get(scheduleId)?.nextMs ?? null;
-    if (previousMs !== null) this.nextRuns.delete({ scheduleId, atMs: previousMs });
+    const previous = this.schedules.get(scheduleId);
+    if (previous !== undefined && previous.nextMs !== null) {
+      this.nextRuns.delete({ scheduleId, atMs: previous.nextMs });
+      this.plannings.delete({ scheduleId, atMs: previous.plannedMs });
+    }
     this.schedules.delete(scheduleId);
     if (schedule === null) return;
     this.schedules.set(scheduleId, schedule);
-    if (schedule.nextMs !== null) this.nextRuns.add({ scheduleId, atMs: schedule.nextMs });
+    if (schedule.nextMs === null) return;
+    this.nextRuns.add({ scheduleId, atMs: schedule.nextMs });
+    this.plannings.add({ scheduleId, atMs: schedule.plannedMs });
   }
 }
 

@@ -58,8 +58,9 @@ export interface CallIdentity {
 
 export abstract class Call {
   readonly name: string;
-  readonly id: string;
-  readonly storedId: string;
+  /** In a structured workflow, these two are final once the history is loaded (call-ids.ts). */
+  id: string;
+  storedId: string;
   readonly begunAt: number;
   abstract readonly type: 'step' | 'transaction' | 'sleep' | 'signal' | 'child';
   readonly promise: Promise<unknown>;
@@ -138,6 +139,10 @@ export function refusalError(problem: string, cause: unknown): KvdError {
 
 export function replayError(problem: string): KvdError {
   return new KvdError('KVD_NONDETERMINISTIC', `the job cannot be replayed: ${problem}`);
+}
+
+export function cancelRequestError(id: string): KvdError {
+  return canceledError(`job '${id}' was asked to cancel`);
 }
 
 export function canceledError(message: string): KvdError {

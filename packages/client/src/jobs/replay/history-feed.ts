@@ -6,6 +6,7 @@ import {
   orderedEntries,
   repetitionsIn,
   RETRY_STEP,
+  type RetryEvent,
   type StoredHistory,
   type StoredWait,
 } from '@kvd/protocol';
@@ -18,6 +19,8 @@ import type { Waits } from './waits.js';
 export class HistoryFeed {
   /** When the job was asked to cancel. */
   requestMs = 0;
+  /** A request is reported again when it becomes final. */
+  private hasRequest = false;
 
   constructor(
     private readonly context: CallContext,
@@ -40,7 +43,12 @@ export class HistoryFeed {
       ({ step }) => step?.name === RETRY_STEP && step.event?.type === 'retry' && step.event.isApplied,
     );
     this.check.hasRetried = lastRetry >= 0;
-    for (const [index, entry] of entries.entries()) this.loadEntry(entry, index > lastRetry, backoffs);
+    // The record of a retry comes as early as it can, and so precedes the waits that ended after the last step.
+    const { lastSequence = 0 } = (entries[lastRetry]?.step?.event ?? {}) as Partial<RetryEvent>;
+    for (const [index, entry] of entries.entries()) {
+      const isAfterRetry = index > lastRetry && (entry.wait === undefined || entry.sequence > lastSequence);
+      this.loadEntry(entry, isAfterRetry, backoffs);
+    }
     order.stored.outcomes = order.length;
   }
 
@@ -76,6 +84,8 @@ export class HistoryFeed {
 
   private onCancelRequest({ endMs = 0 }: StoredWait): void {
     const { order } = this.context;
+    if (this.hasRequest) return;
+    this.hasRequest = true;
     this.requestMs = endMs;
     const receive = (): void => this.context.flow.onCancelRequest();
     order.offer(order.append(CANCEL_REQUEST, 'step', true), { isWanted: () => true, receive });

@@ -8,11 +8,13 @@ import {
   type BranchLoss,
   type Call,
   canceledError,
+  cancelRequestError,
   type Demand,
   type Failure,
   FINISH_STEP,
   type JobScope,
 } from '../call.js';
+import { kindOf } from '../call-ids.js';
 import { cancelChildren } from '../cancel-children.js';
 import type { ControlFlow, End, ScopeTask, TurnStage } from '../control-flow.js';
 import { type Deferred, deferred } from '../deferred.js';
@@ -35,6 +37,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
   private readonly cleanupErrors = new Set<unknown>();
   /** The error of the latest cancellation. */
   private lastError: KvdError | undefined;
+  private hasForked = false;
 
   constructor(
     private readonly context: TurnContext,
@@ -53,8 +56,12 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
 
   admits(call: Call): boolean {
     call.scope ??= this.root;
-    if (!this.enter(scopeOf(call), call)) return false;
+    const scope = scopeOf(call);
+    if (!this.enter(scope, call)) return false;
+    const numberInScope = scope.nextNumber(`${kindOf(call)} ${call.name}`);
     const isHeld = this.cancellations.holds(call);
+    if (!isHeld)
+      this.context.ids.assign({ call, scopeId: scope.id, numberInScope, needsEntry: this.hasForked });
     if (isHeld || isProtectedStep(call)) this.ends.addCleanup(call);
     return !isHeld;
   }
@@ -90,11 +97,20 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
   }
 
   race(parent: JobScope | undefined, branches: ReadonlyMap<string, ScopeTask>): Promise<unknown> {
-    return this.runGroup(parent, { type: 'race', keys: [...branches.keys()] }, [...branches.values()]);
+    const fork: GroupFork = { ...this.newFork(parent, 'race'), keys: [...branches.keys()] };
+    return this.runGroup(parent, fork, [...branches.values()]);
   }
 
   all(parent: JobScope | undefined, branches: readonly ScopeTask[], concurrency: number): Promise<unknown> {
-    return this.runGroup(parent, { type: 'all', concurrency }, branches);
+    return this.runGroup(parent, { ...this.newFork(parent, 'all'), concurrency }, branches);
+  }
+
+  private newFork<Type extends Fork['type']>(
+    parent: JobScope | undefined,
+    type: Type,
+  ): Fork & { readonly type: Type } {
+    this.hasForked = true;
+    return { type, number: ((parent ?? this.root) as Scope).nextNumber(type) };
   }
 
   private runGroup(
@@ -108,7 +124,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
   }
 
   runNonCancelable(parent: JobScope | undefined, task: ScopeTask): Promise<unknown> {
-    const fork: Fork = { type: 'nonCancelable' };
+    const fork = this.newFork(parent, 'nonCancelable');
     return this.runFork(parent, fork, (outer, settle) => {
       const scope = new Scope(outer, fork);
       const onOver = (how: Settlement): void => {
@@ -193,7 +209,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
   }
 
   onCancelRequest(): void {
-    this.cancelRequest.error = canceledError(`job '${this.context.target.id}' was asked to cancel`);
+    this.cancelRequest.error = cancelRequestError(this.context.target.id);
     this.cancel(this.root, this.cancelRequest.error);
   }
 
@@ -243,7 +259,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     if (stage !== 'matched' || turns.handlerEnd !== undefined || !this.hasWork) return false;
     const children = cancellations.interrupt();
     if (children.size > 0)
-      turns.loop.waitFor(cancelChildren(turns.host.dispatch, children, { deletesUnstarted: true }));
+      turns.loop.waitFor(cancelChildren(turns.host.dispatch, children, { isFinal: true }));
     else if (cancellations.hasWork) {
       context.clock += 1;
       context.react(() => cancellations.rejectDue());
