@@ -127,6 +127,20 @@ test("a leader's task has the commands of its predecessor, and ends before the n
   });
 });
 
+test('a task goes on through a change of members', async (t) => {
+  const [first, , third] = await (await logCluster(t, 3)).openThree(() => new Counter());
+  await first.submit(1, PATIENT);
+  await first.transferLeadership(1, PATIENT);
+  const signals: AbortSignal[] = [];
+  let elections = 0;
+  first.whileLeader((signal) => void signals.push(signal));
+  await until(() => signals.length > 0);
+  first.on('leadership', () => (elections += 1));
+  await first.removeMember(third.id, PATIENT);
+  await first.submit(1, PATIENT);
+  t.ok(signals[0]?.aborted === false || elections > 0);
+});
+
 test('a task that throws is reported and started again, and close() fires its signal', async (t) => {
   const { open } = await logCluster(t, 1);
   const log = await open(new Counter());

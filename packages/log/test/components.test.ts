@@ -215,6 +215,7 @@ function receiverOfNothing(): { receiver: SnapshotReceiver; asked: ReplicaId[]; 
     {
       send: (to, message) => void (message.type === 'snapshot-fetch' && asked.push(to)),
       isConnected: () => true,
+      whyUnwanted: () => '',
       beforeInstall: () => '',
       onInstalled: () => undefined,
       onRefused: () => undefined,

@@ -16,8 +16,12 @@ export class Leadership {
   get current(): number {
     const { node, serving } = this.log;
     const counter = node.leadingBallot?.counter;
-    if (counter === undefined || !node.isEstablished) return 0;
-    if (this.established?.counter !== counter) this.established = { counter, through: node.chosenThrough };
+    if (counter === undefined) return 0;
+    // A leader stops being established for a moment at each change of members, but inherits nothing new.
+    if (this.established?.counter !== counter) {
+      if (!node.isEstablished) return 0;
+      this.established = { counter, through: node.chosenThrough };
+    }
     const { appliedThrough, version, isRestoring, awaitsMigration } = this.state;
     const isUsable = version > 0 && !isRestoring && !awaitsMigration;
     const isUpToDate = isUsable && appliedThrough >= this.established.through;

@@ -59,10 +59,36 @@ const isCanceled = async (queue: Queue): Promise<boolean> => {
   return state === 'failed' && cancelRequested === true;
 };
 
-t.test('a plain child in its backoff is deleted', async (t) => {
+t.test('a plain child in its backoff fails without another attempt', async (t) => {
   const { children, attempts, lose } = await race(t, unavailable);
   await reaches(children, 'delayed', 'k');
-  t.strictSame([await lose(), attempts, await children.get('k')], ['KVD_JOB_CANCELED', [1], undefined]);
+  t.strictSame([await lose(), attempts, await isCanceled(children)], ['KVD_JOB_CANCELED', [1], true]);
+});
+
+t.test('it keeps its id when its parent is retried', async (t) => {
+  const children = newQueue();
+  const ids: string[] = [];
+  let isRepaired = false;
+  const worker = children.work(({ id }) => (ids.push(id) && isRepaired ? 'charged' : unavailable()), QUIET);
+  t.teardown(() => worker.close());
+  const isInBackoff = async () => ids.length > 0 && (await children.get(ids[0] ?? ''))?.state === 'delayed';
+  const parents = await start(
+    t,
+    (job) =>
+      job.all([
+        (job) => job.call('charge', children, null, { attempts: 5, backoffMs: DAY_MS }),
+        (job) =>
+          job.step('ship', () => isRepaired || until(isInBackoff, 'the backoff').then(unavailable), {
+            attempts: 1,
+          }),
+      ]),
+    { structured: true },
+  );
+  await reaches(parents, 'failed', 'a');
+  isRepaired = true;
+  await parents.retry('a');
+  t.strictSame(await resultOf(parents), ['charged', true]);
+  t.strictSame(ids, [ids[0], ids[0]]);
 });
 
 for (const wasAsked of [false, true])
@@ -132,6 +158,23 @@ t.test(
     t.strictSame([await lost, seen], ['released', [false, false]]);
   },
 );
+
+t.test('one that fails before its first call is tried again, and compensates', async (t) => {
+  const { children, attempts, lose } = await race(t, async (job) => {
+    if (job.attempt === 2) unavailable();
+    await job.step('reserve', String);
+    if (job.attempt === 1) unavailable();
+    return job.waitFor('confirmed').catch(() => 'released');
+  });
+  await reaches(children, 'delayed', 'k');
+  const lost = lose();
+  await until(
+    async () => attempts.length === 2 && (await children.get('k'))?.state === 'delayed',
+    'the second backoff',
+  );
+  await children.runNow('k');
+  t.equal(await lost, 'released');
+});
 
 t.test('one that fails again before it receives the cancellation stays failed', async (t) => {
   const { children, attempts, lose } = await race(t, (job) => job.step('prepare', String).then(unavailable));

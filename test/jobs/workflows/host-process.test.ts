@@ -240,22 +240,13 @@ for (const [what, handler] of Object.entries(IN_A_LIMITER))
 
 const answerOrTimeout = (job: Job): Promise<unknown> =>
   Promise.race([job.waitFor('x'), job.sleep('give up', DAY_MS)]);
-/** Each runs inside a limiter, with how often the handler starts. */
-const LIMITED_RACES: Record<string, readonly [starts: number, task: (job: Job) => Promise<unknown>]> = {
-  'a step': [1, (job) => job.step('dial', String).then(() => answerOrTimeout(job))],
-  'concurrent steps': [
-    1,
-    (job) => Promise.all([job.step('a', String), job.step('b', String)]).then(() => answerOrTimeout(job)),
-  ],
-  'concurrent functions': [
-    2,
-    async (job) => {
-      await Promise.all(['a', 'b'].map(async (name) => String(await job.step(name, String))));
-      return answerOrTimeout(job);
-    },
-  ],
+/** Each runs inside a limiter. */
+const LIMITED_RACES: Record<string, (job: Job) => Promise<unknown>> = {
+  'a step': (job) => job.step('dial', String).then(() => answerOrTimeout(job)),
+  'concurrent steps': (job) =>
+    Promise.all([job.step('a', String), job.step('b', String)]).then(() => answerOrTimeout(job)),
 };
-for (const [what, [expectedStarts, task]] of Object.entries(LIMITED_RACES))
+for (const [what, task] of Object.entries(LIMITED_RACES))
   t.test(
     `in work(), the first job ends although it races a wait in a shared limiter, after ${what}`,
     async (t) => {
@@ -267,17 +258,9 @@ for (const [what, [expectedStarts, task]] of Object.entries(LIMITED_RACES))
       });
       await waitsFor(queue, 'x');
       await send(queue, 'x');
-      t.strictSame([await resultOf(queue), starts], [[1, 'released'], expectedStarts]);
+      t.strictSame([await resultOf(queue), starts], [[1, 'released'], 1]);
     },
   );
-
-t.test('in work(), a replay for alwaysReplay gets the limiter that its earlier run holds', async (t) => {
-  const limit = newLimiter();
-  const queue = await startWork(t, (job) => limit(() => answerOrTimeout(job)), { alwaysReplay: true });
-  await waitsFor(queue, 'x');
-  await send(queue, 'x');
-  t.equal(await resultOf(queue), 1);
-});
 
 t.test('only the worker imports the legacy folder, and only its entry', async (t) => {
   const jobs = `${root}/packages/client/src/jobs`;

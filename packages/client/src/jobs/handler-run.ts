@@ -57,7 +57,6 @@ const REJECTIONS_PER_MS = 100;
 export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandler {
   /** Set once the worker has given the run up. `isStopped`: its job was lost, canceled or timed out, or cannot go on. */
   abandonment: { readonly reason: unknown; readonly isStopped: boolean } | undefined;
-  readonly startedMs = performance.now();
   private controller: AbortController | undefined;
   /** Set if a final request to cancel has arrived before the handler has made any call. */
   private cancellation: KvdError | undefined;
@@ -318,8 +317,10 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
 
   /** Rule J12: after a final request to cancel, only an attempt that may have been compensating is repeated. */
   private isPermanentFailure(error: unknown): boolean {
-    const isCanceled = this.dispatch.isCancelFinal && !this.options.isWorkflow && !this.current?.isCanceled;
-    return isCanceled || isPermanent(error);
+    const { isCancelFinal, notes } = this.dispatch;
+    // An attempt that fails before the end of its history has not got as far as the cancellation.
+    const mayCompensate = this.current?.isCanceled || (notes.hasHistory && !this.current?.isPastHistory);
+    return (isCancelFinal && !this.options.isWorkflow && !mayCompensate) || isPermanent(error);
   }
 
   onWaitsEnded(): void {

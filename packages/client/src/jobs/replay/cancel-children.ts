@@ -4,7 +4,7 @@ import {
   op,
   QueueKeys,
   queuePrefix,
-  readSteps,
+  readHistory,
   readWaits,
   supports,
   type Compare,
@@ -15,6 +15,8 @@ import { LINEARIZABLE, retryTransient } from '../retry.js';
 import { historyReader } from './history-store.js';
 
 const BATCH_REQUESTS_MAX = 64;
+/** A job that has one of these keys has been dispatched. */
+const DISPATCH_KEYS = ['running', 'tries', 'crashes'] as const;
 
 interface LinkedChild {
   readonly queue: string;
@@ -80,8 +82,8 @@ export async function cancelChildren(
 }
 
 /**
- * Deletes a child that has nothing to undo: it has no history, and has not started or waits for another attempt. Any other child
- * that is delayed runs now, so that it receives the request.
+ * Deletes a child that has not started. Any other child that is delayed runs now, so that it receives the request. It is kept, because
+ * a retry of the parent must find it under the same id, which it may have shown to other systems.
  *
  * Why safe: the conditions exclude a dispatch in the same transaction. They cannot cover the whole history, but the child has already
  * been asked to cancel, so a run that comes and goes after the read begins nothing that it would have to undo.
@@ -92,35 +94,23 @@ async function deleteOrWake(
 ): Promise<void> {
   const keys = new QueueKeys(queue);
   const triesKey = keys.keyOf('tries', id);
-  const read = historyReader(kv, LINEARIZABLE);
-  let withdrawnWaits = 0;
-  const [steps, waits, tries] = await Promise.all([
-    readSteps(read, keys, id),
-    readWaits(read, keys, id, () => (withdrawnWaits += 1)),
-    kv.get(triesKey, LINEARIZABLE),
-  ]);
+  const { steps, waits } = await readHistory(historyReader(kv, LINEARIZABLE), keys, id);
   const request = waits.find(({ name }) => name === CANCEL_REQUEST);
   if (request === undefined) return;
-  if (steps.length + waits.length + withdrawnWaits === 1) {
-    const isIdle = [
+  if (steps.length === 0 && waits.length === 1) {
+    const isUnstarted = [
       isLinked,
+      // A successor or a retried child continues earlier work.
+      compare.modRevision(keys.keyOf('job', id), '=', revision),
       compare.absent(keys.step(id, 1)),
-      compare.absent(keys.keyOf('running', id)),
-      // A lost worker may have run the first step of a workflow.
-      compare.absent(keys.keyOf('crashes', id)),
-      // A successor or a retried child continues earlier work, and has to run once.
-      ...(tries === undefined ? [compare.modRevision(keys.keyOf('job', id), '=', revision)] : []),
+      ...DISPATCH_KEYS.map((kind) => compare.absent(keys.keyOf(kind, id))),
     ];
-    if (
-      (
-        await kv
-          .txn()
-          .if(...isIdle)
-          .then(op.cancel(queue, id))
-          .commit()
-      ).succeeded
-    )
-      return;
+    const deletion = await kv
+      .txn()
+      .if(...isUnstarted)
+      .then(op.cancel(queue, id))
+      .commit();
+    if (deletion.succeeded) return;
   }
   // A later backoff is that of a compensation, and the sleep of a suspended child may be part of one.
   const isDelayedByEarlierAttempt = [

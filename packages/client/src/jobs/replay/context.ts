@@ -33,10 +33,6 @@ export interface ExecutionHost {
   readonly skipped: SkippedErrors;
   /** The latest dispatch of the job. It has ended while the job is suspended. */
   readonly dispatch: Dispatch;
-  /** The handler's `job.signal`. */
-  readonly signal: AbortSignal;
-  /** When the run began, by `performance.now()`. */
-  readonly startedMs: number;
   /** The time until the attempt times out, or infinity. */
   readonly timeLeftMs: number;
   /** True if the worker is closing, so that no further step should start. */

@@ -72,6 +72,4 @@ export interface ControlFlow extends CallOwner {
   onReacting?(isReacting: boolean): void;
   onWaitChanged?(wait: WaitCall, change: 'outstanding' | 'ended' | 'forgotten'): void;
   onSuspended?(): void;
-  /** Called before the handler is given up for a replay under the same dispatch. */
-  onReplaced?(): void;
 }

@@ -145,13 +145,14 @@ export class Turns {
 
   /** Rule H13. This run receives what is stored and starts nothing. It stores the ids of its calls, for the run that carries out the retry. */
   private replayFailure(dispatch: Dispatch): void {
-    const { order, writes, isUsed } = this.context;
-    if (this.handlerEnd === undefined && !isUsed) return;
-    if (this.handlerEnd === undefined && order.next !== undefined) return this.deliver(order.next);
+    const { check, writes, isUsed } = this.context;
+    // The handler may be awaiting something of its own before its next call.
+    if (this.handlerEnd === undefined && (!isUsed || this.deliverNext() || check.firstMissing !== undefined))
+      return;
     this.saveCallRecords(dispatch, () => {
       writes.clear();
       dispatch.hasReplayedFailure = true;
-      this.startOver();
+      this.host.onEnd('replay');
     });
   }
 
@@ -244,13 +245,7 @@ export class Turns {
       steps.outstanding.size === 0 && writes.isEmpty && this.handlerEnd === undefined && this.holds === 0;
     // A handler must not go on with an erased value just because it was cached.
     const mustReplay = (hasOutcome && options.alwaysReplay) || ended.some((wait) => waits.isErased(wait));
-    if (mustReplay && isIdle) this.startOver();
-  }
-
-  /** Gives the handler up, and has it replayed. */
-  startOver(): void {
-    this.context.flow.onReplaced?.();
-    this.host.onEnd('replay');
+    if (mustReplay && isIdle) this.host.onEnd('replay');
   }
 
   private match(call: Call): void {
@@ -296,13 +291,9 @@ export class Turns {
       return true;
     }
     if (this.timer.purpose !== 'announced end') this.timer.clear();
-    this.deliver(outcome);
-    return true;
-  }
-
-  private deliver(outcome: Outcome): void {
     this.context.clock += 1;
-    this.context.react(() => this.context.order.deliver(outcome));
+    this.context.react(() => order.deliver(outcome));
+    return true;
   }
 
   missingBeforeNewCall(): { readonly outcome: Outcome; readonly call: Call } | undefined {

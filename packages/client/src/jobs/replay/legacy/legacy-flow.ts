@@ -7,7 +7,6 @@ import type { Deferred } from '../deferred.js';
 import type { Outcome } from '../replay-order.js';
 import type { TurnContext, Turns } from '../turns.js';
 import { WaitCall } from '../wait-call.js';
-import type { AbandonedRuns } from './abandoned-runs.js';
 import { BlockedBranches } from './blocked-branches.js';
 import { CallPromise, promiseOf } from './call-promise.js';
 import { CANCEL_TIMEOUT_STEP, Cancellation } from './cancellation/cancellation.js';
@@ -33,11 +32,7 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
   constructor(
     private readonly context: TurnContext,
     private readonly turns: Turns,
-    private readonly worker: {
-      readonly isActive: boolean;
-      readonly abandonedRuns: AbandonedRuns;
-      activate(): void;
-    },
+    private readonly worker: { readonly isActive: boolean; activate(): void },
   ) {
     const { steps, waits } = context;
     this.options = context.options;
@@ -46,7 +41,6 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
     this.ends = new DeferredEnds(context, steps, waits, this.losers, this.cancellation);
     this.blocked = new BlockedBranches(context, turns, this.losers, this.combinations, this.cancellation);
     if (worker.isActive) this.activate();
-    worker.abandonedRuns.onStarted(context, turns.host);
   }
 
   private activate(): void {
@@ -242,7 +236,7 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
       ? cancelChildren(turns.host.dispatch, children.takeUnasked())
       : this.traceLosers();
     if (operation !== undefined) turns.loop.waitFor(operation);
-    else if (isRunning && this.needsReplay) turns.startOver();
+    else if (isRunning && this.needsReplay) turns.host.onEnd('replay');
     else if (!turns.isEndingItself && !context.progress.isOrdered && ends.isDue())
       context.react(() => ends.takeNext());
     else if (isRunning && this.blocked.reviveForBranch()) context.schedule();
@@ -311,10 +305,6 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
   onSuspended(): void {
     this.blocked.suspendedAt = this.context.clock;
     this.cancellation.inference?.onSuspended();
-  }
-
-  onReplaced(): void {
-    if (!this.options.isWorkflow) this.worker.abandonedRuns.watch(this.context, this.turns.host);
   }
 
   close(reason: unknown): void {

@@ -5,13 +5,11 @@
 import { nextTurn } from '@kvd/socket';
 import type { ReplayOptions } from '../context.js';
 import type { NewControlFlow } from '../execution.js';
-import { AbandonedRuns } from './abandoned-runs.js';
 import { observeCombinators } from './combinators.js';
 import { LegacyFlow } from './legacy-flow.js';
 
 /** Those of one worker. Until they are *active*, no built-in object is touched. In `work()`, the first wait activates them. */
 export class LegacyHandlers {
-  readonly abandonedRuns = new AbandonedRuns();
   private stopObserving: (() => void) | undefined;
   private isClosed = false;
 
