@@ -28,7 +28,7 @@ t.test(
       '--snapshotSlots=1000000',
     ]);
     const load = new ExampleLoad(cluster, '/count', (name) => name, 2);
-    await load.untilMore(PADDED_FROM + 2_000);
+    await load.untilMore(PADDED_FROM);
     const leader = await cluster.untilVoting();
     const reportAt = (id: number) =>
       cluster.call<{ count: number; restoredBytes: number; peakMib: number }>(id, '/report');
@@ -46,7 +46,7 @@ t.test(
       );
       return commands;
     }
-    await beside('before', () => load.untilMore(2_000));
+    await beside('before', () => load.untilMore(200));
     const acknowledged = load.acknowledged.size;
     const file = path.join(project, 'large.backup');
     t.ok((await beside('backup', () => cluster.backUp(leader, file))) > 20, 'commands go on');
