@@ -185,6 +185,7 @@ const DRAWS = [
   ['the event history', drawHistoryCommand, 'event-history'],
   ['malformed records', drawMalformed, 'event-history'],
   ['a clock that goes backward', drawWithClockSteps, 'log-ordered-signals'],
+  ['the event history and malformed records at cluster version 10', drawWithClockSteps, 'final-cancellation'],
   ['final requests to cancel', drawWithFinalRequests, 'final-cancellation'],
   ['schedules under a clock that is corrected', drawWithCorrectedClocks, 'schedule-rewind'],
   ['ordinary operations at cluster version 7', drawCommand, 'workflows'],
