@@ -35,7 +35,10 @@ const NOT_GATES = [
   'kvctl/src/cluster/layout.ts: version === 1',
   'machine/src/state/machine-driver.ts: oldestVersion < 1',
   'machine/src/state/machine-driver.ts: version < 1',
+  'machine/src/state/machine-driver.ts: version === FIRST_VERSION',
+  'machine/src/state/machine-driver.ts: version > FIRST_VERSION',
   'protocol/src/requests/log-requests.ts: protocolVersion !== PROTOCOL_VERSION',
+  'sim/src/application/reference.ts: version > 1',
   'storage/src/bytes/record-envelope.ts: version !== VERSION',
   // Compares the requirements of two command types.
   "protocol/src/commands/command-codec.ts: > versionOf('guards')",

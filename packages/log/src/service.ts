@@ -9,7 +9,7 @@ import type { Identity, ReplicaId, Slot } from '@kvd/paxos';
 import type { ClusterMs, LogRequest } from '@kvd/protocol/base';
 import type { PeerCodec, ServiceMessage } from './wire/peer-codec.js';
 import type { PendingRequest, ResponseSink } from './requests/pending-request.js';
-import type { Divergence } from './state/divergence-detector.js';
+import type { Divergence } from './state/digest-voting.js';
 import type { RefusedSnapshot } from './state/snapshot-receiver.js';
 import type { Scheduler } from './requests/scheduler.js';
 import type { SnapshotInstaller } from './ports.js';

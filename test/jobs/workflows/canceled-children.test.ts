@@ -196,6 +196,22 @@ t.test(
   },
 );
 
+for (const how of ['requestCancel', 'cancel'] as const)
+  t.test(`retryAll() of the parents does not undo ${how}() of a child`, async (t) => {
+    const children = newQueue();
+    const worker = children.workflow((job) => job.waitFor('paid'), { ...QUIET, structured: true });
+    t.teardown(() => worker.close());
+    const parents = await start(t, (job) => job.call('order', children, null, { id: 'k' }), {
+      structured: true,
+    });
+    await reaches(children, 'suspended', 'k');
+    await children[how]('k');
+    await reaches(parents, 'failed', 'a');
+    t.equal(await parents.retryAll(), 0);
+    await parents.retry('a');
+    await reaches(children, 'suspended', 'k');
+  });
+
 t.test('an ordinary request leaves a plain job its signal and its attempts', async (t) => {
   const queue = newQueue();
   await queue.add(null, { id: 'a', backoffMs: 1 });

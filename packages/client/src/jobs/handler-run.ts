@@ -319,7 +319,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   private isPermanentFailure(error: unknown): boolean {
     const { isCancelFinal, notes } = this.dispatch;
     // An attempt that fails before the end of its history has not got as far as the cancellation.
-    const mayCompensate = this.current?.isCanceled || (notes.hasHistory && !this.current?.isPastHistory);
+    const mayCompensate =
+      this.current?.isCanceled || (notes.hasHistory && !this.current?.hasRepeatedItsCalls);
     return (isCancelFinal && !this.options.isWorkflow && !mayCompensate) || isPermanent(error);
   }
 

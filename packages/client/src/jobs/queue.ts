@@ -30,6 +30,7 @@ import {
   LISTED_STATES,
   newestOptionOf,
   prepareRetry,
+  type RetryChoices,
   QUEUE_OPTION_NAMES,
   type QueueAccess,
   type QueueConcurrency,
@@ -653,28 +654,25 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     await this.versionCache.refresh(waitOptionsOf(options));
     if (from !== undefined) this.versionCache.check('event-history', 'retry({ from })');
     const isRetried =
-      (await this.prepareRetry(id, from, mutationOptions)) && (await this.retryFailed(id, mutationOptions));
+      (await this.prepareRetry(id, { from }, mutationOptions)) &&
+      (await this.retryFailed(id, mutationOptions));
     if (!isRetried) throw this.noFailedJobError(id);
   }
 
-  private async prepareRetry(
-    id: string,
-    from: string | undefined,
-    options: MutationOptions,
-  ): Promise<boolean> {
+  private async prepareRetry(id: string, choices: RetryChoices, options: MutationOptions): Promise<boolean> {
     const { kv, keys } = this;
     if (!supports(this.versionCache.known, 'event-history') || !isJobId(id)) return true;
     const read = historyReader(kv, { ...waitOptionsOf(options), ...LINEARIZABLE });
     return prepareRetry(
       { keys, read, commit: async (txn) => (await commit(kv, txn, options)).succeeded },
       id,
-      from,
+      choices,
     );
   }
 
   /**
    * Like retry(), for all jobs that have failed so far, oldest first. Resolves with their number. A job that was asked to
-   * cancel stays failed, and so does a workflow that needs `from`.
+   * cancel stays failed. So does one that has failed because its child was canceled, and a workflow that needs `from`.
    */
   async retryAll(retryOptions: RetryAllOptions = {}): Promise<number> {
     const { onRefused, ...options } = checkObject('options', retryOptions);
@@ -692,8 +690,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     await this.versionCache.refresh(waitOptionsOf(options));
     const { retried, refusals } = await retryInOrder(
       failedJobs(),
-      (id) => hasCancelRequest(historyReader(kv, { ...waitOptionsOf(options), ...LINEARIZABLE }), keys, id),
-      (id) => this.prepareRetry(id, undefined, options),
+      (id) => this.prepareRetry(id, { skipsCanceled: true }, options),
       (id) => this.retryFailed(id, options),
     );
     if (onRefused !== undefined) for (const refusal of refusals) onRefused(refusal);

@@ -2,7 +2,7 @@
  * Decides from the voters' digests which state is the right one (safety rule S12 of PROTOCOL.md), and encodes digests
  * and verdicts for heartbeats and their responses.
  */
-import { majorityOf } from '@kvd/paxos';
+import { majorityOf, type Slot } from '@kvd/paxos';
 
 /** The hashes of a state after some slot. */
 export interface StateDigest {
@@ -22,6 +22,16 @@ export type Verdict =
   | { readonly type: 'majority'; readonly digest: StateDigest }
   /** All voters have responded, and no digest has a majority. */
   | { readonly type: 'split' };
+
+/** What a replica has learned about its state. The indexes are those of `StateMachine.index`. */
+export interface Divergence {
+  /** True if no state has a majority. Otherwise the majority has another state than this replica. */
+  readonly isSplit: boolean;
+  readonly slot: Slot;
+  /** The states differed at `index`. They were last seen to agree at `agreedIndex`, which is 0 if this process never saw that. */
+  readonly index: number;
+  readonly agreedIndex: number;
+}
 
 export const UNDECIDED = { type: 'undecided' } as const;
 

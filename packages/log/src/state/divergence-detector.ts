@@ -19,6 +19,7 @@ import {
   conflict,
   decodeDigest,
   decodeVerdict,
+  type Divergence,
   encodeDigest,
   encodeVerdict,
   type StateDigest,
@@ -38,16 +39,6 @@ const COMPARISONS_RETAINED = 8;
 /** A voter that lags by more slots than this abstains, so that no leader waits for it. */
 const ABSTAINING_LAG_SLOTS = 1024;
 const NO_DIGEST: Digest = { slot: 0, hash: '' };
-
-/** What a replica has learned about its state. The indexes are those of `StateMachine.index`. */
-export interface Divergence {
-  /** True if no state has a majority. Otherwise the majority has another state than this replica. */
-  readonly isSplit: boolean;
-  readonly slot: Slot;
-  /** The states differed at `index`. They were last seen to agree at `agreedIndex`, which is 0 if this process never saw that. */
-  readonly index: number;
-  readonly agreedIndex: number;
-}
 
 export interface DivergenceDetectorDependencies
   extends Pick<

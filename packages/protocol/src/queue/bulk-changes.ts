@@ -13,17 +13,15 @@ const REMOVE_BATCH_SIZE = 256;
 const REMOVAL_ORDER: readonly JobState[] = ['delayed', 'waiting', 'suspended', 'running', 'failed', 'done'];
 
 /**
- * Retries failed jobs in the order in which they were added, except those that were canceled. Returns their number, and why others were refused.
+ * Retries failed jobs in the order in which they were added. Returns their number, and why others were refused.
  * Why in order: the first job of a group that is retried runs first.
  *
  * @param failed each job's id with the value of its key `failed/ID`
- * @param isCanceled is `hasCancelRequest()`
- * @param prepare is `prepareRetry()`
+ * @param prepare is `prepareRetry()` with `skipsCanceled`
  * @param retry returns false if the job is no longer failed
  */
 export async function retryInOrder(
   failed: AsyncIterable<{ readonly id: string; readonly record: string }>,
-  isCanceled: (id: string) => Promise<boolean>,
   prepare: (id: string) => Promise<boolean>,
   retry: (id: string) => Promise<boolean>,
 ): Promise<{ readonly retried: number; readonly refusals: readonly KvdError[] }> {
@@ -40,9 +38,7 @@ export async function retryInOrder(
   };
   for (let start = 0; start < jobs.length; start += RETRY_BATCH_SIZE) {
     const ids = jobs.slice(start, start + RETRY_BATCH_SIZE).map(({ id }) => id);
-    const isPrepared = await Promise.all(
-      ids.map(async (id) => !(await isCanceled(id)) && prepare(id).catch(onRefusal)),
-    );
+    const isPrepared = await Promise.all(ids.map((id) => prepare(id).catch(onRefusal)));
     const batch = ids.filter((_, i) => isPrepared[i]).map(retry);
     retried += (await Promise.all(batch)).filter(Boolean).length;
   }

@@ -32,6 +32,7 @@ import {
   type RetryEvent,
   stepValue,
 } from './step-records.js';
+import { CANCEL_REQUEST } from './waits.js';
 
 /** Well below the limit of a transaction. */
 const OPERATIONS_MAX = 500;
@@ -99,14 +100,19 @@ export interface RetryAccess {
   readonly commit: (txn: TxnParts) => Promise<boolean>;
 }
 
+export interface RetryChoices {
+  readonly from?: string | undefined;
+  readonly skipsCanceled?: boolean;
+}
+
 /**
- * Makes the history of a failed job ready for its retry. Returns false if the job is not failed.
+ * Makes the history of a failed job ready for its retry. Returns false if the job is not failed, or is skipped.
  * @throws KvdError KVD_BAD_REQUEST: the job has no outcome named `from`, or it has compensated and `from` is missing
  */
 export async function prepareRetry(
   { keys, read, commit }: RetryAccess,
   id: string,
-  from?: string,
+  { from, skipsCanceled = false }: RetryChoices,
 ): Promise<boolean> {
   const key = keys.keyOf('failed', id);
   let isUnchanged: Compare | undefined;
@@ -114,11 +120,19 @@ export async function prepareRetry(
     isUnchanged = { key: Buffer.from(key), target: 'mod-revision', comparison: '=', number: modRevision };
   if (isUnchanged === undefined) return false;
   const history = await readHistory(read, keys, id);
+  if (skipsCanceled && wouldUndoCancellation(history)) return false;
   const job = { queue: keys.queue, id, claim: 0 };
   const operations = from === undefined ? reopenFailure(job, history) : reopenFrom(job, history, from);
   for (const success of inTransactions(operations))
     if (!(await commit({ compares: [isUnchanged], success, failure: [] }))) return false;
   return true;
+}
+
+function wouldUndoCancellation(history: StoredHistory): boolean {
+  const isCanceled = history.waits.some(
+    ({ name, outcome }) => name === CANCEL_REQUEST && outcome !== undefined,
+  );
+  return isCanceled || pendingRetryOf(history)?.hasCanceledChild === true;
 }
 
 /** If the worker has said what to reopen, the next one does it. Otherwise, reopens the failures that nothing has followed. */

@@ -33,6 +33,8 @@ export interface RetryEvent {
   readonly reactions: readonly string[];
   /** True if the reactions may have undone earlier steps, so that a retry must say where to continue. */
   readonly needsFrom: boolean;
+  /** Set if one of those children has failed because somebody other than this job canceled it. */
+  readonly hasCanceledChild?: true;
   /** True once a retry has reopened them. The handler may then pass over earlier outcomes. */
   readonly isApplied: boolean;
   /** The highest `sequence` among the waits that had ended by then. Releases up to 0.7.0 do not store it. */

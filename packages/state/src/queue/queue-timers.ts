@@ -15,7 +15,7 @@ import { hasOnlyLegacyDelayedJob, isSafeInOldCluster } from './legacy/timer-cond
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, isQueueName, isScheduleId, keyIn } from './queue-keys.js';
 import { remainingJobStarts } from './rate-limit.js';
-import { isPlannedAhead } from './schedules.js';
+import { isPlannedAhead } from './schedule-rewind.js';
 
 // Costs are estimates, in units of one job move.
 

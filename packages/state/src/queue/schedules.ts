@@ -30,14 +30,7 @@ import { accountOf, valueOf } from '../kv/kv-record.js';
 import type { QueueIndex } from './queue-index.js';
 import { toKeyString, prefixOf } from './queue-keys.js';
 import type { QueueTable } from './queue-table.js';
-
-/** A schedule waits out a smaller step of the clock, so that no time is run twice because of it. */
-const REWIND_MS_MIN = 60_000;
-
-/** Rule J13. */
-export function isPlannedAhead(plannedMs: number, wallMs: number): boolean {
-  return plannedMs > wallMs + REWIND_MS_MIN;
-}
+import { isPlannedAhead } from './schedule-rewind.js';
 
 /** One run of a schedule. */
 export interface ScheduledRun {

@@ -18,8 +18,7 @@ import {
   jsonMembers,
   type StoredHistory,
 } from '@kvd/protocol';
-import type { Call } from './call.js';
-import { SKIPPED_STEP } from './skipped-calls.js';
+import { type Call, SKIPPED_STEP } from './call.js';
 
 /** A record is rewritten until it is full, so it has to be small. */
 const ENTRIES_PER_RECORD = 64;

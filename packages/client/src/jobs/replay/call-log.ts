@@ -1,7 +1,6 @@
 /** The calls of a handler in the order in which it has made them, and what a retry of the job has to know about them. No I/O. */
 import { RETRY_STEP, type TxnOperation } from '@kvd/protocol';
-import type { Call } from './call.js';
-import { SKIPPED_STEP } from './skipped-calls.js';
+import { type Call, SKIPPED_STEP } from './call.js';
 import type { CallContext } from './context.js';
 import { retryEventOf } from './failed-attempt.js';
 

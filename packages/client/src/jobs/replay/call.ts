@@ -5,6 +5,8 @@ import { markPermanent } from '../permanent-error.js';
 
 /** The maximum number of characters of a call's name quoted in a message. */
 export const NAME_SHOWN_MAX = 200;
+/** The record that skipped-calls.ts writes. */
+export const SKIPPED_STEP = 'kvd:skipped';
 /** More canceled calls than a job can have come from a loop that catches every error. */
 export const CANCELED_CALLS_MAX = JOB_STEPS_MAX + JOB_WAITS_MAX;
 /** The step in which `job.finishIfSignalsRead()` runs. */

@@ -99,6 +99,11 @@ export class Execution implements TurnContext {
     return this.turns.phase !== 'unloaded' && !this.order.isReplaying;
   }
 
+  /** True if the handler has made all the calls that its history requires. */
+  get hasRepeatedItsCalls(): boolean {
+    return this.turns.phase !== 'unloaded' && this.check.firstMissing === undefined;
+  }
+
   get isClosed(): boolean {
     return this.turns.phase === 'closed';
   }

@@ -9,6 +9,7 @@ import type { Call } from './call.js';
 import type { CancelRequest } from './control-flow.js';
 import { withCauses } from './error-causes.js';
 import { StepCall } from './steps.js';
+import { isCancellation } from './unhandled.js';
 import { WaitCall } from './wait-call.js';
 
 export interface FailedAttempt {
@@ -106,6 +107,7 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
     ].map((call) => call?.storedId ?? CANCEL_REQUEST),
     reactions: [...new Set(reactions.map(({ id }) => id))].slice(0, REACTIONS_MAX),
     needsFrom,
+    ...([...reopened].some(isCanceledChild) && { hasCanceledChild: true }),
     isApplied: false,
   };
 }
@@ -116,6 +118,12 @@ function failedBranchesOf({ calls, thrown }: FailedAttempt): Failure[] {
   return [...new Set(calls.flatMap(({ loss }) => loss ?? []))]
     .filter(({ failure }) => failure !== undefined && chain.has(failure.error))
     .map(({ clock, failure }) => ({ name: '', settledAt: clock, failure }));
+}
+
+/** The child was deleted, or has thrown the error of its cancellation. */
+function isCanceledChild({ call, failure }: Failure): boolean {
+  if (!(call instanceof WaitCall)) return false;
+  return call.end?.record.outcome === 'canceled' || [...withCauses(failure?.error)].some(isCancellation);
 }
 
 /** A child that had not started was deleted instead. */

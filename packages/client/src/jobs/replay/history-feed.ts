@@ -10,7 +10,8 @@ import {
   type StoredHistory,
   type StoredWait,
 } from '@kvd/protocol';
-import { SKIPPED_STEP, type SkippedCalls } from './skipped-calls.js';
+import { SKIPPED_STEP } from './call.js';
+import type { SkippedCalls } from './skipped-calls.js';
 import type { CallContext } from './context.js';
 import type { ReplayCheck } from './replay-check.js';
 import type { Steps } from './steps.js';

@@ -2,10 +2,9 @@
  * Lists the steps, transactions and children that a request to cancel has kept from running, as the last entry of the job's history.
  * One of them may be a compensation whose error the handler has discarded. The entry is no outcome, so a replay ignores it.
  */
-import { type Call, NAME_SHOWN_MAX } from './call.js';
+import { type Call, NAME_SHOWN_MAX, SKIPPED_STEP } from './call.js';
 import type { CallContext } from './context.js';
 
-export const SKIPPED_STEP = 'kvd:skipped';
 const NAMES_MAX = 500;
 
 export class SkippedCalls {

@@ -1,11 +1,11 @@
 /** The HTTP routes that retry failed jobs. reopen.ts in @kvd/protocol decides which outcomes a retry forgets. */
 import {
   errorMessage,
-  hasCancelRequest,
   hasChangedJob,
   isJobId,
   prefixEnd,
   prepareRetry,
+  type RetryChoices,
   retryInOrder,
   type TxnParts,
 } from '@kvd/protocol';
@@ -23,10 +23,10 @@ export async function retryJob(queue: QueueCall): Promise<HttpResponse> {
   if (from !== undefined) await queue.requireCapability('event-history', 'retrying a job from a step');
   const firstRevision = await revisionOfFirstAttempt(queue.call);
   if (firstRevision === Number.POSITIVE_INFINITY) {
-    if (!(await prepare(queue, queue.id, from))) return queue.notFound('failed job');
+    if (!(await prepare(queue, queue.id, { from }))) return queue.notFound('failed job');
   } else if (await hadFailedBy(queue, firstRevision)) {
     // A repetition with the same Idempotency-Key gets the stored response, and must not reopen a later failure.
-    await prepare(queue, queue.id, from);
+    await prepare(queue, queue.id, { from });
   }
   return queue.changeJob('retry', 'failed job');
 }
@@ -58,9 +58,8 @@ export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
   const idOfError = new Map<unknown, string>();
   const { retried, refusals } = await retryInOrder(
     failedJobs(),
-    (id) => hasCancelRequest(historyReader(queue), keys, id),
     (id) =>
-      prepare(queue, id).catch((error: unknown) => {
+      prepare(queue, id, { skipsCanceled: true }).catch((error: unknown) => {
         idOfError.set(error, id);
         throw error;
       }),
@@ -72,12 +71,12 @@ export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
 }
 
 /** Returns false if the job is known not to be failed. */
-async function prepare(queue: QueueCall, id: string, from?: string): Promise<boolean> {
+async function prepare(queue: QueueCall, id: string, choices: RetryChoices): Promise<boolean> {
   if (!(await queue.clusterSupports('event-history')) || !isJobId(id)) return true;
   const access = {
     keys: queue.keys,
     read: historyReader(queue),
     commit: (txn: TxnParts) => queue.commit(txn),
   };
-  return prepareRetry(access, id, from);
+  return prepareRetry(access, id, choices);
 }
