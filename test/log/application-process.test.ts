@@ -31,13 +31,13 @@ test('fake timers and a constant Math.random() do not affect the log', async (t)
   t.strictSame(totals, [1, 2, 3, 4, 5, 6]);
 });
 
-test('a snapshot stream that fails before it is read stops only the replica', async (t) => {
+test('a snapshot stream that fails before it is read is reported, and stops nothing', async (t) => {
   const { open, dataOf } = await logCluster(t, 1, { snapshotSlots: 20 });
   const snapshot = () => createReadStream(path.join(dataOf(1), 'missing'));
   const log = await open({ apply: () => true, snapshot, restore() {} });
-  const failed = once(log, 'error');
-  while (await log.submit(1, PATIENT).catch(() => false));
-  t.match(await failed, [{ code: 'KVD_MACHINE_FAILED', message: /ENOENT/ }]);
+  while ((await log.status()).snapshotError === '') await log.submit(1, PATIENT);
+  t.match((await log.status()).snapshotError, /ENOENT/);
+  t.equal(await log.submit(1, PATIENT), true);
 });
 
 test('status() reports a snapshot that cannot be written', async (t) => {

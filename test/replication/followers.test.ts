@@ -190,16 +190,17 @@ test('a single change reaches the watches of a follower immediately', async (t) 
   const { cluster, leader, follower, other } = await start();
   const watch = new Watch(cluster, follower).open();
   cluster.advance(200);
-  const notices = new Map<ReplicaId, number>();
+  const notices = new Set<ReplicaId>();
   cluster.onFrame = (to, frame) => {
-    if (typesIn(frame).includes('notice')) notices.set(to, (notices.get(to) ?? 0) + 1);
+    if (typesIn(frame).includes('notice')) notices.add(to);
     return frame;
   };
   for (const value of ['1', '2', '3']) {
     atOnce(cluster, cluster.mutate(leader, put(value)));
     t.equal(watch.values.at(-1), value);
   }
-  t.strictSame([...notices], [[follower, 3]], `replica ${other}, where nobody waits, gets none`);
+  // A heartbeat that begins a comparison of states may take the place of a notice.
+  t.strictSame([...notices], [follower], `replica ${other}, where nobody waits, gets none`);
 });
 
 test('a range deletion gets an immediate response at a follower, too', async (t) => {

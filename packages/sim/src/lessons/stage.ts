@@ -302,6 +302,7 @@ export function lastWith(
 export function lessonPlan(seed: number): Plan {
   return {
     seed,
+    comparesAtFixedSlots: true,
     scenario: 'lesson',
     replicas: REPLICAS.length,
     spares: 0,

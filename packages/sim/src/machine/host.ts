@@ -5,6 +5,7 @@ import { type HostClock, Replica, type ReplySink } from '@kvd/replica';
 import { StoreError } from '@kvd/storage';
 import { KvState } from '@kvd/state';
 import { type OpenedDirectory, openMemoryDirectory } from '@kvd/data-directory';
+import { compareAtFixedSlots } from '../bugs/fixed-comparisons.js';
 import { wallClockMsAt } from '../run/clock.js';
 import { Random } from '../run/random.js';
 import { stateOptions } from './state-options.js';
@@ -81,6 +82,9 @@ export class Host extends LogHost<MachineContext> {
       ...(supports(this.supportedVersion, 'erasure') && { purger: this.createPurger(opened) }),
     });
     this.replica = replica;
+    // As in prepareLog(): the seed that a bug names must not depend on the heartbeats of comparisons.
+    if ('seed' in world.overrides || world.plan.comparesAtFixedSlots === true)
+      compareAtFixedSlots(replica.log);
     world.overrides.replica?.(replica, context);
     replica.start();
     const agreedClock = this.createAgreedClock();

@@ -306,6 +306,8 @@ export interface Plan {
   readonly upgradedMs?: readonly number[];
   /** If true, the current release is started with --hold-upgrade. Default: false. */
   readonly holdsUpgrade?: boolean;
+  /** True if replicas compare their states without heartbeats of their own, which would distract from a lesson. */
+  readonly comparesAtFixedSlots?: boolean;
   /** A period in which one upgraded replica starts with the old release again. Requires `holdsUpgrade`. */
   readonly downgrade?: { readonly replica: number; readonly fromMs: number; readonly untilMs: number };
   /**
