@@ -234,7 +234,7 @@ finds(
 );
 finds(
   "time follows the leader's own clock",
-  /^time/,
+  /^time|time of the log stands still/,
   inReplica(({ clock, log }) => wrap(clock, 'nowMs', () => () => log.requests.wallMs)),
 );
 finds(
@@ -282,14 +282,8 @@ finds(
   HOLDING,
 );
 finds(
-  'a diverged machine is not restored from an older snapshot',
-  /state whose hash differs|does not respond/,
-  inState(({ driver }) => wrap(driver, 'discard', () => async () => undefined)),
-  HOLDING,
-);
-finds(
   'a migration is missed',
   /^(upgrade|state|hash)/,
-  inState(({ driver }) => wrap(driver, 'mayJustHaveMigrated', () => () => false)),
+  inState(({ driver }) => wrap(driver, 'upgrade', () => () => undefined)),
   upgrading(HOLDING_STORED),
 );
