@@ -79,6 +79,11 @@ export class LogClock {
   }
 
   private get awaitsSamples(): boolean {
+    if (this.appliedTimeMs() === 0) {
+      // The first batch has no earlier time to continue from. Reading the clock can reveal a step.
+      this.agreed.peekMs();
+      if (this.isUnchecked) return true;
+    }
     return this.agreed.trust !== 'confirmed' && this.poller.lacksSamples;
   }
 

@@ -137,7 +137,11 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
   }
 
   private get awaitsUpgrade(): boolean {
-    return this.checks.application.upgradesTo !== undefined && !this.hasUpgraded;
+    // A replica that keeps its old program rightly prevents the upgrade if its replacement has not succeeded.
+    const isPrevented = this.convergence.members.some(
+      ({ id }) => this.plan.newProgramMs[id - 1] === Number.POSITIVE_INFINITY,
+    );
+    return this.checks.application.upgradesTo !== undefined && !this.hasUpgraded && !isPrevented;
   }
 
   /** The hash of the only voter is always that of the majority. */

@@ -145,6 +145,8 @@ export async function runRestoredDirectories(
     tickMs: 50,
     heartbeatMs: 100,
     electionTimeoutMs: 400,
+    // A log that is truncated beyond the end of the others' has nothing left to compare with them (S12).
+    snapshotSlots: 10_000,
     faultsEndMs: END_MS,
     endMs: END_MS,
     clients: [],
