@@ -55,8 +55,10 @@ test('a restored directory with another history is never ready with it, and take
     renameSync(`${dataOf(id)}.copy`, dataOf(id));
   }
 
-  const [first] = await Promise.all([open(new Counter(), 1), open(new Counter(), 2)]);
+  const [first, second] = await Promise.all([open(new Counter(), 1), open(new Counter(), 2)]);
   t.equal(await first.submit(2, PATIENT), 3);
+  // A replica that has yet to learn that slot could learn it from the third. Then no history might have a majority.
+  await second.read(() => undefined, PATIENT);
   const machine = new Counter();
   const third = await open(machine, 3);
   t.equal(machine.state.total, 20_001, 'it starts with its own history');

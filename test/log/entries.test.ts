@@ -61,7 +61,7 @@ test('retainBytes keeps the newest commands through snapshots and a restart, and
   const { firstIndex } = await log.status();
   t.ok(firstIndex <= 101, `${firstIndex}`);
   await t.rejects(readAll(log, { from: firstIndex - 1 }), { code: 'KVD_COMPACTED' });
-  t.equal((await readAll(log)).at(-1)?.index, 200);
+  t.equal((await readAll(log, { from: 101 })).length, 100);
   let next = 2;
   await t.rejects(
     async () => {
@@ -70,6 +70,19 @@ test('retainBytes keeps the newest commands through snapshots and a restart, and
     { code: 'KVD_COMPACTED' },
     'a slow reader never skips',
   );
+});
+
+test('a reader without `from` begins at the oldest command, also while the log is being truncated', async (t) => {
+  const { open } = await logCluster(t, 1, SHORT_LOG);
+  const log = await open(new Counter());
+  for (let index = 1; index <= 200; index++) {
+    await log.submit(1, PATIENT);
+    const reader = log.entries();
+    const first = reader.next();
+    await log.submit(1, PATIENT);
+    t.ok((await first).value.index <= 2 * index);
+    await reader.return(undefined);
+  }
 });
 
 test('a replica that was rebuilt from a snapshot begins there', async (t) => {

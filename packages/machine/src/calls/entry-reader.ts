@@ -46,7 +46,7 @@ export class EntryReader {
   async *entries(options: EntriesOptions, checkOpen: () => void): AsyncGenerator<LogEntry> {
     const { state, epoch } = this;
     const { commands } = state;
-    const { from = commands.firstIndex, follow = true, signal } = checkOptions(options);
+    const { from, follow = true, signal } = checkOptions(options);
     const lastIndex = follow ? Number.POSITIVE_INFINITY : state.machineIndex;
     const check = (): void => {
       checkOpen();
@@ -54,10 +54,13 @@ export class EntryReader {
       if (signal?.aborted === true) checkCallOptions('entries()', { signal });
     };
     check();
-    for (let next = from; next <= lastIndex; ) {
+    let mustBeginAtFirst = from === undefined;
+    for (let next = from ?? commands.firstIndex; next <= lastIndex; ) {
       await this.until(() => next <= commands.lastIndex && (!follow || this.log.serving.isConfirmed), signal);
       check();
-      const batches = await this.readBatches(next).finally(check);
+      const batches = await this.readBatches(next, mustBeginAtFirst).finally(check);
+      if (mustBeginAtFirst && batches.length === 0) next = commands.firstIndex;
+      else mustBeginAtFirst = false;
       for (const [slot, batch] of batches) {
         const { firstIndex, timeMs, version } = slot;
         for (const bytes of appliedCommandsOf(slot, batch).slice(next - firstIndex)) {
@@ -97,11 +100,17 @@ export class EntryReader {
     await call.promise;
   }
 
-  /** The batch with this command, and perhaps later ones. None if the state was replaced meanwhile. @throws KvdError */
-  private async readBatches(index: number): Promise<readonly (readonly [AppliedSlot, Uint8Array])[]> {
+  /**
+   * The batch with this command, and perhaps later ones. None if the state was replaced meanwhile, or if `maySkip` is set
+   * and the command was truncated.
+   * @throws KvdError
+   */
+  private async readBatches(
+    index: number,
+    maySkip: boolean,
+  ): Promise<readonly (readonly [AppliedSlot, Uint8Array])[]> {
     const { commands } = this.state;
-    this.checkRetained(index);
-    if (index > commands.lastIndex) return [];
+    if (!this.checkRetained(index, maySkip) || index > commands.lastIndex) return [];
     try {
       const slots = await commands.slotsFrom(index);
       const batches = await this.batchesOf(slots.map(({ slot }) => slot));
@@ -111,7 +120,7 @@ export class EntryReader {
       if (found.length === 0) throw new Error('the log lacks its slot');
       return found;
     } catch (cause) {
-      this.checkRetained(index);
+      if (!this.checkRetained(index, maySkip)) return [];
       throw withCause(
         new KvdError('KVD_STORAGE', `command ${index} cannot be read: ${messageOf(cause)}`),
         cause,
@@ -119,14 +128,15 @@ export class EntryReader {
     }
   }
 
-  private checkRetained(index: number): void {
+  private checkRetained(index: number, maySkip: boolean): boolean {
     const { commands } = this.state;
     commands.trim(this.log.stateManager.truncator.truncatedThrough, this.log.logDriver.chosenThrough);
-    if (index < commands.firstIndex)
+    if (index < commands.firstIndex && !maySkip)
       throw new KvdError(
         'KVD_COMPACTED',
         `command ${index} is no longer in this replica's log, which begins at index ${commands.firstIndex}; the option retainBytes keeps more`,
       );
+    return index >= commands.firstIndex;
   }
 
   /** The batches of the first few slots. Above its chosenThrough, the log on disk may have values that have lost. */
