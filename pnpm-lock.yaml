@@ -98,41 +98,22 @@ importers:
         specifier: ^4.1.0
         version: 4.6.7
 
-  packages/benchmarks:
+  packages/common/processes: {}
+
+  packages/common/protocol:
     dependencies:
-      '@kvd/client':
-        specifier: workspace:*
-        version: link:../client
-      '@kvd/data-directory':
-        specifier: workspace:*
-        version: link:../data-directory
-      '@kvd/etcd':
-        specifier: workspace:*
-        version: link:../etcd
-      '@kvd/log':
-        specifier: workspace:*
-        version: link:../log
-      '@kvd/open-log':
-        specifier: workspace:*
-        version: link:../open-log
-      '@kvd/paxos':
-        specifier: workspace:*
-        version: link:../paxos
-      '@kvd/processes':
-        specifier: workspace:*
-        version: link:../processes
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@kvd/replica':
-        specifier: workspace:*
-        version: link:../replica
       '@msgpack/msgpack':
         specifier: ^3.1.3
         version: 3.1.3
-      level:
-        specifier: ^10.0.0
-        version: 10.0.0
+      croner:
+        specifier: ^11.2.0
+        version: 11.2.0
+
+  packages/common/socket:
+    dependencies:
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
       ws:
         specifier: ^8.23.0
         version: 8.23.0
@@ -141,149 +122,50 @@ importers:
         specifier: ^8.18.2
         version: 8.18.2
 
-  packages/checker: {}
-
-  packages/client:
+  packages/log/core:
     dependencies:
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@kvd/socket':
-        specifier: workspace:*
-        version: link:../socket
-    devDependencies:
-      immer:
-        specifier: ^11.2.15
-        version: 11.2.15
-
-  packages/console:
-    dependencies:
-      '@kvd/diagnostics':
-        specifier: workspace:*
-        version: link:../diagnostics
-      '@kvd/log':
-        specifier: workspace:*
-        version: link:../log
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@preact/signals':
-        specifier: ^2.11.4
-        version: 2.11.4(preact@11.3.0)
-      diff:
-        specifier: ^9.0.0
-        version: 9.0.0
-      eventsource-parser:
-        specifier: ^3.1.1
-        version: 3.1.1
-      preact:
-        specifier: ^11.3.0
-        version: 11.3.0
-      uplot:
-        specifier: ^1.6.32
-        version: 1.6.32
-
-  packages/data-directory:
-    dependencies:
-      '@kvd/log':
-        specifier: workspace:*
-        version: link:../log
-      '@kvd/log-directory':
-        specifier: workspace:*
-        version: link:../log-directory
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
       '@kvd/protocol':
         specifier: workspace:*
-        version: link:../protocol
-      '@kvd/replica':
+        version: link:../../common/protocol
+
+  packages/log/directory:
+    dependencies:
+      '@kvd/log-core':
         specifier: workspace:*
-        version: link:../replica
-      '@kvd/state':
+        version: link:../core
+      '@kvd/paxos':
         specifier: workspace:*
-        version: link:../state
+        version: link:../paxos
+      '@kvd/processes':
+        specifier: workspace:*
+        version: link:../../common/processes
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
       '@kvd/storage':
         specifier: workspace:*
         version: link:../storage
 
-  packages/diagnostics: {}
-
-  packages/drills:
+  packages/log/host:
     dependencies:
-      '@kvd/checker':
+      '@kvd/log-core':
         specifier: workspace:*
-        version: link:../checker
-      '@kvd/client':
-        specifier: workspace:*
-        version: link:../client
-      '@kvd/load-generator':
-        specifier: workspace:*
-        version: link:../load-generator
-      '@kvd/processes':
-        specifier: workspace:*
-        version: link:../processes
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@kvd/socket':
-        specifier: workspace:*
-        version: link:../socket
-
-  packages/embed:
-    dependencies:
-      '@kvd/client':
-        specifier: workspace:*
-        version: link:../client
-      '@kvd/kvd':
-        specifier: workspace:*
-        version: link:../kvd
-      '@kvd/processes':
-        specifier: workspace:*
-        version: link:../processes
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@kvd/socket':
-        specifier: workspace:*
-        version: link:../socket
-
-  packages/etcd:
-    dependencies:
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@kvd/replica':
-        specifier: workspace:*
-        version: link:../replica
-      ws:
-        specifier: ^8.23.0
-        version: 8.23.0
-    devDependencies:
-      '@types/ws':
-        specifier: ^8.18.2
-        version: 8.18.2
-      etcd3:
-        specifier: ^1.1.2
-        version: 1.1.2
-
-  packages/host:
-    dependencies:
-      '@kvd/log':
-        specifier: workspace:*
-        version: link:../log
+        version: link:../core
       '@kvd/log-directory':
         specifier: workspace:*
-        version: link:../log-directory
+        version: link:../directory
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../paxos
       '@kvd/protocol':
         specifier: workspace:*
-        version: link:../protocol
+        version: link:../../common/protocol
       '@kvd/socket':
         specifier: workspace:*
-        version: link:../socket
+        version: link:../../common/socket
       '@kvd/storage':
         specifier: workspace:*
         version: link:../storage
@@ -300,35 +182,393 @@ importers:
         specifier: ^1.5.0
         version: 1.5.0(typescript@6.0.3)
 
-  packages/kvctl:
+  packages/log/library:
     dependencies:
-      '@kvd/checker':
+      '@kvd/host':
         specifier: workspace:*
-        version: link:../checker
+        version: link:../host
+      '@kvd/log-core':
+        specifier: workspace:*
+        version: link:../core
+      '@kvd/log-directory':
+        specifier: workspace:*
+        version: link:../directory
+      '@kvd/machine':
+        specifier: workspace:*
+        version: link:../machine
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@kvd/socket':
+        specifier: workspace:*
+        version: link:../../common/socket
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../storage
+      '@kvd/transport':
+        specifier: workspace:*
+        version: link:../transport
+
+  packages/log/machine:
+    dependencies:
+      '@kvd/log-core':
+        specifier: workspace:*
+        version: link:../core
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../storage
+      '@msgpack/msgpack':
+        specifier: ^3.1.3
+        version: 3.1.3
+
+  packages/log/paxos: {}
+
+  packages/log/storage:
+    dependencies:
+      '@kvd/log-core':
+        specifier: workspace:*
+        version: link:../core
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      crc-32:
+        specifier: ^1.2.2
+        version: 1.2.2
+      level:
+        specifier: ^10.0.0
+        version: 10.0.0
+      snappyjs:
+        specifier: ^0.7.0
+        version: 0.7.0
+    devDependencies:
+      '@types/snappyjs':
+        specifier: ^0.7.1
+        version: 0.7.1
+
+  packages/log/transport:
+    dependencies:
+      '@kvd/log-core':
+        specifier: workspace:*
+        version: link:../core
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@kvd/socket':
+        specifier: workspace:*
+        version: link:../../common/socket
+      ws:
+        specifier: ^8.23.0
+        version: 8.23.0
+    devDependencies:
+      '@types/ws':
+        specifier: ^8.18.2
+        version: 8.18.2
+
+  packages/sdk/client:
+    dependencies:
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@kvd/socket':
+        specifier: workspace:*
+        version: link:../../common/socket
+    devDependencies:
+      immer:
+        specifier: ^11.2.15
+        version: 11.2.15
+
+  packages/sdk/level:
+    dependencies:
       '@kvd/client':
         specifier: workspace:*
         version: link:../client
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      abstract-level:
+        specifier: ^3.1.1
+        version: 3.1.1
+
+  packages/sdk/otel:
+    dependencies:
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../client
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@opentelemetry/api':
+        specifier: ~1.9.0
+        version: 1.9.1
+
+  packages/sdk/test-cluster:
+    dependencies:
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../client
+      '@kvd/processes':
+        specifier: workspace:*
+        version: link:../../common/processes
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@kvd/socket':
+        specifier: workspace:*
+        version: link:../../common/socket
+
+  packages/store/daemon:
+    dependencies:
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../../sdk/client
+      '@kvd/data-directory':
+        specifier: workspace:*
+        version: link:../data-directory
+      '@kvd/etcd':
+        specifier: workspace:*
+        version: link:../etcd
+      '@kvd/host':
+        specifier: workspace:*
+        version: link:../../log/host
+      '@kvd/log-core':
+        specifier: workspace:*
+        version: link:../../log/core
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../../log/paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@kvd/recovery':
+        specifier: workspace:*
+        version: link:../recovery
+      '@kvd/socket':
+        specifier: workspace:*
+        version: link:../../common/socket
+      '@kvd/state':
+        specifier: workspace:*
+        version: link:../state
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../../log/storage
+      '@kvd/store-service':
+        specifier: workspace:*
+        version: link:../service
+      '@kvd/transport':
+        specifier: workspace:*
+        version: link:../../log/transport
+      pino:
+        specifier: ^10.4.0
+        version: 10.4.0
+      pino-pretty:
+        specifier: ^13.2.0
+        version: 13.2.0
+      valibot:
+        specifier: ^1.5.0
+        version: 1.5.0(typescript@6.0.3)
+      ws:
+        specifier: ^8.23.0
+        version: 8.23.0
+      yargs:
+        specifier: ^18.2.0
+        version: 18.2.0
+    devDependencies:
+      '@types/ws':
+        specifier: ^8.18.2
+        version: 8.18.2
+
+  packages/store/data-directory:
+    dependencies:
+      '@kvd/log-core':
+        specifier: workspace:*
+        version: link:../../log/core
+      '@kvd/log-directory':
+        specifier: workspace:*
+        version: link:../../log/directory
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../../log/paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@kvd/state':
+        specifier: workspace:*
+        version: link:../state
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../../log/storage
+      '@kvd/store-service':
+        specifier: workspace:*
+        version: link:../service
+
+  packages/store/embed:
+    dependencies:
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../../sdk/client
+      '@kvd/daemon':
+        specifier: workspace:*
+        version: link:../daemon
+      '@kvd/processes':
+        specifier: workspace:*
+        version: link:../../common/processes
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@kvd/socket':
+        specifier: workspace:*
+        version: link:../../common/socket
+
+  packages/store/etcd:
+    dependencies:
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@kvd/store-service':
+        specifier: workspace:*
+        version: link:../service
+      ws:
+        specifier: ^8.23.0
+        version: 8.23.0
+    devDependencies:
+      '@types/ws':
+        specifier: ^8.18.2
+        version: 8.18.2
+      etcd3:
+        specifier: ^1.1.2
+        version: 1.1.2
+
+  packages/store/recovery:
+    dependencies:
+      '@kvd/data-directory':
+        specifier: workspace:*
+        version: link:../data-directory
+      '@kvd/log-core':
+        specifier: workspace:*
+        version: link:../../log/core
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../../log/paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@kvd/state':
+        specifier: workspace:*
+        version: link:../state
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../../log/storage
+      '@kvd/store-service':
+        specifier: workspace:*
+        version: link:../service
+      level:
+        specifier: ^10.0.0
+        version: 10.0.0
+
+  packages/store/service:
+    dependencies:
+      '@kvd/log-core':
+        specifier: workspace:*
+        version: link:../../log/core
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../../log/paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+    devDependencies:
+      '@msgpack/msgpack':
+        specifier: ^3.1.3
+        version: 3.1.3
+
+  packages/store/state:
+    dependencies:
+      '@kvd/log-core':
+        specifier: workspace:*
+        version: link:../../log/core
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../../log/paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../../log/storage
+      '@kvd/store-service':
+        specifier: workspace:*
+        version: link:../service
+
+  packages/tools/console:
+    dependencies:
+      '@kvd/diagnostics':
+        specifier: workspace:*
+        version: link:../diagnostics
+      '@kvd/log-core':
+        specifier: workspace:*
+        version: link:../../log/core
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@preact/signals':
+        specifier: ^2.11.4
+        version: 2.11.4(preact@11.3.0)
+      diff:
+        specifier: ^9.0.0
+        version: 9.0.0
+      eventsource-parser:
+        specifier: ^3.1.1
+        version: 3.1.1
+      preact:
+        specifier: ^11.3.0
+        version: 11.3.0
+      uplot:
+        specifier: ^1.6.32
+        version: 1.6.32
+
+  packages/tools/diagnostics: {}
+
+  packages/tools/kvctl:
+    dependencies:
+      '@kvd/checker':
+        specifier: workspace:*
+        version: link:../../verify/checker
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../../sdk/client
       '@kvd/diagnostics':
         specifier: workspace:*
         version: link:../diagnostics
       '@kvd/drills':
         specifier: workspace:*
-        version: link:../drills
+        version: link:../../verify/drills
       '@kvd/load-generator':
         specifier: workspace:*
-        version: link:../load-generator
+        version: link:../../verify/load-generator
       '@kvd/processes':
         specifier: workspace:*
-        version: link:../processes
+        version: link:../../common/processes
       '@kvd/protocol':
         specifier: workspace:*
-        version: link:../protocol
+        version: link:../../common/protocol
       '@kvd/recovery':
         specifier: workspace:*
-        version: link:../recovery
+        version: link:../../store/recovery
       '@kvd/state':
         specifier: workspace:*
-        version: link:../state
+        version: link:../../store/state
       '@peculiar/x509':
         specifier: ^3.1.0
         version: 3.1.0(@peculiar/asn1-schema@3.1.1(asn1js@4.1.0))(asn1js@4.1.0)
@@ -358,198 +598,23 @@ importers:
         specifier: ^3.11.6
         version: 3.11.6
 
-  packages/kvd:
-    dependencies:
-      '@kvd/client':
-        specifier: workspace:*
-        version: link:../client
-      '@kvd/data-directory':
-        specifier: workspace:*
-        version: link:../data-directory
-      '@kvd/etcd':
-        specifier: workspace:*
-        version: link:../etcd
-      '@kvd/host':
-        specifier: workspace:*
-        version: link:../host
-      '@kvd/log':
-        specifier: workspace:*
-        version: link:../log
-      '@kvd/paxos':
-        specifier: workspace:*
-        version: link:../paxos
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@kvd/recovery':
-        specifier: workspace:*
-        version: link:../recovery
-      '@kvd/replica':
-        specifier: workspace:*
-        version: link:../replica
-      '@kvd/socket':
-        specifier: workspace:*
-        version: link:../socket
-      '@kvd/state':
-        specifier: workspace:*
-        version: link:../state
-      '@kvd/storage':
-        specifier: workspace:*
-        version: link:../storage
-      '@kvd/transport':
-        specifier: workspace:*
-        version: link:../transport
-      pino:
-        specifier: ^10.4.0
-        version: 10.4.0
-      pino-pretty:
-        specifier: ^13.2.0
-        version: 13.2.0
-      valibot:
-        specifier: ^1.5.0
-        version: 1.5.0(typescript@6.0.3)
-      ws:
-        specifier: ^8.23.0
-        version: 8.23.0
-      yargs:
-        specifier: ^18.2.0
-        version: 18.2.0
-    devDependencies:
-      '@types/ws':
-        specifier: ^8.18.2
-        version: 8.18.2
-
-  packages/level:
-    dependencies:
-      '@kvd/client':
-        specifier: workspace:*
-        version: link:../client
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      abstract-level:
-        specifier: ^3.1.1
-        version: 3.1.1
-
-  packages/load-generator:
-    dependencies:
-      '@kvd/client':
-        specifier: workspace:*
-        version: link:../client
-      cli-progress:
-        specifier: ^3.12.0
-        version: 3.12.0
-      cli-table3:
-        specifier: ^0.6.5
-        version: 0.6.5
-    devDependencies:
-      '@types/cli-progress':
-        specifier: ^3.11.6
-        version: 3.11.6
-
-  packages/log:
-    dependencies:
-      '@kvd/paxos':
-        specifier: workspace:*
-        version: link:../paxos
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-
-  packages/log-directory:
-    dependencies:
-      '@kvd/log':
-        specifier: workspace:*
-        version: link:../log
-      '@kvd/paxos':
-        specifier: workspace:*
-        version: link:../paxos
-      '@kvd/processes':
-        specifier: workspace:*
-        version: link:../processes
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@kvd/storage':
-        specifier: workspace:*
-        version: link:../storage
-
-  packages/machine:
-    dependencies:
-      '@kvd/log':
-        specifier: workspace:*
-        version: link:../log
-      '@kvd/paxos':
-        specifier: workspace:*
-        version: link:../paxos
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@kvd/storage':
-        specifier: workspace:*
-        version: link:../storage
-      '@msgpack/msgpack':
-        specifier: ^3.1.3
-        version: 3.1.3
-
-  packages/open-log:
-    dependencies:
-      '@kvd/host':
-        specifier: workspace:*
-        version: link:../host
-      '@kvd/log':
-        specifier: workspace:*
-        version: link:../log
-      '@kvd/log-directory':
-        specifier: workspace:*
-        version: link:../log-directory
-      '@kvd/machine':
-        specifier: workspace:*
-        version: link:../machine
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@kvd/socket':
-        specifier: workspace:*
-        version: link:../socket
-      '@kvd/storage':
-        specifier: workspace:*
-        version: link:../storage
-      '@kvd/transport':
-        specifier: workspace:*
-        version: link:../transport
-
-  packages/otel:
-    dependencies:
-      '@kvd/client':
-        specifier: workspace:*
-        version: link:../client
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@opentelemetry/api':
-        specifier: ~1.9.0
-        version: 1.9.1
-
-  packages/paxos: {}
-
-  packages/playground:
+  packages/tools/playground:
     dependencies:
       '@kvd/console':
         specifier: workspace:*
         version: link:../console
       '@kvd/paxos':
         specifier: workspace:*
-        version: link:../paxos
+        version: link:../../log/paxos
       '@kvd/protocol':
         specifier: workspace:*
-        version: link:../protocol
-      '@kvd/replica':
-        specifier: workspace:*
-        version: link:../replica
+        version: link:../../common/protocol
       '@kvd/sim':
         specifier: workspace:*
-        version: link:../sim
+        version: link:../../verify/sim
+      '@kvd/store-service':
+        specifier: workspace:*
+        version: link:../../store/service
       '@noble/hashes':
         specifier: ^1.8.0
         version: 1.8.2
@@ -566,188 +631,123 @@ importers:
         specifier: ^11.3.0
         version: 11.3.0
 
-  packages/processes: {}
-
-  packages/protocol:
+  packages/verify/benchmarks:
     dependencies:
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../../sdk/client
+      '@kvd/data-directory':
+        specifier: workspace:*
+        version: link:../../store/data-directory
+      '@kvd/etcd':
+        specifier: workspace:*
+        version: link:../../store/etcd
+      '@kvd/log-core':
+        specifier: workspace:*
+        version: link:../../log/core
+      '@kvd/log-library':
+        specifier: workspace:*
+        version: link:../../log/library
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../../log/paxos
+      '@kvd/processes':
+        specifier: workspace:*
+        version: link:../../common/processes
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@kvd/store-service':
+        specifier: workspace:*
+        version: link:../../store/service
       '@msgpack/msgpack':
         specifier: ^3.1.3
         version: 3.1.3
-      croner:
-        specifier: ^11.2.0
-        version: 11.2.0
-
-  packages/recovery:
-    dependencies:
-      '@kvd/data-directory':
-        specifier: workspace:*
-        version: link:../data-directory
-      '@kvd/log':
-        specifier: workspace:*
-        version: link:../log
-      '@kvd/paxos':
-        specifier: workspace:*
-        version: link:../paxos
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@kvd/replica':
-        specifier: workspace:*
-        version: link:../replica
-      '@kvd/state':
-        specifier: workspace:*
-        version: link:../state
-      '@kvd/storage':
-        specifier: workspace:*
-        version: link:../storage
       level:
         specifier: ^10.0.0
         version: 10.0.0
-
-  packages/replica:
-    dependencies:
-      '@kvd/log':
-        specifier: workspace:*
-        version: link:../log
-      '@kvd/paxos':
-        specifier: workspace:*
-        version: link:../paxos
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
+      ws:
+        specifier: ^8.23.0
+        version: 8.23.0
     devDependencies:
-      '@msgpack/msgpack':
-        specifier: ^3.1.3
-        version: 3.1.3
+      '@types/ws':
+        specifier: ^8.18.2
+        version: 8.18.2
 
-  packages/sim:
+  packages/verify/checker: {}
+
+  packages/verify/drills:
     dependencies:
       '@kvd/checker':
         specifier: workspace:*
         version: link:../checker
       '@kvd/client':
         specifier: workspace:*
-        version: link:../client
-      '@kvd/data-directory':
+        version: link:../../sdk/client
+      '@kvd/load-generator':
         specifier: workspace:*
-        version: link:../data-directory
-      '@kvd/log':
+        version: link:../load-generator
+      '@kvd/processes':
         specifier: workspace:*
-        version: link:../log
-      '@kvd/log-directory':
-        specifier: workspace:*
-        version: link:../log-directory
-      '@kvd/machine':
-        specifier: workspace:*
-        version: link:../machine
-      '@kvd/paxos':
-        specifier: workspace:*
-        version: link:../paxos
+        version: link:../../common/processes
       '@kvd/protocol':
         specifier: workspace:*
-        version: link:../protocol
-      '@kvd/replica':
+        version: link:../../common/protocol
+      '@kvd/socket':
         specifier: workspace:*
-        version: link:../replica
-      '@kvd/state':
-        specifier: workspace:*
-        version: link:../state
-      '@kvd/storage':
-        specifier: workspace:*
-        version: link:../storage
+        version: link:../../common/socket
 
-  packages/socket:
-    dependencies:
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      ws:
-        specifier: ^8.23.0
-        version: 8.23.0
-    devDependencies:
-      '@types/ws':
-        specifier: ^8.18.2
-        version: 8.18.2
-
-  packages/state:
-    dependencies:
-      '@kvd/log':
-        specifier: workspace:*
-        version: link:../log
-      '@kvd/paxos':
-        specifier: workspace:*
-        version: link:../paxos
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@kvd/replica':
-        specifier: workspace:*
-        version: link:../replica
-      '@kvd/storage':
-        specifier: workspace:*
-        version: link:../storage
-
-  packages/storage:
-    dependencies:
-      '@kvd/log':
-        specifier: workspace:*
-        version: link:../log
-      '@kvd/paxos':
-        specifier: workspace:*
-        version: link:../paxos
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      crc-32:
-        specifier: ^1.2.2
-        version: 1.2.2
-      level:
-        specifier: ^10.0.0
-        version: 10.0.0
-      snappyjs:
-        specifier: ^0.7.0
-        version: 0.7.0
-    devDependencies:
-      '@types/snappyjs':
-        specifier: ^0.7.1
-        version: 0.7.1
-
-  packages/test:
+  packages/verify/load-generator:
     dependencies:
       '@kvd/client':
         specifier: workspace:*
-        version: link:../client
-      '@kvd/processes':
-        specifier: workspace:*
-        version: link:../processes
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../protocol
-      '@kvd/socket':
-        specifier: workspace:*
-        version: link:../socket
+        version: link:../../sdk/client
+      cli-progress:
+        specifier: ^3.12.0
+        version: 3.12.0
+      cli-table3:
+        specifier: ^0.6.5
+        version: 0.6.5
+    devDependencies:
+      '@types/cli-progress':
+        specifier: ^3.11.6
+        version: 3.11.6
 
-  packages/transport:
+  packages/verify/sim:
     dependencies:
-      '@kvd/log':
+      '@kvd/checker':
         specifier: workspace:*
-        version: link:../log
+        version: link:../checker
+      '@kvd/client':
+        specifier: workspace:*
+        version: link:../../sdk/client
+      '@kvd/data-directory':
+        specifier: workspace:*
+        version: link:../../store/data-directory
+      '@kvd/log-core':
+        specifier: workspace:*
+        version: link:../../log/core
+      '@kvd/log-directory':
+        specifier: workspace:*
+        version: link:../../log/directory
+      '@kvd/machine':
+        specifier: workspace:*
+        version: link:../../log/machine
       '@kvd/paxos':
         specifier: workspace:*
-        version: link:../paxos
+        version: link:../../log/paxos
       '@kvd/protocol':
         specifier: workspace:*
-        version: link:../protocol
-      '@kvd/socket':
+        version: link:../../common/protocol
+      '@kvd/state':
         specifier: workspace:*
-        version: link:../socket
-      ws:
-        specifier: ^8.23.0
-        version: 8.23.0
-    devDependencies:
-      '@types/ws':
-        specifier: ^8.18.2
-        version: 8.18.2
+        version: link:../../store/state
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../../log/storage
+      '@kvd/store-service':
+        specifier: workspace:*
+        version: link:../../store/service
 
 packages:
 

@@ -1,5 +1,5 @@
 packages:
-  - packages/*
+  - packages/*/*
 
 # Tests and scripts in the root import our packages. They are not in its package.json, because npm, which reads it when
 # somebody installs kvd from its git URL, does not know workspaces of pnpm.

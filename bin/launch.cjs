@@ -27,10 +27,16 @@ module.exports = function launch(name, main) {
 
 function isCurrent(joined) {
   const joinedMs = modifiedMs(joined);
-  const packages = fs.readdirSync(path.join(root, 'packages'));
-  return packages.every(
-    (name) => modifiedMs(path.join(root, 'packages', name, 'dist/.tsbuildinfo')) < joinedMs,
-  );
+  return subfoldersOf(path.join(root, 'packages'))
+    .flatMap(subfoldersOf)
+    .every((folder) => modifiedMs(path.join(folder, 'dist/.tsbuildinfo')) < joinedMs);
+}
+
+function subfoldersOf(folder) {
+  return fs
+    .readdirSync(folder, { withFileTypes: true })
+    .filter((entry) => entry.isDirectory())
+    .map((entry) => path.join(folder, entry.name));
 }
 
 /** Returns 0 when there is no such file. */

@@ -6,7 +6,7 @@ import os from 'node:os';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { chromium } from 'playwright-core';
-import { ephemeralPorts } from '../packages/processes/dist/index.js';
+import { ephemeralPorts } from '../packages/common/processes/dist/index.js';
 import { root } from './lib/run.mjs';
 
 const REPLICAS = 3;

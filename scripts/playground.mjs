@@ -5,7 +5,7 @@ import { root } from './lib/run.mjs';
 import { setupOrExit } from './setup.mjs';
 
 await setupOrExit();
-const [from, to] = ['packages/console/page', 'dist/playground'].map((directory) =>
+const [from, to] = ['packages/tools/console/page', 'dist/playground'].map((directory) =>
   path.join(root, directory),
 );
 fs.rmSync(to, { recursive: true, force: true });

@@ -1,4 +1,4 @@
-// Makes a clone ready to run: installs dependencies with pnpm, then builds packages/*/dist and bin/dist. If
+// Makes a clone ready to run: installs dependencies with pnpm, then builds each package's dist and bin/dist. If
 // both are up to date it prints nothing and takes a fraction of a second. All output goes to stderr; stdout
 // is left to the caller.
 import { createHash } from 'node:crypto';
@@ -7,6 +7,7 @@ import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { withLock } from './lib/lock.mjs';
 import { root, run } from './lib/run.mjs';
+import { packageFolders, subfoldersOf } from './lib/workspace.mjs';
 
 const stampFile = path.join(root, '.setup/stamp.json');
 const bundler = 'scripts/bundle.mjs';
@@ -23,6 +24,8 @@ const buildFiles = [
 ];
 /** Everything that an installation and a build depend on. If none of it has changed, both are up to date. */
 export const inputs = [...installFiles, ...buildFiles, 'packages', 'bin', '.setup'];
+/** What an installation and a build create in a package. */
+const GENERATED_FOLDERS = ['dist', 'node_modules', 'page'];
 const toStderr = { stdio: ['ignore', 2, 2] };
 
 export class SetupError extends Error {
@@ -62,6 +65,7 @@ export async function setupOrExit() {
 
 async function install() {
   log('installing dependencies');
+  removeLeftovers();
   const inputs = installInputs();
   writeStamp({});
   await runOrThrow('npx', [
@@ -109,7 +113,7 @@ function isBuilt() {
 }
 
 function installInputs() {
-  const files = [...installFiles, ...packages().map((p) => `${p}/package.json`)];
+  const files = [...installFiles, ...packageFolders().map((p) => `${p}/package.json`)];
   return hashOf(
     files.filter((file) => fs.existsSync(path.join(root, file))),
     `${process.platform} ${process.arch}`,
@@ -121,11 +125,11 @@ function buildInputs() {
   return hashOf(
     [
       ...buildFiles,
-      ...filesUnder('packages/console/src/page'),
-      ...filesUnder('packages/playground/src/page'),
-      'packages/console/src/learn/lessons.json',
-      ...packages().map((p) => `${p}/tsconfig.json`),
-      ...packages().map((p) => `${p}/package.json`),
+      ...filesUnder('packages/tools/console/src/page'),
+      ...filesUnder('packages/tools/playground/src/page'),
+      'packages/tools/console/src/learn/lessons.json',
+      ...packageFolders().map((p) => `${p}/tsconfig.json`),
+      ...packageFolders().map((p) => `${p}/package.json`),
       ...sources(),
     ],
     readStamp().install,
@@ -135,11 +139,11 @@ function buildInputs() {
 /** Times and sizes of tsc's build info and of the bundles. They change if a build is run outside this script. */
 function outputFingerprint() {
   return [
-    ...packages().map((p) => `${p}/dist/.tsbuildinfo`),
+    ...packageFolders().map((p) => `${p}/dist/.tsbuildinfo`),
     'bin/dist/kvd.mjs',
     'bin/dist/kvctl.mjs',
     'bin/dist/version',
-    'packages/console/page/index.html',
+    'packages/tools/console/page/index.html',
   ]
     .map((file) => fs.statSync(path.join(root, file), { throwIfNoEntry: false }))
     .map((stat) => (stat ? `${stat.mtimeMs}:${stat.size}` : 'none'))
@@ -156,31 +160,30 @@ function missingOutputs() {
 /** Removes outputs whose source file no longer exists. */
 function removeOrphans() {
   const expected = new Set(sources().map((file) => file.replace('/src/', '/dist/').replace(/\.tsx?$/, '')));
-  for (const file of packages().flatMap((p) => filesUnder(`${p}/dist`))) {
+  for (const file of packageFolders().flatMap((p) => filesUnder(`${p}/dist`))) {
     const stem = file.replace(/\.(js|d\.ts)(\.map)?$/, '');
     if (stem !== file && !expected.has(stem)) fs.rmSync(path.join(root, file));
   }
-  // Git leaves the ignored directories of a package that was removed or renamed.
-  for (const entry of fs.readdirSync(path.join(root, 'packages'), { withFileTypes: true })) {
-    const directory = path.join(root, 'packages', entry.name);
-    if (
-      entry.isDirectory() &&
-      fs.readdirSync(directory).every((name) => ['dist', 'node_modules'].includes(name))
-    )
-      fs.rmSync(directory, { recursive: true });
+}
+
+/** Git leaves the ignored directories of a package that was moved or removed, and imports may still resolve to them. */
+function removeLeftovers() {
+  const packages = packageFolders();
+  for (const group of subfoldersOf('packages')) {
+    const others = subfoldersOf(group).filter((folder) => !packages.includes(folder));
+    for (const folder of [...others, group]) {
+      if (GENERATED_FOLDERS.includes(path.basename(folder)) || hasOnlyGeneratedFolders(folder))
+        fs.rmSync(path.join(root, folder), { recursive: true });
+    }
   }
 }
 
-function packages() {
-  return fs
-    .readdirSync(path.join(root, 'packages'))
-    .filter((name) => fs.existsSync(path.join(root, 'packages', name, 'tsconfig.json')))
-    .sort()
-    .map((name) => `packages/${name}`);
+function hasOnlyGeneratedFolders(folder) {
+  return fs.readdirSync(path.join(root, folder)).every((name) => GENERATED_FOLDERS.includes(name));
 }
 
 function sources() {
-  return packages()
+  return packageFolders()
     .flatMap((p) => filesUnder(`${p}/src`))
     .filter((file) => /\.tsx?$/.test(file));
 }

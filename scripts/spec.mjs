@@ -4,5 +4,5 @@ import { setupOrExit } from './setup.mjs';
 await setupOrExit();
 // An exit also ends the running model checkers.
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, () => process.exit(1));
-const { main } = await import('../packages/sim/dist/spec/main.js');
+const { main } = await import('../packages/verify/sim/dist/spec/main.js');
 process.exitCode = await main(process.argv.slice(2));

@@ -11,7 +11,7 @@ const sameKeystrokeMs = 500;
 
 await setupOrExit();
 
-const main = path.join(root, 'packages/kvctl/dist/start.js');
+const main = path.join(root, 'packages/tools/kvctl/dist/start.js');
 // kvctl prints suggested commands with the name in `_`, so use the name that works in a checkout.
 const env = { ...process.env, _: 'bin/kvctl' };
 const child = spawn(process.execPath, [main, ...process.argv.slice(2)], {

@@ -1,5 +1,5 @@
 ------------------------------- MODULE Paxos -------------------------------
-(* The core of kvd's Multi-Paxos (packages/paxos): ballots, slots, configurations that take effect after alpha slots, the
+(* The core of kvd's Multi-Paxos (packages/log/paxos): ballots, slots, configurations that take effect after alpha slots, the
    write-ahead log, and read rounds.
 
    A node decides in memory, and its replies wait in an outbox. A write takes a copy of both, and its sync releases the replies.

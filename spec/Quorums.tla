@@ -1,5 +1,5 @@
 ------------------------------ MODULE Quorums ------------------------------
-(* Who votes, with what, and how many votes are enough (packages/paxos/src/configuration.ts). *)
+(* Who votes, with what, and how many votes are enough (packages/log/paxos/src/configuration.ts). *)
 EXTENDS Rules, FiniteSets
 
 (* A node is one incarnation of a replica, that is, one data directory. It is written as a number: node 302 is the second

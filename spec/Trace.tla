@@ -1,5 +1,5 @@
 -------------------------------- MODULE Trace --------------------------------
-(* Checks a run of the real code, step by step. packages/sim/src/spec records the run in the simulator, and writes it as the module
+(* Checks a run of the real code, step by step. packages/verify/sim/src/spec records the run in the simulator, and writes it as the module
    TraceData. Each step is <<action, node, arguments…>>. The run is legal if TLC reaches the end of Steps. *)
 EXTENDS Witnesses, TraceData, TLC
 

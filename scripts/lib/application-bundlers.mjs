@@ -33,6 +33,6 @@ export function tracingFooter(name) {
   if (name !== 'replica' && name !== 'log') return '';
   return `function filesOfTheReplicaProcess() {
   const path = require('node:path');
-  return [path.join(__dirname, '../bin'), path.join(__dirname, '../packages/console/page'), require('classic-level')];
+  return [path.join(__dirname, '../bin'), path.join(__dirname, '../packages/tools/console/page'), require('classic-level')];
 }`;
 }

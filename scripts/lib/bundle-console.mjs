@@ -1,4 +1,4 @@
-// Bundles the console for browsers into packages/console/page: one script, one style sheet and the HTML page that
+// Bundles the console for browsers into packages/tools/console/page: one script, one style sheet and the HTML page that
 // references them. The file names contain a content hash, so browsers can cache them, and the service worker is given
 // the list. The playground is bundled into the same directory, and is fetched only when it is opened.
 import fs from 'node:fs';
@@ -6,7 +6,7 @@ import path from 'node:path';
 import { build } from 'esbuild';
 import { root } from './run.mjs';
 
-export const pageDirectory = path.join(root, 'packages/console/page');
+export const pageDirectory = path.join(root, 'packages/tools/console/page');
 
 const COMMON = {
   absWorkingDir: root,
@@ -19,7 +19,7 @@ const COMMON = {
 };
 
 export async function bundleConsole() {
-  const source = path.join(root, 'packages/console');
+  const source = path.join(root, 'packages/tools/console');
   fs.rmSync(pageDirectory, { recursive: true, force: true });
   fs.cpSync(path.join(source, 'src/page/icon.svg'), path.join(pageDirectory, 'icon.svg'));
   const names = await bundlePage(source, 'index.html', {
@@ -40,7 +40,7 @@ export async function bundleConsole() {
 
 /** Bundles the playground. It is loaded as a classic script, so that the page also works from a file: URL. */
 function bundlePlayground() {
-  const source = path.join(root, 'packages/playground');
+  const source = path.join(root, 'packages/tools/playground');
   const nodeShims = path.join(source, 'dist/node-shims.js');
   const { version } = JSON.parse(fs.readFileSync(path.join(root, 'package.json'), 'utf8'));
   const setup = (bundler) => {

@@ -1,5 +1,5 @@
 // Bundles the modules of programs into a few files, which halves the time that they take to start. Reads
-// packages/*/dist, so tsc runs before.
+// packages/*/*/dist, so tsc runs before.
 import { readdirSync, rmSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
@@ -8,14 +8,14 @@ import { root } from './run.mjs';
 
 /** The programs that are bundled in a checkout, by the name of their bundle in bin/dist. */
 export const CHECKOUT_PROGRAMS = {
-  kvd: 'packages/kvd/dist/main.js',
-  kvctl: 'packages/kvctl/dist/main.js',
-  'kvd-embedded': 'packages/kvd/dist/embed/main.js',
-  'kvd-manual-clock': 'packages/kvd/dist/manual-clock/main.js',
-  'verify-log-main': 'packages/log-directory/dist/verify/verify-log-main.js',
-  'verify-main': 'packages/data-directory/dist/verify/verify-main.js',
-  'password-thread': 'packages/kvd/dist/auth/password-thread.js',
-  'end-orphans': 'packages/kvctl/dist/program/end-orphans.js',
+  kvd: 'packages/store/daemon/dist/main.js',
+  kvctl: 'packages/tools/kvctl/dist/main.js',
+  'kvd-embedded': 'packages/store/daemon/dist/embed/main.js',
+  'kvd-manual-clock': 'packages/store/daemon/dist/manual-clock/main.js',
+  'verify-log-main': 'packages/log/directory/dist/verify/verify-log-main.js',
+  'verify-main': 'packages/store/data-directory/dist/verify/verify-main.js',
+  'password-thread': 'packages/store/daemon/dist/auth/password-thread.js',
+  'end-orphans': 'packages/tools/kvctl/dist/program/end-orphans.js',
 };
 
 /**

@@ -67,7 +67,7 @@ const compiledSources = {
   setup({ onResolve }) {
     onResolve({ filter: /^\..*\/src\/.*\.js$/ }, ({ path: specifier, resolveDir }) => {
       const file = path.relative(root, path.resolve(resolveDir, specifier));
-      const compiled = path.join(root, file.replace(/^(packages[\\/][^\\/]+[\\/])src/, '$1dist'));
+      const compiled = path.join(root, file.replace(/^(packages[\\/](?:[^\\/]+[\\/]){2})src/, '$1dist'));
       return existsSync(compiled) ? { path: compiled } : undefined;
     });
   },

@@ -14,32 +14,33 @@ import { bundlePrograms, originalPathsPlugin } from './bundle-programs.mjs';
 import { markInternalMembers } from './internal-members.mjs';
 import { root } from './run.mjs';
 import { writeVersion } from './version.mjs';
+import { packageFolders } from './workspace.mjs';
 
 const DEPENDENCIES = ['abstract-level', 'classic-level'];
 /** Only kvd/otel imports it, and must get the application's own copy. */
 const OPTIONAL_PEERS = ['@opentelemetry/api'];
 /** Every file that is started as a program or a thread. */
 const PROGRAMS = {
-  kvd: 'packages/kvd/dist/main.js',
-  kvctl: 'packages/kvctl/dist/main.js',
-  'kvd-embedded': 'packages/kvd/dist/embed/main.js',
-  'kvd-manual-clock': 'packages/kvd/dist/manual-clock/main.js',
-  health: 'packages/kvd/dist/health.js',
-  'verify-log-main': 'packages/log-directory/dist/verify/verify-log-main.js',
-  'verify-main': 'packages/data-directory/dist/verify/verify-main.js',
-  'inspect-main': 'packages/recovery/dist/recover/inspect-main.js',
-  'password-thread': 'packages/kvd/dist/auth/password-thread.js',
-  'end-orphans': 'packages/kvctl/dist/program/end-orphans.js',
-  'metronome-thread': 'packages/load-generator/dist/load/metronome-thread.js',
-  'lock-holder': 'packages/drills/dist/subprocess/lock-holder.js',
-  'shifted-clock': 'packages/drills/dist/subprocess/shifted-clock.js',
+  kvd: 'packages/store/daemon/dist/main.js',
+  kvctl: 'packages/tools/kvctl/dist/main.js',
+  'kvd-embedded': 'packages/store/daemon/dist/embed/main.js',
+  'kvd-manual-clock': 'packages/store/daemon/dist/manual-clock/main.js',
+  health: 'packages/store/daemon/dist/health.js',
+  'verify-log-main': 'packages/log/directory/dist/verify/verify-log-main.js',
+  'verify-main': 'packages/store/data-directory/dist/verify/verify-main.js',
+  'inspect-main': 'packages/store/recovery/dist/recover/inspect-main.js',
+  'password-thread': 'packages/store/daemon/dist/auth/password-thread.js',
+  'end-orphans': 'packages/tools/kvctl/dist/program/end-orphans.js',
+  'metronome-thread': 'packages/verify/load-generator/dist/load/metronome-thread.js',
+  'lock-holder': 'packages/verify/drills/dist/subprocess/lock-holder.js',
+  'shifted-clock': 'packages/verify/drills/dist/subprocess/shifted-clock.js',
 };
 /** Packages that `lib/core.cjs` contains for all entry points, so that each class exists only once. */
 const CORE = ['client', 'protocol', 'socket'];
 /** Packages that do not load the client. Their KvdError is a copy, which `instanceof` recognizes. */
-const STANDALONE = ['open-log', 'sim/simulate'];
+const STANDALONE = ['log-library', 'sim/simulate'];
 
-const EXAMPLES = 'packages/client/examples';
+const EXAMPLES = 'packages/sdk/client/examples';
 
 const { version, license, engines } = readJson('package.json');
 
@@ -64,7 +65,7 @@ export async function stageAll(home) {
   await library(home, {
     index: 'client',
     level: 'level',
-    log: 'open-log',
+    log: 'log-library',
     'log-test': 'sim/simulate',
     otel: 'otel',
     replica: 'embed',
@@ -241,10 +242,11 @@ const workspaceTypesPlugin = {
   resolveId: (id) => (id.startsWith('@kvd/') ? compiledFile(id.slice('@kvd/'.length), 'd.ts') : null),
 };
 
-/** `source` is a workspace package, or one of its entry points, such as `protocol/base`. */
+/** `source` is the name of a workspace package without its scope, or one of its entry points, such as `protocol/base`. */
 function compiledFile(source, extension) {
   const [name, file = 'index'] = source.split('/');
-  return path.join(root, 'packages', name, `dist/${file}.${extension}`);
+  const folder = packageFolders().find((each) => readJson(`${each}/package.json`).name === `@kvd/${name}`);
+  return path.join(root, folder, `dist/${file}.${extension}`);
 }
 
 function entry(name, file) {
@@ -254,10 +256,8 @@ function entry(name, file) {
 
 /** The version ranges that the workspace requires, directly or through `level`. */
 function versionsOf(names) {
-  const manifests = fs
-    .readdirSync(path.join(root, 'packages'))
-    .map((name) => `packages/${name}/package.json`);
-  const ranges = [...manifests, 'packages/storage/node_modules/level/package.json'].map(
+  const manifests = packageFolders().map((folder) => `${folder}/package.json`);
+  const ranges = [...manifests, 'packages/log/storage/node_modules/level/package.json'].map(
     (file) => readJson(file).dependencies ?? {},
   );
   return Object.fromEntries(names.map((name) => [name, ranges.find((each) => each[name])?.[name]]));

@@ -2,6 +2,7 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import { root } from './run.mjs';
+import { packageFolders } from './workspace.mjs';
 
 /** The longer tests of the workflow engine. */
 const WORKFLOW_ENGINE = [
@@ -28,8 +29,8 @@ const WORKFLOW_ENGINE = [
 const TIERS = {
   quick: [
     'packages',
-    'packages/data-directory/test/memory-disk.test.ts',
-    'packages/recovery/test/recover/describe-commands.test.ts',
+    'packages/store/data-directory/test/memory-disk.test.ts',
+    'packages/store/recovery/test/recover/describe-commands.test.ts',
     'test/backup/log-readers.test.ts',
     'test/benchmarks/round-trips.test.ts',
     'test/client/clients-through-faults.test.ts',
@@ -52,32 +53,32 @@ const TIERS = {
     'test/tooling',
   ],
   ci: [
-    'packages/data-directory/test/failing-disk.test.ts',
-    'packages/embed/test/replica.test.ts',
-    'packages/etcd/test/like-etcd.test.ts',
-    'packages/etcd/test/maintenance.test.ts',
-    'packages/etcd/test/range-stream.test.ts',
-    'packages/etcd/test/revisions.test.ts',
-    'packages/kvctl/test/archive.test.ts',
-    'packages/kvctl/test/options.test.ts',
-    'packages/kvd/test/gc-scheduler.test.ts',
-    'packages/kvd/test/http-browse.test.ts',
-    'packages/kvd/test/http-data.test.ts',
-    'packages/kvd/test/watch-fan-out.test.ts',
-    'packages/playground/test/game.test.ts',
-    'packages/recovery/test/archive/archive-purger.test.ts',
-    'packages/recovery/test/archive/redaction.test.ts',
-    'packages/sim/test/jobs.test.ts',
-    'packages/sim/test/workflows.test.ts',
-    'packages/state/test/erasure/erasure-model.test.ts',
-    'packages/state/test/history/history.test.ts',
-    'packages/state/test/journal/journals.test.ts',
-    'packages/state/test/kv/large-deletions.test.ts',
-    'packages/state/test/persistence/kv-state.test.ts',
-    'packages/state/test/queue/workflow-records.test.ts',
-    'packages/state/test/session/result-store.test.ts',
-    'packages/storage/test/leveldb/level-purge.test.ts',
-    'packages/test/test/cluster.test.ts',
+    'packages/store/data-directory/test/failing-disk.test.ts',
+    'packages/store/embed/test/replica.test.ts',
+    'packages/store/etcd/test/like-etcd.test.ts',
+    'packages/store/etcd/test/maintenance.test.ts',
+    'packages/store/etcd/test/range-stream.test.ts',
+    'packages/store/etcd/test/revisions.test.ts',
+    'packages/tools/kvctl/test/archive.test.ts',
+    'packages/tools/kvctl/test/options.test.ts',
+    'packages/store/daemon/test/gc-scheduler.test.ts',
+    'packages/store/daemon/test/http-browse.test.ts',
+    'packages/store/daemon/test/http-data.test.ts',
+    'packages/store/daemon/test/watch-fan-out.test.ts',
+    'packages/tools/playground/test/game.test.ts',
+    'packages/store/recovery/test/archive/archive-purger.test.ts',
+    'packages/store/recovery/test/archive/redaction.test.ts',
+    'packages/verify/sim/test/jobs.test.ts',
+    'packages/verify/sim/test/workflows.test.ts',
+    'packages/store/state/test/erasure/erasure-model.test.ts',
+    'packages/store/state/test/history/history.test.ts',
+    'packages/store/state/test/journal/journals.test.ts',
+    'packages/store/state/test/kv/large-deletions.test.ts',
+    'packages/store/state/test/persistence/kv-state.test.ts',
+    'packages/store/state/test/queue/workflow-records.test.ts',
+    'packages/store/state/test/session/result-store.test.ts',
+    'packages/log/storage/test/leveldb/level-purge.test.ts',
+    'packages/sdk/test-cluster/test/cluster.test.ts',
     'test/backup/backup.test.ts',
     'test/benchmarks/costs.test.ts',
     'test/client/client-calls.test.ts',
@@ -141,12 +142,12 @@ const TIERS = {
     ...WORKFLOW_ENGINE,
   ],
   nightly: [
-    'packages/checker/test/transactions.test.ts',
-    'packages/data-directory/test',
-    'packages/embed/test/shared-replica.test.ts',
-    'packages/etcd/test/clients.test.ts',
-    'packages/recovery/test/recover',
-    'packages/storage/test/leveldb',
+    'packages/verify/checker/test/transactions.test.ts',
+    'packages/store/data-directory/test',
+    'packages/store/embed/test/shared-replica.test.ts',
+    'packages/store/etcd/test/clients.test.ts',
+    'packages/store/recovery/test/recover',
+    'packages/log/storage/test/leveldb',
     'test',
     'test/log/large-backup.test.ts',
     'test/log/large-snapshot.test.ts',
@@ -158,15 +159,15 @@ const TIMED = ['test/drills', 'test/replication/failover.test.ts', 'test/replica
 /** Tests without deadlines or disk writes. They run at low priority beside the others, so that no core is idle. */
 const BACKGROUND = [
   'test/sim',
-  'packages/checker/test/transactions.test.ts',
+  'packages/verify/checker/test/transactions.test.ts',
   'test/jobs/workflows/replay-seeds.test.ts',
   'test/jobs/workflows/structured-seeds.test.ts',
 ];
 /** Long files that also run on the other version of Node.js, because signals, terminals, promises, HTTP and garbage collection differ. */
 const DEPENDS_ON_NODE = [
-  'packages/etcd/test/like-etcd.test.ts',
-  'packages/kvd/test/gc-scheduler.test.ts',
-  'packages/kvd/test/http-data.test.ts',
+  'packages/store/etcd/test/like-etcd.test.ts',
+  'packages/store/daemon/test/gc-scheduler.test.ts',
+  'packages/store/daemon/test/http-data.test.ts',
   'test/daemon/daemon.test.ts',
   'test/http/write-routes.test.ts',
   'test/kvctl/kvctl-data.test.ts',
@@ -178,10 +179,7 @@ export const LISTED_PATHS = [...Object.values(TIERS), TIMED, BACKGROUND, DEPENDS
 
 /** All test files, from the root, with slashes. */
 export function testFiles() {
-  const folders = [
-    'test',
-    ...fs.readdirSync(path.join(root, 'packages')).map((name) => `packages/${name}/test`),
-  ];
+  const folders = ['test', ...packageFolders().map((folder) => `${folder}/test`)];
   return folders
     .filter((folder) => fs.existsSync(path.join(root, folder)))
     .flatMap((folder) =>

@@ -3,7 +3,7 @@
  * recover the cluster with everything except the failing command.
  */
 import { connect } from '@kvd/client';
-import type { ReplicaStatus } from '@kvd/replica';
+import type { ReplicaStatus } from '@kvd/store-service';
 import { spawn } from 'node:child_process';
 import { readFileSync, renameSync } from 'node:fs';
 import path from 'node:path';

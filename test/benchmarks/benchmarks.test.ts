@@ -4,8 +4,8 @@ import { once } from 'node:events';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import t, { type Test } from 'tap';
-import { waitFor } from '../../packages/benchmarks/src/harness/wait.js';
-import type { PeersReport } from '../../packages/benchmarks/src/peers/report.js';
+import { waitFor } from '../../packages/verify/benchmarks/src/harness/wait.js';
+import type { PeersReport } from '../../packages/verify/benchmarks/src/peers/report.js';
 import { root } from '../support/cluster.js';
 
 const PEERS = ['etcd', 'zookeeper', 'nats', 'redis'];

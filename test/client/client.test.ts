@@ -3,8 +3,8 @@ import { once } from 'node:events';
 import { type AddressInfo, connect as dial, createServer, type Server, type Socket } from 'node:net';
 import { KvdError } from '@kvd/client';
 import t from 'tap';
-import { KvdClient } from '../../packages/client/src/client.js';
-import { openSocket } from '../../packages/client/src/connection/link.js';
+import { KvdClient } from '../../packages/sdk/client/src/client.js';
+import { openSocket } from '../../packages/sdk/client/src/connection/link.js';
 import { startCluster } from '../support/cluster.js';
 import { type ThrottledProxy, startThrottledProxy } from './support/throttled-proxy.js';
 

@@ -8,7 +8,7 @@ import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type KvdClient, KvdError } from '@kvd/client';
 import t, { type Test } from 'tap';
-import { LinkProxy } from '../../packages/drills/src/cluster/link-proxy.js';
+import { LinkProxy } from '../../packages/verify/drills/src/cluster/link-proxy.js';
 import { root, TestCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
 import { seededRandom, testSeed } from '../support/random.js';

@@ -26,7 +26,7 @@ const expected: Readonly<Record<string, readonly string[]>> = {
   'registry.mjs': ['services: mail, web', 'gone: web', 'services: mail', 'web is no longer registered'],
 };
 
-const examples = path.join(root, 'packages', 'client', 'examples');
+const examples = path.join(root, 'packages/sdk/client/examples');
 
 t.test('every example of @kvd/client prints what it should, also the second time', async (t) => {
   const cluster = await startCluster({ replicas: 3 });

@@ -283,7 +283,7 @@ t.test('in a snapshot a streamed index matches its data while leaders are killed
 });
 
 t.test('the example of @kvd/level prints the expected output', async (t) => {
-  const program = path.join(root, 'packages', 'level', 'examples', 'index.mjs');
+  const program = path.join(root, 'packages/sdk/level/examples/index.mjs');
   const { stdout, stderr, code } = await runProgram(program, [cluster.endpoints.join(',')]);
   t.match({ stdout, stderr, code }, { stdout: 'alice 620\ncarol 310\n', stderr: '', code: 0 });
 });

@@ -9,7 +9,10 @@ import { until } from '../support/kvd-process.js';
 import { freePorts } from '../support/ports.js';
 
 /** Shifts the clock of a replica by the milliseconds in a file. */
-const SHIFTED_CLOCK = new URL('../../packages/drills/dist/subprocess/shifted-clock.js', import.meta.url).href;
+const SHIFTED_CLOCK = new URL(
+  '../../packages/verify/drills/dist/subprocess/shifted-clock.js',
+  import.meta.url,
+).href;
 
 /** The labels in one column of the board, one for each replica. */
 type Picture = readonly string[];

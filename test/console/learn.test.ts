@@ -23,7 +23,7 @@ interface Lesson {
   }[];
 }
 
-const FILE = new URL('../../packages/console/src/learn/lessons.json', import.meta.url);
+const FILE = new URL('../../packages/tools/console/src/learn/lessons.json', import.meta.url);
 const lessons = JSON.parse(fs.readFileSync(FILE, 'utf8')) as readonly Lesson[];
 /** Longer than the reading time of any step of a lesson. */
 const LONG_MS = 120_000;

@@ -6,7 +6,7 @@ import { pathToFileURL } from 'node:url';
 import { planOf, simulate } from '@kvd/sim';
 import type { Page } from 'playwright-core';
 import t from 'tap';
-import { EXERCISES } from '../../packages/playground/src/exercises.js';
+import { EXERCISES } from '../../packages/tools/playground/src/exercises.js';
 import { NO_BROWSER } from './support/browser.js';
 import { root, runProgram, startCluster } from '../support/cluster.js';
 import { pageErrors, openBrowser, openConsole } from './support/console.js';

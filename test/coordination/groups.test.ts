@@ -4,7 +4,7 @@
 import { once } from 'node:events';
 import { connect, type Member } from '@kvd/client';
 import t from 'tap';
-import { LinkProxy } from '../../packages/drills/src/cluster/link-proxy.js';
+import { LinkProxy } from '../../packages/verify/drills/src/cluster/link-proxy.js';
 import { type ClientProgram, startClientTestBed } from '../support/client-programs.js';
 import { startCluster, TestCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';

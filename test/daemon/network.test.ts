@@ -139,7 +139,7 @@ test('the health check of the Docker image probes the configured port for livene
     KVD_DATA: join(t.testdir({}), 'data'),
   };
   const check = (...path: string[]): Promise<Ended> =>
-    run(process.execPath, [pathOf('packages/kvd/dist/health.js'), ...path], env);
+    run(process.execPath, [pathOf('packages/store/daemon/dist/health.js'), ...path], env);
   t.match(await check(), { exitCode: 1, output: /ECONNREFUSED/ });
   await new KvdProcess(t, [], env).ready();
   t.match(await check(), { exitCode: 0, output: /ok/ });

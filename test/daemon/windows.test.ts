@@ -30,9 +30,9 @@ test('no replica starts and no data directory is created, and the error suggests
     [
       1,
       '--eval',
-      library('embed', `startReplica(${JSON.stringify({ data, log: path.join(folder, 'log') })})`),
+      library('store/embed', `startReplica(${JSON.stringify({ data, log: path.join(folder, 'log') })})`),
     ],
-    [1, '--eval', library('test', 'startCluster()')],
+    [1, '--eval', library('sdk/test-cluster', 'startCluster()')],
     [1, path.join(root, 'scripts/setup.mjs')],
   ];
   for (const [code, file, ...args] of refused) {

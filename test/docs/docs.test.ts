@@ -9,6 +9,7 @@ import { fileURLToPath } from 'node:url';
 import { CLUSTER_VERSION } from '@kvd/protocol';
 import { PLANTED_BUGS } from '@kvd/sim';
 import { test } from 'tap';
+import { workspacePackages } from '../support/workspace.js';
 import { manualPages, pagesIn } from './support/manual.js';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
@@ -36,7 +37,7 @@ for (const document of documents) {
 
   test(`${document}: every file that it names exists`, async (t) => {
     for (const [, name = ''] of prose.matchAll(
-      /`((?:packages\/[\w-]+)|[\w@./-]+\.(?:ts|mjs|md|yml|kvd|jsonl))`/g,
+      /`((?:packages(?:\/[\w-]+){1,2})|[\w@./-]+\.(?:ts|mjs|md|yml|kvd|jsonl))`/g,
     )) {
       t.ok(isThere(name), name);
     }
@@ -160,8 +161,10 @@ function sourceOf(name: string): string {
 }
 
 function allSourceFiles(): ReadonlyMap<string, readonly string[]> {
-  const packages = readdirSync(path.join(root, 'packages'));
-  const folders = packages.flatMap((name) => [`packages/${name}/src`, `packages/${name}/test`]);
+  const folders = workspacePackages().flatMap(({ folder }) => [
+    `packages/${folder}/src`,
+    `packages/${folder}/test`,
+  ]);
   const files = new Map<string, string[]>();
   for (const folder of [...folders, 'test', 'scripts']
     .map((name) => path.join(root, name))

@@ -2,9 +2,9 @@
 /* oxlint-disable unicorn/no-thenable -- the `then` of a transaction in JSON is a list, which nobody awaits */
 import { tokenIdOf } from '@kvd/protocol';
 import t from 'tap';
-import { base64, startMembers } from '../../packages/etcd/test/json-cluster.js';
-import { runCli } from '../../packages/kvctl/src/cli/run-cli.js';
-import { serve } from '../../packages/kvctl/test/serve.js';
+import { base64, startMembers } from '../../packages/store/etcd/test/json-cluster.js';
+import { runCli } from '../../packages/tools/kvctl/src/cli/run-cli.js';
+import { serve } from '../../packages/tools/kvctl/test/serve.js';
 import { startDaemonCluster } from '../support/daemon-cluster.js';
 
 const MARKER = 'a-value-to-be-erased';

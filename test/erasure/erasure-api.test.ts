@@ -2,10 +2,10 @@
 import { connect, type KvdError } from '@kvd/client';
 import { readErasure } from '@kvd/protocol';
 import t from 'tap';
-import { runCli } from '../../packages/kvctl/src/cli/run-cli.js';
-import { Context } from '../../packages/kvctl/src/context.js';
-import { exitCodeOf } from '../../packages/kvctl/src/errors.js';
-import { Output } from '../../packages/kvctl/src/io/output.js';
+import { runCli } from '../../packages/tools/kvctl/src/cli/run-cli.js';
+import { Context } from '../../packages/tools/kvctl/src/context.js';
+import { exitCodeOf } from '../../packages/tools/kvctl/src/errors.js';
+import { Output } from '../../packages/tools/kvctl/src/io/output.js';
 import { startDaemonCluster } from '../support/daemon-cluster.js';
 import { until } from '../support/kvd-process.js';
 

@@ -214,7 +214,7 @@ t.test('workers over HTTP', async (t) => {
 });
 
 t.test('the examples of the manual', async (t) => {
-  const example = (name: string): string => path.join(root, 'packages/client/examples', name);
+  const example = (name: string): string => path.join(root, 'packages/sdk/client/examples', name);
   const endpoints = cluster.endpoints.join();
   const start = (program: string, name: string, ...args: readonly string[]) => {
     const child = spawn(program, [example(name), endpoints, ...args], {

@@ -2,9 +2,9 @@
 import { spawnSync } from 'node:child_process';
 import { connect } from '@kvd/client';
 import t from 'tap';
-import { runCli } from '../../packages/kvctl/src/cli/run-cli.js';
-import { Context } from '../../packages/kvctl/src/context.js';
-import { Output } from '../../packages/kvctl/src/io/output.js';
+import { runCli } from '../../packages/tools/kvctl/src/cli/run-cli.js';
+import { Context } from '../../packages/tools/kvctl/src/context.js';
+import { Output } from '../../packages/tools/kvctl/src/io/output.js';
 import { startDaemonCluster } from '../support/daemon-cluster.js';
 import { until } from '../support/kvd-process.js';
 

@@ -17,7 +17,7 @@ import {
   type WatchEvent,
 } from '@kvd/client';
 import t from 'tap';
-import { openSocket } from '../../packages/client/src/connection/link.js';
+import { openSocket } from '../../packages/sdk/client/src/connection/link.js';
 import { root, startCluster } from '../support/cluster.js';
 
 const cluster = await startCluster({ replicas: 3 });

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { connect, op } from '@kvd/client';
 import t from 'tap';
-import { base64, startMembers } from '../../packages/etcd/test/json-cluster.js';
+import { base64, startMembers } from '../../packages/store/etcd/test/json-cluster.js';
 import { startDaemonCluster } from '../support/daemon-cluster.js';
 import { status, until } from '../support/kvd-process.js';
 

@@ -89,7 +89,7 @@ t.test('flags that kvd rejects are a usage error, and the next start keeps the o
 t.test('npm start loads the sample, stops cleanly, and has all data the second time', async (t) => {
   const dir = path.join(t.testdir(), 'data');
   const [port = 0] = await freePorts(4);
-  const main = path.join(root, 'packages', 'kvctl', 'dist', 'start.js');
+  const main = path.join(root, 'packages/tools/kvctl/dist/start.js');
   const args = [main, '--dir', dir, '--replicas', '3', '--port', String(port)];
   const start = () => {
     const child = spawn(process.execPath, args, { stdio: ['ignore', 'pipe', 'pipe'] });

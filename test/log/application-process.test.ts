@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { createReadStream, readdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { mock } from 'node:test';
-import { openLog } from '@kvd/open-log';
+import { openLog } from '@kvd/log-library';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT } from './support/counter-logs.js';
 

@@ -10,7 +10,7 @@ import {
 } from 'node:fs';
 import path from 'node:path';
 import { buffer } from 'node:stream/consumers';
-import { type ApplyContext, restoreLog } from '@kvd/open-log';
+import { type ApplyContext, restoreLog } from '@kvd/log-library';
 import { test } from 'tap';
 import { Counter, Counters, freeAddress, PATIENT } from './support/counters.js';
 import { backupOf, runUntilKilled, StoredCounter } from './support/recovery.js';

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { isDeepStrictEqual } from 'node:util';
 import { runInNewContext } from 'node:vm';
-import { type KvdError, Rejection } from '@kvd/open-log';
+import { type KvdError, Rejection } from '@kvd/log-library';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT } from './support/counter-logs.js';
 

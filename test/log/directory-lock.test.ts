@@ -27,12 +27,12 @@ const cannotRun = ([command = '', ...args]: readonly string[]): string | false =
   spawnSync(command, [...args, 'true']).status !== 0 && 'this machine allows no namespaces';
 
 /** Writes a program that opens the directory `a`, copies it as a backup, and prints the outcome. */
-function writeOpener(logs: Counters, checkout = root): string {
+function writeOpener(logs: Counters, library = path.join(root, 'packages/log/library')): string {
   const file = logs.path('opener.mjs');
   writeFileSync(
     file,
     `import { cpSync } from 'node:fs';
-    import { openLog } from '${path.join(checkout, 'packages/open-log/dist/index.js')}';
+    import { openLog } from '${path.join(library, 'dist/index.js')}';
     const data = '${logs.path('a')}';
     await openLog({ data, machine: { apply() {}, snapshot: () => [], restore() {} } }).then(
       () => {
@@ -92,6 +92,6 @@ test('a worker thread is refused, and the copy of an open directory can be opene
 test('release 0.7.0 is refused an open directory', async (t) => {
   const logs = new Counters(t);
   await logs.open('a');
-  const checkout = path.resolve(releasedProgram('0.7.0').kvd, '../..');
-  t.match((await run(t, writeOpener(logs, checkout))).outcome, /^KVD_STORAGE/);
+  const library = path.resolve(releasedProgram('0.7.0').kvd, '../../packages/open-log');
+  t.match((await run(t, writeOpener(logs, library))).outcome, /^KVD_STORAGE/);
 });

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { cpSync, renameSync, rmSync } from 'node:fs';
 import type { ApplyContext } from '@kvd/machine';
-import type { Log } from '@kvd/open-log';
+import type { Log } from '@kvd/log-library';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 

@@ -1,7 +1,7 @@
 /** Reading the log: entries(), retainBytes, firstIndex and the event 'change'. */
 import { once } from 'node:events';
 import { rmSync } from 'node:fs';
-import type { EntriesOptions, Log, LogEntry } from '@kvd/open-log';
+import type { EntriesOptions, Log, LogEntry } from '@kvd/log-library';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 

@@ -1,6 +1,6 @@
 /** The guide's steps for replacing disks and for growing a cluster. */
 import { rmSync } from 'node:fs';
-import { openLog } from '@kvd/open-log';
+import { openLog } from '@kvd/log-library';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 import { Counters, freeAddress } from './support/counters.js';

@@ -1,6 +1,6 @@
 /** Learners, each member's lag, and metrics. */
 import { rmSync } from 'node:fs';
-import type { Log } from '@kvd/open-log';
+import type { Log } from '@kvd/log-library';
 import { test } from 'tap';
 import { until } from '../support/kvd-process.js';
 import { Counter, Counters, freeAddress, PATIENT } from './support/counters.js';

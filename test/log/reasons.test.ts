@@ -1,7 +1,7 @@
 /** A replica that is not ready names the real cause, and following its advice helps. */
 import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
-import type { Log, OpenLogOptions } from '@kvd/open-log';
+import type { Log, OpenLogOptions } from '@kvd/log-library';
 import { type Test, test } from 'tap';
 import { TestAuthority } from '../security/support/certificates.js';
 import { until } from '../support/kvd-process.js';

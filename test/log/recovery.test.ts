@@ -2,7 +2,7 @@
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { recoverLog } from '@kvd/open-log';
+import { recoverLog } from '@kvd/log-library';
 import { test } from 'tap';
 import { until } from '../support/kvd-process.js';
 import { releasedProgram } from '../support/released.js';
@@ -15,7 +15,7 @@ const COMMANDS = 60;
 async function killedCluster(
   logs: Counters,
   snapshotSlots: number,
-  library = '@kvd/open-log',
+  library = '@kvd/log-library',
 ): Promise<string[]> {
   const addresses = [await freeAddress(), await freeAddress(), await freeAddress()];
   await runUntilKilled('killed-cluster.mjs', library, logs.path('.'), COMMANDS, snapshotSlots, ...addresses);
@@ -31,8 +31,8 @@ const releasedLibrary = (): string =>
   pathToFileURL(path.join(releasedProgram('0.7.0').kvd, '../../packages/open-log/dist/index.js')).href;
 
 for (const [name, snapshotSlots, library] of [
-  ['with a snapshot', 20, () => '@kvd/open-log'],
-  ['without a snapshot', 10_000, () => '@kvd/open-log'],
+  ['with a snapshot', 20, () => '@kvd/log-library'],
+  ['without a snapshot', 10_000, () => '@kvd/log-library'],
   ['of release 0.7.0', 20, releasedLibrary],
 ] as const)
   test(`a follower ${name} keeps every acknowledged command, and grows back to three`, async (t) => {

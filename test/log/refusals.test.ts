@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, readdirSync, rmSync, statSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { openLog } from '@kvd/open-log';
+import { openLog } from '@kvd/log-library';
 import { test } from 'tap';
 import { kvctlBin, kvdBin, root, runProgram } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
@@ -57,7 +57,7 @@ test('a directory is open only once, and an attempt in the same process leaves t
   await t.rejects(logs.open('link'), { code: 'KVD_STORAGE', message: /in use/ });
   writeFileSync(
     logs.path('other.mjs'),
-    `import { openLog } from '${root}packages/open-log/dist/index.js';
+    `import { openLog } from '${root}packages/log/library/dist/index.js';
     await (await openLog({ data: process.argv[2], machine: { apply() {}, snapshot: () => [], restore() {} } })).close();`,
   );
   t.match(await runProgram(logs.path('other.mjs'), [logs.path('a')]), {

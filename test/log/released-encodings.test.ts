@@ -13,13 +13,13 @@ interface Encodings {
   Rejection: new (message: string) => Error;
 }
 
-async function encodingsOf(checkout: string): Promise<Encodings> {
-  const load = (name: string) => import(path.join(checkout, `packages/machine/dist/${name}.js`));
+async function encodingsOf(machinePackage: string): Promise<Encodings> {
+  const load = (name: string) => import(path.join(machinePackage, `dist/${name}.js`));
   return { ...(await load('values')), ...(await load('outcome')), ...(await load('machine')) };
 }
 
-const current = await encodingsOf(root);
-const released = await encodingsOf(path.resolve(releasedProgram('0.7.0').kvd, '../..'));
+const current = await encodingsOf(path.join(root, 'packages/log/machine'));
+const released = await encodingsOf(path.resolve(releasedProgram('0.7.0').kvd, '../../packages/machine'));
 
 test('0.7.0 decodes every value as it was sent', async (t) => {
   for (const value of [-0, { at: [-0, 1, 2 ** 40, 5n, new Date(-1), '\ud83d', Uint8Array.of(1)] }])

@@ -1,5 +1,5 @@
 /** When replicas take snapshots, and what happens if that fails. */
-import type { StatePosition } from '@kvd/open-log';
+import type { StatePosition } from '@kvd/log-library';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 

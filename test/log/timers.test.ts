@@ -1,7 +1,7 @@
 /** The log's time, timers, and the tasks of whileLeader(). */
 import { once } from 'node:events';
 import { json } from 'node:stream/consumers';
-import type { ApplyContext, Log, Machine, Timer } from '@kvd/open-log';
+import type { ApplyContext, Log, Machine, Timer } from '@kvd/log-library';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 

@@ -1,7 +1,7 @@
 /** Checks the metrics of real processes against Prometheus's conventions, with `promtool check metrics`. */
 import { spawnSync } from 'node:child_process';
 import { type Test, test } from 'tap';
-import { metricsText } from '../../packages/kvctl/src/archive/metrics-port.js';
+import { metricsText } from '../../packages/tools/kvctl/src/archive/metrics-port.js';
 import { kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
 

@@ -14,7 +14,7 @@ import { until } from '../support/kvd-process.js';
 import { codeContaining } from '../docs/support/manual.js';
 import { freePorts } from '../support/ports.js';
 
-const SHOP = path.join(root, 'packages/client/examples/shop.mjs');
+const SHOP = path.join(root, 'packages/sdk/client/examples/shop.mjs');
 const COPIES = [1, 2, 3] as const;
 const CUSTOMERS = ['ann', 'bob', 'cleo', 'dan'] as const;
 const ANSWER_MS = 2_000;

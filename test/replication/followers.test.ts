@@ -16,7 +16,7 @@ import {
   tokenIdOf,
   type WatchMessage,
 } from '@kvd/protocol';
-import { decodePeerFrame, encodePeerMessage, type PeerMessage } from '@kvd/replica';
+import { decodePeerFrame, encodePeerMessage, type PeerMessage } from '@kvd/store-service';
 import { test } from 'tap';
 import { startWithRoles } from './support/cluster-roles.js';
 import type { ManualCluster, PendingResponse } from './support/manual-cluster.js';

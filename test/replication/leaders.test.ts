@@ -5,7 +5,7 @@
  */
 import type { ReplicaId } from '@kvd/paxos';
 import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
-import { decodePeerFrame, encodePeerMessage } from '@kvd/replica';
+import { decodePeerFrame, encodePeerMessage } from '@kvd/store-service';
 import { KvState } from '@kvd/state';
 import { test } from 'tap';
 import { defaultOptions } from './support/default-options.js';

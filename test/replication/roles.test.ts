@@ -4,7 +4,7 @@
  */
 import type { ReplicaId } from '@kvd/paxos';
 import { type Command, NO_ORIGIN, type WatchMessage } from '@kvd/protocol';
-import { decodePeerFrame } from '@kvd/replica';
+import { decodePeerFrame } from '@kvd/store-service';
 import { StoreError } from '@kvd/storage';
 import { type Test, test } from 'tap';
 import { type ClusterRoles, commit, startWithRoles } from './support/cluster-roles.js';

@@ -1,7 +1,7 @@
 /** `npm run spec` at its full size in `npm run test:all` (docs/internals/SPECIFICATION.md). */
 import { test } from 'tap';
-import { runChecks } from '../../packages/sim/src/spec/check.js';
-import { allChecks } from '../../packages/sim/src/spec/main.js';
+import { runChecks } from '../../packages/verify/sim/src/spec/check.js';
+import { allChecks } from '../../packages/verify/sim/src/spec/main.js';
 import { IS_FULL_RUN } from '../support/scale.js';
 
 test('the specification holds, needs each rule, allows real runs and rejects planted bugs', async (t) => {

@@ -1,6 +1,6 @@
 /** A local cluster with sites and delayed links: `kvctl cluster up --sites --rtt`. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { ReplicaStatus } from '@kvd/replica';
+import type { ReplicaStatus } from '@kvd/store-service';
 import t from 'tap';
 import { jsonLines, kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';

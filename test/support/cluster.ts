@@ -18,7 +18,7 @@ import type { Test } from 'tap';
 import { connect, type KvdClient } from '@kvd/client';
 import { getJson, hasExited, readLogTail, spawnWithLog } from '@kvd/processes';
 import type { MembersReport } from '@kvd/protocol';
-import type { ReplicaStatus } from '@kvd/replica';
+import type { ReplicaStatus } from '@kvd/store-service';
 import { freePorts } from './ports.js';
 
 export const root = fileURLToPath(new URL('../..', import.meta.url));

@@ -9,9 +9,9 @@ import { type AddressInfo, connect as connectTcp, createServer, type Socket } fr
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { connect, type KvdClient } from '@kvd/client';
-import { createLog, type Daemon, parseCommandLine, startDaemon } from '@kvd/kvd';
+import { createLog, type Daemon, parseCommandLine, startDaemon } from '@kvd/daemon';
 import type { Test } from 'tap';
-import { configureHeapGrowth } from '../../packages/kvd/src/process/process-setup.js';
+import { configureHeapGrowth } from '../../packages/store/daemon/src/process/process-setup.js';
 import { until } from './kvd-process.js';
 import { freePorts } from './ports.js';
 

@@ -8,7 +8,6 @@ import {
   mkdirSync,
   mkdtempSync,
   readdirSync,
-  readFileSync,
   renameSync,
   rmSync,
   symlinkSync,
@@ -17,6 +16,7 @@ import {
 import path from 'node:path';
 import { buildSync } from 'esbuild';
 import { root } from './cluster.js';
+import { type WorkspacePackage, workspacePackages } from './workspace.js';
 
 const cache = path.join(root, 'node_modules/.cache/kvd-releases');
 
@@ -74,12 +74,15 @@ function make(commit: string, directory: string): void {
   mkdirSync(path.join(directory, 'bin/dist'), { recursive: true });
   writeFileSync(path.join(directory, 'bin/dist/version'), `${commit}\n`);
   mkdirSync(path.join(directory, 'node_modules'));
-  for (const name of readdirSync(path.join(directory, 'packages'))) install(directory, name);
+  const packages = workspacePackages(path.join(directory, 'packages'));
+  for (const each of packages) install(each, packages);
 }
 
 /** Compiles a package file by file and links its dependencies. */
-function install(directory: string, name: string): void {
-  const place = path.join(directory, 'packages', name);
+function install(
+  { name, directory: place, dependencies }: WorkspacePackage,
+  release: readonly WorkspacePackage[],
+): void {
   const sources = readdirSync(path.join(place, 'src'), { recursive: true, encoding: 'utf8' });
   buildSync({
     entryPoints: sources.filter((file) => file.endsWith('.ts')).map((file) => path.join(place, 'src', file)),
@@ -89,14 +92,11 @@ function install(directory: string, name: string): void {
     target: 'node20',
     logLevel: 'error',
   });
-  const { dependencies = {} } = JSON.parse(readFileSync(path.join(place, 'package.json'), 'utf8')) as {
-    readonly dependencies?: Readonly<Record<string, string>>;
-  };
-  for (const dependency of Object.keys(dependencies)) {
+  for (const dependency of dependencies) {
     const link = path.join(place, 'node_modules', dependency);
     mkdirSync(path.dirname(link), { recursive: true });
-    const [scope, own = ''] = dependency.split('/');
-    const target = scope === '@kvd' ? path.join(directory, 'packages', own) : installedAt(dependency, name);
+    const target =
+      release.find((each) => each.name === dependency)?.directory ?? installedAt(dependency, name);
     // Relative, because the directory is renamed when it is complete.
     symlinkSync(path.relative(path.dirname(link), target), link);
   }
@@ -104,7 +104,9 @@ function install(directory: string, name: string): void {
 
 /** Finds an installed library. The package that needed it in an earlier release may have been renamed or split. */
 function installedAt(library: string, neededBy: string): string {
-  const packages = [neededBy, ...readdirSync(path.join(root, 'packages'))].map((name) => `packages/${name}`);
-  const candidates = [...packages, '.'].map((each) => path.join(root, each, 'node_modules', library));
+  const packages = workspacePackages();
+  const candidates = [...packages.filter(({ name }) => name === neededBy), ...packages].map(({ directory }) =>
+    path.join(directory, 'node_modules', library),
+  );
   return candidates.find((each) => existsSync(each)) ?? path.join(root, 'node_modules', library);
 }

@@ -1,5 +1,5 @@
 /**
- * Checks the structure of the packages: which package may import which (ARCHITECTURE, "Packages"), that each declares
+ * Checks the structure of the packages: which group may import which (packages/README.md), that each declares
  * what it imports, that there are no import cycles, and that the core and its driver use no clock, timer, randomness or
  * promise.
  */
@@ -12,101 +12,43 @@ import { fileURLToPath } from 'node:url';
 import { test } from 'tap';
 import type TypeScript from 'typescript';
 import { compilePlant, PLANTS_DIRECTORY } from '../support/plant.js';
+import { type WorkspacePackage, workspacePackages } from '../support/workspace.js';
 
 // An import would first scan the whole compiler for its exports, which takes longer than loading it.
 const ts = createRequire(import.meta.url)('typescript') as typeof TypeScript;
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
 
-/** The packages that each package may import. All of them are below it in this list. */
-const arrows: Record<string, readonly string[]> = {
-  playground: ['sim', 'console', 'replica', 'protocol', 'paxos'],
-  benchmarks: [
-    'client',
-    'open-log',
-    'data-directory',
-    'etcd',
-    'paxos',
-    'protocol',
-    'log',
-    'replica',
-    'processes',
-  ],
-  test: ['client', 'protocol', 'processes', 'socket'],
-  embed: ['client', 'kvd', 'protocol', 'processes', 'socket'],
-  kvctl: [
-    'protocol',
-    'client',
-    'checker',
-    'diagnostics',
-    'recovery',
-    'state',
-    'drills',
-    'load-generator',
-    'processes',
-  ],
-  drills: ['protocol', 'socket', 'client', 'checker', 'load-generator', 'processes'],
-  'load-generator': ['protocol', 'client'],
-  kvd: [
-    'paxos',
-    'protocol',
-    'log',
-    'replica',
-    'socket',
-    'client',
-    'storage',
-    'state',
-    'data-directory',
-    'recovery',
-    'transport',
-    'etcd',
-    'host',
-  ],
-  'open-log': ['host', 'log', 'log-directory', 'machine', 'protocol', 'socket', 'storage', 'transport'],
-  host: ['log', 'log-directory', 'paxos', 'protocol', 'socket', 'storage', 'transport'],
-  etcd: ['protocol', 'replica'],
-  sim: [
-    'log-directory',
-    'machine',
-    'paxos',
-    'protocol',
-    'log',
-    'replica',
-    'client',
-    'storage',
-    'state',
-    'data-directory',
-    'checker',
-  ],
-  console: ['diagnostics', 'protocol', 'log'],
-  level: ['protocol', 'client'],
-  otel: ['protocol', 'client'],
-  client: ['protocol', 'socket'],
-  transport: ['paxos', 'protocol', 'log', 'socket'],
-  recovery: ['paxos', 'protocol', 'log', 'replica', 'storage', 'state', 'data-directory'],
-  'data-directory': ['paxos', 'log-directory', 'protocol', 'log', 'replica', 'storage', 'state'],
-  'log-directory': ['log', 'paxos', 'processes', 'protocol', 'storage'],
-  state: ['paxos', 'protocol', 'log', 'replica', 'storage'],
-  machine: ['paxos', 'protocol', 'log', 'storage'],
-  storage: ['paxos', 'protocol', 'log'],
-  replica: ['paxos', 'protocol', 'log'],
-  log: ['paxos', 'protocol'],
-  socket: ['protocol'],
-  protocol: [],
-  processes: [],
-  checker: [],
-  diagnostics: [],
-  paxos: [],
+const PACKAGES = workspacePackages();
+
+/** What the packages of a group may import besides each other: whole groups, or single packages. */
+const GROUP_IMPORTS: Record<string, readonly string[]> = {
+  common: [],
+  log: ['common'],
+  sdk: ['common'],
+  store: ['common', 'log', 'sdk/client'],
+  verify: ['common', 'log', 'sdk', 'store'],
+  tools: ['common', 'log', 'sdk', 'store', 'verify'],
 };
 
-/** The packages of the replicated log. They know nothing of the key-value service. */
-const LOG_PACKAGES = ['open-log', 'host', 'log-directory', 'paxos', 'log', 'storage', 'transport', 'machine'];
+/** Packages that may import less than their group may. */
+const PACKAGE_IMPORTS: Record<string, readonly string[]> = {
+  'common/protocol': [],
+  'log/paxos': [],
+  // The simulator replaces the disk and the network, which these reach only through ports.
+  'log/core': ['common/protocol', 'log/paxos'],
+  'log/machine': ['common/protocol', 'log/paxos', 'log/core', 'log/storage'],
+  'store/service': ['common/protocol', 'log/paxos', 'log/core'],
+  'store/state': ['common/protocol', 'log/paxos', 'log/core', 'log/storage', 'store/service'],
+  // A judge shares no code with what it judges.
+  'verify/checker': [],
+};
 
 /** Packages that must behave alike on real and on simulated machines, with the builtins that each may use. */
 const deterministic: Record<string, readonly string[]> = {
-  paxos: [],
-  log: [],
-  replica: ['node:assert', 'node:buffer', 'node:crypto', 'node:zlib'],
+  'log/paxos': [],
+  'log/core': [],
+  'store/service': ['node:assert', 'node:buffer', 'node:crypto', 'node:zlib'],
 };
 
 /** The cache of importsOf(). */
@@ -123,64 +65,64 @@ const forbiddenGlobals = new Set([
   'setTimeout',
 ]);
 
-test('every package may import only packages below it', (t) => {
-  const order = Object.keys(arrows);
-  for (const [name, allowed] of Object.entries(arrows)) {
-    for (const below of allowed) {
-      t.ok(order.indexOf(below) > order.indexOf(name), `${name} -> ${below} points down the list`);
-    }
-  }
-  t.end();
+test('every package is in a group, and a group may import only groups that precede it', async (t) => {
+  const groups = Object.keys(GROUP_IMPORTS);
+  t.strictSame(new Set(PACKAGES.map(({ folder }) => path.dirname(folder))), new Set(groups));
+  for (const [group, allowed] of Object.entries(GROUP_IMPORTS))
+    for (const other of allowed)
+      t.ok(groups.indexOf(groupOf(other)) < groups.indexOf(group), `${group} -> ${other}`);
+  for (const folder of Object.keys(PACKAGE_IMPORTS))
+    t.ok(
+      PACKAGES.some((each) => each.folder === folder),
+      folder,
+    );
 });
 
-for (const name of packageNames()) {
-  test(`${name} imports only packages that it may import and declares`, (t) => {
-    const allowed = arrows[name];
-    if (!allowed) {
-      t.fail(`packages/${name} is missing in the arrows of this test`);
-      t.end();
-      return;
-    }
-    const manifest = readJson(`packages/${name}/package.json`);
-    const declared = Object.keys((manifest['dependencies'] ?? {}) as object);
-    const problems: string[] = [];
-    for (const dependency of declared) {
-      const below = /^@kvd\/(.+)$/.exec(dependency)?.[1];
-      if (below && !allowed.includes(below)) problems.push(`package.json depends on ${dependency}`);
-    }
-    for (const reference of (readJson(`packages/${name}/tsconfig.json`)['references'] ?? []) as {
+test('the rules for imports reject an import from a higher layer', async (t) => {
+  t.ok(mayImport('log/host', 'log/core'));
+  t.ok(mayImport('store/embed', 'sdk/client'));
+  t.notOk(mayImport('store/embed', 'sdk/level'));
+  t.notOk(mayImport('log/host', 'store/service'));
+  t.notOk(mayImport('sdk/client', 'log/core'));
+  t.notOk(mayImport('log/core', 'log/storage'));
+});
+
+for (const importer of PACKAGES) {
+  const { folder, dependencies } = importer;
+  test(`${folder} imports only packages that it may import and declares`, async (t) => {
+    const references = (readJson(`packages/${folder}/tsconfig.json`)['references'] ?? []) as {
       path: string;
-    }[]) {
-      const below = path.basename(reference.path);
-      if (!allowed.includes(below)) problems.push(`tsconfig.json refers to ${below}`);
-    }
-    for (const file of sourceFiles(name)) {
+    }[];
+    const used = [
+      ...PACKAGES.filter(({ name }) => dependencies.includes(name)).map((each) => each.folder),
+      ...references.map((reference) => path.join(folder, reference.path)),
+    ];
+    const problems = used.filter((other) => !mayImport(folder, other)).map((other) => `may not use ${other}`);
+    for (const file of sourceFiles(folder)) {
       for (const specifier of importsOf(file)) {
-        const problem = checkImport(name, allowed, declared, file, specifier);
+        const problem = checkImport(importer, file, specifier);
         if (problem) problems.push(`${file} imports ${specifier}: ${problem}`);
       }
     }
     t.strictSame(problems, []);
-    t.end();
   });
-}
 
-for (const name of packageNames()) {
-  test(`${name} has no import cycle, types included`, (t) => {
-    const imports = new Map(sourceFiles(name).map((file) => [file, relativeImportsOf(file)]));
+  test(`${folder} has no import cycle, types included`, async (t) => {
+    const imports = new Map(sourceFiles(folder).map((file) => [file, relativeImportsOf(file)]));
     t.same(cycleIn(imports), []);
-    t.end();
   });
 }
 
 test('the packages of the log import no code for keys, jobs or tokens', async (t) => {
-  const allowed = [...LOG_PACKAGES, 'protocol/base', 'socket', 'processes'].map((name) => `@kvd/${name}`);
-  const imported = new Set(LOG_PACKAGES.flatMap(sourceFiles).flatMap(importsOf));
-  t.strictSame(
-    [...imported].filter((name) => name.startsWith('@kvd/') && !allowed.includes(name)),
-    [],
+  const files = PACKAGES.filter(({ folder }) => groupOf(folder) === 'log').flatMap(({ folder }) =>
+    sourceFiles(folder),
   );
-  const base = new Set(['packages/protocol/src/base.ts']);
+  t.strictSame(
+    files.filter((file) => importsOf(file).includes('@kvd/protocol')),
+    [],
+    'they import @kvd/protocol/base',
+  );
+  const base = new Set(['packages/common/protocol/src/base.ts']);
   for (const file of base) for (const next of relativeImportsOf(file)) base.add(next);
   const feature = /\/(auth|commands|cron|erasure|journal|operations|queue|restore)\//;
   t.strictSame(
@@ -204,7 +146,7 @@ for (const name of Object.keys(deterministic)) {
 }
 
 test('the Sender uses no clock, timer, randomness or promise', (t) => {
-  const files = sourceFiles('client').filter((file) => file.includes('/core/'));
+  const files = sourceFiles('sdk/client').filter((file) => file.includes('/core/'));
   t.ok(files.length > 0);
   t.strictSame(files.flatMap(impuritiesOf), []);
   t.end();
@@ -214,9 +156,12 @@ test('a launcher starts the bundle, unless the modules are newer or another modu
   const dir = t.testdir({
     bin: {
       dist: { 'kvd.mjs': 'console.log("bundle")' },
-      kvd: 'require("./launch.cjs")("kvd", "kvd/dist/main.js")',
+      kvd: 'require("./launch.cjs")("kvd", "store/daemon/dist/main.js")',
     },
-    packages: { kvd: { dist: { 'main.js': 'console.log("modules")', '.tsbuildinfo': '' } } },
+    packages: {
+      'README.md': '',
+      store: { daemon: { dist: { 'main.js': 'console.log("modules")', '.tsbuildinfo': '' } } },
+    },
     'package.json': '{"type":"module"}',
   });
   const at = (...names: string[]): string => path.join(dir, ...names);
@@ -231,11 +176,11 @@ test('a launcher starts the bundle, unless the modules are newer or another modu
   });
   fs.mkdirSync(at('node_modules'));
   const [before, after] = [new Date(1_000_000), new Date(2_000_000)];
-  fs.utimesSync(at('packages/kvd/dist/.tsbuildinfo'), before, before);
+  fs.utimesSync(at('packages/store/daemon/dist/.tsbuildinfo'), before, before);
   fs.utimesSync(at('bin/dist/kvd.mjs'), after, after);
   t.match(start(), { status: 0, stdout: 'bundle\n', stderr: '' });
   t.match(start('--import=data:text/javascript,'), { status: 0, stdout: 'modules\n' });
-  fs.utimesSync(at('packages/kvd/dist/.tsbuildinfo'), after, after);
+  fs.utimesSync(at('packages/store/daemon/dist/.tsbuildinfo'), after, after);
   t.match(start(), { status: 0, stdout: 'modules\n' });
   fs.rmSync(at('bin/dist'), { recursive: true });
   t.match(start(), { status: 0, stdout: 'modules\n' });
@@ -432,28 +377,34 @@ function linkedCheckout(directory: string, tests: Readonly<Record<string, string
   return checkout;
 }
 
+function groupOf(folder: string): string {
+  return folder.split('/')[0] ?? folder;
+}
+
+function mayImport(importer: string, imported: string): boolean {
+  const group = groupOf(importer);
+  const allowed = PACKAGE_IMPORTS[importer] ?? [group, ...(GROUP_IMPORTS[group] ?? [])];
+  return allowed.includes(imported) || allowed.includes(groupOf(imported));
+}
+
 function checkImport(
-  name: string,
-  allowed: readonly string[],
-  declared: readonly string[],
+  { folder, dependencies }: WorkspacePackage,
   file: string,
   specifier: string,
 ): string | undefined {
   if (specifier.startsWith('.')) {
     const target = path.join(path.dirname(file), specifier);
-    if (!target.startsWith(`packages/${name}/src/`)) return 'it is outside of src';
+    if (!target.startsWith(`packages/${folder}/src/`)) return 'it is outside of src';
     return /\.js(on)?$/.test(specifier) ? undefined : 'a relative import ends in .js or .json';
   }
-  const builtins = deterministic[name];
+  const builtins = deterministic[folder];
   if (specifier.startsWith('node:')) {
     return builtins && !builtins.includes(specifier)
       ? 'not in a package that runs in the simulator'
       : undefined;
   }
   const dependency = specifier.split('/', specifier.startsWith('@') ? 2 : 1).join('/');
-  const below = /^@kvd\/(.+)$/.exec(dependency)?.[1];
-  if (below && !allowed.includes(below)) return 'this package may not import it';
-  return declared.includes(dependency) ? undefined : 'not among the dependencies in its package.json';
+  return dependencies.includes(dependency) ? undefined : 'not among the dependencies in its package.json';
 }
 
 function importsOf(file: string): string[] {
@@ -563,17 +514,11 @@ function declaredNames(source: TypeScript.SourceFile): Set<string> {
   return names;
 }
 
-function packageNames(): string[] {
-  return fs.readdirSync(path.join(root, 'packages')).filter((name) => {
-    return fs.existsSync(path.join(root, 'packages', name, 'package.json'));
-  });
-}
-
-function sourceFiles(name: string): string[] {
+function sourceFiles(folder: string): string[] {
   return fs
-    .readdirSync(path.join(root, 'packages', name, 'src'), { recursive: true, encoding: 'utf8' })
+    .readdirSync(path.join(root, 'packages', folder, 'src'), { recursive: true, encoding: 'utf8' })
     .filter((file) => file.endsWith('.ts'))
-    .map((file) => `packages/${name}/src/${file}`);
+    .map((file) => `packages/${folder}/src/${file}`);
 }
 
 function read(file: string): string {

@@ -1,11 +1,12 @@
 /**
- * Checks that source code asks for capabilities by name (protocol/src/cluster-version.ts), and does not compare a
+ * Checks that source code asks for capabilities by name (common/protocol/src/cluster-version.ts), and does not compare a
  * cluster version with a number or a constant. A cluster version is recognized by its name.
  */
 import fs from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { test } from 'tap';
+import { workspacePackages } from '../support/workspace.js';
 
 const packages = fileURLToPath(new URL('../../packages', import.meta.url));
 
@@ -28,20 +29,20 @@ const COMPARISON = new RegExp(
 
 const NOT_GATES = [
   // The version of a key.
-  'client/src/ownership/wait-queue.ts: version > 1',
-  'etcd/src/services/watch-replay.ts: version > 1',
+  'sdk/client/src/ownership/wait-queue.ts: version > 1',
+  'store/etcd/src/services/watch-replay.ts: version > 1',
   // The version of an application's state machine, a file format or the wire protocol.
-  'client/src/replicate/options.ts: version < 1',
-  'kvctl/src/cluster/layout.ts: version === 1',
-  'machine/src/state/machine-driver.ts: oldestVersion < 1',
-  'machine/src/state/machine-driver.ts: version < 1',
-  'machine/src/state/machine-driver.ts: version === FIRST_VERSION',
-  'machine/src/state/machine-driver.ts: version > FIRST_VERSION',
-  'protocol/src/requests/log-requests.ts: protocolVersion !== PROTOCOL_VERSION',
-  'sim/src/application/reference.ts: version > 1',
-  'storage/src/bytes/record-envelope.ts: version !== VERSION',
+  'sdk/client/src/replicate/options.ts: version < 1',
+  'tools/kvctl/src/cluster/layout.ts: version === 1',
+  'log/machine/src/state/machine-driver.ts: oldestVersion < 1',
+  'log/machine/src/state/machine-driver.ts: version < 1',
+  'log/machine/src/state/machine-driver.ts: version === FIRST_VERSION',
+  'log/machine/src/state/machine-driver.ts: version > FIRST_VERSION',
+  'common/protocol/src/requests/log-requests.ts: protocolVersion !== PROTOCOL_VERSION',
+  'verify/sim/src/application/reference.ts: version > 1',
+  'log/storage/src/bytes/record-envelope.ts: version !== VERSION',
   // Compares the requirements of two command types.
-  "protocol/src/commands/command-codec.ts: > versionOf('guards')",
+  "common/protocol/src/commands/command-codec.ts: > versionOf('guards')",
 ];
 
 function comparisonsIn(source: string): string[] {
@@ -50,16 +51,14 @@ function comparisonsIn(source: string): string[] {
 }
 
 test('source code compares no cluster version with a number or a constant', async (t) => {
-  const found = fs
-    .readdirSync(packages)
-    .map((name) => path.join(name, 'src'))
-    .filter((folder) => fs.existsSync(path.join(packages, folder)))
+  const found = workspacePackages()
+    .map(({ folder }) => path.join(folder, 'src'))
     .flatMap((folder) =>
       fs
         .readdirSync(path.join(packages, folder), { recursive: true, encoding: 'utf8' })
         .map((file) => path.join(folder, file)),
     )
-    .filter((file) => /\.tsx?$/.test(file) && file !== 'protocol/src/cluster-version.ts')
+    .filter((file) => /\.tsx?$/.test(file) && file !== 'common/protocol/src/cluster-version.ts')
     .flatMap((file) =>
       comparisonsIn(fs.readFileSync(path.join(packages, file), 'utf8')).map((text) => `${file}: ${text}`),
     );

@@ -5,7 +5,7 @@
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { type Command, encodeCommand, NO_ORIGIN, op, type TxnOperation, versionOf } from '@kvd/protocol';
-import { encodeBatch } from '@kvd/log';
+import { encodeBatch } from '@kvd/log-core';
 import { createMemoryState, type KvState } from '@kvd/state';
 import { test } from 'tap';
 import { startCluster, kvdBin } from '../support/cluster.js';

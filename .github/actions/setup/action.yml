@@ -17,5 +17,5 @@ runs:
     - uses: actions/cache@v4
       with:
         path: ~/.cache/kvd-test
-        key: go-programs-${{ github.job }}-${{ hashFiles('test/etcd/**', 'packages/etcd/test/programs/**') }}
+        key: go-programs-${{ github.job }}-${{ hashFiles('test/etcd/**', 'packages/store/etcd/test/programs/**') }}
         restore-keys: go-programs-

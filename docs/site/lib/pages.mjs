@@ -93,7 +93,7 @@ export function stagePages(directory) {
     }
   }
   write('index.md', homePage());
-  write('public/icon.svg', read('packages/console/src/page/icon.svg'));
+  write('public/icon.svg', read('packages/tools/console/src/page/icon.svg'));
   return { downloads, problems };
 }
 

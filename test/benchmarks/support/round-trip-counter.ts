@@ -8,8 +8,8 @@ import { once } from 'node:events';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import type { Replica, ReplySink, WatchSink } from '@kvd/replica';
-import { ClientListener } from '../../../packages/kvd/src/clients/client-listener.js';
+import type { Replica, ReplySink, WatchSink } from '@kvd/store-service';
+import { ClientListener } from '../../../packages/store/daemon/src/clients/client-listener.js';
 import { CountedCluster } from '../../replication/support/counted-cluster.js';
 import { defaultOptions } from '../../replication/support/default-options.js';
 

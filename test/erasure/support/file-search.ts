@@ -1,9 +1,13 @@
 /** Searches files for text, as an auditor would: in their raw bytes, and in everything that is compressed or split. */
 import { closeSync, openSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import path from 'node:path';
-import { batchesIn } from '../../../packages/storage/src/leveldb/level-log-file.js';
-import { blockHandlesIn, entriesIn, TableFile } from '../../../packages/storage/src/leveldb/table-file.js';
-import { decodeWalWrites } from '../../../packages/storage/src/log/wal-file.js';
+import { batchesIn } from '../../../packages/log/storage/src/leveldb/level-log-file.js';
+import {
+  blockHandlesIn,
+  entriesIn,
+  TableFile,
+} from '../../../packages/log/storage/src/leveldb/table-file.js';
+import { decodeWalWrites } from '../../../packages/log/storage/src/log/wal-file.js';
 
 /**
  * The files at or below `root` that contain any of the markers, as `MARKER in PATH`, with paths relative to `root`.

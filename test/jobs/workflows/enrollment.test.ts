@@ -14,7 +14,7 @@ interface Example {
   ) => (patient: string, event: object) => Promise<unknown>;
 }
 
-const example = pathToFileURL(path.join(root, 'packages/client/examples/enrollment.mjs'));
+const example = pathToFileURL(path.join(root, 'packages/sdk/client/examples/enrollment.mjs'));
 const { DAY, startEnrollment } = (await import(example.href)) as Example;
 
 t.test('patients have 14 days to sign, and are reminded 7 days after they did', async (t) => {

@@ -263,7 +263,7 @@ for (const [what, task] of Object.entries(LIMITED_RACES))
   );
 
 t.test('only the worker imports the legacy folder, and only its entry', async (t) => {
-  const jobs = `${root}/packages/client/src/jobs`;
+  const jobs = `${root}/packages/sdk/client/src/jobs`;
   const imports = readdirSync(jobs, { recursive: true, encoding: 'utf8' })
     .filter((file) => file.endsWith('.ts') && !file.startsWith('replay/legacy/'))
     .flatMap((file) =>

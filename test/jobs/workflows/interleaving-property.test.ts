@@ -3,9 +3,9 @@
  * SEED sets the first seed, and SEEDS their number.
  */
 import t from 'tap';
-import { CallIds } from '../../../packages/client/src/jobs/replay/call-ids.js';
-import { Turns } from '../../../packages/client/src/jobs/replay/turns.js';
-import { wrap } from '../../../packages/sim/src/bugs/patch.js';
+import { CallIds } from '../../../packages/sdk/client/src/jobs/replay/call-ids.js';
+import { Turns } from '../../../packages/sdk/client/src/jobs/replay/turns.js';
+import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 import { runInterleavingTrial, type Violation } from './support/interleaving-trial.js';
 
 const HUNT_SEEDS_MAX = 300;

@@ -5,7 +5,7 @@ import path from 'node:path';
 import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ApplyContext, Machine } from '@kvd/machine';
-import { openLog, type OpenLogOptions, Rejection } from '@kvd/open-log';
+import { openLog, type OpenLogOptions, Rejection } from '@kvd/log-library';
 import type { Test } from 'tap';
 import { freePorts } from '../../support/ports.js';
 

@@ -3,7 +3,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { text } from 'node:stream/consumers';
-import { type Log, type Machine, openLog, type OpenLogOptions } from '@kvd/open-log';
+import { type Log, type Machine, openLog, type OpenLogOptions } from '@kvd/log-library';
 import type { Test } from 'tap';
 import { peersOf, until } from '../../support/kvd-process.js';
 import { freePorts } from '../../support/ports.js';

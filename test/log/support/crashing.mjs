@@ -17,5 +17,5 @@ for (const [owner, name] of [
 }
 syncBuiltinESMExports();
 
-const { recoverLog, restoreLog } = await import('@kvd/open-log');
+const { recoverLog, restoreLog } = await import('@kvd/log-library');
 await (backup === undefined ? recoverLog({ data }) : restoreLog({ data, from: fs.createReadStream(backup) }));

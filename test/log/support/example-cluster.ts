@@ -17,7 +17,7 @@ import { get } from 'node:http';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { pipeline } from 'node:stream/promises';
-import type { MachineStatus } from '@kvd/open-log';
+import type { MachineStatus } from '@kvd/log-library';
 import type { Test } from 'tap';
 import { root } from '../../support/cluster.js';
 import { http, peersOf, until } from '../../support/kvd-process.js';

@@ -3,7 +3,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import path from 'node:path';
 import { buffer } from 'node:stream/consumers';
-import type { ApplyContext, Log } from '@kvd/open-log';
+import type { ApplyContext, Log } from '@kvd/log-library';
 import { root } from '../../support/cluster.js';
 import { Counter, PATIENT } from './counters.js';
 

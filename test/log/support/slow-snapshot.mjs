@@ -1,5 +1,5 @@
 // A replica of version 2 whose snapshot() blocks the event loop for three seconds.
-import { openLog } from '@kvd/open-log';
+import { openLog } from '@kvd/log-library';
 
 const machine = {
   version: 2,

@@ -6,8 +6,8 @@
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { type CommandResult, encodeCommand, type Response, type WatchMessage } from '@kvd/protocol';
-import type { KvdOptions } from '@kvd/kvd';
-import type { Replica } from '@kvd/replica';
+import type { KvdOptions } from '@kvd/daemon';
+import type { Replica } from '@kvd/store-service';
 import type { MemoryContent } from '@kvd/storage';
 import { connectAll, openReplica, REPLICAS } from './open-replica.js';
 

@@ -5,7 +5,7 @@
  */
 import type { ReplicaId } from '@kvd/paxos';
 import { type Command, type CommandResult, encodeCommand, type Request, type Response } from '@kvd/protocol';
-import type { KvdOptions } from '@kvd/kvd';
+import type { KvdOptions } from '@kvd/daemon';
 import { DEFAULT_STATE_OPTIONS } from '@kvd/state';
 import { connectAll, type OpenedReplica, openReplica, REPLICAS, type Wiring } from './open-replica.js';
 

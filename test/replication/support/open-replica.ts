@@ -3,10 +3,10 @@
  * caller supplies the network and the clock.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
-import type { KvdOptions } from '@kvd/kvd';
+import type { KvdOptions } from '@kvd/daemon';
 import { CLUSTER_VERSION } from '@kvd/protocol';
-import { type LogEvent, type Purger, Replica } from '@kvd/replica';
-import type { Transport } from '@kvd/log';
+import { type LogEvent, type Purger, Replica } from '@kvd/store-service';
+import type { Transport } from '@kvd/log-core';
 import { DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
 import { MemoryDisk, openMemoryDirectory } from '@kvd/data-directory';
 import { type Schedule, scheduleMicrotask } from '@kvd/storage';

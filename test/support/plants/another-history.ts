@@ -3,7 +3,7 @@
  * revision, if it puts a key that clients share.
  */
 import { KeySpace } from '@kvd/state';
-import { wrap } from '../../../packages/sim/src/bugs/patch.js';
+import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 
 wrap(KeySpace.prototype, 'commit', (commit, space) => (changes, note) => {
   const [first] = changes;

@@ -5,7 +5,7 @@
  */
 import { KvState } from '@kvd/state';
 import { OrderedLogStore } from '@kvd/storage';
-import { wrap } from '../../../packages/sim/src/bugs/patch.js';
+import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 
 const DELAY_MS = 2_000;
 

@@ -4,7 +4,7 @@
  * states are compared.
  */
 import { KeySpace } from '@kvd/state';
-import { wrap } from '../../../packages/sim/src/bugs/patch.js';
+import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 
 const REVISION = 10;
 const EXTRA_KEY = 'as replica 2 sees it';

@@ -3,7 +3,7 @@
  * JSON.parse, the message quotes the value. For kvd and kvctl.
  */
 import { CommandDispatcher } from '@kvd/state';
-import { wrap } from '../../../packages/sim/src/bugs/patch.js';
+import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 
 wrap(CommandDispatcher.prototype, 'mutate', (mutate) => (command, ...rest) => {
   const result = mutate(command, ...rest);

@@ -1,6 +1,6 @@
 /** Planted bug: the proxies between the replicas inject no faults, so all links stay healthy. For kvctl. */
-import { LinkProxy } from '../../../packages/drills/src/cluster/link-proxy.js';
-import { wrap } from '../../../packages/sim/src/bugs/patch.js';
+import { LinkProxy } from '../../../packages/verify/drills/src/cluster/link-proxy.js';
+import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 
 wrap(LinkProxy.prototype, 'set', () => () => undefined);
 wrap(LinkProxy.prototype, 'reset', () => () => undefined);

@@ -1,7 +1,7 @@
 /** Planted bug: all transactions are rejected, except the one that opens the bank. */
 import { decodeCommand } from '@kvd/protocol';
-import { Replica } from '@kvd/replica';
-import { wrap } from '../../../packages/sim/src/bugs/patch.js';
+import { Replica } from '@kvd/store-service';
+import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 
 function isRejected(bytes: Uint8Array): boolean {
   const command = decodeCommand(bytes);

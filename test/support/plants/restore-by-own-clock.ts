@@ -1,6 +1,6 @@
 /** Planted bug: a restore takes a past version whose expiry time has passed for a key that did not exist. */
 import { KvdClient } from '@kvd/client';
-import { wrap } from '../../../packages/sim/src/bugs/patch.js';
+import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 
 wrap(KvdClient.prototype, 'scan', (scan) => (options) => {
   const entries = scan(options);

@@ -1,6 +1,6 @@
 /** Planted bug: every page of a scan hides the versions whose expiry time has passed by then. */
 import { KvState } from '@kvd/state';
-import { wrap } from '../../../packages/sim/src/bugs/patch.js';
+import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 
 wrap(
   KvState.prototype,

@@ -3,7 +3,7 @@
  * between two separate writes would.
  */
 import { KeySpace } from '@kvd/state';
-import { wrap } from '../../../packages/sim/src/bugs/patch.js';
+import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 
 const EVERY = 10;
 

@@ -9,7 +9,7 @@ import t from 'tap';
 import { nextTime } from '../src/queue/schedules.js';
 import { holds } from './frames.js';
 import { DAY_MINUTES, MINUTE_MS, vixieRuns, type WakeUp, wakeUps } from './vixie-model.js';
-import { scaled } from '../../../test/support/scale.js';
+import { scaled } from '../../../../test/support/scale.js';
 
 const seed = Number(process.env['KVD_TEST_SEED'] ?? Date.now() % 2 ** 31);
 const numRuns = Number(process.env['KVD_CRON_RUNS'] ?? scaled(40, 100));

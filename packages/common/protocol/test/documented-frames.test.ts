@@ -3,8 +3,8 @@
  * from those of the codecs.
  */
 import { readFileSync } from 'node:fs';
-import { encodeBatch } from '@kvd/log';
-import { encodePeerMessage, type PeerMessage } from '@kvd/replica';
+import { encodeBatch } from '@kvd/log-core';
+import { encodePeerMessage, type PeerMessage } from '@kvd/store-service';
 import {
   encodeClientHello,
   encodeCommand,
@@ -20,7 +20,7 @@ import {
 } from '../src/index.js';
 import t, { type Test } from 'tap';
 
-const manual = readFileSync(new URL('../../../docs/internals/WIRE.md', import.meta.url), 'utf8');
+const manual = readFileSync(new URL('../../../../docs/internals/WIRE.md', import.meta.url), 'utf8');
 const codeBlocks = [...manual.matchAll(/^```\n([\s\S]*?)^```$/gm)].map((match) => match[1] ?? '');
 /** All hex digits in the manual's code blocks, without line breaks and sender names. */
 const documentedBytes = codeBlocks.join('\n').replace(/[^0-9a-f]+/g, ' ');

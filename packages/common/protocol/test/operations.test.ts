@@ -32,7 +32,7 @@ const COMMANDS = [
 
 const samples: readonly (readonly [string, AnySample])[] = Object.entries(SAMPLES);
 const page = (name: string): string =>
-  readFileSync(new URL(`../../../docs/${name}.md`, import.meta.url), 'utf8');
+  readFileSync(new URL(`../../../../docs/${name}.md`, import.meta.url), 'utf8');
 
 function txnOf(operation: TxnOperation): Uint8Array {
   return encodeCommand({

@@ -3,7 +3,7 @@
  * meaning. The log brings each request to the leader, where the service asks it for one of two things:
  * `requests.propose()` puts a command into a slot, and `requests.confirm()` makes the state up to date for a read.
  *
- * There are two services: the key-value store (@kvd/replica), and an application's own state machine (@kvd/machine).
+ * There are two services: the key-value store (@kvd/store-service), and an application's own state machine (@kvd/machine).
  */
 import type { Identity, ReplicaId, Slot } from '@kvd/paxos';
 import type { ClusterMs, LogRequest } from '@kvd/protocol/base';

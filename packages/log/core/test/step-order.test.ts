@@ -2,10 +2,10 @@
  * Tests that the steps of several replicas are merged into a causally consistent order: with fixed examples, and with
  * random runs that have clock skew, slow disks and delayed or lost reports.
  */
-import { type OrderedStep, CAUSE_TIMEOUT_MS, StepOrder, type ReportedStep } from '@kvd/log/order';
+import { type OrderedStep, CAUSE_TIMEOUT_MS, StepOrder, type ReportedStep } from '@kvd/log-core/order';
 import fc from 'fast-check';
 import { test } from 'tap';
-import { testSeed } from '../../../test/support/random.js';
+import { testSeed } from '../../../../test/support/random.js';
 
 /** The steps of a slot that replica 1 proposes, all timed by the same clock. The disk of replica 3 is slow. */
 const SLOT: readonly ReportedStep[] = [

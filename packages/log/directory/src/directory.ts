@@ -16,7 +16,7 @@
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
 import { initialIdsAndRoles, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol/base';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import {
   closeStore,
   type CompactableStore,

@@ -17,7 +17,7 @@ import {
   type Persist,
 } from '@kvd/paxos';
 import { WITNESS_SUFFIX } from '@kvd/protocol/base';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import {
   asPromise,
   closeStore,

@@ -3,7 +3,7 @@
  * start, it never quarantines or formats anything.
  */
 import { ZERO_BALLOT } from '@kvd/paxos';
-import type { InspectedLog } from '@kvd/log';
+import type { InspectedLog } from '@kvd/log-core';
 import { closeStore, loadFrom, loadLog, OrderedLogStore } from '@kvd/storage';
 import type { DirectoryDisk } from './directory-disk.js';
 import type { DirectoryIdentity } from './identity-file.js';

@@ -1,4 +1,4 @@
-import type { LogEvent, Trace } from '@kvd/log';
+import type { LogEvent, Trace } from '@kvd/log-core';
 
 export interface HostTrace extends Trace {
   /** Shows a warning to users who do not read the JSON log. The daemon has it, but a library prints nothing. */

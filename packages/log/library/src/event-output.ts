@@ -1,7 +1,7 @@
 /** Writes the replica's diagnostic events to the target of the option `log`, in the daemon's format. */
 import { appendFileSync, closeSync, openSync } from 'node:fs';
 import { badUsage, HOST_OPTION_TABLE, type HostOptions, LOG_LEVELS, withCamelCaseNames } from '@kvd/host';
-import type { Trace } from '@kvd/log';
+import type { Trace } from '@kvd/log-core';
 import { fsErrorReason } from '@kvd/protocol/base';
 import { queueMicrotask } from '@kvd/socket';
 import type { OpenLogOptions } from './options.js';

@@ -2,7 +2,7 @@
  * Tells the leader how many commands each member has yet to apply. Members report their index when it has changed, at most
  * once per heartbeat interval. The reports are messages between hosts, which a release without this class ignores.
  */
-import type { ReplicatedLog } from '@kvd/log';
+import type { ReplicatedLog } from '@kvd/log-core';
 import { readU53, U53_BYTES, writeU53 } from '@kvd/storage';
 
 const TOPIC = 'applied-index';

@@ -18,7 +18,7 @@ import {
   systemClock,
   Ticker,
 } from '@kvd/host';
-import { type ReplicaFailure, type TransportHandler, WitnessState } from '@kvd/log';
+import { type ReplicaFailure, type TransportHandler, WitnessState } from '@kvd/log-core';
 import { type Machine, type MachinePorts, MachineReplica, untilAborted } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol/base';
 import { exactSteadyMs, performance, setImmediate, sleep } from '@kvd/socket';

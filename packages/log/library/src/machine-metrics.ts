@@ -1,6 +1,6 @@
 /** The page of `log.metrics()`: the metrics of the log, as in the daemon, and those of the application's machine. */
 import { type Certificates, defineMetrics, DiskSpaceMonitor, LogMetrics, renderMetrics } from '@kvd/host';
-import type { ReplicatedLog } from '@kvd/log';
+import type { ReplicatedLog } from '@kvd/log-core';
 import type { LogDirectory } from '@kvd/log-directory';
 import type { MachineStatus } from '@kvd/machine';
 import type { PeerMesh } from '@kvd/transport';

@@ -13,7 +13,7 @@ import {
   TlsPort,
   withTimeout,
 } from '@kvd/host';
-import type { Trace } from '@kvd/log';
+import type { Trace } from '@kvd/log-core';
 import { setTimeout } from '@kvd/socket';
 import type { PeerMesh } from '@kvd/transport';
 

@@ -1,5 +1,5 @@
 /** Tells whether this replica is a leader whose state has everything that earlier leaders have committed. */
-import type { ReplicatedLog } from '@kvd/log';
+import type { ReplicatedLog } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import type { MachineState } from './state/machine-state.js';
 

@@ -6,7 +6,7 @@
  *   rate of the steady clock.
  * Why: `timeMs` never decreases. After a correction it must not stand still, yet the agreed time must catch up with it.
  */
-import { AgreedClock, CLOCK_POLL_MS, ClockPoller, type ReplicatedLog } from '@kvd/log';
+import { AgreedClock, CLOCK_POLL_MS, ClockPoller, type ReplicatedLog } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
 import { supports } from '@kvd/protocol/base';
 import type { MachinePorts } from './ports.js';

@@ -1,6 +1,6 @@
 /**
  * One replica of an application's state machine. This class plugs the machine into the replicated log (service.ts in
- * @kvd/log), takes the application's calls, and has the order of startup and shutdown.
+ * @kvd/log-core), takes the application's calls, and has the order of startup and shutdown.
  */
 import type { Readable } from 'node:stream';
 import {
@@ -10,7 +10,7 @@ import {
   type ReplicaListeners,
   ReplicatedLog,
   type StateMachine,
-} from '@kvd/log';
+} from '@kvd/log-core';
 import {
   type ErrorResponse,
   IDEMPOTENCY_TTL_MS,

@@ -1,5 +1,5 @@
 /** The components that work on an application's machine, and the hooks that drive them. A witness has none. */
-import type { ReplicatedLog } from '@kvd/log';
+import type { ReplicatedLog } from '@kvd/log-core';
 import type { Identity } from '@kvd/paxos';
 import { IDEMPOTENCY_TTL_MS, supports } from '@kvd/protocol/base';
 import type { Call } from './calls/call.js';

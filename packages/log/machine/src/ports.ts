@@ -1,5 +1,5 @@
 /** What a replica of an application's machine needs from its host, which is `openLog()` or the simulator. */
-import type { LogOptions, LogPorts, WitnessState } from '@kvd/log';
+import type { LogOptions, LogPorts, WitnessState } from '@kvd/log-core';
 import type { KvdError } from '@kvd/protocol/base';
 
 /** A directory for snapshots and a few small files. Its methods reject if the disk fails. */

@@ -5,7 +5,7 @@ import {
   type ReplicatedLog,
   type ResponseSink,
   STOPPING_REFUSAL,
-} from '@kvd/log';
+} from '@kvd/log-core';
 import { encodeAs, errorResponse } from '@kvd/protocol/base';
 import { type Entry, entryCodec, type Request, type Response } from './wire.js';
 

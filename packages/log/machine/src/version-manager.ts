@@ -11,7 +11,7 @@
  * silent may be dead, or may be blocked by that snapshot. The leader waits for it for a while, and twice as long in each
  * further attempt, so that an upgrade ends however slow the snapshot is.
  */
-import type { ReplicatedLog } from '@kvd/log';
+import type { ReplicatedLog } from '@kvd/log-core';
 import type { Identity, Incarnation, Slot } from '@kvd/paxos';
 import { isCaughtUp, proposeHere } from './requests.js';
 import type { MachineState } from './state/machine-state.js';

@@ -1,5 +1,5 @@
 /** What this service puts into the log, and what it adds to the protocol between replicas. The numbers never change. */
-import { PeerCodec } from '@kvd/log';
+import { PeerCodec } from '@kvd/log-core';
 import {
   bin,
   bool,

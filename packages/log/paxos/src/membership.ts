@@ -2,7 +2,7 @@
  * Rules for membership changes: which configuration may follow which, and how many failures a configuration tolerates.
  * A configuration is the list of members. A member is a voter, a learner (no vote), or a witness (votes, but keeps no
  * copy of the data). No I/O; the leader tracks which members are reachable or have caught up
- * (packages/log/src/membership).
+ * (packages/log/core/src/membership).
  *
  * Safety does not depend on this file. Any configuration that passes `whyInvalid` may follow any other, because
  * proposers and acceptors always agree on which configuration governs a log slot (safety rule S11 in PROTOCOL.md). This

@@ -1,11 +1,11 @@
 /**
  * Randomized fault injection over many seeds, on 1 to 9 replicas. support/storm.ts injects the faults, and
  * support/oracle.ts is the invariant checker. To repeat one seed:
- *     KVD_SEED=123 npm test -- packages/paxos/test/random.test.ts
+ *     KVD_SEED=123 npm test -- packages/log/paxos/test/random.test.ts
  */
 import { test } from 'tap';
 import { runStorm, weatherOf } from './support/storm.js';
-import { scaled } from '../../../test/support/scale.js';
+import { scaled } from '../../../../test/support/scale.js';
 
 const SEEDS = scaled(180, 360);
 const chosenSeed = process.env.KVD_SEED;

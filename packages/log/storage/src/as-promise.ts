@@ -2,7 +2,7 @@
  * Promise wrappers for the callback-style methods of an OrderedStore (kvd's interface to LevelDB). Only for code that
  * does not run under the deterministic simulator, which can schedule callbacks but not promises.
  */
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import type { OrderedStore, StoreOp } from './database/ordered-store.js';
 import { damaged } from './errors.js';
 

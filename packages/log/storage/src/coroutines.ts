@@ -7,7 +7,7 @@
  * the result. For example: `yield* wait((done) => store.batch(ops, done))`.
  */
 import { KvdError } from '@kvd/protocol/base';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import {
   forEachPair,
   type KeyRange,

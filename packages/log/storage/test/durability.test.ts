@@ -6,7 +6,7 @@ import { type Durability, durabilityOf, type Runtime } from '../src/durability.j
 import { LevelStore } from '../src/leveldb/level-store.js';
 import { levelDbOptions } from '@kvd/data-directory';
 import { DiskWalFile, SECTOR_BYTES } from '../src/log/wal-file.js';
-import { call, scratch } from '../../state/test/helpers.js';
+import { call, scratch } from '../../../store/state/test/helpers.js';
 
 const LINUX: Runtime = { platform: 'linux', versions: { node: '22.0.0' } };
 const MACOS: Runtime = { ...LINUX, platform: 'darwin' };

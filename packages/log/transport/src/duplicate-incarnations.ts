@@ -14,7 +14,7 @@
  *   at most a minority of replicas lose their directories, even if all of them were copied.
  */
 import type { Identity, Incarnation, ReplicaId } from '@kvd/paxos';
-import type { LogEvent } from '@kvd/log';
+import type { LogEvent } from '@kvd/log-core';
 import { clearTimeout, CLOSE, performance, setTimeout } from '@kvd/socket';
 import type { InboundPeerConnection } from './inbound-peer-connection.js';
 

@@ -17,7 +17,7 @@ import {
   encodePeerHello,
   CLUSTER_VERSION_HEADER,
   type LogEvent,
-} from '@kvd/log';
+} from '@kvd/log-core';
 import type { WebSocket } from 'ws';
 import {
   asBytes,

@@ -8,7 +8,7 @@
  */
 import type { IncomingHttpHeaders } from 'node:http';
 import { initialIdsAndRoles } from '@kvd/protocol/base';
-import type { PeerHello } from '@kvd/log';
+import type { PeerHello } from '@kvd/log-core';
 import { CLOSE, type CloseCode } from '@kvd/socket';
 import type { Duplex } from 'node:stream';
 import { type ConnectionOptions, TLSSocket } from 'node:tls';

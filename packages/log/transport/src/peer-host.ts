@@ -3,7 +3,7 @@
  * "host": the PeerMesh that owns all connections. A "hello" is the handshake message that each end sends first.
  */
 import { MEMBERS_MAX } from '@kvd/protocol/base';
-import type { LogEvent } from '@kvd/log';
+import type { LogEvent } from '@kvd/log-core';
 import type { LivenessCheck } from '@kvd/socket';
 import type { PeerHandshake, PeerTls } from './peer-handshake.js';
 

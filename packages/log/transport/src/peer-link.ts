@@ -21,7 +21,7 @@ import {
   encodePeerHello,
   CLUSTER_VERSION_HEADER,
   type LogEvent,
-} from '@kvd/log';
+} from '@kvd/log-core';
 import { WebSocket } from 'ws';
 import {
   asBytes,

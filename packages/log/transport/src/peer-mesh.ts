@@ -31,7 +31,7 @@ import {
   type Trace,
   type Transport,
   type TransportHandler,
-} from '@kvd/log';
+} from '@kvd/log-core';
 import { WebSocketServer } from 'ws';
 import { CLOSE, LivenessCheck, performance, refuseUpgrade, serverOptions } from '@kvd/socket';
 import { LogLimiter } from './log-limits.js';

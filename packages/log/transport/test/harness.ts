@@ -7,7 +7,7 @@ import { type AddressInfo, connect, createServer as createTcpServer, type Socket
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol';
-import { encodePeerHello, type PeerHello, type Trace } from '@kvd/log';
+import { encodePeerHello, type PeerHello, type Trace } from '@kvd/log-core';
 import type { Test } from 'tap';
 import { WebSocket } from 'ws';
 import { PeerMesh, type PeerMeshOptions } from '../src/index.js';

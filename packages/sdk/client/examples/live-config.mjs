@@ -1,5 +1,5 @@
 // A configuration that changes while the program runs. It is in memory, so reading it costs nothing.
-//     node packages/client/examples/live-config.mjs [HOST:PORT,…]
+//     node packages/sdk/client/examples/live-config.mjs [HOST:PORT,…]
 import { connect } from '@kvd/client';
 
 const kv = await connect({ endpoints: process.argv[2] ?? '127.0.0.1:15000' });

@@ -1,9 +1,9 @@
 // A shop that loses no order and bills none twice, whichever of its copies dies, and whenever. Three copies of this
 // program are one cluster, because each embeds a replica. Start them in three terminals; the first time, the shop
 // opens when all three are there:
-//     node packages/client/examples/shop.mjs 1
-//     node packages/client/examples/shop.mjs 2
-//     node packages/client/examples/shop.mjs 3
+//     node packages/sdk/client/examples/shop.mjs 1
+//     node packages/sdk/client/examples/shop.mjs 2
+//     node packages/sdk/client/examples/shop.mjs 3
 // The customer numbers an order, and sends it again, to any copy, until there is an answer:
 //     curl -X PUT http://127.0.0.1:8001/orders/17 -d '{ "customer": "ann", "cents": 1250 }'
 //     curl http://127.0.0.1:8002/bills/ann

@@ -8,7 +8,7 @@
  *     console.log(entry?.text());
  *     await kv.close();
  *
- * The manual is docs/guide/KEYS.md; packages/client/examples has example programs.
+ * The manual is docs/guide/KEYS.md; packages/sdk/client/examples has example programs.
  */
 export {
   type AddDone,

@@ -7,7 +7,7 @@ import { type Response, SESSION_IN_FLIGHT_MAX } from '@kvd/protocol';
 import path from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import t from 'tap';
-import { freePorts } from '../../../test/support/ports.js';
+import { freePorts } from '../../../../test/support/ports.js';
 import { openSocket } from '../src/connection/link.js';
 import { FakeCluster, isUserMutation, refusal } from './support/fake-cluster.js';
 import { failure, setUp, until } from './support/set-up.js';

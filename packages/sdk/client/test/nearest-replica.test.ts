@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { connect, type KvdClient } from '@kvd/client';
-import { ClientNetwork } from '../../../test/sites/support/client-network.js';
+import { ClientNetwork } from '../../../../test/sites/support/client-network.js';
 import { FakeCluster, isUserMutation } from './support/fake-cluster.js';
 import { failure, until } from './support/set-up.js';
 

@@ -67,7 +67,7 @@ type BatchOperation =
  *
  * It implements version 3 of abstract-level, and passes its public test suite. Several processes can share a database.
  * For new code, kvd's own client offers more, such as conditional writes and watches. In the repository,
- * `packages/level/examples` shows a secondary index that is kept consistent with its data.
+ * `packages/sdk/level/examples` shows a secondary index that is kept consistent with its data.
  *
  * **Consistency.** Reads are linearizable. Concurrent writes can take effect in any order, so put writes that belong
  * together into one batch. As Level requires, a read never sees a write that the same database object starts after it.

@@ -1,6 +1,6 @@
 /**
  * The manual clock of a test cluster. This process owns the time and sends it to every replica, so it survives their
- * restarts. The leader says when a step is complete, and when the next one is due (manual-clock/ in @kvd/kvd).
+ * restarts. The leader says when a step is complete, and when the next one is due (manual-clock/ in @kvd/daemon).
  */
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
 import { WORKER_REGISTRATION_CHANNEL } from '@kvd/protocol';

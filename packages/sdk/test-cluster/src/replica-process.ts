@@ -4,8 +4,8 @@ import { fileURLToPath } from 'node:url';
 import { hasExited, killAndWait, replicaEnvironment } from '@kvd/processes';
 import type { ManualClockRequest, ManualClockResponse } from '@kvd/protocol';
 
-const PROGRAM = fileURLToPath(new URL('../../../bin/kvd', import.meta.url));
-const MANUAL_CLOCK_PROGRAM = fileURLToPath(new URL('../../../bin/kvd-manual-clock', import.meta.url));
+const PROGRAM = fileURLToPath(new URL('../../../../bin/kvd', import.meta.url));
+const MANUAL_CLOCK_PROGRAM = fileURLToPath(new URL('../../../../bin/kvd-manual-clock', import.meta.url));
 /** What kvd exits with when its port is taken. */
 export const EXIT_PORT_IN_USE = 5;
 const LOG_BYTES = 4_096;

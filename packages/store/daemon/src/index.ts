@@ -3,7 +3,7 @@ export { startDaemon } from './daemon/daemon.js';
 export type { Daemon, DaemonPorts } from './daemon/daemon-types.js';
 export type { FromReplica, EmbeddedOptions, ToReplica } from './embed/messages.js';
 export { EXIT, type ExitCode, StartError } from '@kvd/host';
-export { createLog, type DaemonLog } from './log/log.js';
+export { createLog, type DaemonLog } from './logging/log.js';
 export type { OptionName } from './options/option-table.js';
 export type { ChaosSettings, KvdOptions } from './options/kvd-options.js';
 export { type ParsedCommandLine, parseCommandLine } from './options/options.js';

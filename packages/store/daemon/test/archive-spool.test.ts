@@ -2,10 +2,10 @@
  * Tests the archive spool, which retains the log while an archive is offline. test/backup/archive-disconnected.test.ts
  * covers this with real replicas.
  */
-import { encodeBatch } from '@kvd/log';
+import { encodeBatch } from '@kvd/log-core';
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import { type Test, test } from 'tap';
-import { until } from '../../../test/support/kvd-process.js';
+import { until } from '../../../../test/support/kvd-process.js';
 import { ArchiveSpool } from '../src/archive/archive-spool.js';
 import { LogReaders } from '../src/archive/log-readers.js';
 import { FakeClock } from './fake-clock.js';

@@ -15,7 +15,7 @@ import {
   type WatchRequest,
   type Welcome,
 } from '@kvd/protocol';
-import type { ReplySink, WatchSink } from '@kvd/replica';
+import type { ReplySink, WatchSink } from '@kvd/store-service';
 import { ClientSocket, type ClientSocketOptions } from '@kvd/socket';
 import { type Test, test } from 'tap';
 import { WebSocketServer } from 'ws';
@@ -30,7 +30,7 @@ import {
   Stranger,
   turn,
   until,
-} from '../../transport/test/harness.js';
+} from '../../../log/transport/test/harness.js';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;

@@ -1,7 +1,7 @@
 /** Starts daemons in the test's own process. */
 import type { Test } from 'tap';
 import type { Daemon } from '../src/daemon/daemon-types.js';
-import { createLog } from '../src/log/log.js';
+import { createLog } from '../src/logging/log.js';
 import type { KvdOptions } from '../src/options/kvd-options.js';
 import { parseCommandLine } from '../src/options/options.js';
 

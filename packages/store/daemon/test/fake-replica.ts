@@ -12,8 +12,8 @@ import {
   type ScanRequest,
   type WatchRequest,
 } from '@kvd/protocol';
-import type { PaxosRole } from '@kvd/log';
-import type { ReplicaApi, ReplicaStatus, ReplySink, WatchSink } from '@kvd/replica';
+import type { PaxosRole } from '@kvd/log-core';
+import type { ReplicaApi, ReplicaStatus, ReplySink, WatchSink } from '@kvd/store-service';
 
 export const unavailable: Response = {
   type: 'error',

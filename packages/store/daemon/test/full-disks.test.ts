@@ -1,9 +1,9 @@
 /**
  * Tests that replicas learn which members have a full disk, and clear that status once the member has free space again.
  */
-import type { ReplicaApi } from '@kvd/replica';
+import type { ReplicaApi } from '@kvd/store-service';
 import { test } from 'tap';
-import { until } from '../../../test/support/kvd-process.js';
+import { until } from '../../../../test/support/kvd-process.js';
 import { FullDiskTracker } from '../src/etcd/full-disk-tracker.js';
 import { FakeReplica } from './fake-replica.js';
 

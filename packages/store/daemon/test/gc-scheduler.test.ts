@@ -88,7 +88,7 @@ test('a collection switches no flag of V8, and prints no warning', async (t) => 
 });
 
 test("the launcher keeps V8's memory reducer from running", async (t) => {
-  const launcher = fileURLToPath(new URL('../../../bin/memory.cjs', import.meta.url));
+  const launcher = fileURLToPath(new URL('../../../../bin/memory.cjs', import.meta.url));
   // The reducer reports each time that its timer fires. The timer starts when the heap grows.
   const flags = [
     '--trace-gc-verbose',

@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { tokenIdOf } from '@kvd/protocol';
 import { test } from 'tap';
-import { freePorts } from '../../../test/support/ports.js';
+import { freePorts } from '../../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 import { call } from './http-call.js';

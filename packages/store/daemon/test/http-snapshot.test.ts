@@ -7,7 +7,7 @@ import { get, type IncomingMessage } from 'node:http';
 import { test } from 'tap';
 import type { Value } from '@kvd/paxos';
 import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
-import { encodeBatch } from '@kvd/log';
+import { encodeBatch } from '@kvd/log-core';
 import { BackupDecoder, checkBackup } from '@kvd/recovery';
 import { createMemoryState, type KvState } from '@kvd/state';
 import type { BackupState } from '../src/http/routes/backup/snapshot-routes.js';

@@ -8,12 +8,12 @@ import { type AddressInfo, connect, createServer as createNetServer, type Socket
 import { join } from 'node:path';
 import { EventSource } from 'eventsource';
 import type { Entry, WatchMessage, WatchRequest } from '@kvd/protocol';
-import type { WatchSink } from '@kvd/replica';
+import type { WatchSink } from '@kvd/store-service';
 import { test, type Test } from 'tap';
 import type { TableRoute } from '../src/http/route.js';
 import { parseHead } from '../src/http/router.js';
 import { FakeReplica } from './fake-replica.js';
-import { freePorts } from '../../../test/support/ports.js';
+import { freePorts } from '../../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { exceptionResponse, sendResponse } from '../src/http/respond.js';
 import { WatchStreams } from '../src/http/routes/kv/watch-routes.js';

@@ -2,7 +2,7 @@
 import path from 'node:path';
 import { test } from 'tap';
 import { Certificates } from '@kvd/host';
-import { TestAuthority } from '../../../test/security/support/certificates.js';
+import { TestAuthority } from '../../../../test/security/support/certificates.js';
 import { insecureMembers } from '../src/auth/insecure-members.js';
 import { serve } from './serve.js';
 

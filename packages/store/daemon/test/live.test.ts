@@ -4,7 +4,7 @@ import { Socket } from 'node:net';
 import { join } from 'node:path';
 import { ZERO_BALLOT } from '@kvd/paxos';
 import { test } from 'tap';
-import { freePorts } from '../../../test/support/ports.js';
+import { freePorts } from '../../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { matchRoute } from '../src/http/route-table.js';
 import type { TableRoute } from '../src/http/route.js';

@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process';
 import { closeSync, constants, openSync, readSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
-import { LogSink } from '../src/log/log-sink.js';
+import { LogSink } from '../src/logging/log-sink.js';
 
 const LINE = `{"event":"x","text":"${'.'.repeat(1_000)}"}\n`;
 

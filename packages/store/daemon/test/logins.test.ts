@@ -1,7 +1,7 @@
 /** Tests logins at several replicas that share a state. */
 import { decodeCommand, type Password, type Request, type Response, tokenIdOf } from '@kvd/protocol';
 import { test } from 'tap';
-import { withWrongSignature } from '../../../test/security/support/forged-token.js';
+import { withWrongSignature } from '../../../../test/security/support/forged-token.js';
 import { verifyLoginToken } from '../src/auth/login-tokens.js';
 import { LoginManager, type LoginState } from '../src/auth/logins.js';
 

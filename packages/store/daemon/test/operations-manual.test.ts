@@ -12,7 +12,7 @@ import path from 'node:path';
 import * as protocol from '@kvd/protocol';
 
 const pageOf = (name: string): string =>
-  readFileSync(new URL(`../../../docs/${name}.md`, import.meta.url), 'utf8');
+  readFileSync(new URL(`../../../../docs/${name}.md`, import.meta.url), 'utf8');
 const rowsOf = (name: string): string[] =>
   pageOf(name)
     .split('\n')

@@ -1,6 +1,6 @@
 import { renderMetrics } from '@kvd/host';
 import type { Request, Response } from '@kvd/protocol';
-import type { ReplySink } from '@kvd/replica';
+import type { ReplySink } from '@kvd/store-service';
 import { test } from 'tap';
 import { RequestMeter } from '../src/metrics/request-meter.js';
 

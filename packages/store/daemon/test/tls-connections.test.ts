@@ -9,7 +9,7 @@ import {
   type CertificateFiles,
   TestAuthority,
   tlsFlags,
-} from '../../../test/security/support/certificates.js';
+} from '../../../../test/security/support/certificates.js';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { optionsFrom, ports, untilReady } from './daemons.js';
 

@@ -14,7 +14,7 @@ import {
   type TlsPaths,
   replicaCertificateProblemOf,
 } from '@kvd/host';
-import { TestAuthority } from '../../../test/security/support/certificates.js';
+import { TestAuthority } from '../../../../test/security/support/certificates.js';
 import path from 'node:path';
 
 const DAY_MS = 86_400_000;

@@ -13,7 +13,7 @@ import {
 } from '@kvd/protocol';
 import { ClientSocket } from '@kvd/socket';
 import { type Test, test } from 'tap';
-import { freePorts } from '../../../test/support/ports.js';
+import { freePorts } from '../../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 

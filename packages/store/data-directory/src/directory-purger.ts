@@ -4,8 +4,8 @@
  */
 import type { Incarnation } from '@kvd/paxos';
 import type { Erasure, ErasureId, Revision } from '@kvd/protocol';
-import type { Done } from '@kvd/log';
-import type { Purger, PurgeTarget } from '@kvd/replica';
+import type { Done } from '@kvd/log-core';
+import type { Purger, PurgeTarget } from '@kvd/store-service';
 import { type KvState, purgeState } from '@kvd/state';
 import { asPromise, asStoreError, type OrderedLogStore, StoreError } from '@kvd/storage';
 import { type DirectoryDisk, checksumOf } from '@kvd/log-directory';

@@ -1,6 +1,6 @@
 /** Opens a data directory of kvd: the log's directory, with the key-value state in it. */
-import { WitnessState } from '@kvd/log';
-import type { Purger } from '@kvd/replica';
+import { WitnessState } from '@kvd/log-core';
+import type { Purger } from '@kvd/store-service';
 import { closeStore } from '@kvd/storage';
 import { DEFAULT_STATE_OPTIONS, KvState, type KvStateOptions } from '@kvd/state';
 import {

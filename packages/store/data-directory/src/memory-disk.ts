@@ -7,7 +7,7 @@
  * that results from applying the log. At startup, a "check" reads both to find damage (verify/verification.ts).
  */
 import type { Identity, Incarnation } from '@kvd/paxos';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { StateStore } from '@kvd/state';
 import {
   ALL_KEYS,

@@ -3,12 +3,12 @@ import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { LogEntry, Persist } from '@kvd/paxos';
 import type { Command } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/log';
-import { UnscrubbedSnapshotError } from '@kvd/replica';
+import type { SnapshotReader } from '@kvd/log-core';
+import { UnscrubbedSnapshotError } from '@kvd/store-service';
 import { DEFAULT_STATE_OPTIONS, StateSnapshot } from '@kvd/state';
 import { SECTOR_BYTES } from '@kvd/storage';
-import { findMarkers } from '../../../test/erasure/support/file-search.js';
-import { until } from '../../../test/support/kvd-process.js';
+import { findMarkers } from '../../../../test/erasure/support/file-search.js';
+import { until } from '../../../../test/support/kvd-process.js';
 import {
   kvStateOf,
   apply,

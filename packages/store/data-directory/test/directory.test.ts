@@ -26,7 +26,7 @@ import { basename, join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import type { RecoveredLog } from '@kvd/paxos';
 import { type Command, type Entry, CLUSTER_VERSION } from '@kvd/protocol';
-import { type Done, WitnessState } from '@kvd/log';
+import { type Done, WitnessState } from '@kvd/log-core';
 import {
   DirectoryError,
   DiskAckFile,
@@ -228,7 +228,7 @@ test('a directory in use is refused', async (t) => {
   const script =
     "import('level').then(({ Level }) => new Level(process.argv[1]).open()).then(() => console.log('open'))";
   const other = spawn(process.execPath, ['-e', `${script}; setInterval(() => {}, 1000)`, join(path, 'log')], {
-    cwd: new URL('../../storage', import.meta.url),
+    cwd: new URL('../../../log/storage', import.meta.url),
     stdio: ['ignore', 'pipe', 'inherit'],
   });
   await once(other.stdout, 'data');

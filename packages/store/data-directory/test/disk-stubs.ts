@@ -8,7 +8,7 @@ import type { Test } from 'tap';
 import { DEFAULT_STATE_OPTIONS } from '@kvd/state';
 import { asPromise, DiskAckFile, LevelStore, StoreError } from '@kvd/storage';
 import { type StorePart, probeDisk, verifyLogPart } from '@kvd/log-directory';
-import { overrideProperty, wrap } from '../../sim/src/bugs/patch.js';
+import { overrideProperty, wrap } from '../../../verify/sim/src/bugs/patch.js';
 import { FileDisk, levelDbOptions, openStateStore } from '../src/kv-file-disk.js';
 import { verifyStatePart } from '../src/verify/verify-state.js';
 

@@ -13,7 +13,7 @@ import { INITIAL_CLUSTER, scratch } from '../../state/test/helpers.js';
 
 const REQUEST = { replicaId: 1, initialCluster: INITIAL_CLUSTER };
 const skip = spawnSync('prlimit', ['--version']).error === undefined ? false : 'there is no prlimit';
-const PACKAGES = new URL('../../', import.meta.url).href;
+const PACKAGES = new URL('../../../', import.meta.url).href;
 
 /** Runs a module in a process with a file size limit. */
 function limited(limit: string, script: string) {
@@ -27,7 +27,7 @@ test('a write reported as successful is on disk, even if earlier writes failed',
   const path = join(scratch(t), 'db');
   const script = `
     import { execFileSync } from 'node:child_process';
-    import { LevelStore } from '${PACKAGES}storage/dist/leveldb/level-store.js';
+    import { LevelStore } from '${PACKAGES}log/storage/dist/leveldb/level-store.js';
     const store = await LevelStore.open(${JSON.stringify(path)}, ${JSON.stringify({ ...levelDbOptions('state'), createIfMissing: true })});
     const limit = (bytes) => execFileSync('prlimit', ['--pid', String(process.pid), '--fsize=' + bytes + ':']);
     const put = (name, bytes) => new Promise((resolve) =>
@@ -66,7 +66,7 @@ test('the log is not quarantined when the disk rejects writes', { skip }, async 
   const first = await openDirectory(path, REQUEST);
   await first.close();
   const script = `
-    import { openDirectory } from '${PACKAGES}data-directory/dist/index.js';
+    import { openDirectory } from '${PACKAGES}store/data-directory/dist/index.js';
     await openDirectory(${JSON.stringify(path)}, ${JSON.stringify(REQUEST)}).then(
       () => console.log('opened'),
       (error) => console.log(error.name, error.kind, error.message.replace(/ .*:/, '')));`;

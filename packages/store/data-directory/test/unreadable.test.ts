@@ -16,7 +16,7 @@ import {
 import { basename, join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { withReadRetries } from '@kvd/storage';
-import { BadSectors, noBadSectors } from '../../../test/durability/support/bad-sectors.js';
+import { BadSectors, noBadSectors } from '../../../../test/durability/support/bad-sectors.js';
 import { openDirectory } from '../src/kv-file-disk.js';
 import {
   kvStateOf,
@@ -34,7 +34,7 @@ import t, { type Test, test } from 'tap';
 
 const skip = noBadSectors;
 const REQUEST = { replicaId: 1, initialCluster: INITIAL_CLUSTER };
-const PACKAGES = new URL('../../', import.meta.url).href;
+const PACKAGES = new URL('../../../', import.meta.url).href;
 
 interface Used {
   readonly path: string;
@@ -87,7 +87,7 @@ function fileOf(folder: string, pattern: RegExp): string {
  */
 function openThere(path: string, bad: BadSectors, onWait = ''): Record<string, unknown> {
   const script = `
-    import { openDirectory } from '${PACKAGES}data-directory/dist/index.js';
+    import { openDirectory } from '${PACKAGES}store/data-directory/dist/index.js';
     import { rmSync, writeFileSync } from 'node:fs';
     const waits = [];
     const onWait = (reason) => {
@@ -256,7 +256,7 @@ test('recovery copies what is readable and fills the rest with zeros', { skip },
   inChild(
     bad,
     `
-    import { copyPrivately } from '${PACKAGES}recovery/dist/recover/private-copy.js';
+    import { copyPrivately } from '${PACKAGES}store/recovery/dist/recover/private-copy.js';
     await copyPrivately(${JSON.stringify(path)}, ${JSON.stringify(copy)});
     console.log('{}');`,
   );
@@ -273,7 +273,7 @@ test('recovery waits for a disk on which every read fails, and does not treat it
   for (const entry of readdirSync(path, { recursive: true, withFileTypes: true }))
     if (entry.isFile()) bad.spoil(join(entry.parentPath, entry.name));
   const script = `
-    import { openRecovery } from '${PACKAGES}recovery/dist/index.js';
+    import { openRecovery } from '${PACKAGES}store/recovery/dist/index.js';
     import { writeFileSync } from 'node:fs';
     const waits = [];
     const onWait = (reason) => {

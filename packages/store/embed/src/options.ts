@@ -1,6 +1,6 @@
 /**
  * The options of startReplica(), which runs a kvd replica as a child process of the calling program. All except `log`
- * and `shared` are also options of the `kvd` command. This file only declares and documents them; @kvd/kvd validates and parses
+ * and `shared` are also options of the `kvd` command. This file only declares and documents them; @kvd/daemon validates and parses
  * them.
  */
 

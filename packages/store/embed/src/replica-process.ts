@@ -3,7 +3,7 @@
  * program") starts with startReplica(). The two exchange IPC messages. Besides those of replica-run.ts, the host sends
  * `start`, and the child sends `waits` (during startup) and `found` (a shared replica).
  */
-import type { FromReplica, EmbeddedOptions, ToReplica } from '@kvd/kvd';
+import type { FromReplica, EmbeddedOptions, ToReplica } from '@kvd/daemon';
 import { replicaEnvironment } from '@kvd/processes';
 import { KvdError, MEMORY_SETTINGS } from '@kvd/protocol';
 import { type ChildProcess, fork } from 'node:child_process';
@@ -12,7 +12,7 @@ import { fileURLToPath } from 'node:url';
 import type { LogOutput } from './log-output.js';
 import { ReplicaRun } from './replica-run.js';
 
-const EXECUTABLE = fileURLToPath(new URL('../../../bin/kvd-embedded', import.meta.url));
+const EXECUTABLE = fileURLToPath(new URL('../../../../bin/kvd-embedded', import.meta.url));
 
 type FoundMessage = Extract<FromReplica, { readonly type: 'found' }>;
 type WaitsMessage = Extract<FromReplica, { readonly type: 'waits' }>;

@@ -3,7 +3,7 @@
  * sends `ready`, `status` and `failed` (just before it exits). Subclasses supply the channel. replica.ts decides whether
  * to start another run after this one.
  */
-import type { FromReplica, ToReplica } from '@kvd/kvd';
+import type { FromReplica, ToReplica } from '@kvd/daemon';
 import { type ErrorCode, KvdError } from '@kvd/protocol';
 import { clearTimeout, setTimeout } from '@kvd/socket';
 import type { LogOutput } from './log-output.js';

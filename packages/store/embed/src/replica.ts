@@ -5,7 +5,7 @@
  */
 import path from 'node:path';
 import { type CloseOptions, type ConnectOptions, connectByPipe, type KvdClient } from '@kvd/client';
-import type { EmbeddedOptions } from '@kvd/kvd';
+import type { EmbeddedOptions } from '@kvd/daemon';
 import {
   checkNoOptions,
   closeTimeoutOf,

@@ -3,11 +3,11 @@
  *
  * The program starts a candidate process. That either becomes the replica or finds the one that is running, and in both
  * cases names the replica's control socket. The program attaches there, and lets go of the candidate. The replica runs
- * as long as programs are attached (attached-hosts.ts in @kvd/kvd). If it exits, each of them starts a new candidate.
+ * as long as programs are attached (attached-hosts.ts in @kvd/daemon). If it exits, each of them starts a new candidate.
  */
 import { connect, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
-import type { EmbeddedOptions, FromReplica, ToReplica } from '@kvd/kvd';
+import type { EmbeddedOptions, FromReplica, ToReplica } from '@kvd/daemon';
 import { KvdError, parseRecordJson } from '@kvd/protocol';
 import type { LogOutput } from './log-output.js';
 import { ReplicaProcess } from './replica-process.js';

@@ -17,13 +17,13 @@ import { createInterface } from 'node:readline';
 import { promisify } from 'node:util';
 import { connect, KvdError } from '@kvd/client';
 import { type KvdSettings, type Replica, startReplica } from '@kvd/embed';
-import type { OptionName } from '@kvd/kvd';
+import type { OptionName } from '@kvd/daemon';
 import { MEMORY_SETTINGS } from '@kvd/protocol';
 import { type Test, test } from 'tap';
-import { kvctlBin } from '../../../test/support/cluster.js';
-import { environmentOf } from '../../../test/support/environment.js';
-import { until } from '../../../test/support/kvd-process.js';
-import { freePorts } from '../../../test/support/ports.js';
+import { kvctlBin } from '../../../../test/support/cluster.js';
+import { environmentOf } from '../../../../test/support/environment.js';
+import { until } from '../../../../test/support/kvd-process.js';
+import { freePorts } from '../../../../test/support/ports.js';
 
 type CamelCase<S extends string> = S extends `${infer First}-${infer Rest}`
   ? `${First}${Capitalize<CamelCase<Rest>>}`

@@ -7,15 +7,15 @@ import { pathToFileURL } from 'node:url';
 import { type Replica, type ReplicaOptions, startReplica } from '@kvd/embed';
 import { replicaEnvironment } from '@kvd/processes';
 import { type Test, test } from 'tap';
-import { kvctlBin, root, runProgram } from '../../../test/support/cluster.js';
-import { until } from '../../../test/support/kvd-process.js';
-import { freePorts } from '../../../test/support/ports.js';
+import { kvctlBin, root, runProgram } from '../../../../test/support/cluster.js';
+import { until } from '../../../../test/support/kvd-process.js';
+import { freePorts } from '../../../../test/support/ports.js';
 
 const moduleOf = (name: string): string =>
   JSON.stringify(pathToFileURL(path.join(root, 'packages', name, 'dist/index.js')).href);
 
 /** Increments a counter at first and for each message, and responds with its value and the replica's pid. */
-const WORKER = `import { startReplica } from ${moduleOf('embed')};
+const WORKER = `import { startReplica } from ${moduleOf('store/embed')};
 const replica = await startReplica({ data: process.env.DATA, shared: true });
 const kv = await replica.connect({ timeoutMs: 60_000 });
 async function count() {
@@ -191,7 +191,7 @@ test("a replica inherits Plug'n'Play and tuning, but no preloads or KVD_ variabl
 test("embedded replicas, test clusters and local clusters start despite the application's environment", async (t) => {
   const folder = t.testdir({
     'preload.cjs': "if (/bin.kvd/.test(process.argv[1])) throw new Error('the replica ran the preload');",
-    'app.mjs': `import { startReplica } from ${moduleOf('embed')}; import { startCluster } from ${moduleOf('test')};
+    'app.mjs': `import { startReplica } from ${moduleOf('store/embed')}; import { startCluster } from ${moduleOf('sdk/test-cluster')};
 await (await startReplica({ data: process.argv[2] })).stop();
 await (await startCluster()).stop();`,
   });

@@ -1,13 +1,13 @@
 /**
  * What kvd's etcd-compatible API needs from the rest of kvd. `EtcdPorts` lists those dependencies ("ports" as in ports
- * and adapters, not TCP ports), and etcd-listener.ts in @kvd/kvd implements it. `Caller` is the context of one call.
+ * and adapters, not TCP ports), and etcd-listener.ts in @kvd/daemon implements it. `Caller` is the context of one call.
  *
  * This package uses etcd's terms. What the rest of kvd calls a token is a user here, so a user id has the type
  * `TokenId`. A client authenticates with a client certificate or an auth token, which is either the user's secret or
  * the temporary token that a password login returns. A refusal is the reason for denying a client access.
  */
 import type { Origin, Password, Refusal, Request, Response, Revision, TokenId } from '@kvd/protocol';
-import type { LogEvent, ReplicaApi } from '@kvd/replica';
+import type { LogEvent, ReplicaApi } from '@kvd/store-service';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { KeyRange } from './kv/ranges.js';

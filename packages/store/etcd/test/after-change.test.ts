@@ -2,7 +2,7 @@
 import type { CommandResult, Response } from '@kvd/protocol';
 import { NO_TOKEN, tokenIdOf } from '@kvd/protocol';
 import { test } from 'tap';
-import { FakeReplica } from '../../kvd/test/fake-replica.js';
+import { FakeReplica } from '../../daemon/test/fake-replica.js';
 import { deleteRange, put } from '../src/services/kv-service.js';
 import { txn } from '../src/kv/txn.js';
 import { DeleteRangeRequest, PutRequest, TxnRequest } from '../src/codec/kv-messages.js';

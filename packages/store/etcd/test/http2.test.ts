@@ -4,8 +4,8 @@ import { type ClientHttp2Session, connect as connectHttp2, type IncomingHttpHead
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { Duplex } from 'node:stream';
 import { type Test, test } from 'tap';
-import { FakeReplica } from '../../kvd/test/fake-replica.js';
-import { until } from '../../../test/support/kvd-process.js';
+import { FakeReplica } from '../../daemon/test/fake-replica.js';
+import { until } from '../../../../test/support/kvd-process.js';
 import { Http2Connection } from '../src/http2/connection.js';
 import { FLAG, FRAME, frame, FRAME_HEADER_BYTES } from '../src/http2/frames.js';
 import { encodeHeaders, type HeaderMap } from '../src/http2/hpack.js';

@@ -4,9 +4,9 @@ import { request as requestHttp } from 'node:http';
 import type { Socket } from 'node:net';
 import { type Test, test } from 'tap';
 import { WebSocket } from 'ws';
-import { startCluster } from '../../../test/support/cluster.js';
-import { until } from '../../../test/support/kvd-process.js';
-import { freePorts } from '../../../test/support/ports.js';
+import { startCluster } from '../../../../test/support/cluster.js';
+import { until } from '../../../../test/support/kvd-process.js';
+import { freePorts } from '../../../../test/support/ports.js';
 import { parseExactJson } from '../src/server/lossless-json.js';
 import { getText, issueToken, postJson, send } from './http-client.js';
 

@@ -2,8 +2,8 @@
 import { KEY_BYTES_MAX } from '@kvd/protocol';
 import { connect } from 'node:http2';
 import { test } from 'tap';
-import { startDaemonCluster } from '../../../test/support/daemon-cluster.js';
-import { until } from '../../../test/support/kvd-process.js';
+import { startDaemonCluster } from '../../../../test/support/daemon-cluster.js';
+import { until } from '../../../../test/support/kvd-process.js';
 import { RangeRequest, RangeResponse, RangeStreamResponse } from '../src/codec/kv-messages.js';
 import type { DraftOf, MessageOf } from '../src/codec/message.js';
 import { GrpcCall } from './grpc-client.js';

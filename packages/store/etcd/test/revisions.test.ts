@@ -2,8 +2,8 @@
  * Tests the revisions in response headers, and reads and watches that run into a compaction, on three real replicas.
  */
 import { type Test, test } from 'tap';
-import { startPausableCluster } from '../../../test/support/daemon-cluster.js';
-import { until } from '../../../test/support/kvd-process.js';
+import { startPausableCluster } from '../../../../test/support/daemon-cluster.js';
+import { until } from '../../../../test/support/kvd-process.js';
 import { base64, enableAuth, type Json, type Member, revisionOf, startMembers } from './json-cluster.js';
 
 const COMPACTED = 'etcdserver: mvcc: required revision has been compacted';

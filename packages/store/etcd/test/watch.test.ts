@@ -1,10 +1,10 @@
 /** Tests what watches send to their client: revisions that arrive in fragments, and how a watch ends. */
 import type { Request, Response, WatchMessage, WatchRequest } from '@kvd/protocol';
 import { NO_TOKEN } from '@kvd/protocol';
-import type { WatchSink } from '@kvd/replica';
+import type { WatchSink } from '@kvd/store-service';
 import { type Test, test } from 'tap';
-import { until } from '../../../test/support/kvd-process.js';
-import { FakeReplica } from '../../kvd/test/fake-replica.js';
+import { until } from '../../../../test/support/kvd-process.js';
+import { FakeReplica } from '../../daemon/test/fake-replica.js';
 import { WatchCreateRequest, WatchRequest as WatchRequestMessage } from '../src/codec/kv-messages.js';
 import type { Caller, EtcdPorts } from '../src/ports.js';
 import { ResponseHeaders } from '../src/services/id-mapping.js';

@@ -54,7 +54,7 @@ export {
 } from './erasure/reapply-erasures.js';
 export { restoreBackupWithErasures } from './erasure/restore-with-erasures.js';
 export type { DescribedCommand, DescribedValue } from './recover/describe-commands.js';
-export type { SlotStatus } from '@kvd/log';
+export type { SlotStatus } from '@kvd/log-core';
 export type { PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from './recover/plan.js';
 export { RecoverError, type RecoverErrorKind } from './recover/recover-error.js';
 export { type NewCluster, openRecovery, type Recovery, type RecoveryOptions } from './recover/recovery.js';

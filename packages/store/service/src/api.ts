@@ -1,6 +1,6 @@
 /**
  * The interface between a kvd replica and its host (the daemon or the simulator). It adds the key-value service to the
- * interface of the replicated log (api.ts in @kvd/log). A token is the credential that authenticates a client.
+ * interface of the replicated log (api.ts in @kvd/log-core). A token is the credential that authenticates a client.
  */
 import type { Slot } from '@kvd/paxos';
 import type {
@@ -22,7 +22,7 @@ import type {
   LogStatus,
   ResponseSink,
   WitnessState,
-} from '@kvd/log';
+} from '@kvd/log-core';
 import type { HistoryBounds, RetainedHistory } from './leadership/retention.js';
 import type { Purger, KvStateMachine } from './ports.js';
 import type { Trace } from './log-events.js';

@@ -1,5 +1,5 @@
-/** The events that kvd logs: those of the replicated log (log-events.ts in @kvd/log has the rules), and its own. */
-import type * as log from '@kvd/log';
+/** The events that kvd logs: those of the replicated log (log-events.ts in @kvd/log-core has the rules), and its own. */
+import type * as log from '@kvd/log-core';
 
 export type Trace = log.Trace<LogEvent>;
 

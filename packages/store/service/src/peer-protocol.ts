@@ -1,5 +1,5 @@
 /** The protocol between kvd's replicas: that of the log, with the requests of kvd's clients and the messages of a purge. */
-import type * as log from '@kvd/log';
+import type * as log from '@kvd/log-core';
 import {
   message as truncatedText,
   type Request,
@@ -12,7 +12,7 @@ import {
   list,
   uint,
 } from '@kvd/protocol';
-import { PeerCodec } from '@kvd/log';
+import { PeerCodec } from '@kvd/log-core';
 
 const PURGE_TEXT_BYTES_MAX = 256;
 /** The most quarantined directories that a replica names in its purge status. */

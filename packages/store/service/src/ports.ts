@@ -1,5 +1,5 @@
 /**
- * The ports of the key-value service, beyond those of the replicated log (ports.ts in @kvd/log): its state machine, and
+ * The ports of the key-value service, beyond those of the replicated log (ports.ts in @kvd/log-core): its state machine, and
  * the purging of files. They complete through callbacks too.
  */
 import type { Slot, Value } from '@kvd/paxos';
@@ -40,7 +40,7 @@ import type {
   Timetable,
   TokenId,
 } from '@kvd/protocol';
-import type { Done, SnapshotInstaller, SnapshotReader, StateMachine } from '@kvd/log';
+import type { Done, SnapshotInstaller, SnapshotReader, StateMachine } from '@kvd/log-core';
 import type { ExpiryTime } from './expiry/expiry-time.js';
 
 /** The authentication state: tokens and their permissions. */

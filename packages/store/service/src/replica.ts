@@ -1,6 +1,6 @@
 /**
  * One kvd replica: the key-value service on the replicated log. This class plugs the service's components into the log
- * (service.ts in @kvd/log), and implements the methods that the host calls (api.ts).
+ * (service.ts in @kvd/log-core), and implements the methods that the host calls (api.ts).
  *
  * Like the log, it has no clock, timer, randomness or promise of its own. Callbacks are not bound once, because the
  * simulator injects bugs by replacing methods.
@@ -26,7 +26,7 @@ import {
   type TransportHandler,
   WITNESS_REFUSAL,
   rethrowAsInternalError,
-} from '@kvd/log';
+} from '@kvd/log-core';
 import { FairScheduler } from './flow-control/fair-scheduler.js';
 import type {
   HostClock,

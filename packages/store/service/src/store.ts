@@ -2,7 +2,7 @@
  * The components that work on the key-value state: its request server, watches, and the leader's background work. A
  * witness has none of them.
  */
-import type { ReplicatedLog } from '@kvd/log';
+import type { ReplicatedLog } from '@kvd/log-core';
 import type { Trace } from './log-events.js';
 import type { ClockReading, KvStateMachine } from './ports.js';
 import type { FairScheduler } from './flow-control/fair-scheduler.js';

@@ -1,9 +1,9 @@
 import type { Value } from '@kvd/paxos';
 import type { Response } from '@kvd/protocol';
 import { test } from 'tap';
-import type { PendingRequest } from '@kvd/log';
-import { Batcher } from '../../log/src/requests/batcher.js';
-import { ClusterClock } from '../../log/src/leadership/cluster-clock.js';
+import type { PendingRequest } from '@kvd/log-core';
+import { Batcher } from '../../../log/core/src/requests/batcher.js';
+import { ClusterClock } from '../../../log/core/src/leadership/cluster-clock.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
 import { KvRequest } from '../src/requests/kv-request.js';
 

@@ -18,18 +18,21 @@ import type { ReplySink } from '../src/api.js';
 import { LeaderMaintenance } from '../src/leadership/leader-maintenance.js';
 import { JournalTrimmer } from '../src/leadership/journal-trimmer.js';
 import { KvRequest } from '../src/requests/kv-request.js';
-import { ClusterVersionManager } from '../../log/src/membership/cluster-version-manager.js';
+import { ClusterVersionManager } from '../../../log/core/src/membership/cluster-version-manager.js';
 import { type VersionCheck, VersionGate } from '../src/requests/version-gate.js';
-import { Neighbors } from '../../log/src/peers/neighbors.js';
+import { Neighbors } from '../../../log/core/src/peers/neighbors.js';
 import { compactionTargets } from '../src/leadership/retention.js';
 import type { HistoryMark, KvStateMachine } from '../src/ports.js';
 import { type MessageOf, kvPeerCodec } from '../src/peer-protocol.js';
 import { type RequestServerDependencies, RequestServer } from '../src/requests/request-server.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
 import { StateReader } from '../src/requests/state-reader.js';
-import { StepTracer } from '../../log/src/live-trace/step-tracer.js';
+import { StepTracer } from '../../../log/core/src/live-trace/step-tracer.js';
 import { NO_EXPIRY } from './no-expiry.js';
-import { RequestRouter, type RequestRouterDependencies } from '../../log/src/requests/request-router.js';
+import {
+  RequestRouter,
+  type RequestRouterDependencies,
+} from '../../../log/core/src/requests/request-router.js';
 
 const KEEP_ALL = { keepRevisions: 0, keepMs: 0 };
 const NOT_COMPACTED = { compactRevision: 0, compactRevisionOf: () => 0 };

@@ -9,13 +9,13 @@ import {
   type TokenId,
 } from '@kvd/protocol';
 import { test } from 'tap';
-import { RoundRobinQueue, type PendingRequest } from '@kvd/log';
-import { ClusterClock } from '../../log/src/leadership/cluster-clock.js';
+import { RoundRobinQueue, type PendingRequest } from '@kvd/log-core';
+import { ClusterClock } from '../../../log/core/src/leadership/cluster-clock.js';
 import type { KvStateMachine } from '../src/ports.js';
-import { Batcher } from '../../log/src/requests/batcher.js';
+import { Batcher } from '../../../log/core/src/requests/batcher.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
 import { KvRequest } from '../src/requests/kv-request.js';
-import { ReadRoundQueue } from '../../log/src/requests/read-round-queue.js';
+import { ReadRoundQueue } from '../../../log/core/src/requests/read-round-queue.js';
 import { StateReader, type StateRequest } from '../src/requests/state-reader.js';
 import { refusalOfCommand } from '../src/requests/client-commands.js';
 import { NO_EXPIRY } from './no-expiry.js';

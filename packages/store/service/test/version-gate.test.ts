@@ -2,8 +2,8 @@
 import type { PaxosNode } from '@kvd/paxos';
 import { CLUSTER_VERSION, NO_TOKEN, type Request } from '@kvd/protocol';
 import { test } from 'tap';
-import { ClusterVersionManager } from '../../log/src/membership/cluster-version-manager.js';
-import type { Neighbors } from '../../log/src/peers/neighbors.js';
+import { ClusterVersionManager } from '../../../log/core/src/membership/cluster-version-manager.js';
+import type { Neighbors } from '../../../log/core/src/peers/neighbors.js';
 import { VersionGate } from '../src/requests/version-gate.js';
 
 const preference = {

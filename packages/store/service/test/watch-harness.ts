@@ -7,7 +7,7 @@ import {
   type WatchMessage,
   KvdError,
 } from '@kvd/protocol';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import type { WatchSink } from '../src/api.js';
 import type { HistoryQuery } from '../src/ports.js';
 import type { WatchedState } from '../src/watches/watch-hub.js';

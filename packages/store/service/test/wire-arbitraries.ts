@@ -1,6 +1,6 @@
 /** fast-check generators of everything that replicas send each other and keep in their logs. */
 import type { Ballot, Configuration, ConfigurationAt, LogEntry, Message, Value } from '@kvd/paxos';
-import { NO_LEADER } from '@kvd/log';
+import { NO_LEADER } from '@kvd/log-core';
 import {
   bytes,
   id,
@@ -12,7 +12,7 @@ import {
   text,
   uint,
   value,
-} from '../../protocol/test/arbitraries.js';
+} from '../../../common/protocol/test/arbitraries.js';
 import type { PeerMessage } from '../src/peer-protocol.js';
 import fc from 'fast-check';
 

@@ -1,7 +1,7 @@
 /** Fuzzes the decoders of peer frames with random and corrupted input. */
 import { KvdError } from '@kvd/protocol';
-import { decodePeerHello, encodePeerHello } from '@kvd/log';
-import { fuzz, sample } from '../../protocol/test/fuzzer.js';
+import { decodePeerHello, encodePeerHello } from '@kvd/log-core';
+import { fuzz, sample } from '../../../common/protocol/test/fuzzer.js';
 import { decodePeerFrame, encodePeerMessage } from '../src/peer-protocol.js';
 import * as gen from './wire-arbitraries.js';
 

@@ -21,9 +21,9 @@ import {
   decodePeerHello,
   encodePeerHello,
   type PeerEnvelope,
-} from '@kvd/log';
-import { uint } from '../../protocol/test/arbitraries.js';
-import { hex, holds, unhex, utf8 } from '../../protocol/test/frames.js';
+} from '@kvd/log-core';
+import { uint } from '../../../common/protocol/test/arbitraries.js';
+import { hex, holds, unhex, utf8 } from '../../../common/protocol/test/frames.js';
 import { decodePeerFrame, encodePeerMessage, type PeerMessage } from '../src/peer-protocol.js';
 import fc from 'fast-check';
 import t from 'tap';

@@ -18,8 +18,8 @@
  */
 import type { Slot, Value } from '@kvd/paxos';
 import type { CommandResult, Revision } from '@kvd/protocol';
-import type { Done, SnapshotInstaller, SnapshotReader } from '@kvd/log';
-import type { ErasureState, KvStateMachine, AppliedRevision } from '@kvd/replica';
+import type { Done, SnapshotInstaller, SnapshotReader } from '@kvd/log-core';
+import type { ErasureState, KvStateMachine, AppliedRevision } from '@kvd/store-service';
 import {
   asStoreError,
   failureOf,

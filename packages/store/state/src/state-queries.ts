@@ -37,7 +37,7 @@ import {
   type TokenId,
   supports,
 } from '@kvd/protocol';
-import type { Done, LeaderBallot } from '@kvd/log';
+import type { Done, LeaderBallot } from '@kvd/log-core';
 import type {
   HistoryBackQuery,
   HistoryMarks,
@@ -49,7 +49,7 @@ import type {
   AuthState,
   ExpiredJournalEntries,
   ExpiryTime,
-} from '@kvd/replica';
+} from '@kvd/store-service';
 import { keyBytes, keyText, type OrderedStore, run, type Coroutine, StoreError } from '@kvd/storage';
 import { journalsPage } from './journal/list-journals.js';
 import type { StateModel } from './apply/state-model.js';

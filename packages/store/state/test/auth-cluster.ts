@@ -8,7 +8,7 @@ import {
   tokenIdOf,
   versionOf,
 } from '@kvd/protocol';
-import { encodeBatch } from '@kvd/log';
+import { encodeBatch } from '@kvd/log-core';
 import type { MemoryStore } from '@kvd/storage';
 import { KvState } from '../src/kv-state.js';
 import { freshState, loadState, type LoadedState } from '../src/persistence/state-loader.js';

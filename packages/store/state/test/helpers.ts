@@ -8,8 +8,8 @@ import {
   type ScanPage,
   type ScanRequest,
 } from '@kvd/protocol';
-import { type Batch, encodeBatch, type SnapshotReader, type WitnessState } from '@kvd/log';
-import type { KvStateMachine } from '@kvd/replica';
+import { type Batch, encodeBatch, type SnapshotReader, type WitnessState } from '@kvd/log-core';
+import type { KvStateMachine } from '@kvd/store-service';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';

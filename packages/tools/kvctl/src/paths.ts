@@ -4,10 +4,10 @@ import { homedir } from 'node:os';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 
-const root = fileURLToPath(new URL('../../..', import.meta.url));
+const root = fileURLToPath(new URL('../../../..', import.meta.url));
 
 /** Holds the version with its commit. The build writes it. */
-const versionFile = new URL('../../../bin/dist/version', import.meta.url);
+const versionFile = new URL('../../../../bin/dist/version', import.meta.url);
 
 export function readVersion(): string {
   return readFileSync(versionFile, 'utf8').trim();

@@ -2,7 +2,7 @@
 import { encodeCommand, NO_ORIGIN, versionOf } from '@kvd/protocol';
 import * as recovery from '@kvd/recovery';
 import { type Test, test } from 'tap';
-import { until } from '../../../test/support/kvd-process.js';
+import { until } from '../../../../test/support/kvd-process.js';
 import {
   CLUSTER,
   erase,
@@ -10,8 +10,8 @@ import {
   follow,
   type Followed,
   HOUR,
-} from '../../recovery/test/archive/followed.js';
-import { put } from '../../state/test/helpers.js';
+} from '../../../store/recovery/test/archive/followed.js';
+import { put } from '../../../store/state/test/helpers.js';
 import { ArchiveFollower } from '../src/archive/follower.js';
 import { serve } from './serve.js';
 

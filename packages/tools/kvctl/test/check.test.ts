@@ -9,8 +9,8 @@ import { Context } from '../src/context.js';
 import { describeError, exitCodeOf } from '../src/errors.js';
 import { Output } from '../src/io/output.js';
 
-const root = fileURLToPath(new URL('../../..', import.meta.url));
-const data = path.join(root, 'packages/checker/test/data');
+const root = fileURLToPath(new URL('../../../..', import.meta.url));
+const data = path.join(root, 'packages/verify/checker/test/data');
 
 function checkStdin(input: string, ...args: readonly string[]) {
   const { status, stdout, stderr } = spawnSync(path.join(root, 'bin/kvctl'), ['check', '-', ...args], {

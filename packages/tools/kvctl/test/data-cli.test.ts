@@ -5,7 +5,7 @@
 import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import t, { type Test } from 'tap';
-import { freePorts } from '../../../test/support/ports.js';
+import { freePorts } from '../../../../test/support/ports.js';
 import { runCli } from '../src/cli/run-cli.js';
 import { exitCodeOf } from '../src/errors.js';
 import { printable, printableAs } from '../src/io/bytes.js';
@@ -258,7 +258,7 @@ t.test('completion offers options once a dash is typed', async (t) => {
 });
 
 t.test('help works both before and after a command', async (t) => {
-  const bin = fileURLToPath(new URL('../../../bin/kvctl', import.meta.url));
+  const bin = fileURLToPath(new URL('../../../../bin/kvctl', import.meta.url));
   const { status, stdout } = spawnSync(process.execPath, [bin, 'help', 'lease', 'grant'], {
     encoding: 'utf8',
   });

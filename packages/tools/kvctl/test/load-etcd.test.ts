@@ -10,13 +10,13 @@ import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import path from 'node:path';
 import t, { type Test } from 'tap';
-import { TestAuthority } from '../../../test/security/support/certificates.js';
-import { startDaemonCluster } from '../../../test/support/daemon-cluster.js';
+import { TestAuthority } from '../../../../test/security/support/certificates.js';
+import { startDaemonCluster } from '../../../../test/support/daemon-cluster.js';
 import { runCli } from '../src/cli/run-cli.js';
 import { Context } from '../src/context.js';
 import { exitCodeOf } from '../src/errors.js';
 import { Output } from '../src/io/output.js';
-import { freePorts } from '../../../test/support/ports.js';
+import { freePorts } from '../../../../test/support/ports.js';
 import { serve } from './serve.js';
 
 interface Recorded {

@@ -7,7 +7,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 import path from 'node:path';
 import t, { type Test } from 'tap';
-import { root, startCluster, type TestCluster } from '../../../test/support/cluster.js';
+import { root, startCluster, type TestCluster } from '../../../../test/support/cluster.js';
 import { COMMAND_NAMES } from '../src/cli/commands.js';
 import type { GlobalOption } from '../src/cli/define/globals.js';
 import { runCli } from '../src/cli/run-cli.js';
@@ -48,19 +48,19 @@ const GLOBALS = [
 const EVERYWHERE = ['output', 'token-file', 'help', 'version'];
 
 const APPLY_FAILURE = 'test/backup/apply-failure.test.ts';
-const ARCHIVE = 'packages/kvctl/test/archive.test.ts';
-const BENCH = 'packages/kvctl/test/bench.test.ts';
-const CERT = 'packages/kvctl/test/cert.test.ts';
+const ARCHIVE = 'packages/tools/kvctl/test/archive.test.ts';
+const BENCH = 'packages/tools/kvctl/test/bench.test.ts';
+const CERT = 'packages/tools/kvctl/test/cert.test.ts';
 const CLUSTER = 'test/kvctl/kvctl-cluster.test.ts';
-const DRILL = 'packages/drills/test/drill.test.ts';
+const DRILL = 'packages/verify/drills/test/drill.test.ts';
 const MEMBERS = 'test/membership/membership.test.ts';
 const RECOVER = 'test/backup/recover.test.ts';
 const ROLLBACK = 'test/upgrade/rollback.test.ts';
-const SEED = 'packages/recovery/test/recover/recovery.test.ts';
+const SEED = 'packages/store/recovery/test/recover/recovery.test.ts';
 const ERASURE = 'test/erasure/erasure-api.test.ts';
 const ERASED_VALUES = 'test/erasure/erased-values.test.ts';
 const RESTORE_GUARDS = 'test/erasure/restore-guards.test.ts';
-const RESTORE_ERASURES = 'packages/kvctl/test/restore-erasures.test.ts';
+const RESTORE_ERASURES = 'packages/tools/kvctl/test/restore-erasures.test.ts';
 const CLUSTER_SITES = 'test/sites/kvctl-cluster-sites.test.ts';
 const KVCTL = 'test/kvctl/kvctl.test.ts';
 const LOAD = 'test/kvctl/load.test.ts';
@@ -206,17 +206,17 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'run --repeat': { words: ['run', 'READS'], option: ['--repeat', '2'] },
   'run --concurrency': { words: ['run', 'READS'], option: ['--concurrency', '2'] },
   'run --keep-going': { words: ['run', 'SCRIPT'], option: ['--keep-going'] },
-  'load --format': 'packages/kvctl/test/load.test.ts',
+  'load --format': 'packages/tools/kvctl/test/load.test.ts',
   'load --under': LOAD,
   'load --lease': LOAD,
   'load --from-line': LOAD,
   ...Object.fromEntries(
     ['from', 'prefix', 'delete', 'from-user', 'from-ca', 'from-cert', 'from-key'].map((name) => [
       `load --${name}`,
-      'packages/kvctl/test/load-etcd.test.ts',
+      'packages/tools/kvctl/test/load-etcd.test.ts',
     ]),
   ),
-  'member plan --learner': 'packages/kvctl/test/member.test.ts',
+  'member plan --learner': 'packages/tools/kvctl/test/member.test.ts',
   'member plan --force': MEMBERS,
   'member add --learner': MEMBERS,
   ...Object.fromEntries(
@@ -238,9 +238,9 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'upgrade finalize --dry-run': ROLLBACK,
   'upgrade finalize --wait': ROLLBACK,
   'snapshot save --overwrite': { words: ['snapshot', 'save', 'EXISTING'], option: ['--overwrite'] },
-  'snapshot restore --data': 'packages/kvctl/test/snapshot.test.ts',
-  'snapshot restore --peers': 'packages/kvctl/test/snapshot.test.ts',
-  'snapshot restore --revision-step': 'packages/kvctl/test/snapshot.test.ts',
+  'snapshot restore --data': 'packages/tools/kvctl/test/snapshot.test.ts',
+  'snapshot restore --peers': 'packages/tools/kvctl/test/snapshot.test.ts',
+  'snapshot restore --revision-step': 'packages/tools/kvctl/test/snapshot.test.ts',
   'snapshot restore --scratch': RESTORE_ERASURES,
   ...Object.fromEntries(
     ['restore-keys', 'snapshot status', 'snapshot restore', 'archive restore'].map((name) => [
@@ -312,9 +312,9 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
       .split(' ')
       .map((name) => [`bench --${name}`, BENCH]),
   ),
-  'check --format': 'packages/kvctl/test/check.test.ts',
-  'check --report': 'packages/kvctl/test/check.test.ts',
-  'check --time-limit': 'packages/kvctl/test/check.test.ts',
+  'check --format': 'packages/tools/kvctl/test/check.test.ts',
+  'check --report': 'packages/tools/kvctl/test/check.test.ts',
+  'check --time-limit': 'packages/tools/kvctl/test/check.test.ts',
   'recover plan --scratch': { words: ['recover', 'plan', 'DATA'], option: ['--scratch', '/does/not/exist'] },
   'recover apply --scratch': {
     words: ['recover', 'apply', 'DATA', '--data', 'SCRIPT', '--peers', '1=127.0.0.1:1'],

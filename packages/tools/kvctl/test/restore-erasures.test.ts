@@ -8,10 +8,17 @@ import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import t, { type Test, test } from 'tap';
-import { useEmptyReserve, useSmallCache } from '../../data-directory/test/disk-stubs.js';
-import { openState } from '../../recovery/src/recover/open-copy.js';
-import { CLUSTER, contentOf, erase, filesWith, follow, HOUR } from '../../recovery/test/archive/followed.js';
-import { keyed, put, scratch } from '../../state/test/helpers.js';
+import { useEmptyReserve, useSmallCache } from '../../../store/data-directory/test/disk-stubs.js';
+import { openState } from '../../../store/recovery/src/recover/open-copy.js';
+import {
+  CLUSTER,
+  contentOf,
+  erase,
+  filesWith,
+  follow,
+  HOUR,
+} from '../../../store/recovery/test/archive/followed.js';
+import { keyed, put, scratch } from '../../../store/state/test/helpers.js';
 import { runCli } from '../src/cli/run-cli.js';
 
 useEmptyReserve(t);
@@ -147,7 +154,9 @@ test('a record that was removed before the backup is not recorded again', async 
 });
 
 test('a backup of format 1 gets the cluster version that erasures require', async (t) => {
-  const backup = fileURLToPath(new URL('../../recovery/test/fixtures/format-1.backup', import.meta.url));
+  const backup = fileURLToPath(
+    new URL('../../../store/recovery/test/fixtures/format-1.backup', import.meta.url),
+  );
   const list = join(scratch(t), 'erasures.jsonl');
   writeFileSync(list, '');
   const before = await restore(t, 'snapshot', 'restore', backup, '--erasures', list);

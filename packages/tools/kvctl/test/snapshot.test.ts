@@ -9,14 +9,16 @@ import type { ServerResponse } from 'node:http';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type Test, test } from 'tap';
-import { freePorts } from '../../../test/support/ports.js';
+import { freePorts } from '../../../../test/support/ports.js';
 import { parseMembers } from '../src/cli/peers.js';
 import { runCli } from '../src/cli/run-cli.js';
 import { exitCodeOf } from '../src/errors.js';
 import { serve } from './serve.js';
 
-const backup = readFileSync(new URL('../../recovery/test/fixtures/format-1.backup', import.meta.url));
-const kvctlBin = fileURLToPath(new URL('../../../bin/kvctl', import.meta.url));
+const backup = readFileSync(
+  new URL('../../../store/recovery/test/fixtures/format-1.backup', import.meta.url),
+);
+const kvctlBin = fileURLToPath(new URL('../../../../bin/kvctl', import.meta.url));
 
 /** Starts a fake replica that sends the given responses, and returns its address. */
 async function replica(t: Test, answer: (response: ServerResponse, url: string) => void): Promise<string> {

@@ -26,7 +26,7 @@ import {
   type Request,
   type Response,
 } from '@kvd/protocol';
-import { decodePeerFrame } from '@kvd/replica';
+import { decodePeerFrame } from '@kvd/store-service';
 import {
   type Host,
   isAcceptedBy,

@@ -1,6 +1,6 @@
 /** Describes the Paxos messages between replicas in plain sentences, for the player of the playground web page. */
 import { formatBallot, type LogEntry } from '@kvd/paxos';
-import type { PeerMessage } from '@kvd/replica';
+import type { PeerMessage } from '@kvd/store-service';
 import { valueText } from '@kvd/sim';
 
 /** A message that stays in flight until the player decides what happens to it. */

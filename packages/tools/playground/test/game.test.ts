@@ -2,11 +2,11 @@
  * Tests the playground without a browser: its exercises, and that a player cannot make correct replicas violate safety.
  */
 import { test } from 'tap';
-import { Random } from '../../sim/src/run/random.js';
+import { Random } from '../../../verify/sim/src/run/random.js';
 import { EXERCISES } from '../src/exercises.js';
 import { messageNameOf, type GameSnapshot } from '../src/game.js';
 import { replayRun } from '../src/link.js';
-import { scaled } from '../../../test/support/scale.js';
+import { scaled } from '../../../../test/support/scale.js';
 
 for (const [broken, exercise] of Object.entries(EXERCISES)) {
   test(`${broken}: the "show me" moves cause a violation, all of them are needed, and they are harmless with the rule intact`, async (t) => {

@@ -12,7 +12,7 @@ import {
 } from '@kvd/checker';
 import { test } from 'tap';
 import { bruteForce, type Kind, linearizableHistory, Random, type Shape, spoil } from './support/random.js';
-import { scaled } from '../../../test/support/scale.js';
+import { scaled } from '../../../../test/support/scale.js';
 
 const baseSeed = Number(process.env['KVD_CHECKER_SEED'] ?? 1);
 

@@ -10,7 +10,7 @@ import { effectOf, withoutKeys, withoutUnobserved } from '../src/search/removal.
 import { search } from '../src/search/search.js';
 import { linearizableHistory, Random } from './support/random.js';
 import { transactionalHistory } from './support/transactions.js';
-import { scaled } from '../../../test/support/scale.js';
+import { scaled } from '../../../../test/support/scale.js';
 
 const baseSeed = Number(process.env['KVD_CHECKER_SEED'] ?? 1);
 const unlimited = { spend: () => true };

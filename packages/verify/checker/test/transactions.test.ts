@@ -17,7 +17,7 @@ import {
   transactionalHistory,
   type TxnShape,
 } from './support/transactions.js';
-import { scaled } from '../../../test/support/scale.js';
+import { scaled } from '../../../../test/support/scale.js';
 
 const baseSeed = Number(process.env['KVD_CHECKER_SEED'] ?? 1);
 

@@ -13,7 +13,7 @@ import { reportPage } from '../src/report/report-html.js';
 import { resultText, summaryText } from '../src/report/report-text.js';
 import { type DrillResult, type FinishedDrill, resultLine } from '../src/report/result.js';
 import { sample, seededRandom } from '@kvd/load-generator';
-import { serve } from '../../kvctl/test/serve.js';
+import { serve } from '../../../tools/kvctl/test/serve.js';
 
 const PEER = 'GET /peer HTTP/1.1\r\n';
 const CLIENT = 'GET /client HTTP/1.1\r\n';

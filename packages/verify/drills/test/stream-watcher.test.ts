@@ -2,7 +2,7 @@ import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { test } from 'tap';
 import { StreamWatcher } from '../src/load/watchers.js';
-import { serve } from '../../kvctl/test/serve.js';
+import { serve } from '../../../tools/kvctl/test/serve.js';
 
 const PIECE = 'x'.repeat(1024);
 const PIECES = 16 * 1024;

@@ -29,7 +29,7 @@ export { runSeeds } from './command/seed-runner.js';
 export { EXIT, main } from './command/main.js';
 export { lessonPlan } from './lessons/stage.js';
 export { DiskViews, valueText } from './lessons/disk-view.js';
-export type { Host } from './machine/host.js';
+export type { Host } from './host/host.js';
 export type { ReplicaOverrides } from './overrides.js';
 export { EXTENDED_SEEDS_FROM } from './plan/generate-sites.js';
 export { simulate, World } from './run/world.js';

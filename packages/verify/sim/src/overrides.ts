@@ -1,8 +1,8 @@
 /** Hooks with which a test overrides components of a replica, to plant a bug. By default nothing is overridden. */
 import type { Identity } from '@kvd/paxos';
-import type { LogStore } from '@kvd/log';
+import type { LogStore } from '@kvd/log-core';
 import type { MachineReplica } from '@kvd/machine';
-import type { Replica, ReplicaPorts } from '@kvd/replica';
+import type { Replica, ReplicaPorts } from '@kvd/store-service';
 import type { KvState } from '@kvd/state';
 
 /** The process that an overridden component belongs to. */

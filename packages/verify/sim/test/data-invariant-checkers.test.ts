@@ -9,7 +9,7 @@ import {
   type Response,
   type WatchRequest,
 } from '@kvd/protocol';
-import type { Batch } from '@kvd/log';
+import type { Batch } from '@kvd/log-core';
 import { test } from 'tap';
 import { checkRead } from '../src/checkers/responses.js';
 import { checkSequenceNumbers } from '../src/checkers/sequence-numbers.js';

@@ -1,7 +1,7 @@
 /** Tests that the invariant checkers report violations, and nothing else. */
 import type { Ballot, Configuration, Identity, LogEntry, Persist, Value } from '@kvd/paxos';
 import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
-import { encodeBatch } from '@kvd/log';
+import { encodeBatch } from '@kvd/log-core';
 import { test } from 'tap';
 import { HistoryChecker } from '../src/checkers/history.js';
 import { StateChecker } from '../src/checkers/state-machines.js';

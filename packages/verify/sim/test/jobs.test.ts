@@ -8,7 +8,7 @@ import t from 'tap';
 import { text } from '../src/reference/entries.js';
 import { Random } from '../src/run/random.js';
 import { Pair, START_MS, txn } from './support/pair.js';
-import { scaled } from '../../../test/support/scale.js';
+import { scaled } from '../../../../test/support/scale.js';
 
 const QUEUE = 'kvd/queue/q/';
 const IDS = ['a', 'b', 'c', 'd', 'e', 'f'];

@@ -3,7 +3,7 @@
  */
 import fs from 'node:fs';
 import { test } from 'tap';
-import type { Lesson } from '../../console/src/learn/lesson.js';
+import type { Lesson } from '../../../tools/console/src/learn/lesson.js';
 import { PLANTED_BUGS } from '../src/bugs/index.js';
 import { LESSONS, narrateLesson, type NarratedLesson } from '../src/lessons/index.js';
 import { sentenceOf, Narrator } from '../src/lessons/story.js';
@@ -11,7 +11,7 @@ import { sentenceOf, Narrator } from '../src/lessons/story.js';
 /** Type check: the console can read the simulator's output. */
 const asShown = (told: NarratedLesson): Lesson => told;
 
-const SHOWN = new URL('../../console/src/learn/lessons.json', import.meta.url);
+const SHOWN = new URL('../../../tools/console/src/learn/lessons.json', import.meta.url);
 const shown = JSON.parse(fs.readFileSync(SHOWN, 'utf8')) as { readonly name: string }[];
 
 /** For each lesson, a planted protocol bug that makes it false. */

@@ -7,6 +7,7 @@
  */
 import path from 'node:path';
 import ts from 'typescript';
+import { workspacePackages } from '../../../support/workspace.js';
 import { type Code, Signatures } from './signatures.js';
 
 /** A property, one overload of a function, or one alternative of a union. */
@@ -117,8 +118,13 @@ function createProgram(packages: string, files: readonly string[]): ts.Program {
       exactOptionalPropertyTypes: true,
       // Compiled declarations lack the docstrings of inferred types.
       paths: {
-        '@kvd/protocol/base': [path.join(packages, 'protocol/src/base.ts')],
-        '@kvd/*': [path.join(packages, '*/src/index.ts')],
+        '@kvd/protocol/base': [path.join(packages, 'common/protocol/src/base.ts')],
+        ...Object.fromEntries(
+          workspacePackages(packages).map(({ name, directory }) => [
+            name,
+            [path.join(directory, 'src/index.ts')],
+          ]),
+        ),
       },
     },
   );

@@ -2,13 +2,13 @@
 
 /** The entry points that programs import, with the source of each in packages/. */
 export const ENTRY_POINTS = {
-  kvd: 'client/src/index.ts',
-  'kvd/log': 'open-log/src/index.ts',
-  'kvd/log/test': 'sim/src/simulate.ts',
-  'kvd/replica': 'embed/src/index.ts',
-  'kvd/test': 'test/src/index.ts',
-  'kvd/otel': 'otel/src/index.ts',
-  'kvd/level': 'level/src/index.ts',
+  kvd: 'sdk/client/src/index.ts',
+  'kvd/log': 'log/library/src/index.ts',
+  'kvd/log/test': 'verify/sim/src/simulate.ts',
+  'kvd/replica': 'store/embed/src/index.ts',
+  'kvd/test': 'sdk/test-cluster/src/index.ts',
+  'kvd/otel': 'sdk/otel/src/index.ts',
+  'kvd/level': 'sdk/level/src/index.ts',
 };
 
 export interface Section {

@@ -13,7 +13,7 @@ interface Rule {
 }
 
 // The parser is a dependency of kvctl.
-const yaml = createRequire(path.join(root, 'packages/kvctl/package.json'))('yaml') as {
+const yaml = createRequire(path.join(root, 'packages/tools/kvctl/package.json'))('yaml') as {
   parse(text: string): { groups: { rules: Rule[] }[] };
 };
 

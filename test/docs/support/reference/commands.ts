@@ -3,12 +3,12 @@ import {
   type AnyCommandRow,
   commandName,
   isOperand,
-} from '../../../../packages/kvctl/src/cli/command-table.js';
-import { COMMANDS } from '../../../../packages/kvctl/src/cli/commands.js';
+} from '../../../../packages/tools/kvctl/src/cli/command-table.js';
+import { COMMANDS } from '../../../../packages/tools/kvctl/src/cli/commands.js';
 import {
   CONNECTION_OPTIONS,
   globalOptionDefinitions,
-} from '../../../../packages/kvctl/src/cli/define/globals.js';
+} from '../../../../packages/tools/kvctl/src/cli/define/globals.js';
 import { markdownOf, type Reference, row, sentenceOf, table } from './markdown.js';
 
 /** The fields of a yargs option that the page shows. */

@@ -1,6 +1,6 @@
 /** The tables of docs/reference/ERRORS.md, from the docstrings of the error codes and the statuses that they map to. */
 import { type ErrorCode, ERRORS, KvdError } from '@kvd/protocol';
-import { describeError, EXIT, exitCodeOf } from '../../../../packages/kvctl/src/errors.js';
+import { describeError, EXIT, exitCodeOf } from '../../../../packages/tools/kvctl/src/errors.js';
 import { type Reference, row, table, withLinks } from './markdown.js';
 import { docstringsOf, sourcesOf } from './source.js';
 
@@ -19,9 +19,9 @@ const NOT_OVER_HTTP: readonly ErrorCode[] = [
   'KVD_NONDETERMINISTIC',
 ];
 const RECOVERY_KINDS = [
-  ['KVCTL_BACKUP_', 'storage/src/errors.ts', 'BackupErrorKind'],
-  ['KVCTL_ARCHIVE_', 'storage/src/errors.ts', 'ArchiveErrorKind'],
-  ['KVCTL_RECOVER_', 'recovery/src/recover/recover-error.ts', 'RecoverErrorKind'],
+  ['KVCTL_BACKUP_', 'log/storage/src/errors.ts', 'BackupErrorKind'],
+  ['KVCTL_ARCHIVE_', 'log/storage/src/errors.ts', 'ArchiveErrorKind'],
+  ['KVCTL_RECOVER_', 'store/recovery/src/recover/recover-error.ts', 'RecoverErrorKind'],
 ] as const;
 const CLI_ERROR = /new CliError\(\s*EXIT\.(\w+),\s*['`]?(KVCTL_\w*|error\.code)/g;
 /** What CLI_ERROR finds of the codes that withRecoveryModule() composes. */
@@ -47,7 +47,7 @@ function entryOf(
 }
 
 function kvdErrors(): Entry[] {
-  return [...docstringsOf('protocol/src/errors.ts', 'ERRORS')].map(([name, { text }]) => {
+  return [...docstringsOf('common/protocol/src/errors.ts', 'ERRORS')].map(([name, { text }]) => {
     const code = name as ErrorCode;
     if (ONLY_IN_LIBRARIES.includes(code)) return entryOf(code, text);
     return entryOf(code, text, {
@@ -58,7 +58,7 @@ function kvdErrors(): Entry[] {
 }
 
 function kvctlErrors(): Entry[] {
-  const declared = docstringsOf('kvctl/src/errors.ts', 'CliErrorCode');
+  const declared = docstringsOf('tools/kvctl/src/errors.ts', 'CliErrorCode');
   const thrown = thrownByKvctl();
   const undeclared = thrown.find(
     ({ code }) => code !== COMPOSED_CODE && code !== CHECKER_CODE && !declared.has(code),
@@ -80,7 +80,7 @@ function kvctlErrors(): Entry[] {
 }
 
 function thrownByKvctl(): { code: string; exitCode: number }[] {
-  const calls = [...sourcesOf('kvctl').values()].flatMap((text) => [...text.matchAll(CLI_ERROR)]);
+  const calls = [...sourcesOf('tools/kvctl').values()].flatMap((text) => [...text.matchAll(CLI_ERROR)]);
   const other = new Error('any other error');
   return [
     ...calls.map(([, name, code = '']) => ({ code, exitCode: EXIT[name as keyof typeof EXIT] })),
@@ -89,7 +89,7 @@ function thrownByKvctl(): { code: string; exitCode: number }[] {
 }
 
 function levelErrors(): Entry[] {
-  return [...docstringsOf('level/src/errors.ts', 'LevelErrorCode')].map(([code, { text }]) =>
+  return [...docstringsOf('sdk/level/src/errors.ts', 'LevelErrorCode')].map(([code, { text }]) =>
     entryOf(code, text),
   );
 }

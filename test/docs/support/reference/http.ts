@@ -1,16 +1,16 @@
 /** The sections of docs/reference/HTTP.md, from the declarations of the routes, which are also the OpenAPI document. */
-import type { Success } from '../../../../packages/kvd/src/http/openapi/content.js';
-import { accessNoteOf } from '../../../../packages/kvd/src/http/openapi/document.js';
-import { componentSchemas } from '../../../../packages/kvd/src/http/openapi/json-schema.js';
+import type { Success } from '../../../../packages/store/daemon/src/http/openapi/content.js';
+import { accessNoteOf } from '../../../../packages/store/daemon/src/http/openapi/document.js';
+import { componentSchemas } from '../../../../packages/store/daemon/src/http/openapi/json-schema.js';
 import {
   CONSISTENCY,
   POINT_IN_TIME,
   TIMEOUT_HEADER,
-} from '../../../../packages/kvd/src/http/openapi/parameters.js';
-import { jobParameters } from '../../../../packages/kvd/src/http/openapi/schemas/job.js';
-import { ROUTES } from '../../../../packages/kvd/src/http/route-table.js';
-import type { TableRoute } from '../../../../packages/kvd/src/http/route.js';
-import { SCHEDULE_PARAMETERS } from '../../../../packages/kvd/src/http/routes/queues/job-options.js';
+} from '../../../../packages/store/daemon/src/http/openapi/parameters.js';
+import { jobParameters } from '../../../../packages/store/daemon/src/http/openapi/schemas/job.js';
+import { ROUTES } from '../../../../packages/store/daemon/src/http/route-table.js';
+import type { TableRoute } from '../../../../packages/store/daemon/src/http/route.js';
+import { SCHEDULE_PARAMETERS } from '../../../../packages/store/daemon/src/http/routes/queues/job-options.js';
 import { codeList, type Reference } from './markdown.js';
 import { fieldList, listItem, schemaItem, SHARED_TYPES, typeSection, withoutRepetitions } from './schemas.js';
 

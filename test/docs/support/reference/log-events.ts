@@ -21,7 +21,15 @@ export interface LoggedEvent extends EventDescription {
 }
 
 /** The packages that run in a replica and have a log. */
-const PACKAGES = ['kvd', 'host', 'log', 'machine', 'replica', 'transport', 'etcd'];
+const PACKAGES = [
+  'store/daemon',
+  'log/host',
+  'log/core',
+  'log/machine',
+  'store/service',
+  'log/transport',
+  'store/etcd',
+];
 const LEVELS = ['debug', 'info', 'warn', 'error', 'fatal'];
 /** The functions that take an event name as an argument. */
 const LOG_FUNCTION = /\b(?:event|log|logEvent|logConnection|warnAndPrint)$/;
@@ -38,7 +46,7 @@ export function logEventsReference(): Reference {
 
 export function declaredEvents(): Map<string, DeclaredEvent> {
   const events = new Map<string, DeclaredEvent>();
-  for (const file of ['log/src/log-events.ts', 'replica/src/log-events.ts']) {
+  for (const file of ['log/core/src/log-events.ts', 'store/service/src/log-events.ts']) {
     for (const [name, { text, tags }] of docstringsOf(file, 'LogEvent')) {
       const levels = tags.get('levels')?.split(', ');
       if (!levels?.every((level) => LEVELS.includes(level)))

@@ -1,10 +1,10 @@
 /** The tables of docs/reference/METRICS.md, from the metrics that a replica, `kvd/log` and `kvctl archive run` register. */
 import type { MetricDescription } from '@kvd/host';
-import { metricsText } from '../../../../packages/kvctl/src/archive/metrics-port.js';
-import { Metrics, type MetricSources } from '../../../../packages/kvd/src/metrics/metrics.js';
-import { RequestMeter } from '../../../../packages/kvd/src/metrics/request-meter.js';
-import { FakeReplica } from '../../../../packages/kvd/test/fake-replica.js';
-import { MACHINE_METRICS } from '../../../../packages/open-log/src/machine-metrics.js';
+import { metricsText } from '../../../../packages/tools/kvctl/src/archive/metrics-port.js';
+import { Metrics, type MetricSources } from '../../../../packages/store/daemon/src/metrics/metrics.js';
+import { RequestMeter } from '../../../../packages/store/daemon/src/metrics/request-meter.js';
+import { FakeReplica } from '../../../../packages/store/daemon/test/fake-replica.js';
+import { MACHINE_METRICS } from '../../../../packages/log/library/src/machine-metrics.js';
 import { type Reference, row, sentenceOf, table } from './markdown.js';
 
 export function metricsReference(): Reference {

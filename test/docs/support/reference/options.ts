@@ -4,8 +4,8 @@ import {
   OPTION_NAMES,
   OPTION_TABLE,
   type OptionName,
-} from '../../../../packages/kvd/src/options/option-table.js';
-import { variableOf } from '../../../../packages/kvd/src/options/options.js';
+} from '../../../../packages/store/daemon/src/options/option-table.js';
+import { variableOf } from '../../../../packages/store/daemon/src/options/options.js';
 import { markdownOf, type Reference, row, sentenceOf, table } from './markdown.js';
 
 export function optionsReference(): Reference {

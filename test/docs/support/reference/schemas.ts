@@ -5,7 +5,7 @@ import {
   type Properties,
   resolve,
   type Schema,
-} from '../../../../packages/kvd/src/http/openapi/json-schema.js';
+} from '../../../../packages/store/daemon/src/http/openapi/json-schema.js';
 import { anchorOf, codeList } from './markdown.js';
 
 /** Only the fields of a request are marked as required. */

@@ -83,7 +83,7 @@ function originOf(file: string, name: string): string {
   for (const { importClause, moduleSpecifier } of parse(file).statements.filter(ts.isImportDeclaration)) {
     if (!importClause?.getText().split(/\W+/).includes(name)) continue;
     const specifier = moduleSpecifier.getText().slice(1, -1);
-    if (specifier === '@kvd/protocol') return 'protocol/src/limits.ts';
+    if (specifier === '@kvd/protocol') return 'common/protocol/src/limits.ts';
     return path.join(path.dirname(file), specifier.replace(/\.js$/, '.ts'));
   }
   return file;

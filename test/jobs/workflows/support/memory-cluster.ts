@@ -13,11 +13,11 @@ import {
   type Request,
   type Response,
 } from '@kvd/protocol';
-import { encodeBatch } from '@kvd/log';
+import { encodeBatch } from '@kvd/log-core';
 import { createMemoryState, DEFAULT_STATE_OPTIONS } from '@kvd/state';
 import { asPromise } from '@kvd/storage';
-import { utf8 } from '../../../../packages/client/src/bytes.js';
-import type { OpenSocket } from '../../../../packages/client/src/connection/link.js';
+import { utf8 } from '../../../../packages/sdk/client/src/bytes.js';
+import type { OpenSocket } from '../../../../packages/sdk/client/src/connection/link.js';
 
 const EPOCH_MS = 1_700_000_000_000;
 const CLUSTER_ID = 'cd'.repeat(16);

@@ -1,12 +1,12 @@
 /** Bugs in the replay engine that the property test must find. Each is a patch, so the engine has no hooks for them. */
-import { Cancellation } from '../../../../packages/client/src/jobs/replay/legacy/cancellation/cancellation.js';
-import { NonCancelableScopes } from '../../../../packages/client/src/jobs/replay/legacy/cancellation/scopes.js';
-import { ErrorDecoder } from '../../../../packages/client/src/jobs/replay/error-codec.js';
-import { ReplayOrder } from '../../../../packages/client/src/jobs/replay/replay-order.js';
-import { StepScope } from '../../../../packages/client/src/jobs/replay/step-scope.js';
-import { Steps } from '../../../../packages/client/src/jobs/replay/steps.js';
-import { WaitCall } from '../../../../packages/client/src/jobs/replay/wait-call.js';
-import { overrideProperty, wrap } from '../../../../packages/sim/src/bugs/patch.js';
+import { Cancellation } from '../../../../packages/sdk/client/src/jobs/replay/legacy/cancellation/cancellation.js';
+import { NonCancelableScopes } from '../../../../packages/sdk/client/src/jobs/replay/legacy/cancellation/scopes.js';
+import { ErrorDecoder } from '../../../../packages/sdk/client/src/jobs/replay/error-codec.js';
+import { ReplayOrder } from '../../../../packages/sdk/client/src/jobs/replay/replay-order.js';
+import { StepScope } from '../../../../packages/sdk/client/src/jobs/replay/step-scope.js';
+import { Steps } from '../../../../packages/sdk/client/src/jobs/replay/steps.js';
+import { WaitCall } from '../../../../packages/sdk/client/src/jobs/replay/wait-call.js';
+import { overrideProperty, wrap } from '../../../../packages/verify/sim/src/bugs/patch.js';
 import type { Rule } from './oracle.js';
 import type { Kind } from './seeds.js';
 

@@ -1,12 +1,12 @@
 /** A planted bug for each rule of the contract of structured workflows. */
-import { StepAttempt } from '../../../../packages/client/src/jobs/replay/step-options.js';
-import { BranchGroup } from '../../../../packages/client/src/jobs/replay/structured/branch-group.js';
-import { Cancellations } from '../../../../packages/client/src/jobs/replay/structured/cancellations.js';
-import { Scope, scopeOf } from '../../../../packages/client/src/jobs/replay/structured/scope.js';
-import { StructuredFlow } from '../../../../packages/client/src/jobs/replay/structured/structured-flow.js';
-import { WaitCall } from '../../../../packages/client/src/jobs/replay/wait-call.js';
-import { Waits } from '../../../../packages/client/src/jobs/replay/waits.js';
-import { overrideProperty, wrap } from '../../../../packages/sim/src/bugs/patch.js';
+import { StepAttempt } from '../../../../packages/sdk/client/src/jobs/replay/step-options.js';
+import { BranchGroup } from '../../../../packages/sdk/client/src/jobs/replay/structured/branch-group.js';
+import { Cancellations } from '../../../../packages/sdk/client/src/jobs/replay/structured/cancellations.js';
+import { Scope, scopeOf } from '../../../../packages/sdk/client/src/jobs/replay/structured/scope.js';
+import { StructuredFlow } from '../../../../packages/sdk/client/src/jobs/replay/structured/structured-flow.js';
+import { WaitCall } from '../../../../packages/sdk/client/src/jobs/replay/wait-call.js';
+import { Waits } from '../../../../packages/sdk/client/src/jobs/replay/waits.js';
+import { overrideProperty, wrap } from '../../../../packages/verify/sim/src/bugs/patch.js';
 import type { PlantedBug } from './planted-bugs.js';
 
 const NOT_CANCELED = ['stays-canceled', 'waits-are-canceled', 'step-signal-fires'] as const;

@@ -1,6 +1,6 @@
 /**
  * The types of state machine commands and their results. A client encodes a command once, and those bytes go to the
- * log, to the other replicas and to the state machine. command-codec.ts defines the encoding, and packages/state
+ * log, to the other replicas and to the state machine. command-codec.ts defines the encoding, and packages/store/state
  * implements the commands.
  *
  * A client opens a *session* and numbers its writes in it. A command's `origin` holds the session and that number, so

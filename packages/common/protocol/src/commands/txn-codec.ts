@@ -1,7 +1,7 @@
 /**
  * Encodes, decodes and validates the conditions and operations of an etcd-style transaction, as part of its command
  * (command-codec.ts). `compares` are conditions on single keys, and `ranges` are conditions on key ranges. A "branch"
- * is the `success` or the `failure` list of operations, which packages/protocol/src/operations defines.
+ * is the `success` or the `failure` list of operations, which packages/common/protocol/src/operations defines.
  *
  * The format and the limits depend on the cluster version, the feature level that all members support. Type numbers
  * never change.

@@ -1,5 +1,5 @@
 /**
- * Identifiers that clients see. The Paxos core has types of the same shape in packages/paxos/src/types.ts, because it
+ * Identifiers that clients see. The Paxos core has types of the same shape in packages/log/paxos/src/types.ts, because it
  * must not depend on this package, nor this package on the core.
  *
  * The optional `_flavour` property exists only for the type checker, which then rejects one id in place of another.

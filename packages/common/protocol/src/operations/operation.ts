@@ -2,7 +2,7 @@
  * The descriptor of one type of transaction operation, such as put or enqueue. Each operation has a file in this folder
  * that exports an OperationDescription. The descriptors drive all code that must handle every operation: codecs,
  * cluster version checks, authorization, validation, JSON, kvctl and the client. The operations are executed in
- * packages/state/src/kv/txn.ts.
+ * packages/store/state/src/kv/txn.ts.
  */
 import type { JsonFields } from '../json/entry-json.js';
 import type { JsonObject } from '../json/json-object.js';

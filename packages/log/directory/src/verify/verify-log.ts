@@ -8,7 +8,7 @@
  * is the number of the last acknowledged write, which is kept in a file outside the database.
  */
 import type { MarkerNumber, RecoveredLog } from '@kvd/paxos';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import {
   checkedEntry,
   damaged,

@@ -3,7 +3,7 @@
  *
  * `npm run docs:reference` copies the names, labels and help texts to docs/reference/METRICS.md.
  */
-import type { LogStatus } from '@kvd/log';
+import type { LogStatus } from '@kvd/log-core';
 import type { PeerStats } from '@kvd/transport';
 import type { DiskSpace } from '../storage/disk-space.js';
 import type { StorageObserver, StorePart } from '../storage/observed-storage.js';

@@ -1,6 +1,6 @@
 /** Binds a replica's port, retrying transient errors and reporting why binding failed. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import type { Trace } from '@kvd/log';
+import type { Trace } from '@kvd/log-core';
 import { performance } from '@kvd/socket';
 import { badUsage, EXIT, StartError } from '../exit-codes.js';
 import { formatAddress, type HostPort } from '../options/addresses.js';

@@ -5,7 +5,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { errorMessage, initialIdsAndRoles, matchesMembers } from '@kvd/protocol/base';
-import type { Trace } from '@kvd/log';
+import type { Trace } from '@kvd/log-core';
 import type { Service } from '@kvd/log-directory';
 import { performance } from '@kvd/socket';
 import { formatPeers, type InitialMember, type PeerAddress } from '../options/addresses.js';

@@ -4,7 +4,7 @@
  *
  * It only reports. The member may be about to be stopped, and this replica then takes its place as after a lost disk.
  */
-import type { LogStatus } from '@kvd/log';
+import type { LogStatus } from '@kvd/log-core';
 import { clearInterval, setInterval } from '@kvd/socket';
 import type { PeerMesh } from '@kvd/transport';
 import { type Asker, queryAll } from './discovery.js';

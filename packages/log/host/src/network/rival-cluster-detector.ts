@@ -9,7 +9,7 @@
  * Why only then: a forgotten replica of an old cluster, or another cluster at an old address, must not be able to stop
  *   a replica.
  */
-import type { LogStatus } from '@kvd/log';
+import type { LogStatus } from '@kvd/log-core';
 import type { PeerHandshake } from '@kvd/transport';
 import { type Asker, type DiscoveredCluster, queryCluster } from './discovery.js';
 

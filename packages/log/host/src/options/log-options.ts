@@ -2,7 +2,7 @@
  * Builds the log's options from the host's options, most of which pass through unchanged, and from the data directory.
  */
 import { randomBytes } from 'node:crypto';
-import type { LogOptions } from '@kvd/log';
+import type { LogOptions } from '@kvd/log-core';
 import type { HostOptions } from './host-options.js';
 import type { ReplicaDirectory } from '../storage/replica-directory.js';
 

@@ -3,7 +3,7 @@
  * corruption, and the removal of this replica. After corruption or removal, the replica also stops.
  */
 import type { LogDirectory } from '@kvd/log-directory';
-import type { LogStatus, Trace } from '@kvd/log';
+import type { LogStatus, Trace } from '@kvd/log-core';
 import { DirectoryError } from '@kvd/storage';
 import type { DiscoveredCluster } from '../network/discovery.js';
 import { EXIT, type ExitCode } from '../exit-codes.js';

@@ -1,7 +1,7 @@
 /** Reports the writes and failures of the Paxos log to the host. */
 import { performance } from 'node:perf_hooks';
 import type { Persist, RecoveredLog } from '@kvd/paxos';
-import type { Done, LogStore } from '@kvd/log';
+import type { Done, LogStore } from '@kvd/log-core';
 
 export interface LogObserver {
   /** A write of the log begins. onLogWritten() or onFailure() follows. */

@@ -3,7 +3,7 @@
  * the state.
  */
 import { performance } from 'node:perf_hooks';
-import type { ReplicaListeners } from '@kvd/log';
+import type { ReplicaListeners } from '@kvd/log-core';
 import { type LogObserver, secondsSince } from './observed-log.js';
 
 export type StorePart = 'log' | 'state';

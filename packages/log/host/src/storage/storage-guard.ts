@@ -6,7 +6,7 @@
  * The replica rebuilds a failed state store by itself, and can keep voting meanwhile. The guard never accesses a store
  * directly: it asks the replica to reopen the log with recoverLog().
  */
-import type { LogEvent, ReplicatedLog, ReplicaFailure } from '@kvd/log';
+import type { LogEvent, ReplicatedLog, ReplicaFailure } from '@kvd/log-core';
 import { StoreError, type StoreErrorKind } from '@kvd/storage';
 import type { Clock } from '../time/clock.js';
 

@@ -4,7 +4,7 @@
  * replica. The leader decides what is too slow.
  */
 import { performance } from 'node:perf_hooks';
-import { SLOW_WRITE_MS } from '@kvd/log';
+import { SLOW_WRITE_MS } from '@kvd/log-core';
 
 /**
  * The time constant of the exponential moving average: a measurement of this age has about a third of the weight of a

@@ -2,7 +2,7 @@
  * Reads the commands that apply() has received, for entries(). The batches come from the log, and the command index says
  * which of their commands were applied. A reader holds at most one page of the log in memory, and retains nothing on disk.
  */
-import { decodeBatch, type ReplicatedLog } from '@kvd/log';
+import { decodeBatch, type ReplicatedLog } from '@kvd/log-core';
 import type { LogEntry as StoredEntry, Slot } from '@kvd/paxos';
 import {
   checkOptionNames,

@@ -2,7 +2,7 @@
  * Changes of members, and transfers of leadership. Each asks the leader for its report until that shows the wanted
  * result, and requests the change while the report shows that it has not begun. So it survives changes of the leader.
  */
-import type { ReplicatedLog } from '@kvd/log';
+import type { ReplicatedLog } from '@kvd/log-core';
 import { KvdError, type MemberChange, type MembersReport, REPLICA_ID_MAX } from '@kvd/protocol/base';
 import type { AddMemberOptions, CallOptions } from '../api.js';
 import { REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';

@@ -2,7 +2,7 @@
  * Asks the peers for the outcome of a command that this replica has applied, but whose outcome it lacks
  * (outcome-journal.ts).
  */
-import type { ReplicatedLog } from '@kvd/log';
+import type { ReplicatedLog } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol/base';
 import { decodeOutcome, errorOf } from '../outcome.js';

@@ -3,7 +3,7 @@
  * until it is applied (sessions.ts). Outcomes come from this replica's own machine. So results never cross the
  * network, and a caller finds its command in the local state.
  */
-import type { ReplicatedLog } from '@kvd/log';
+import type { ReplicatedLog } from '@kvd/log-core';
 import {
   type ClusterMs,
   encodeAs,

@@ -5,7 +5,7 @@
  * A backup has no commands to replay. It can therefore be restored by a program that has dropped the rules of its version.
  */
 import { Readable } from 'node:stream';
-import type { ReplicatedLog, SnapshotReader } from '@kvd/log';
+import type { ReplicatedLog, SnapshotReader } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import type { BackupOptions } from '../api.js';

@@ -13,7 +13,7 @@ import {
   type InspectedLog,
   type LeaderBallot,
   type LogStore,
-} from '@kvd/log';
+} from '@kvd/log-core';
 import type { Configuration, ConfigurationAt, Identity, LogEntry, Persist, Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import { asPromise, type Block, damaged } from '@kvd/storage';

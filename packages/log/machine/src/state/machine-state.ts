@@ -13,7 +13,7 @@ import {
   type SnapshotReader,
   SnapshotRefusedError,
   type StateMachine,
-} from '@kvd/log';
+} from '@kvd/log-core';
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
 import { type ClusterMs, KvdError, messageOf, PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import { StoreError } from '@kvd/storage';

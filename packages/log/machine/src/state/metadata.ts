@@ -1,6 +1,6 @@
 /** The library's own part of the replicated state. It follows from the log, and begins every snapshot. */
 import { crc32 } from 'node:zlib';
-import { clusterVersionAt, configurationsCodec, encodeConfigurations, NO_LEADER } from '@kvd/log';
+import { clusterVersionAt, configurationsCodec, encodeConfigurations, NO_LEADER } from '@kvd/log-core';
 import type { Slot, Value } from '@kvd/paxos';
 import { type Decoded, record, supports, uint } from '@kvd/protocol/base';
 import { Hash64 } from '@kvd/storage';

@@ -2,7 +2,7 @@
  * Applies the entries of a slot to the metadata and the machine: deduplicates commands, numbers them, and changes the
  * version. Which commands get which index follows from the log alone, never from what the machine returns.
  */
-import { addConfiguration, compareLeaders, decodeBatch, trimConfigurations } from '@kvd/log';
+import { addConfiguration, compareLeaders, decodeBatch, trimConfigurations } from '@kvd/log-core';
 import { clusterVersionOf, type Slot, type Value } from '@kvd/paxos';
 import { decodeAs } from '@kvd/protocol/base';
 import { decodeOutcome, encodeOutcome, MISSING, type Outcome } from '../outcome.js';

@@ -1,5 +1,5 @@
 /** Keeps the latest snapshot in a file, and streams it to and from peers. Each chunk of a transfer is one block. */
-import { type Done, type SnapshotInstaller, type SnapshotReader, SnapshotRefusedError } from '@kvd/log';
+import { type Done, type SnapshotInstaller, type SnapshotReader, SnapshotRefusedError } from '@kvd/log-core';
 import { asBuffer, damaged } from '@kvd/storage';
 import type { DraftFile, MachineFiles, ReadableFile } from '../ports.js';
 import type { Head } from './metadata.js';

@@ -3,7 +3,7 @@
  * message is delivered, lost or duplicated, which write completes, and which replica crashes. The same calls with the
  * same seed produce the same run. An oracle checks the invariants at every step.
  *
- * It hosts a node as packages/replica does, without the key-value part.
+ * It hosts a node as packages/store/service does, without the key-value part.
  */
 import type { InitialMember, NodeOptions } from '../../src/context.js';
 import { ConfigurationHistory, trimConfigurations } from '../../src/configuration.js';

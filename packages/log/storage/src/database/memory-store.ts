@@ -5,7 +5,7 @@
  *
  * It uses no clock and no randomness. A write that has not completed when the process crashes is lost.
  */
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { keyBytes, keyText, lowerBoundIn } from '../bytes/bytes.js';
 import { asStoreError, StoreError } from '../errors.js';
 import {

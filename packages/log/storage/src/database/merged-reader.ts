@@ -2,7 +2,7 @@
  * Merges several range scans of a database into one sorted scan of key-value pairs (a k-way merge). The caller derives
  * a sort key from each pair, and each input must already be ordered by that sort key.
  */
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { type KeyCount, countPairs, type Pair, type RangeReader } from './ordered-store.js';
 
 interface MergeInput {

@@ -4,7 +4,7 @@
  *
  * Callbacks are never called before the call has returned. All writes are synced.
  */
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { asStoreError } from '../errors.js';
 
 /** A null value deletes the key. If a batch has several operations on one key, the last one wins. */

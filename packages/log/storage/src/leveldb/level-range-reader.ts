@@ -8,7 +8,7 @@
  *   iteration. So each page is a separate iteration that runs to its end.
  */
 import { KvdError } from '@kvd/protocol/base';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { keyAfter } from '../bytes/bytes.js';
 import {
   type KeyCount,

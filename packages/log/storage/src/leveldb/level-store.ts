@@ -8,7 +8,7 @@
  *
  * "WAL file" means one of LevelDB's own log files. LevelDB starts a new one with each new memtable.
  */
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { setTimeout } from 'node:timers/promises';
 import {
   ALL_KEYS,

@@ -19,7 +19,7 @@ import {
   sameBallot,
   ZERO_BALLOT,
 } from '@kvd/paxos';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { forEachPair, type OrderedStore, type Pair, type StoreOp } from '../database/ordered-store.js';
 import { damaged } from '../errors.js';
 import {

@@ -19,7 +19,7 @@ import {
   decodeLogEntry,
   encodeConfigurations,
   encodeLogEntry,
-} from '@kvd/log';
+} from '@kvd/log-core';
 import { numberKey, readU53 } from '../bytes/bytes.js';
 import { extendedRecord } from '../bytes/extended-record.js';
 import {

@@ -25,7 +25,7 @@ import {
   type RecoveredLog,
   type Slot,
 } from '@kvd/paxos';
-import type { Done, LogStore } from '@kvd/log';
+import type { Done, LogStore } from '@kvd/log-core';
 import { keyText } from '../bytes/bytes.js';
 import { storedCrc } from '../bytes/record-envelope.js';
 import type { CompactableStore, Pair, StoreOp } from '../database/ordered-store.js';

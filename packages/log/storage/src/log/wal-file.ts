@@ -11,7 +11,7 @@
  * mistaken for part of a later write. A user's value cannot imitate a sector, because it never starts one.
  */
 import { bin, type Codec, encodeAs, list, optional, record } from '@kvd/protocol/base';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { closeSync, constants, fdatasyncSync, openSync, write, writeSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { asBuffer, readU53, U53_BYTES } from '../bytes/bytes.js';

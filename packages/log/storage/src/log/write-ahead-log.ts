@@ -12,7 +12,7 @@
  */
 import type { MarkerNumber } from '@kvd/paxos';
 import { supports } from '@kvd/protocol/base';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { keyText } from '../bytes/bytes.js';
 import { addChecksum } from '../bytes/record-envelope.js';
 import type { OrderedStore, StoreOp } from '../database/ordered-store.js';

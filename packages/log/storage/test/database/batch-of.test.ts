@@ -4,7 +4,7 @@ import { MemoryContent, MemoryStore } from '../../src/database/memory-store.js';
 import type { OrderedStore, StoreOp } from '../../src/database/ordered-store.js';
 import { openStateStore } from '@kvd/data-directory';
 import { LevelStore } from '../../src/leveldb/level-store.js';
-import { call, scratch } from '../../../state/test/helpers.js';
+import { call, scratch } from '../../../../store/state/test/helpers.js';
 
 const PAGES = 5;
 

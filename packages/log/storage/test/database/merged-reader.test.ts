@@ -2,7 +2,7 @@
 import { test } from 'tap';
 import { MergedReader } from '../../src/database/merged-reader.js';
 import { countPairs, type Pair, type RangeReader } from '../../src/database/ordered-store.js';
-import { call, randomFrom } from '../../../state/test/helpers.js';
+import { call, randomFrom } from '../../../../store/state/test/helpers.js';
 
 /** Returns at most `pageMax` keys at a time, and fails after `failsAfter` keys. */
 class ListReader implements RangeReader {

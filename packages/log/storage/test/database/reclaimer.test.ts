@@ -1,5 +1,5 @@
 /** Disk space is reclaimed incrementally, and only where compaction is worthwhile. */
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { test } from 'tap';
 import { numberKey } from '../../src/bytes/bytes.js';
 import type { KeyRange } from '../../src/database/ordered-store.js';

@@ -2,9 +2,9 @@
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
-import { findMarkers } from '../../../../test/erasure/support/file-search.js';
-import { until } from '../../../../test/support/kvd-process.js';
-import { randomFrom, scratch } from '../../../state/test/helpers.js';
+import { findMarkers } from '../../../../../test/erasure/support/file-search.js';
+import { until } from '../../../../../test/support/kvd-process.js';
+import { randomFrom, scratch } from '../../../../store/state/test/helpers.js';
 import { asPromise, closeStore, writeAll } from '../../src/as-promise.js';
 import { ALL_KEYS, type KeyRange, type Pair, type PurgeScope } from '../../src/database/ordered-store.js';
 import { type LiveTable, ManifestFollower, readManifest } from '../../src/leveldb/level-manifest.js';

@@ -18,7 +18,7 @@ import { LevelStore } from '../../src/leveldb/level-store.js';
 import { MemtableEstimate, memtableBytesOf } from '../../src/leveldb/memtable-estimate.js';
 import { isInOrder, misorderedVersions } from '../../src/leveldb/legacy/misordered-versions.js';
 import { levelLogFiles } from '../../src/leveldb/level-log-file.js';
-import { call, randomFrom, scratch } from '../../../state/test/helpers.js';
+import { call, randomFrom, scratch } from '../../../../store/state/test/helpers.js';
 
 const OPTIONS = {
   createIfMissing: true,

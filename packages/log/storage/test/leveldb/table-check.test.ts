@@ -36,7 +36,7 @@ import {
   randomFrom,
   run,
   scratch,
-} from '../../../state/test/helpers.js';
+} from '../../../../store/state/test/helpers.js';
 
 const FOOTER_BYTES = 48;
 const TRAILER_BYTES = 5;

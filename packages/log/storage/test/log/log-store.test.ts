@@ -1,6 +1,6 @@
 /** The acceptor's log, in memory and on LevelDB: what it persists, truncates and rejects, and how it fails. */
 import type { Configuration, LogEntry, Persist, RecoveredLog } from '@kvd/paxos';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
@@ -21,7 +21,7 @@ import {
   persist,
   randomFrom,
   scratch,
-} from '../../../state/test/helpers.js';
+} from '../../../../store/state/test/helpers.js';
 
 const KINDS = ['a memory store', 'LevelDB'] as const;
 

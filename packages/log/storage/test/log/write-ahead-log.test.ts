@@ -32,8 +32,8 @@ import {
   randomFrom,
   scratch,
   text,
-} from '../../../state/test/helpers.js';
-import { useSmallCache, verifyInProcess } from '../../../data-directory/test/disk-stubs.js';
+} from '../../../../store/state/test/helpers.js';
+import { useSmallCache, verifyInProcess } from '../../../../store/data-directory/test/disk-stubs.js';
 
 const REQUEST = { replicaId: 1, initialCluster: '1=127.0.0.1:1', reserve: false };
 const CLUSTER = 'cd'.repeat(16);

@@ -21,8 +21,8 @@ import {
   type WatchMessage,
   type WatchRequest,
 } from '@kvd/protocol';
-import type { WatchSink } from '@kvd/replica';
-import { ClientListener } from '../../../kvd/src/clients/client-listener.js';
+import type { WatchSink } from '@kvd/store-service';
+import { ClientListener } from '../../../../store/daemon/src/clients/client-listener.js';
 
 const CLUSTER_ID = 'c'.repeat(32);
 

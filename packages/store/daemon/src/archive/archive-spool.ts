@@ -11,7 +11,7 @@
 import { rm } from 'node:fs/promises';
 import type { Slot } from '@kvd/paxos';
 import { fsErrorReason } from '@kvd/protocol';
-import type { LogEvent } from '@kvd/replica';
+import type { LogEvent } from '@kvd/store-service';
 import {
   ArchiveDirectory,
   readSegmentBlocks,
@@ -23,7 +23,7 @@ import {
 import type { KvState } from '@kvd/state';
 import { ArchiveError } from '@kvd/storage';
 import { type Clock, every, type Timer } from '@kvd/host';
-import type { Fields } from '../log/fields.js';
+import type { Fields } from '../logging/fields.js';
 import { readLog } from '../storage/read-log.js';
 import type { LogReaders } from './log-readers.js';
 import { type LogSource, encodeOriginBlock } from './log-source.js';

@@ -4,8 +4,8 @@
  */
 import type { Slot } from '@kvd/paxos';
 import { encodeLogItem } from '@kvd/recovery';
-import type { LogStore } from '@kvd/log';
-import type { ReplicaStatus } from '@kvd/replica';
+import type { LogStore } from '@kvd/log-core';
+import type { ReplicaStatus } from '@kvd/store-service';
 
 /** This replica's log, as seen by the code that copies it. */
 export interface LogSource {

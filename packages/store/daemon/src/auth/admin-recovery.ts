@@ -11,7 +11,7 @@ import {
   type AdminRecoveryResponse,
   type Response,
 } from '@kvd/protocol';
-import type { Trace } from '@kvd/replica';
+import type { Trace } from '@kvd/store-service';
 import { every, systemClock, type Timer } from '@kvd/host';
 import type { Requester } from '../requests/requester.js';
 import { idempotentWrite, WHO_AM_I } from './auth-requests.js';

@@ -13,7 +13,7 @@ import {
   type TokenId,
   type WatchRequest,
 } from '@kvd/protocol';
-import type { Trace } from '@kvd/replica';
+import type { Trace } from '@kvd/store-service';
 
 const NO_KEY = new Uint8Array(0);
 

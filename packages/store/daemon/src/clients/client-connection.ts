@@ -35,7 +35,7 @@ import {
   type Welcome,
   WITH_SUSPENDED_CURSOR,
 } from '@kvd/protocol';
-import type { LogEvent, ReplySink, WatchSink } from '@kvd/replica';
+import type { LogEvent, ReplySink, WatchSink } from '@kvd/store-service';
 import { WebSocket } from 'ws';
 import {
   asBytes,

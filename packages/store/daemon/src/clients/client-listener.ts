@@ -12,7 +12,7 @@ import {
   type TokenId,
   type Welcome,
 } from '@kvd/protocol';
-import type { LogEvent, Trace } from '@kvd/replica';
+import type { LogEvent, Trace } from '@kvd/store-service';
 import { WebSocketServer } from 'ws';
 import { CLOSE, LivenessCheck, refuseUpgrade, remoteAddressOf, serverOptions } from '@kvd/socket';
 import {

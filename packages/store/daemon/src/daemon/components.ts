@@ -2,7 +2,7 @@
  * Creates the components of a daemon (the server around one replica), in dependency order: the replica's dependencies,
  * the replica, its monitors, then the entry points. Each create-*.ts file wires up one group.
  */
-import type { Replica } from '@kvd/replica';
+import type { Replica } from '@kvd/store-service';
 import type { PeerMesh } from '@kvd/transport';
 import type { StorageGuard } from '@kvd/host';
 import type { Chaos } from '../faults/chaos.js';

@@ -2,7 +2,7 @@
  * What the components of a daemon (the server around one replica) are built from, and how they call back into the
  * daemon.
  */
-import type { HostClock, Trace } from '@kvd/replica';
+import type { HostClock, Trace } from '@kvd/store-service';
 import type { KvState } from '@kvd/state';
 import type { DiscoveredCluster, HostPort, ExitCode, Certificates } from '@kvd/host';
 import type { EtcdListener } from '../etcd/etcd-listener.js';

@@ -2,7 +2,7 @@
  * Wires up what all listeners share: the origin check (against CSRF and DNS rebinding), connection limits,
  * authorization and the audit log of reads.
  */
-import type { Replica } from '@kvd/replica';
+import type { Replica } from '@kvd/store-service';
 import { LogLimiter } from '@kvd/transport';
 import { WHO_AM_I } from '../auth/auth-requests.js';
 import { Authorizer } from '../auth/authorizer.js';

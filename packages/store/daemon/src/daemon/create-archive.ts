@@ -1,7 +1,7 @@
 /** Wires up the retention of the Paxos log for archivers (`kvctl archive run`), which copy it to a backup. */
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import type { Replica } from '@kvd/replica';
+import type { Replica } from '@kvd/store-service';
 import type { KvState } from '@kvd/state';
 import { freeBytes, systemClock } from '@kvd/host';
 import { ArchiveSpool } from '../archive/archive-spool.js';

@@ -2,7 +2,7 @@
  * Wires up fault injection: failures of Paxos roles, and in a local development cluster (`kvctl cluster`) also slow
  * disks and network partitions.
  */
-import type { Replica } from '@kvd/replica';
+import type { Replica } from '@kvd/store-service';
 import type { PeerMesh } from '@kvd/transport';
 import { systemClock } from '@kvd/host';
 import { Chaos, seededRandom } from '../faults/chaos.js';

@@ -1,6 +1,6 @@
 /** Wires the HTTP server on the replica's port to the components that its routes and WebSocket upgrades use. */
 import { ADMIN, BACKUP, INTERNAL_TOKEN, type Refusal, type TokenId } from '@kvd/protocol';
-import type { Replica } from '@kvd/replica';
+import type { Replica } from '@kvd/store-service';
 import type { PeerMesh } from '@kvd/transport';
 import type { Chaos } from '../faults/chaos.js';
 import { DEFAULT_HTTP_LIMITS } from '../http/http-limits.js';

@@ -1,5 +1,5 @@
 /** Wires the Prometheus metrics to the components that own their values. */
-import type { Replica } from '@kvd/replica';
+import type { Replica } from '@kvd/store-service';
 import type { KvState } from '@kvd/state';
 import { asPromise } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';

@@ -1,8 +1,8 @@
 /** Wires up the components that measure the replica and its peers, and the ticker that drives them and the replica. */
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { AgreedClock } from '@kvd/log';
-import type { Replica } from '@kvd/replica';
+import { AgreedClock } from '@kvd/log-core';
+import type { Replica } from '@kvd/store-service';
 import type { PeerMesh } from '@kvd/transport';
 import { SlownessMeter, systemClock, Ticker, DirectorySize, DiskSpaceMonitor } from '@kvd/host';
 import { statusJson } from '../http/routes/admin-routes.js';

@@ -4,8 +4,8 @@
  */
 import { Socket } from 'node:net';
 import { INTERNAL_TOKEN } from '@kvd/protocol';
-import type { Replica } from '@kvd/replica';
-import type { TransportHandler } from '@kvd/log';
+import type { Replica } from '@kvd/store-service';
+import type { TransportHandler } from '@kvd/log-core';
 import type { PeerMesh } from '@kvd/transport';
 import { createIsolatedMesh } from '@kvd/host';
 import { withLinkDelays } from '../faults/link-delays.js';

@@ -1,6 +1,6 @@
 /** Wires the replica to its stores and its transport, and routes its events to the components that handle them. */
 import { nextTime } from '@kvd/protocol';
-import { Replica } from '@kvd/replica';
+import { Replica } from '@kvd/store-service';
 import { exactSteadyMs } from '@kvd/socket';
 import { isUnreadable } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';

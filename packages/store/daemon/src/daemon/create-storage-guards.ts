@@ -1,6 +1,6 @@
 /** Wires up the components that watch the data directory and handle its failures. */
 import { checkTablesInChild } from '@kvd/data-directory';
-import type { Replica } from '@kvd/replica';
+import type { Replica } from '@kvd/store-service';
 import { EXIT, freeBytes, StorageGuard, systemClock, type DiskSpaceMonitor } from '@kvd/host';
 import { StateMarkers } from '../storage/state-markers.js';
 import { TableScrubber } from '../storage/table-scrubber.js';

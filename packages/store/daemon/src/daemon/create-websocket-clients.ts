@@ -1,5 +1,5 @@
 /** Wires the listener for WebSocket clients (/client, the native protocol) to the replica. */
-import type { Replica } from '@kvd/replica';
+import type { Replica } from '@kvd/store-service';
 import { startupPeersOf } from '@kvd/host';
 import { ClientListener } from '../clients/client-listener.js';
 import { tokenOf } from '../auth/identity.js';

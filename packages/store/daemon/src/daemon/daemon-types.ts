@@ -3,12 +3,12 @@
  * process running it provides, not network ports.
  */
 import type { DiskWaitListener } from '@kvd/data-directory';
-import type { HostClock, Replica, ReplicaStatus } from '@kvd/replica';
+import type { HostClock, Replica, ReplicaStatus } from '@kvd/store-service';
 import type { KvState } from '@kvd/state';
 import type { JoinWaitListener, HostPort, ExitCode } from '@kvd/host';
 import type { UpgradeHandler } from '../http/http-server.js';
-import type { Fields } from '../log/fields.js';
-import type { DaemonLog } from '../log/log.js';
+import type { Fields } from '../logging/fields.js';
+import type { DaemonLog } from '../logging/log.js';
 import type { KvdOptions } from '../options/kvd-options.js';
 
 export interface DaemonPorts {

@@ -10,7 +10,7 @@
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { ANY_TOKEN, INTERNAL_TOKEN } from '@kvd/protocol';
-import type { ReplicaStatus, Trace } from '@kvd/replica';
+import type { ReplicaStatus, Trace } from '@kvd/store-service';
 import { KvState } from '@kvd/state';
 import { DURABILITY } from '@kvd/storage';
 import {
@@ -35,8 +35,8 @@ import { watchOpenFiles } from '../flow-control/open-files.js';
 import type { UpgradeHandler } from '../http/http-server.js';
 import { type DaemonInfo, statusJson } from '../http/routes/admin-routes.js';
 import { StartupListener } from '../http/startup-listener.js';
-import type { Fields } from '../log/fields.js';
-import { traceTo } from '../log/log.js';
+import type { Fields } from '../logging/fields.js';
+import { traceTo } from '../logging/log.js';
 import { exposureWarningOf, worldAccessWarning } from '../network/exposure.js';
 import { loopbackOnlyWarning } from '../network/loopback-only.js';
 import { isLoopback } from '../network/loopback.js';

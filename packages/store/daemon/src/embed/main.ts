@@ -11,7 +11,7 @@ import { DirectoryError } from '@kvd/storage';
 import { NO_ADDRESS, EXIT, type ExitCode, StartError, requireReplicaPlatform } from '@kvd/host';
 import type { Daemon } from '../daemon/daemon-types.js';
 import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
-import { createLog } from '../log/log.js';
+import { createLog } from '../logging/log.js';
 import {
   buildVersion,
   exitOnUncaughtError,

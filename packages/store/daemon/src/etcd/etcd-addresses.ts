@@ -3,7 +3,7 @@
  * knows one member can discover the rest. The broadcasts are "host messages": messages between the daemons that host
  * the replicas, which Paxos does not interpret.
  */
-import type { ReplicaApi } from '@kvd/replica';
+import type { ReplicaApi } from '@kvd/store-service';
 
 const TOPIC = 'etcd';
 const BROADCAST_MS = 2_000;

@@ -3,7 +3,7 @@
  * clients, as the NOSPACE alarm. The broadcasts are "host messages": messages between the daemons that host the
  * replicas, which Paxos does not interpret.
  */
-import type { ReplicaApi } from '@kvd/replica';
+import type { ReplicaApi } from '@kvd/store-service';
 
 const TOPIC = 'disk-full';
 const BROADCAST_MS = 2_000;

@@ -6,10 +6,10 @@
  * in-memory state. After `downMs` the replica rebuilds the role from disk. Off by default (`failRate` 0). No disk or
  * network faults are injected here.
  */
-import type { LogEvent, ReplicaApi } from '@kvd/replica';
-import type { PaxosRole, Random } from '@kvd/log';
+import type { LogEvent, ReplicaApi } from '@kvd/store-service';
+import type { PaxosRole, Random } from '@kvd/log-core';
 import type { Clock, Timer } from '@kvd/host';
-import type { Fields } from '../log/fields.js';
+import type { Fields } from '../logging/fields.js';
 import type { ChaosSettings } from '../options/kvd-options.js';
 
 interface ChaosPorts {

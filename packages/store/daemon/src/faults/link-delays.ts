@@ -8,8 +8,8 @@
 import { readFileSync } from 'node:fs';
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol';
-import type { Trace } from '@kvd/replica';
-import type { TransportHandler } from '@kvd/log';
+import type { Trace } from '@kvd/store-service';
+import type { TransportHandler } from '@kvd/log-core';
 import { systemClock } from '@kvd/host';
 import path from 'node:path';
 

@@ -9,9 +9,9 @@ import type { Readable, Writable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
 import { KvdError } from '@kvd/protocol';
 import type { Clock, Timer } from '@kvd/host';
-import type { Fields } from '../log/fields.js';
+import type { Fields } from '../logging/fields.js';
 
-const KVCTL = fileURLToPath(new URL('../../../../bin/kvctl', import.meta.url));
+const KVCTL = fileURLToPath(new URL('../../../../../bin/kvctl', import.meta.url));
 /** The idle time after which the kvctl process exits. */
 const IDLE_MS = 60_000;
 

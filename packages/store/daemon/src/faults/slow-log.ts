@@ -4,7 +4,7 @@
  * messages that depend on the records (safety rule S1 of PROTOCOL.md: persist before sending).
  */
 import type { Persist, RecoveredLog } from '@kvd/paxos';
-import type { Done, LogStore } from '@kvd/log';
+import type { Done, LogStore } from '@kvd/log-core';
 import type { Clock } from '@kvd/host';
 
 export class SlowLog implements LogStore {

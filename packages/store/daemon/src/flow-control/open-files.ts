@@ -5,7 +5,7 @@
 import { readdirSync, readFileSync } from 'node:fs';
 import { type Clock, every, type Timer } from '@kvd/host';
 import { DEFAULT_HTTP_LIMITS } from '../http/http-limits.js';
-import type { Fields } from '../log/fields.js';
+import type { Fields } from '../logging/fields.js';
 
 /**
  * The file descriptors that connections must leave free, mostly for the LevelDB stores. LevelDB memory-maps its first

@@ -20,7 +20,7 @@ import {
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { ANY_TOKEN, KvdError, messageOf, type TokenId } from '@kvd/protocol';
-import type { Trace } from '@kvd/replica';
+import type { Trace } from '@kvd/store-service';
 import { RefusalLog } from '@kvd/transport';
 import { listen, type HostPort, type Certificates, type Pems, TlsPort } from '@kvd/host';
 import { tokenOf } from '../auth/identity.js';
@@ -28,7 +28,7 @@ import { CapacityLimiter } from '../flow-control/capacity-limiter.js';
 import { ConcurrencyGate } from '../flow-control/concurrency-gate.js';
 import type { ConnectionLimiter } from '../flow-control/connection-limiter.js';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
-import type { Fields } from '../log/fields.js';
+import type { Fields } from '../logging/fields.js';
 import { DEFAULT_HTTP_LIMITS, type HttpLimits } from './http-limits.js';
 import { enforceOriginCheck, type OriginRules, webSocketOriginRefusalOf } from './origin-check.js';
 import { malformedHttpError, type RawHttpError, sendRawError, refusePlaintext } from './refuse.js';

@@ -9,7 +9,7 @@
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { RequiredPermission, TokenId } from '@kvd/protocol';
-import type { ReplicaApi } from '@kvd/replica';
+import type { ReplicaApi } from '@kvd/store-service';
 import type { Authorizer } from '../auth/authorizer.js';
 import type { ReadAuditLog } from '../auth/read-audit-log.js';
 import type { Chaos } from '../faults/chaos.js';

@@ -5,7 +5,7 @@
  */
 import { createServer } from 'node:http';
 import type { DiskWaitListener } from '@kvd/data-directory';
-import type { Trace } from '@kvd/replica';
+import type { Trace } from '@kvd/store-service';
 import { type HostPort, NO_ADDRESS, parseAddress, type Certificates, TlsPort } from '@kvd/host';
 import type { KvdOptions } from '../options/kvd-options.js';
 import { sendRawError, refusePlaintext } from './refuse.js';

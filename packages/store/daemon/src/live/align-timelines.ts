@@ -6,7 +6,7 @@
  * clocks differ, so the raw times could show a follower accepting a value before the leader proposed it. Used by GET
  * /v1/slots.
  */
-import { type SlotStage, StepOrder, type ReportedStep } from '@kvd/log';
+import { type SlotStage, StepOrder, type ReportedStep } from '@kvd/log-core';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
 import type { SlotTimesReport } from './slot-times-collector.js';
 import { STAGES } from './slot-times.js';

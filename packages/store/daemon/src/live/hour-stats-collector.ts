@@ -4,7 +4,7 @@
  * samples. A row holds one replica's request counts and latencies for 15 seconds. Replicas exchange this data with
  * `sendToHost`, a best-effort message to another replica's process, outside of Paxos.
  */
-import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
+import type { ReplicaApi, ReplicaStatus } from '@kvd/store-service';
 import type { Clock } from '@kvd/host';
 import { HourStats, type HourJson, type HourRow, type HourSources, ROWS_PER_HOUR } from './hour-stats.js';
 import { ScatterGather } from './scatter-gather.js';

@@ -8,9 +8,9 @@
  * vote), `elections` (the steps of its latest elections) and `lost` (how many steps it left out). Replicas exchange
  * them with `sendToHost`, a best-effort message to another replica's process, outside of Paxos.
  */
-import type { ReplicaApi, ReplicaStatus } from '@kvd/replica';
+import type { ReplicaApi, ReplicaStatus } from '@kvd/store-service';
 import type { Clock, Timer } from '@kvd/host';
-import type { Fields } from '../log/fields.js';
+import type { Fields } from '../logging/fields.js';
 import type { StepRecorder } from './step-recorder.js';
 
 /** The connection of one watcher. It must not block, and may drop events that it cannot send. */

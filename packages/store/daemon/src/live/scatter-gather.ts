@@ -3,7 +3,7 @@
  * queries. Used to collect diagnostics for GET /v1/hour and GET /v1/slots. The messages are JSON, and are sent with
  * `sendToHost`: a best-effort message to another replica's process, outside of Paxos.
  */
-import type { ReplicaApi } from '@kvd/replica';
+import type { ReplicaApi } from '@kvd/store-service';
 import type { Clock } from '@kvd/host';
 
 /** The message topics under which requests and responses are sent. */

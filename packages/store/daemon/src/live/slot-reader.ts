@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { formatBallot, type LogEntry } from '@kvd/paxos';
 import { commandSummary, type JsonFields } from '@kvd/protocol';
-import { decodeBatch, type LeaderBallot, type LogStore } from '@kvd/log';
+import { decodeBatch, type LeaderBallot, type LogStore } from '@kvd/log-core';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
 import { readLog } from '../storage/read-log.js';
 import type { SlotTimes } from './slot-times.js';

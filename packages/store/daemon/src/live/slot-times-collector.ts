@@ -3,7 +3,7 @@
  * chosen, applied), for GET /v1/slots. A replica keeps the times of its latest slots only. A replica that does not
  * respond in time is reported without times.
  */
-import type { ReplicaApi } from '@kvd/replica';
+import type { ReplicaApi } from '@kvd/store-service';
 import type { Clock } from '@kvd/host';
 import { ScatterGather } from './scatter-gather.js';
 import { type SlotTimes, STAGES, stageTimes, type StageTimes } from './slot-times.js';

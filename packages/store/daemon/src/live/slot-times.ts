@@ -4,7 +4,7 @@
  * chosen and applied. Recording is always on, so it uses a flat ring buffer of numbers with one row for each slot. A
  * row takes 72 bytes (a little more on the leader), and each record costs one clock read.
  */
-import type { SlotStage } from '@kvd/log';
+import type { SlotStage } from '@kvd/log-core';
 
 /** Wall-clock milliseconds, or null if the slot has not reached the stage or the record is gone. */
 export type StageTimes = Readonly<Record<SlotStage, number | null>>;

@@ -7,7 +7,7 @@
  * sampled slot lacks the step `durable`, that slot is really not on disk yet.
  */
 import type { JsonFields } from '@kvd/protocol';
-import { type Recorder, type SlotStage, type Step, stepJson } from '@kvd/log';
+import { type Recorder, type SlotStage, type Step, stepJson } from '@kvd/log-core';
 import { SlotTimes } from './slot-times.js';
 
 /** The maximum numbers of requests, slots and steps recorded between two calls of drain(). */

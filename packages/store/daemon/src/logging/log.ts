@@ -1,6 +1,6 @@
 /** Creates the log of a daemon: JSON lines on stderr (log-sink.ts), or readable lines on a terminal. */
 import type { HostTrace } from '@kvd/host';
-import type { Trace } from '@kvd/replica';
+import type { Trace } from '@kvd/store-service';
 import { constants, openSync } from 'node:fs';
 import { type Logger, pino, stdTimeFunctions } from 'pino';
 import { LogSink } from './log-sink.js';

@@ -7,7 +7,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { encodeCommand, errorIn, type ManualClockRequest, type ManualClockResponse } from '@kvd/protocol';
-import type { Replica } from '@kvd/replica';
+import type { Replica } from '@kvd/store-service';
 import type { KvState } from '@kvd/state';
 import type { ManualClockPort } from '../daemon/daemon-types.js';
 import { WorkerDeadlines } from './worker-deadlines.js';

@@ -6,7 +6,7 @@
  */
 import { performance } from 'node:perf_hooks';
 import { NO_TOKEN, type Request, type Response, type TokenId } from '@kvd/protocol';
-import type { ReplicaApi, ReplySink } from '@kvd/replica';
+import type { ReplicaApi, ReplySink } from '@kvd/store-service';
 import { Histogram, type Metric, type Sample } from '@kvd/host';
 
 /** The values of the label `type`: the request types of the client protocol. `mutate` is any write. */

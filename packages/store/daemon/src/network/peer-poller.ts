@@ -1,12 +1,12 @@
 /**
- * Periodically polls the other replicas for their wall-clock time (clock-poller.ts in @kvd/log), and with it for the size
+ * Periodically polls the other replicas for their wall-clock time (clock-poller.ts in @kvd/log-core), and with it for the size
  * of their state and the positions of log readers. A log reader is an archiver: a backup process that copies the Paxos
  * log through any one replica. Data safety does not depend on this polling. The size is used to estimate how long a
  * snapshot transfer will take. The positions tell this replica how much log to retain, in case an archiver connects here
  * next.
  */
 import type { Clock, Timer } from '@kvd/host';
-import { CLOCK_POLL_MS, ClockPoller, type ClockPollerPorts } from '@kvd/log';
+import { CLOCK_POLL_MS, ClockPoller, type ClockPollerPorts } from '@kvd/log-core';
 import type { LogReaders, ReaderReport } from '../archive/log-readers.js';
 
 interface PeerPollerPorts extends Pick<ClockPollerPorts<Facts>, 'peers' | 'sendToHost' | 'clocks'> {

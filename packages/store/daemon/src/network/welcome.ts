@@ -3,7 +3,7 @@
  * whenever it changes.
  */
 import { PROTOCOL_VERSION, type Welcome } from '@kvd/protocol';
-import type { ReplicaStatus } from '@kvd/replica';
+import type { ReplicaStatus } from '@kvd/store-service';
 import type { PeerAddress } from '@kvd/host';
 
 /** `seedPeers` are listed until the members are known. */

@@ -1,6 +1,6 @@
 /** The options of a daemon after parsing and validation, with the defaults applied. options.ts produces them. */
-import type { HistoryBounds } from '@kvd/replica';
-import type { PaxosRole } from '@kvd/log';
+import type { HistoryBounds } from '@kvd/store-service';
+import type { PaxosRole } from '@kvd/log-core';
 import type { HostPort, HostOptions } from '@kvd/host';
 
 /** Fault injection for tests (the --chaos-* flags). */

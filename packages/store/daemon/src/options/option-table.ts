@@ -4,7 +4,7 @@
  * parses them.
  */
 import { DEFAULT_HISTORY_BYTES, DEFAULT_HISTORY_MS } from '@kvd/protocol';
-import { LEADER_HOLD_DOWN_MS, type PaxosRole } from '@kvd/log';
+import { LEADER_HOLD_DOWN_MS, type PaxosRole } from '@kvd/log-core';
 import {
   parseAddress,
   integerOption,

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs';
 import { setFlagsFromString } from 'node:v8';
 import { EXIT } from '@kvd/host';
-import type { DaemonLog } from '../log/log.js';
+import type { DaemonLog } from '../logging/log.js';
 
 /** A shutdown that takes longer is aborted. The log is synced, so no acknowledged write is lost. */
 export const STOP_DEADLINE_MS = 4_800;
@@ -16,7 +16,7 @@ const HEAP_GROWING_PERCENT = 400;
 
 /** The version and commit, as written by the build. */
 export function buildVersion(): string {
-  return readFileSync(new URL('../../../../bin/dist/version', import.meta.url), 'utf8').trim();
+  return readFileSync(new URL('../../../../../bin/dist/version', import.meta.url), 'utf8').trim();
 }
 
 export function configureHeapGrowth(): void {

@@ -9,7 +9,7 @@ import { EXIT, type ExitCode, StartError, requireReplicaPlatform } from '@kvd/ho
 import type { Daemon, ManualClockPort } from '../daemon/daemon-types.js';
 import { startDaemon } from '../daemon/daemon.js';
 import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
-import { createLog, type DaemonLog } from '../log/log.js';
+import { createLog, type DaemonLog } from '../logging/log.js';
 import type { KvdOptions } from '../options/kvd-options.js';
 import { parseCommandLine } from '../options/options.js';
 import { buildVersion, exitOnUncaughtError, configureHeapGrowth, STOP_DEADLINE_MS } from './process-setup.js';

@@ -4,7 +4,7 @@
  * apply only once.
  */
 import { NO_TOKEN, type TokenId } from '@kvd/protocol';
-import type { ReplicaApi } from '@kvd/replica';
+import type { ReplicaApi } from '@kvd/store-service';
 import type { ReadAuditLog } from '../auth/read-audit-log.js';
 import { Requester } from './requester.js';
 

@@ -3,7 +3,7 @@
  * deadlines. If it never responds, a fallback timeout here ends the wait: with an unknown outcome for writes, and as
  * unavailable for reads.
  */
-import type { ReplicaApi, ReplySink } from '@kvd/replica';
+import type { ReplicaApi, ReplySink } from '@kvd/store-service';
 import {
   errorResponse,
   isMutation,

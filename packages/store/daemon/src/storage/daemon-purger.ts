@@ -1,5 +1,5 @@
 /** Purges the whole data directory after an erasure: the archive spool, and then the log and the state. */
-import type { Purger } from '@kvd/replica';
+import type { Purger } from '@kvd/store-service';
 import { asStoreError } from '@kvd/storage';
 import type { ArchiveSpool } from '../archive/archive-spool.js';
 

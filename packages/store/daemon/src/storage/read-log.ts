@@ -1,6 +1,6 @@
 /** A promise-based read of the replicated log. */
 import type { LogEntry, Slot } from '@kvd/paxos';
-import type { LogStore } from '@kvd/log';
+import type { LogStore } from '@kvd/log-core';
 import { asPromise } from '@kvd/storage';
 
 /** Reads about `bytesMax` of log entries from slot `from` on, and at least one if the log contains slot `from`. */

@@ -1,6 +1,6 @@
 /** Finds corruption of the key-value state, and records it in the data directory for the next start. */
 import type { OpenedDirectory } from '@kvd/data-directory';
-import type { ReplicaStatus, Trace } from '@kvd/replica';
+import type { ReplicaStatus, Trace } from '@kvd/store-service';
 import { KvState } from '@kvd/state';
 import { isUnreadable, StoreError } from '@kvd/storage';
 import { EXIT, DirectoryMarkers, type DirectoryMarkersPorts } from '@kvd/host';

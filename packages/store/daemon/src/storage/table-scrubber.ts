@@ -4,8 +4,8 @@
  * error, to find out whether the error is permanent. It runs in a separate process, with low CPU and disk load. The
  * daemon decides what to do about corruption.
  */
-import type { LogEvent } from '@kvd/replica';
-import type { Random } from '@kvd/log';
+import type { LogEvent } from '@kvd/store-service';
+import type { Random } from '@kvd/log-core';
 import { StoreError } from '@kvd/storage';
 import type { Clock } from '@kvd/host';
 

@@ -3,7 +3,7 @@
  * follows the system clock when that is set, or after the machine has been suspended.
  */
 import { performance } from 'node:perf_hooks';
-import type { Clocks } from '@kvd/log';
+import type { Clocks } from '@kvd/log-core';
 
 export const SYSTEM_CLOCKS: Clocks = { wallMs: () => Date.now(), monotonicMs: () => performance.now() };
 

@@ -2,7 +2,7 @@
  * Verifies a replica's state (the key-value data), given as an open database. kvd runs this on LevelDB
  * in a child process (verify-main.ts); the simulator runs it in memory.
  */
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import type { OrderedStore } from '@kvd/storage';
 import { checkStateLoads, scrubState } from '@kvd/state';
 

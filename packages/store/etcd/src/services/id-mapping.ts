@@ -3,7 +3,7 @@
  * response.
  */
 import { type LeaseId, leaseNumber, type Revision } from '@kvd/protocol';
-import type { ReplicaApi } from '@kvd/replica';
+import type { ReplicaApi } from '@kvd/store-service';
 import { createHash } from 'node:crypto';
 import type { DraftOf, Int64 } from '../codec/message.js';
 import type { ResponseHeader } from '../codec/kv-messages.js';

@@ -13,7 +13,7 @@
  * `caller` is the context of the client's call. The last argument of `mutate()` is the expected type of the result.
  */
 import { type Entry, prefixEnd, rangeOfKey, type Revision, type TxnOperation } from '@kvd/protocol';
-import type { WatchSink } from '@kvd/replica';
+import type { WatchSink } from '@kvd/store-service';
 import {
   bytes,
   define,

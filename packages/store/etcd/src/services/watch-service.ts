@@ -1,7 +1,7 @@
 /**
  * etcd's Watch service, which multiplexes any number of watches on one gRPC stream. This file manages the stream, and
  * `EtcdWatch` (watch.ts) each watch. The stream subscribes to the local replica as one `WatchSink`, and the replica
- * calls `notify()` with the events of each watch, in order and without gaps (watch-hub.ts in packages/replica).
+ * calls `notify()` with the events of each watch, in order and without gaps (watch-hub.ts in packages/store/service).
  *
  * The client sends create_request, cancel_request and progress_request. For each watch, the server sends `created`,
  * then events and progress notifications, and finally `canceled`.
@@ -11,7 +11,7 @@
  * that with etcd's require-leader option (interceptor.ts).
  */
 import type { TokenId, WatchMessage as ReplicaMessage, WatchRequest as ReplicaRequest } from '@kvd/protocol';
-import type { WatchSink } from '@kvd/replica';
+import type { WatchSink } from '@kvd/store-service';
 import type { DraftOf } from '../codec/message.js';
 import { isEmpty, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
 import { type WatchCreateRequest, WatchRequest, WatchResponse } from '../codec/kv-messages.js';

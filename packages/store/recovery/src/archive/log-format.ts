@@ -26,7 +26,7 @@ import {
   str,
   uint,
 } from '@kvd/protocol';
-import { decodeBatch, valueBytesHint, valueCodec } from '@kvd/log';
+import { decodeBatch, valueBytesHint, valueCodec } from '@kvd/log-core';
 import {
   ArchiveError,
   type Block,

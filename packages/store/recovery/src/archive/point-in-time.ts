@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { ClusterId, Slot } from '@kvd/paxos';
 import type { Erasure, ExportedErasure, Revision } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/log';
+import type { SnapshotReader } from '@kvd/log-core';
 import { ArchiveError, asPromise, BackupError } from '@kvd/storage';
 import { ambiguousTimeMessage, type ClockStamp } from '@kvd/state';
 import { type BackupProgress, inheritedSettingsOf } from '../backup/backup-source.js';

@@ -9,7 +9,7 @@
  * writes the changes to disk, and `state.reload()` returns to the last flush.
  */
 import type { Slot } from '@kvd/paxos';
-import { ApplyError } from '@kvd/log';
+import { ApplyError } from '@kvd/log-core';
 import { ArchiveError, asPromise } from '@kvd/storage';
 import {
   applyOffline,

@@ -32,7 +32,7 @@ import {
   type Revision,
   supports,
 } from '@kvd/protocol';
-import { type LeaderBallot, NO_LEADER } from '@kvd/log';
+import { type LeaderBallot, NO_LEADER } from '@kvd/log-core';
 import { BackupError, type BlockFile, encodeBlockFrame, SHA256_BYTES, U53_BYTES } from '@kvd/storage';
 import { leaderFields, type StateHead, stateHeadCodec } from '@kvd/state';
 

@@ -7,7 +7,7 @@
  */
 import { type ClusterId, type ConfigurationAt, clusterVersionOf } from '@kvd/paxos';
 import type { Entry, Erasure } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/log';
+import type { SnapshotReader } from '@kvd/log-core';
 import { asBuffer, asPromise, BackupError } from '@kvd/storage';
 import { decodeChunk, encodeItem, entryOf, KIND_KEY, type KvState, type StateHead } from '@kvd/state';
 import {

@@ -4,7 +4,7 @@
  * hashes), and its records are the keys, leases, sessions and so on. The file format is in backup-format.ts.
  */
 import { createHash } from 'node:crypto';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { encodeEndBody, run, type Coroutine, wait } from '@kvd/storage';
 import { decodeChunk, encodeItem, type StateSnapshot } from '@kvd/state';
 import { withoutHistory } from '../bootstrap/convert-snapshot.js';

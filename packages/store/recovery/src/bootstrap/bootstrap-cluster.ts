@@ -21,7 +21,7 @@ import {
   withPlacement,
 } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/log';
+import type { SnapshotReader } from '@kvd/log-core';
 import { asPromise, BackupError } from '@kvd/storage';
 import {
   type ClusterSettings,

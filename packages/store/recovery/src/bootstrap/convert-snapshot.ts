@@ -15,7 +15,7 @@
  *   expire, is paused until the new cluster has a leader.
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
-import { NO_LEADER } from '@kvd/log';
+import { NO_LEADER } from '@kvd/log-core';
 import { BackupError, damaged, Hash64 } from '@kvd/storage';
 import {
   decodeChunk,

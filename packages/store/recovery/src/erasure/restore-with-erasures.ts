@@ -5,7 +5,7 @@
 import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Erasure } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/log';
+import type { SnapshotReader } from '@kvd/log-core';
 import { DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
 import { asPromise, closeStore } from '@kvd/storage';
 import {

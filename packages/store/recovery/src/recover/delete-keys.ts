@@ -4,7 +4,7 @@
  * again (APPLY-FAILURES, "Skipping a command").
  */
 import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
-import { ApplyError } from '@kvd/log';
+import { ApplyError } from '@kvd/log-core';
 import type { KvState } from '@kvd/state';
 import { applyInternal } from './apply-internal.js';
 import { RecoverError } from './recover-error.js';

@@ -5,7 +5,7 @@
  * case its output so far is used. If anything else terminates the child, it is restarted.
  */
 import type { LogEntry, Slot } from '@kvd/paxos';
-import { decodeConfigurations, decodeLogEntry } from '@kvd/log';
+import { decodeConfigurations, decodeLogEntry } from '@kvd/log-core';
 import { setTimeout } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { asStoreError } from '@kvd/storage';

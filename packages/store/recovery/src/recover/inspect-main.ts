@@ -10,7 +10,7 @@
  * END is `first` or `last`: the end of the database from which it is scanned. The process prints one JSON object per
  * line (inspect-child.ts).
  */
-import { encodeConfigurations, encodeLogEntry } from '@kvd/log';
+import { encodeConfigurations, encodeLogEntry } from '@kvd/log-core';
 import { Level } from 'level';
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';

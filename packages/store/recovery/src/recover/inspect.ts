@@ -16,7 +16,7 @@ import {
   serviceOf,
   verifyInChild,
 } from '@kvd/data-directory';
-import type { InspectedLog } from '@kvd/log';
+import type { InspectedLog } from '@kvd/log-core';
 import { loadState, type StateHead } from '@kvd/state';
 import { closeStore, DirectoryError, loadFrom, StoreError } from '@kvd/storage';
 import { salvageCopy } from './inspect-child.js';

@@ -5,8 +5,8 @@
  */
 import { clusterVersionOf } from '@kvd/paxos';
 import { decodeCommand, encodeCommand, EXPIRE_KEYS_MAX, EXPIRE_LEASES_MAX, nextTime } from '@kvd/protocol';
-import { ApplyError } from '@kvd/log';
-import { journalTrimCommand, LeaderQueueTimers } from '@kvd/replica';
+import { ApplyError } from '@kvd/log-core';
+import { journalTrimCommand, LeaderQueueTimers } from '@kvd/store-service';
 import { describeLoggedCommand, flushOffline, type KvState } from '@kvd/state';
 import { asPromise } from '@kvd/storage';
 import { applyInternal } from './apply-internal.js';

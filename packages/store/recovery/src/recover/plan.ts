@@ -25,7 +25,7 @@ import {
 } from '@kvd/paxos';
 import { type DescribedValue, describeValue } from './describe-commands.js';
 import type { Survivor } from './inspect.js';
-import type { LogAnalysis, SlotVerdict, SlotStatus } from '@kvd/log';
+import type { LogAnalysis, SlotVerdict, SlotStatus } from '@kvd/log-core';
 import type { RecoveryReplayResult } from './replay.js';
 import type { SkippedCommand } from './skipped-commands.js';
 

@@ -28,7 +28,7 @@ import { inspect, type Survivor, withSalvage } from './inspect.js';
 import { type DiskWaitOptions, newClusterId } from '@kvd/data-directory';
 import { copyInChild } from './inspect-child.js';
 import { dryRunLeaderCommands } from './leader-dry-run.js';
-import { analyzeLogs, evidenceOf, type LogAnalysis } from '@kvd/log';
+import { analyzeLogs, evidenceOf, type LogAnalysis } from '@kvd/log-core';
 import { describePlan, type RecoveryPlan } from './plan.js';
 import { RecoverError } from './recover-error.js';
 import { baseOf, type RecoveryReplayResult, lastReachableSlot, replay } from './replay.js';

@@ -9,7 +9,7 @@
 import type { LogEntry, Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { FileDisk, openSurvivorLog } from '@kvd/data-directory';
-import { decodeBatch, type LogAnalysis } from '@kvd/log';
+import { decodeBatch, type LogAnalysis } from '@kvd/log-core';
 import { DEFAULT_STATE_OPTIONS, flushOffline, type KvState } from '@kvd/state';
 import { asPromise, closeStore, damaged, type OrderedLogStore } from '@kvd/storage';
 import { createState, openState } from './open-copy.js';

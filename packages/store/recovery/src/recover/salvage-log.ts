@@ -8,7 +8,7 @@
  * checksum and decode it, and throw if it is damaged.
  */
 import type { Ballot, ConfigurationAt, Identity, LogEntry, Slot } from '@kvd/paxos';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import {
   CONFIGURATIONS_KEY,
   entryKey,

@@ -18,7 +18,7 @@ import {
   peekCommand,
   splitToken,
 } from '@kvd/protocol';
-import { ApplyError, type ApplyFailure, decodeBatch, encodeBatch } from '@kvd/log';
+import { ApplyError, type ApplyFailure, decodeBatch, encodeBatch } from '@kvd/log-core';
 import { asPromise } from '@kvd/storage';
 import { applyOffline, describeLoggedCommand, flushOffline, type KvState } from '@kvd/state';
 import { RecoverError } from './recover-error.js';

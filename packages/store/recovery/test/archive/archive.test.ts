@@ -10,7 +10,7 @@ import { baseName, segmentName } from '../../src/archive/archive-directory.js';
 import { checkArchive, maintainArchive, readArchive } from '../../src/archive/archive.js';
 import { restoreFromArchive } from '../../src/archive/point-in-time.js';
 import { KvCommands } from '@kvd/state';
-import { wrap } from '../../../sim/src/bugs/patch.js';
+import { wrap } from '../../../../verify/sim/src/bugs/patch.js';
 import { useSmallCache } from '../../../data-directory/test/disk-stubs.js';
 import { lockArchive } from '../../src/archive/archive-lock.js';
 import { recoveryWindowsOf, planRestore } from '../../src/archive/recovery-windows.js';

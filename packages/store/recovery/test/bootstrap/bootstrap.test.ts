@@ -2,7 +2,7 @@
  * Seeding a new cluster from a state: what its directories contain, what is rejected, and what an interruption leaves
  * behind.
  */
-import type { Done, SnapshotReader } from '@kvd/log';
+import type { Done, SnapshotReader } from '@kvd/log-core';
 import { cpSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { BackupError } from '@kvd/storage';

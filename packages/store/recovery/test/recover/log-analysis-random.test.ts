@@ -15,7 +15,7 @@ import {
   ZERO_BALLOT,
 } from '@kvd/paxos';
 import t from 'tap';
-import { type LogAnalysis, analyzeLogs, type SurvivorLog } from '@kvd/log';
+import { type LogAnalysis, analyzeLogs, type SurvivorLog } from '@kvd/log-core';
 import { randomFrom } from '../../../state/test/helpers.js';
 
 const RUNS = 4_000;

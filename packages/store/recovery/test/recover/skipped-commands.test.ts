@@ -1,7 +1,7 @@
 /** Recovery from a log with commands that fail to apply: it finds every failing command and loses nothing else. */
 import type { LogEntry, Value } from '@kvd/paxos';
 import { type Command, encodeCommand, CLUSTER_VERSION, NO_ORIGIN } from '@kvd/protocol';
-import { ApplyError } from '@kvd/log';
+import { ApplyError } from '@kvd/log-core';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';
 import { openDirectory } from '@kvd/data-directory';
@@ -16,7 +16,7 @@ import {
   WriteBack,
 } from '@kvd/state';
 import { StoreError } from '@kvd/storage';
-import { wrap } from '../../../sim/src/bugs/patch.js';
+import { wrap } from '../../../../verify/sim/src/bugs/patch.js';
 import { openRecovery, type Recovery } from '../../src/recover/recovery.js';
 import type { SkipRequest } from '../../src/recover/skipped-commands.js';
 import {

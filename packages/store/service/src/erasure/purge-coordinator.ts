@@ -7,7 +7,7 @@
  */
 import type { Identity, Incarnation, Member, Slot } from '@kvd/paxos';
 import { encodeCommand, type ErasureId, type PurgeProgress, supports } from '@kvd/protocol';
-import type { MembershipManager, ReplicaContext } from '@kvd/log';
+import type { MembershipManager, ReplicaContext } from '@kvd/log-core';
 import type { PurgeTarget, KvStateMachine } from '../ports.js';
 import type { MessageOf } from '../peer-protocol.js';
 import type { ReplicaPurger } from './replica-purger.js';

@@ -7,7 +7,7 @@
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
-import type { ReplicaContext, StateManager, RefusedSnapshot } from '@kvd/log';
+import type { ReplicaContext, StateManager, RefusedSnapshot } from '@kvd/log-core';
 import type { PurgeTarget, KvStateMachine } from '../ports.js';
 import { type MessageOf, QUARANTINED_MAX } from '../peer-protocol.js';
 import { LaggingPeers } from './lagging-peers.js';

@@ -1,5 +1,5 @@
 import type { Revision } from '@kvd/protocol';
-import { SnapshotRefusedError } from '@kvd/log';
+import { SnapshotRefusedError } from '@kvd/log-core';
 
 /** The refusal of a snapshot under rule E4 of ERASURE.md. */
 export class UnscrubbedSnapshotError extends SnapshotRefusedError {

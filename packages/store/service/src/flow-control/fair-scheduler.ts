@@ -13,7 +13,7 @@
  *   is served later sees a newer state.
  */
 import { UsageByOwner, NO_TOKEN, INTERNAL_TOKEN, type TokenId } from '@kvd/protocol';
-import type { Scheduler } from '@kvd/log';
+import type { Scheduler } from '@kvd/log-core';
 import type { TokenUse } from '../api.js';
 import type { KvRequest } from '../requests/kv-request.js';
 import { operationsOf } from '../requests/client-commands.js';

@@ -9,7 +9,7 @@
  * the leader, so for requests that only the leader serves, such as writes, the limit holds across the cluster.
  */
 import { hasCapacityFor, NO_TOKEN, type Request, type TokenId } from '@kvd/protocol';
-import type { OutstandingCounter } from '@kvd/log';
+import type { OutstandingCounter } from '@kvd/log-core';
 import type { AuthState } from '../ports.js';
 import { operationsOf } from '../requests/client-commands.js';
 import { TokenBucket } from './token-bucket.js';

@@ -8,7 +8,7 @@ import {
   isRetrySafe,
   peekCommand,
 } from '@kvd/protocol';
-import { PendingRequest, type RequestTime } from '@kvd/log';
+import { PendingRequest, type RequestTime } from '@kvd/log-core';
 import type { ReplySink } from '../api.js';
 
 export class KvRequest extends PendingRequest<Request, Response, ReplySink> {

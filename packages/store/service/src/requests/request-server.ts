@@ -1,6 +1,6 @@
 /**
  * Admits the requests that reach this replica, which may be a witness, and decides which of them need the leader. The
- * log brings those there (request-router.ts in @kvd/log). A request's `token` is its client's auth token.
+ * log brings those there (request-router.ts in @kvd/log-core). A request's `token` is its client's auth token.
  */
 import {
   type Request,
@@ -13,7 +13,7 @@ import {
   supports,
   wireIdOf,
 } from '@kvd/protocol';
-import { type ForwardedRequest, type ReplicatedLog, type RequestSummarizer, deadlineOf } from '@kvd/log';
+import { type ForwardedRequest, type ReplicatedLog, type RequestSummarizer, deadlineOf } from '@kvd/log-core';
 import { type Identity, type ReplicaId, memberOf } from '@kvd/paxos';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
 import { KvRequest } from './kv-request.js';

@@ -18,7 +18,7 @@ import {
   requiredPermissionsOfRequest,
   supports,
 } from '@kvd/protocol';
-import type { ReplicatedLog } from '@kvd/log';
+import type { ReplicatedLog } from '@kvd/log-core';
 import { type Slot, votersOf } from '@kvd/paxos';
 import type { ClockReading, KvStateMachine } from '../ports.js';
 import { ConcurrencyLimiter } from '../flow-control/concurrency-limiter.js';

@@ -7,7 +7,7 @@ import {
   isFinalization,
   versionOf,
 } from '@kvd/protocol';
-import type { ReplicaContext } from '@kvd/log';
+import type { ReplicaContext } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
 
 /** Whether the cluster version is high enough for a request. */

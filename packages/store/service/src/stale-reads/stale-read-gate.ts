@@ -9,7 +9,7 @@
  * its revision here for up to an election timeout, which is cheaper than a request to another site.
  */
 import type { ReadBounds, Revision } from '@kvd/protocol';
-import type { FreshnessTracker } from '@kvd/log';
+import type { FreshnessTracker } from '@kvd/log-core';
 import type { KvRequest } from '../requests/kv-request.js';
 
 /** The replica asks to be notified of chosen slots for this many election timeouts after a read with a `minRevision`. */

@@ -5,8 +5,8 @@
  */
 import type { Slot, Value } from '@kvd/paxos';
 import { commandSummary, decodeCommand, type JsonFields, INTERNAL_TOKEN, splitToken } from '@kvd/protocol';
-import { ApplyError, decodeBatch } from '@kvd/log';
-import type { AuthState } from '@kvd/replica';
+import { ApplyError, decodeBatch } from '@kvd/log-core';
+import type { AuthState } from '@kvd/store-service';
 import { StoreError } from '@kvd/storage';
 import { QUEUES_PREFIX } from '../queue/queue-keys.js';
 

@@ -25,7 +25,7 @@ import {
   versionOf,
   withoutTraceContext,
 } from '@kvd/protocol';
-import { decodeBatch, type LeaderBallot, NO_LEADER } from '@kvd/log';
+import { decodeBatch, type LeaderBallot, NO_LEADER } from '@kvd/log-core';
 import { readsOfErasure } from '../erasure/erasure-reads.js';
 
 /** A decoded command: a plain command, a command with an Idempotency-Key, or the error that replaces it. */

@@ -14,7 +14,7 @@
  */
 import type { Value } from '@kvd/paxos';
 import { type CommandResult, splitToken } from '@kvd/protocol';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { run, type Coroutine } from '@kvd/storage';
 import { asApplyError } from './apply-errors.js';
 import {

@@ -11,7 +11,7 @@
  */
 import type { Slot, Value } from '@kvd/paxos';
 import { type ClusterMs, type CommandResult, NO_TOKEN, INTERNAL_TOKEN, supports } from '@kvd/protocol';
-import { compareLeaders, type LeaderBallot, addConfiguration, trimConfigurations } from '@kvd/log';
+import { compareLeaders, type LeaderBallot, addConfiguration, trimConfigurations } from '@kvd/log-core';
 import { releaseUnusedNames } from '../journal/apply-journal.js';
 import type { PreparedRanges } from '../kv/delete-ranges.js';
 import type { KvStateOptions } from '../kv-state-options.js';

@@ -15,7 +15,7 @@ import {
   type Revision,
   supports,
 } from '@kvd/protocol';
-import { type LeaderBallot, clusterVersionAt } from '@kvd/log';
+import { type LeaderBallot, clusterVersionAt } from '@kvd/log-core';
 import type { Hash64, OrderedStore, Coroutine } from '@kvd/storage';
 import type { AuthTable } from '../auth/auth-table.js';
 import { PermissionChecker } from '../auth/permission-checker.js';

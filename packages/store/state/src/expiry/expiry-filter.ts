@@ -5,7 +5,7 @@
  * Why: that depends only on the log, so all pages of a scan agree, whenever and wherever they are read.
  */
 import type { Revision } from '@kvd/protocol';
-import { type ExpiryTime, ExpiryUndecidedError } from '@kvd/replica';
+import { type ExpiryTime, ExpiryUndecidedError } from '@kvd/store-service';
 import type { Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { readPartsBefore } from '../history/revision-parts.js';

@@ -29,7 +29,7 @@ import {
   type StoreOp,
   subtractRecordFromHash,
 } from '@kvd/storage';
-import { clusterVersionAt } from '@kvd/log';
+import { clusterVersionAt } from '@kvd/log-core';
 import type { StateModel } from '../apply/state-model.js';
 import { type StateHead, stateKey } from '../persistence/state-records.js';
 import { compactRevisionKey, encodeCompactedPart, EVENTS_MAX } from './compacted-revision.js';

@@ -7,7 +7,7 @@
  * continues.
  */
 import type { HistoryPage, HistoryPosition, Revision } from '@kvd/protocol';
-import type { HistoryBackQuery } from '@kvd/replica';
+import type { HistoryBackQuery } from '@kvd/store-service';
 import type { Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { type RangeChanges, findRangeChanges } from './changes-of-range.js';

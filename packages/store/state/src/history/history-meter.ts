@@ -8,7 +8,7 @@
  * drops a mark where the marks are densest, so that each mark covers about the same share of the retained history.
  */
 import type { ClusterMs, Revision } from '@kvd/protocol';
-import type { HistoryMark } from '@kvd/replica';
+import type { HistoryMark } from '@kvd/store-service';
 
 export const MARKS_MAX = 64;
 /** The last mark is overwritten by the next while it is within both of these distances of its predecessor. */

@@ -8,7 +8,7 @@
  * called spans (version-spans.ts).
  */
 import type { Entry, HistoryPage, HistoryPosition, Revision } from '@kvd/protocol';
-import { BY_REVISION, type HistoryQuery } from '@kvd/replica';
+import { BY_REVISION, type HistoryQuery } from '@kvd/store-service';
 import { keyBytes, keyText, nextPairs, type Coroutine } from '@kvd/storage';
 import { compactedError, type StateModel } from '../apply/state-model.js';
 import { expiryFilterAt } from '../expiry/expiry-filter.js';

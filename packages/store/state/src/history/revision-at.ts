@@ -5,7 +5,7 @@
  * segments near the requested time. In the result, `madeMs` is when the revision was created.
  */
 import { KvdError, type Revision, type RevisionAt, type RevisionAtRequest } from '@kvd/protocol';
-import type { ClockReading } from '@kvd/replica';
+import type { ClockReading } from '@kvd/store-service';
 import { asPromise, type Coroutine, run } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { readCompactedPart } from './compacted-revision.js';

@@ -19,7 +19,7 @@
  */
 import type { ClusterId, Slot } from '@kvd/paxos';
 import { type ClusterMs, encodeAs, type JournalRetention, CLUSTER_VERSION, numberInKey } from '@kvd/protocol';
-import type { ExpiredJournalEntries } from '@kvd/replica';
+import type { ExpiredJournalEntries } from '@kvd/store-service';
 import { decodeRecord, Hash64, keyBytes, addChecksum, type StoreOp, verifyChecksum } from '@kvd/storage';
 import type { QuotaOwner } from '../auth/quota-owner.js';
 import { QUEUES_PREFIX } from '../queue/queue-keys.js';

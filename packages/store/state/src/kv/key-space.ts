@@ -11,7 +11,7 @@
  * like memtables, until a flush writes them to disk.
  */
 import { isSystemKey, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
-import type { AppliedRevision } from '@kvd/replica';
+import type { AppliedRevision } from '@kvd/store-service';
 import { compareText, damaged, type Hash64, keyBytes, type OrderedStore } from '@kvd/storage';
 import type { ExpiryTable } from '../expiry/expiry-table.js';
 import { HistoryBuffer } from '../history/history-buffer.js';

@@ -14,7 +14,7 @@
  * past that limit, because other commands may delete keys before this one is applied. For example, 100,010 keys exceed
  * the limit of 100,000 now, but not once 20 of them are gone.
  */
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { runInSerialQueue, SerialQueue, type Coroutine } from '@kvd/storage';
 import { type KeyStringRange, keyStringRangeOf } from './key-range.js';
 import { overlayIn, sizeOfOverlay } from '../persistence/overlay.js';

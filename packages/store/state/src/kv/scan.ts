@@ -20,7 +20,7 @@ import {
   type ScanRequest,
   type ScanPrefilter,
 } from '@kvd/protocol';
-import type { ExpiryTime } from '@kvd/replica';
+import type { ExpiryTime } from '@kvd/store-service';
 import { keyBytes, keyText, type Pair, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { type ExpiryFilter, expiryFilterAt, refreshExpiryIndex } from '../expiry/expiry-filter.js';

@@ -10,7 +10,7 @@
  * - A generation is the numbered key prefix of all other records. Installing a snapshot starts a new generation.
  * - The first byte after that prefix is the kind of the record.
  */
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import {
   addRecordToHash,
   damaged,

@@ -6,7 +6,7 @@
  * it outdated. The reader collects these markers, which come after the other records, and hides both the markers and
  * the outdated values.
  */
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { asStoreError, countPairs, type KeyCount, keyText, type Pair, type RangeReader } from '@kvd/storage';
 import { isOutdatedKey, isValueKey, outdatedValueKeyOf } from './state-records.js';
 

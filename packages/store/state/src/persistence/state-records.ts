@@ -56,8 +56,8 @@ import {
   type Revision,
   uint,
 } from '@kvd/protocol';
-import { configurationsCodec, type LeaderBallot, NO_LEADER } from '@kvd/log';
-import type { HistoryMark, HistoryMarks } from '@kvd/replica';
+import { configurationsCodec, type LeaderBallot, NO_LEADER } from '@kvd/log-core';
+import type { HistoryMark, HistoryMarks } from '@kvd/store-service';
 import {
   decodeRecord,
   extendedRecord,

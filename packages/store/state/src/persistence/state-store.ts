@@ -25,7 +25,7 @@
  * If the disk loses synced values: the records hold the key of the last value written (in the record `L`), so a missing
  * tail is detected at startup. Other losses are detected when the value is read, and by a scrub (a full verification).
  */
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import {
   asPromise,
   asStoreError,

@@ -19,7 +19,7 @@
  * `queues.isStrict` is false in clusters without capability `strict-queues`, which must behave as release 0.4.0 does.
  */
 import { ISOLATION_WAIT_MS_MAX } from '@kvd/protocol';
-import type { ClockReading } from '@kvd/replica';
+import type { ClockReading } from '@kvd/store-service';
 import type { JournalTable } from '../journal/journal-table.js';
 import { SequenceAllocator } from '../journal/sequence-allocator.js';
 import type { KeySpace } from '../kv/key-space.js';

@@ -3,7 +3,7 @@
  * The keys `job/ID`, which hold the jobs' data, are not indexed. They are most of a queue's bytes, and are skipped.
  */
 import { prefixEnd } from '@kvd/protocol';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { type Coroutine, keyText, nextPairs, type OrderedStore, run } from '@kvd/storage';
 import { checkRecord, isStub } from '../kv/kv-record.js';
 import { withLoadedValue } from '../persistence/out-of-line-values.js';

@@ -11,7 +11,7 @@
  * written it. An *alias* is a key with a missing or superfluous slash, such as `paused/` for `paused`.
  */
 import { supports } from '@kvd/protocol';
-import { longPollKeyOf } from '@kvd/replica';
+import { longPollKeyOf } from '@kvd/store-service';
 import { compareText } from '@kvd/storage';
 import type { DeleteSet } from '../kv/delete-set.js';
 import { type KvRecord, valueOf } from '../kv/kv-record.js';

@@ -8,7 +8,7 @@
  * Why: a queue with 100,000 due jobs or a huge schedule must not delay any other queue.
  */
 import { JOB_DATA_BYTES_MAX, QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/protocol';
-import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@kvd/replica';
+import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@kvd/store-service';
 import { type KvRecord, valueLengthOf } from '../kv/kv-record.js';
 import { dueMsOf, isDue } from './indexed-job.js';
 import { hasOnlyLegacyDelayedJob, isSafeInOldCluster } from './legacy/timer-conditions.js';

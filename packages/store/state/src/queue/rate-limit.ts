@@ -10,7 +10,7 @@
  * Why: this way no interval of that length, wherever it begins, contains more job starts than allowed.
  */
 import type { ClusterMs, QueueLimit } from '@kvd/protocol';
-import type { ClockReading } from '@kvd/replica';
+import type { ClockReading } from '@kvd/store-service';
 
 /** A time, and the number of jobs that started in its bucket up to that time. */
 export type JobStartMark = readonly [clusterMs: ClusterMs, jobs: number, wallMs?: number];

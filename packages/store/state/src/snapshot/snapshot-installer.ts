@@ -9,8 +9,8 @@
  */
 import type { Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
-import type { Done, SnapshotInstaller } from '@kvd/log';
-import { UnscrubbedSnapshotError } from '@kvd/replica';
+import type { Done, SnapshotInstaller } from '@kvd/log-core';
+import { UnscrubbedSnapshotError } from '@kvd/store-service';
 import {
   asStoreError,
   withReaders,

@@ -17,7 +17,7 @@
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import { decodeAs, encodeAs, PAGE_BYTES_MAX } from '@kvd/protocol';
-import type { Done, SnapshotReader } from '@kvd/log';
+import type { Done, SnapshotReader } from '@kvd/log-core';
 import {
   asBuffer,
   damaged,

@@ -146,7 +146,7 @@ test('a token expires according to the wall time in the batch', async (t) => {
   const at = async (wallMs: number): Promise<unknown> => {
     const value = batch([asked('ann', put('a', '1'))]);
     if (value.type !== 'batch') throw new Error('no batch');
-    const { decodeBatch, encodeBatch } = await import('@kvd/log');
+    const { decodeBatch, encodeBatch } = await import('@kvd/log-core');
     const [result] = await apply(state, {
       type: 'batch',
       bytes: encodeBatch({ ...decodeBatch(value.bytes), wallMs }),

@@ -12,7 +12,7 @@ import {
   supports,
   versionOf,
 } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/log';
+import type { SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { accountOf, checkRecord, entryOf, putRecord } from '../../src/kv/kv-record.js';
 import {

@@ -10,7 +10,7 @@ import {
   type TxnOperation,
   versionOf,
 } from '@kvd/protocol';
-import { encodeBatch, type SnapshotReader } from '@kvd/log';
+import { encodeBatch, type SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { diskRangesOfErasures, PURGE_RANGES_MAX } from '../../src/erasure/disk-ranges.js';
 import { eraseOffline, scrubOffline } from '../../src/erasure/erase-offline.js';

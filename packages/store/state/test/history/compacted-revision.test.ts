@@ -1,6 +1,6 @@
 /** What a state returns for its compact revision: either all of that revision's changes in order, or nothing. */
 import { type Command, NO_ORIGIN, versionOf } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/log';
+import type { SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { KvState } from '../../src/kv-state.js';
 import type { KeyChange } from '../../src/history/key-changes.js';

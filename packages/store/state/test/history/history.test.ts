@@ -19,7 +19,7 @@ import {
   type TxnOperation,
 } from '@kvd/protocol';
 import type { Value } from '@kvd/paxos';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { test } from 'tap';
 import {
   type KeyRange,
@@ -51,7 +51,7 @@ import {
   scanPage,
   text,
 } from '../helpers.js';
-import { scaled } from '../../../../test/support/scale.js';
+import { scaled } from '../../../../../test/support/scale.js';
 import assert from 'node:assert/strict';
 
 /** Most values in the fuzz test are stored out of line, and some inline. */

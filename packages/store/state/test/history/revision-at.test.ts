@@ -1,7 +1,7 @@
 /** Looking up the last revision at or before a given time in the history of a state. */
 import type { Value } from '@kvd/paxos';
 import { encodeCommand, CLUSTER_VERSION, type RevisionAt, supports, versionOf } from '@kvd/protocol';
-import { encodeBatch } from '@kvd/log';
+import { encodeBatch } from '@kvd/log-core';
 import { type Test, test } from 'tap';
 import { createMemoryState } from '../../src/memory-state.js';
 import type { KvState } from '../../src/kv-state.js';

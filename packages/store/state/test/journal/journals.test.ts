@@ -12,7 +12,7 @@ import {
   versionOf,
   type TxnOperation,
 } from '@kvd/protocol';
-import { encodeBatch, type SnapshotReader } from '@kvd/log';
+import { encodeBatch, type SnapshotReader } from '@kvd/log-core';
 import { BackupWriter, restoreBackup } from '@kvd/recovery';
 import { openDirectory } from '@kvd/data-directory';
 import { CACHED_JOURNALS_MAX, JournalTable, RESTORE_STEP } from '../../src/journal/journal-table.js';

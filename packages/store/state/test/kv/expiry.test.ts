@@ -10,8 +10,8 @@ import {
   type ScanRequest,
   type TxnCommand,
 } from '@kvd/protocol';
-import { encodeBatch, type SnapshotReader } from '@kvd/log';
-import type { ExpiryTime } from '@kvd/replica';
+import { encodeBatch, type SnapshotReader } from '@kvd/log-core';
+import type { ExpiryTime } from '@kvd/store-service';
 import { firstPairs, type Pair, run } from '@kvd/storage';
 import { test } from 'tap';
 import type { KvState } from '../../src/kv-state.js';

@@ -8,7 +8,7 @@ import {
   type RangeCompare,
   type TxnOperation,
 } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/log';
+import type { SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { createMemoryState } from '../../src/memory-state.js';
 import type { KvState } from '../../src/kv-state.js';

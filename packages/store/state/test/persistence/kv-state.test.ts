@@ -16,7 +16,7 @@ import {
   SESSION_TTL_MS,
   type TxnCommand,
 } from '@kvd/protocol';
-import { encodeBatch, NO_LEADER, type SnapshotReader } from '@kvd/log';
+import { encodeBatch, NO_LEADER, type SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { MemoryContent, MemoryStore, scheduleMicrotask } from '@kvd/storage';
 import { DELETE_RANGE_KEYS_MAX } from '../../src/kv/delete-ranges.js';
@@ -45,7 +45,7 @@ import {
   scanPage,
   text,
 } from '../helpers.js';
-import { scaled } from '../../../../test/support/scale.js';
+import { scaled } from '../../../../../test/support/scale.js';
 import assert from 'node:assert/strict';
 
 /** Most values in the fuzz test are stored out of line, and some inline. */

@@ -2,7 +2,7 @@
  * Out-of-line values: they are written once, can be read, are removed with their record, and are detected when missing.
  */
 import type { Entry, HistoryPage, HistoryPosition } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/log';
+import type { SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { MemoryContent, MemoryStore, type Pair, type StoreOp } from '@kvd/storage';
 import { KvState } from '../../src/kv-state.js';

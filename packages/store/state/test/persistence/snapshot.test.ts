@@ -1,5 +1,5 @@
 /** Snapshot installation: complete, truncated, corrupted, interrupted and superseded snapshots. */
-import type { SnapshotReader } from '@kvd/log';
+import type { SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { MemoryContent, MemoryStore } from '@kvd/storage';
 import { KvState } from '../../src/kv-state.js';

@@ -1,6 +1,6 @@
 /** A state stored in two databases: a batch is atomic, wherever a crash interrupts it. */
 import { messageOf } from '@kvd/protocol';
-import type { Done } from '@kvd/log';
+import type { Done } from '@kvd/log-core';
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';
 import { test } from 'tap';
@@ -30,7 +30,7 @@ import {
 } from '../../src/persistence/state-records.js';
 import { StateStore } from '../../src/persistence/state-store.js';
 import { bytes, call, randomFrom, scratch } from '../helpers.js';
-import { scaled } from '../../../../test/support/scale.js';
+import { scaled } from '../../../../../test/support/scale.js';
 
 const OUTDATED_MAX = 5;
 const GENERATION = 1;

@@ -1,6 +1,6 @@
 /** The data directory and the state of a witness, whose durable position is that of its log on disk. */
 import type { Configuration, ConfigurationAt, LogEntry, Value } from '@kvd/paxos';
-import { type SnapshotReader, WitnessState } from '@kvd/log';
+import { type SnapshotReader, WitnessState } from '@kvd/log-core';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';

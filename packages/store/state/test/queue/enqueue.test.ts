@@ -7,7 +7,7 @@ import {
   op,
   type TxnOperation,
 } from '@kvd/protocol';
-import { encodeBatch } from '@kvd/log';
+import { encodeBatch } from '@kvd/log-core';
 import { test } from 'tap';
 import { createMemoryState } from '../../src/memory-state.js';
 import type { KvState } from '../../src/kv-state.js';

@@ -1,7 +1,7 @@
 /** The state machine and the leader's timers plan a schedule again after the clock was ahead (JOBS.md, J13). */
 import { decodeCommand, nextTime, op, type Timetable, versionOf } from '@kvd/protocol';
 import { test } from 'tap';
-import { LeaderQueueTimers } from '../../../replica/src/leadership/queue-timers.js';
+import { LeaderQueueTimers } from '../../../service/src/leadership/queue-timers.js';
 import { bytes, text } from '../helpers.js';
 import { startQueues } from './workflow-fixture.js';
 

@@ -10,7 +10,7 @@ import {
   type TxnOperation,
   versionOf,
 } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/log';
+import type { SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { ResultIndex } from '../../src/session/result-index.js';
 import { encodeStoredResult } from '../../src/session/stored-result.js';

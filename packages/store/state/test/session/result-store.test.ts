@@ -15,7 +15,7 @@ import {
   type TxnOperation,
   versionOf,
 } from '@kvd/protocol';
-import type { SnapshotReader } from '@kvd/log';
+import type { SnapshotReader } from '@kvd/log-core';
 import { eachPair, type KeyRange, type Pair, run } from '@kvd/storage';
 import { test } from 'tap';
 import { scrubOffline } from '../../src/erasure/erase-offline.js';

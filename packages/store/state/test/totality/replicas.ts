@@ -14,7 +14,7 @@ import {
   INTERNAL_TOKEN,
   tokenIdOf,
 } from '@kvd/protocol';
-import { encodeBatch, type SnapshotReader } from '@kvd/log';
+import { encodeBatch, type SnapshotReader } from '@kvd/log-core';
 import { KvState } from '../../src/kv-state.js';
 import { DEFAULT_STATE_OPTIONS } from '../../src/kv-state-options.js';
 import { freshState } from '../../src/persistence/state-loader.js';

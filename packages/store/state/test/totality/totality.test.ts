@@ -11,7 +11,7 @@ import t from 'tap';
 import { type LoggedCommand, loggedCommand } from './odd-commands.js';
 import { mostly } from './odd-values.js';
 import { Replicas, withLittleStack } from './replicas.js';
-import { scaled } from '../../../../test/support/scale.js';
+import { scaled } from '../../../../../test/support/scale.js';
 
 const seed = Number(process.env['KVD_TEST_SEED'] ?? randomInt(2 ** 31));
 const numRuns = Number(process.env['KVD_TOTALITY_RUNS'] ?? scaled(12, 25));

@@ -99,7 +99,7 @@ interface ContenderEntry extends Contender {
 
 /**
  * A contender that wants a lock in shared mode writes a second key as a marker: its own key plus this suffix
- * (packages/client/src/ownership/wait-queue.ts).
+ * (packages/sdk/client/src/ownership/wait-queue.ts).
  */
 const SHARED_SUFFIX = '-shared';
 

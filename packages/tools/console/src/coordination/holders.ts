@@ -1,7 +1,7 @@
 /**
  * Tells the console which clients hold a lock or semaphore. Each client that holds or waits for one (a contender) has a
  * key, and the keys form a queue in order of creation. The rule is the same as in
- * packages/client/src/ownership/wait-queue.ts. No I/O.
+ * packages/sdk/client/src/ownership/wait-queue.ts. No I/O.
  */
 
 export interface Occupancy {

@@ -1,6 +1,6 @@
 /**
  * The types and the loader of the Paxos lessons in the console's Learn view. A lesson is a narrated run of kvd's
- * simulator (packages/sim/src/lessons), stored in lessons.json. That file is loaded only when the view is opened.
+ * simulator (packages/verify/sim/src/lessons), stored in lessons.json. That file is loaded only when the view is opened.
  */
 import { signal } from '@preact/signals';
 
@@ -82,6 +82,6 @@ export async function loadLessons(): Promise<void> {
   if (lessons.value !== null) return;
   const { default: loaded } = await import('./lessons.json', { with: { type: 'json' } });
   // The cast lets the build succeed with an outdated lessons.json, so that the file can be regenerated after its format
-  // changes. lessons.test.ts in packages/sim checks the type.
+  // changes. lessons.test.ts in packages/verify/sim checks the type.
   lessons.value = loaded as unknown as readonly Lesson[];
 }

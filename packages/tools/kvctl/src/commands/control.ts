@@ -1,7 +1,7 @@
 /**
  * `kvctl cluster control`: lets kvd's web console inject and clear faults in a local cluster (one started by `kvctl
  * cluster up`). The replica that serves the console runs this command as a child process
- * (packages/kvd/src/faults/local-cluster.ts) and forwards the body of each `POST /v1/local` to it. Requests arrive on
+ * (packages/store/daemon/src/faults/local-cluster.ts) and forwards the body of each `POST /v1/local` to it. Requests arrive on
  * stdin and responses go to stdout, as JSON lines matched by `id`. For example:
  *
  * `{"id":1}` has no action and gets a description of the cluster: `{"id":1,"directory":"…","replicas":[…],…}`.

@@ -6,7 +6,7 @@ import { fetchJson, isHealthy } from './probes.js';
 import { toFlags } from './programs.js';
 import type { System } from './system.js';
 
-const ROOT = fileURLToPath(new URL('../../../..', import.meta.url));
+const ROOT = fileURLToPath(new URL('../../../../..', import.meta.url));
 
 export const KVD_BIN = path.join(ROOT, 'bin/kvd');
 

@@ -4,7 +4,7 @@
  */
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';
-import { openLog } from '@kvd/open-log';
+import { openLog } from '@kvd/log-library';
 import { liveBytes } from '../harness/live-bytes.js';
 
 const COMMAND = 'x'.repeat(100);

@@ -17,8 +17,8 @@ import {
   encodeRequest,
   encodeResponse,
 } from '@kvd/protocol';
-import { decodeBatch, encodeBatch, encodeLogEntry } from '@kvd/log';
-import { decodePeerFrame, encodePeerMessage } from '@kvd/replica';
+import { decodeBatch, encodeBatch, encodeLogEntry } from '@kvd/log-core';
+import { decodePeerFrame, encodePeerMessage } from '@kvd/store-service';
 import { decode, Decoder, Encoder } from '@msgpack/msgpack';
 import { randomBytes } from 'node:crypto';
 import { defineBenchmark, integerOption, numberOption } from '../benchmark.js';

@@ -11,7 +11,7 @@
 import { openDirectory } from '@kvd/data-directory';
 import type { Value } from '@kvd/paxos';
 import { encodeCommand } from '@kvd/protocol';
-import { encodeBatch } from '@kvd/log';
+import { encodeBatch } from '@kvd/log-core';
 import { randomBytes } from 'node:crypto';
 import { defineBenchmark, integerOption } from '../benchmark.js';
 import { ownCpuUs } from '../harness/measure.js';

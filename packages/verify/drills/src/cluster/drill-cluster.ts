@@ -20,7 +20,7 @@ import { request } from './http.js';
 import { freePorts } from './ports.js';
 import path from 'node:path';
 
-const KVD = fileURLToPath(new URL('../../../../bin/kvd', import.meta.url));
+const KVD = fileURLToPath(new URL('../../../../../bin/kvd', import.meta.url));
 const POLL_MS = 25;
 const STATUS_TIMEOUT_MS = 1_000;
 /** kvd exits within 5 s of SIGTERM. This leaves a margin for a busy machine. */

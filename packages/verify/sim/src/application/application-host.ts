@@ -5,7 +5,7 @@ import type { Incarnation } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol/base';
 import { StoreError } from '@kvd/storage';
 import { safety } from '../checkers/violation.js';
-import type { LogContext } from '../machine/machine-context.js';
+import type { LogContext } from '../host/machine-context.js';
 import { CheckedMachine, type Checks } from './checked-machine.js';
 import type { CommandChecker, NumberedCommand } from './command-checker.js';
 import { HostedMachine } from './hosted-machine.js';

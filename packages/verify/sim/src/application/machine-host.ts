@@ -1,13 +1,13 @@
 /** A simulated computer whose process is the production MachineReplica. A subclass supplies the state machine. */
 import { openMemoryMachineDirectory } from '@kvd/data-directory';
-import { WitnessState } from '@kvd/log';
+import { WitnessState } from '@kvd/log-core';
 import type { LogDirectory } from '@kvd/log-directory';
 import { type Machine, type MachineOptions, MachineReplica } from '@kvd/machine';
 import type { KvdError } from '@kvd/protocol/base';
 import { MemoryContent } from '@kvd/storage';
-import { type DirectoryAccess, LogHost } from '../machine/log-host.js';
-import type { LogContext } from '../machine/machine-context.js';
-import { observeState } from '../machine/observed-storage.js';
+import { type DirectoryAccess, LogHost } from '../host/log-host.js';
+import type { LogContext } from '../host/machine-context.js';
+import { observeState } from '../host/observed-storage.js';
 import { wallClockMsAt } from '../run/clock.js';
 import { VirtualFiles } from './virtual-files.js';
 

@@ -19,7 +19,7 @@ import {
   SlotApplier,
   StateModel,
 } from '@kvd/state';
-import { afterInstall } from '../machine/observed-storage.js';
+import { afterInstall } from '../host/observed-storage.js';
 import type { ReplicaOverrides } from '../overrides.js';
 import { type Bug, inClass } from './bug.js';
 import { wrap } from './patch.js';

@@ -1,5 +1,5 @@
 /** For runs whose every message is scripted or recorded. */
-import type { ReplicatedLog } from '@kvd/log';
+import type { ReplicatedLog } from '@kvd/log-core';
 import { overrideProperty } from './patch.js';
 
 /** Makes a log that has not started compare states as below cluster version 10, which takes no heartbeats of its own. */

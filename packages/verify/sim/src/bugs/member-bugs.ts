@@ -19,7 +19,7 @@
  * without receiving the slots in between. That is safe only if every data voter has those slots.
  */
 import { type Configuration, type ConfigurationHistory, phase2Size, type Slot, votersOf } from '@kvd/paxos';
-import type { Replica } from '@kvd/replica';
+import type { Replica } from '@kvd/store-service';
 import { StateSnapshot } from '@kvd/state';
 import { IncarnationBlindCore, withCore, withHistory, withRules } from './broken-cores.js';
 import type { Bug } from './bug.js';

@@ -5,7 +5,7 @@
  * (bug.ts).
  */
 import { QuotaAccounts } from '@kvd/state';
-import { afterInstall } from '../machine/observed-storage.js';
+import { afterInstall } from '../host/observed-storage.js';
 import { type Bug, inClass } from './bug.js';
 
 const scenario = 'quotas';

@@ -11,7 +11,7 @@ import { SessionTable, StateStore } from '@kvd/state';
 import { Verification } from '@kvd/data-directory';
 import { type Bug, inClass } from './bug.js';
 import { overrideProperty, wrap } from './patch.js';
-import { afterInstall } from '../machine/observed-storage.js';
+import { afterInstall } from '../host/observed-storage.js';
 
 export const STORAGE_BUGS: readonly Bug[] = [
   {

@@ -9,7 +9,7 @@
  * instance) => replacement`.
  */
 import { versionOf } from '@kvd/protocol';
-import type { LogStore } from '@kvd/log';
+import type { LogStore } from '@kvd/log-core';
 import { OrderedLogStore, WriteAheadLog, decodeWalWrites } from '@kvd/storage';
 import { type Bug, inClass } from './bug.js';
 import { overrideProperty, PlantError, wrap } from './patch.js';

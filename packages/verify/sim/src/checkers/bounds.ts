@@ -3,7 +3,7 @@
  *
  * `alpha` is the Paxos pipeline window: the maximum number of slots that can be in flight at once.
  */
-import type { ReplicatedLog } from '@kvd/log';
+import type { ReplicatedLog } from '@kvd/log-core';
 import { safety } from './violation.js';
 
 const PENDING_MAX = 100_000;

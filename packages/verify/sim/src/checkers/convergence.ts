@@ -5,7 +5,7 @@
  * the last membership change.
  */
 import type { Configuration } from '@kvd/paxos';
-import type { LogHost } from '../machine/log-host.js';
+import type { LogHost } from '../host/log-host.js';
 import { quorumsOf } from './configurations.js';
 import type { LogCluster } from '../run/cluster.js';
 

@@ -4,7 +4,7 @@
  * injected faults (liveness).
  */
 import type { EndedRun, Scenario } from '../scenarios/scenario.js';
-import type { Host } from '../machine/host.js';
+import type { Host } from '../host/host.js';
 import { bytes } from '../workload/keys.js';
 import { PROBE_CLIENT } from '../workload/liveness-probe.js';
 import type { SimWatcher } from '../workload/watcher.js';

@@ -28,7 +28,7 @@ import type {
   Slot,
   Value,
 } from '@kvd/paxos';
-import { encodeConfigurations, type PeerMessage } from '@kvd/log';
+import { encodeConfigurations, type PeerMessage } from '@kvd/log-core';
 import { crc32 } from 'node:zlib';
 import { safety } from './violation.js';
 import { isLowerBallot, higherBallot, ballotKey, showBallot } from './ballots.js';

@@ -20,7 +20,7 @@ import type {
   TxnOperationResult,
 } from '@kvd/protocol';
 import { StoreError } from '@kvd/storage';
-import type { KvStateMachine } from '@kvd/replica';
+import type { KvStateMachine } from '@kvd/store-service';
 import { text } from '../reference/entries.js';
 import { requestedRange, rangeOf } from '../reference/txn-model.js';
 import type { ReferenceModel } from '../reference/reference.js';

@@ -8,7 +8,7 @@
  * contains.
  */
 import type { Identity, Incarnation, MarkerNumber } from '@kvd/paxos';
-import type { PeerCodec } from '@kvd/log';
+import type { PeerCodec } from '@kvd/log-core';
 import { safety } from './violation.js';
 
 /** A machine, and the process that runs on it. */

@@ -1,6 +1,6 @@
 /** Passes the frames that a process sends to the protocol checker, which compares them with the process's disk. */
 import type { Identity } from '@kvd/paxos';
-import type { LogContext } from '../machine/machine-context.js';
+import type { LogContext } from '../host/machine-context.js';
 
 /**
  * The type numbers of probe, prepare, promise and accepted (peer-codec.ts): the messages that make a claim about the

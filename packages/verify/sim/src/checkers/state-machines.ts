@@ -23,9 +23,9 @@ import {
   type TokenStorageUsage,
   type TxnCommand,
 } from '@kvd/protocol';
-import { type Batch, compareLeaders, decodeBatch, type LeaderBallot, NO_LEADER } from '@kvd/log';
+import { type Batch, compareLeaders, decodeBatch, type LeaderBallot, NO_LEADER } from '@kvd/log-core';
 import { crc32 } from 'node:zlib';
-import type { KvStateMachine } from '@kvd/replica';
+import type { KvStateMachine } from '@kvd/store-service';
 import type { ReferenceModel } from '../reference/reference.js';
 import { bytesOf, ENTIRE_KEYSPACE } from '../workload/keys.js';
 import { safety } from './violation.js';

@@ -14,7 +14,7 @@
  */
 import type { Configuration, Member } from '@kvd/paxos';
 import { quorumsOf, votingMembers } from '../checkers/configurations.js';
-import type { LogHost } from '../machine/log-host.js';
+import type { LogHost } from '../host/log-host.js';
 import type { LogCluster } from '../run/cluster.js';
 
 /** The parts of the simulated world that the budget uses. */

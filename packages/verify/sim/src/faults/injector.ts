@@ -10,7 +10,7 @@
  * true, the ack file reverts to an older version, as in a power failure. That file records the number of the last
  * acknowledged log write, so that a restart can detect lost writes.
  */
-import type { LogHost } from '../machine/log-host.js';
+import type { LogHost } from '../host/log-host.js';
 import type { NetworkNode } from '../network/network-node.js';
 import type { Fault } from '../plan/plan.js';
 import { type LogCluster, findTarget } from '../run/cluster.js';

@@ -1,6 +1,6 @@
 /** The initial members with which a cluster is bootstrapped, and the addresses on which machines listen. */
 import { WITNESS_SUFFIX } from '@kvd/protocol';
-import type { InitialReplica } from '@kvd/log';
+import type { InitialReplica } from '@kvd/log-core';
 import type { Plan } from '../plan/plan.js';
 
 export interface InitialMembers {

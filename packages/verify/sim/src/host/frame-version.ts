@@ -5,7 +5,7 @@
  */
 import { type Configuration, clusterVersionOf, type Value } from '@kvd/paxos';
 import { versionOf } from '@kvd/protocol';
-import { decodePeerFrame, type PeerMessage } from '@kvd/replica';
+import { decodePeerFrame, type PeerMessage } from '@kvd/store-service';
 
 /** The version that introduced each message type. The types that are not listed have always existed. */
 const VERSION_OF_MESSAGE: Partial<Record<PeerMessage['type'], number>> = {

@@ -1,7 +1,7 @@
 /** A simulated machine whose process is kvd: the production Replica, with the key-value state. */
 import type { Identity } from '@kvd/paxos';
 import { CLUSTER_VERSION, type TokenId, supports } from '@kvd/protocol';
-import { type HostClock, Replica, type ReplySink } from '@kvd/replica';
+import { type HostClock, Replica, type ReplySink } from '@kvd/store-service';
 import { StoreError } from '@kvd/storage';
 import { KvState } from '@kvd/state';
 import { type OpenedDirectory, openMemoryDirectory } from '@kvd/data-directory';

@@ -10,7 +10,7 @@
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { CLUSTER_VERSION, supports } from '@kvd/protocol';
-import type { LogOptions, LogPorts, ReplicatedLog, StateMachine, TransportHandler } from '@kvd/log';
+import type { LogOptions, LogPorts, ReplicatedLog, StateMachine, TransportHandler } from '@kvd/log-core';
 import type { LogDirectory, LogDirectoryOptions } from '@kvd/log-directory';
 import { DirectoryError, type Schedule } from '@kvd/storage';
 import type { MemoryProcessPorts } from '@kvd/data-directory';
@@ -565,7 +565,7 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
         for (let ticks = wasDoubleInterval && isIdle ? 2 : 1; ticks > 0; ticks -= 1)
           this.runEvent(() => service.tick(wallMs));
       }
-      // Like the daemon's ticker (host/src/time/ticker.ts), wake an idle replica half as often. If it is still idle
+      // Like the daemon's ticker (log/host/src/time/ticker.ts), wake an idle replica half as often. If it is still idle
       // then, the loop above gives it two ticks.
       this.scheduleTick(processNumber, ((isIdle ? 2 : 1) * world.plan.tickMs) / this.clockRate, isIdle);
     });

@@ -1,6 +1,6 @@
 /** The parts of the simulated world that a machine uses. */
 import type { ReplicaId } from '@kvd/paxos';
-import type { LogOptions, PeerCodec } from '@kvd/log';
+import type { LogOptions, PeerCodec } from '@kvd/log-core';
 import type { ErasureChecker } from '../checkers/erasures.js';
 import type { RollbackChecker } from '../checkers/rollbacks.js';
 import type { StateChecker } from '../checkers/state-machines.js';

@@ -5,9 +5,9 @@
  * and `eventLog.trace()` adds a line to the readable trace.
  */
 import type { Identity, Persist, Slot } from '@kvd/paxos';
-import { type LogStore, type StateMachine, WitnessState } from '@kvd/log';
+import { type LogStore, type StateMachine, WitnessState } from '@kvd/log-core';
 import { StoreError } from '@kvd/storage';
-import type { KvStateMachine } from '@kvd/replica';
+import type { KvStateMachine } from '@kvd/store-service';
 import { safety } from '../checkers/violation.js';
 import { EVENT_KIND } from '../run/event-log.js';
 import type { VirtualDisk } from './disk.js';

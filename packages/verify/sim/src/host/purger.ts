@@ -5,8 +5,8 @@
  */
 import type { Identity } from '@kvd/paxos';
 import type { ErasureId, Revision } from '@kvd/protocol';
-import type { Done } from '@kvd/log';
-import type { Purger, PurgeTarget } from '@kvd/replica';
+import type { Done } from '@kvd/log-core';
+import type { Purger, PurgeTarget } from '@kvd/store-service';
 import { StoreError } from '@kvd/storage';
 import { safety } from '../checkers/violation.js';
 import type { Random } from '../run/random.js';

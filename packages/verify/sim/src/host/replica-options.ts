@@ -3,7 +3,7 @@
  * simulator run determines. plan/plan.ts describes each of them.
  */
 import { supports } from '@kvd/protocol';
-import type { LogOptions } from '@kvd/log';
+import type { LogOptions } from '@kvd/log-core';
 import type { Plan } from '../plan/plan.js';
 import type { LogContext } from './machine-context.js';
 

@@ -4,7 +4,7 @@
  * the process, which is then restarted. A failure of the state machine is only logged. A replica that was removed from
  * the cluster exits permanently.
  */
-import type { ReplicaFailure, ReplicatedLog } from '@kvd/log';
+import type { ReplicaFailure, ReplicatedLog } from '@kvd/log-core';
 import type { LogDirectory } from '@kvd/log-directory';
 import { StoreError } from '@kvd/storage';
 

@@ -5,7 +5,7 @@
  */
 import { compareBallots, formatBallot, type LogEntry, type Persist, type Slot, type Value } from '@kvd/paxos';
 import { decodeCommand } from '@kvd/protocol';
-import { decodeBatch, type LogStore } from '@kvd/log';
+import { decodeBatch, type LogStore } from '@kvd/log-core';
 import { text } from '../reference/entries.js';
 
 /** A log entry. `value` is the value that was put, `members` for a configuration, or `empty` for a no-op. */

@@ -1,5 +1,5 @@
 /**
- * The Paxos lessons that the console shows (packages/console/src/learn). `scripts/lessons.mjs` generates them into
+ * The Paxos lessons that the console shows (packages/tools/console/src/learn). `scripts/lessons.mjs` generates them into
  * that directory.
  */
 import type { ReplicaOverrides } from '../overrides.js';

@@ -4,8 +4,8 @@
  * request at exactly that moment. The same seed always produces the same run.
  */
 import { decodeServerFrame, encodeCommand, encodeRequest, NO_ORIGIN, type Response } from '@kvd/protocol';
-import type { LogStore } from '@kvd/log';
-import type { Host } from '../machine/host.js';
+import type { LogStore } from '@kvd/log-core';
+import type { Host } from '../host/host.js';
 import { IGNORE_SERVER_FRAMES } from '../network/connections.js';
 import { type OverrideContext, type ReplicaOverrides, NO_OVERRIDES } from '../overrides.js';
 import type { Plan } from '../plan/plan.js';

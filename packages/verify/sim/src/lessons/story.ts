@@ -1,5 +1,5 @@
 /**
- * Turns the script of a Paxos lesson into the data that the web console displays (packages/console/src/learn).
+ * Turns the script of a Paxos lesson into the data that the web console displays (packages/tools/console/src/learn).
  *
  * A script, such as duel.ts, drives a simulated cluster and calls `Narrator.narrate()` at each interesting point. Each
  * call records one moment: a sentence, the disk contents, the messages since the previous moment, and optionally a

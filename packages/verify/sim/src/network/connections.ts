@@ -16,9 +16,9 @@ import {
   type TokenId,
   type WatchMessage,
 } from '@kvd/protocol';
-import type { WatchSink } from '@kvd/replica';
+import type { WatchSink } from '@kvd/store-service';
 import { describeResponse, describeWatchMessage } from '../run/describe.js';
-import type { Host } from '../machine/host.js';
+import type { Host } from '../host/host.js';
 import type { SimCluster } from '../run/cluster.js';
 import { EVENT_KIND } from '../run/event-log.js';
 import type { Random } from '../run/random.js';

@@ -3,7 +3,7 @@
  * dials. As in kvd, a peer's address is the one at which a replica with its id responds.
  */
 import type { ReplicaId } from '@kvd/paxos';
-import type { PeerAddresses } from '@kvd/log';
+import type { PeerAddresses } from '@kvd/log-core';
 import type { NetworkNode } from './network-node.js';
 
 export class Dialer {

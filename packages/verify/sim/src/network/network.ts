@@ -14,7 +14,7 @@
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { supports } from '@kvd/protocol';
-import { SEND_DELAY_MS } from '@kvd/log';
+import { SEND_DELAY_MS } from '@kvd/log-core';
 import type { NetworkNode } from './network-node.js';
 import type { VirtualClock } from '../run/clock.js';
 import { type EventLog, EVENT_KIND } from '../run/event-log.js';

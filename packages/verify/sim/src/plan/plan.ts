@@ -7,7 +7,7 @@
  * long the process stays down. In disk faults, `log` is the Paxos log and `state` the state machine's data. The
  * operator is the simulated administrator of the cluster.
  */
-import type { PaxosRole } from '@kvd/log';
+import type { PaxosRole } from '@kvd/log-core';
 
 /** A replica id, or whichever replica is the leader when the fault is injected. */
 export type FaultTarget = number | 'leader';

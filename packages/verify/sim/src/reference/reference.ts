@@ -38,7 +38,7 @@ import {
   supports,
   erasureRecordBytes,
 } from '@kvd/protocol';
-import type { Batch } from '@kvd/log';
+import type { Batch } from '@kvd/log-core';
 import { AuthModel } from './auth-model.js';
 import {
   callAt,

@@ -6,9 +6,9 @@
  */
 import type { ReplicaId } from '@kvd/paxos';
 import type { MonotonicReadChecker } from '../checkers/monotonic-reads.js';
-import type { Host } from '../machine/host.js';
-import type { LogHost } from '../machine/log-host.js';
-import type { LogContext, MachineContext } from '../machine/machine-context.js';
+import type { Host } from '../host/host.js';
+import type { LogHost } from '../host/log-host.js';
+import type { LogContext, MachineContext } from '../host/machine-context.js';
 import type { FaultTarget } from '../plan/plan.js';
 import type { ReferenceModel } from '../reference/reference.js';
 

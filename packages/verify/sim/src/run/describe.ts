@@ -4,7 +4,7 @@
  */
 import type { Ballot, LogEntry, Value } from '@kvd/paxos';
 import type { Response, WatchMessage } from '@kvd/protocol';
-import type { PeerCodec, PeerMessage } from '@kvd/log';
+import type { PeerCodec, PeerMessage } from '@kvd/log-core';
 
 /** Describes the messages in a frame between replicas. The marker is the number of the sender's latest log write. */
 export function describeFrame(codec: PeerCodec, bytes: Uint8Array): string {

@@ -2,7 +2,7 @@
  * The part of a simulated world that does not depend on what runs on the log: the clock, the network, the machines,
  * the faults, the operator, and the checkers of the protocol. world.ts adds kvd, and application/ a user's state machine.
  */
-import type { PeerCodec } from '@kvd/log';
+import type { PeerCodec } from '@kvd/log-core';
 import type { MembersRequest, Response } from '@kvd/protocol';
 import type { ReplicaId } from '@kvd/paxos';
 import { DirectoryError, StoreError } from '@kvd/storage';
@@ -13,8 +13,8 @@ import { ConvergenceCheck } from '../checkers/convergence.js';
 import { RollbackChecker } from '../checkers/rollbacks.js';
 import { asViolation, liveness, safety, type Violation } from '../checkers/violation.js';
 import { ProtocolChecker } from '../checkers/protocol.js';
-import { type InitialMembers, initialMembersOf } from '../machine/founding.js';
-import type { LogHost } from '../machine/log-host.js';
+import { type InitialMembers, initialMembersOf } from '../host/founding.js';
+import type { LogHost } from '../host/log-host.js';
 import { Network } from '../network/network.js';
 import type { NetworkNode } from '../network/network-node.js';
 import type { ReplicaOverrides } from '../overrides.js';

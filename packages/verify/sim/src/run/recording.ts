@@ -7,8 +7,8 @@
  */
 import { formatBallot } from '@kvd/paxos';
 import type { JsonFields } from '@kvd/protocol';
-import { decodePeerFrame, type PeerMessage } from '@kvd/replica';
-import { type Recorder, stepJson } from '@kvd/log';
+import { decodePeerFrame, type PeerMessage } from '@kvd/store-service';
+import { type Recorder, stepJson } from '@kvd/log-core';
 import type { Violation } from '../checkers/violation.js';
 import type { Plan } from '../plan/plan.js';
 import type { VirtualClock } from './clock.js';

@@ -10,7 +10,7 @@
  *
  * A `Host` is a simulated machine. Components receive the world itself, and reach each other through its fields.
  */
-import { kvPeerCodec } from '@kvd/replica';
+import { kvPeerCodec } from '@kvd/store-service';
 import {
   decodeServerFrame,
   encodeRequest,
@@ -32,7 +32,7 @@ import { MonotonicReadChecker } from '../checkers/monotonic-reads.js';
 import { StaleReadChecker } from '../checkers/stale-reads.js';
 import { checkRun } from '../checkers/final-checks.js';
 import { WorkflowChecker } from '../checkers/workflows.js';
-import { Host } from '../machine/host.js';
+import { Host } from '../host/host.js';
 import { Connections, IGNORE_SERVER_FRAMES } from '../network/connections.js';
 import type { NetworkNode } from '../network/network-node.js';
 import type { ClientPlan, PlannedOperation, Plan } from '../plan/plan.js';

@@ -7,7 +7,7 @@ import {
   type Slot,
   ZERO_BALLOT,
 } from '@kvd/paxos';
-import type { LogStore, StateMachine } from '@kvd/log';
+import type { LogStore, StateMachine } from '@kvd/log-core';
 import { wrap } from '../bugs/patch.js';
 import type { Argument, Step } from './step.js';
 

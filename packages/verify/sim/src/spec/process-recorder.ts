@@ -3,7 +3,7 @@
  * the production code contains nothing for it. It only reports what the code has done, and judges nothing.
  */
 import { type Ballot, type Message, type PaxosNode, type Slot, type Value, ZERO_BALLOT } from '@kvd/paxos';
-import type { Replica } from '@kvd/replica';
+import type { Replica } from '@kvd/store-service';
 import { wrap } from '../bugs/patch.js';
 import type { DiskRecorder } from './disk-recorder.js';
 import type { Step } from './step.js';

@@ -20,7 +20,7 @@ import {
 } from '@kvd/protocol';
 import type { DiskBudget } from '../faults/disk-budget.js';
 import { safety } from '../checkers/violation.js';
-import type { LogHost } from '../machine/log-host.js';
+import type { LogHost } from '../host/log-host.js';
 import type { PlannedMemberChange, Plan } from '../plan/plan.js';
 import { type LogCluster, findTarget } from '../run/cluster.js';
 import type { Random } from '../run/random.js';

@@ -7,7 +7,7 @@ import {
   type TxnOperation,
   versionOf,
 } from '@kvd/protocol';
-import { type Batch, encodeBatch } from '@kvd/log';
+import { type Batch, encodeBatch } from '@kvd/log-core';
 import { createMemoryState, DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
 import { text } from '../../src/reference/entries.js';
 import { ReferenceModel } from '../../src/reference/reference.js';

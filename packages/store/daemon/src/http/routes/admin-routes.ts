@@ -6,11 +6,11 @@
  * enabled, and a `leader` of 0 that no leader is known.
  */
 import type { Repair } from '@kvd/data-directory';
-import type { ReplicaStatus } from '@kvd/replica';
+import type { ReplicaStatus } from '@kvd/store-service';
 import type { DuplicateIncarnationReport } from '@kvd/transport';
 import type { TlsStatus } from '@kvd/host';
 import type { Chaos } from '../../faults/chaos.js';
-import type { Fields } from '../../log/fields.js';
+import type { Fields } from '../../logging/fields.js';
 import { httpErrorResponse, type HttpResponse, jsonResponse, OK } from '../respond.js';
 
 /** The daemon's information about itself. Most fields appear in GET /v1/status under these names. */

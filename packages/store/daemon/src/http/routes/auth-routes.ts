@@ -44,7 +44,7 @@ import {
   type TokenRangeGrant,
   UNCHANGED_QUOTA,
 } from '@kvd/protocol';
-import type { ReplicaStatus } from '@kvd/replica';
+import type { ReplicaStatus } from '@kvd/store-service';
 import { insecureMembers, insecureMembersMessage } from '../../auth/insecure-members.js';
 import type { HttpCall } from '../call.js';
 import { type BytesField, bytesOf } from '../check-json.js';

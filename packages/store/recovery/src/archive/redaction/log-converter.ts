@@ -3,7 +3,7 @@ import { setImmediate } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import type { Slot } from '@kvd/paxos';
 import type { Erasure } from '@kvd/protocol';
-import { ApplyError } from '@kvd/log';
+import { ApplyError } from '@kvd/log-core';
 import {
   applyOffline,
   BackgroundFlush,

@@ -13,7 +13,7 @@ import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { KvdError, messageOf, type ScanRequest } from '@kvd/protocol';
 import { BackupWriter } from '@kvd/recovery';
-import type { ReplicaStatus } from '@kvd/replica';
+import type { ReplicaStatus } from '@kvd/store-service';
 import { type KvState, PLAIN_SCAN, type StateSnapshot } from '@kvd/state';
 import { asPromise } from '@kvd/storage';
 import type { Requester } from '../../../requests/requester.js';

@@ -14,7 +14,7 @@ import type { Chaos } from '../../../faults/chaos.js';
 import type { LinkFaults } from '../../../faults/link-faults.js';
 import type { LocalCluster } from '../../../faults/local-cluster.js';
 import type { SlowLog } from '../../../faults/slow-log.js';
-import type { Fields } from '../../../log/fields.js';
+import type { Fields } from '../../../logging/fields.js';
 import type { HttpCall } from '../../call.js';
 import { isThirdPartyRequest } from '../../origin-check.js';
 import { COMMON_HEADERS, type HttpResponse, jsonResponse, OK } from '../../respond.js';

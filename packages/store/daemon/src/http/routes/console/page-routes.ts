@@ -1,5 +1,5 @@
 /**
- * Serves the web console (packages/console): the page at `/` for browsers, and its static files under `/console/`. They
+ * Serves the web console (packages/tools/console): the page at `/` for browsers, and its static files under `/console/`. They
  * reveal nothing about the cluster, so they need no authentication. The requests that the page then makes are
  * authorized like any other.
  */
@@ -11,7 +11,7 @@ import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
 import type { HttpResponse } from '../../respond.js';
 
-const PAGE_DIRECTORY = fileURLToPath(new URL('../../../../../console/page', import.meta.url));
+const PAGE_DIRECTORY = fileURLToPath(new URL('../../../../../../tools/console/page', import.meta.url));
 const FILES_PREFIX = '/console/';
 const PAGE = 'index.html';
 /** The service worker, which lets the page reload while its replica is not responding. */

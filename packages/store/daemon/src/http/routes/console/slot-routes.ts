@@ -7,7 +7,7 @@
  * `operation=SESSION.NUMBER` (the slot of the write with that client session and sequence number).
  */
 import { bytesField, type JsonFields, KvdError, noteJson, parseOperationId, rangeOfKey } from '@kvd/protocol';
-import type { ReplicaStatus } from '@kvd/replica';
+import type { ReplicaStatus } from '@kvd/store-service';
 import { alignTimelines } from '../../../live/align-timelines.js';
 import type { SlotTimesCollector, SlotTimesReport } from '../../../live/slot-times-collector.js';
 import type { SlotReader } from '../../../live/slot-reader.js';

@@ -24,7 +24,7 @@ import {
   supports,
   type VersionReader,
 } from '@kvd/protocol';
-import type { ReplicaApi } from '@kvd/replica';
+import type { ReplicaApi } from '@kvd/store-service';
 import { DELETE_RANGE_KEYS_MAX } from '@kvd/state';
 import type { RequesterCache } from '../../../requests/requester-cache.js';
 import { expectResponse, type HttpCall } from '../../call.js';

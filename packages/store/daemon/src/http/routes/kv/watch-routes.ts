@@ -22,7 +22,7 @@ import {
   type WatchMessage,
   type WatchRequest,
 } from '@kvd/protocol';
-import type { ReplicaApi, WatchSink } from '@kvd/replica';
+import type { ReplicaApi, WatchSink } from '@kvd/store-service';
 import type { ReadAuditLog } from '../../../auth/read-audit-log.js';
 import { CapacityLimiter } from '../../../flow-control/capacity-limiter.js';
 import type { HttpCall } from '../../call.js';
