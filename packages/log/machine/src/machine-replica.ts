@@ -1,0 +1,419 @@
+/**
+ * One replica of an application's state machine. This class plugs the machine into the replicated log (service.ts in
+ * @kvd/log-core), takes the application's calls, and has the order of startup and shutdown.
+ */
+import type { Readable } from 'node:stream';
+import {
+  type Divergence,
+  type ForwardedRequest,
+  type LogService,
+  type ReplicaListeners,
+  ReplicatedLog,
+  type StateMachine,
+} from '@kvd/log-core';
+import {
+  type ErrorResponse,
+  IDEMPOTENCY_TTL_MS,
+  KvdError,
+  type MembersRequest,
+  type MembersResponse,
+  messageOf,
+  withCause,
+} from '@kvd/protocol/base';
+import type {
+  AddMemberOptions,
+  BackupOptions,
+  CallOptions,
+  EntriesOptions,
+  LeaderTask,
+  LogEntry,
+  MachineStatus,
+  SubmitOptions,
+} from './api.js';
+import { LeaderTasks } from './calls/leader-tasks.js';
+import { MemberChanges } from './calls/member-changes.js';
+import { LogClock } from './log-clock.js';
+import type { Machine } from './machine.js';
+import { MachineService } from './machine-service.js';
+import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
+import { checkRecovered } from './recovery-check.js';
+import { createRequest, type MachineRequest, sendRequest } from './requests.js';
+import { checkMachine, MachineError } from './state/machine-driver.js';
+import { MachineState } from './state/machine-state.js';
+import { machinePeerCodec, type Message, type Request } from './wire.js';
+
+/** How long stop() waits for pending calls. */
+const STOP_GRACE_MS = 1_000;
+/** The log that is kept for lagging replicas. Every start verifies it. */
+const RETENTION_BYTES = 64 * 1024 * 1024;
+
+export class MachineReplica<Command = unknown, Result = unknown> {
+  readonly log: ReplicatedLog;
+  readonly clock: LogClock;
+  /** Null on a witness, and once the machine has failed or the replica has stopped. */
+  service: MachineService | null;
+  observer: StateObserver | null = null;
+  private reported = { index: 0, migratedVersion: 0, wasRestored: false };
+  private readonly leaderTasks: LeaderTasks;
+  private readonly memberChanges: MemberChanges;
+  private readonly hasLostLog: boolean;
+  private hasStarted = false;
+  private failure: KvdError | null = null;
+  private stopping: { readonly reason: Error | undefined; readonly done: Promise<void> } | null = null;
+  /** What start() and stop() wait for. The conditions are checked in each pass of the main loop. */
+  private waiters: { readonly isDone: () => boolean; readonly resolve: () => void }[] = [];
+
+  /** Loads the latest snapshot. It fails as soon as `signal` fires. */
+  static async open<Command, Result>(
+    machine: Machine<Command, Result>,
+    options: MachineOptions,
+    ports: MachinePorts,
+    signal?: AbortSignal,
+  ): Promise<MachineReplica<Command, Result>> {
+    checkMachine(machine);
+    if (ports.witnessState !== undefined) return new MachineReplica(null, ports.witnessState, options, ports);
+    const state = new MachineState(machine, options, ports);
+    const cancel = (): void => {
+      void state.close();
+      state.driver.abandoned.abort();
+    };
+    signal?.addEventListener('abort', cancel);
+    try {
+      signal?.throwIfAborted();
+      await state.open();
+      // Without the log that it came from, nothing shows that the machine's state is a part of the cluster's history.
+      if (options.hasLostLog === true && state.driver.index > 0) await state.driver.discard();
+    } catch (error) {
+      throw error instanceof MachineError
+        ? error
+        : withCause(new KvdError('KVD_STORAGE', `the snapshot cannot be read: ${messageOf(error)}`), error);
+    } finally {
+      signal?.removeEventListener('abort', cancel);
+    }
+    return new MachineReplica(state, state, options, ports);
+  }
+
+  private constructor(
+    readonly state: MachineState | null,
+    port: StateMachine,
+    options: MachineOptions,
+    private readonly ports: MachinePorts,
+  ) {
+    this.hasLostLog = options.hasLostLog === true;
+    this.log = new ReplicatedLog(
+      {
+        retentionBytes: RETENTION_BYTES,
+        howToAdd: `call addMember(${ports.log.recovered.identity.replicaId}) at a member`,
+        ...options,
+        witness: state === null,
+        flushMs: Number.POSITIVE_INFINITY,
+      },
+      { ...ports, state: port, listeners: this.createListeners() },
+      this.createService(options),
+    );
+    this.memberChanges = new MemberChanges(this.log, ports.steadyMs);
+    this.clock = new LogClock(this.log, ports, () => state?.metadata.head.timeMs ?? 0);
+    this.service = state && new MachineService(this.log, state, options, ports, this.clock);
+    this.leaderTasks = new LeaderTasks(ports, () => this.service?.leadership.current ?? 0);
+    if (state !== null) state.onFailure = (error) => this.fail(error);
+  }
+
+  private createListeners(): ReplicaListeners {
+    const { listeners } = this.ports;
+    return {
+      ...listeners,
+      onFailure: (failure) => {
+        if (failure.kind === 'removed') this.memberChanges.onRemoved();
+        if (!this.hasStarted && 'error' in failure)
+          this.fail(
+            withCause(
+              new KvdError('KVD_STORAGE', `the log cannot be replayed: ${failure.error.message}`),
+              failure.error,
+            ),
+          );
+        listeners?.onFailure?.(failure);
+      },
+      onHostMessage: (from, topic, body) => {
+        this.clock.onHostMessage(from, topic, body);
+        listeners?.onHostMessage?.(from, topic, body);
+      },
+      onInternalError: (error) => this.fail(withCause(new KvdError('KVD_INTERNAL', messageOf(error)), error)),
+    };
+  }
+
+  private createService({ retainBytes = 0 }: MachineOptions): LogService {
+    return {
+      codec: machinePeerCodec,
+      onForwarded: (_from, { forwardId, request }: ForwardedRequest<Request>, sink) =>
+        this.log.requests.add(createRequest(this.log, sink, forwardId, request, true)),
+      handleAsLeader: (pending: MachineRequest) => {
+        const { request } = pending;
+        if (request.type !== 'mutate') this.log.requests.confirm(pending);
+        else if (pending.changesSettings || this.service?.versions.holdsCommands === false)
+          this.log.requests.propose(pending, request.command);
+        else this.log.requests.postpone(pending);
+      },
+      serve: (pending: MachineRequest, slot) => {
+        if (pending.request.type === 'members') this.log.membership.handleRequest(pending, pending.request);
+        else pending.reply({ type: 'read-index', slot });
+      },
+      batchTimeMs: () => this.clock.nowMs(),
+      mayPropose: () => this.clock.isReady,
+      hooks: {
+        onTick: () => {
+          this.clock.tick();
+          this.memberChanges.tick();
+          this.service?.tick();
+        },
+        afterReads: () => {
+          this.service?.pump();
+          this.leaderTasks.pump();
+          this.reportApplied();
+          if (this.waiters.length > 0) this.checkWaiters();
+        },
+        onApplied: () => this.service?.submitter.onApplied(),
+        onStateReplaced: () => {
+          this.reported.wasRestored = true;
+          this.service?.submitter.onStateReplaced();
+          this.service?.entries.onRepaired();
+        },
+        onDiverged: (divergence) => this.onDiverged(divergence),
+        isFollowingLog: () =>
+          this.waiters.length > 0 ||
+          this.observer?.isActive() === true ||
+          this.service?.hasPendingCalls === true ||
+          this.service?.entries.isWaiting === true,
+        retainFrom: () =>
+          retainBytes > 0 && this.state !== null
+            ? this.state.commands.slotOfLast(retainBytes)
+            : Number.POSITIVE_INFINITY,
+        mayFetchSnapshot: () => this.state?.guard.awaitsReadIndex !== true && !this.mayHoldOnlyCopy,
+        onPeerMessage: (from, message: Message) => this.service?.onPeerMessage(from, message),
+      },
+    };
+  }
+
+  /** Only a leader shows that the cluster still has what it acknowledged. Until then, a restore might destroy that. */
+  private get mayHoldOnlyCopy(): boolean {
+    return this.hasLostLog && this.state?.isRestoring === true && this.log.node.leader === 0;
+  }
+
+  private reportApplied(): void {
+    const { state, reported } = this;
+    if (state === null || this.service === null || state.isRestoring) return;
+    const { machineIndex: index } = state;
+    const { migratedVersion } = state.driver;
+    if (index === reported.index && migratedVersion === reported.migratedVersion && !reported.wasRestored)
+      return;
+    this.reported = { index, migratedVersion, wasRestored: false };
+    if (this.observer?.isActive() === true) this.observer.onApplied(index);
+  }
+
+  /** The log replaces a state that differs from the majority's. Without a majority, only the operator can choose one. */
+  private onDiverged({ isSplit, index, agreedIndex }: Divergence): void {
+    const where = `between index ${agreedIndex} and index ${index}`;
+    if (this.state !== null) this.state.hasDiverged = true;
+    if (!isSplit)
+      return this.service?.entries.onDiverged(`this replica has diverged from the majority ${where}`);
+    const advice =
+      'Make apply() deterministic, and open the replicas again. If they still differ, keep copies of all directories, and continue from the replica that you trust with recoverLog()';
+    this.fail(
+      new KvdError(
+        'KVD_STATE_DIVERGED',
+        `the replicas have diverged ${where}, and no state has a majority. ${advice}`,
+      ),
+    );
+  }
+
+  /** Starts the log, and replays it. That needs neither ticks nor peers. If it fails, the host must call stop(). */
+  async start(): Promise<void> {
+    const { log, state } = this;
+    const { chosenThrough } = this.ports.log.recovered;
+    log.start();
+    await this.until(
+      () => state === null || state.appliedThrough >= chosenThrough || log.serving.isStateBehindLog,
+    );
+    if (this.failure !== null) throw this.failure;
+    if (state !== null) checkRecovered(log, state);
+    this.hasStarted = true;
+  }
+
+  // The application's calls
+
+  submit(command: Command, options?: SubmitOptions): Promise<Result> {
+    return this.call(() => this.requireService().submitter.submit(command, options) as Promise<Result>);
+  }
+
+  read<T>(reader: () => T, options?: CallOptions): Promise<Awaited<T>> {
+    return this.call(() => this.requireService().reader.read(reader, options) as Promise<Awaited<T>>);
+  }
+
+  async *entries(options: EntriesOptions = {}): AsyncGenerator<LogEntry<Command>> {
+    this.checkOpen();
+    yield* this.requireService().entries.entries(options, () => this.checkOpen()) as AsyncGenerator<
+      LogEntry<Command>
+    >;
+  }
+
+  /** @throws KvdError */
+  whileLeader(task: LeaderTask): () => void {
+    this.checkOpen();
+    return this.leaderTasks.add(task);
+  }
+
+  backup(options?: BackupOptions): Promise<Readable> {
+    return this.call(() => this.requireService().backups.begin(options));
+  }
+
+  addMember(replicaId: number, options?: AddMemberOptions): Promise<void> {
+    return this.call(() => this.memberChanges.add(replicaId, options));
+  }
+
+  removeMember(replicaId: number, options?: CallOptions): Promise<void> {
+    return this.call(() =>
+      this.memberChanges.begin('removeMember()', { type: 'remove', replicaId }, options),
+    );
+  }
+
+  transferLeadership(replicaId: number, options?: CallOptions): Promise<void> {
+    return this.call(() =>
+      this.memberChanges.begin('transferLeadership()', { type: 'move-leader', replicaId }, options),
+    );
+  }
+
+  /** Sends one membership request of any kind. */
+  requestMembers(request: MembersRequest, done: (response: MembersResponse | ErrorResponse) => void): void {
+    sendRequest(this.log, request, (response) => done(response as MembersResponse | ErrorResponse));
+    this.log.loop.drainAtEndOfTurn();
+  }
+
+  /** Never runs the main loop at once, so the state does not change in the middle of the application's code. */
+  private call<T>(begin: () => Promise<T>): Promise<T> {
+    try {
+      this.checkOpen();
+      this.log.loop.drainAtEndOfTurn();
+      return begin();
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
+  private checkOpen(): void {
+    if (this.stopping !== null || this.failure !== null)
+      throw withCause(new KvdError('KVD_CLOSED', `${this.whyClosed}; nothing was done`), this.closeReason);
+  }
+
+  private requireService(): MachineService {
+    if (this.service !== null) return this.service;
+    throw new KvdError(
+      'KVD_BAD_REQUEST',
+      'a witness keeps no state; submit, read and back up at another replica',
+    );
+  }
+
+  get isLeader(): boolean {
+    return this.stopping === null && this.failure === null && this.log.node.isLeading;
+  }
+
+  status(): MachineStatus {
+    const status = this.log.status();
+    const { id, clusterId, role, reason, leader, ready, catchingUp = '', members } = status;
+    const upgrading = this.service?.versions.isUpgrading
+      ? 'commands wait until every member has a snapshot for the new version'
+      : '';
+    return {
+      id,
+      clusterId,
+      role,
+      reason: this.closeReason?.message ?? status.whyNotReady ?? (reason || catchingUp || upgrading),
+      leader,
+      ready: ready && catchingUp === '' && this.failure === null,
+      index: this.state?.index ?? 0,
+      firstIndex: this.state?.commands.firstIndex ?? 1,
+      snapshotIndex: this.state?.stored?.head.index ?? 0,
+      snapshotError: this.state?.snapshotError ?? '',
+      version: this.state?.version ?? 0,
+      idRetentionMs: this.state?.metadata.ids.retentionMs ?? IDEMPOTENCY_TTL_MS,
+      pendingCommands: this.service?.submitter.pendingCommands ?? 0,
+      members: members.map((member) => ({
+        id: member.id,
+        address: member.address,
+        role: member.role,
+        connected: member.connected,
+        lagCommands: this.ports.lagOf?.(member.id) ?? null,
+      })),
+    };
+  }
+
+  // Shutdown
+
+  /** The host keeps ticking until it resolves. The machine is not called afterward. */
+  stop(reason?: Error): Promise<void> {
+    this.stopping ??= { reason, done: this.shutDown(reason === undefined && this.hasStarted) };
+    return this.stopping.done;
+  }
+
+  private async shutDown(isGraceful: boolean): Promise<void> {
+    const { log, ports } = this;
+    const { node, logDriver } = log;
+    this.leaderTasks.close();
+    const waitBriefly = (isDone: () => boolean): Promise<void> => {
+      const deadlineMs = ports.steadyMs() + STOP_GRACE_MS;
+      log.loop.drainAtEndOfTurn();
+      return this.until(() => !isGraceful || isDone() || ports.steadyMs() >= deadlineMs);
+    };
+    await waitBriefly(() => this.service?.hasPendingCalls !== true || node.leader === 0);
+    this.releaseMachine();
+    // The next start recovers all that was applied, even without a quorum.
+    const { chosenThrough } = node;
+    if (isGraceful) node.step({ type: 'persist-chosen-through' });
+    await waitBriefly(() => logDriver.chosenThrough >= chosenThrough || logDriver.hasFailed);
+    log.requests.failAll('KVD_UNAVAILABLE', 'the replica is stopping');
+    await new Promise<void>((resolve) => log.stop(resolve));
+    await this.state?.close();
+  }
+
+  private fail(error: KvdError): void {
+    if (this.failure !== null) return;
+    this.failure = error;
+    this.releaseMachine();
+    this.checkWaiters();
+    if (this.hasStarted) this.ports.onMachineFailure(error);
+  }
+
+  /** From now on, nothing is applied, read or captured: after a failure, the machine may be half changed. */
+  private releaseMachine(): void {
+    for (const call of [...this.memberChanges.calls, ...(this.service?.calls ?? [])])
+      call.giveUp('KVD_CLOSED', this.whyClosed, this.closeReason);
+    this.service?.backups.close(new KvdError('KVD_CLOSED', `${this.whyClosed}; the backup is incomplete`));
+    this.service = null;
+    this.leaderTasks.close();
+    this.log.stateManager.applier.stop();
+    void this.state?.close();
+  }
+
+  private get closeReason(): Error | undefined {
+    return this.failure ?? this.stopping?.reason;
+  }
+
+  private get whyClosed(): string {
+    return this.closeReason === undefined
+      ? 'the log is closed'
+      : `the replica has stopped (${this.closeReason.message})`;
+  }
+
+  /** Also resolves if the machine fails. */
+  private until(isDone: () => boolean): Promise<void> {
+    return new Promise((resolve) => {
+      this.waiters.push({ isDone, resolve });
+      this.checkWaiters();
+    });
+  }
+
+  private checkWaiters(): void {
+    for (const waiter of this.waiters.splice(0)) {
+      if (this.failure !== null || waiter.isDone()) waiter.resolve();
+      else this.waiters.push(waiter);
+    }
+  }
+}

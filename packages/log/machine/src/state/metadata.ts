@@ -1,0 +1,80 @@
+/** The library's own part of the replicated state. It follows from the log, and begins every snapshot. */
+import { crc32 } from 'node:zlib';
+import { clusterVersionAt, configurationsCodec, encodeConfigurations, NO_LEADER } from '@kvd/log-core';
+import type { Slot, Value } from '@kvd/paxos';
+import { type Decoded, record, supports, uint } from '@kvd/protocol/base';
+import { Hash64 } from '@kvd/storage';
+import { IdTable } from './id-table.js';
+import { Sessions } from './sessions.js';
+
+export const headCodec = record('head', {
+  slot: uint('slot'),
+  /** The index of the last command. */
+  index: uint('index'),
+  /** The last command that may have changed the machine. Those after it were rejected. */
+  changedIndex: uint('changed index'),
+  clusterMs: uint('cluster time'),
+  timeMs: uint('time'),
+  leader: record('leader', { counter: uint('counter'), replicaId: uint('replica id') }),
+  configurations: configurationsCodec,
+  /** The version in effect. */
+  version: uint('version'),
+  /** The last `prepare-version`. Its version is 0 if a command has followed it. */
+  preparedVersion: uint('prepared version'),
+  preparedSlot: uint('prepared slot'),
+});
+
+export type Head = Decoded<typeof headCodec>;
+
+export const EMPTY_HEAD: Head = {
+  slot: 0,
+  index: 0,
+  changedIndex: 0,
+  clusterMs: 0,
+  timeMs: 0,
+  leader: NO_LEADER,
+  configurations: [],
+  version: 0,
+  preparedVersion: 0,
+  preparedSlot: 0,
+};
+
+export class Metadata {
+  readonly head: { -readonly [Name in keyof Head]: Head[Name] };
+  readonly sessions = new Sessions();
+  readonly ids = new IdTable();
+  /** The hash chain over the slots (S12). Null before the capability `confirmed-history`, because no snapshot has it. */
+  history: Hash64 | null = null;
+
+  constructor(head: Head = EMPTY_HEAD) {
+    this.head = { ...head };
+  }
+
+  /** Called when the slot has been applied. */
+  extendHistory(slot: Slot, value: Value): void {
+    if (
+      this.history === null &&
+      !supports(clusterVersionAt(this.head.configurations, slot), 'confirmed-history')
+    )
+      return;
+    this.history ??= this.hashOfEarlierSlots();
+    this.history.mix(slot);
+    if (value.type === 'noop') return;
+    const bytes =
+      value.type === 'batch'
+        ? value.bytes
+        : encodeConfigurations([{ slot, configuration: value.configuration }]);
+    this.history.mix(crc32(bytes));
+    this.history.mix(bytes.length);
+  }
+
+  /** What the slots before the chain have left. Session ids are random, so different histories have different ones. */
+  private hashOfEarlierSlots(): Hash64 {
+    const hash = new Hash64();
+    for (const { session, sequence } of this.sessions.all)
+      hash.addHalves(crc32(`${session} ${sequence}`), sequence);
+    const { index, clusterMs, timeMs, version } = this.head;
+    for (const value of [index, clusterMs, timeMs, version]) hash.mix(value);
+    return hash;
+  }
+}

@@ -1,0 +1,126 @@
+/**
+ * Makes a new version of apply() take effect. Every replica reports its version to the leader. When all have a newer
+ * one, the leader holds commands back, and proposes `prepare-version`, at which every replica takes a snapshot. When
+ * all have stored theirs, it proposes `set-version`.
+ *
+ * Rule: `set-version` has an effect only if no command was applied since its `prepare-version`.
+ * Why it matters: once a version is in effect, every member has a snapshot of all commands of earlier versions. So a
+ *   program without the old rules never replays one of them, whenever the members have crashed.
+ *
+ * Commands are held back from when every member is reporting and able to take its snapshot. A member that then falls
+ * silent may be dead, or may be blocked by that snapshot. The leader waits for it for a while, and twice as long in each
+ * further attempt, so that an upgrade ends however slow the snapshot is.
+ */
+import type { ReplicatedLog } from '@kvd/log-core';
+import type { Identity, Incarnation, Slot } from '@kvd/paxos';
+import { isCaughtUp, proposeHere } from './requests.js';
+import type { MachineState } from './state/machine-state.js';
+import type { Entry, Message, VersionReport } from './wire.js';
+
+/** A report counts for this many election timeouts. */
+const REPORT_ELECTIONS = 2;
+/** How long the first attempt waits for a silent member. It is less than the default timeout of a command. */
+const PATIENCE_MS = 2_500;
+const PATIENCE_MS_MAX = 80_000;
+
+export class VersionManager {
+  private readonly reports = new Map<Incarnation, VersionReport & { readonly untilTick: number }>();
+  /** True while the leader waits for the members' snapshots. */
+  isUpgrading = false;
+  private hasChecked = false;
+  private isProposing = false;
+  /** The last tick on which every member was able to take its snapshot, or this replica did not lead. */
+  private ableAtTick = 0;
+  /** Every replica counts the attempts, because a slow snapshot also makes the leader change. */
+  private attempt = { preparedSlot: 0 as Slot, patienceMs: PATIENCE_MS / 2 };
+
+  constructor(
+    private readonly log: ReplicatedLog,
+    private readonly state: MachineState,
+  ) {}
+
+  /** True while the leader must not propose commands. */
+  get holdsCommands(): boolean {
+    const { version, driver } = this.state;
+    if (version === 0) return true;
+    // As after the restore of an old backup. With other members, this replica stops instead, and one of them leads.
+    const isOnlyMember = this.log.node.history.latest?.configuration.members.length === 1;
+    if (isOnlyMember && version < driver.oldestVersion) return true;
+    // A new leader first checks for an upgrade, so that the only member's commands get its version at once.
+    return version < driver.version && (this.isUpgrading || !this.hasChecked);
+  }
+
+  onReport({ incarnation }: Identity, report: VersionReport): void {
+    const { requests, toTicks, options } = this.log;
+    this.reports.set(incarnation, {
+      ...report,
+      untilTick: requests.nowTick + toTicks(REPORT_ELECTIONS * options.electionTimeoutMs),
+    });
+  }
+
+  tick(): void {
+    const { log, state } = this;
+    const { node, requests } = log;
+    this.isUpgrading = false;
+    this.hasChecked = node.isEstablished && log.serving.isConfirmed;
+    if (!node.isEstablished) this.ableAtTick = requests.nowTick;
+    const { preparedVersion, preparedSlot } = state.metadata.head;
+    if (preparedVersion > state.version && preparedSlot !== this.attempt.preparedSlot)
+      this.attempt = { preparedSlot, patienceMs: Math.min(PATIENCE_MS_MAX, 2 * this.attempt.patienceMs) };
+    for (const [incarnation, { untilTick }] of this.reports)
+      if (untilTick < requests.nowTick) this.reports.delete(incarnation);
+    // A replica that has nothing newer stays silent, which prevents an upgrade.
+    if (state.driver.version <= state.version || node.leader === 0) return;
+    const report = {
+      version: state.driver.version,
+      snapshotSlot: state.durableThrough,
+      canSnapshot: isCaughtUp(log) && !state.schedule.hasFailed,
+    };
+    if (!node.isLeading)
+      return void log.traffic.sendForService<Message>(node.leader, { type: 'version-report', ...report });
+    this.onReport(log.identity, report);
+    if (node.isEstablished) this.lead();
+  }
+
+  private lead(): void {
+    const { node, neighbors, membership, identity, requests, toTicks } = this.log;
+    const { head } = this.state.metadata;
+    const { progress } = membership;
+    const members = (node.history.latest?.configuration.members ?? []).filter(
+      ({ role, promoteTo }) => role !== 'witness' && promoteTo !== 'witness',
+    );
+    // The first version does not wait for a member that is down. Later ones wait for all members, but not for a replica
+    // that has yet to be added, which knows no leader to report to.
+    const connected = neighbors.all
+      .map((peer) => peer.identity)
+      .filter((peer) => progress.isWitness(peer) !== true);
+    const replicas =
+      head.version === 0
+        ? [
+            identity,
+            ...connected.filter((peer) => progress.isNewLeader || this.reports.has(peer.incarnation)),
+          ]
+        : members;
+    const reports = replicas.flatMap(({ incarnation }) => this.reports.get(incarnation) ?? []);
+    const version = Math.min(...reports.map((report) => report.version));
+    const isPrepared = head.preparedVersion > head.version;
+    this.isUpgrading = isPrepared && requests.nowTick - this.ableAtTick < toTicks(this.attempt.patienceMs);
+    if (reports.length < replicas.length || version <= head.version) return;
+    const { preparedSlot } = head;
+    if (head.version === 0) return this.propose({ type: 'set-version', version, preparedSlot });
+    if (!reports.every(({ canSnapshot }) => canSnapshot)) return;
+    this.isUpgrading = true;
+    this.ableAtTick = requests.nowTick;
+    if (head.preparedVersion !== version) this.propose({ type: 'prepare-version', version });
+    else if (reports.every(({ snapshotSlot }) => snapshotSlot >= preparedSlot))
+      this.propose({ type: 'set-version', version, preparedSlot });
+  }
+
+  private propose(entry: Entry): void {
+    if (this.isProposing) return;
+    this.isProposing = true;
+    proposeHere(this.log, entry, () => {
+      this.isProposing = false;
+    });
+  }
+}

@@ -1,0 +1,333 @@
+/**
+ * One kvd replica: the key-value service on the replicated log. This class plugs the service's components into the log
+ * (service.ts in @kvd/log-core), and implements the methods that the host calls (api.ts).
+ *
+ * Like the log, it has no clock, timer, randomness or promise of its own. Callbacks are not bound once, because the
+ * simulator injects bugs by replacing methods.
+ */
+import {
+  type Request,
+  type Refusal,
+  type RequiredPermission,
+  type Revision,
+  type TokenId,
+  type WatchRequest,
+  errorResponse,
+} from '@kvd/protocol';
+import type { ClusterId, Identity, ReplicaId, Slot } from '@kvd/paxos';
+import {
+  type ForwardedRequest,
+  type LogHooks,
+  type LogService,
+  type PaxosRole,
+  ReplicatedLog,
+  STOPPING_REFUSAL,
+  Tracer,
+  type TransportHandler,
+  WITNESS_REFUSAL,
+  rethrowAsInternalError,
+} from '@kvd/log-core';
+import { FairScheduler } from './flow-control/fair-scheduler.js';
+import type {
+  HostClock,
+  ReplicaApi,
+  ReplicaOptions,
+  ReplicaPorts,
+  ReplicaStatus,
+  ReplySink,
+  WatchSink,
+} from './api.js';
+import { InternalRequests } from './requests/internal-requests.js';
+import type { KvRequest } from './requests/kv-request.js';
+import { type PeerMessage, kvPeerCodec } from './peer-protocol.js';
+import { ReplicaPurger } from './erasure/replica-purger.js';
+import { RequestServer } from './requests/request-server.js';
+import { Store } from './store.js';
+import type { StoreServer } from './requests/store-server.js';
+import { describeHistory } from './leadership/retention.js';
+import { refusalOfCommand } from './requests/client-commands.js';
+
+export class Replica implements ReplicaApi, TransportHandler {
+  readonly log: ReplicatedLog;
+  readonly requests: RequestServer;
+  readonly internalRequests: InternalRequests;
+  readonly purger: ReplicaPurger;
+  /** Null on a witness, which only forwards requests and purges its log. */
+  readonly store: Store | null;
+  private readonly scheduler: FairScheduler;
+  activeArchiveNeedsFrom = (): Slot => Number.POSITIVE_INFINITY;
+  // The arguments of the current tick.
+  private agreedMs = 0;
+  private hostClock: HostClock | undefined;
+
+  constructor(
+    readonly options: ReplicaOptions,
+    readonly ports: ReplicaPorts,
+  ) {
+    const state = 'revision' in ports.state ? ports.state : null;
+    this.scheduler = new FairScheduler(options.tickMs, () => this.log.steps.nowMs());
+    this.log = new ReplicatedLog(options, ports, this.createService());
+    const { log, scheduler } = this;
+    const { node, versions, logDriver, toTicks, stateManager } = log;
+    const tracer = new Tracer(ports.trace, log.identity.replicaId);
+    this.requests = new RequestServer({
+      log,
+      state,
+      scheduler,
+      readStale: (pending) => this.serverFor(pending)?.readStale(pending),
+    });
+    this.internalRequests = new InternalRequests({ node, versions, requests: this.requests });
+    this.purger = new ReplicaPurger({
+      options,
+      ports,
+      state,
+      tracer,
+      node,
+      logDriver,
+      toTicks,
+      stateManager,
+      isStopped: () => log.stopped,
+      activeArchiveNeedsFrom: () => this.activeArchiveNeedsFrom(),
+    });
+    const { internalRequests, purger } = this;
+    this.store =
+      state && new Store({ log, state, options, ports, tracer, scheduler, internalRequests, purger });
+  }
+
+  private createService(): LogService {
+    return {
+      codec: kvPeerCodec,
+      scheduler: this.scheduler,
+      hooks: this.createHooks(),
+      onForwarded: (from, forward: ForwardedRequest<Request>, sink) =>
+        this.requests.onForwarded(from, forward, sink),
+      intercept: (pending: KvRequest) => this.requests.intercept(pending),
+      handleAsLeader: (pending: KvRequest) => this.serverFor(pending)?.handleAsLeader(pending),
+      serve: (pending: KvRequest, slot) => this.serverFor(pending)?.serve(pending, slot),
+      batchTimeMs: () => this.store?.server.leaderClock.batchMs ?? 0,
+      mayPropose: () => this.store?.server.leaderClock.mayPropose ?? false,
+      mayForward: () => this.requests.mayForward,
+      forwardedTenantOf: (pending: KvRequest, to) => this.requests.forwardedTokenOf(pending, to),
+      senderOf: ({ tenant }) => this.requests.nameOf(tenant),
+    };
+  }
+
+  private createHooks(): LogHooks {
+    return {
+      onLeaderTick: (clusterMs) => this.store?.tickAsLeader({ clusterMs, wallMs: this.agreedMs }),
+      onTick: () => {
+        this.purger.tick();
+        this.store?.purgeCoordinator.tick();
+        this.store?.server.setAgreedTime(this.agreedMs, this.hostClock);
+        this.requests.tick();
+      },
+      afterTick: () => this.store?.afterTick(),
+      afterSubmit: () => this.store?.afterSubmit(),
+      afterApply: () => this.store?.afterApply(),
+      afterReads: () => {
+        this.requests.staleReads.pump();
+        this.store?.server.pump();
+      },
+      onApplied: (slot) => {
+        this.log.steps.onApplied(slot, this.store?.state.revision ?? 0);
+        this.store?.server.reader.onApplied(slot);
+      },
+      onStateReplaced: () => this.store?.watches.onStateReplaced(),
+      onStateDistrusted: (reason) => this.store?.onStateDistrusted(reason),
+      isFollowingLog: () => this.store !== null && this.store.watches.size > 0,
+      wantsChosenNotice: () => this.requests.staleReads.wantsChosenNotice,
+      truncateThrough: () => this.purger.truncateThrough,
+      createInstaller: () => this.ports.state.createInstaller(this.purger.purgedRevision),
+      onSnapshotRefused: (snapshot) => this.purger.onSnapshotRefused(snapshot),
+      onPeerMessage: (from, message: PeerMessage) => this.onPurgeMessage(from, message),
+      onStopping: () => this.store?.watches.endAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message),
+    };
+  }
+
+  /** On a witness, fails the request and returns null. */
+  private serverFor(pending: KvRequest): StoreServer | null {
+    if (this.store !== null) return this.store.server;
+    pending.fail(WITNESS_REFUSAL.code, WITNESS_REFUSAL.message);
+    return null;
+  }
+
+  private onPurgeMessage(from: Identity, message: PeerMessage): void {
+    if (message.type === 'purge') {
+      this.purger.onTarget(from.replicaId, message);
+      this.log.traffic.sendForService(from.replicaId, this.purger.status);
+    } else if (message.type === 'purge-status') this.store?.purgeCoordinator.onStatus(from, message);
+    else if (message.type === 'catch-up-progress') this.purger.laggingPeers.onProgress(from, message);
+  }
+
+  tick(wallMs: number, agreedMs = wallMs, clock?: HostClock): void {
+    this.agreedMs = agreedMs;
+    this.hostClock = clock;
+    this.log.tick(wallMs);
+  }
+
+  /**
+   * For a manual clock: adopts its time, and runs the wall-clock timers without waiting for a tick. Returns true while
+   * they have work in progress.
+   */
+  runTimers(clock: HostClock): boolean {
+    return !this.log.stopped && this.store !== null && this.store.runTimers(clock);
+  }
+
+  request(sink: ReplySink, requestId: number, request: Request): void {
+    this.log.wake();
+    const refusal = this.log.isStopping ? STOPPING_REFUSAL : refusalOfCommand(request);
+    if (refusal !== null) {
+      sink.reply(requestId, errorResponse(refusal.code, refusal.message));
+      return;
+    }
+    // `false`: the request comes from a client, and was not forwarded by a peer.
+    const pending = rethrowAsInternalError(() => this.requests.request(sink, requestId, request, false));
+    if (request.type === 'mutate' && pending !== null) this.store?.watches.onMutation(pending);
+    this.log.loop.drainAtEndOfTurn();
+  }
+
+  dropRequests(sink: ReplySink, requestId?: number): void {
+    const { log } = this;
+    log.requests.dropRequests(sink, requestId);
+    if (requestId === undefined) this.store?.server.presence.onClosed(sink);
+    if (!log.stopped && log.requests.hasWork) log.loop.drainAtEndOfTurn();
+  }
+
+  refusalOf(requiredPermissions: readonly RequiredPermission[], token: TokenId): Refusal | null {
+    return this.store?.state.refusalOf(() => requiredPermissions, token, this.log.requests.wallMs) ?? null;
+  }
+
+  chargeRateLimit(token: TokenId): string | null {
+    return this.requests.rateLimiter.charge(token);
+  }
+
+  watch(sink: WatchSink, watchId: number, request: WatchRequest): void {
+    const { log, store } = this;
+    log.wake();
+    const refusal = log.isStopping
+      ? STOPPING_REFUSAL
+      : (log.serving.readRefusal ?? store?.watchAuthorizer.refusalOf(sink, request));
+    if (refusal) sink.notify(watchId, { type: 'ended', ...refusal, resumeRevision: request.fromRevision });
+    else {
+      rethrowAsInternalError(() => store?.watches.open(sink, watchId, request));
+      log.loop.drainAtEndOfTurn();
+    }
+  }
+
+  unwatch(sink: WatchSink, watchId: number): void {
+    this.store?.watches.close(sink, watchId);
+  }
+
+  dropWatches(sink: WatchSink): void {
+    this.store?.watches.dropWatches(sink);
+  }
+
+  deliveredThrough(sink: WatchSink): Revision | null {
+    return this.store === null ? 0 : this.store.watches.deliveredThrough(sink);
+  }
+
+  status(): ReplicaStatus {
+    const { store, requests } = this;
+    const { members, ...status } = this.log.status();
+    // The auth tokens that cause the most load, by name.
+    const busiest = this.scheduler.busiest((token) => requests.nameOf(token));
+    return {
+      ...status,
+      revision: store?.state.revision ?? 0,
+      needsToken: requests.isAuthEnabled,
+      ...(busiest.length > 0 && { busiest }),
+      watches: store?.watches.size ?? 0,
+      compactRevision: store?.state.compactRevision ?? 0,
+      history: describeHistory(store?.state ?? null, this.options.history),
+      members,
+    };
+  }
+
+  onPeerConnected(
+    from: Identity,
+    address: string,
+    clusterId: ClusterId,
+    supportedVersion: number,
+    holdsUpgrade = false,
+  ): void {
+    this.store?.purgeCoordinator.onConnected(from);
+    this.log.onPeerConnected(from, address, clusterId, supportedVersion, holdsUpgrade);
+  }
+
+  stop(done: () => void): void {
+    this.log.stop(() => {
+      this.store?.watches.stop();
+      done();
+    });
+  }
+
+  // The rest concerns only the log.
+
+  get isIdle(): boolean {
+    return this.log.isIdle;
+  }
+
+  get slowMs(): number {
+    return this.log.slowMs;
+  }
+
+  set slowMs(value: number) {
+    this.log.slowMs = value;
+  }
+
+  get isDiskFull(): boolean {
+    return this.log.isDiskFull;
+  }
+
+  set isDiskFull(value: boolean) {
+    this.log.isDiskFull = value;
+  }
+
+  get logNeededFrom(): () => Slot {
+    return this.log.logNeededFrom;
+  }
+
+  set logNeededFrom(value: () => Slot) {
+    this.log.logNeededFrom = value;
+  }
+
+  start(): void {
+    this.log.start();
+  }
+
+  onPeerFrame(from: Identity, bytes: Uint8Array): number {
+    return this.log.onPeerFrame(from, bytes);
+  }
+
+  onPeerDisconnected(from: Identity): void {
+    this.log.onPeerDisconnected(from);
+  }
+
+  onDuplicateGone(from: Identity): void {
+    this.log.onDuplicateGone(from);
+  }
+
+  isLeading(): boolean {
+    return this.log.isLeading();
+  }
+
+  campaign(): void {
+    this.log.campaign();
+  }
+
+  killRole(role: PaxosRole): void {
+    this.log.killRole(role);
+  }
+
+  restoreRole(role: PaxosRole): void {
+    this.log.restoreRole(role);
+  }
+
+  recoverLog(done: (error: Error | null) => void): void {
+    this.log.recoverLog(done);
+  }
+
+  sendToHost(to: ReplicaId, topic: string, body: Uint8Array): boolean {
+    return this.log.sendToHost(to, topic, body);
+  }
+}

@@ -1,0 +1,246 @@
+/**
+ * Holds the in-memory index of every job queue. Queues are stored as ordinary keys, `kvd/queue/NAME/KIND/REST`, and the
+ * state machine passes every change to `update()`. The table forwards the change to the queue's index, tells the queue
+ * timers, and notes which waiting clients (long polls) to wake. It is not persisted: load-queues.ts rebuilds it from
+ * the keys.
+ *
+ * For example, in `kvd/queue/mail/running/42`, KIND is `running` and REST is the job id `42`. Keys are held as strings
+ * with one character per byte, which `fromKeyString()` decodes as UTF-8.
+ *
+ * A client can write anything to these keys (malformed-records.ts). A key is *malformed* if no kvd client would have
+ * written it. An *alias* is a key with a missing or superfluous slash, such as `paused/` for `paused`.
+ */
+import { supports } from '@kvd/protocol';
+import { longPollKeyOf } from '@kvd/store-service';
+import { compareText } from '@kvd/storage';
+import type { DeleteSet } from '../kv/delete-set.js';
+import { type KvRecord, valueOf } from '../kv/kv-record.js';
+import { ChildLinks, type LinkedHalf } from './child-links.js';
+import { JobOutcomes } from './job-outcomes.js';
+import { isAlias, isMalformed, STRICT_KINDS } from './malformed-records.js';
+import { QueueIndex } from './queue-index.js';
+import { fromKeyString, containsQueueKeys, prefixOf, type QueueKey, parseQueueKey } from './queue-keys.js';
+import { QueueTimers } from './queue-timers.js';
+import { SortedSet } from './sorted-set.js';
+import { parseSentMs, parseSignalKey, parseWaitKey } from './wait-records.js';
+
+/** A change to a key of one of these kinds can end a job. */
+const JOB_END_KINDS: ReadonlySet<string> = new Set(['job', 'failed', 'done']);
+/** A job can have many keys of each of these kinds. */
+const SUBKEY_KINDS: ReadonlySet<string> = new Set(['step', 'wait', 'signal']);
+
+export class QueueTable {
+  readonly timers = new QueueTimers();
+  readonly links = new ChildLinks((name) => this.queues.get(name));
+  /**
+   * The long polls to wake, as keys built by `longPollKeyOf()`: workers that have gained or lost jobs, and jobs that
+   * may have ended. Null if no request is waiting.
+   */
+  private wakeups: Set<string> | null = null;
+  private lastWoken: { readonly queue: QueueIndex; readonly worker: string } | null = null;
+  /**
+   * True if the cluster version supports capability `strict-queues`. Malformed keys then count as absent, and the newer
+   * kinds of key (STRICT_KINDS) are indexed. In older clusters every key is indexed exactly as release 0.4.0 does it,
+   * because replicas of both releases apply the same log. Assumed true until `setClusterVersion()` is first called.
+   */
+  isStrict = true;
+  /** True if the cluster version supports capability `job-life-cycle`. */
+  hasLifeCycle = false;
+  /** True if the cluster version supports capability `log-ordered-signals`. */
+  hasJobClocks = false;
+  /** True if the cluster version supports capability `schedule-rewind`. */
+  hasScheduleRewind = false;
+  /** True if the cluster version supports capability `final-cancellation`. */
+  hasFinalCancellation = false;
+  /** True if the cluster version supports capability `call-records`. */
+  hasCallRecords = false;
+  /**
+   * The existing keys that are malformed or of STRICT_KINDS, and so must be reindexed when `isStrict` changes. Null
+   * once the cluster has reached capability `strict-queues`, since the cluster version never decreases.
+   */
+  private versionDependentKeys: Set<string> | null = new Set();
+  private readonly queues = new Map<string, QueueIndex>();
+  private readonly inOrder = new SortedSet<QueueIndex>((a, b) => compareText(a.name, b.name));
+  private readonly malformedSubkeys = new SortedSet<string>(compareText);
+  /** The keys under `ready/` and `running/` that exist, but that no index has. Only a direct write creates one. */
+  private readonly unindexedStateKeys = new Set<string>();
+  readonly outcomes = new JobOutcomes(this.queues);
+  /** Called with a queue's key prefix after each change that leaves the queue empty. */
+  onEmpty: ((prefix: string) => void) | null = null;
+
+  get(name: string): QueueIndex | undefined {
+    return this.queues.get(name);
+  }
+
+  /** True if a key under `ready/` or `running/` that its index lacks does not exist, which saves looking for it on disk. */
+  get indexesAllStateKeys(): boolean {
+    return this.isStrict && this.unindexedStateKeys.size === 0;
+  }
+
+  /** The queues whose names sort after this one, in order. */
+  after(name: string): Iterable<QueueIndex> {
+    return this.inOrder.skipWhile((queue) => queue.name <= name);
+  }
+
+  get isEmpty(): boolean {
+    return this.queues.size === 0;
+  }
+
+  values(): Iterable<QueueIndex> {
+    return this.queues.values();
+  }
+
+  /** The keys of steps, waits and signals with from <= key < to that no index has. An erasure must delete them too. */
+  *malformedSubkeysIn(from: string, to: string): Iterable<string> {
+    for (const key of this.malformedSubkeys.skipWhile((each) => each < from)) {
+      if (key >= to) return;
+      yield key;
+    }
+  }
+
+  /** Must be called before each slot is applied. Reindexes the keys whose meaning changes with the cluster version. */
+  setClusterVersion(clusterVersion: number, keys: { lookup(key: string): KvRecord | null }): void {
+    this.hasJobClocks = supports(clusterVersion, 'log-ordered-signals');
+    this.hasScheduleRewind = supports(clusterVersion, 'schedule-rewind');
+    this.hasFinalCancellation = supports(clusterVersion, 'final-cancellation');
+    this.hasCallRecords = supports(clusterVersion, 'call-records');
+    const hasLifeCycle = supports(clusterVersion, 'job-life-cycle');
+    if (hasLifeCycle !== this.hasLifeCycle) {
+      this.hasLifeCycle = hasLifeCycle;
+      for (const queue of this.queues.values()) this.timers.onChanged(queue);
+    }
+    if (this.versionDependentKeys === null) return;
+    const isStrict = supports(clusterVersion, 'strict-queues');
+    if (isStrict !== this.isStrict) {
+      const keysToReindex = [...new Set([...this.versionDependentKeys].flatMap(withAliases))].sort();
+      // Remove the keys from the index under the old rules, then add them again under the new rules.
+      for (const key of keysToReindex) this.update(key, null);
+      this.isStrict = isStrict;
+      for (const key of keysToReindex) {
+        const record = keys.lookup(key);
+        if (record !== null) this.update(key, record);
+      }
+    }
+    if (isStrict) this.versionDependentKeys = null;
+  }
+
+  /**
+   * Indexes the new record of a key. The record must include its value, and is null if the key was deleted. The queues
+   * that may have work as a result are added to `affected`: the key's own, and that of a linked parent or child.
+   */
+  update(key: string, newRecord: KvRecord | null, affected?: Set<QueueIndex>): void {
+    const queueKey = parseQueueKey(key);
+    if (queueKey === null) return;
+    const { queue: name, kind } = queueKey;
+    const isMalformedKey = newRecord !== null && kind !== 'job' && isMalformed(queueKey, valueOf(newRecord));
+    const isNewerKind = STRICT_KINDS.has(kind);
+    const isVersionDependent = isMalformedKey || (isNewerKind && newRecord !== null);
+    if (isVersionDependent) this.versionDependentKeys?.add(key);
+    else this.versionDependentKeys?.delete(key);
+
+    // The strict rules ignore aliases, and index any other malformed key as deleted. (Indexing an alias as deleted
+    // would erase the entry of the valid key.) The old rules ignore only the kinds that release 0.4.0 does not know.
+    const isIgnored = this.isStrict ? isAlias(queueKey) : isNewerKind;
+    const recordToIndex = this.isStrict && isMalformedKey ? null : newRecord;
+    const queue = this.queues.get(name) ?? this.add(name);
+    const linkedBefore = this.links.halfNamedBy(queue, queueKey);
+    if (!isIgnored) queue.update(queueKey, recordToIndex);
+    if (kind === 'ready' || kind === 'running') {
+      const isRejected =
+        kind === 'running' && newRecord !== null && queue.running.get(queueKey.rest) === undefined;
+      if (isMalformedKey || isRejected) this.unindexedStateKeys.add(key);
+      else if (this.unindexedStateKeys.size > 0) this.unindexedStateKeys.delete(key);
+    } else if (SUBKEY_KINDS.has(kind)) {
+      this.malformedSubkeys.delete(key);
+      if (newRecord !== null && (isMalformedKey || isRejectedByParser(queue, queueKey, newRecord)))
+        this.malformedSubkeys.add(key);
+    }
+
+    if (this.wakeups !== null) this.recordWakeup(queue, queueKey);
+    if (recordToIndex === null && queue.isEmpty) this.remove(queue);
+    if (queue.isEmpty) this.onEmpty?.(fromKeyString(prefixOf(name)));
+    affected?.add(queue);
+    this.links.refreshOwnHalf(queue, queueKey);
+    this.refreshLinked(linkedBefore, affected);
+    this.refreshLinked(this.links.halfNamedBy(queue, queueKey), affected);
+    this.timers.onChanged(queue);
+  }
+
+  private add(name: string): QueueIndex {
+    const queue = new QueueIndex(name, this);
+    this.queues.set(name, queue);
+    this.inOrder.add(queue);
+    return queue;
+  }
+
+  private remove(queue: QueueIndex): void {
+    this.queues.delete(queue.name);
+    this.inOrder.delete(queue);
+  }
+
+  private refreshLinked(half: LinkedHalf | null, affected: Set<QueueIndex> | undefined): void {
+    const queue = half === null ? undefined : this.links.refresh(half);
+    if (queue === undefined) return;
+    affected?.add(queue);
+    this.timers.onChanged(queue);
+  }
+
+  /**
+   * Returns the long polls to wake since the previous call, as keys built by `longPollKeyOf()`, or null if none were
+   * being collected. `keepsCollecting` says whether to collect wakeups from now until the next call.
+   */
+  takeWakeups(keepsCollecting: boolean): Iterable<string> | null {
+    const collected = this.wakeups;
+    this.lastWoken = null;
+    if (!keepsCollecting) this.wakeups = null;
+    else if (collected === null || collected.size > 0) this.wakeups = new Set();
+    return collected;
+  }
+
+  /** Updates the indexes for a bulk deletion. */
+  updateForBulkDeletion(deleteSet: DeleteSet): void {
+    if (containsQueueKeys(deleteSet)) for (const key of deleteSet.keys) this.update(key, null);
+  }
+
+  /** Notes the long poll that a changed key concerns: a worker's poll for jobs, or a wait for one job (`of: 'one'`). */
+  private recordWakeup(queue: QueueIndex, { kind, rest }: QueueKey): void {
+    // REST is a worker's name in `worker/` and `offline/`, and a job's id in `running/` and JOB_END_KINDS.
+    if (kind === 'worker' || kind === 'offline') return this.wake(queue, 'worker', rest);
+    const worker = kind === 'running' ? queue.running.get(rest)?.worker : undefined;
+    if (worker !== undefined) {
+      // A worker usually gets many jobs in a row.
+      if (this.lastWoken?.queue !== queue || this.lastWoken.worker !== worker)
+        this.wake(queue, 'worker', worker);
+      this.lastWoken = { queue, worker };
+      return;
+    }
+    if (kind === 'wait') {
+      const wait = parseWaitKey(rest);
+      const job = wait && queue.waits.getEnded(wait) && queue.running.get(wait.id);
+      if (job) this.wake(queue, 'worker', job.worker);
+    }
+    if (JOB_END_KINDS.has(kind)) this.wake(queue, 'one', rest);
+    if (kind === 'failed' && queue.failed.get(rest)?.unreported)
+      for (const { name } of queue.workers.values()) this.wake(queue, 'worker', name);
+  }
+
+  private wake(queue: QueueIndex, of: 'worker' | 'one', name: string): void {
+    this.wakeups?.add(longPollKeyOf({ of, queue: fromKeyString(queue.name), name: fromKeyString(name) }));
+  }
+}
+
+/** True for a wait or a signal that the queue has just been given, and has not indexed. */
+function isRejectedByParser(queue: QueueIndex, { kind, rest }: QueueKey, record: KvRecord): boolean {
+  if (kind === 'signal') return parseSignalKey(rest) === null || parseSentMs(valueOf(record)) === null;
+  if (kind !== 'wait') return false;
+  const wait = parseWaitKey(rest);
+  return wait === null || !queue.waits.has(wait);
+}
+
+/** Returns the key together with any key that shares its entry in the index, as `paused` and `paused/` do. */
+function withAliases(key: string): readonly string[] {
+  const queueKey = parseQueueKey(key) as QueueKey;
+  if (queueKey.rest !== '') return [key];
+  const keyWithoutSlash = prefixOf(queueKey.queue) + queueKey.kind;
+  return [keyWithoutSlash, `${keyWithoutSlash}/`];
+}

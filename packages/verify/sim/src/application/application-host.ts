@@ -1,0 +1,136 @@
+/** A simulated computer that runs the application's state machine, with all its calls checked. */
+import type { LogDirectory } from '@kvd/log-directory';
+import type { MachineOptions, MachineReplica } from '@kvd/machine';
+import type { Incarnation } from '@kvd/paxos';
+import { KvdError } from '@kvd/protocol/base';
+import { StoreError } from '@kvd/storage';
+import { safety } from '../checkers/violation.js';
+import type { LogContext } from '../host/machine-context.js';
+import { CheckedMachine, type Checks } from './checked-machine.js';
+import type { CommandChecker, NumberedCommand } from './command-checker.js';
+import { HostedMachine } from './hosted-machine.js';
+import { MachineHost } from './machine-host.js';
+import type { ApplicationPlan } from './plan.js';
+
+/** The mean virtual time that the application's asynchronous work takes. */
+const WORK_MS = 10;
+
+export interface ApplicationContext extends LogContext {
+  readonly plan: ApplicationPlan;
+  readonly checks: Checks;
+  readonly commands: CommandChecker;
+  /** Runs `work` to its end before the next event. If it fails, so does the run. */
+  betweenEvents(work: () => Promise<void>): void;
+}
+
+export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCommand> {
+  machine: HostedMachine | null = null;
+  /** The commands that had been applied anywhere when this replica last became the leader. */
+  inheritedIndex = 0;
+  /** True while the task of whileLeader() runs. */
+  hasLeaderTask = false;
+  private readonly storages = new Map<Incarnation, Map<string, unknown>>();
+
+  protected createMachine(directory: LogDirectory): Promise<HostedMachine> {
+    return this.perform(this.processNumber, () => this.openMachine(directory));
+  }
+
+  private async openMachine({ identity: { incarnation } }: LogDirectory): Promise<HostedMachine> {
+    const { world, name, processNumber } = this;
+    const { checks, commands } = world;
+    const storage = this.storages.get(incarnation) ?? new Map<string, unknown>();
+    if (checks.application.usesStorage === true) this.storages.set(incarnation, storage);
+    const isUpgraded = world.clock.nowMs >= (world.plan.newProgramMs[this.id - 1] ?? 0);
+    const opened = await checks.pool.open({ storage, isUpgraded, appliedVersion: commands.appliedVersion });
+    this.machine = new HostedMachine(new CheckedMachine(name, opened, checks), {
+      name,
+      storage,
+      checks,
+      commands,
+      guard: (run) => world.guard(run),
+      perform: (work) => this.perform(processNumber, work),
+    });
+    return this.machine;
+  }
+
+  protected override machineOptions(): Partial<MachineOptions> {
+    const { sessionIdleMs, retainBytes } = this.world.plan;
+    return { sessionIdleMs, retainBytes };
+  }
+
+  /** Runs a task that checks the promises of whileLeader(). It takes a while to end. */
+  protected override onStarted(replica: MachineReplica<NumberedCommand>): void {
+    const { world, name, machine, processNumber } = this;
+    replica.whileLeader(async (signal) => {
+      if (!this.isAlive(processNumber)) return;
+      world.guard(() => {
+        const index = machine?.index ?? 0;
+        if (this.hasLeaderTask)
+          throw safety('leader-task', `${name} starts a task before the last has ended`);
+        if (!world.checks.reference.isCurrent(index, this.inheritedIndex))
+          throw safety(
+            'leader-task',
+            `${name} starts a task at index ${index}, after a leader had committed ${this.inheritedIndex}`,
+          );
+      });
+      this.hasLeaderTask = true;
+      await new Promise<void>((resolve) =>
+        signal.addEventListener('abort', () => {
+          if (this.isAlive(processNumber)) this.after(this.random.exponential(10 * WORK_MS), resolve);
+        }),
+      );
+      this.hasLeaderTask = false;
+    });
+  }
+
+  /** Makes the machine's hash wrong until it is restored, if it has one. */
+  override diverge(): void {
+    if (this.isUp && this.machine?.hash !== undefined) this.machine.isCorrupt = true;
+  }
+
+  protected override onDiverged(): void {
+    const { plan } = this.world;
+    if (plan.faults.some(({ kind }) => kind === 'diverge')) return;
+    throw safety(
+      'false-alarm',
+      `${this.name} reports a divergence, although all replicas have the same state`,
+    );
+  }
+
+  isExpected(error: unknown): boolean {
+    if (!(error instanceof KvdError)) return false;
+    if (error.code === 'KVD_STORAGE') return error.cause instanceof StoreError || this.disk.isTampered;
+    // Two voters have no majority. onDiverged() has judged whether they differ.
+    if (error.code === 'KVD_STATE_DIVERGED') return true;
+    const {
+      checks,
+      protocol: { chain },
+    } = this.world;
+    const { upgradesTo } = checks.application;
+    if (error.code !== 'KVD_MACHINE_FAILED' || upgradesTo === undefined) return false;
+    // A new version waits for all members, but for no other replica. The first version of a cluster waits for none.
+    const isMember = chain.members.some(({ incarnation }) => incarnation === this.identity?.incarnation);
+    if (this.machine?.version === upgradesTo) return !isMember && chain.everIncluded(this.identity);
+    return !isMember || checks.reference.commands.every(({ context }) => context.version === upgradesTo);
+  }
+
+  private perform<T>(processNumber: number, work: () => Promise<T>): Promise<T> {
+    return new Promise((resolve) =>
+      this.after(this.random.exponential(WORK_MS), () =>
+        this.world.betweenEvents(async () => {
+          if (!this.isAlive(processNumber)) return;
+          const result = await work();
+          this.after(0, () => resolve(result));
+        }),
+      ),
+    );
+  }
+
+  protected override onProcessEnded(): void {
+    const { machine } = this;
+    if (machine !== null) this.world.betweenEvents(() => machine.dispose());
+    this.machine = null;
+    this.hasLeaderTask = false;
+    super.onProcessEnded();
+  }
+}
