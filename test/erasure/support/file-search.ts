@@ -7,7 +7,6 @@ import {
   entriesIn,
   TableFile,
 } from '../../../packages/log/storage/src/leveldb/table-file.js';
-import { decodeWalWrites } from '../../../packages/log/storage/src/log/wal-file.js';
 
 /**
  * The files at or below `root` that contain any of the markers, as `MARKER in PATH`, with paths relative to `root`.
@@ -35,9 +34,7 @@ function contentsOf(file: string): Buffer[] {
   if (file.endsWith('.ldb')) return [raw, ...tableEntriesOf(file)];
   if (/\d\.log$/.test(file))
     return [raw, ...[...batchesIn(raw)].map(({ fragments }) => Buffer.concat(fragments))];
-  if (path.basename(file) !== 'AHEAD') return [raw];
-  const ops = decodeWalWrites(raw, 0).flatMap(([, written]) => written ?? []);
-  return [raw, ...ops.flatMap(({ value }) => (value === null ? [] : [value]))];
+  return [raw];
 }
 
 /** All keys and values, including those that LevelDB's reads would hide. */

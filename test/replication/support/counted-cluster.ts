@@ -185,7 +185,7 @@ export class CountedCluster {
     const { stores } = opened.disk;
     const set = stores.set.bind(stores);
     stores.set = (name, content) => {
-      if (name === 'ahead') this.count(content, 'log');
+      if (name === 'wal') this.count(content, 'log');
       return set(name, content);
     };
     this.count(opened.disk.state, 'state');

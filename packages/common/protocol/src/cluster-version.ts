@@ -51,8 +51,6 @@ const CAPABILITIES = {
   'etcd-compat': 6,
   /** The state machine counts the keys of each token, and tokens can have a quota. */
   quotas: 6,
-  /** The write-ahead log is used. Older releases would not read it, but refuse a data directory of this version. */
-  wal: 6,
 
   // Release 0.5.0
   /** A client can query the cluster version. */
@@ -131,6 +129,8 @@ const CAPABILITIES = {
   'schedule-rewind': 10,
   /** The call records of a structured workflow do not count toward the limit on its waits. */
   'call-records': 10,
+  /** The write-ahead log has segments, which older releases would not read. They refuse a directory of this version. */
+  'wal-segments': 10,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

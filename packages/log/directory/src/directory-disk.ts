@@ -6,14 +6,14 @@
  * state is dropped and rebuilt. A damaged log is quarantined: moved aside, together with the state.
  */
 import type { Incarnation } from '@kvd/paxos';
-import type { CompactableStore, AckFile, WalFile } from '@kvd/storage';
+import type { CompactableStore, AckFile, WalFiles } from '@kvd/storage';
 
 export type StorePart = 'log' | 'state';
 
 /**
  * The parts of a data directory:
  *
- *     log                the database of the log, and its write-ahead log (WAL) file
+ *     log                the database of the log, and the segments of its write-ahead log (WAL)
  *     state, values      the databases of the state (state-store.ts)
  *     snapshots          in place of those two, the snapshots of an application's state machine (kvd/log)
  *     acknowledged       the ack file: the number of the last acknowledged log write (ack-file.ts)
@@ -73,7 +73,7 @@ export interface DirectoryDisk {
   createAckFile(bytes: Buffer): void;
   /** @throws StoreError damaged */
   openAckFile(): AckFile;
-  walFile(): WalFile;
+  walFiles(): WalFiles;
   /**
    * Checks the parts for damage, without a time limit. Their databases must be closed. As a side effect, the WAL of an
    * intact log is replayed into the log's database.

@@ -433,7 +433,9 @@ async function openVerified<State>(
 ): Promise<DirectoryAndState<State>> {
   const { disk } = context;
   const logStore = await openDatabase(disk, () => disk.openLog(false));
-  const loadedLog = await loadFrom(logStore, loadLog).catch(damageReasonOf);
+  const loadedLog = await loadFrom<LoadedLog>(logStore, (store, done) =>
+    loadLog(store, disk.walFiles(), done),
+  ).catch(damageReasonOf);
   // A string is the description of the damage.
   if (typeof loadedLog === 'string') return quarantineAndFormat(context, 'log-damaged', loadedLog);
   try {
@@ -491,7 +493,7 @@ function assemble(
   const logDependencies = {
     store: stores.logStore,
     ackFile: disk.openAckFile(),
-    walFile: disk.walFile(),
+    walFiles: disk.walFiles(),
     verify,
     recordClusterVersion,
   };

@@ -25,14 +25,14 @@ import {
   damaged,
   DirectoryError,
   DiskAckFile,
-  DiskWalFile,
+  DiskWalFiles,
   LevelStore,
   type LevelStoreOptions,
   readText,
   type AckFile,
   StoreError,
   syncDirectory,
-  type WalFile,
+  type WalFiles,
   writeSynced,
 } from '@kvd/storage';
 import type { DiskWaitOptions } from './verify/reader-process.js';
@@ -221,8 +221,8 @@ export class LogFileDisk implements DirectoryDisk {
     return new DiskAckFile(this.path('acknowledged'));
   }
 
-  walFile(): WalFile {
-    return new DiskWalFile(this.path('log'));
+  walFiles(): WalFiles {
+    return new DiskWalFiles(this.path('log'));
   }
 
   private sync(): void {

@@ -79,7 +79,10 @@ export async function createLog(
   const verify = (done: Done<void>): void =>
     done(damaged('cannot verify a log that is still being created'), undefined);
   const store = await disk.openLog(true);
-  const log = new OrderedLogStore({ store, ackFile: disk.openAckFile(), verify }, emptyLog(identity));
+  const log = new OrderedLogStore(
+    { store, walFiles: disk.walFiles(), ackFile: disk.openAckFile(), verify },
+    emptyLog(identity),
+  );
   try {
     await writeAll(store, initialLogOps(identity));
     for await (const write of writes) await asPromise<number>((done) => log.write(write, done));

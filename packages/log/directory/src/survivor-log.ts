@@ -4,7 +4,7 @@
  */
 import { ZERO_BALLOT } from '@kvd/paxos';
 import type { InspectedLog } from '@kvd/log-core';
-import { closeStore, loadFrom, loadLog, OrderedLogStore } from '@kvd/storage';
+import { closeStore, type LoadedLog, loadFrom, loadLog, OrderedLogStore } from '@kvd/storage';
 import type { DirectoryDisk } from './directory-disk.js';
 import type { DirectoryIdentity } from './identity-file.js';
 import { readMarkerFile } from './open-helpers.js';
@@ -50,10 +50,11 @@ export async function inspectLog(
 /** Opens the log for reading. It must have been verified, which also replayed its WAL into its database. */
 export async function openSurvivorLog(disk: DirectoryDisk): Promise<OrderedLogStore> {
   const store = await disk.openLog(false);
-  const loaded = await loadFrom(store, loadLog);
+  const walFiles = disk.walFiles();
+  const loaded = await loadFrom<LoadedLog>(store, (_store, done) => loadLog(store, walFiles, done));
   // `verify` is called only after a failed write. This log is only read, so a stub is enough.
   return new OrderedLogStore(
-    { store, ackFile: disk.openAckFile(), verify: (done) => done(null, undefined) },
+    { store, walFiles, ackFile: disk.openAckFile(), verify: (done) => done(null, undefined) },
     loaded,
   );
 }

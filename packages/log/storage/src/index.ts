@@ -104,7 +104,10 @@ export {
 } from './log/log-loader.js';
 export {
   CONFIGURATIONS_KEY,
+  entriesFrom,
   entryKey,
+  isPointer,
+  type StoredEntry,
   HEAD_KEY,
   IDENTITY_KEY,
   type LogMarker,
@@ -114,9 +117,18 @@ export {
   decodeHeadRecord,
   decodeIdentityRecord,
 } from './log/log-records.js';
+export { LogDatabase } from './log/log-database.js';
 export { type DurableProgress, OrderedLogStore } from './log/log-store.js';
 export { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from './log/ack-file.js';
-export { DiskWalFile, SECTOR_BYTES, type WalFile, decodeWalWrites } from './log/wal-file.js';
-export { WriteAheadLog } from './log/write-ahead-log.js';
+export { DiskWalFiles } from './wal/disk-wal-files.js';
+export { EntryRun, inRuns, readEntriesSync } from './wal/entry-runs.js';
+export { decodeAheadFile } from './wal/legacy/ahead-file.js';
+export { MemoryWalFiles } from './wal/memory-wal-files.js';
+export { readFrames, WalReplay } from './wal/replay.js';
+export { FIRST_FRAME_OFFSET } from './wal/segment-format.js';
+export { SegmentTable } from './wal/segment-table.js';
+export type { WalFiles } from './wal/wal-files.js';
+export { WalTail } from './wal/wal-tail.js';
+export { WriteAheadLog } from './wal/write-ahead-log.js';
 export { checkReadable, isUnreadable, readFully, readText, withFile, withReadRetries } from './read-retry.js';
 export { CAN_SYNC_DIRECTORIES, syncDirectory, writeSynced } from './synced-files.js';

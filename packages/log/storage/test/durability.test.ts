@@ -5,7 +5,8 @@ import { type Test, test } from 'tap';
 import { type Durability, durabilityOf, type Runtime } from '../src/durability.js';
 import { LevelStore } from '../src/leveldb/level-store.js';
 import { levelDbOptions } from '@kvd/data-directory';
-import { DiskWalFile, SECTOR_BYTES } from '../src/log/wal-file.js';
+import { DiskWalFiles, segmentFileName } from '../src/wal/disk-wal-files.js';
+import { SECTOR_BYTES } from '../src/wal/segment-format.js';
 import { call, scratch } from '../../../store/state/test/helpers.js';
 
 const LINUX: Runtime = { platform: 'linux', versions: { node: '22.0.0' } };
@@ -88,18 +89,17 @@ test('on Linux, a batch needs no extra flush call', async (t) => {
   }
 });
 
-test('the WAL file relies on O_DSYNC only in Node.js on Linux', async (t) => {
+test('the WAL relies on O_DSYNC only in Node.js on Linux', async (t) => {
   for (const runtime of [LINUX, MACOS, DENO, BUN, { ...LINUX, platform: 'freebsd' as const }]) {
     const folder = scratch(t);
-    const path = join(folder, 'AHEAD');
+    const path = join(folder, segmentFileName(1));
     const drive = new ObservedDrive(runtime, () => readFileSync(path).indexOf(VOTE) === SECTOR_BYTES);
-    const file = new DiskWalFile(folder, drive.durability);
-    file.create();
-    await call<void>((done) => file.write(Buffer.alloc(SECTOR_BYTES, VOTE), SECTOR_BYTES, done));
+    const file = new DiskWalFiles(folder, drive.durability);
+    await call<void>((done) => file.create(1, Buffer.alloc(SECTOR_BYTES), done));
+    await call<void>((done) => file.write(1, SECTOR_BYTES, Buffer.alloc(SECTOR_BYTES, VOTE), done));
     t.same(drive.events, runtime === LINUX ? [] : IN_ORDER, JSON.stringify(runtime));
     if (runtime !== LINUX) t.equal(drive.flushedInode, statSync(path).ino);
     else if (process.platform === 'linux') t.ok(openFlagsOf(path) & constants.O_DSYNC);
-    t.equal(statSync(path).size, file.bytes, 'the file keeps its size');
     file.close();
   }
 });

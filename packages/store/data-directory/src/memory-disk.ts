@@ -3,14 +3,13 @@
  * and tests can corrupt it. openMemoryDirectory starts a simulated process on it, using the same code that opens real
  * directories (directory.ts).
  *
- * As on a real disk, the directory has a Paxos log with a write-ahead log (WAL) file, and a state: the key-value data
+ * As on a real disk, the directory has a Paxos log with a write-ahead log (WAL), and a state: the key-value data
  * that results from applying the log. At startup, a "check" reads both to find damage (verify/verification.ts).
  */
 import type { Identity, Incarnation } from '@kvd/paxos';
 import type { Done } from '@kvd/log-core';
 import { StateStore } from '@kvd/state';
 import {
-  ALL_KEYS,
   asPromise,
   asStoreError,
   DirectoryError,
@@ -24,10 +23,9 @@ import {
   type OrderedStore,
   type Schedule,
   scheduleMicrotask,
-  SECTOR_BYTES,
+  MemoryWalFiles,
   StoreError,
-  type StoreOp,
-  type WalFile,
+  type WalFiles,
 } from '@kvd/storage';
 import {
   type CheckOutcome,
@@ -48,14 +46,12 @@ import { type OpenDirectoryOptions, type OpenedDirectory, openOnDisk } from './k
 /** `log`, `state`, or `values`, which holds the state's large values (state-store.ts). */
 export type MemoryDatabaseName = StorePart | 'values';
 
-/** Kept small, so that simulations exercise many WAL checkpoints. */
-const WAL_SECTORS = 16;
-/** The name of the WAL file among the disk's stores. */
-const WAL = 'ahead';
+/** The name of the WAL among the disk's stores. */
+const WAL = 'wal';
 
 /** A disk with one data directory. Tests damage it through its public fields. */
 export class MemoryDisk {
-  /** The content of each database. The WAL file is modeled as a database with one record per sector. */
+  /** The content of each database. The WAL is modeled as a database with one record per sector. */
   readonly stores = new Map<MemoryDatabaseName | typeof WAL, MemoryContent>();
   /** The small text files, such as identity.json. */
   readonly texts = new Map<DataDirectoryPart, string>();
@@ -178,19 +174,10 @@ export function createMemoryLog(identity: Identity, schedule: Schedule = schedul
   const loaded = emptyLog(identity);
   const ackFile = new MemoryAckFile(formatAckFile(loaded.recovered.marker));
   const store = new MemoryStore(content, schedule);
-  const verify = (done: Done<void>): void => {
-    // `undefined`: this log has no WAL file.
-    verifyLogPart(new MemoryStore(content, schedule), ackFile, undefined, done);
-  };
-  return new OrderedLogStore({ store, ackFile, verify }, loaded);
-}
-
-/** Converts a write to the WAL file at byte offset `position` into one put per sector, keyed by sector number. */
-function sectorOps(sectors: Buffer, position: number): StoreOp[] {
-  return Array.from({ length: sectors.length / SECTOR_BYTES }, (_, i) => ({
-    key: Buffer.of(position / SECTOR_BYTES + i),
-    value: sectors.subarray(i * SECTOR_BYTES, (i + 1) * SECTOR_BYTES),
-  }));
+  const walFiles = new MemoryWalFiles();
+  const verify = (done: Done<void>): void =>
+    verifyLogPart(new MemoryStore(content, schedule), ackFile, walFiles, done);
+  return new OrderedLogStore({ store, ackFile, walFiles, verify }, loaded);
 }
 
 function isDatabase(part: DataDirectoryPart): part is MemoryDatabaseName {
@@ -204,8 +191,10 @@ class MemoryProcess implements StateDisk {
   private readonly opened: MemoryStore[] = [];
   /** Number of operations that the disk has completed. A check times out if this stops growing. */
   private completedOps = 0;
-  /** The partly garbled sectors that end up in the WAL if the process crashes now. Empty if no write is in flight. */
-  private tornWrite: readonly StoreOp[] = [];
+  private readonly wal = new MemoryWalFiles({
+    content: () => this.disk.wal,
+    open: () => this.database(WAL, { createIfMissing: true }),
+  });
 
   constructor(
     private readonly disk: MemoryDisk,
@@ -216,7 +205,7 @@ class MemoryProcess implements StateDisk {
 
   crash(): void {
     for (const store of this.opened) store.crash();
-    if (this.tornWrite.length > 0) this.disk.wal?.apply(this.tornWrite);
+    this.wal.crash();
   }
 
   /** The part `acknowledged` is the ack file, and `set-aside` is the directory of quarantined data. */
@@ -241,8 +230,11 @@ class MemoryProcess implements StateDisk {
 
   remove(parts: readonly DataDirectoryPart[]): void {
     for (const part of parts) {
-      // The WAL file is in the log's directory.
-      if (part === 'log') this.disk.stores.delete(WAL);
+      // The WAL is in the log's directory.
+      if (part === 'log') {
+        this.disk.stores.delete(WAL);
+        this.wal.close();
+      }
       if (isDatabase(part)) this.disk.stores.delete(part);
       else if (part === 'acknowledged') this.disk.ackFile = null;
       else this.disk.texts.delete(part);
@@ -313,35 +305,8 @@ class MemoryProcess implements StateDisk {
     return new MemoryAckFile(this.disk.ackFile);
   }
 
-  walFile(): WalFile {
-    const bytes = WAL_SECTORS * SECTOR_BYTES;
-    let walStore: MemoryStore | null = null;
-    return {
-      bytes,
-      read: () => {
-        const sectors = this.disk.wal?.slice(ALL_KEYS);
-        return sectors === undefined ? null : Buffer.concat(sectors.map(([, sector]) => sector));
-      },
-      create: () => {
-        const content = new MemoryContent();
-        content.apply(sectorOps(Buffer.alloc(bytes), 0));
-        this.disk.stores.set(WAL, content);
-      },
-      write: (sectors, position, done) => {
-        // Prepare the torn write: all sectors reach the disk, but the first is overwritten with 0xff from byte 32 on,
-        // so that only its header survives.
-        this.tornWrite = sectorOps(Buffer.from(sectors).fill(0xff, 32, SECTOR_BYTES), position);
-        walStore ??= this.database(WAL, { createIfMissing: false });
-        walStore.batch(sectorOps(sectors, position), (error) => {
-          this.tornWrite = [];
-          done(error, undefined);
-        });
-      },
-      clearFrom: (position) => this.disk.wal?.apply(sectorOps(Buffer.alloc(bytes - position), position)),
-      close: () => {
-        walStore = null;
-      },
-    };
+  walFiles(): WalFiles {
+    return this.wal;
   }
 
   verify(parts: readonly StorePart[]): Promise<VerificationResult> {
@@ -422,7 +387,7 @@ class MemoryProcess implements StateDisk {
       await asPromise<void>((done) => {
         const checksEveryRecord = true;
         if (part === 'state') verifyStatePart(store, checksEveryRecord, done);
-        else verifyLogPart(store, { read: () => this.openAckFile().read() }, this.walFile(), done);
+        else verifyLogPart(store, { read: () => this.openAckFile().read() }, this.wal, done);
       });
       return null;
     } catch (error) {

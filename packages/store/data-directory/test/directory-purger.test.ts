@@ -1,12 +1,11 @@
 /** Purging a real data directory after an erasure: the log with its WAL, the state, and the file `purged`. */
-import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { LogEntry, Persist } from '@kvd/paxos';
-import type { Command } from '@kvd/protocol';
+import { CLUSTER_VERSION, type Command } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { UnscrubbedSnapshotError } from '@kvd/store-service';
 import { DEFAULT_STATE_OPTIONS, StateSnapshot } from '@kvd/state';
-import { SECTOR_BYTES } from '@kvd/storage';
 import { findMarkers } from '../../../../test/erasure/support/file-search.js';
 import { until } from '../../../../test/support/kvd-process.js';
 import {
@@ -47,7 +46,7 @@ const write = ({ log }: OpenedDirectory, batch: Persist): Promise<number> =>
 const purge = ({ purger }: OpenedDirectory, erasureId = 1): Promise<void> =>
   call<void>((done) => purger.purge({ erasureId, slot: 0 }, done));
 
-/** A new directory whose log and state are at cluster version 7. */
+/** A new directory. That of a witness has WAL segments, and any other is at cluster version 7. */
 async function create(t: Test, witness = false): Promise<{ path: string; opened: OpenedDirectory }> {
   const path = join(scratch(t), 'data');
   const opened = await openDirectory(path, { ...REQUEST, witness });
@@ -58,7 +57,7 @@ async function create(t: Test, witness = false): Promise<{ path: string; opened:
     replaces: 0,
     members,
     acceptQuorum: 0,
-    level: 7,
+    level: witness ? CLUSTER_VERSION : 7,
   };
   const value = { type: 'configuration' as const, configuration };
   const entries = [{ ...entry(1, ''), value }];
@@ -78,14 +77,12 @@ async function eraseAndScrub({ state }: OpenedDirectory): Promise<void> {
   await until(() => kvStateOf(state).erasures.scrubbedThrough === 1, 'the scrub');
 }
 
-test('the log and the earlier rounds of its WAL are purged, and a power failure meanwhile loses nothing', async (t) => {
+test('the log and its WAL are purged, also beside writes', async (t) => {
   const { path, opened } = await create(t, true);
   for (let slot = 2; slot <= 9; slot += 1) await write(opened, { entries: [entry(slot, SECRET)] });
   await write(opened, { entries: [], chosenThrough: 9, cutThrough: 9 });
   await write(opened, { entries: [entry(10, 'only in the WAL')] });
-  t.match(findMarkers(path, [SECRET]), [/log\/\d+\.log$/, /log\/AHEAD$/]);
-  const crashed = join(path, '..', 'crashed');
-  cpSync(path, crashed, { recursive: true });
+  t.match(findMarkers(path, [SECRET]), [/log\/\d+\.wal$/]);
 
   // The purge arrives while a write is in flight, and another write follows at once.
   const written = call<number>((done) =>
@@ -104,10 +101,6 @@ test('the log and the earlier rounds of its WAL are purged, and a power failure 
     return entries.map(({ value }) => (value.type === 'batch' ? text(value.bytes) : value.type));
   };
   t.same(await contentsOf(path), ['only in the WAL', 'during', 'after']);
-  // Of the sectors after the current round, one is still old, one is torn, and two are zeroed.
-  const wal = readFileSync(join(crashed, 'log', 'AHEAD'));
-  writeFileSync(join(crashed, 'log', 'AHEAD'), wal.fill(0, 2 * SECTOR_BYTES + 100, 5 * SECTOR_BYTES));
-  t.same(await contentsOf(crashed), ['only in the WAL']);
 });
 
 test('versions in all spans are purged, and so are values that history compaction deleted before', async (t) => {

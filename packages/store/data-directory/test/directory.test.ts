@@ -30,6 +30,7 @@ import { type Done, WitnessState } from '@kvd/log-core';
 import {
   DirectoryError,
   DiskAckFile,
+  DiskWalFiles,
   LevelStore,
   type LoadedLog,
   loadLog,
@@ -754,10 +755,12 @@ test('a log copied from another data directory is detected', async (t) => {
 test('a log is verified by a child process after a failed write, and can be written again', async (t) => {
   const { path } = await used(t);
   const store = await LevelStore.open(join(path, 'log'), levelDbOptions('log'));
-  const loaded = await call<LoadedLog | null>((done) => loadLog(store, done));
+  const walFiles = new DiskWalFiles(join(path, 'log'));
+  const loaded = await call<LoadedLog | null>((done) => loadLog(store, walFiles, done));
   if (loaded === null) throw new Error('nothing was loaded');
   const parts = {
     store,
+    walFiles,
     ackFile: new DiskAckFile(join(path, 'acknowledged')),
     verify(done: Done<void>) {
       verifyInChild(path, ['log']).then(

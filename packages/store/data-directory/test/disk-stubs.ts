@@ -54,7 +54,7 @@ async function verifyLog(disk: FileDisk): Promise<void> {
   const store = await LevelStore.open(join(disk.name, 'log'), levelDbOptions('log'));
   const ackFile = new DiskAckFile(join(disk.name, 'acknowledged'));
   try {
-    await asPromise<void>((done) => verifyLogPart(store, ackFile, disk.walFile(), done));
+    await asPromise<void>((done) => verifyLogPart(store, ackFile, disk.walFiles(), done));
   } finally {
     ackFile.close();
     await asPromise<void>((done) => store.close(done));

@@ -19,7 +19,7 @@ import {
   checkReadable,
   checkTables,
   DiskAckFile,
-  DiskWalFile,
+  DiskWalFiles,
   isUnreadable,
   LevelStore,
   liveTables,
@@ -67,7 +67,7 @@ export async function checkLog(directory: string, task: VerifyTask): Promise<voi
   reportReading('log');
   const store = await LevelStore.open(databasePath, LOG_STORE_OPTIONS);
   const ackFile = { read: () => readAckFile(directory) };
-  await asPromise<void>((done) => verifyLogPart(store, ackFile, new DiskWalFile(databasePath), done));
+  await asPromise<void>((done) => verifyLogPart(store, ackFile, new DiskWalFiles(databasePath), done));
   await new Promise<void>((resolve) => store.close(() => resolve()));
 }
 

@@ -3,8 +3,8 @@
  * it still has every write that the replica acknowledged, or may have lost a promise. It never repairs. On a real disk
  * it runs in a child process (verify-main.ts), because LevelDB may crash on a corrupt table.
  *
- * Each write of the log stores a numbered marker: a commit record that lists the log entries and other records in that
- * write. A marker owns a record until a later write replaces or deletes the record (marker-series.ts). `acknowledged`
+ * Each batch of the database stores a numbered marker: a commit record that lists the log entries and other records in that
+ * batch. A marker owns a record until a later batch replaces or deletes the record (marker-series.ts). `acknowledged`
  * is the number of the last acknowledged write, which is kept in a file outside the database.
  */
 import type { MarkerNumber, RecoveredLog } from '@kvd/paxos';
@@ -12,7 +12,14 @@ import type { Done } from '@kvd/log-core';
 import {
   checkedEntry,
   damaged,
-  entryKey,
+  entriesFrom,
+  type EntryRun,
+  inRuns,
+  isPointer,
+  run,
+  type StoredEntry,
+  type Coroutine,
+  yieldToScheduler,
   forEachPair,
   loadLog,
   lostTailError,
@@ -23,8 +30,8 @@ import {
   storedCrc,
   asStoreError,
   type AckFile,
-  type WalFile,
-  WriteAheadLog,
+  type WalFiles,
+  WalReplay,
 } from '@kvd/storage';
 
 /** Count and checksum of the entries of one write: as listed in its marker, and as found. */
@@ -41,6 +48,7 @@ interface Tally {
  */
 export function verifyLog(
   store: OrderedStore,
+  files: WalFiles,
   acknowledged: MarkerNumber,
   done: Done<RecoveredLog | null>,
 ): void {
@@ -57,9 +65,9 @@ export function verifyLog(
     if (error !== null || loaded === null) return done(error, null);
     const lostTail = lostTailError(loaded, acknowledged);
     if (lostTail !== null) return done(lostTail, null);
-    verifyEntries(store, loaded, tallies, done);
+    verifyEntries(store, files, loaded, tallies, done);
   };
-  loadLog(store, onLoaded, onMarker);
+  loadLog(store, files, onLoaded, onMarker);
 }
 
 /**
@@ -68,15 +76,18 @@ export function verifyLog(
  */
 function verifyEntries(
   store: OrderedStore,
+  files: WalFiles,
   { series, recovered }: LoadedLog,
   tallies: ReadonlyMap<MarkerNumber, Tally>,
   done: Done<RecoveredLog | null>,
 ): void {
   let entryCount = 0;
+  const pointers: StoredEntry[] = [];
   const onEntry = (pair: Pair): void => {
     // Throws if the entry is damaged.
-    const { slot } = checkedEntry(series, pair);
-    const tally = tallies.get(series.ownerOf(slot) ?? 0);
+    const entry = checkedEntry(series, pair);
+    if (isPointer(entry)) pointers.push(entry);
+    const tally = tallies.get(series.ownerOf(entry.slot) ?? 0);
     if (tally !== undefined) {
       const [, storedEntry] = pair;
       tally.foundCount += 1;
@@ -86,11 +97,20 @@ function verifyEntries(
     entryCount += 1;
   };
   // `cutThrough` is the last slot that was truncated from the log.
-  const allEntries = { gte: entryKey(recovered.cutThrough + 1), lt: entryKey(Number.MAX_SAFE_INTEGER) };
-  forEachPair(store.range(allEntries), onEntry, (readError) => {
+  forEachPair(store.range(entriesFrom(recovered.cutThrough + 1)), onEntry, (readError) => {
+    const end = (error: Error | null): void => done(error, error === null ? recovered : null);
     const error = readError ?? countError(series.slotCount, entryCount) ?? checksumError(tallies);
-    done(error, error === null ? recovered : null);
+    if (error !== null || pointers.length === 0) end(error);
+    else run(store, verifyPointers(store, files, pointers), end);
   });
+}
+
+/** Reads the entries in the write-ahead log. It pauses between reads, so that the process can show that it is alive. */
+function* verifyPointers(store: OrderedStore, files: WalFiles, pointers: readonly StoredEntry[]): Coroutine {
+  for (const entries of inRuns(pointers)) {
+    (entries as EntryRun).readSync(files);
+    yield* yieldToScheduler(store);
+  }
 }
 
 function countError(listedCount: number, foundCount: number): Error | null {
@@ -110,12 +130,12 @@ function checksumError(tallies: ReadonlyMap<MarkerNumber, Tally>): Error | null 
 
 /**
  * Checks that the log has every write up to the last acknowledged one, whose number is in `ackFile`. First replays
- * kvd's write-ahead log (`walFile`) into the database, as LevelDB does with its own WAL on open.
+ * kvd's write-ahead log (`files`) into the database, as LevelDB does with its own WAL on open.
  */
 export function verifyLogPart(
   store: OrderedStore,
   ackFile: Pick<AckFile, 'read'>,
-  walFile: WalFile | undefined,
+  files: WalFiles,
   done: Done<void>,
 ): void {
   let acknowledged: number;
@@ -125,8 +145,8 @@ export function verifyLogPart(
     store.defer(() => done(asStoreError(error), undefined));
     return;
   }
-  new WriteAheadLog(store, walFile).replay((failure) => {
+  new WalReplay(store, files).run((failure) => {
     if (failure !== null) return done(failure, undefined);
-    verifyLog(store, acknowledged, (error) => done(error, undefined));
+    verifyLog(store, files, acknowledged, (error) => done(error, undefined));
   });
 }

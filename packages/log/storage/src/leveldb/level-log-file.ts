@@ -1,6 +1,6 @@
 /**
  * Reads LevelDB's own write-ahead log files, `NUMBER.log` (LevelDB's doc/log_format.md and db/write_batch.cc). In this
- * folder, "WAL file" means one of these. kvd's own WAL is something else (log/wal-file.ts).
+ * folder, "WAL file" means one of these. kvd's own WAL is something else (wal/write-ahead-log.ts).
  *
  * Each write batch is one record in the file. The file consists of 32 KiB blocks, and a record is split into fragments
  * so that none crosses a block boundary.

@@ -21,10 +21,14 @@ import {
 } from '@kvd/paxos';
 import type { Done } from '@kvd/log-core';
 import { forEachPair, type OrderedStore, type Pair, type StoreOp } from '../database/ordered-store.js';
-import { damaged } from '../errors.js';
+import { asStoreError, damaged } from '../errors.js';
+import { readEntriesSync } from '../wal/entry-runs.js';
+import type { WalFiles } from '../wal/wal-files.js';
 import {
   CONFIGURATIONS_KEY,
-  entryKey,
+  entriesFrom,
+  lastWriteOf,
+  type StoredEntry,
   HEAD_KEY,
   type StoredLogHead,
   IDENTITY_KEY,
@@ -86,9 +90,10 @@ export function emptyLog(identity: Identity): LoadedLog {
   return { recovered, head, series };
 }
 
-/** Loads a log. `onMarker` receives every marker, in order. Errors: StoreError damaged, or a disk error. */
+/** Loads a log whose WAL has been replayed. `onMarker` receives every marker, in order. Errors: StoreError damaged, or a disk error. */
 export function loadLog(
   store: OrderedStore,
+  files: WalFiles,
   done: Done<LoadedLog | null>,
   onMarker: (number: MarkerNumber, marker: LogMarker) => void = () => {},
 ): void {
@@ -103,12 +108,12 @@ export function loadLog(
       try {
         checkSeries(series, last, head);
         const { identity, configurations } = readIdentityAndConfigurations(store, series);
-        readAccepted(store, head, series, (failure, accepted) => {
+        readAccepted(store, files, head, series, (failure, accepted) => {
           if (failure !== null) return done(failure, null);
           const { promised, chosenThrough, truncatedThrough, installedThrough } = head;
           const recovered = {
             identity,
-            marker: last,
+            marker: lastWriteOf({ marker: last, head }),
             promised,
             chosenThrough,
             cutThrough: truncatedThrough,
@@ -127,7 +132,7 @@ export function loadLog(
   }
 }
 
-/** The head, with the number of the last write. @throws StoreError damaged */
+/** The head, with the number of the last marker. @throws StoreError damaged */
 export function readHead(store: OrderedStore): ReturnType<typeof decodeHeadRecord> {
   return decodeHeadRecord(requireRecord(store, HEAD_KEY, 'head'));
 }
@@ -146,7 +151,7 @@ export function lostTailError(
 }
 
 /** Decodes a stored log entry. @throws StoreError damaged: it is not the version that the markers say is the latest */
-export function checkedEntry(series: MarkerSeries, [key, record]: Pair): LogEntry {
+export function checkedEntry(series: MarkerSeries, [key, record]: Pair): StoredEntry {
   const { marker, entry } = decodeEntryRecord(key, record);
   const owner = series.ownerOf(entry.slot);
   if (owner === undefined) throw damaged(`slot ${entry.slot} is in the log, but no marker lists it`);
@@ -163,6 +168,7 @@ function emptyHead(): StoredLogHead {
     lastSlot: 0,
     oldestMarker: FIRST_MARKER,
     installedThrough: 0,
+    wal: null,
   };
 }
 
@@ -227,16 +233,16 @@ function readIdentityAndConfigurations(
 /** Reads the entries above `chosenThrough`: accepted, but not known to be chosen. */
 function readAccepted(
   store: OrderedStore,
+  files: WalFiles,
   head: StoredLogHead,
   series: MarkerSeries,
   done: Done<readonly LogEntry[]>,
 ): void {
-  const accepted: LogEntry[] = [];
+  const accepted: StoredEntry[] = [];
   let expectedCount = 0;
   for (const [slot] of series.ownedSlots()) if (slot > head.chosenThrough) expectedCount += 1;
-  const range = { gte: entryKey(head.chosenThrough + 1), lt: entryKey(Number.MAX_SAFE_INTEGER) };
   forEachPair(
-    store.range(range),
+    store.range(entriesFrom(head.chosenThrough + 1)),
     (pair) => accepted.push(checkedEntry(series, pair)),
     (error) => {
       if (error !== null) return done(error, []);
@@ -246,7 +252,13 @@ function readAccepted(
           [],
         );
       }
-      done(null, accepted);
+      let entries: readonly LogEntry[];
+      try {
+        entries = readEntriesSync(files, accepted);
+      } catch (thrown) {
+        return done(asStoreError(thrown), []);
+      }
+      done(null, entries);
     },
   );
 }

@@ -1,18 +1,18 @@
 /**
  * The keys and record formats of the database that holds a replica's Paxos log:
  *
- *     a          exists once the write-ahead log file has been created (wal-file.ts)
+ *     a          only in logs of earlier releases (ahead-file.ts)
  *     c          configurations: the cluster's sets of members
- *     e + slot   what was accepted in the slot
- *     h          the head: promised ballot, chosenThrough, truncatedThrough; written with every batch
+ *     e + slot   what was accepted in the slot, or a pointer to where the write-ahead log (WAL) has that
+ *     h          the head: promised ballot, chosenThrough, truncatedThrough, the WAL's checkpoint; written with every batch
  *     i          identity: the replica's id and its incarnation (the id of its data directory)
  *     m + number marker of the write with this number: a commit record that lists what it wrote
  *
  * Each `encode…Record` function encodes a record and wraps it in an envelope with a checksum and the number of the
  * write (`marker`) that stores it (record-envelope.ts). Each `decode…Record` function verifies and decodes one. No I/O.
  */
-import type { Ballot, ConfigurationAt, Identity, LogEntry, MarkerNumber, Slot } from '@kvd/paxos';
-import { bool, encodeAs, list, record, str, uint } from '@kvd/protocol/base';
+import type { Ballot, ConfigurationAt, Identity, LogEntry, MarkerNumber, Persist, Slot } from '@kvd/paxos';
+import { bool, encodeAs, list, optional, record, str, uint } from '@kvd/protocol/base';
 import {
   ballotCodec,
   decodeConfigurations,
@@ -29,6 +29,7 @@ import {
   addChecksum,
   verifyChecksum,
 } from '../bytes/record-envelope.js';
+import type { KeyRange } from '../database/ordered-store.js';
 import { damaged } from '../errors.js';
 
 export const CONFIGURATIONS_KEY = Buffer.from('c');
@@ -38,6 +39,10 @@ const ENTRY_PREFIX = 'e';
 const MARKER_PREFIX = 'm';
 
 export const entryKey = (slot: Slot): Buffer => numberKey(ENTRY_PREFIX, slot);
+export const entriesFrom = (slot: Slot): KeyRange => ({
+  gte: entryKey(slot),
+  lt: entryKey(Number.MAX_SAFE_INTEGER),
+});
 export const markerKey = (marker: MarkerNumber): Buffer => numberKey(MARKER_PREFIX, marker);
 /** Comes after every marker key. */
 export const MARKERS_END = Buffer.from('n');
@@ -48,6 +53,37 @@ export const keyNumber = (key: Buffer): number => readU53(key, 1);
 const MARKER_SLOTS_MAX = 1_000_000;
 /** An incarnation is 32 hex digits. */
 const INCARNATION_BYTES = 32;
+
+/** The first byte of an encoded pointer: an array of five. An entry is an array of four. */
+const POINTER_FIRST_BYTE = 0x95;
+
+/** A place in the WAL. */
+export interface WalPosition {
+  readonly segment: number;
+  readonly offset: number;
+}
+
+export interface EntryPointer extends WalPosition {
+  readonly slot: Slot;
+  readonly length: number;
+  readonly crc: number;
+}
+
+export type StoredEntry = LogEntry | EntryPointer;
+
+export const isPointer = (entry: StoredEntry): entry is EntryPointer => 'segment' in entry;
+
+/** One write of the log, or several merged ones. */
+export interface LogUpdate<Entry extends StoredEntry = StoredEntry> extends Omit<Persist, 'entries'> {
+  readonly entries: readonly Entry[];
+}
+
+/** The database has the writes through `lastWrite`. The frame of the next one is at this position, or in a later segment. */
+export interface WalCheckpoint extends WalPosition {
+  readonly lastWrite: MarkerNumber;
+  /** The segments that must exist, in ascending order, with the highest slot in each. */
+  readonly segments: readonly { readonly segment: number; readonly lastSlot: Slot }[];
+}
 
 export interface StoredLogHead {
   readonly promised: Ballot;
@@ -61,6 +97,13 @@ export interface StoredLogHead {
   readonly lastSlot: Slot;
   /** The number of the oldest marker that is still stored. */
   readonly oldestMarker: MarkerNumber;
+  /** Null until the log uses the WAL. */
+  readonly wal: WalCheckpoint | null;
+}
+
+/** The number of the last write that the database has. Before the WAL is used, each write has a marker of its own. */
+export function lastWriteOf({ marker, head }: { marker: MarkerNumber; head: StoredLogHead }): MarkerNumber {
+  return head.wal?.lastWrite ?? marker;
 }
 
 /** The commit record of one write: lists what it wrote, apart from the head and the marker itself. */
@@ -78,6 +121,28 @@ export interface LogMarker {
   readonly checksum: number;
 }
 
+const segment = uint('segment');
+const offset = uint('offset');
+
+const POINTER = record<EntryPointer>('pointer', {
+  slot: uint('slot'),
+  segment,
+  offset,
+  length: uint('length'),
+  crc: uint('checksum'),
+});
+
+const CHECKPOINT = record<WalCheckpoint>('checkpoint', {
+  lastWrite: uint('last write'),
+  segment,
+  offset,
+  segments: list(
+    'segments',
+    Number.MAX_SAFE_INTEGER,
+    record('segment', { segment, lastSlot: uint('last slot') }),
+  ),
+});
+
 const HEAD = extendedRecord(
   'head',
   {
@@ -90,6 +155,12 @@ const HEAD = extendedRecord(
   // A field that was added later. In older data directories (identity-file.ts), it defaults to `truncatedThrough`.
   { installedThrough: uint('installed through') },
   ({ truncatedThrough }) => ({ installedThrough: truncatedThrough }),
+  () => false,
+  {
+    added: { wal: optional(CHECKPOINT) },
+    defaults: (): Pick<StoredLogHead, 'wal'> => ({ wal: null }),
+    omitsFields: ({ wal }) => wal === null,
+  },
 );
 
 const MARKER = record<LogMarker>('marker', {
@@ -128,16 +199,17 @@ export function decodeMarkerRecord(key: Buffer, record: Buffer): LogMarker {
   return decodeRecord(key, body, MARKER);
 }
 
-export function encodeEntryRecord(marker: MarkerNumber, key: Buffer, entry: LogEntry): Buffer {
-  return addChecksum(key, marker, encodeLogEntry(entry));
+export function encodeEntryRecord(marker: MarkerNumber, key: Buffer, entry: StoredEntry): Buffer {
+  return addChecksum(key, marker, isPointer(entry) ? encodeAs(POINTER, entry) : encodeLogEntry(entry));
 }
 
 export function decodeEntryRecord(
   key: Buffer,
   record: Buffer,
-): { readonly marker: MarkerNumber; readonly entry: LogEntry } {
+): { readonly marker: MarkerNumber; readonly entry: StoredEntry } {
   const { marker, body } = verifyChecksum(key, record);
-  const entry = decodeBody(key, body, decodeLogEntry);
+  const entry =
+    body[0] === POINTER_FIRST_BYTE ? decodeRecord(key, body, POINTER) : decodeBody(key, body, decodeLogEntry);
   if (entry.slot !== keyNumber(key)) throw damaged(`entry ${formatKey(key)} contains slot ${entry.slot}`);
   return { marker, entry };
 }

@@ -1,64 +1,42 @@
 /**
  * The acceptor's durable log: every promise and vote is written here before it is sent (safety rule S1 in PROTOCOL.md;
- * ARCHITECTURE, "The log"). kvd runs it on LevelDB, the simulator in memory. Each write is atomic and synced, and only
- * one is in flight at a time. A small write goes to a write-ahead log (WAL) file first, and reaches the database later
- * (write-ahead-log.ts).
+ * ARCHITECTURE, "The log"). Each write is atomic and synced, and only one is in flight at a time.
  *
- * Besides one entry per slot, the log stores (log-records.ts):
- * - the head: one record with the promised ballot and how far the log is chosen and truncated;
- * - the replica's identity, and the cluster's configurations (sets of members);
- * - markers: each write stores a numbered commit record that lists what it wrote, so that lost records are detected.
- *
- * A record's "owner" is the marker of the write that last stored it: if write 7 stores slot 3 and write 9 stores it
- * again, marker 9 owns slot 3. `series` indexes the markers. Only the oldest marker can be deleted, and only when it
- * owns nothing, so old records are sometimes rewritten just to free it.
+ * The log consists of a database (log-database.ts) and a write-ahead log (write-ahead-log.ts). Until all members can read
+ * the latter, each write goes to the database. kvd runs both on disk, the simulator in memory.
  *
  * The log must never acknowledge a write before the sync, never write after an error until it has been reloaded from
  * disk, and never repair what it reads.
  */
 import {
-  type ConfigurationAt,
-  type LogEntry,
   clusterVersionOf,
+  type LogEntry,
   type MarkerNumber,
   type Persist,
   type RecoveredLog,
   type Slot,
 } from '@kvd/paxos';
 import type { Done, LogStore } from '@kvd/log-core';
-import { keyText } from '../bytes/bytes.js';
-import { storedCrc } from '../bytes/record-envelope.js';
-import type { CompactableStore, Pair, StoreOp } from '../database/ordered-store.js';
+import { supports } from '@kvd/protocol/base';
+import { run } from '../coroutines.js';
+import type { CompactableStore } from '../database/ordered-store.js';
 import { Reclaimer } from '../database/reclaimer.js';
 import { asStoreError, damaged, StoreError } from '../errors.js';
-import type { WalFile } from './wal-file.js';
-import { checkedEntry, type LoadedLog, loadLog, lostTailError } from './log-loader.js';
-import {
-  CONFIGURATIONS_KEY,
-  entryKey,
-  HEAD_KEY,
-  type StoredLogHead,
-  IDENTITY_KEY,
-  keyNumber,
-  markerKey,
-  encodeConfigurationsRecord,
-  encodeEntryRecord,
-  encodeHeadRecord,
-  encodeIdentityRecord,
-  encodeMarkerRecord,
-  decodeEntryRecord,
-  decodeMarkerRecord,
-} from './log-records.js';
-import type { MarkerSeries } from './marker-series.js';
+import { readEntries } from '../wal/entry-runs.js';
+import { WalReplay } from '../wal/replay.js';
+import type { WalFiles } from '../wal/wal-files.js';
+import { WriteAheadLog } from '../wal/write-ahead-log.js';
 import type { AckFile } from './ack-file.js';
-import { WriteAheadLog } from './write-ahead-log.js';
+import { collectEntries } from './collect-entries.js';
+import { LogDatabase } from './log-database.js';
+import { type LoadedLog, loadLog, lostTailError } from './log-loader.js';
+import { entriesFrom, entryKey, isPointer } from './log-records.js';
 
 export interface LogStoreDependencies {
   readonly store: CompactableStore;
   /** Holds the number of the last acknowledged write, outside the database. */
   readonly ackFile: AckFile;
-  /** The write-ahead log (WAL) file. Without it, every write goes to the database. */
-  readonly walFile?: WalFile;
+  readonly walFiles: WalFiles;
   /** Verifies the closed database as at startup. Called by a reload after a failed write. */
   readonly verify: (done: Done<void>) => void;
   /**
@@ -77,14 +55,9 @@ export interface LogStoreDependencies {
 /** The chosen slots and configurations that are durably recorded. */
 export type DurableProgress = Pick<RecoveredLog, 'chosenThrough' | 'configurations'>;
 
-/** The identity and configurations are rewritten if they keep the oldest marker alive for more writes than this. */
-const METADATA_AGE_WRITES_MAX = 64;
-/** Number of markers allowed beyond two per entry. Above that, old entries are rewritten to free their markers. */
-const MARKERS_SLACK = 4096;
 const DEAD_BYTES_MAX = 64 * 1024 * 1024;
 /** Growth of the log, relative to its size after the last compaction, that makes another one worthwhile. */
 const GROWTH_FACTOR = 1.5;
-const PAIRS_PER_READ = 64;
 
 export class OrderedLogStore implements LogStore {
   /** What was loaded from disk at startup or by the last reload. Writes do not update it. */
@@ -93,17 +66,12 @@ export class OrderedLogStore implements LogStore {
   durable: DurableProgress;
   readonly dependencies: LogStoreDependencies;
   wal: WriteAheadLog;
-  private head: StoredLogHead;
-  private series: MarkerSeries;
-  private configurations: readonly ConfigurationAt[];
   private failure: Error | null = null;
   private writing = false;
   /** Slots up to here may be gone, because a write in flight may truncate them. */
   private truncationFloor: Slot;
   /** Tasks (reload, close) that wait for the write in flight. */
   private afterWrite: (() => void)[] = [];
-  /** The purge that waits for the write in flight. Unlike those tasks, it runs before another write can start. */
-  private beforeNextWrite: (() => void) | null = null;
   /** Number of reads in flight. */
   private reads = 0;
   /** The reload that waits for those reads to finish. */
@@ -117,22 +85,19 @@ export class OrderedLogStore implements LogStore {
 
   constructor(dependencies: LogStoreDependencies, loaded: LoadedLog) {
     this.dependencies = dependencies;
-    this.wal = new WriteAheadLog(dependencies.store, dependencies.walFile);
+    this.wal = this.createWal(loaded);
     this.recovered = loaded.recovered;
     this.durable = loaded.recovered;
-    this.head = loaded.head;
-    this.series = loaded.series;
-    this.configurations = loaded.recovered.configurations;
     this.truncationFloor = loaded.head.truncatedThrough;
     this.reclaimer = new Reclaimer(dependencies.store);
   }
 
   /**
-   * Writes a batch and then calls `done` with the number of its marker, or with an error and 0.
+   * Writes a batch and then calls `done` with the number of the write, or with an error and 0.
    *
    * Rule: `done` is called only after the sync. (S1)
    * Why safe: the ack file is written between the sync and `done`. So if the log later loses its tail, that is
-   *   detected, because the ack file refers to a marker that is missing.
+   *   detected, because the ack file refers to a write that is missing.
    */
   write(batch: Persist, done: Done<MarkerNumber>): void {
     if (this.writing) throw new Error('S1: another log write is still in flight');
@@ -150,9 +115,9 @@ export class OrderedLogStore implements LogStore {
     };
     try {
       const clusterVersion = this.dependencies.recordClusterVersion?.(clusterVersionIn(batch)) ?? 0;
-      const { ops, head } = this.planWrite(batch);
-      const marker = this.series.last;
-      const truncates = head.truncatedThrough > this.head.truncatedThrough;
+      const { wal } = this;
+      const usesWal = wal.database.head.wal !== null || supports(clusterVersion, 'wal-segments');
+      const marker = wal.lastWrite + 1;
       const onSynced = (error: Error | null): void => {
         if (error !== null) return fail(error);
         try {
@@ -160,18 +125,16 @@ export class OrderedLogStore implements LogStore {
         } catch (thrown) {
           return fail(thrown);
         }
-        this.head = head;
-        this.durable = { chosenThrough: head.chosenThrough, configurations: this.configurations };
+        this.durable = {
+          chosenThrough: Math.max(batch.chosenThrough ?? 0, this.durable.chosenThrough),
+          configurations: batch.configurations ?? this.durable.configurations,
+        };
         this.onWriteEnd();
-        // LevelDB would not reclaim the space by itself: new slots have higher keys, so the old ones are never
-        // compacted.
-        if (truncates) this.reclaimSpace(head.truncatedThrough);
         done(null, marker);
       };
-      // A truncation goes straight to the database: its purpose is to free space, and readers do not look for deletions
-      // in the WAL.
-      if (truncates) this.wal.checkpoint(marker, ops, clusterVersion, onSynced);
-      else this.wal.write(marker, ops, clusterVersion, onSynced);
+      this.truncationFloor = Math.max(this.truncationFloor, batch.cutThrough ?? 0);
+      if (usesWal) wal.write(batch, onSynced);
+      else wal.bypass(batch, onSynced);
     } catch (error) {
       store.defer(() => fail(error));
     }
@@ -194,69 +157,29 @@ export class OrderedLogStore implements LogStore {
     });
   }
 
-  /**
-   * Merges two sources in slot order: the database, and the WAL, whose entries are not in the database yet and take
-   * precedence. The next slot to take is always `fromSlot + entries.length`.
-   */
   private readNow(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void {
-    const { store } = this.dependencies;
+    const { store, walFiles } = this.dependencies;
     if (fromSlot <= this.truncationFloor || throughSlot < fromSlot) {
       store.defer(() => done(null, []));
       return;
     }
-    const mustHaveThrough = Math.min(throughSlot, this.head.chosenThrough);
-    const reader = store.range({ gte: entryKey(fromSlot), lt: entryKey(throughSlot + 1) });
-    const { pendingOps: walOps } = this.wal;
-    const entries: LogEntry[] = [];
-    let bytes = 0;
-    let full = false;
-    /**
-     * Appends the entry to the result. Returns false instead if the result is full or the entry is not the next slot.
-     */
-    const take = ([key, record]: Pair): boolean => {
-      full = entries.length > 0 && bytes + record.length > bytesMax;
-      const { entry } = decodeEntryRecord(key, record);
-      if (full || entry.slot !== fromSlot + entries.length) return false;
-      entries.push(entry);
-      bytes += record.length;
-      return true;
-    };
-    /**
-     * Takes the next entries for as long as the WAL has them. They are newer than those in the database. Returns false
-     * if `take` refused one.
-     */
-    const takeFromWal = (): boolean => {
-      for (let slot = fromSlot + entries.length; slot <= throughSlot; slot += 1) {
-        const op = walOps.get(keyText(entryKey(slot)));
-        if (!op?.value) break;
-        if (!take([op.key, op.value])) return false;
-      }
-      return true;
-    };
-    /** Takes an entry from the database, unless its slot was already taken from the WAL. Returns false to stop. */
-    const takeStored = (pair: Pair): boolean =>
-      keyNumber(pair[0]) < fromSlot + entries.length || (take(pair) && takeFromWal());
-    const end = (error: Error | null): void => {
-      reader.close();
+    const mustHaveThrough = Math.min(throughSlot, this.durable.chosenThrough);
+    const { checkpoints } = this.wal;
+    const query = { fromSlot, throughSlot, bytesMax };
+    collectEntries(store, this.wal.recentEntries(), query, (error, { entries, isFull }) => {
+      if (error !== null) return done(error, []);
       const next = fromSlot + entries.length;
       // LevelDB may end an iteration early at a damaged table, without an error.
-      const missing = error === null && !full && next <= mustHaveThrough && next > this.truncationFloor;
-      const failure = missing ? damaged(`slot ${next} is chosen, but missing from the log`) : error;
-      done(failure, failure === null ? entries : []);
-    };
-    const readNextPage = (): void => {
-      reader.next(PAIRS_PER_READ, (error, pairs) => {
-        if (error !== null) return end(error);
-        try {
-          const wantsMore = takeFromWal() && pairs.length > 0 && pairs.every(takeStored);
-          if (!wantsMore) return end(null);
-        } catch (thrown) {
-          return end(asStoreError(thrown));
-        }
-        readNextPage();
+      if (!isFull && next <= mustHaveThrough && next > this.truncationFloor)
+        return done(damaged(`slot ${next} is chosen, but missing from the log`), []);
+      if (!entries.some(isPointer)) return done(null, entries as LogEntry[]);
+      run(store, readEntries(walFiles, entries), (failure, found) => {
+        if (failure === null) done(null, found);
+        // A truncation or a purge may have removed the bytes in the meantime.
+        else if (this.wal.checkpoints !== checkpoints) this.readNow(fromSlot, throughSlot, bytesMax, done);
+        else done(failure, []);
       });
-    };
-    readNextPage();
+    });
   }
 
   /** Reads the log from disk again, as a new process would. This is the only way to resume after a failed write. */
@@ -278,23 +201,15 @@ export class OrderedLogStore implements LogStore {
     });
   }
 
-  /**
-   * Removes the bytes of truncated and overwritten entries from all files. The current round of the WAL has no truncated
-   * entry, because every truncation is a checkpoint.
-   */
+  /** Removes the bytes of truncated and overwritten entries from all files. */
   purge(done: Done<void>): void {
     const { store } = this.dependencies;
-    const start = (): void => {
-      try {
-        if (this.failure !== null) throw this.failure;
-        this.wal.clearEarlierRounds();
-      } catch (error) {
-        return store.defer(() => done(asStoreError(error), undefined));
-      }
-      store.purge({ ranges: [{ gte: entryKey(0), lt: entryKey(Number.MAX_SAFE_INTEGER) }] }, done);
-    };
-    if (this.writing) this.beforeNextWrite = start;
-    else start();
+    const failure =
+      this.failure ?? (this.reloading ? new StoreError('closed', 'the log is being reloaded') : null);
+    if (failure !== null) return store.defer(() => done(failure, undefined));
+    this.wal.purge((error) =>
+      error === null ? store.purge({ ranges: [entriesFrom(0)] }, done) : done(error, undefined),
+    );
   }
 
   defer(task: () => void): void {
@@ -305,36 +220,47 @@ export class OrderedLogStore implements LogStore {
     this.reclaimer.stop();
     this.whenNotWriting(() => {
       this.failure ??= new StoreError('closed', 'the log is closed');
-      this.dependencies.store.close((error) => {
+      this.closeStore((error) => {
         this.dependencies.ackFile.close();
-        this.dependencies.walFile?.close();
         done(error, undefined);
       });
     });
   }
 
+  private closeStore(done: Done<void>): void {
+    const { store, walFiles } = this.dependencies;
+    this.wal.whenIdle(() => {
+      this.reclaimer.stop();
+      walFiles.close();
+      store.close(done);
+    });
+  }
+
+  private createWal(loaded: LoadedLog): WriteAheadLog {
+    const { store, walFiles } = this.dependencies;
+    return new WriteAheadLog(
+      new LogDatabase(store, loaded, (through) => this.reclaimSpace(through)),
+      walFiles,
+    );
+  }
+
   private resetTo(loaded: LoadedLog): void {
-    this.wal = new WriteAheadLog(this.dependencies.store, this.dependencies.walFile);
+    this.wal = this.createWal(loaded);
     this.recovered = loaded.recovered;
     this.durable = loaded.recovered;
-    this.head = loaded.head;
-    this.series = loaded.series;
-    this.configurations = loaded.recovered.configurations;
     this.truncationFloor = loaded.head.truncatedThrough;
     this.failure = null;
   }
 
   /** Closes the database, verifies it if a write had failed, opens it again, replays the WAL and loads the log. */
   private reopen(done: Done<LoadedLog | null>): void {
-    this.reclaimer.stop();
-    const { store, ackFile, walFile, verify } = this.dependencies;
-    const needsVerification = this.failure !== null;
+    const { store, ackFile, walFiles, verify } = this.dependencies;
     const unlessFailed =
       (next: () => void): Done<void> =>
       (error) =>
         error === null ? next() : done(error, null);
     const load = (): void =>
-      loadLog(store, (failure, loaded) => {
+      loadLog(store, walFiles, (failure, loaded) => {
         if (loaded === null) return done(failure, null);
         try {
           const lost = lostTailError(loaded, ackFile.read());
@@ -344,101 +270,14 @@ export class OrderedLogStore implements LogStore {
         }
         done(null, loaded);
       });
-    const open = (): void => store.open(unlessFailed(() => this.wal.replay(unlessFailed(load))));
-    walFile?.close();
-    store.close(unlessFailed(() => (needsVerification ? verify(unlessFailed(open)) : open())));
+    const open = (): void =>
+      store.open(unlessFailed(() => new WalReplay(store, walFiles).run(unlessFailed(load))));
+    this.closeStore(
+      unlessFailed(() => ((this.failure ?? this.wal.failure) === null ? open() : verify(unlessFailed(open)))),
+    );
   }
 
-  /** Builds the database operations and the new head for a batch. Also adds the batch's marker to `series`. */
-  private planWrite(batch: Persist): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead } {
-    const markerNumber = this.series.last + 1;
-    // `cutThrough` asks to truncate the log through that slot.
-    const truncatedThrough = Math.max(batch.cutThrough ?? 0, this.head.truncatedThrough);
-    const ops: StoreOp[] = [];
-    const writeIdentity = this.shouldRewrite(this.series.identityOwner, markerNumber);
-    const writeConfigurations =
-      batch.configurations !== undefined || this.shouldRewrite(this.series.configurationsOwner, markerNumber);
-    this.configurations = batch.configurations ?? this.configurations;
-
-    // The records of this write: entries, then the identity and configurations if needed.
-    const records = this.entryRecords(batch, markerNumber, truncatedThrough);
-    let checksum = 0;
-    let lastSlot = this.head.lastSlot;
-    for (const [slot, op] of records) {
-      if (op.value !== null) checksum = (checksum + storedCrc(op.value)) >>> 0;
-      lastSlot = Math.max(lastSlot, slot);
-      ops.push(op);
-    }
-    if (writeIdentity)
-      ops.push({ key: IDENTITY_KEY, value: encodeIdentityRecord(markerNumber, this.recovered.identity) });
-    if (writeConfigurations) {
-      ops.push({
-        key: CONFIGURATIONS_KEY,
-        value: encodeConfigurationsRecord(markerNumber, this.configurations),
-      });
-    }
-
-    // The deletions: truncated entries, then the oldest markers if they no longer own anything.
-    this.truncate(truncatedThrough, ops);
-    const slots = [...records.keys()];
-    this.series.add({ slots, identity: writeIdentity, configurations: writeConfigurations });
-    for (const dropped of this.series.dropUnusedOldest(markerNumber))
-      ops.push({ key: markerKey(dropped), value: null });
-
-    // Every write ends with the head and its marker. `installedThrough` is the slot of the last installed snapshot.
-    const promised = batch.promised ?? this.head.promised;
-    const chosenThrough = Math.max(batch.chosenThrough ?? 0, this.head.chosenThrough);
-    const oldestMarker = this.series.oldest;
-    const installedThrough = Math.max(batch.installedThrough ?? 0, this.head.installedThrough);
-    const head: StoredLogHead = {
-      promised,
-      chosenThrough,
-      truncatedThrough,
-      lastSlot,
-      oldestMarker,
-      installedThrough,
-    };
-    const marker = {
-      promised,
-      oldestMarker,
-      slots,
-      identity: writeIdentity,
-      configurations: writeConfigurations,
-      checksum,
-    };
-    ops.push({ key: HEAD_KEY, value: encodeHeadRecord(markerNumber, head) });
-    ops.push({ key: markerKey(markerNumber), value: encodeMarkerRecord(markerNumber, marker) });
-    return { ops, head };
-  }
-
-  /** The entries to write, each slot once: those of the batch, and old ones whose marker is to be removed. */
-  private entryRecords(
-    batch: Persist,
-    markerNumber: MarkerNumber,
-    truncatedThrough: Slot,
-  ): Map<Slot, StoreOp> {
-    const records = new Map<Slot, StoreOp>();
-    const add = (entry: LogEntry): void => {
-      if (entry.slot <= truncatedThrough) return;
-      const key = entryKey(entry.slot);
-      records.set(entry.slot, { key, value: encodeEntryRecord(markerNumber, key, entry) });
-    };
-    for (const entry of batch.entries) add(entry);
-    const { oldest, slotCount } = this.series;
-    // If there are too many markers, rewrite the entries that the oldest marker owns, so that it can be deleted.
-    if (markerNumber - oldest <= MARKERS_SLACK + 2 * slotCount) return records;
-    const record = this.wal.get(markerKey(oldest));
-    if (record === undefined) throw damaged(`marker ${oldest} is missing`);
-    for (const slot of decodeMarkerRecord(markerKey(oldest), record).slots) {
-      if (this.series.ownerOf(slot) !== oldest || records.has(slot)) continue;
-      const key = entryKey(slot);
-      const value = this.wal.get(key);
-      if (value === undefined) throw damaged(`slot ${slot} is missing`);
-      add(checkedEntry(this.series, [key, value]));
-    }
-    return records;
-  }
-
+  /** LevelDB would not reclaim the space by itself: new slots have higher keys, so the old ones are never compacted. */
   private reclaimSpace(truncatedThrough: Slot): void {
     const deadBytesMax = this.dependencies.deadBytesMax ?? DEAD_BYTES_MAX;
     this.reclaimer.reclaim(
@@ -448,25 +287,6 @@ export class OrderedLogStore implements LogStore {
         this.compactedBytes = bytesLeft ?? this.compactedBytes;
       },
     );
-  }
-
-  /** Appends to `ops` the deletions of the stored entries through this slot. */
-  private truncate(truncatedThrough: Slot, ops: StoreOp[]): void {
-    const through = Math.min(truncatedThrough, this.head.lastSlot);
-    for (let slot = this.head.truncatedThrough + 1; slot <= through; slot += 1) {
-      if (this.series.ownerOf(slot) === undefined) continue;
-      ops.push({ key: entryKey(slot), value: null });
-      this.series.truncate(slot);
-    }
-    this.truncationFloor = truncatedThrough;
-  }
-
-  /**
-   * True if write `markerNumber` should rewrite the identity or configurations record, because the record's `owner` is
-   * the oldest marker and cannot be deleted otherwise. An `owner` of 0 means that the record does not exist.
-   */
-  private shouldRewrite(owner: MarkerNumber, markerNumber: MarkerNumber): boolean {
-    return owner !== 0 && owner === this.series.oldest && markerNumber - owner > METADATA_AGE_WRITES_MAX;
   }
 
   private whenNotWriting(task: () => void): void {
@@ -488,9 +308,6 @@ export class OrderedLogStore implements LogStore {
 
   private onWriteEnd(): void {
     this.writing = false;
-    const startPurge = this.beforeNextWrite;
-    this.beforeNextWrite = null;
-    startPurge?.();
     const next = this.afterWrite.shift();
     if (next !== undefined) this.dependencies.store.defer(next);
   }

@@ -10,6 +10,7 @@ import { MemoryContent, MemoryStore } from '../../src/database/memory-store.js';
 import { OrderedLogStore } from '../../src/log/log-store.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
 import { initialLogOps, emptyLog, type LoadedLog, loadLog } from '../../src/log/log-loader.js';
+import { MemoryWalFiles } from '../../src/wal/memory-wal-files.js';
 import { entryKey, markerKey } from '../../src/log/log-records.js';
 import { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from '../../src/log/ack-file.js';
 import {
@@ -40,7 +41,7 @@ async function rig(t: Test, kind: (typeof KINDS)[number]): Promise<Rig> {
   writeFileSync(join(path, 'side'), formatAckFile(1));
   const ackFile = new DiskAckFile(join(path, 'side'));
   const log = new OrderedLogStore(
-    { store, ackFile, verify: (done) => done(null, undefined) },
+    { store, ackFile, walFiles: new MemoryWalFiles(), verify: (done) => done(null, undefined) },
     emptyLog(IDENTITY),
   );
   return { log, store, side: ackFile };
@@ -52,12 +53,12 @@ function memoryRig(): Rig & { readonly content: MemoryContent; readonly side: Me
   const store = new MemoryStore(content);
   const ackFile = new MemoryAckFile(formatAckFile(1));
   const verify = (done: (error: Error | null, result: void) => void): void =>
-    verifyLogPart(new MemoryStore(content), ackFile, undefined, done);
+    verifyLogPart(new MemoryStore(content), ackFile, new MemoryWalFiles(), done);
   return {
     content,
     store,
     side: ackFile,
-    log: new OrderedLogStore({ store, ackFile, verify }, emptyLog(IDENTITY)),
+    log: new OrderedLogStore({ store, ackFile, walFiles: new MemoryWalFiles(), verify }, emptyLog(IDENTITY)),
   };
 }
 
@@ -66,7 +67,7 @@ const write = (log: OrderedLogStore, batch: Persist): Promise<number> =>
 const reload = (log: OrderedLogStore): Promise<RecoveredLog> =>
   call<RecoveredLog>((done) => log.reload(done));
 const verify = ({ store, side }: Rig): Promise<void> =>
-  call<void>((done) => verifyLogPart(store, side, undefined, done));
+  call<void>((done) => verifyLogPart(store, side, new MemoryWalFiles(), done));
 const read = (log: OrderedLogStore, from: number, through: number, bytesMax = 1e6): Promise<LogEntry[]> =>
   call<LogEntry[]>((done) => log.read(from, through, bytesMax, done));
 const slotsOf = (entries: readonly LogEntry[]): number[] => entries.map(({ slot }) => slot);
@@ -240,7 +241,10 @@ test('truncated entries are compacted once the log has grown enough', async (t) 
   const store = new SizedStore(content);
   const ackFile = new MemoryAckFile(formatAckFile(1));
   const verify = (done: Done<void>): void => done(null, undefined);
-  const log = new OrderedLogStore({ store, ackFile, verify, deadBytesMax: 100 }, emptyLog(IDENTITY));
+  const log = new OrderedLogStore(
+    { store, ackFile, walFiles: new MemoryWalFiles(), verify, deadBytesMax: 100 },
+    emptyLog(IDENTITY),
+  );
   let slot = 0;
   const cutAt = async (size: number): Promise<number> => {
     slot += 1;
@@ -409,7 +413,12 @@ test('a last write torn at any byte is dropped, and everything acknowledged is k
   const sidePath = join(path, 'side');
   writeFileSync(sidePath, formatAckFile(1));
   const log = new OrderedLogStore(
-    { store, ackFile: new DiskAckFile(sidePath), verify: (done) => done(null, undefined) },
+    {
+      store,
+      walFiles: new MemoryWalFiles(),
+      ackFile: new DiskAckFile(sidePath),
+      verify: (done) => done(null, undefined),
+    },
     emptyLog(IDENTITY),
   );
   for (let slot = 1; slot <= 3; slot += 1)
@@ -430,8 +439,8 @@ test('a last write torn at any byte is dropped, and everything acknowledged is k
     const torn = await LevelStore.open(copy, options);
     // This write was never acknowledged: the ack file does not have its number.
     const side = new MemoryAckFile(acknowledged.side);
-    await call<void>((done) => verifyLogPart(torn, side, undefined, done));
-    const loaded = await call<LoadedLog | null>((done) => loadLog(torn, done));
+    await call<void>((done) => verifyLogPart(torn, side, new MemoryWalFiles(), done));
+    const loaded = await call<LoadedLog | null>((done) => loadLog(torn, new MemoryWalFiles(), done));
     const slots = slotsOf(loaded?.recovered.accepted ?? []);
     const whole = slots.length === 2;
     const found = `slots ${slots.join()}, promised ${loaded?.recovered.promised.counter}`;
@@ -441,7 +450,7 @@ test('a last write torn at any byte is dropped, and everything acknowledged is k
     else lost += 1;
     // With the newer ack file the write counts as acknowledged, so its loss must be detected.
     const ahead = new MemoryAckFile(readFileSync(sidePath));
-    const verdict = call<void>((done) => verifyLogPart(torn, ahead, undefined, done));
+    const verdict = call<void>((done) => verifyLogPart(torn, ahead, new MemoryWalFiles(), done));
     if (whole) await verdict;
     else {
       const reason = await verdict.then(() => 'the loss was not detected', String);

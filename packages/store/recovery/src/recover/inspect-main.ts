@@ -14,7 +14,7 @@ import { encodeConfigurations, encodeLogEntry } from '@kvd/log-core';
 import { Level } from 'level';
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { asStoreError, DiskWalFile, LevelStore } from '@kvd/storage';
+import { asStoreError, DiskWalFiles, LevelStore } from '@kvd/storage';
 import { levelDbOptions } from '@kvd/data-directory';
 import { INSPECT_HEARTBEAT_MS, type InspectMessage } from './inspect-child.js';
 import { copyPrivately } from './private-copy.js';
@@ -52,7 +52,7 @@ async function salvage(fromSlot: number): Promise<void> {
   await new Promise<void>((resolve) => {
     salvageLog(
       store,
-      new DiskWalFile(join(copy, 'log')),
+      new DiskWalFiles(join(copy, 'log')),
       fromSlot,
       (entry) => report({ entry: base64(encodeLogEntry(entry)) }),
       (_error, { configurations, ...found }) => {

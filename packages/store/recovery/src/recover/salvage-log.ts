@@ -3,29 +3,41 @@
  * checksum, so a readable record is valid evidence of what was once written. Damaged records are skipped. A missing
  * record proves nothing (log-analysis.ts).
  *
- * The log is a LevelDB database, plus a write-ahead file (WAL) with the latest writes. Besides one record per slot, it
- * has a head record with the promised ballot and `chosenThrough`. The `decode…Record` functions verify a record's
- * checksum and decode it, and throw if it is damaged.
+ * The log is a LevelDB database, and a write-ahead log (WAL) with the entries and the latest writes. Besides one record
+ * per slot, the database has a head record with the promised ballot and `chosenThrough`. The `decode…Record` functions
+ * verify a record's checksum and decode it, and throw if it is damaged.
  */
-import type { Ballot, ConfigurationAt, Identity, LogEntry, Slot } from '@kvd/paxos';
+import {
+  type Ballot,
+  compareBallots,
+  type ConfigurationAt,
+  type Identity,
+  type LogEntry,
+  type Slot,
+} from '@kvd/paxos';
 import type { Done } from '@kvd/log-core';
 import {
   CONFIGURATIONS_KEY,
-  entryKey,
+  decodeAheadFile,
+  decodeConfigurationsRecord,
+  decodeEntryRecord,
+  decodeHeadRecord,
+  decodeIdentityRecord,
+  entriesFrom,
+  FIRST_FRAME_OFFSET,
   forEachPair,
   HEAD_KEY,
   IDENTITY_KEY,
   keyBytes,
   keyText,
   type OrderedStore,
+  readEntriesSync,
+  readFrames,
+  type StoredEntry,
   type StoredLogHead,
   verifyChecksum,
-  decodeConfigurationsRecord,
-  decodeEntryRecord,
-  decodeHeadRecord,
-  decodeIdentityRecord,
-  type WalFile,
-  decodeWalWrites,
+  type WalFiles,
+  WalTail,
 } from '@kvd/storage';
 
 export interface SalvagedLog {
@@ -35,75 +47,99 @@ export interface SalvagedLog {
   readonly configurations: readonly ConfigurationAt[];
 }
 
-/**
- * The WAL records that are newer than those readable in the database, by key string. They are not written to the
- * database, because a damaged one may reject writes. Each record carries the number of the write (`marker`) that
- * stored it. If the log's head record is unreadable, the result may also contain older writes, because the WAL file is
- * reused.
- */
-function newerWalRecords(store: OrderedStore, file: WalFile): Map<string, Buffer> {
-  const writeNumberOf = (key: Buffer): number =>
-    orNull(() => verifyChecksum(key, store.get(key) as Buffer).marker) ?? 0;
-  const walRecords = new Map<string, Buffer>();
-  // The WAL writes after the one that stored the head. An unreadable WAL counts as empty.
-  const walWrites = orNull(() => decodeWalWrites(file.read() ?? Buffer.of(), writeNumberOf(HEAD_KEY))) ?? [];
-  // `ops` is null for a write that is incomplete in the file.
-  for (const [writeNumber, ops] of walWrites)
-    for (const { key, value } of ops ?? [])
-      if (value !== null && writeNumber > writeNumberOf(key)) walRecords.set(keyText(key), value);
-  return walRecords;
-}
-
 /** `onEntry` receives the readable entries from `fromSlot` on, in order. A disk error may end the scan early. */
 export function salvageLog(
   store: OrderedStore,
-  file: WalFile,
+  files: WalFiles,
   fromSlot: Slot,
   onEntry: (entry: LogEntry) => void,
   done: Done<SalvagedLog>,
 ): void {
-  const walRecords = newerWalRecords(store, file);
+  const aheadRecords = newerRecordsOfAheadFile(store, files);
   const tryRead = <T>(key: Buffer, decode: (record: Buffer) => T): T | null =>
     orNull(() => {
-      const record = walRecords.get(keyText(key)) ?? store.get(key);
+      const record = aheadRecords.get(keyText(key)) ?? store.get(key);
       return record === undefined ? null : decode(record);
     });
   const head = tryRead<StoredLogHead>(HEAD_KEY, (record) => decodeHeadRecord(record).head);
-  const identity = tryRead(IDENTITY_KEY, (record) => decodeIdentityRecord(record).identity);
-  const configurations = tryRead(
-    CONFIGURATIONS_KEY,
-    (record) => decodeConfigurationsRecord(record).configurations,
-  );
+  const tail = readableTail(files, head);
+  const recent = tail.toUpdate();
+  const configurations = [
+    tryRead(CONFIGURATIONS_KEY, (record) => decodeConfigurationsRecord(record).configurations) ?? [],
+    recent.configurations ?? [],
+  ].reduce((a, b) => ((b.at(-1)?.slot ?? 0) > (a.at(-1)?.slot ?? 0) ? b : a));
   const metadata: SalvagedLog = {
-    identity,
-    promised: head?.promised ?? null,
-    chosenThrough: head?.chosenThrough ?? 0,
-    configurations: configurations ?? [],
+    identity: tryRead(IDENTITY_KEY, (record) => decodeIdentityRecord(record).identity),
+    promised: recent.promised ?? head?.promised ?? null,
+    chosenThrough: Math.max(recent.chosenThrough ?? 0, head?.chosenThrough ?? 0),
+    configurations,
   };
-  const range = { gte: entryKey(fromSlot), lt: entryKey(Number.MAX_SAFE_INTEGER) };
-  const emitEntry = (key: Buffer, record: Buffer): void => {
-    const entry = orNull(() => decodeEntryRecord(key, record).entry);
-    if (entry !== null) onEntry(entry);
-  };
-  // Merge the WAL's entries into the scan of the database, in slot order. If both have a slot, the WAL's entry wins.
-  const pendingWalKeys = [...walRecords.keys()].filter((key) => key >= keyText(range.gte)).sort();
-  const emitWalEntriesBefore = (end: Buffer): void => {
-    for (let key = pendingWalKeys[0]; key !== undefined && key < keyText(end); key = pendingWalKeys[0]) {
-      pendingWalKeys.shift();
-      emitEntry(keyBytes(key), walRecords.get(key) as Buffer);
+  const resolve = (entry: StoredEntry | null): LogEntry[] =>
+    entry === null ? [] : (orNull(() => readEntriesSync(files, [entry])) ?? []);
+  const entryIn = (key: Buffer, record: Buffer): StoredEntry | null =>
+    orNull(() => decodeEntryRecord(key, record).entry);
+
+  // Merge the WAL's entries into the scan of the database, in slot order.
+  const aheadEntries = [...aheadRecords].flatMap(([key, record]) => entryIn(keyBytes(key), record) ?? []);
+  const pending = [...aheadEntries, ...recent.entries]
+    .filter(({ slot }) => slot >= fromSlot)
+    .sort((a, b) => b.slot - a.slot);
+  const emitThrough = (slot: Slot, stored: LogEntry | undefined): void => {
+    let latest = stored;
+    while ((pending.at(-1)?.slot ?? Number.POSITIVE_INFINITY) <= slot) {
+      for (const entry of resolve(pending.pop() ?? null)) {
+        if (entry.slot < slot) onEntry(entry);
+        else if (latest === undefined || !isLater(latest, entry)) latest = entry;
+      }
     }
+    if (latest !== undefined) onEntry(latest);
   };
   forEachPair(
-    store.range(range),
+    store.range(entriesFrom(fromSlot)),
     ([key, record]) => {
-      emitWalEntriesBefore(key);
-      if (!walRecords.has(keyText(key))) emitEntry(key, record);
+      for (const entry of resolve(entryIn(key, record))) emitThrough(entry.slot, entry);
     },
     () => {
-      emitWalEntriesBefore(range.lt);
+      emitThrough(Number.MAX_SAFE_INTEGER, undefined);
       done(null, metadata);
     },
   );
+}
+
+/** True if an acceptor can only have stored `a` after `b`. */
+function isLater(a: LogEntry, b: LogEntry): boolean {
+  return a.chosen === b.chosen ? compareBallots(a.ballot, b.ballot) > 0 : a.chosen;
+}
+
+/** What can be read of the writes after the last checkpoint. Without a head, that includes older writes. */
+function readableTail(files: WalFiles, head: StoredLogHead | null): WalTail {
+  const start = head?.wal ?? { segment: 0, offset: 0 };
+  const tail = new WalTail();
+  for (const segment of orNull(() => files.list()) ?? []) {
+    if (segment < start.segment) continue;
+    const offset = segment === start.segment ? start.offset : FIRST_FRAME_OFFSET;
+    for (const { update } of orNull(() => readFrames(files, segment, offset)) ?? [])
+      tail.add(update, update.entries, 0);
+  }
+  return tail;
+}
+
+/**
+ * The records in the WAL of an earlier release that are newer than those readable in the database, by key string. Each
+ * record carries the number of the write (`marker`) that stored it. If the head is unreadable, the result may also contain
+ * older writes, because that file was reused.
+ */
+function newerRecordsOfAheadFile(store: OrderedStore, files: WalFiles): Map<string, Buffer> {
+  const writeNumberOf = (key: Buffer): number =>
+    orNull(() => verifyChecksum(key, store.get(key) as Buffer).marker) ?? 0;
+  const records = new Map<string, Buffer>();
+  const writes =
+    orNull(() => decodeAheadFile(files.readAheadFile() ?? Buffer.of(), writeNumberOf(HEAD_KEY))) ?? [];
+  // `ops` is null for a write that is incomplete in the file.
+  for (const [writeNumber, ops] of writes)
+    for (const { key, value } of ops ?? [])
+      if (value !== null && writeNumber > writeNumberOf(key)) records.set(keyText(key), value);
+  return records;
 }
 
 /** Returns null if `read` throws. */

@@ -1,8 +1,5 @@
 /**
- * Planted bugs in the write-ahead log (WAL): one for each of its rules (ARCHITECTURE, "The write-ahead log"). The WAL
- * is a file that makes small writes to the Paxos log durable before the database (LevelDB) has them. A checkpoint moves
- * those writes to the database, and the file is then reused from its start. A round is one pass through the file, from
- * one checkpoint to the next.
+ * Planted bugs in the write-ahead log (WAL), whose rules are in WAL.md.
  *
  * Each bug is a deliberate defect that the simulator must detect. `title` describes the defect, and `scenario` selects
  * runs that expose it (bug.ts). `inClass()` and `wrap()` replace a method: their last argument has the form `(original,
@@ -10,9 +7,17 @@
  */
 import { versionOf } from '@kvd/protocol';
 import type { LogStore } from '@kvd/log-core';
-import { OrderedLogStore, WriteAheadLog, decodeWalWrites } from '@kvd/storage';
+import {
+  FIRST_FRAME_OFFSET,
+  LogDatabase,
+  OrderedLogStore,
+  readFrames,
+  SegmentTable,
+  WalReplay,
+  WriteAheadLog,
+} from '@kvd/storage';
 import { type Bug, inClass } from './bug.js';
-import { overrideProperty, PlantError, wrap } from './patch.js';
+import { overrideProperty, PlantError } from './patch.js';
 
 function orderedLogOf(log: LogStore): OrderedLogStore {
   if (!(log instanceof OrderedLogStore)) throw new PlantError('the log is not an OrderedLogStore');
@@ -34,63 +39,53 @@ export function writeAsAtClusterVersion(log: LogStore, clusterVersion: number): 
 export const WAL_BUGS: readonly Bug[] = [
   {
     name: 'room-reused-early',
-    title: 'the WAL is overwritten before the database has its writes',
+    title: 'a WAL segment is deleted while it has entries of the log',
     scenario: 'power-cut',
-    ...inClass(WriteAheadLog, 'write', (write, wal) => {
-      if (wal.position === wal.file?.bytes) wal.position = 0;
-      return write;
-    }),
+    ...inClass(SegmentTable, 'obsolete', (obsolete) => (active) => obsolete(active, Number.MAX_SAFE_INTEGER)),
   },
   {
     name: 'reads-miss-the-file',
-    title: 'log reads ignore the WAL',
+    title: 'log reads ignore the writes since the last checkpoint',
     scenario: 'torn-tail',
-    log: (log) =>
-      wrap(log, 'read', (read) => (...args) => {
-        const { wal } = orderedLogOf(log);
-        // Hide the writes that are in the WAL but not yet in the database.
-        const { pendingOps } = wal;
-        wal.pendingOps = new Map();
-        read(...args);
-        wal.pendingOps = pendingOps;
-      }),
+    ...inClass(WriteAheadLog, 'recentEntries', () => () => () => undefined),
   },
   {
     name: 'file-left-out',
     title: 'verification ignores the WAL',
     scenario: 'power-cut',
-    ...inClass(WriteAheadLog, 'opsToReplay', () => () => []),
+    ...inClass(WalReplay, 'completeFrames', () => () => []),
   },
   {
-    // Releases older than capability `wal` do not read the WAL, so a downgrade would lose its writes.
+    // Releases without capability `wal-segments` do not read them, so a downgrade would lose their writes.
     name: 'file-before-level',
     title: 'the WAL is used while a downgrade is still possible',
     scenario: 'rolling-upgrade',
-    log: (log) => writeAsAtClusterVersion(log, versionOf('wal')),
+    log: (log) => writeAsAtClusterVersion(log, versionOf('wal-segments')),
   },
   {
     name: 'earlier-round-replayed',
-    title: 'WAL replay treats the writes of earlier rounds as new',
+    title: 'WAL replay treats the writes before the checkpoint as new',
     scenario: 'torn-tail',
     ...inClass(
-      WriteAheadLog,
-      'opsToReplay',
-      (_opsToReplay, { file }) =>
+      WalReplay,
+      'completeFrames',
+      (_completeFrames, { files }) =>
         () =>
-          decodeWalWrites(file?.read() ?? Buffer.of(), 0).flatMap(([, ops]) => ops ?? []),
+          files
+            .list()
+            .slice(0, 1)
+            .flatMap((segment) => readFrames(files, segment, FIRST_FRAME_OFFSET) ?? []),
     ),
   },
   {
     name: 'file-hides-full-disk',
-    title: 'a write that the full database rejects goes to the WAL',
+    title: 'a checkpoint that the full database rejects counts as written',
     scenario: 'disk-full',
     ...inClass(
-      WriteAheadLog,
-      'checkpoint',
-      (checkpoint, wal) => (number, ops, clusterVersion, done) =>
-        checkpoint(number, ops, clusterVersion, (error) =>
-          error === null ? done(null) : wal.write(number, ops, clusterVersion, done),
-        ),
+      LogDatabase,
+      'write',
+      (write) => (update, checkpoint, done) =>
+        write(update, checkpoint, (error) => done(checkpoint === null ? error : null)),
     ),
   },
 ];

@@ -3,7 +3,7 @@
  * tracks the writes in flight, which a crash may lose. Writes complete in order, except that a run may give the state
  * its own write queue, independent of the log's.
  *
- * The directory has four parts. `log` is the Paxos log: a database plus a write-ahead log (WAL) file, named `ahead`.
+ * The directory has four parts. `log` is the Paxos log: a database plus a write-ahead log (WAL).
  * `state` is the applied key-value data, in the stores `state` and `values`. `identity` is the identity file. `side` is
  * the ack file, which records the number of the last acknowledged log write, so that a restart can detect a log that
  * lost its last writes (its tail).
@@ -166,7 +166,7 @@ export class VirtualDisk {
 
   failWrites(part: 'log' | 'state', error: 'no-space' | 'io', extent: 'once' | 'always'): void {
     for (const content of this.storesOf(part)) {
-      // A disk that stays full still accepts writes to the WAL file, because its space is preallocated.
+      // A disk that stays full still accepts writes to the WAL, as if they all fit into its preallocated space.
       if (content === this.memory.wal && error === 'no-space' && extent === 'always') continue;
       content.failWrites(new StoreError(error, `injected: ${error}`), extent);
     }
@@ -183,7 +183,7 @@ export class VirtualDisk {
 
   /** The databases and files that the part consists of. */
   private storesOf(part: 'log' | 'state'): MemoryContent[] {
-    const names = part === 'log' ? (['log', 'ahead'] as const) : (['state', 'values'] as const);
+    const names = part === 'log' ? (['log', 'wal'] as const) : (['state', 'values'] as const);
     return names.flatMap((name) => this.memory.stores.get(name) ?? []);
   }
 
@@ -219,7 +219,7 @@ export class VirtualDisk {
       for (const content of contents) content.loseTail(batches);
       return;
     }
-    // The log's database and its WAL file lose their last writes independently. Only one of the two is hit here, and
+    // The log's database and its WAL lose their last writes independently. Only one of the two is hit here, and
     // the random number `batches` also selects which.
     contents[batches % contents.length]?.loseTail(batches);
     this.hasLostTail = true;

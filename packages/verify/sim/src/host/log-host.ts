@@ -429,8 +429,8 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
       if (!this.disk.isTampered)
         throw safety('false-alarm', `damage was reported on an intact disk: ${notice}`);
     }
-    if (!supports(this.supportedVersion, 'wal') && this.disk.memory.wal !== undefined)
-      throw safety('older', `replica ${id} has a WAL file, which its release cannot read`);
+    if (!supports(this.supportedVersion, 'wal-segments') && this.disk.memory.wal !== undefined)
+      throw safety('older', `replica ${id} has WAL segments, which its release cannot read`);
     const { recovered } = opened.log;
     world.protocol.onOpened(recovered);
     world.rollbacks.onOpened(

@@ -1,0 +1,185 @@
+/** The segments of the write-ahead log on a real disk: the files `NUMBER.wal`. The methods are documented in wal-files.ts. */
+import { randomBytes } from 'node:crypto';
+import { closeSync, constants, fstatSync, openSync, readdirSync, rmSync, write } from 'node:fs';
+import { type FileHandle, open, readdir, rm } from 'node:fs/promises';
+import { join } from 'node:path';
+import type { Done } from '@kvd/log-core';
+import { type Durability, DURABILITY } from '../durability.js';
+import { asStoreError, damaged, StoreError } from '../errors.js';
+import { readBytes, readFully, withFile, withReadRetries } from '../read-retry.js';
+import { CAN_SYNC_DIRECTORIES, syncDirectory } from '../synced-files.js';
+import type { ByteRange, SegmentNumber, WalFiles, WalLimits } from './wal-files.js';
+
+const KIB = 1024;
+const MIB = 1024 * KIB;
+const LIMITS: WalLimits = {
+  segmentBytes: 16 * MIB,
+  preallocateBytes: 256 * KIB,
+  checkpointBytes: 8 * MIB,
+  checkpointWrites: 512,
+};
+const AHEAD_FILE = 'AHEAD';
+
+export const segmentFileName = (segment: SegmentNumber): string => `${String(segment).padStart(6, '0')}.wal`;
+
+export class DiskWalFiles implements WalFiles {
+  private writer: { readonly segment: SegmentNumber; readonly fd: number } | null = null;
+
+  constructor(
+    private readonly directory: string,
+    private readonly durability: Durability = DURABILITY,
+    readonly limits: WalLimits = LIMITS,
+  ) {}
+
+  list(): readonly SegmentNumber[] {
+    return segmentsAmong(withReadRetries('the directory of the log', () => readdirSync(this.directory)));
+  }
+
+  readSync(segment: SegmentNumber, { start, end }: ByteRange): Buffer {
+    try {
+      return withReadRetries(segmentFileName(segment), () =>
+        withFile(this.pathOf(segment), 'r', (fd) => {
+          const bytes = Buffer.allocUnsafe(Math.max(0, Math.min(end, fstatSync(fd).size) - start));
+          return bytes.subarray(0, readFully(fd, bytes, start));
+        }),
+      );
+    } catch (error) {
+      throw asReadError(segment, error);
+    }
+  }
+
+  read(segment: SegmentNumber, { start, end }: ByteRange, done: Done<Buffer>): void {
+    const reading = withHandle(this.pathOf(segment), 'r', async (file) => {
+      const bytes = Buffer.allocUnsafe(end - start);
+      let length = 0;
+      while (length < bytes.length) {
+        const { bytesRead } = await file.read(bytes, length, bytes.length - length, start + length);
+        if (bytesRead === 0) break;
+        length += bytesRead;
+      }
+      return bytes.subarray(0, length);
+    });
+    complete(
+      reading.catch((error: unknown) => Promise.reject(asReadError(segment, error))),
+      done,
+    );
+  }
+
+  randomBytes(length: number): Buffer {
+    return randomBytes(length);
+  }
+
+  create(segment: SegmentNumber, header: Buffer, done: Done<void>): void {
+    const creating = withHandle(this.pathOf(segment), 'w', async (file) => {
+      await file.writeFile(header);
+      await file.sync();
+    });
+    complete(
+      creating.then(() => this.syncDirectory()),
+      done,
+    );
+  }
+
+  /** Runs in the thread pool, so that a replica whose disk hangs can still report that and transfer leadership. */
+  write(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void {
+    const { isDsyncEnough, flush } = this.durability;
+    if (this.writer?.segment !== segment) {
+      this.close();
+      const flags = isDsyncEnough ? constants.O_WRONLY | constants.O_DSYNC : 'r+';
+      this.writer = { segment, fd: openSync(this.pathOf(segment), flags) };
+    }
+    const { fd } = this.writer;
+    write(fd, bytes, 0, bytes.length, offset, (error, written) => {
+      if (error !== null || written < bytes.length) done(error ?? shortWrite(segment), undefined);
+      else if (isDsyncEnough) done(null, undefined);
+      else flush(fd, (failure) => done(failure, undefined));
+    });
+  }
+
+  clear(segment: SegmentNumber, ranges: readonly ByteRange[], done: Done<void>): void {
+    const zeros = Buffer.alloc(MIB);
+    const clearing = withHandle(this.pathOf(segment), 'r+', async (file) => {
+      const { size } = await file.stat();
+      for (const range of ranges) {
+        const end = Math.min(range.end, size);
+        for (let offset = range.start; offset < end; offset += zeros.length) {
+          const length = Math.min(zeros.length, end - offset);
+          if ((await file.write(zeros, 0, length, offset)).bytesWritten < length) throw shortWrite(segment);
+        }
+      }
+      await file.datasync();
+    });
+    complete(clearing, done);
+  }
+
+  removeExcept(segments: ReadonlySet<SegmentNumber>, done: Done<void>): void {
+    const remove = async (): Promise<void> => {
+      for (const segment of segmentsAmong(await readdir(this.directory)))
+        if (!segments.has(segment)) await rm(this.pathOf(segment), { force: true });
+      await this.syncDirectory();
+    };
+    complete(remove(), done);
+  }
+
+  readAheadFile(): Buffer | null {
+    try {
+      return readBytes(AHEAD_FILE, join(this.directory, AHEAD_FILE));
+    } catch (error) {
+      // Any other error is no proof that the file is missing.
+      if (isMissing(error)) return null;
+      throw error;
+    }
+  }
+
+  removeAheadFile(): void {
+    rmSync(join(this.directory, AHEAD_FILE));
+    syncDirectory(this.directory);
+  }
+
+  close(): void {
+    const { writer } = this;
+    this.writer = null;
+    if (writer !== null) closeSync(writer.fd);
+  }
+
+  private pathOf(segment: SegmentNumber): string {
+    return join(this.directory, segmentFileName(segment));
+  }
+
+  private async syncDirectory(): Promise<void> {
+    if (CAN_SYNC_DIRECTORIES) await withHandle(this.directory, 'r', (directory) => directory.sync());
+  }
+}
+
+function segmentsAmong(names: readonly string[]): SegmentNumber[] {
+  return names
+    .filter((name) => name === segmentFileName(Number.parseInt(name, 10)))
+    .map((name) => Number.parseInt(name, 10))
+    .sort((a, b) => a - b);
+}
+
+async function withHandle<T>(path: string, flags: string, use: (file: FileHandle) => Promise<T>): Promise<T> {
+  const file = await open(path, flags);
+  try {
+    return await use(file);
+  } finally {
+    await file.close();
+  }
+}
+
+/** Calls `done` outside the promise, so that an exception in it is not taken for a failure of the disk. */
+function complete<T>(work: Promise<T>, done: Done<T>): void {
+  work.then(
+    (result) => process.nextTick(done, null, result),
+    (error: unknown) => process.nextTick(done, asStoreError(error), undefined),
+  );
+}
+
+const isMissing = (error: unknown): boolean => (error as NodeJS.ErrnoException).code === 'ENOENT';
+
+function asReadError(segment: SegmentNumber, error: unknown): StoreError {
+  return isMissing(error) ? damaged(`WAL segment ${segment} is missing`) : asStoreError(error);
+}
+
+const shortWrite = (segment: SegmentNumber): StoreError =>
+  new StoreError('no-space', `short write to the WAL file ${segmentFileName(segment)}`);

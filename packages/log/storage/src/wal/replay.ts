@@ -1,0 +1,102 @@
+/**
+ * WAL replay: at startup and after a failure, gives the log's database the writes that only the write-ahead log has. It
+ * must run before the log is loaded.
+ *
+ * Rule: the writes after the last checkpoint have consecutive numbers, and only the last may be incomplete. (L2)
+ * Why safe: a write begins only when the one before it is on disk. So a later frame proves that an incomplete one is
+ *   damaged, and not torn. For the last write, the ack file is that proof (verify-log.ts).
+ */
+import type { Done } from '@kvd/log-core';
+import type { MarkerNumber } from '@kvd/paxos';
+import type { OrderedStore } from '../database/ordered-store.js';
+import { asStoreError, damaged } from '../errors.js';
+import { LogDatabase } from '../log/log-database.js';
+import { loadLog, readHead } from '../log/log-loader.js';
+import { type LogUpdate, lastWriteOf, type WalCheckpoint } from '../log/log-records.js';
+import { readEntriesSync } from './entry-runs.js';
+import { migrateAheadFile } from './legacy/ahead-file.js';
+import { FIRST_FRAME_OFFSET, type Frame, framesIn, saltOf } from './segment-format.js';
+import { SegmentTable } from './segment-table.js';
+import type { SegmentNumber, WalFiles } from './wal-files.js';
+import { WalTail } from './wal-tail.js';
+
+export class WalReplay {
+  constructor(
+    private readonly store: OrderedStore,
+    readonly files: WalFiles,
+  ) {}
+
+  /** Errors: StoreError damaged; or a disk error. `done` may be called at once. */
+  run(done: Done<void>): void {
+    migrateAheadFile(this.store, this.files, (error) =>
+      error === null ? this.replay(done) : done(error, undefined),
+    );
+  }
+
+  private replay(done: Done<void>): void {
+    const { store, files } = this;
+    let missing: ReturnType<WalReplay['missingWrites']>;
+    try {
+      missing = this.missingWrites();
+    } catch (error) {
+      return store.defer(() => done(asStoreError(error), undefined));
+    }
+    if (missing === null) return done(null, undefined);
+    const { update, checkpoint } = missing;
+    loadLog(store, files, (error, loaded) => {
+      if (loaded === null) done(error, undefined);
+      else new LogDatabase(store, loaded).write(update, checkpoint, done);
+    });
+  }
+
+  /**
+   * Rule: the entries of the last write are copied into the database. (L3)
+   * Why: its sync may have failed or been interrupted, so it may be only in the page cache.
+   */
+  private missingWrites(): { readonly update: LogUpdate; readonly checkpoint: WalCheckpoint } | null {
+    const stored = readHead(this.store);
+    const frames = this.completeFrames(stored.head.wal, lastWriteOf(stored));
+    const last = frames.at(-1);
+    if (last === undefined) return null;
+    const segments = new SegmentTable(stored.head.wal);
+    const tail = new WalTail();
+    for (const frame of frames) {
+      const { update, end } = frame;
+      segments.add(end.segment, update.entries);
+      tail.add(update, frame === last ? readEntriesSync(this.files, update.entries) : update.entries, 0);
+    }
+    const checkpoint = { lastWrite: last.number, ...last.end, segments: segments.toRecord() };
+    return { update: tail.toUpdate(), checkpoint };
+  }
+
+  /** The frames of the writes after `lastWrite`. @throws StoreError damaged */
+  completeFrames(checkpoint: WalCheckpoint | null, lastWrite: MarkerNumber): Frame[] {
+    const existing = this.files.list();
+    const listed = new Set(checkpoint?.segments.map(({ segment }) => segment));
+    const lost = [...listed].find((segment) => !existing.includes(segment));
+    if (lost !== undefined) throw damaged(`WAL segment ${lost} is missing`);
+    const frames: Frame[] = [];
+    // A segment that is not listed has frames only if the database has lost checkpoints.
+    for (const segment of existing.filter((each) => each >= (checkpoint?.segment ?? 0))) {
+      const offset = segment === checkpoint?.segment ? checkpoint.offset : FIRST_FRAME_OFFSET;
+      const found = readFrames(this.files, segment, offset);
+      if (found === null && listed.has(segment))
+        throw damaged(`the header of WAL segment ${segment} is corrupt`);
+      for (const frame of found ?? []) {
+        const expected = lastWrite + frames.length + 1;
+        if (frame.number !== expected)
+          throw damaged(`write ${expected} is missing: the WAL continues with write ${frame.number}`);
+        if (frame.isComplete) frames.push(frame);
+      }
+    }
+    return frames;
+  }
+}
+
+/** The frames of a segment from `offset` on. Null if the segment has no intact header. @throws StoreError */
+export function readFrames(files: WalFiles, segment: SegmentNumber, offset: number): Frame[] | null {
+  const salt = saltOf(segment, files.readSync(segment, { start: 0, end: FIRST_FRAME_OFFSET }));
+  if (salt === null) return null;
+  const bytes = files.readSync(segment, { start: offset, end: Number.POSITIVE_INFINITY });
+  return [...framesIn(bytes, { segment, offset }, salt)];
+}

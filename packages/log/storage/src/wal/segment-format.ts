@@ -1,0 +1,199 @@
+/**
+ * The format of a segment of the write-ahead log. No I/O. Numbers are big-endian.
+ *
+ *     segment    header | frame | frame | … | zeros
+ *     header     salt (8) | CRC-32 (4) | segment number (8)                              padded to a sector
+ *     frame      salt (8) | CRC-32 (4) | write number (8) | entry count (4) | length of the changes (4)
+ *                | length (4) and CRC-32 (4) of each entry | changes | entries           padded to whole sectors
+ *     changes    the other fields of the write, such as the promised ballot, as MessagePack
+ *     entry      the log entry with an empty batch, as MessagePack | the bytes of its batch
+ *
+ * A frame is one write of the log. Its CRC covers everything before the entries, so each byte is checksummed once, and an
+ * entry can be read and checked alone.
+ *
+ * The salt is random, and different in each segment. So a reader can search for the frames that follow a damaged one: no
+ * user's value, and no leftover of a deleted file, looks like a frame.
+ */
+import { ballotCodec, configurationsCodec, logEntryCodec } from '@kvd/log-core';
+import type { LogEntry, MarkerNumber, Persist } from '@kvd/paxos';
+import { decodeAs, encodeAs, MsgpackReader, optional, record, uint } from '@kvd/protocol/base';
+import { readU53, U53_BYTES, writeU32, writeU53 } from '../bytes/bytes.js';
+import { crc32Of } from '../bytes/crc32.js';
+import { damaged } from '../errors.js';
+import type { EntryPointer, LogUpdate, WalPosition } from '../log/log-records.js';
+import type { SegmentNumber } from './wal-files.js';
+
+export const SECTOR_BYTES = 512;
+export const SALT_BYTES = 8;
+export const FIRST_FRAME_OFFSET = SECTOR_BYTES;
+
+const CRC_OFFSET = SALT_BYTES;
+const NUMBER_OFFSET = CRC_OFFSET + 4;
+const COUNT_OFFSET = NUMBER_OFFSET + U53_BYTES;
+const CHANGES_LENGTH_OFFSET = COUNT_OFFSET + 4;
+const TABLE_OFFSET = CHANGES_LENGTH_OFFSET + 4;
+const TABLE_ROW_BYTES = 8;
+/** A larger frame gets a buffer of its own. */
+const REUSED_BUFFER_BYTES_MAX = 8 * 1024 * 1024;
+const EMPTY_BATCH = { type: 'batch', bytes: new Uint8Array(0) } as const;
+
+const CHANGES = record('changes', {
+  promised: optional(ballotCodec),
+  configurations: optional(configurationsCodec),
+  chosenThrough: uint('chosen through'),
+  cutThrough: uint('truncated through'),
+  installedThrough: uint('installed through'),
+});
+
+export function encodeSegmentHeader(segment: SegmentNumber, salt: Buffer): Buffer {
+  const header = Buffer.alloc(SECTOR_BYTES);
+  header.set(salt);
+  writeU53(header, segment, NUMBER_OFFSET);
+  writeU32(header, crc32Of(header, NUMBER_OFFSET, COUNT_OFFSET, crc32Of(salt)), CRC_OFFSET);
+  return header;
+}
+
+/** Null if the header is not intact. */
+export function saltOf(segment: SegmentNumber, header: Buffer): Buffer | null {
+  if (header.length < SECTOR_BYTES) return null;
+  const salt = header.subarray(0, SALT_BYTES);
+  return encodeSegmentHeader(segment, salt).compare(header, 0, COUNT_OFFSET, 0, COUNT_OFFSET) === 0
+    ? salt
+    : null;
+}
+
+export interface EncodedFrame {
+  /** The length of the frame, in whole sectors. */
+  readonly length: number;
+  /** Where the write's entries will be. */
+  readonly pointers: readonly EntryPointer[];
+}
+
+/** Encodes each frame into the same buffer, so that a large write allocates nothing. */
+export class FrameEncoder {
+  private buffer = Buffer.allocUnsafeSlow(SECTOR_BYTES);
+
+  encode(number: MarkerNumber, batch: Persist, { segment, offset }: WalPosition, salt: Buffer): EncodedFrame {
+    const changes = encodeAs(CHANGES, {
+      promised: batch.promised ?? null,
+      configurations: batch.configurations ?? null,
+      chosenThrough: batch.chosenThrough ?? 0,
+      cutThrough: batch.cutThrough ?? 0,
+      installedThrough: batch.installedThrough ?? 0,
+    });
+    const changesOffset = TABLE_OFFSET + TABLE_ROW_BYTES * batch.entries.length;
+    const entriesOffset = changesOffset + changes.length;
+    if (this.buffer.length > REUSED_BUFFER_BYTES_MAX) this.buffer = Buffer.allocUnsafeSlow(SECTOR_BYTES);
+    let end = this.put(changes, changesOffset);
+    const pointers: EntryPointer[] = [];
+    for (const { slot, ballot, value, chosen } of batch.entries) {
+      const start = end;
+      const isBatch = value.type === 'batch';
+      end = this.put(
+        encodeAs(logEntryCodec, { slot, ballot, value: isBatch ? EMPTY_BATCH : value, chosen }),
+        end,
+      );
+      if (isBatch) end = this.put(value.bytes, end);
+      const crc = crc32Of(this.buffer, start, end);
+      const row = TABLE_OFFSET + TABLE_ROW_BYTES * pointers.length;
+      writeU32(this.buffer, end - start, row);
+      writeU32(this.buffer, crc, row + 4);
+      pointers.push({ slot, segment, offset: offset + start, length: end - start, crc });
+    }
+    const length = wholeSectors(end);
+    this.reserve(length);
+    const { buffer } = this;
+    buffer.fill(0, end, length);
+    buffer.set(salt);
+    writeU53(buffer, number, NUMBER_OFFSET);
+    writeU32(buffer, pointers.length, COUNT_OFFSET);
+    writeU32(buffer, changes.length, CHANGES_LENGTH_OFFSET);
+    writeU32(buffer, crc32Of(buffer, NUMBER_OFFSET, entriesOffset), CRC_OFFSET);
+    return { length, pointers };
+  }
+
+  /** The frame that was encoded last, followed by zeros. Valid until the next one is encoded. */
+  bytesOf({ length }: EncodedFrame, zeroBytes: number): Buffer {
+    this.reserve(length + zeroBytes);
+    if (zeroBytes > 0) this.buffer.fill(0, length, length + zeroBytes);
+    return this.buffer.subarray(0, length + zeroBytes);
+  }
+
+  private put(bytes: Uint8Array, offset: number): number {
+    this.reserve(offset + bytes.length);
+    this.buffer.set(bytes, offset);
+    return offset + bytes.length;
+  }
+
+  private reserve(length: number): void {
+    if (length <= this.buffer.length) return;
+    const larger = Buffer.allocUnsafeSlow(Math.max(length, 2 * this.buffer.length));
+    larger.set(this.buffer);
+    this.buffer = larger;
+  }
+}
+
+/** A frame whose first part is intact. */
+export interface Frame {
+  readonly number: MarkerNumber;
+  /** Has only the entries that are intact. */
+  readonly update: LogUpdate<EntryPointer>;
+  readonly isComplete: boolean;
+  /** Where the next frame begins. */
+  readonly end: WalPosition;
+}
+
+/** The frames in `bytes`, which were read from `start` on. It skips sectors that were never written, or are torn or corrupt. */
+export function* framesIn(bytes: Buffer, start: WalPosition, salt: Buffer): Generator<Frame> {
+  for (let at = 0; at + SECTOR_BYTES <= bytes.length; ) {
+    const hasSalt = salt.compare(bytes, at, at + SALT_BYTES) === 0;
+    const frame = hasSalt ? decodeFrame(bytes.subarray(at), { ...start, offset: start.offset + at }) : null;
+    if (frame !== null) yield frame;
+    at = frame === null ? at + SECTOR_BYTES : frame.end.offset - start.offset;
+  }
+}
+
+function decodeFrame(bytes: Buffer, { segment, offset }: WalPosition): Frame | null {
+  const count = bytes.readUInt32BE(COUNT_OFFSET);
+  const changesOffset = TABLE_OFFSET + TABLE_ROW_BYTES * count;
+  let end = changesOffset + bytes.readUInt32BE(CHANGES_LENGTH_OFFSET);
+  if (end > bytes.length || bytes.readUInt32BE(CRC_OFFSET) !== crc32Of(bytes, NUMBER_OFFSET, end))
+    return null;
+  const { promised, configurations, ...slots } = decodeAs(
+    CHANGES,
+    bytes.subarray(changesOffset, end),
+    'changes',
+  );
+  const entries: EntryPointer[] = [];
+  for (let row = TABLE_OFFSET; row < changesOffset; row += TABLE_ROW_BYTES) {
+    const start = end;
+    const crc = bytes.readUInt32BE(row + 4);
+    end += bytes.readUInt32BE(row);
+    if (end > bytes.length || crc !== crc32Of(bytes, start, end)) continue;
+    const { slot } = decodeEntry(bytes.subarray(start, end));
+    entries.push({ slot, segment, offset: offset + start, length: end - start, crc });
+  }
+  return {
+    number: readU53(bytes, NUMBER_OFFSET),
+    update: { ...slots, ...(promised && { promised }), ...(configurations && { configurations }), entries },
+    isComplete: entries.length === count,
+    end: { segment, offset: offset + wholeSectors(end) },
+  };
+}
+
+/** `bytes` were read where `pointer` points. The entry's batch is a view of them. @throws StoreError damaged */
+export function checkedEntryAt({ slot, segment, length, crc }: EntryPointer, bytes: Buffer): LogEntry {
+  const entry = bytes.length === length && crc32Of(bytes) === crc ? decodeEntry(bytes) : null;
+  if (entry?.slot !== slot) throw damaged(`slot ${slot} in WAL segment ${segment} fails its checksum`);
+  return entry;
+}
+
+function decodeEntry(bytes: Buffer): LogEntry {
+  const reader = new MsgpackReader(bytes);
+  const entry = logEntryCodec.read(reader);
+  if (entry.value.type !== 'batch') return entry;
+  const batch = new Uint8Array(bytes.buffer, bytes.byteOffset + reader.offset, reader.remaining);
+  return { ...entry, value: { type: 'batch', bytes: batch } };
+}
+
+const wholeSectors = (bytes: number): number => Math.ceil(bytes / SECTOR_BYTES) * SECTOR_BYTES;

@@ -1,0 +1,47 @@
+/**
+ * The files of the write-ahead log (WAL), which are called segments. They are in the directory of the log's database, so
+ * copying, moving or removing a log includes them. disk-wal-files.ts and memory-wal-files.ts implement this interface.
+ */
+import type { Done } from '@kvd/log-core';
+
+export type SegmentNumber = number;
+
+export interface WalLimits {
+  /** The WAL moves on to the next segment at about this size. */
+  readonly segmentBytes: number;
+  /** A small write that makes its segment grow also appends this many zeros, as room for the next ones. */
+  readonly preallocateBytes: number;
+  /** A checkpoint begins when the writes since the last one reach either of these. */
+  readonly checkpointBytes: number;
+  readonly checkpointWrites: number;
+}
+
+/** The bytes from `start` up to `end`, or up to the end of the file. */
+export interface ByteRange {
+  readonly start: number;
+  readonly end: number;
+}
+
+/** All changes are on disk when `done` is called. A read that reaches the end of the file returns fewer bytes. */
+export interface WalFiles {
+  readonly limits: WalLimits;
+  /** In ascending order. */
+  list(): readonly SegmentNumber[];
+  /** For startup. @throws StoreError damaged: the file is missing, or the disk cannot read it */
+  readSync(segment: SegmentNumber, range: ByteRange): Buffer;
+  read(segment: SegmentNumber, range: ByteRange, done: Done<Buffer>): void;
+  /** Bytes that no client can guess. */
+  randomBytes(length: number): Buffer;
+  /** Replaces a file that exists. */
+  create(segment: SegmentNumber, header: Buffer, done: Done<void>): void;
+  /** Only one may be in flight, and `bytes` must not change meanwhile. */
+  write(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void;
+  /** Overwrites the ranges with zeros. The file keeps its size. */
+  clear(segment: SegmentNumber, ranges: readonly ByteRange[], done: Done<void>): void;
+  removeExcept(segments: ReadonlySet<SegmentNumber>, done: Done<void>): void;
+  /** The WAL of releases up to 0.7.0 (legacy/ahead-file.ts), or null. @throws StoreError damaged */
+  readAheadFile(): Buffer | null;
+  removeAheadFile(): void;
+  /** No write may be in flight. The files can be used again afterwards. */
+  close(): void;
+}

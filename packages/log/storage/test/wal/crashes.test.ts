@@ -1,0 +1,137 @@
+/** The write-ahead log on a simulated disk that completes its operations in any order, fails, and loses power. */
+import { isDeepStrictEqual } from 'node:util';
+import { test } from 'tap';
+import { MemoryDisk, type OpenedDirectory, openMemoryDirectory } from '@kvd/data-directory';
+import { ALL_KEYS } from '../../src/database/ordered-store.js';
+import { StoreError } from '../../src/errors.js';
+import { call, entry, INCARNATION, persist, randomFrom } from '../../../../store/state/test/helpers.js';
+import { contents, initialMembers, read, REQUEST, write } from './helpers.js';
+
+const OPTIONS = { ...REQUEST, newIncarnation: () => INCARNATION };
+
+test('once the database has run out of disk space, no write is accepted until space is available', async (t) => {
+  const disk = new MemoryDisk();
+  const opened = await openMemoryDirectory(disk, OPTIONS);
+  await write(opened, initialMembers(opened));
+  disk.log?.failWrites(new StoreError('no-space', 'full'), 'always');
+  let slot = 2;
+  const writeOn = async (): Promise<void> => {
+    for (; slot < 1000; slot += 1) await write(opened, persist([entry(slot, String(slot))]));
+  };
+  await t.rejects(writeOn(), { kind: 'no-space' });
+  await t.rejects(
+    call((done) => opened.log.reload(done)),
+    { kind: 'no-space' },
+  );
+  await t.rejects(writeOn(), { kind: 'no-space' });
+  disk.log?.heal();
+  await call((done) => opened.log.reload(done));
+  await writeOn();
+  t.same(
+    contents(await read(opened, 2, 999)),
+    Array.from({ length: 998 }, (_, i) => String(i + 2)),
+  );
+});
+
+test('a checkpoint that hangs delays no write, until the replay would become too long', async (t) => {
+  const opened = await openMemoryDirectory(new MemoryDisk(), OPTIONS);
+  await write(opened, initialMembers(opened));
+  const { store, walFiles } = opened.log.dependencies;
+  const { checkpointWrites } = walFiles.limits;
+  const batch = store.batch.bind(store);
+  const held: (() => void)[] = [];
+  store.batch = (ops, done) => held.push(() => batch(ops, done));
+  let written = 0;
+  const writing = (async () => {
+    for (; written < 20 * checkpointWrites; written += 1)
+      await write(opened, persist([entry(written + 2, 'x')]));
+  })();
+  // All operations of this disk complete in microtasks.
+  await new Promise(setImmediate);
+  t.ok(written >= 8 * checkpointWrites && written < 10 * checkpointWrites, `${written} writes`);
+  store.batch = batch;
+  for (const resume of held) resume();
+  await writing;
+});
+
+test('what was acknowledged can be read, and what was purged is gone, wherever the power fails', async (t) => {
+  const firstSeed = Number(process.env['KVD_SEED'] ?? 1);
+  t.comment(`seeds from ${firstSeed}`);
+  let crashes = 0;
+  let purges = 0;
+  for (let seed = firstSeed; seed < firstSeed + 10; seed += 1) {
+    const random = randomFrom(seed);
+    const below = (n: number): number => Math.floor(random() * n);
+    const disk = new MemoryDisk();
+    const tasks: (() => void)[] = [];
+    /** Completes operations in any order. Returns false if `work` is unfinished after `steps`. */
+    const runUntil = async (work: Promise<unknown>, steps = Number.POSITIVE_INFINITY): Promise<boolean> => {
+      let isDone = false;
+      const watched = work.finally(() => (isDone = true));
+      watched.catch(() => undefined);
+      for (let step = 0; step < steps; step += 1) {
+        await new Promise(setImmediate);
+        if (isDone) return watched.then(() => true);
+        tasks.splice(below(tasks.length), 1)[0]?.();
+      }
+      return false;
+    };
+    const finish = async <T>(work: Promise<T>): Promise<T> => runUntil(work).then(() => work);
+    const open = (): Promise<OpenedDirectory> =>
+      finish(openMemoryDirectory(disk, OPTIONS, (task) => tasks.push(task)));
+    let opened = await open();
+    await finish(write(opened, initialMembers(opened)));
+    const values = ['', 'configuration'];
+    const replaced: string[] = [];
+    let cutThrough = 1;
+    let chosenThrough = 1;
+    for (let step = 1; step <= 150; step += 1) {
+      // Either rewrite one of the last slots or write the next one.
+      const slot = Math.max(chosenThrough + 1, values.length - below(3));
+      const value = `<${step}>${'x'.repeat(random() < 0.05 ? 20_000 : below(700))}`;
+      const next = { chosenThrough: Math.max(chosenThrough, values.length - 4), cutThrough };
+      if (random() < 0.1) next.cutThrough = Math.max(cutThrough, chosenThrough - below(10));
+      const isPurging = random() < 0.1;
+      const erased = [...replaced, ...values.slice(2, cutThrough + 1)].map(
+        (each) => each.split('x')[0] as string,
+      );
+      const number = opened.log.wal.lastWrite + 1;
+      const from = Math.max(cutThrough, next.cutThrough) + 1;
+      let isAcknowledged = false;
+      const work = Promise.all([
+        read(opened, from, chosenThrough),
+        write(opened, persist([entry(slot, value)], next)).then(() => (isAcknowledged = true)),
+        read(opened, cutThrough + 1, chosenThrough),
+        isPurging && call((done) => opened.log.purge(done)),
+      ]);
+      if (await runUntil(work, random() < 0.15 ? below(12) : undefined)) {
+        if (!isDeepStrictEqual(contents((await work)[0]), values.slice(from, chosenThrough + 1)))
+          return void t.fail(`seed ${seed}, step ${step}: a read beside a write`);
+        const stored = [disk.log, disk.wal].flatMap(
+          (content) => content?.slice(ALL_KEYS).map(([, bytes]) => bytes) ?? [],
+        );
+        const left = isPurging ? erased.filter((each) => Buffer.concat(stored).includes(each)) : [];
+        if (left.length > 0) return void t.fail(`seed ${seed}, step ${step}: the purge left ${left.join()}`);
+        purges += Number(isPurging);
+      } else {
+        disk.crash();
+        tasks.length = 0;
+        crashes += 1;
+        opened = await open();
+        const isKept = opened.log.recovered.marker === number;
+        if (opened.repairNotices.length > 0 || (isAcknowledged && !isKept))
+          return void t.fail(
+            `seed ${seed}, step ${step}: write ${number} is lost: ${opened.repairNotices.join()}`,
+          );
+        if (!isKept) continue;
+      }
+      if (slot < values.length) replaced.push(values[slot] as string);
+      values[slot] = value;
+      ({ cutThrough, chosenThrough } = next);
+      const found = contents(await finish(read(opened, cutThrough + 1, values.length)));
+      if (!isDeepStrictEqual(found, values.slice(cutThrough + 1)))
+        return void t.fail(`seed ${seed}, step ${step}`);
+    }
+  }
+  t.ok(crashes > 50 && purges > 50, `${crashes} crashes and ${purges} purges`);
+});

@@ -1,0 +1,48 @@
+/** Writes and reads the log of an open data directory. */
+import { readFileSync, writeFileSync } from 'node:fs';
+import { type OpenedDirectory, openDirectory } from '@kvd/data-directory';
+import type { LogEntry, Persist } from '@kvd/paxos';
+import { versionOf } from '@kvd/protocol';
+import { BALLOT, batch, call, entry, persist, put, text } from '../../../../store/state/test/helpers.js';
+
+export const REQUEST = { replicaId: 1, initialCluster: '1=127.0.0.1:1', reserve: false };
+export const CLUSTER = 'cd'.repeat(16);
+
+export const write = ({ log }: OpenedDirectory, update: Persist): Promise<number> =>
+  call<number>((done) => log.write(update, done));
+export const read = (
+  { log }: OpenedDirectory,
+  from: number,
+  through: number,
+  bytesMax = 1e9,
+): Promise<LogEntry[]> => call<LogEntry[]>((done) => log.read(from, through, bytesMax, done));
+export const contents = (entries: readonly LogEntry[]): string[] =>
+  entries.map(({ value }) => (value.type === 'batch' ? text(value.bytes) : value.type));
+
+/** The write of an initial configuration with the given cluster version, in slot 1. */
+export function initialMembers({ identity }: OpenedDirectory, level = versionOf('wal-segments')): Persist {
+  const members = [{ ...identity, role: 'voter' as const, address: '127.0.0.1:1' }];
+  const configuration = { clusterId: CLUSTER, alpha: 16, replaces: 0, members, acceptQuorum: 0, level };
+  const entries = [{ ...entry(1, ''), value: { type: 'configuration' as const, configuration } }];
+  return { entries, promised: BALLOT, chosenThrough: 1, configurations: [{ slot: 1, configuration }] };
+}
+
+/** Votes for slots 2 to 4. The first two take one sector each, and the last takes three. */
+export const VOTES = ['a', 'b', 'c'.repeat(1000)].map((value, i) =>
+  persist([{ ...entry(i + 2, ''), value: batch([put(`k${i}`, value)]) }]),
+);
+
+export function flipBit(file: string, offset: number): void {
+  const bytes = readFileSync(file);
+  bytes.writeUInt8(bytes.readUInt8(offset) ^ 1, offset);
+  writeFileSync(file, bytes);
+}
+
+export async function start(path: string): Promise<{ slots: number[]; setAside: string }> {
+  const opened = await openDirectory(path, REQUEST);
+  await opened.close();
+  return {
+    slots: opened.log.recovered.accepted.map(({ slot }) => slot),
+    setAside: opened.repairNotices.join(),
+  };
+}
