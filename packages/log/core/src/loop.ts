@@ -87,21 +87,23 @@ export class MainLoop {
   /**
    * True on a follower on which nothing waits for the few slots that are chosen but not applied. While the leader sends
    * one accept after the other, such a follower only votes, and applies the slots in batches. Any other input, at the
-   * latest the next tick, applies them.
+   * latest the next tick, applies them. Many bytes are applied as soon as the vote that is being written has been sent,
+   * because the leader waits for that.
    *
    * Why safe: a vote depends on the log, never on the state, and a follower's state may lag by any amount.
    */
   private get mayDeferApply(): boolean {
-    const { node, options, ports, requests, service, stateManager } = this.deps;
+    const { node, options, ports, requests, service } = this.deps;
     if (node.isLeading || requests.hasRecentRequests || service.hooks.isFollowingLog?.() === true)
       return false;
     const { applyBatchSlots = APPLY_BATCH_SLOTS } = options;
     const waitingSlots = node.chosenThrough - ports.state.appliedThrough;
-    return (
-      waitingSlots > 0 &&
-      waitingSlots < applyBatchSlots &&
-      stateManager.applier.queuedBytes < APPLY_BATCH_BYTES
-    );
+    if (waitingSlots <= 0 || waitingSlots >= applyBatchSlots) return false;
+    return !this.hasManyBytesToApply || !node.isDiskIdle || this.isDrainScheduled;
+  }
+
+  private get hasManyBytesToApply(): boolean {
+    return this.deps.stateManager.applier.queuedBytes >= APPLY_BATCH_BYTES;
   }
 
   /** Executes the core's effects. */
@@ -129,6 +131,8 @@ export class MainLoop {
     traffic.transmit(deferredMessages);
     node.step({ type: 'persisted', marker });
     stateManager.applier.onChosenThroughWritten();
+    // The transport sends the messages at the end of this turn, and so before that run.
+    if (this.isApplyDeferred && this.hasManyBytesToApply) this.drainAtEndOfTurn();
     this.drain('may-defer-apply');
   }
 

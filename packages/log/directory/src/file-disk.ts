@@ -134,10 +134,11 @@ async function openWithLock<Opened extends Closable>(
 }
 
 export class LogFileDisk implements DirectoryDisk {
-  /** `name` is the path of the directory. */
+  /** `name` is the path of the directory. `hasWalThread` is for a log that shares its process with an application. */
   constructor(
     readonly name: string,
     readonly diskWait: DiskWaitOptions = {},
+    private readonly hasWalThread = false,
   ) {}
 
   /** A part for which stat fails also counts as existing. */
@@ -222,7 +223,7 @@ export class LogFileDisk implements DirectoryDisk {
   }
 
   walFiles(): WalFiles {
-    return new DiskWalFiles(this.path('log'));
+    return new DiskWalFiles(this.path('log'), this.hasWalThread);
   }
 
   private sync(): void {

@@ -5,7 +5,7 @@ import { type FileHandle, open, readdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { makeDirectory } from '@kvd/log-directory';
 import type { DraftFile, MachineFiles, ReadableFile } from '@kvd/machine';
-import { syncDirectory } from '@kvd/storage';
+import { syncDirectoryAsync } from '@kvd/storage';
 
 const DRAFT_PREFIX = '.draft-';
 /** A large file is synced in steps. One sync of all of it would hold up the syncs of the log on the same disk. */
@@ -20,7 +20,7 @@ export class DiskFiles implements MachineFiles {
     for (const name of await readdir(directory))
       if (name.startsWith(DRAFT_PREFIX)) await rm(join(directory, name), { force: true });
     // A killed process may have named a file without syncing that. The log is about to rely on it.
-    syncDirectory(directory);
+    await syncDirectoryAsync(directory);
     return new DiskFiles(directory);
   }
 
@@ -51,7 +51,7 @@ export class DiskFiles implements MachineFiles {
 
   async remove(name: string): Promise<void> {
     await rm(join(this.directory, name), { force: true });
-    syncDirectory(this.directory);
+    await syncDirectoryAsync(this.directory);
   }
 
   appendUnsynced(name: string, bytes: Uint8Array): void {
@@ -84,7 +84,7 @@ class DiskDraft implements DraftFile {
     await this.file.sync();
     await this.file.close();
     await rename(this.path, join(directory, name));
-    syncDirectory(directory);
+    await syncDirectoryAsync(directory);
   }
 
   async discard(): Promise<void> {

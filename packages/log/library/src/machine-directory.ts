@@ -34,7 +34,8 @@ export async function openMachineDirectory(
 ): Promise<MachineDirectory> {
   makeDirectory(data);
   refuseReplicaDirectory(new LogFileDisk(data));
-  const disk = new LogFileDisk(join(data, LOG_SUBDIRECTORY), diskWait);
+  const hasWalThread = true;
+  const disk = new LogFileDisk(join(data, LOG_SUBDIRECTORY), diskWait, hasWalThread);
   return openWhenResponsive(disk, { service: 'kvd/log', replicaId: options.replicaId }, () =>
     openLocked(disk, options),
   );

@@ -13,6 +13,10 @@ const DEPTH_MAX = 100;
 const UTF16_EXTENSION = 1;
 /** The decoder keeps the byte order mark of a string of up to this length, such as the first column name of a CSV file. */
 const SHORT_STRING_LENGTH = 64;
+/** MessagePack's formats for bytes whose length takes one, two and four bytes. */
+const BIN_8 = 0xc4;
+const BIN_16 = 0xc5;
+const BIN_32 = 0xc6;
 
 const ENCODER_OPTIONS = { useBigInt64: true, ignoreUndefined: true, maxDepth: DEPTH_MAX };
 const encoder = new Encoder(ENCODER_OPTIONS);
@@ -26,6 +30,7 @@ const decoder = new Decoder({ useBigInt64: true });
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
 export function encodeValue(value: unknown, what = 'the command'): Uint8Array {
+  if (isUint8Array(value) && problemOf(value) === null) return encodeBytes(value, what);
   if (isPlainJson(value, 1)) {
     const text = Buffer.from(JSON.stringify(value));
     // Escapes can make it much longer than MessagePack.
@@ -34,17 +39,38 @@ export function encodeValue(value: unknown, what = 'the command'): Uint8Array {
   const conversion = { what, hasNegativeZero: false };
   const encodable = toEncodable(value, conversion, 1);
   const bytes = (conversion.hasNegativeZero ? floatEncoder : encoder).encodeSharedRef(encodable);
-  if (bytes.length > VALUE_BYTES_MAX)
-    throw new KvdError(
-      'KVD_TOO_LARGE',
-      `${what} has ${bytes.length} bytes, and the limit is ${VALUE_BYTES_MAX}`,
-    );
-  return Buffer.from(bytes);
+  const copy = allocate(bytes.length, what);
+  copy.set(bytes);
+  return copy;
+}
+
+/** What the encoder would produce, with one copy instead of two. */
+function encodeBytes(value: Uint8Array, what: string): Uint8Array {
+  const { length } = value;
+  const format = length < 2 ** 8 ? BIN_8 : length < 2 ** 16 ? BIN_16 : BIN_32;
+  const headerBytes = headerBytesOf(format);
+  const bytes = allocate(headerBytes + length, what);
+  bytes[0] = format;
+  for (let at = 1; at < headerBytes; at += 1) bytes[at] = length >>> (8 * (headerBytes - 1 - at));
+  bytes.set(value, headerBytes);
+  return bytes;
+}
+
+const headerBytesOf = (format: number): number => 1 + (1 << (format - BIN_8));
+
+/** @throws KvdError KVD_TOO_LARGE */
+function allocate(length: number, what: string): Uint8Array {
+  if (length > VALUE_BYTES_MAX)
+    throw new KvdError('KVD_TOO_LARGE', `${what} has ${length} bytes, and the limit is ${VALUE_BYTES_MAX}`);
+  return Buffer.allocUnsafe(length);
 }
 
 /** The value shares no memory with `bytes`, so an application may keep or change it. */
 export function decodeValue(bytes: Uint8Array): unknown {
-  return (bytes[0] as number) < 0x80 ? JSON.parse(utf8.decode(bytes)) : fromDecoded(decoder.decode(bytes));
+  const first = bytes[0] as number;
+  if (first < 0x80) return JSON.parse(utf8.decode(bytes));
+  if (first >= BIN_8 && first <= BIN_32) return new Uint8Array(bytes.subarray(headerBytesOf(first)));
+  return fromDecoded(decoder.decode(bytes));
 }
 
 function isPlainJson(value: unknown, depth: number): boolean {

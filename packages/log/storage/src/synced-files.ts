@@ -1,5 +1,6 @@
 /** Writes and fsyncs files and directories, so that they survive a power failure. */
 import { fsyncSync, writeFileSync } from 'node:fs';
+import { open } from 'node:fs/promises';
 import { withFile } from './read-retry.js';
 
 /** A new file is durable only once its directory has been synced too. */
@@ -19,4 +20,10 @@ export const CAN_SYNC_DIRECTORIES = process.platform !== 'win32';
 
 export function syncDirectory(path: string): void {
   if (CAN_SYNC_DIRECTORIES) withFile(path, 'r', fsyncSync);
+}
+
+export async function syncDirectoryAsync(path: string): Promise<void> {
+  if (!CAN_SYNC_DIRECTORIES) return;
+  const directory = await open(path, 'r');
+  await directory.sync().finally(() => directory.close());
 }

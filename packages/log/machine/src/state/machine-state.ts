@@ -26,6 +26,7 @@ import { type EncodedTimer, inBlocks, MachineDriver, MachineError } from './mach
 import { EMPTY_HEAD, type Head, Metadata } from './metadata.js';
 import { OutcomeJournal } from './outcome-journal.js';
 import { type ReplayBase, ReplayGuard } from './replay-guard.js';
+import { ScavengePacer } from './scavenge-pacer.js';
 import { SESSION_IDLE_MS } from './sessions.js';
 import { type OutcomeListener, SlotApplier } from './slot-applier.js';
 import {
@@ -68,6 +69,7 @@ export class MachineState implements StateMachine {
   onFailure: (error: MachineError) => void = () => undefined;
   private readonly store: SnapshotStore;
   private readonly journal: OutcomeJournal;
+  private readonly pacer = new ScavengePacer();
   private applier: SlotApplier;
   /** The tables that reloads have replaced, until the metadata has caught up with the machine. */
   private readonly earlierIds: IdTable[] = [];
@@ -256,6 +258,7 @@ export class MachineState implements StateMachine {
   private onSlotFinished(value: Value): void {
     this.unfinishedSlot = null;
     this.schedule.onApplied(value);
+    if (value.type === 'batch') this.pacer.onBatch(value.bytes.length);
     if (this.earlierIds.length === 0 || this.index < this.driver.index) return;
     this.earlierIds.length = 0;
     this.journal.recovered.clear();

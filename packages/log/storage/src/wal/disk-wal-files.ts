@@ -7,8 +7,9 @@ import type { Done } from '@kvd/log-core';
 import { type Durability, DURABILITY } from '../durability.js';
 import { asStoreError, damaged, StoreError } from '../errors.js';
 import { readBytes, readFully, withFile, withReadRetries } from '../read-retry.js';
-import { CAN_SYNC_DIRECTORIES, syncDirectory } from '../synced-files.js';
+import { syncDirectory, syncDirectoryAsync } from '../synced-files.js';
 import type { ByteRange, SegmentNumber, WalFiles, WalLimits } from './wal-files.js';
+import { WriterThread } from './writer-thread.js';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -23,12 +24,16 @@ const AHEAD_FILE = 'AHEAD';
 export const segmentFileName = (segment: SegmentNumber): string => `${String(segment).padStart(6, '0')}.wal`;
 
 export class DiskWalFiles implements WalFiles {
+  readonly limits = LIMITS;
   private writer: { readonly segment: SegmentNumber; readonly fd: number } | null = null;
+  /** Undefined until the first write. */
+  private thread: WriterThread | null | undefined;
 
+  /** With `hasOwnThread`, writes do not use the thread pool. That takes about 10 MiB of memory. */
   constructor(
     private readonly directory: string,
+    private readonly hasOwnThread = false,
     private readonly durability: Durability = DURABILITY,
-    readonly limits: WalLimits = LIMITS,
   ) {}
 
   list(): readonly SegmentNumber[] {
@@ -75,25 +80,29 @@ export class DiskWalFiles implements WalFiles {
       await file.sync();
     });
     complete(
-      creating.then(() => this.syncDirectory()),
+      creating.then(() => syncDirectoryAsync(this.directory)),
       done,
     );
   }
 
-  /** Runs in the thread pool, so that a replica whose disk hangs can still report that and transfer leadership. */
+  /** Never blocks, so that a replica whose disk hangs can still report that and transfer leadership. */
   write(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void {
     const { isDsyncEnough, flush } = this.durability;
     if (this.writer?.segment !== segment) {
-      this.close();
+      this.closeWriter();
       const flags = isDsyncEnough ? constants.O_WRONLY | constants.O_DSYNC : 'r+';
       this.writer = { segment, fd: openSync(this.pathOf(segment), flags) };
     }
     const { fd } = this.writer;
-    write(fd, bytes, 0, bytes.length, offset, (error, written) => {
+    const onWritten = (error: Error | null, written: number): void => {
       if (error !== null || written < bytes.length) done(error ?? shortWrite(segment), undefined);
       else if (isDsyncEnough) done(null, undefined);
       else flush(fd, (failure) => done(failure, undefined));
-    });
+    };
+    if (this.thread === undefined)
+      this.thread = this.hasOwnThread && isDsyncEnough ? WriterThread.start() : null;
+    if (this.thread?.isReady === true) this.thread.write(fd, bytes, offset, onWritten);
+    else write(fd, bytes, 0, bytes.length, offset, onWritten);
   }
 
   clear(segment: SegmentNumber, ranges: readonly ByteRange[], done: Done<void>): void {
@@ -116,7 +125,7 @@ export class DiskWalFiles implements WalFiles {
     const remove = async (): Promise<void> => {
       for (const segment of segmentsAmong(await readdir(this.directory)))
         if (!segments.has(segment)) await rm(this.pathOf(segment), { force: true });
-      await this.syncDirectory();
+      await syncDirectoryAsync(this.directory);
     };
     complete(remove(), done);
   }
@@ -137,6 +146,12 @@ export class DiskWalFiles implements WalFiles {
   }
 
   close(): void {
+    this.thread?.stop();
+    this.thread = undefined;
+    this.closeWriter();
+  }
+
+  private closeWriter(): void {
     const { writer } = this;
     this.writer = null;
     if (writer !== null) closeSync(writer.fd);
@@ -144,10 +159,6 @@ export class DiskWalFiles implements WalFiles {
 
   private pathOf(segment: SegmentNumber): string {
     return join(this.directory, segmentFileName(segment));
-  }
-
-  private async syncDirectory(): Promise<void> {
-    if (CAN_SYNC_DIRECTORIES) await withHandle(this.directory, 'r', (directory) => directory.sync());
   }
 }
 

@@ -1,0 +1,100 @@
+/**
+ * A thread that makes the synced writes of one write-ahead log. In Node.js's thread pool they would wait behind the
+ * application's own work, such as password hashes.
+ */
+import { Worker } from 'node:worker_threads';
+
+/** The fields of a request, in shared memory. */
+const COUNT = 0;
+const FD = 1;
+const LENGTH = 2;
+const OFFSET_HIGH = 3;
+const OFFSET_LOW = 4;
+const FIELDS = 5;
+const OFFSET_BASE = 2 ** 30;
+const BUFFER_BYTES_MIN = 1024 * 1024;
+const KEPT_BYTES_MAX = 16 * BUFFER_BYTES_MIN;
+
+/** A string, so that no bundler has to find a file. Waking up by shared memory is faster than by a message. */
+const PROGRAM = `
+const { parentPort, receiveMessageOnPort, workerData: request } = require('node:worker_threads');
+const { writeSync } = require('node:fs');
+let bytes;
+parentPort.postMessage(null);
+for (let count = 0; ; count = (count + 1) | 0) {
+  while (Atomics.load(request, ${COUNT}) === count) Atomics.wait(request, ${COUNT}, count);
+  bytes = receiveMessageOnPort(parentPort)?.message ?? bytes;
+  const offset = request[${OFFSET_HIGH}] * ${OFFSET_BASE} + request[${OFFSET_LOW}];
+  try {
+    parentPort.postMessage(writeSync(request[${FD}], bytes, 0, request[${LENGTH}], offset));
+  } catch (error) {
+    parentPort.postMessage(error.message);
+  }
+}`;
+
+type Written = (error: Error | null, bytesWritten: number) => void;
+
+export class WriterThread {
+  /** False while the thread starts, and for good if it cannot run. */
+  isReady = false;
+  private readonly request = new Int32Array(new SharedArrayBuffer(FIELDS * Int32Array.BYTES_PER_ELEMENT));
+  private readonly worker: Worker;
+  private buffer: Buffer = Buffer.of();
+  private done: Written | null = null;
+
+  /** Returns null if this process may not start threads. */
+  static start(): WriterThread | null {
+    try {
+      return new WriterThread();
+    } catch {
+      return null;
+    }
+  }
+
+  private constructor() {
+    // The application's flags and preloaded modules are not meant for this thread.
+    this.worker = new Worker(PROGRAM, { eval: true, workerData: this.request, execArgv: [], env: {} });
+    this.worker.on('message', (result: number | string | null) => {
+      if (result === null) this.isReady = true;
+      else if (typeof result === 'number') this.finish(null, result);
+      else this.finish(new Error(result), 0);
+    });
+    this.worker.on('error', (error) => {
+      this.isReady = false;
+      this.finish(error, 0);
+    });
+    this.worker.unref();
+  }
+
+  /** Like `fs.write()`. Only one may be in flight. */
+  write(fd: number, bytes: Uint8Array, offset: number, done: Written): void {
+    const { request } = this;
+    const { length } = this.buffer;
+    if (bytes.length > length || length > Math.max(KEPT_BYTES_MAX, 2 * bytes.length)) {
+      this.buffer = Buffer.from(new SharedArrayBuffer(Math.max(BUFFER_BYTES_MIN, 2 * bytes.length)));
+      this.worker.postMessage(this.buffer);
+    }
+    // set() would copy into shared memory word by word.
+    this.buffer.fill(bytes, 0, bytes.length);
+    this.done = done;
+    request[FD] = fd;
+    request[LENGTH] = bytes.length;
+    request[OFFSET_HIGH] = Math.floor(offset / OFFSET_BASE);
+    request[OFFSET_LOW] = offset % OFFSET_BASE;
+    Atomics.add(request, COUNT, 1);
+    Atomics.notify(request, COUNT);
+    this.worker.ref();
+  }
+
+  /** No write may be in flight. */
+  stop(): void {
+    void this.worker.terminate();
+  }
+
+  private finish(error: Error | null, bytesWritten: number): void {
+    const { done } = this;
+    this.done = null;
+    this.worker.unref();
+    done?.(error, bytesWritten);
+  }
+}
