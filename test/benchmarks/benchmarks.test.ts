@@ -156,8 +156,8 @@ t.test('the log benchmarks report rates, memory and disk space', async (t) => {
   const directory = t.testdir({});
   const peers = await run(t, ['log-peers', '--rounds', '1', '--seconds', '0.1'], directory);
   t.equal(peers.code, 0, peers.stderr);
-  t.match(peers.stdout, 'hashicorp/raft is skipped');
-  t.match(peers.stdout, /^\| kvd\/log( \| [1-9][\d,.]*){3} \|$/m);
+  t.match(peers.stdout, 'hashicorp/raft and Dragonboat are skipped');
+  t.match(peers.stdout, /^\| kvd\/log( \| [1-9][\d,.]*){4} \| [\d,.]+ \|$/m);
   const growth = await run(t, ['log-growth', '--commands', '1000'], directory);
   t.equal(growth.code, 0, growth.stderr);
   t.match(growth.stdout, /^(\| [\d,.]+ ){4}\|$/m);

@@ -64,11 +64,11 @@ const DAMAGES: readonly { readonly name: string; readonly inflict: (directory: s
     inflict: (directory) => flipByteInTheMiddle(levelLogOf(path.join(directory, 'log'))),
   },
   {
-    // A write takes at least 115 bytes, so this removes several. The last write alone might not have been acknowledged.
-    name: 'the last 400 bytes of its log are cut off',
+    // The last write alone might not have been acknowledged.
+    name: 'the last writes of its log are cut off',
     inflict: (directory) => {
-      const file = levelLogOf(path.join(directory, 'log'));
-      truncateSync(file, statSync(file).size - 400);
+      const segment = path.join(directory, 'log', '000001.wal');
+      truncateSync(segment, readFileSync(segment).findLastIndex((byte) => byte !== 0) - 2_000);
     },
   },
   {

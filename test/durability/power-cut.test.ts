@@ -12,11 +12,8 @@ import { test } from 'tap';
 import { TestCluster } from '../support/cluster.js';
 import { freePorts } from '../support/ports.js';
 
-/**
- * Number of puts before each power loss. The first run ends in the first pass over the write-ahead log (WAL) file, the
- * second in a later pass.
- */
-const PUTS = [40, 300];
+/** Number of puts before each power loss. The first run ends before the first checkpoint of the write-ahead log. */
+const PUTS = [40, 600];
 
 const noLoopDevice =
   (process.getuid?.() !== 0 ||

@@ -181,7 +181,7 @@ export class CountedCluster {
       completed: (task) => void this.tasks.push(task),
     });
     this.count(opened.disk.log, 'log');
-    // The write-ahead log (WAL) file is created later, once the cluster version is set.
+    // The write-ahead log (WAL) is created later, once the cluster version is set.
     const { stores } = opened.disk;
     const set = stores.set.bind(stores);
     stores.set = (name, content) => {

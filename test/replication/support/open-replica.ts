@@ -9,7 +9,7 @@ import { type LogEvent, type Purger, Replica } from '@kvd/store-service';
 import type { Transport } from '@kvd/log-core';
 import { DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
 import { MemoryDisk, openMemoryDirectory } from '@kvd/data-directory';
-import { type Schedule, scheduleMicrotask } from '@kvd/storage';
+import { DISK_WAL_LIMITS, type Schedule, scheduleMicrotask } from '@kvd/storage';
 import { seededRandom } from '../../support/random.js';
 
 export const REPLICAS: readonly ReplicaId[] = [1, 2, 3];
@@ -44,7 +44,7 @@ export async function openReplica(
   wiring: Wiring,
   stateOptions = DEFAULT_STATE_OPTIONS,
 ): Promise<OpenedReplica> {
-  const disk = new MemoryDisk();
+  const disk = new MemoryDisk(DISK_WAL_LIMITS);
   let schedule: Schedule = scheduleMicrotask;
   const { identity, log, state } = await openMemoryDirectory(
     disk,

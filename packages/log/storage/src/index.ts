@@ -120,14 +120,14 @@ export {
 export { LogDatabase } from './log/log-database.js';
 export { type DurableProgress, OrderedLogStore } from './log/log-store.js';
 export { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from './log/ack-file.js';
-export { DiskWalFiles } from './wal/disk-wal-files.js';
+export { DISK_WAL_LIMITS, DiskWalFiles } from './wal/disk-wal-files.js';
 export { EntryRun, inRuns, readEntriesSync } from './wal/entry-runs.js';
 export { decodeAheadFile } from './wal/legacy/ahead-file.js';
 export { MemoryWalFiles } from './wal/memory-wal-files.js';
 export { readFrames, WalReplay } from './wal/replay.js';
 export { FIRST_FRAME_OFFSET } from './wal/segment-format.js';
 export { SegmentTable } from './wal/segment-table.js';
-export type { WalFiles } from './wal/wal-files.js';
+export type { WalFiles, WalLimits } from './wal/wal-files.js';
 export { WalTail } from './wal/wal-tail.js';
 export { WriteAheadLog } from './wal/write-ahead-log.js';
 export { checkReadable, isUnreadable, readFully, readText, withFile, withReadRetries } from './read-retry.js';

@@ -26,6 +26,7 @@ import {
   MemoryWalFiles,
   StoreError,
   type WalFiles,
+  type WalLimits,
 } from '@kvd/storage';
 import {
   type CheckOutcome,
@@ -60,6 +61,9 @@ export class MemoryDisk {
   /** One entry for each time that a damaged directory was moved aside. The damaged data itself is not kept. */
   readonly quarantined: { readonly label: string; readonly reason: string }[] = [];
   private process: MemoryProcess | null = null;
+
+  /** By default the WAL's limits are much lower than on a real disk. */
+  constructor(readonly walLimits?: WalLimits) {}
 
   get log(): MemoryContent | undefined {
     return this.stores.get('log');
@@ -191,17 +195,19 @@ class MemoryProcess implements StateDisk {
   private readonly opened: MemoryStore[] = [];
   /** Number of operations that the disk has completed. A check times out if this stops growing. */
   private completedOps = 0;
-  private readonly wal = new MemoryWalFiles({
-    content: () => this.disk.wal,
-    open: () => this.database(WAL, { createIfMissing: true }),
-  });
+  private readonly wal: MemoryWalFiles;
 
   constructor(
     private readonly disk: MemoryDisk,
     private readonly schedules: Readonly<Record<StorePart, Schedule>>,
     readonly newIncarnation: () => Incarnation,
     private readonly ports: MemoryProcessPorts,
-  ) {}
+  ) {
+    this.wal = new MemoryWalFiles(
+      { content: () => disk.wal, open: () => this.database(WAL, { createIfMissing: true }) },
+      disk.walLimits,
+    );
+  }
 
   crash(): void {
     for (const store of this.opened) store.crash();

@@ -16,7 +16,7 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
     load: () => import('./peers/peers.js'),
   },
   'log-peers': {
-    summary: 'a replicated counter on kvd/log and on hashicorp/raft',
+    summary: 'a replicated counter on kvd/log, hashicorp/raft and Dragonboat',
     load: () => import('./log/log-peers.js'),
   },
   'log-growth': {

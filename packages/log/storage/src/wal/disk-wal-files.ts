@@ -13,7 +13,7 @@ import { WriterThread } from './writer-thread.js';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
-const LIMITS: WalLimits = {
+export const DISK_WAL_LIMITS: WalLimits = {
   segmentBytes: 16 * MIB,
   preallocateBytes: 256 * KIB,
   checkpointBytes: 8 * MIB,
@@ -24,7 +24,7 @@ const AHEAD_FILE = 'AHEAD';
 export const segmentFileName = (segment: SegmentNumber): string => `${String(segment).padStart(6, '0')}.wal`;
 
 export class DiskWalFiles implements WalFiles {
-  readonly limits = LIMITS;
+  readonly limits = DISK_WAL_LIMITS;
   private writer: { readonly segment: SegmentNumber; readonly fd: number } | null = null;
   /** Undefined until the first write. */
   private thread: WriterThread | null | undefined;

@@ -27,17 +27,19 @@ export interface MemoryWalMedium {
   open(): MemoryStore;
 }
 
-export function mediumOf(content: MemoryContent): MemoryWalMedium {
+function mediumOf(content: MemoryContent): MemoryWalMedium {
   return { content: () => content, open: () => new MemoryStore(content) };
 }
 
 export class MemoryWalFiles implements WalFiles {
-  readonly limits = LIMITS;
   private opened: MemoryStore | null = null;
   /** What reaches the disk if the process crashes now. Empty if no write is in flight. */
   private tornWrite: readonly StoreOp[] = [];
 
-  constructor(private readonly medium: MemoryWalMedium = mediumOf(new MemoryContent())) {}
+  constructor(
+    private readonly medium: MemoryWalMedium = mediumOf(new MemoryContent()),
+    readonly limits: WalLimits = LIMITS,
+  ) {}
 
   /** Of a write in flight, all sectors reach the disk, but one is garbled. */
   crash(): void {

@@ -59,7 +59,7 @@ export class WriteAheadLog {
     this.segments = new SegmentTable(database.head.wal);
   }
 
-  /** Looks up the entries that the database may not have yet. A later checkpoint does not affect the result. */
+  /** Looks up the entries that the database may not have yet. A later checkpoint does not affect the result. (L1) */
   recentEntries(): (slot: Slot) => StoredEntry | undefined {
     const { tail, checkpointed } = this;
     return (slot) => tail.entries.get(slot) ?? checkpointed?.entries.get(slot);
@@ -128,7 +128,8 @@ export class WriteAheadLog {
         frame.length <= preallocateBytes * PREALLOCATED_FRACTION_MAX;
       const bytes = encoder.bytesOf(frame, preallocates ? preallocateBytes : 0);
       files.write(active.segment, active.offset, bytes, (error) => {
-        if (error !== null) return done(this.fail(error), undefined);
+        // A checkpoint may have failed meanwhile.
+        if (error !== null || this.failure !== null) return done(this.fail(error), undefined);
         active.fileBytes = Math.max(active.fileBytes, active.offset + bytes.length);
         active.offset += frame.length;
         this.lastWrite += 1;

@@ -32,7 +32,22 @@ export async function startCounter({ command, args }: CommandLine, sandbox: Sand
   });
 }
 
-/** Returns how many commands were applied. */
-export function runLoad({ url }: CounterMember, inFlight: number, seconds: number): Promise<number> {
-  return fetchJson(`${url}/load?inFlight=${inFlight}&seconds=${seconds}`, { signal: null });
+export interface Load {
+  readonly inFlight: number;
+  /** The size of each command, whose bytes are random. */
+  readonly bytes: number;
+}
+
+export interface LoadResult {
+  readonly commands: number;
+  readonly seconds: number;
+  readonly p99Ms: number;
+}
+
+export function runLoad(
+  { url }: CounterMember,
+  { inFlight, bytes }: Load,
+  seconds: number,
+): Promise<LoadResult> {
+  return fetchJson(`${url}/load?inFlight=${inFlight}&bytes=${bytes}&seconds=${seconds}`, { signal: null });
 }

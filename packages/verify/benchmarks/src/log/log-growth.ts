@@ -17,7 +17,8 @@ export const benchmark = defineBenchmark({
     const rows: string[][] = [];
     for (let applied = 0; applied < commands; ) {
       const target = applied + commands / SAMPLES;
-      while (applied < target) applied += await runLoad(leader, 1024, 0.25);
+      while (applied < target)
+        applied += (await runLoad(leader, { inFlight: 1024, bytes: 100 }, 0.25)).commands;
       const { live, resident } = await fetchJson<{ live: number; resident: number }>(`${leader.url}/memory`);
       rows.push([applied, live / MIB, resident / MIB, bytesIn(leader.directory) / MIB].map(formatNumber));
     }

@@ -1,4 +1,4 @@
-/** A replicated counter on `kvd/log` and on hashicorp/raft, in alternating rounds (BENCHMARKS.md, "The replicated log"). */
+/** A replicated counter on `kvd/log`, hashicorp/raft and Dragonboat, in alternating rounds (BENCHMARKS.md, "The replicated log"). */
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { defineBenchmark, integerOption, numberOption } from '../benchmark.js';
@@ -7,10 +7,23 @@ import { missingFromPath } from '../harness/programs.js';
 import { type CommandLine, Sandbox } from '../harness/sandbox.js';
 import { median } from '../harness/statistics.js';
 import { formatNumber, markdownTable } from '../harness/table.js';
-import { KVD_LOG, runLoad, startCounter } from './counter-cluster.js';
+import { KVD_LOG, type Load, runLoad, startCounter } from './counter-cluster.js';
 
-const IN_FLIGHT = [1, 64, 1024];
-const RAFT_SOURCE = fileURLToPath(new URL('../../third-party/raft', import.meta.url));
+const LOADS: readonly (Load & { readonly name: string })[] = [
+  { name: '100 B, 1 in flight', inFlight: 1, bytes: 100 },
+  { name: '64 in flight', inFlight: 64, bytes: 100 },
+  { name: '1,024 in flight', inFlight: 1024, bytes: 100 },
+  { name: '16 KiB, 64 in flight', inFlight: 64, bytes: 16 * 1024 },
+];
+const COLUMNS = [...LOADS.map(({ name }) => name), 'p99 in ms: 100 B, 64 in flight'];
+const LATENCY_LOAD = 1;
+/** With the first argument of their program. */
+const PEERS = {
+  'hashicorp/raft with BoltDB': 'bolt',
+  'hashicorp/raft with raft-wal': 'wal',
+  Dragonboat: 'dragonboat',
+};
+const PEERS_SOURCE = fileURLToPath(new URL('../../third-party/logs', import.meta.url));
 const BUILD_TIMEOUT_MS = 600_000;
 
 export const benchmark = defineBenchmark({
@@ -23,9 +36,11 @@ export const benchmark = defineBenchmark({
     console.log(`${formatMachine(describeMachine(sandbox.root))}\n`);
     const systems = [{ name: 'kvd/log', program: KVD_LOG, rates: [] as number[][] }];
     const [problem] = missingFromPath('go', 'golang-go');
-    if (problem === undefined)
-      systems.push({ name: 'hashicorp/raft', program: await buildRaft(sandbox), rates: [] });
-    else console.log(`hashicorp/raft is skipped: ${problem}\n`);
+    if (problem === undefined) {
+      const command = await buildPeers(sandbox);
+      for (const [name, system] of Object.entries(PEERS))
+        systems.push({ name, program: { command, args: [system] }, rates: [] });
+    } else console.log(`hashicorp/raft and Dragonboat are skipped: ${problem}\n`);
     for (let round = 1; round <= rounds; round += 1)
       for (const { name, program, rates } of systems) {
         rates.push(await measure(program, seconds));
@@ -33,32 +48,30 @@ export const benchmark = defineBenchmark({
       }
     const rows = systems.map(({ name, rates }) => [
       name,
-      ...IN_FLIGHT.map((_, column) => formatNumber(median(rates.map((row) => row[column] ?? Number.NaN)))),
+      ...COLUMNS.map((_, column) => formatNumber(median(rates.map((row) => row[column] ?? Number.NaN)))),
     ]);
-    console.log(
-      markdownTable(['commands per second with … in flight', ...IN_FLIGHT.map(formatNumber)], rows),
-    );
+    console.log(markdownTable(['commands per second', ...COLUMNS], rows));
   },
 });
 
-async function buildRaft(sandbox: Sandbox): Promise<CommandLine> {
-  const command = path.join(sandbox.root, 'raft-member');
-  await sandbox.run('go', ['build', '-C', RAFT_SOURCE, '-buildvcs=false', '-o', command], BUILD_TIMEOUT_MS);
-  return { command, args: [] };
+async function buildPeers(sandbox: Sandbox): Promise<string> {
+  const command = path.join(sandbox.root, 'member');
+  await sandbox.run('go', ['build', '-C', PEERS_SOURCE, '-buildvcs=false', '-o', command], BUILD_TIMEOUT_MS);
+  return command;
 }
 
 async function measure(program: CommandLine, seconds: number): Promise<number[]> {
   const sandbox = new Sandbox();
   try {
     const leader = await startCounter(program, sandbox);
-    for (const inFlight of IN_FLIGHT.toReversed()) await runLoad(leader, inFlight, seconds);
-    const rates: number[] = [];
-    for (const inFlight of IN_FLIGHT) {
-      const startMs = performance.now();
-      const commands = await runLoad(leader, inFlight, seconds);
-      rates.push((1_000 * commands) / (performance.now() - startMs));
-    }
-    return rates;
+    // Large commands get no warm-up, because the work that they leave behind would slow the other loads down.
+    for (const load of LOADS.slice(0, -1).reverse()) await runLoad(leader, load, seconds);
+    const results = [];
+    for (const load of LOADS) results.push(await runLoad(leader, load, seconds));
+    return [
+      ...results.map((result) => result.commands / result.seconds),
+      results[LATENCY_LOAD]?.p99Ms ?? Number.NaN,
+    ];
   } finally {
     await sandbox.close();
   }

@@ -2,12 +2,13 @@
  * One member of a `kvd/log` cluster that counts commands: `member.js ID PEERS CONTROL_PORT`, with its data in the
  * working directory. It generates the load itself, when it is asked to over HTTP.
  */
+import { randomBytes } from 'node:crypto';
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';
 import { openLog } from '@kvd/log-library';
 import { liveBytes } from '../harness/live-bytes.js';
+import type { LoadResult } from './counter-cluster.js';
 
-const COMMAND = 'x'.repeat(100);
 const [id, peers = '', controlPort] = process.argv.slice(2);
 
 let total = 0;
@@ -16,7 +17,7 @@ const log = await openLog({
   peers,
   data: 'data',
   machine: {
-    apply: (_command: string) => (total += 1),
+    apply: (_command: Uint8Array) => (total += 1),
     snapshot: () => [Buffer.from(`${total}`)],
     async restore(chunks) {
       total = Number(await text(chunks));
@@ -24,21 +25,31 @@ const log = await openLog({
   },
 });
 
-/** Returns how many commands were applied. */
-async function load(inFlight: number, seconds: number): Promise<number> {
-  const before = total;
-  const deadlineMs = performance.now() + 1_000 * seconds;
+async function load(inFlight: number, bytes: number, seconds: number): Promise<LoadResult> {
+  const latencies: number[] = [];
+  const startMs = performance.now();
   const submitUntilDeadline = async (): Promise<void> => {
-    while (performance.now() < deadlineMs) await log.submit(COMMAND);
+    const command = randomBytes(bytes);
+    for (let nowMs = performance.now(); nowMs < startMs + 1_000 * seconds; ) {
+      const sentMs = nowMs;
+      await log.submit(command);
+      nowMs = performance.now();
+      latencies.push(nowMs - sentMs);
+    }
   };
   await Promise.all(Array.from({ length: inFlight }, submitUntilDeadline));
-  return total - before;
+  return {
+    commands: latencies.length,
+    seconds: (performance.now() - startMs) / 1_000,
+    p99Ms: Float64Array.from(latencies).sort()[Math.floor(0.99 * latencies.length)] ?? Number.NaN,
+  };
 }
 
 async function respond({ pathname, searchParams }: URL): Promise<unknown> {
   if (pathname === '/leads') return log.isLeader;
   if (pathname === '/memory') return { live: liveBytes(), resident: process.memoryUsage.rss() };
-  return load(Number(searchParams.get('inFlight')), Number(searchParams.get('seconds')));
+  const number = (name: string): number => Number(searchParams.get(name));
+  return load(number('inFlight'), number('bytes'), number('seconds'));
 }
 
 createServer((request, response) => {

@@ -10,6 +10,7 @@
  * a to b ms. `repeatedly()` repeats a round until the drill's time is over. `mayStall` allows long pauses in service.
  */
 import { spawnSync } from 'node:child_process';
+import { randomUUID } from 'node:crypto';
 import {
   appendFileSync,
   mkdirSync,
@@ -237,70 +238,75 @@ async function checkVotesAgain(context: DrillContext, id: number, oldIncarnation
   );
 }
 
+/** Bytes of a file, every one of which a replica needs. */
+interface FileRange {
+  readonly file: string;
+  readonly start: number;
+  readonly end: number;
+}
+
 /**
- * Kills a replica, flips bits in the largest LevelDB WAL file (`*.log`) of `part`, and restarts the replica. The bits
- * are in the middle of the acknowledged data, where every byte matters. Damage after that data could pass for a write
- * that a crash cut short, and be dropped silently.
+ * Kills a replica, flips bits in the latest data of `part`, and restarts the replica. The bits are in the middle of
+ * acknowledged data. Damage after that data could pass for a write that a crash cut short, and be dropped silently.
  */
 async function flipBits(context: DrillContext, id: number, part: 'state' | 'log'): Promise<void> {
   const dataDir = context.cluster.dataDir(id);
   const directory = path.join(dataDir, part);
-  let file = '';
-  let acknowledgedBytes = 0;
+  const value = randomUUID().padEnd(FILE_BYTES_MIN, 'x');
+  let range: FileRange = { file: '', start: 0, end: 0 };
   await context.until(`replica ${id} has written to its ${part}`, async () => {
-    if (part === 'log') await writeLarge(context, id);
-    const files = readdirSync(directory)
-      .filter((name) => name.endsWith('.log'))
-      .map((name) => path.join(directory, name));
-    [file = ''] = files.sort((a, b) => sizeOf(b) - sizeOf(a));
-    acknowledgedBytes = sizeOf(file);
-    return acknowledgedBytes >= FILE_BYTES_MIN;
+    range =
+      (part === 'log' ? await writeToLog(context, id, directory, value) : largestLevelLog(directory)) ??
+      range;
+    return range.end - range.start >= FILE_BYTES_MIN;
   });
   // The file `acknowledged` holds the number of the last acknowledged log write. Writes are sequential, so once that
-  // number changes, everything that is in `file` now has been acknowledged.
+  // number changes, everything that is in the file now has been acknowledged.
   const readAckFile = (): string => readFileSync(path.join(dataDir, 'acknowledged'), 'latin1');
   const ackBefore = readAckFile();
   await context.until(`replica ${id} has acknowledged it`, () => readAckFile() !== ackBefore);
   context.recordInjection(`kill -9 of replica ${id}, ${FLIPPED_BITS} bits flipped in its ${part}`);
   await context.cluster.kill(id);
+  const { file, start, end } = range;
   const content = readFileSync(file);
   for (let flipped = 0; flipped < FLIPPED_BITS; flipped++) {
-    const offset = Math.floor(acknowledgedBytes * (0.25 + context.random() / 2));
+    const offset = start + Math.floor((end - start) * (0.25 + context.random() / 2));
     content[offset] = content.readUInt8(offset) ^ (1 << Math.floor(context.random() * 8));
   }
   writeFileSync(file, content);
   context.restart(id);
 }
 
+const filesIn = (directory: string, ending: string): string[] =>
+  readdirSync(directory)
+    .filter((name) => name.endsWith(ending))
+    .map((name) => path.join(directory, name));
+
+/** LevelDB's own WAL file, which has its latest writes. */
+function largestLevelLog(directory: string): FileRange | undefined {
+  const [file] = filesIn(directory, '.log').sort((a, b) => sizeOf(b) - sizeOf(a));
+  return file === undefined ? undefined : { file, start: 0, end: sizeOf(file) };
+}
+
 /**
- * Makes replica `id` write to its log database, by sending a large put through another replica. Small writes go to
- * kvd's own write-ahead log, and reach the database only occasionally. The put changes no key, because its condition is
- * false.
+ * Sends a put through another replica, and returns where the log of replica `id` has its value, from this call or an earlier one. The
+ * put changes no key, because its condition is false.
  */
-async function writeLarge(context: DrillContext, id: number): Promise<void> {
+async function writeToLog(
+  context: DrillContext,
+  id: number,
+  directory: string,
+  body: string,
+): Promise<FileRange | undefined> {
   const [other = id] = context.others(id);
-  const put = { method: 'PUT', path: '/v1/kv/never?if_revision=1', body: 'x'.repeat(CHUNK.length) };
-  await request(context.cluster.address(other), put, 1_000);
-}
-
-function sizeOf(file: string): number {
-  return statSync(file, { throwIfNoEntry: false })?.size ?? 0;
-}
-
-function smallDiskPath({ cluster }: DrillContext): string {
-  return path.join(cluster.dir, 'small-disk');
-}
-
-/** Makes the file as large as its disk allows. */
-function fillDisk(file: string): void {
-  try {
-    for (;;) appendFileSync(file, CHUNK);
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ENOSPC') throw error;
+  await request(
+    context.cluster.address(other),
+    { method: 'PUT', path: '/v1/kv/never?if_revision=1', body },
+    1_000,
+  );
+  for (const file of [...filesIn(directory, '.wal').sort().slice(-2), ...filesIn(directory, '.log')]) {
+    const start = sizeOf(file) === 0 ? -1 : readFileSync(file).lastIndexOf(body);
+    if (start >= 0) return { file, start, end: start + body.length };
   }
-}
-
-/** Does nothing when the disk is not mounted. */
-function unmount(context: DrillContext): void {
-  spawnSync('umount', ['-l', smallDiskPath(context)]);
+  return undefined;
 }
