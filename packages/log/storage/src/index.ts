@@ -124,7 +124,7 @@ export { DISK_WAL_LIMITS, DiskWalFiles } from './wal/disk-wal-files.js';
 export { EntryRun, inRuns, readEntriesSync } from './wal/entry-runs.js';
 export { decodeAheadFile } from './wal/legacy/ahead-file.js';
 export { MemoryWalFiles } from './wal/memory-wal-files.js';
-export { readFrames, WalReplay } from './wal/replay.js';
+export { readFrames, salvageFrames, WalReplay } from './wal/replay.js';
 export { FIRST_FRAME_OFFSET } from './wal/segment-format.js';
 export { SegmentTable } from './wal/segment-table.js';
 export type { WalFiles, WalLimits } from './wal/wal-files.js';

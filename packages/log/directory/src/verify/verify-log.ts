@@ -19,7 +19,7 @@ import {
   run,
   type StoredEntry,
   type Coroutine,
-  yieldToScheduler,
+  wait,
   forEachPair,
   loadLog,
   lostTailError,
@@ -101,15 +101,19 @@ function verifyEntries(
     const end = (error: Error | null): void => done(error, error === null ? recovered : null);
     const error = readError ?? countError(series.slotCount, entryCount) ?? checksumError(tallies);
     if (error !== null || pointers.length === 0) end(error);
-    else run(store, verifyPointers(store, files, pointers), end);
+    else run(store, verifyPointers(files, pointers), end);
   });
 }
 
-/** Reads the entries in the write-ahead log. It pauses between reads, so that the process can show that it is alive. */
-function* verifyPointers(store: OrderedStore, files: WalFiles, pointers: readonly StoredEntry[]): Coroutine {
-  for (const entries of inRuns(pointers)) {
-    (entries as EntryRun).readSync(files);
-    yield* yieldToScheduler(store);
+/** Reads the entries in the write-ahead log asynchronously, so that the process can show that it is alive. */
+function* verifyPointers(files: WalFiles, pointers: readonly StoredEntry[]): Coroutine {
+  for (const entries of inRuns(pointers) as EntryRun[]) {
+    try {
+      entries.decode(yield* wait<Buffer>((done) => files.read(entries.segment, entries, done)));
+    } catch {
+      // This read retries, and tells an unreadable sector from other failures.
+      entries.readSync(files);
+    }
   }
 }
 

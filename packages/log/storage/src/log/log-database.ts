@@ -60,7 +60,11 @@ export class LogDatabase {
     this.configurations = recovered.configurations;
   }
 
-  /** Valid while no batch is in flight. */
+  /** The number of entries. Like `lastWrite`, it is valid while no batch is in flight. */
+  get slotCount(): number {
+    return this.series.slotCount;
+  }
+
   get lastWrite(): MarkerNumber {
     return lastWriteOf({ marker: this.series.last, head: this.head });
   }

@@ -229,7 +229,7 @@ export class OrderedLogStore implements LogStore {
 
   private closeStore(done: Done<void>): void {
     const { store, walFiles } = this.dependencies;
-    this.wal.whenIdle(() => {
+    this.wal.stop(() => {
       this.reclaimer.stop();
       walFiles.close();
       store.close(done);

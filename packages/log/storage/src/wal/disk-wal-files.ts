@@ -55,7 +55,7 @@ export class DiskWalFiles implements WalFiles {
 
   read(segment: SegmentNumber, { start, end }: ByteRange, done: Done<Buffer>): void {
     const reading = withHandle(this.pathOf(segment), 'r', async (file) => {
-      const bytes = Buffer.allocUnsafe(end - start);
+      const bytes = Buffer.allocUnsafe(Math.max(0, Math.min(end, (await file.stat()).size) - start));
       let length = 0;
       while (length < bytes.length) {
         const { bytesRead } = await file.read(bytes, length, bytes.length - length, start + length);
@@ -85,7 +85,7 @@ export class DiskWalFiles implements WalFiles {
     );
   }
 
-  /** Never blocks, so that a replica whose disk hangs can still report that and transfer leadership. */
+  /** Waits for the disk in another thread, so that a replica whose disk hangs can still report that and transfer leadership. */
   write(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void {
     const { isDsyncEnough, flush } = this.durability;
     if (this.writer?.segment !== segment) {

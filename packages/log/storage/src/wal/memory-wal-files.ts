@@ -95,14 +95,12 @@ export class MemoryWalFiles implements WalFiles {
 
   clear(segment: SegmentNumber, ranges: readonly ByteRange[], done: Done<void>): void {
     const file = this.readSync(segment, { start: 0, end: Number.POSITIVE_INFINITY });
-    let clearedEnd = 0;
-    for (const { start, end } of ranges) {
-      clearedEnd = Math.min(end, file.length);
-      if (start < clearedEnd) file.fill(0, start, clearedEnd);
-    }
-    // A write in flight may change the sectors after those.
-    const sectors = file.subarray(0, Math.ceil(clearedEnd / SECTOR_BYTES) * SECTOR_BYTES);
-    this.store.batch(sectorOps(segment, 0, sectors), done);
+    for (const { start, end } of ranges) file.fill(0, start, Math.min(end, file.length));
+    // A write in flight may change the other sectors.
+    const ops = sectorOps(segment, 0, file).filter(({ key }) =>
+      ranges.some(({ start, end }) => offsetOf(key) < end && start < offsetOf(key) + SECTOR_BYTES),
+    );
+    this.store.batch(ops, done);
   }
 
   removeExcept(segments: ReadonlySet<SegmentNumber>, done: Done<void>): void {

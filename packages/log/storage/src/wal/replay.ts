@@ -15,7 +15,14 @@ import { loadLog, readHead } from '../log/log-loader.js';
 import { type LogUpdate, lastWriteOf, type WalCheckpoint } from '../log/log-records.js';
 import { readEntriesSync } from './entry-runs.js';
 import { migrateAheadFile } from './legacy/ahead-file.js';
-import { FIRST_FRAME_OFFSET, type Frame, framesIn, saltOf } from './segment-format.js';
+import {
+  FIRST_FRAME_OFFSET,
+  type Frame,
+  framesIn,
+  SALT_BYTES,
+  saltOf,
+  SECTOR_BYTES,
+} from './segment-format.js';
 import { SegmentTable } from './segment-table.js';
 import type { SegmentNumber, WalFiles } from './wal-files.js';
 import { WalTail } from './wal-tail.js';
@@ -99,4 +106,16 @@ export function readFrames(files: WalFiles, segment: SegmentNumber, offset: numb
   if (salt === null) return null;
   const bytes = files.readSync(segment, { start: offset, end: Number.POSITIVE_INFINITY });
   return [...framesIn(bytes, { segment, offset }, salt)];
+}
+
+/** For salvage. If the segment's header is damaged, it takes the salt from the first frame. @throws StoreError */
+export function salvageFrames(files: WalFiles, segment: SegmentNumber, offset: number): Frame[] {
+  const frames = readFrames(files, segment, offset);
+  if (frames !== null) return frames;
+  const bytes = files.readSync(segment, { start: offset, end: Number.POSITIVE_INFINITY });
+  for (let at = 0; at < bytes.length; at += SECTOR_BYTES) {
+    const salt = bytes.subarray(at, at + SALT_BYTES);
+    if (salt.some((byte) => byte !== 0)) return [...framesIn(bytes, { segment, offset }, salt)];
+  }
+  return [];
 }

@@ -139,6 +139,7 @@ export interface Frame {
   /** Has only the entries that are intact. */
   readonly update: LogUpdate<EntryPointer>;
   readonly isComplete: boolean;
+  readonly offset: number;
   /** Where the next frame begins. */
   readonly end: WalPosition;
 }
@@ -177,6 +178,7 @@ function decodeFrame(bytes: Buffer, { segment, offset }: WalPosition): Frame | n
     number: readU53(bytes, NUMBER_OFFSET),
     update: { ...slots, ...(promised && { promised }), ...(configurations && { configurations }), entries },
     isComplete: entries.length === count,
+    offset,
     end: { segment, offset: offset + wholeSectors(end) },
   };
 }

@@ -9,12 +9,12 @@
  */
 import type { Done } from '@kvd/log-core';
 import type { MarkerNumber, Persist, Slot } from '@kvd/paxos';
-import { type Coroutine, failureOf, runInSerialQueue, wait } from '../coroutines.js';
+import { type Coroutine, run, runInSerialQueue, wait } from '../coroutines.js';
 import { SerialQueue } from '../database/serial-queue.js';
-import { asStoreError } from '../errors.js';
+import { asStoreError, StoreError } from '../errors.js';
 import type { LogDatabase } from '../log/log-database.js';
 import type { LogUpdate, StoredEntry, WalPosition } from '../log/log-records.js';
-import { purgeSegments } from './purge.js';
+import { planPurge, purgeSegment, type SegmentPurge } from './purge.js';
 import { encodeSegmentHeader, FIRST_FRAME_OFFSET, FrameEncoder, SALT_BYTES } from './segment-format.js';
 import { SegmentTable } from './segment-table.js';
 import type { SegmentNumber, WalFiles } from './wal-files.js';
@@ -50,6 +50,7 @@ export class WriteAheadLog {
   /** Checkpoints, and everything else that changes the database or the set of files. */
   private readonly queue = new SerialQueue();
   private isCheckpointQueued = false;
+  private isStopped = false;
 
   constructor(
     readonly database: LogDatabase,
@@ -82,15 +83,22 @@ export class WriteAheadLog {
 
   /** Removes the bytes of truncated and overwritten entries from the segments, and their pointers from the database. */
   purge(done: Done<void>): void {
-    this.enqueue(this.checkpoint(), () => undefined);
-    this.enqueue(this.purgeFiles(), done);
+    run(this.database.store, this.purgeInSteps(), done);
+  }
+
+  /** Calls `done` when the step in progress and those queued so far have ended. No further one begins. */
+  stop(done: () => void): void {
+    this.whenIdle(() => {
+      this.isStopped = true;
+      done();
+    });
   }
 
   /** Runs `task` when the background work that has been queued so far is done. At once if there is none. */
   whenIdle(task: () => void): void {
     this.queue.run((release) => {
-      release();
       task();
+      release();
     });
   }
 
@@ -135,9 +143,8 @@ export class WriteAheadLog {
         this.lastWrite += 1;
         this.segments.add(active.segment, frame.pointers);
         this.tail.add(batch, frame.pointers, frame.length);
-        // A checkpoint has to be queued before a reload or close() that `done` may call. It begins in a later turn.
-        if (this.isCheckpointDue(batch, active.segment)) this.queueCheckpoint();
         done(null, undefined);
+        if (this.isCheckpointDue(batch, active.segment)) this.queueCheckpoint();
       });
     } catch (error) {
       this.database.store.defer(() => done(this.fail(error), undefined));
@@ -168,7 +175,7 @@ export class WriteAheadLog {
     if (this.active === null || this.tail.writes === 0) return;
     try {
       const needsSpare = this.spare === null && this.active.offset >= this.files.limits.segmentBytes / 2;
-      const spare = needsSpare ? yield* this.createSegment() : yield* this.yieldToResponses();
+      const spare = needsSpare ? yield* this.createSegment() : null;
       const { tail } = this;
       this.isCheckpointQueued = false;
       this.checkpointed = tail;
@@ -176,15 +183,11 @@ export class WriteAheadLog {
       const dropsSegments = yield* this.commit(tail.toUpdate(), this.lastWrite, this.active);
       this.checkpointed = null;
       this.spare ??= spare;
-      if (dropsSegments) yield* this.removeUnlistedFiles();
+      // A failure does no harm, and the next deletion tries again.
+      if (dropsSegments) this.enqueue(this.removeUnlistedFiles(), () => undefined);
     } catch (error) {
       throw this.fail(error);
     }
-  }
-
-  /** Lets the responses that waited for the last write go first. */
-  private *yieldToResponses(): Coroutine<null> {
-    return yield* wait<null>((done) => this.database.store.defer(() => done(null, null)));
   }
 
   /** Writes a checkpoint. Returns true if it no longer lists some segments. */
@@ -208,26 +211,35 @@ export class WriteAheadLog {
     return { segment, salt, offset: FIRST_FRAME_OFFSET, fileBytes: FIRST_FRAME_OFFSET };
   }
 
-  /**
-   * Rule: a segment is deleted only after a checkpoint that does not list it. (L6)
-   * A failure does no harm, and the next deletion tries again.
-   */
+  /** Rule: a segment is deleted only after a checkpoint that does not list it. (L6) */
   private *removeUnlistedFiles(): Coroutine {
-    yield* failureOf((done) => this.files.removeExcept(this.segments.numbers, done));
-  }
-
-  private *purgeFiles(): Coroutine {
     yield* wait((done) => this.files.removeExcept(this.segments.numbers, done));
-    yield* purgeSegments(this.database, this.files, this.active !== null);
   }
 
-  private enqueue(steps: Coroutine, done: Done<void>): void {
-    runInSerialQueue(this.queue, this.database.store, this.unlessFailed(steps), done);
+  /** Checkpoints can run between the steps, so a long purge delays no write. */
+  private *purgeInSteps(): Coroutine {
+    yield* wait((done) => this.enqueue(this.checkpoint(), done));
+    const purges = yield* wait<SegmentPurge[]>((done) => this.enqueue(this.planPurge(), done));
+    for (const purge of purges) yield* wait((done) => this.enqueue(this.purgeIfListed(purge), done));
+    yield* wait((done) => this.enqueue(this.removeUnlistedFiles(), done));
   }
 
-  private *unlessFailed(steps: Coroutine): Coroutine {
+  private *planPurge(): Coroutine<SegmentPurge[]> {
+    return yield* planPurge(this.database, this.active !== null);
+  }
+
+  private *purgeIfListed(purge: SegmentPurge): Coroutine {
+    if (this.segments.numbers.has(purge.segment)) yield* purgeSegment(this.files, purge);
+  }
+
+  private enqueue<T>(steps: Coroutine<T>, done: Done<T>): void {
+    runInSerialQueue(this.queue, this.database.store, this.unlessEnded(steps), done);
+  }
+
+  private *unlessEnded<T>(steps: Coroutine<T>): Coroutine<T> {
     if (this.failure !== null) throw this.failure;
-    yield* steps;
+    if (this.isStopped) throw new StoreError('closed', 'the log is closed');
+    return yield* steps;
   }
 
   private fail(error: unknown): Error {

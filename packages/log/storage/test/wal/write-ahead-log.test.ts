@@ -171,6 +171,8 @@ test('each entry is stored once, and a truncation deletes whole segments', async
   t.ok(bytes < 60 * MIB, `${bytes} bytes`);
   t.same(filesOf(path).list().slice(0, 4), [1, 2, 3, 4]);
   await write(opened, persist([], { cutThrough: 40 }));
+  // The checkpoint queues the deletion.
+  await idle(opened);
   await idle(opened);
   t.equal(filesOf(path).list()[0], 3);
   await opened.close();
@@ -194,6 +196,9 @@ test('recovery reads the WAL, even that of a corrupt log, and leaves it unchange
   const damaged = used(t);
   flip(damaged, 2);
   t.match(await planOf(damaged), { logDamage: /write 4 is missing/, accepted: 3 }, 'slots 1, 2 and 4');
+  const headless = used(t);
+  flipBit(fileOf(headless), 9);
+  t.match(await planOf(headless), { logDamage: /header/, accepted: 4 });
 });
 
 test('without a log head, salvage does not overwrite a later vote with one from an old segment', async (t) => {

@@ -32,7 +32,7 @@ import {
   keyText,
   type OrderedStore,
   readEntriesSync,
-  readFrames,
+  salvageFrames,
   type StoredEntry,
   type StoredLogHead,
   verifyChecksum,
@@ -118,7 +118,7 @@ function readableTail(files: WalFiles, head: StoredLogHead | null): WalTail {
   for (const segment of orNull(() => files.list()) ?? []) {
     if (segment < start.segment) continue;
     const offset = segment === start.segment ? start.offset : FIRST_FRAME_OFFSET;
-    for (const { update } of orNull(() => readFrames(files, segment, offset)) ?? [])
+    for (const { update } of orNull(() => salvageFrames(files, segment, offset)) ?? [])
       tail.add(update, update.entries, 0);
   }
   return tail;

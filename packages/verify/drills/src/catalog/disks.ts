@@ -255,9 +255,8 @@ async function flipBits(context: DrillContext, id: number, part: 'state' | 'log'
   const value = randomUUID().padEnd(FILE_BYTES_MIN, 'x');
   let range: FileRange = { file: '', start: 0, end: 0 };
   await context.until(`replica ${id} has written to its ${part}`, async () => {
-    range =
-      (part === 'log' ? await writeToLog(context, id, directory, value) : largestLevelLog(directory)) ??
-      range;
+    if (part === 'log') await writeLarge(context, id, value);
+    range = (part === 'log' ? findInLog(directory, value) : largestLevelLog(directory)) ?? range;
     return range.end - range.start >= FILE_BYTES_MIN;
   });
   // The file `acknowledged` holds the number of the last acknowledged log write. Writes are sequential, so once that
@@ -288,25 +287,43 @@ function largestLevelLog(directory: string): FileRange | undefined {
   return file === undefined ? undefined : { file, start: 0, end: sizeOf(file) };
 }
 
-/**
- * Sends a put through another replica, and returns where the log of replica `id` has its value, from this call or an earlier one. The
- * put changes no key, because its condition is false.
- */
-async function writeToLog(
-  context: DrillContext,
-  id: number,
-  directory: string,
-  body: string,
-): Promise<FileRange | undefined> {
-  const [other = id] = context.others(id);
-  await request(
-    context.cluster.address(other),
-    { method: 'PUT', path: '/v1/kv/never?if_revision=1', body },
-    1_000,
-  );
+/** Where the files of a log have this value, if they do. */
+function findInLog(directory: string, value: string): FileRange | undefined {
   for (const file of [...filesIn(directory, '.wal').sort().slice(-2), ...filesIn(directory, '.log')]) {
-    const start = sizeOf(file) === 0 ? -1 : readFileSync(file).lastIndexOf(body);
-    if (start >= 0) return { file, start, end: start + body.length };
+    const start = sizeOf(file) === 0 ? -1 : readFileSync(file).lastIndexOf(value);
+    if (start >= 0) return { file, start, end: start + value.length };
   }
   return undefined;
+}
+
+/**
+ * Makes the log of replica `id` grow, by sending a put through another replica. The put changes no key, because its
+ * condition is false.
+ */
+async function writeLarge(context: DrillContext, id: number, body = 'x'.repeat(CHUNK.length)): Promise<void> {
+  const [other = id] = context.others(id);
+  const put = { method: 'PUT', path: '/v1/kv/never?if_revision=1', body };
+  await request(context.cluster.address(other), put, 1_000);
+}
+
+function sizeOf(file: string): number {
+  return statSync(file, { throwIfNoEntry: false })?.size ?? 0;
+}
+
+function smallDiskPath({ cluster }: DrillContext): string {
+  return path.join(cluster.dir, 'small-disk');
+}
+
+/** Makes the file as large as its disk allows. */
+function fillDisk(file: string): void {
+  try {
+    for (;;) appendFileSync(file, CHUNK);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code !== 'ENOSPC') throw error;
+  }
+}
+
+/** Does nothing when the disk is not mounted. */
+function unmount(context: DrillContext): void {
+  spawnSync('umount', ['-l', smallDiskPath(context)]);
 }
