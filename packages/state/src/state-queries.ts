@@ -297,7 +297,7 @@ export abstract class StateQueries {
     const { queues, keySpace } = this.model;
     // After a restart, the table learns the cluster version only with the first batch.
     const mayRewind = supports(this.model.clusterVersionAt(this.model.appliedThrough + 1), 'schedule-rewind');
-    return queues.timers.nextRound(now, keySpace, isWanted, queues.isStrict, mayRewind);
+    return queues.timers.nextRound(now, keySpace, isWanted, mayRewind);
   }
 
   get hasQueues(): boolean {

@@ -83,9 +83,7 @@ export class RevisionCommitter {
     const bulkDeletesJobs = changes.some(
       (change) => change instanceof DeleteSet && containsQueueKeys(change),
     );
-    // `isStrict` is true from capability `strict-queues` on. Older clusters never dispatch jobs in a
-    // revision with a bulk deletion, and all replicas must behave alike.
-    if (this.model.queues.isStrict && !bulkDeletesJobs) {
+    if (this.model.queues.rules.dispatchesWithBulkDeletions && !bulkDeletesJobs) {
       const completed = this.withQueueChanges(changes.filter(isSingleKeyChange), note, triggers);
       return this.model.keySpace.commitLarge(inOriginalOrder(changes, completed), note);
     }

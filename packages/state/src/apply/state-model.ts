@@ -116,8 +116,7 @@ export class StateModel {
     this.leader = head.leader;
     this.runningHash = head.runningHash.clone();
     this.supportedVersion = options.supportedVersion ?? CLUSTER_VERSION;
-    // Reads and timers need this before the first slot is applied.
-    queues.hasLifeCycle = supports(this.clusterVersionAt(this.appliedThrough + 1), 'job-life-cycle');
+    queues.setClusterVersionOfReads(this.clusterVersionAt(this.appliedThrough + 1));
   }
 
   get revision(): Revision {

@@ -40,8 +40,7 @@ export class QueueTimerCommands {
 
   run(command: CommandOf<'tend-queues'>, commandContext: CommandContext): CommandResult {
     const { keySpace, queues } = this.model;
-    // `isStrict` is false in clusters without capability `strict-queues`.
-    if (!queues.isStrict) return this.runInOneRevision(command, commandContext);
+    if (!queues.rules.isolatesScheduleRuns) return this.runInOneRevision(command, commandContext);
     // Each run is its own revision, so that a failing run does not block the others.
     for (const scheduleTime of command.times) {
       const run = scheduledRunOf(scheduleTime, queues, keySpace, commandContext.wallMs);

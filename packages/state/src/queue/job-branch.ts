@@ -161,7 +161,7 @@ export class BranchJobs {
   /** Returns the record of a wait that this branch ends. */
   endedWaitValue(target: Target, condition: WaitCondition, outcome: WaitOutcome): Buffer {
     const number = this.takeSequence(target);
-    const sequence = this.context.queues.hasLifeCycle ? number : undefined;
+    const sequence = this.context.queues.rules.ordersEvents ? number : undefined;
     return endedWaitValue(condition, { outcome, endMs: this.eventMs(target), sequence });
   }
 

@@ -30,6 +30,7 @@ import {
 import { surround } from './job-record.js';
 import { fromKeyString } from './queue-keys.js';
 import { formatPosition, positionFields, type QueuePosition } from './queue-position.js';
+import type { QueueRules } from './queue-rules.js';
 
 /** A result is retained for at least this long, even if the job id becomes reusable immediately. */
 const RESULT_RETENTION_MIN_MS = 60_000;
@@ -86,8 +87,7 @@ export interface MovedJob {
   /** The number of attempts that have ended so far. */
   readonly tries: number;
   readonly wallMs: number;
-  /** True if the cluster version at the slot supports capability `strict-queues`. */
-  readonly isStrict: boolean;
+  readonly rules: QueueRules;
   /** The job's key `group/ID`, if it has a group. */
   readonly member: GroupMember | undefined;
   /** True if the job has a parent, pending waits or unread signals. */
@@ -110,7 +110,7 @@ export function deletesJob(move: Move, isLinked: boolean): boolean {
 
 export function changesOfMove(
   move: Move,
-  { job, position, tries, wallMs, isStrict, member, isLinked, suspicion }: MovedJob,
+  { job, position, tries, wallMs, rules, member, isLinked, suspicion }: MovedJob,
 ): readonly KeyChange[] {
   const { id } = job;
   const oldKey = stateKeyOf(job);
@@ -125,14 +125,14 @@ export function changesOfMove(
   switch (move.to) {
     case 'waiting': {
       // A failed job that is retried starts with fresh counters.
-      const counters = isStrict ? ['tries', 'crashes'] : ['tries'];
+      const counters = rules.retryForgetsCrashes ? ['tries', 'crashes'] : ['tries'];
       const reset = job.state === 'failed' ? counters.map((kind): KeyChange => [`${kind}/${id}`, null]) : [];
       // Rule J1: a job that holds no slot of its group stays blocked, or becomes so, until it is admitted.
       if (member !== undefined && (job.state === 'failed' || job.state === 'blocked')) {
         const block: KeyChange = [`group/${id}`, groupValue({ ...member, dueMs, readyPosition: null })];
         return job.state === 'blocked' ? [block] : [leaveOldState, ...reset, block];
       }
-      const requeue = requeueAt(isStrict ? dueMs : 0);
+      const requeue = requeueAt(rules.delaysRequeues ? dueMs : 0);
       if (move.resumes)
         return [leaveOldState, requeue, [`resume/${id}`, resumeValue({ worker: null, claim: 0 })]];
       // If a delayed job is delayed again to the same time, its key stays the same and must not be deleted.
@@ -200,13 +200,13 @@ export function changesOfResume(
   job: SuspendedJob,
   position: QueuePosition,
   dueMs: number,
-  hasLifeCycle: boolean,
+  rules: QueueRules,
 ): readonly KeyChange[] {
   const changes: KeyChange[] = [
     [stateKeyOf(job), null],
     [jobPositionKey(formatPosition(position), dueMs), Buffer.from(job.id, 'latin1')],
   ];
-  return hasLifeCycle ? [...changes, [`resume/${job.id}`, resumeValue(job)]] : changes;
+  return rules.tracksHandlers ? [...changes, [`resume/${job.id}`, resumeValue(job)]] : changes;
 }
 
 /** The value of `resume/ID`. */

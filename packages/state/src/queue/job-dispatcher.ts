@@ -16,7 +16,6 @@
  * A queue's keys are below `kvd/queue/NAME/`. `job/ID` holds a job's data, and a state key such as `ready/POSITION` or
  * `running/ID` gives its state. `worker/NAME` is attached to a worker's lease; the worker is lost when that lease ends.
  * POSITION is the job's place in the queue order. `tries/ID` counts the job's attempts that have ended.
- * `queues.isStrict` is false in clusters without capability `strict-queues`, which must behave as release 0.4.0 does.
  */
 import { ISOLATION_WAIT_MS_MAX } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
@@ -32,7 +31,9 @@ import { resumeValue } from './job-changes.js';
 import type { EndedAttempt } from './job-events.js';
 import { attemptTimeoutOf } from './job-record.js';
 import { AT_ONCE } from './job-waits.js';
+import { legacyAdvanceQueues } from './legacy/dispatch.js';
 import { LostAttempts } from './lost-attempts.js';
+import type { OpenRevision } from './open-revision.js';
 import type { Assignment, QueueIndex } from './queue-index.js';
 import { keyIn, parseQueueKey } from './queue-keys.js';
 import { positionFields } from './queue-position.js';
@@ -63,7 +64,7 @@ export class JobDispatcher {
   private movesLeft = 0;
   private readonly admitter: GroupAdmitter;
   private readonly waitResolver: WaitResolver;
-  private readonly lostAttempts: LostAttempts;
+  readonly lostAttempts: LostAttempts;
 
   constructor(
     private readonly keySpace: KeySpace,
@@ -86,50 +87,62 @@ export class JobDispatcher {
   ): readonly KeyRecordChange[] {
     const draft = new RevisionDraft(this.keySpace, this.queues, changes);
 
-    // 1. Clean up after the jobs that the command replaced, deleted or ended.
+    // Clean up after the jobs that the command replaced, deleted or ended.
     for (const [jobKey, newKeys] of replaced ?? []) this.cleanUpJob(draft, jobKey, newKeys);
     for (const { key, after } of changes) {
       if (after === null) this.cleanUpJob(draft, key);
       else this.admitter.revokeIfEnded(draft, key);
     }
+    const { rules } = this.queues;
+    const revision = { draft, now, due, endedAttempts };
+    return rules.endsAttemptsFirst
+      ? this.advanceQueues(revision)
+      : legacyAdvanceQueues(this, revision, rules);
+  }
 
-    // Then record completions, and end the attempts that no worker will end. The later steps see the jobs that fail here.
-    if (this.queues.hasLifeCycle) {
-      recordCompletions(draft, endedAttempts);
-      // Rewriting a worker's key wakes its long poll, and it aborts the handlers of the jobs that it no longer has.
-      for (const { queue, job, isByWorker } of endedAttempts)
-        if (!isByWorker) draft.touch(keyIn(queue, `worker/${job.worker}`));
-      this.movesLeft = MOVES_MAX;
-      for (const queue of new Set([...draft.queues, ...due]))
-        this.lostAttempts.requeueJobsOfLostWorkers(draft, queue, now.wallMs);
-      for (const queue of due) this.lostAttempts.timeOut(draft, queue, now.wallMs);
-    }
+  /** Runs the steps of a revision, and returns all its changes. Each step has a budget of its own. */
+  private advanceQueues(revision: OpenRevision): readonly KeyRecordChange[] {
+    // The later steps see the jobs that fail here.
+    this.endAttempts(revision);
+    // Waits end before finished jobs expire, so that their parents and children see how they ended.
+    this.resolveWaits(revision);
+    this.runTimers(revision);
+    this.admitJobs(revision);
+    this.dispatchJobs(revision);
+    return changesWithReadyTimes(revision.draft, revision.now.wallMs);
+  }
 
-    // 2. End waits. This comes before finished jobs expire, so that their parents and children see how they ended.
-    this.movesLeft = MOVES_MAX;
-    this.resolveWaits(draft, due, now.wallMs);
+  /** Records completions, and ends the attempts that no worker will end. */
+  private endAttempts({ draft, now, due, endedAttempts }: OpenRevision): void {
+    recordCompletions(draft, endedAttempts);
+    // Rewriting a worker's key wakes its long poll, and it aborts the handlers of the jobs that it no longer has.
+    for (const { queue, job, isByWorker } of endedAttempts)
+      if (!isByWorker) draft.touch(keyIn(queue, `worker/${job.worker}`));
+    this.renewBudget();
+    for (const queue of new Set([...draft.queues, ...due]))
+      this.lostAttempts.requeueJobsOfLostWorkers(draft, queue, now.wallMs);
+    for (const queue of due) this.lostAttempts.timeOut(draft, queue, now.wallMs);
+  }
 
-    // 3. Run the timers.
-    this.movesLeft = MOVES_MAX;
+  runTimers({ draft, now, due }: OpenRevision): void {
+    this.renewBudget();
     for (const queue of due) {
       this.promoteDelayedJobs(draft, queue, now.wallMs);
       this.endSuspensions(draft, queue, now.wallMs);
       this.deleteExpiredJobs(draft, queue, now.wallMs);
     }
+  }
 
-    // 4. Admit the next jobs of groups.
-    if (this.queues.isStrict) {
-      this.movesLeft = MOVES_MAX;
-      for (const queue of new Set([...draft.queues, ...due])) this.admitBlockedJobs(draft, queue, now.wallMs);
-    }
+  /** Admits the next jobs of groups. */
+  admitJobs({ draft, now, due }: OpenRevision): void {
+    this.renewBudget();
+    for (const queue of new Set([...draft.queues, ...due])) this.admitBlockedJobs(draft, queue, now.wallMs);
+  }
 
-    // 5. Give the workers jobs. This has its own budget, so that they do not stay idle while very many jobs become due.
-    if (this.queues.isStrict) this.movesLeft = MOVES_MAX;
-    for (const queue of new Set([...draft.queues, ...due])) {
-      if (!this.queues.hasLifeCycle) this.lostAttempts.requeueJobsOfLostWorkers(draft, queue, now.wallMs);
-      this.dispatchWaitingJobs(draft, queue, now);
-    }
-    return this.queues.hasLifeCycle ? changesWithReadyTimes(draft, now.wallMs) : draft.allChanges;
+  /** Gives the workers jobs. This has its own budget, so that they do not stay idle while very many jobs become due. */
+  private dispatchJobs({ draft, now, due }: OpenRevision): void {
+    this.renewBudget();
+    for (const queue of new Set([...draft.queues, ...due])) this.dispatchWaitingJobs(draft, queue, now);
   }
 
   /**
@@ -166,13 +179,13 @@ export class JobDispatcher {
       if (keptKeys?.has(otherKey) !== true) draft.delete(otherKey);
     }
     if (worker === null) return;
-    if (this.queues.isStrict && queue.workers.get(worker)?.isRegistered !== true) return;
+    if (queue.rules.notifiesOnlyRegisteredWorkers && queue.workers.get(worker)?.isRegistered !== true) return;
     // Rewriting the worker's key wakes its long poll, which then lists the jobs that it still has.
     draft.touch(keyIn(queue, `worker/${worker}`));
   }
 
   private workerWithHandlerOf(queue: QueueIndex, id: string): string | null {
-    return this.queues.hasLifeCycle
+    return queue.rules.tracksHandlers
       ? ((queue.suspended.get(id) ?? queue.suspensionOf(id))?.worker ?? null)
       : null;
   }
@@ -188,7 +201,7 @@ export class JobDispatcher {
   resume(draft: RevisionDraft, queue: QueueIndex, job: SuspendedJob): void {
     draft.delete(keyIn(queue, stateKeyOf(job)));
     this.addToWaiting(draft, queue, job);
-    if (this.queues.hasLifeCycle) draft.put(keyIn(queue, `resume/${job.id}`), resumeValue(job));
+    if (queue.rules.tracksHandlers) draft.put(keyIn(queue, `resume/${job.id}`), resumeValue(job));
   }
 
   /** Moves the delayed jobs that are due to the waiting list. */
@@ -217,7 +230,7 @@ export class JobDispatcher {
     const jobKey = keyIn(queue, `job/${id}`);
     draft.delete(jobKey);
     // This revision may have requeued the job already. Released clients would take that order for a completion.
-    if (this.queues.hasLifeCycle) draft.moveToEnd(keyIn(queue, `running/${id}`));
+    if (queue.rules.deletesRunningKeyLast) draft.moveToEnd(keyIn(queue, `running/${id}`));
     this.cleanUpJob(draft, jobKey);
   }
 
@@ -225,7 +238,8 @@ export class JobDispatcher {
    * Ends the waits that can end. Only the queues whose timers have fired (`due`) also end waits by their timeout. Work in
    * one queue can cause work in another, so this repeats until none is left.
    */
-  private resolveWaits(draft: RevisionDraft, due: readonly QueueIndex[], wallMs: number): void {
+  resolveWaits({ draft, now: { wallMs }, due }: OpenRevision): void {
+    this.renewBudget();
     let movesBefore: number;
     do {
       movesBefore = this.movesLeft;
@@ -298,7 +312,7 @@ export class JobDispatcher {
     wallMs: number,
   ): number | undefined {
     const worker = queue.workers.get(name);
-    if (!this.queues.hasLifeCycle || worker?.isCurrent !== true) return undefined;
+    if (!queue.rules.enforcesDeadlines || worker?.isCurrent !== true) return undefined;
     const record = valueOf(draft.recordOf(jobKey) as KvRecord);
     this.spendMovesForReading(record);
     const attemptTimeoutMs = attemptTimeoutOf(record);
@@ -322,6 +336,10 @@ export class JobDispatcher {
     // Stores the sequence number, if one was allocated. Queues share the allocator with journals (append-only logs).
     // The argument is a time that only journals use, for their retention.
     sequenceNumbers.commit(0);
+  }
+
+  renewBudget(): void {
+    this.movesLeft = MOVES_MAX;
   }
 
   /** Takes one move from the revision's budget. Returns false if the budget is exhausted. */

@@ -146,7 +146,7 @@ export class JobEvents {
     };
     const transition =
       operation.type === 'move-job'
-        ? transitionOfMove(operation, facts, this.context.queues.hasLifeCycle)
+        ? transitionOfMove(operation, facts, this.context.queues.rules)
         : transitionOf(operation, facts);
     if (transition === null) return null;
     switch (transition.to) {
@@ -180,7 +180,7 @@ export class JobEvents {
    */
   private revive(target: Target, queue: QueueIndex): ErrorResult | null {
     const request = this.unchangedRequest(target, queue);
-    if (request === undefined || !this.context.queues.hasFinalCancellation) return null;
+    if (request === undefined || !this.context.queues.rules.hasFinalCancellation) return null;
     const key = waitKey(target.id, CANCEL_REQUEST);
     if (queue.hasOnlyCancelRequest(target.id)) return this.jobs.write(target, [[key, null]]);
     return request.isFinal ? this.jobs.write(target, [[key, cancelRequestValue(request, false)]]) : null;
@@ -205,7 +205,7 @@ export class JobEvents {
     operation: Operation,
   ): Applied {
     const { wallMs, numbers, queues } = this.context;
-    const { isStrict, hasLifeCycle } = queues;
+    const { rules } = queues;
     const { id, prefix } = target;
     // Only the states of a `MovedJob` have moves.
     const job = indexed as MovedJob['job'];
@@ -225,22 +225,25 @@ export class JobEvents {
     const isLinked =
       queue.waits.parents.has(id) ||
       this.hasPendingWaits(target, queue) ||
-      (hasLifeCycle && this.jobs.signalCount(target) > 0);
+      (rules.keepsUnreadSignals && this.jobs.signalCount(target) > 0);
     const changes = changesOfMove(move, {
       job,
       position,
       tries,
       wallMs,
-      isStrict,
+      rules,
       member: queue.groups.memberOf(id),
       isLinked,
-      suspicion: hasLifeCycle && !hasResetAttempts ? extras.crashes : null,
+      suspicion: rules.suspensionClearsSuspicion && !hasResetAttempts ? extras.crashes : null,
     });
-    if (hasLifeCycle && changes.some(([, value]) => (value?.length ?? 0) > VALUE_BYTES_MAX))
+    if (rules.limitsOutcomeSize && changes.some(([, value]) => (value?.length ?? 0) > VALUE_BYTES_MAX))
       return VALUE_TOO_LARGE;
     jobInBranch.isMoved = true;
     // `keepMs` reserves a job's id against duplicates, but not against the successor that the job itself adds.
-    if (move.to === 'done' && (operation.type === 'complete-job' || (isStrict && move.keepMs === 0)))
+    if (
+      move.to === 'done' &&
+      (operation.type === 'complete-job' || (rules.dispatcherReplacesJobs && move.keepMs === 0))
+    )
       jobInBranch.state = 'finished';
     if (job.state === 'running') {
       const isByWorker =
@@ -296,7 +299,7 @@ export class JobEvents {
     const job = queue.suspended.get(target.id) as SuspendedJob;
     const position = freePosition(queue, job.position, numbers);
     if (!('rank' in position)) return position;
-    const changes = changesOfResume(job, position, delayMs === 0 ? 0 : wallMs + delayMs, queues.hasLifeCycle);
+    const changes = changesOfResume(job, position, delayMs === 0 ? 0 : wallMs + delayMs, queues.rules);
     return this.jobs.write(target, [...before, ...changes]) ?? (delayMs === 0 ? 'waiting' : 'delayed');
   }
 

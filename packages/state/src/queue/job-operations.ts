@@ -139,9 +139,8 @@ export class JobOperations {
     const failure = this.branch.putOrDelete(jobKey, record) ?? this.writeEntry(target, entry);
     if (failure !== null) return failure;
 
-    // An earlier job with this id may have left keys. In clusters without capability `strict-queues` (`isStrict` is
-    // false) they are deleted here. In newer clusters the job dispatcher deletes them, as told by `replaced`.
-    if (!queues.isStrict) {
+    // An earlier job with this id may have left keys. The job dispatcher deletes them, as told by `replaced`.
+    if (!queues.rules.dispatcherReplacesJobs) {
       const retained = isIdReusable ? queue.keysOf(target.id) : [];
       return (
         this.jobs.write(
@@ -152,7 +151,7 @@ export class JobOperations {
     }
     const job = this.jobs.inBranch(target);
     job.state = 'added';
-    job.isSuccessor = stateInBranch === 'finished' && queues.hasLifeCycle;
+    job.isSuccessor = stateInBranch === 'finished' && queues.rules.keepsUnreadSignals;
     if (queue?.hasKeysOf(target.id) === true) {
       const kept = new Set([prefix + entry[0]]);
       // A child that finishes by adding its own successor passes its parent on to it.

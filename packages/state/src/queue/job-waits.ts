@@ -18,6 +18,7 @@ import {
 } from '@kvd/protocol';
 import { compareText } from '@kvd/storage';
 import { JobClocks, type TimedEvent } from './job-clocks.js';
+import type { RulesHolder } from './queue-rules.js';
 import { SortedSet } from './sorted-set.js';
 import type { EndedWait, JobItem, JobRef, ParentLink, PendingWait, Signal } from './wait-records.js';
 
@@ -77,14 +78,9 @@ export class JobWaits {
   private readonly waitCounts = new Map<string, number>();
   private readonly signalCounts = new Map<string, number>();
 
-  /** @param rules Withdrawn waits count only from capability `event-history` on. */
   constructor(
     private readonly isDone: (id: string) => boolean,
-    private readonly rules: {
-      readonly hasLifeCycle: boolean;
-      readonly hasJobClocks: boolean;
-      readonly hasCallRecords: boolean;
-    },
+    private readonly table: RulesHolder,
   ) {}
 
   get isEmpty(): boolean {
@@ -98,12 +94,12 @@ export class JobWaits {
 
   /** The time of an event of this job, in a batch with the time `wallMs` (J11). */
   eventMs(id: string, wallMs: number): number {
-    return this.rules.hasJobClocks ? this.clocks.read(id, wallMs) : wallMs;
+    return this.table.rules.hasJobClocks ? this.clocks.read(id, wallMs) : wallMs;
   }
 
   /** The wait's deadline on the job's clock, or infinity. Its timer goes by `untilMs`. */
   deadlineMs(wait: PendingWait): number {
-    return this.rules.hasJobClocks ? deadlineMsOf(wait) : (wait.untilMs ?? Number.POSITIVE_INFINITY);
+    return this.table.rules.hasJobClocks ? deadlineMsOf(wait) : (wait.untilMs ?? Number.POSITIVE_INFINITY);
   }
 
   waitCount(id: string): number {
@@ -116,11 +112,13 @@ export class JobWaits {
   }
 
   private exemptCount(id: string): number {
-    return this.rules.hasCallRecords ? Math.min(this.callRecordCounts.get(id) ?? 0, CALL_RECORDS_MAX) : 0;
+    return this.table.rules.hasCallRecords
+      ? Math.min(this.callRecordCounts.get(id) ?? 0, CALL_RECORDS_MAX)
+      : 0;
   }
 
   private withdrawnCount(id: string): number {
-    return this.rules.hasLifeCycle ? (this.withdrawnCounts.get(id) ?? 0) : 0;
+    return this.table.rules.withdrawsWaits ? (this.withdrawnCounts.get(id) ?? 0) : 0;
   }
 
   signalCount(id: string): number {
@@ -210,7 +208,7 @@ export class JobWaits {
   /** The keys of the signals that the job has not received, relative to the queue's prefix. */
   signalKeysOf(id: string): readonly string[] {
     // Each wait can give a signal back.
-    const max = JOB_SIGNALS_MAX + (this.rules.hasLifeCycle ? JOB_WAITS_MAX : 0);
+    const max = JOB_SIGNALS_MAX + (this.table.rules.withdrawsWaits ? JOB_WAITS_MAX : 0);
     const signals = this.signalCounts.has(id) ? itemsOf(this.signals, id, max) : [];
     return signals.map(({ name, number }) => signalKey(id, name, number));
   }

@@ -100,7 +100,7 @@ function pollWorker(
   const mayHaveLostJob = worker.modRevision > seenRevision;
   const reader = new JobReader(model, queue);
   const jobs = jobsOfWorker(worker, seenRevision, mayHaveLostJob, reader);
-  if (queue.unreported.size > 0 && queue.rules.hasLifeCycle)
+  if (queue.unreported.size > 0 && queue.rules.decidesFinalFailure)
     addFailureOffers(jobs, queue, worker, seenRevision, reader);
   if (mayHaveLostJob) return { jobs, next: WORKER_PAGE.allJobs };
   return jobs.length === 0 ? null : { jobs, next: WORKER_PAGE.newJobs };

@@ -42,7 +42,7 @@ export class LostAttempts {
       if (name === undefined) return;
       const worker = queue.workers.get(name) as Worker;
       const jobs = [...worker.jobs.values()].sort((a, b) => compareText(a.id, b.id));
-      if (this.queues.isStrict) {
+      if (queue.rules.recordsCrashes) {
         if (!this.host.tryConsumeMove()) return;
         this.removeLostWorker(draft, queue, worker, jobs.slice(0, WORKER_CONCURRENCY_MAX), wallMs);
       } else {
@@ -68,12 +68,12 @@ export class LostAttempts {
     wallMs: number,
   ): void {
     const { name, startedThrough, isOffline } = worker;
-    const { hasLifeCycle } = this.queues;
+    const { defersStartReports } = queue.rules;
     // The worker's key is gone, so its settings are known only if this revision has deleted it. Otherwise it is safe to
     // assume that its jobs may have started.
-    const record = hasLifeCycle ? draft.valueBefore(keyIn(queue, `worker/${name}`)) : null;
+    const record = defersStartReports ? draft.valueBefore(keyIn(queue, `worker/${name}`)) : null;
     const { isCurrent, sharesProcess } =
-      record === null ? { isCurrent: hasLifeCycle, sharesProcess: false } : parseWorker(record);
+      record === null ? { isCurrent: defersStartReports, sharesProcess: false } : parseWorker(record);
     const started = new Set(jobs.filter((job) => hasStarted(worker, job)));
     // Rule J7: these jobs need not wait for a start report, so their handlers may have started all the same.
     const unconfirmed = new Set(
@@ -111,7 +111,7 @@ export class LostAttempts {
     { isShared }: { readonly isShared: boolean },
   ): void {
     const { tries, crashes } = queue.extras.get(id);
-    const attempts = this.queues.hasLifeCycle
+    const attempts = queue.rules.parsesAttempts
       ? optionsOf(draft, queue, id).attempts
       : legacyAttemptsOf(draft, keyIn(queue, `job/${id}`));
     const crashRecord = afterCrash(crashes, { attempt: (tries ?? 0) + 1, attempts, isShared });
@@ -128,8 +128,9 @@ export class LostAttempts {
     const tries = queue.extras.get(job.id).tries ?? 0;
     draft.delete(keyIn(queue, stateKeyOf(job)));
     if (countsAsAttempt) draft.put(keyIn(queue, `tries/${job.id}`), String(tries + 1));
-    // In older clusters, the next worker fails a job that has no attempts left.
-    const move = this.queues.hasLifeCycle ? decide(draft, queue, job, { type: 'lose-worker' }, wallMs) : null;
+    const move = queue.rules.decidesFinalFailure
+      ? decide(draft, queue, job, { type: 'lose-worker' }, wallMs)
+      : null;
     if (move?.to === 'failed') this.write(draft, queue, job, move, wallMs);
     else this.host.addToWaiting(draft, queue, job);
   }
@@ -165,7 +166,7 @@ export class LostAttempts {
       position: job.position,
       tries,
       wallMs,
-      isStrict: true,
+      rules: queue.rules,
       member: undefined,
       isLinked: false,
       suspicion: null,

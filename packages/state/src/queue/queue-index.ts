@@ -38,6 +38,7 @@ import { byExpiry, byPosition, JobList, PendingJobs, type ReadyJob, ReadyJobs } 
 import { JobWaits } from './job-waits.js';
 import { type QueueKey, parseStepKey } from './queue-keys.js';
 import type { QueuePosition } from './queue-position.js';
+import type { QueueRules, RulesHolder } from './queue-rules.js';
 import type { JobStartMarks } from './rate-limit.js';
 import {
   headOfStep,
@@ -125,17 +126,16 @@ export class QueueIndex {
   /** The recent job starts that count against the rate limit. */
   recentStarts: JobStartMarks = [];
 
-  /** @param rules of the cluster version in effect. They change what the index answers, never what it holds. */
   constructor(
     readonly name: string,
-    readonly rules: {
-      readonly hasLifeCycle: boolean;
-      readonly hasJobClocks: boolean;
-      readonly hasFinalCancellation: boolean;
-      readonly hasCallRecords: boolean;
-    },
+    private readonly table: RulesHolder,
   ) {
-    this.waits = new JobWaits((id) => this.done.get(id) !== undefined, rules);
+    this.waits = new JobWaits((id) => this.done.get(id) !== undefined, table);
+  }
+
+  /** The rules of the cluster version in effect. They change what the index answers, never what it holds. */
+  get rules(): QueueRules {
+    return this.table.rules;
   }
 
   /** True if nothing is indexed, so that the index can be dropped. */
@@ -167,13 +167,13 @@ export class QueueIndex {
 
   /** Like `nextAssignment`, among the jobs that resume after a suspension. The rate limit does not apply to them. */
   get nextResumption(): Assignment | undefined {
-    const job = this.rules.hasLifeCycle ? this.resuming.first : undefined;
+    const job = this.rules.tracksHandlers ? this.resuming.first : undefined;
     return job === undefined || this.isIsolated(job.id) ? undefined : this.assignmentOf(job);
   }
 
   /** Returns where the job's handler is, if the job is about to resume. */
   suspensionOf(id: string): Suspension | undefined {
-    return this.rules.hasLifeCycle && this.resuming.size > 0 ? this.resuming.get(id) : undefined;
+    return this.rules.tracksHandlers && this.resuming.size > 0 ? this.resuming.get(id) : undefined;
   }
 
   private assignmentOf(job: ReadyJob | undefined): Assignment | undefined {
@@ -185,8 +185,7 @@ export class QueueIndex {
       const former = this.suspensionOf(job.id)?.worker;
       return { job, worker: ((former ? this.workers.get(former)?.availability : null) ?? worker).name };
     }
-    if (this.rules.hasLifeCycle) return this.assignmentBesideSuspect(job, worker);
-    // In older clusters, a job that has to run alone blocks its queue until a worker is idle.
+    if (this.rules.overtakesSuspects) return this.assignmentBesideSuspect(job, worker);
     return worker.jobCount > 0 ? undefined : { job, worker: worker.name };
   }
 
@@ -215,7 +214,7 @@ export class QueueIndex {
 
   /** The attempts that have timed out. One whose handler may not have started is left to its worker's lease. */
   *timedOutAttempts(wallMs: number): Generator<RunningJob> {
-    for (const job of this.rules.hasLifeCycle ? this.timedAttempts : []) {
+    for (const job of this.rules.enforcesDeadlines ? this.timedAttempts : []) {
       if ((job.untilMs as number) > wallMs) return;
       if (hasStarted(this.workers.get(job.worker) as Worker, job)) yield job;
     }
@@ -223,7 +222,7 @@ export class QueueIndex {
 
   /** The failed jobs whose retention has ended. */
   *expiredFailures(wallMs: number): Generator<FailedJob> {
-    for (const job of this.rules.hasLifeCycle ? this.expiringFailures : []) {
+    for (const job of this.rules.enforcesDeadlines ? this.expiringFailures : []) {
       if ((job.untilMs as number) > wallMs) return;
       yield job;
     }
@@ -231,7 +230,7 @@ export class QueueIndex {
 
   /** The suspended jobs that resume now, although no wait has ended. */
   *dueSuspensions(wallMs: number): Generator<SuspendedJob> {
-    for (const job of this.rules.hasLifeCycle ? this.timedSuspensions : []) {
+    for (const job of this.rules.enforcesDeadlines ? this.timedSuspensions : []) {
       if ((job.untilMs as number) > wallMs) return;
       yield job;
     }
@@ -239,7 +238,7 @@ export class QueueIndex {
 
   /** The first deadline of an attempt, of a suspension and of a failed job, if there are such. */
   get deadlinesMs(): readonly number[] {
-    if (!this.rules.hasLifeCycle) return [];
+    if (!this.rules.enforcesDeadlines) return [];
     return [this.timedAttempts.first, this.timedSuspensions.first, this.expiringFailures.first].flatMap(
       (job) => job?.untilMs ?? [],
     );

@@ -10,16 +10,18 @@
  * A client can write anything to these keys (malformed-records.ts). A key is *malformed* if no kvd client would have
  * written it. An *alias* is a key with a missing or superfluous slash, such as `paused/` for `paused`.
  */
-import { supports } from '@kvd/protocol';
+import { supports, versionOf } from '@kvd/protocol';
 import { longPollKeyOf } from '@kvd/replica';
 import { compareText } from '@kvd/storage';
 import type { DeleteSet } from '../kv/delete-set.js';
 import { type KvRecord, valueOf } from '../kv/kv-record.js';
 import { ChildLinks, type LinkedHalf } from './child-links.js';
 import { JobOutcomes } from './job-outcomes.js';
+import { queueRulesAt } from './legacy/rules.js';
 import { isAlias, isMalformed, STRICT_KINDS } from './malformed-records.js';
 import { QueueIndex } from './queue-index.js';
 import { fromKeyString, containsQueueKeys, prefixOf, type QueueKey, parseQueueKey } from './queue-keys.js';
+import type { QueueRules } from './queue-rules.js';
 import { QueueTimers } from './queue-timers.js';
 import { SortedSet } from './sorted-set.js';
 import { parseSentMs, parseSignalKey, parseWaitKey } from './wait-records.js';
@@ -38,25 +40,11 @@ export class QueueTable {
    */
   private wakeups: Set<string> | null = null;
   private lastWoken: { readonly queue: QueueIndex; readonly worker: string } | null = null;
+  /** The rules of the cluster version in effect. While the keys are loaded, that version is not known yet. */
+  rules: QueueRules = queueRulesAt(versionOf('strict-queues'));
   /**
-   * True if the cluster version supports capability `strict-queues`. Malformed keys then count as absent, and the newer
-   * kinds of key (STRICT_KINDS) are indexed. In older clusters every key is indexed exactly as release 0.4.0 does it,
-   * because replicas of both releases apply the same log. Assumed true until `setClusterVersion()` is first called.
-   */
-  isStrict = true;
-  /** True if the cluster version supports capability `job-life-cycle`. */
-  hasLifeCycle = false;
-  /** True if the cluster version supports capability `log-ordered-signals`. */
-  hasJobClocks = false;
-  /** True if the cluster version supports capability `schedule-rewind`. */
-  hasScheduleRewind = false;
-  /** True if the cluster version supports capability `final-cancellation`. */
-  hasFinalCancellation = false;
-  /** True if the cluster version supports capability `call-records`. */
-  hasCallRecords = false;
-  /**
-   * The existing keys that are malformed or of STRICT_KINDS, and so must be reindexed when `isStrict` changes. Null
-   * once the cluster has reached capability `strict-queues`, since the cluster version never decreases.
+   * The existing keys that are malformed or of STRICT_KINDS, and so must be reindexed when `validatesKeys` changes.
+   * Null once the cluster has reached capability `strict-queues`, since the cluster version never decreases.
    */
   private versionDependentKeys: Set<string> | null = new Set();
   private readonly queues = new Map<string, QueueIndex>();
@@ -74,7 +62,7 @@ export class QueueTable {
 
   /** True if a key under `ready/` or `running/` that its index lacks does not exist, which saves looking for it on disk. */
   get indexesAllStateKeys(): boolean {
-    return this.isStrict && this.unindexedStateKeys.size === 0;
+    return this.rules.validatesKeys && this.unindexedStateKeys.size === 0;
   }
 
   /** The queues whose names sort after this one, in order. */
@@ -98,30 +86,29 @@ export class QueueTable {
     }
   }
 
+  /** Sets the rules that reads and timers need before the first slot is applied. The index stays as it was loaded. */
+  setClusterVersionOfReads(clusterVersion: number): void {
+    if (supports(clusterVersion, 'job-life-cycle')) this.rules = queueRulesAt(versionOf('job-life-cycle'));
+  }
+
   /** Must be called before each slot is applied. Reindexes the keys whose meaning changes with the cluster version. */
   setClusterVersion(clusterVersion: number, keys: { lookup(key: string): KvRecord | null }): void {
-    this.hasJobClocks = supports(clusterVersion, 'log-ordered-signals');
-    this.hasScheduleRewind = supports(clusterVersion, 'schedule-rewind');
-    this.hasFinalCancellation = supports(clusterVersion, 'final-cancellation');
-    this.hasCallRecords = supports(clusterVersion, 'call-records');
-    const hasLifeCycle = supports(clusterVersion, 'job-life-cycle');
-    if (hasLifeCycle !== this.hasLifeCycle) {
-      this.hasLifeCycle = hasLifeCycle;
+    const lowestVersion = this.versionDependentKeys === null ? versionOf('strict-queues') : 0;
+    const rules = queueRulesAt(Math.max(clusterVersion, lowestVersion));
+    if (rules.enforcesDeadlines !== this.rules.enforcesDeadlines)
       for (const queue of this.queues.values()) this.timers.onChanged(queue);
-    }
-    if (this.versionDependentKeys === null) return;
-    const isStrict = supports(clusterVersion, 'strict-queues');
-    if (isStrict !== this.isStrict) {
+    if (this.versionDependentKeys !== null && rules.validatesKeys !== this.rules.validatesKeys) {
       const keysToReindex = [...new Set([...this.versionDependentKeys].flatMap(withAliases))].sort();
       // Remove the keys from the index under the old rules, then add them again under the new rules.
       for (const key of keysToReindex) this.update(key, null);
-      this.isStrict = isStrict;
+      this.rules = rules;
       for (const key of keysToReindex) {
         const record = keys.lookup(key);
         if (record !== null) this.update(key, record);
       }
     }
-    if (isStrict) this.versionDependentKeys = null;
+    this.rules = rules;
+    if (rules.validatesKeys) this.versionDependentKeys = null;
   }
 
   /**
@@ -140,8 +127,9 @@ export class QueueTable {
 
     // The strict rules ignore aliases, and index any other malformed key as deleted. (Indexing an alias as deleted
     // would erase the entry of the valid key.) The old rules ignore only the kinds that release 0.4.0 does not know.
-    const isIgnored = this.isStrict ? isAlias(queueKey) : isNewerKind;
-    const recordToIndex = this.isStrict && isMalformedKey ? null : newRecord;
+    const { validatesKeys } = this.rules;
+    const isIgnored = validatesKeys ? isAlias(queueKey) : isNewerKind;
+    const recordToIndex = validatesKeys && isMalformedKey ? null : newRecord;
     const queue = this.queues.get(name) ?? this.add(name);
     const linkedBefore = this.links.halfNamedBy(queue, queueKey);
     if (!isIgnored) queue.update(queueKey, recordToIndex);

@@ -83,16 +83,9 @@ export class QueueTimers {
 
   /**
    * Returns the work that the leader should propose now. Only schedules that pass `isWanted` are included. The returned
-   * queues move to the end of the round-robin order. `isStrict` is false in clusters without capability
-   * `strict-queues`, and `mayRewind` in those without `schedule-rewind`.
+   * queues move to the end of the round-robin order. `mayRewind` is false in clusters without capability `schedule-rewind`.
    */
-  nextRound(
-    now: ClockReading,
-    keys: KeyReader,
-    isWanted: ScheduleFilter,
-    isStrict: boolean,
-    mayRewind: boolean,
-  ): DueQueueWork {
+  nextRound(now: ClockReading, keys: KeyReader, isWanted: ScheduleFilter, mayRewind: boolean): DueQueueWork {
     for (const queue of this.changed) this.dueMs.set(queue, earliestWorkMs(queue));
     this.changed.clear();
     this.round += 1;
@@ -108,7 +101,7 @@ export class QueueTimers {
       const moveCount = hasOnlyLegacyDelayedJob(queue, keys) ? 0 : countDueMoves(queue, now);
       const isScanDue = this.round >= (this.nextScanRound.get(queue) ?? 0);
       const dueSchedules = isScanDue
-        ? findDueSchedules(queue, schedulesToServe(queue, now.wallMs, rewinds), keys, isWanted, isStrict)
+        ? findDueSchedules(queue, schedulesToServe(queue, now.wallMs, rewinds), keys, isWanted)
         : NOT_SCANNED;
       const roundsLeftOut = Math.floor(dueSchedules.skipped / SKIPPED_SCHEDULES_PER_ROUND);
       if (roundsLeftOut > 0) this.nextScanRound.set(queue, this.round + 1 + roundsLeftOut);
@@ -200,7 +193,6 @@ function findDueSchedules(
   runs: Iterable<NextRun>,
   keys: KeyReader,
   isWanted: ScheduleFilter,
-  isStrict: boolean,
 ): ScheduleScan {
   const schedules: DueSchedule[] = [];
   let cost = 0;
@@ -209,7 +201,7 @@ function findDueSchedules(
     scanned += 1;
     const record = queue.schedules.get(id);
     if (record === undefined || !isScheduleId(id)) continue;
-    if (!isStrict && !isSafeInOldCluster(record)) continue;
+    if (!queue.rules.proposesAnySchedule && !isSafeInOldCluster(record)) continue;
     const schedule = {
       queue: fromKeyString(queue.name),
       id: fromKeyString(id),
@@ -221,8 +213,7 @@ function findDueSchedules(
     // `scheduled/ID` holds the data of the schedule's jobs.
     const data = keys.peek(keyIn(queue, `scheduled/${id}`));
     const dataBytes = data === null ? 0 : valueLengthOf(data);
-    // Like release 0.4.0, an older cluster would store a job above the size limit, which no client can read.
-    if (!isStrict && dataBytes > JOB_DATA_BYTES_MAX) continue;
+    if (!queue.rules.proposesAnySchedule && dataBytes > JOB_DATA_BYTES_MAX) continue;
     const runCost = SCHEDULE_COST + (record.bytes + dataBytes) / BYTES_PER_COST_UNIT;
     if (schedules.length > 0 && cost + runCost > SCHEDULES_COST_MAX) break;
     schedules.push(schedule);

@@ -11,6 +11,7 @@
  */
 import type { ClusterMs, QueueLimit } from '@kvd/protocol';
 import type { ClockReading } from '@kvd/replica';
+import type { QueueRules } from './queue-rules.js';
 
 /** A time, and the number of jobs that started in its bucket up to that time. */
 export type JobStartMark = readonly [clusterMs: ClusterMs, jobs: number, wallMs?: number];
@@ -20,7 +21,7 @@ export type JobStartMarks = readonly JobStartMark[];
 interface LimitedQueue {
   readonly rateLimit: QueueLimit | null;
   readonly recentStarts: JobStartMarks;
-  readonly rules: { readonly hasLifeCycle: boolean };
+  readonly rules: Pick<QueueRules, 'limitsRateByWallClock'>;
 }
 
 /** The window is divided into this many buckets. Jobs that start within one bucket share a mark. */
@@ -36,7 +37,7 @@ function marksInWindow(
     ([clusterMs, , wallMs]) =>
       clusterMs <= now.clusterMs &&
       clusterMs > now.clusterMs - perMs &&
-      (wallMs === undefined || (rules.hasLifeCycle && wallMs > now.wallMs - perMs)),
+      (wallMs === undefined || (rules.limitsRateByWallClock && wallMs > now.wallMs - perMs)),
   );
 }
 
@@ -61,7 +62,7 @@ export function withJobStarts(
     Math.floor(clusterMs / bucketMs) === Math.floor(now.clusterMs / bucketMs) &&
     (wallMs === undefined || now.wallMs - wallMs <= bucketMs);
   const count = isSameBucket ? last + jobs : jobs;
-  const mark: JobStartMark = queue.rules.hasLifeCycle
+  const mark: JobStartMark = queue.rules.limitsRateByWallClock
     ? [now.clusterMs, count, now.wallMs]
     : [now.clusterMs, count];
   return [...(isSameBucket ? marks.slice(0, -1) : marks), mark];

@@ -59,10 +59,11 @@ export function scheduledRunOf(
   const queue = table.get(toKeyString(queueName));
   const schedule = queue?.schedules.get(toKeyString(id));
   if (queue === undefined || schedule?.nextMs !== atMs) return null;
+  const { rules } = table;
   const isDue = atMs <= wallMs;
   // A run that was proposed just before the clock went back has a later `nextMs`, and must not be skipped.
   const isRewind =
-    table.hasScheduleRewind && nextMs > 0 && nextMs <= atMs && isPlannedAhead(schedule.plannedMs, wallMs);
+    rules.hasScheduleRewind && nextMs > 0 && nextMs <= atMs && isPlannedAhead(schedule.plannedMs, wallMs);
   if (!isDue && !isRewind) return null;
   const scheduleRecord = keySpace.lookup(`${prefixOf(queue.name)}schedule/${toKeyString(id)}`);
   const dataRecord = keySpace.lookup(`${prefixOf(queue.name)}scheduled/${toKeyString(id)}`);
@@ -79,21 +80,19 @@ export function scheduledRunOf(
     backoffMs,
     // The job's further options. A `startMs` of 0 lets it start at once.
     terms: { priority, startMs: 0, attemptTimeoutMs, keepMs },
-    ...(table.isStrict && (group ?? maxBackoffMs) !== null && { group, maxBackoffMs }),
-    ...(table.hasLifeCycle && named !== undefined && { named }),
+    ...(rules.schedulesGroupedJobs && (group ?? maxBackoffMs) !== null && { group, maxBackoffMs }),
+    ...(rules.schedulesNamedOptions && named !== undefined && { named }),
   };
   const advance = (skipReason?: SkipReason): TxnOperation => {
     // Edit the stored JSON field by field, so that all other fields keep their text.
     const jsonFields = jsonMembers(scheduleRecord === null ? '' : valueOf(scheduleRecord).toString());
     if (addsJob && skipReason === undefined) jsonFields.set('lastMs', String(atMs));
     jsonFields.set('nextMs', nextMs === 0 ? 'null' : String(nextMs));
-    if (table.hasScheduleRewind && 'cron' in schedule.timetable) jsonFields.set('plannedMs', String(wallMs));
+    if (rules.hasScheduleRewind && 'cron' in schedule.timetable) jsonFields.set('plannedMs', String(wallMs));
     if (skipReason !== undefined) jsonFields.set('skipped', JSON.stringify(skipReason));
-    else if (addsJob && table.isStrict) jsonFields.delete('skipped');
+    else if (addsJob && rules.clearsSkipReason) jsonFields.delete('skipped');
     const text = joinJsonMembers(jsonFields);
-    // Clusters without capability `strict-queues` (`isStrict` is false) may have replicas of release 0.4.0, which parse
-    // the record and serialize it again. All replicas must store the same bytes.
-    const value = table.isStrict ? text : (canonicalJson(text) as string);
+    const value = rules.keepsScheduleText ? text : (canonicalJson(text) as string);
     return op.put(`kvd/queue/${queueName}/schedule/${id}`, value, { keepLease: true });
   };
   const accounts = {

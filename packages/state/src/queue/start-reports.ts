@@ -25,7 +25,7 @@ export function unreportedStartOf(
 ): number | null {
   const queue = model.queues.get(toKeyString(queueName));
   const worker = queue?.workers.get(toKeyString(workerName));
-  if (queue === undefined || worker?.isCurrent !== true || !model.queues.hasLifeCycle) return null;
+  if (queue === undefined || worker?.isCurrent !== true || !queue.rules.defersStartReports) return null;
   const received = [...worker.jobs.values()].filter(
     (job) => !hasStarted(worker, job) && job.claim <= receivedRevision,
   );

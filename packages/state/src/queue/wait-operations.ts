@@ -98,7 +98,7 @@ export class WaitOperations {
     const counterKey = prefix + signalKey(id, name, 0);
     this.signalNumbers ??= new Map();
     const last = this.signalNumbers.get(counterKey) ?? queue?.waits.lastSignalNumber({ id, name }) ?? 0;
-    const lowest = this.context.queues.hasLifeCycle
+    const lowest = this.context.queues.rules.ordersEvents
       ? firstNumberOf(this.branch.revision) + this.jobs.inBranch(target).signals.length
       : 0;
     const number = Math.max(last + 1, lowest);
@@ -118,7 +118,7 @@ export class WaitOperations {
     if (refusal !== null) return refusal;
     const { wallMs, queues } = this.context;
     const key = waitKey(target.id, toKeyString(wait.name));
-    const stored = queues.hasLifeCycle ? this.storedValueOf(target.prefix + key) : null;
+    const stored = queues.rules.withdrawsWaits ? this.storedValueOf(target.prefix + key) : null;
     const times = (stored && parseWithdrawnWait(stored)) ?? {
       sinceMs: this.jobs.eventMs(target),
       untilMs: timeoutMs === null ? null : wallMs + timeoutMs,
@@ -138,7 +138,8 @@ export class WaitOperations {
     const parent = this.jobs.targetOf(queue, id);
     const refusal = this.refusalOfWait(parent, operation.wait);
     if (refusal !== null) return refusal;
-    if (this.context.queues.hasLifeCycle && this.wouldDeadlock(operation)) return GROUP_DEADLOCK;
+    if (this.context.queues.rules.refusesGroupDeadlocks && this.wouldDeadlock(operation))
+      return GROUP_DEADLOCK;
     const enqueued = this.adoptChild(parent, operation) ?? this.adder.enqueue(operation);
     if (enqueued.type === 'error') return enqueued;
 
@@ -211,10 +212,10 @@ export class WaitOperations {
   /** Returns null if the job may add this wait, and otherwise the outcome of the operation. */
   refusalOfWait(target: Target, { claim, name: text }: WaitTarget): Outcome | null {
     const { id, prefix, queue } = target;
-    const { hasLifeCycle } = this.context.queues;
+    const { withdrawsWaits } = this.context.queues.rules;
     const item = { id, name: toKeyString(text) };
     const key = prefix + waitKey(id, item.name);
-    const isReopened = hasLifeCycle && queue?.waits.getEnded(item)?.isReopened === true;
+    const isReopened = withdrawsWaits && queue?.waits.getEnded(item)?.isReopened === true;
     if (
       !this.jobs.isHeld(target, claim) ||
       queue === undefined ||
@@ -224,7 +225,7 @@ export class WaitOperations {
       return { type: 'wait-added', added: false };
     const { pendingWaits, endedWaits } = this.jobs.inBranch(target);
     const isFull = queue.waits.countTowardLimit(id) + pendingWaits + endedWaits >= JOB_WAITS_MAX;
-    return isFull && !(hasLifeCycle && this.branch.isStored(key)) ? TOO_MANY_WAITS : null;
+    return isFull && !(withdrawsWaits && this.branch.isStored(key)) ? TOO_MANY_WAITS : null;
   }
 
   /** Rule H3: withdrawing a wait gives back the signal that it has received, in that signal's former place. */

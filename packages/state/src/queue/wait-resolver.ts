@@ -18,6 +18,7 @@ import type { ChildLinks } from './child-links.js';
 import { type DoneJob, type FailedJob, stateKeyOf, type SuspendedJob } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';
 import { keyIn } from './queue-keys.js';
+import type { QueueRules } from './queue-rules.js';
 import { resultErrorOfDone, resultOfDone } from './records.js';
 import type { RevisionDraft } from './revision-draft.js';
 import { endedWaitValue, type PendingWait, signalDataOf, type WaitEnd } from './wait-records.js';
@@ -58,7 +59,7 @@ export class WaitResolver {
     const next = due.first;
     if (next === undefined || next.dueMs > dueMs) return 0;
     const eventMs = queue.waits.eventMs(next.wait.id, wallMs);
-    const first = queue.rules.hasLifeCycle ? this.firstToEnd(queue, next.wait, eventMs) : undefined;
+    const first = queue.rules.ordersEvents ? this.firstToEnd(queue, next.wait, eventMs) : undefined;
     return this.endWait(draft, queue, first ?? next.wait, eventMs);
   }
 
@@ -93,7 +94,7 @@ export class WaitResolver {
         ? this.takeSignal(draft, queue, wait)
         : this.takeChildOutcome(draft, queue, wait, wait.child.id);
     const { outcome, value } = ending;
-    const end: WaitEnd = queue.rules.hasLifeCycle
+    const end: WaitEnd = queue.rules.ordersEvents
       ? { ...ending, endMs, sequence: nextSequence(queue, wait.id, draft.revision) }
       : { outcome, value, endMs };
     draft.put(keyIn(queue, waitKey(wait.id, wait.name)), endedWaitValue(wait, end));
@@ -127,7 +128,7 @@ export class WaitResolver {
     return endingOf(
       end,
       draft.valueOf(keyIn(childQueue, stateKeyOf(end)), VALUE_BYTES_MAX) ?? EMPTY,
-      queue.rules.hasLifeCycle,
+      queue.rules,
     );
   }
 
@@ -140,9 +141,9 @@ export class WaitResolver {
 }
 
 /** `record` is the value of the child's key `done/ID` or `failed/ID`. */
-function endingOf({ state }: DoneJob | FailedJob, record: Uint8Array, hasLifeCycle: boolean): Ending {
+function endingOf({ state }: DoneJob | FailedJob, record: Uint8Array, rules: QueueRules): Ending {
   // A parent must not take a result that could not be stored for the absence of one.
-  const resultError = state === 'done' && hasLifeCycle ? resultErrorOfDone(record) : undefined;
+  const resultError = state === 'done' && rules.reportsResultErrors ? resultErrorOfDone(record) : undefined;
   if (resultError !== undefined) return { outcome: 'failed', value: Buffer.from(resultError) };
   if (state === 'done') return { outcome: 'done', value: resultOfDone(record) };
   const fields = jsonMembers(asBuffer(record).toString());

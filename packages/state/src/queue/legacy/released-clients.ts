@@ -6,13 +6,14 @@
  */
 import type { MoveJob } from '@kvd/protocol';
 import { isClaimOf, type JobFacts, mayReport, type Transition } from '../life-cycle.js';
+import type { QueueRules } from '../queue-rules.js';
 import type { WorkerSettings } from '../worker-pool.js';
 
 /** Returns the transition that `move-job` asks for, or null if the job's state does not allow it. */
 export function transitionOfMove(
   { to, claim, delayMs, keepMs, value }: MoveJob,
   { job, wallMs, options, maySuspend }: JobFacts,
-  hasLifeCycle: boolean,
+  rules: QueueRules,
 ): Transition | null {
   if (job.state === 'running') {
     if (!isClaimOf(job, claim)) return null;
@@ -27,7 +28,7 @@ export function transitionOfMove(
         return {
           to,
           error: value,
-          keepMs: (hasLifeCycle ? options().keepFailedMs : null) ?? null,
+          keepMs: (rules.enforcesDeadlines ? options().keepFailedMs : null) ?? null,
           unreported: null,
         };
       case 'done':
@@ -35,7 +36,7 @@ export function transitionOfMove(
     }
   }
   // A released worker takes the offer of a failure for a job without attempts left, and fails it.
-  if (hasLifeCycle && job.state === 'failed' && to === 'failed' && mayReport(job, claim))
+  if (rules.decidesFinalFailure && job.state === 'failed' && to === 'failed' && mayReport(job, claim))
     return { to: 'reported' };
   if (to !== 'waiting' || claim !== 0) return null;
   if (job.state === 'suspended') return { to: 'awake', delayMs };

@@ -1,0 +1,69 @@
+/**
+ * The queue rules of older cluster versions. Each release is stated as its difference from the next one. A new rule
+ * is switched off here for the last release that lacks it, and so for all before it.
+ */
+import { supports } from '@kvd/protocol';
+import { CURRENT_RULES, type QueueRules } from '../queue-rules.js';
+
+/** Release 0.7.0 lacks the capabilities `final-cancellation`, `schedule-rewind` and `call-records`. */
+const RULES_OF_0_7: QueueRules = {
+  ...CURRENT_RULES,
+  hasFinalCancellation: false,
+  hasScheduleRewind: false,
+  hasCallRecords: false,
+};
+
+/** Release 0.6.0 lacks the capability `log-ordered-signals`. */
+const RULES_OF_0_6: QueueRules = { ...RULES_OF_0_7, hasJobClocks: false };
+
+/** Release 0.5.0 lacks the capabilities `job-life-cycle` and `event-history`. Its workers decide what becomes of a job. */
+const RULES_OF_0_5: QueueRules = {
+  ...RULES_OF_0_6,
+  deletesRunningKeyLast: false,
+  endsAttemptsFirst: false,
+  limitsRateByWallClock: false,
+  parsesAttempts: false,
+  defersStartReports: false,
+  // The next worker fails a job that has no attempts left.
+  decidesFinalFailure: false,
+  // A job that has to run alone blocks its queue until a worker is idle.
+  overtakesSuspects: false,
+  enforcesDeadlines: false,
+  limitsOutcomeSize: false,
+  schedulesNamedOptions: false,
+  tracksHandlers: false,
+  suspensionClearsSuspicion: false,
+  ordersEvents: false,
+  withdrawsWaits: false,
+  keepsUnreadSignals: false,
+  refusesGroupDeadlocks: false,
+  reportsResultErrors: false,
+};
+
+/** Release 0.4.0 lacks the capability `strict-queues`. It indexes malformed keys, and knows no steps, waits or groups. */
+const RULES_OF_0_4: QueueRules = {
+  ...RULES_OF_0_5,
+  validatesKeys: false,
+  dispatcherReplacesJobs: false,
+  hasGroups: false,
+  dispatchesWithBulkDeletions: false,
+  notifiesOnlyRegisteredWorkers: false,
+  recordsCrashes: false,
+  retryForgetsCrashes: false,
+  delaysRequeues: false,
+  isolatesScheduleRuns: false,
+  // It would store a job above the size limit, which no client can read. See also timer-conditions.ts.
+  proposesAnySchedule: false,
+  schedulesGroupedJobs: false,
+  clearsSkipReason: false,
+  // It parses the record and serializes it again, and all replicas must store the same bytes.
+  keepsScheduleText: false,
+};
+
+export function queueRulesAt(clusterVersion: number): QueueRules {
+  if (supports(clusterVersion, 'final-cancellation')) return CURRENT_RULES;
+  if (supports(clusterVersion, 'log-ordered-signals')) return RULES_OF_0_7;
+  if (supports(clusterVersion, 'job-life-cycle')) return RULES_OF_0_6;
+  if (supports(clusterVersion, 'strict-queues')) return RULES_OF_0_5;
+  return RULES_OF_0_4;
+}

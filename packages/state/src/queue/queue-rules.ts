@@ -1,0 +1,93 @@
+/**
+ * The rules of job queues that depend on the cluster version, as they are today. Replicas of different releases apply the
+ * same log, so an older cluster must behave exactly as its release does. legacy/rules.ts overrides these rules for it.
+ *
+ * To read today's behavior, take every `rules.NAME` as true, and skip the folder `legacy/`.
+ */
+
+export const CURRENT_RULES = {
+  // Keys
+  /** Malformed keys count as absent, and the keys of STRICT_KINDS are indexed (malformed-records.ts). */
+  validatesKeys: true,
+  /** When a job takes over an id, the dispatcher deletes the keys that the earlier job has left. */
+  dispatcherReplacesJobs: true,
+  /** A revision that deletes `running/ID` and `job/ID` of a job that has not completed deletes `running/ID` last. */
+  deletesRunningKeyLast: true,
+
+  // Dispatch
+  /** A revision first records completions, and ends the attempts that no worker will end. */
+  endsAttemptsFirst: true,
+  /** Rule J1: jobs can belong to groups. */
+  hasGroups: true,
+  /** Jobs are dispatched in a revision with a bulk deletion too, unless that deletes keys of queues. */
+  dispatchesWithBulkDeletions: true,
+  /** The key of a worker that has lost a job is rewritten only if the worker is registered. */
+  notifiesOnlyRegisteredWorkers: true,
+  /** A job start leaves the rate limit's window by the wall clock too, so that the manual clock of a test can skip it. */
+  limitsRateByWallClock: true,
+
+  // Attempts
+  /** Only the jobs that a lost worker had started lose an attempt, and the crash is recorded. */
+  recordsCrashes: true,
+  /** A job's `attempts` is read whatever the size and the layout of its record. */
+  parsesAttempts: true,
+  /** The retry of a failed job deletes its crash record. */
+  retryForgetsCrashes: true,
+  /** A job can return to its queue with a delay. */
+  delaysRequeues: true,
+  /** Rule J7: most jobs start before their start report is committed. */
+  defersStartReports: true,
+  /** Rule J8: the state machine fails a job that has lost its last attempt, and offers the failure to a worker. */
+  decidesFinalFailure: true,
+  /** Rule J9: other jobs overtake one that waits to run alone. */
+  overtakesSuspects: true,
+  /** The state machine ends attempts, suspensions and the retention of failed jobs at their deadlines. */
+  enforcesDeadlines: true,
+  /** A job's result or error is refused if its record would exceed the size of a value. */
+  limitsOutcomeSize: true,
+  /** Rule J12: a request to cancel can be final. */
+  hasFinalCancellation: true,
+
+  // Schedules
+  /** Each run of a schedule is its own revision. */
+  isolatesScheduleRuns: true,
+  /** The leader proposes a run whatever the size of the schedule and its data, because apply refuses what is too large. */
+  proposesAnySchedule: true,
+  /** A schedule passes `group` and `maxBackoffMs` on to its jobs. */
+  schedulesGroupedJobs: true,
+  /** A schedule passes its named options, such as `jitter`, on to its jobs. */
+  schedulesNamedOptions: true,
+  /** A run that adds its job removes the field `skipped` from the schedule. */
+  clearsSkipReason: true,
+  /** The fields of a schedule that a run does not change keep their text. */
+  keepsScheduleText: true,
+  /** The leader can bring a schedule's next run forward after a wrong clock has postponed it. */
+  hasScheduleRewind: true,
+
+  // Workflows
+  /** A waiting handler stays with its worker, and `resume/ID` leads the job back there. */
+  tracksHandlers: true,
+  /** A job that reaches a wait is no longer suspected of crashing workers. */
+  suspensionClearsSuspicion: true,
+  /** A job's signals and ended waits have one order, whatever their names. */
+  ordersEvents: true,
+  /** Rule H3: a wait can be withdrawn, and added again. */
+  withdrawsWaits: true,
+  /** Unread signals outlast the completion of their job, and pass to its successor. */
+  keepsUnreadSignals: true,
+  /** A child is refused if its ancestors hold all slots of its group. */
+  refusesGroupDeadlocks: true,
+  /** A child whose result could not be stored counts as failed for its parent. */
+  reportsResultErrors: true,
+  /** Rule J11: the times of a job's signals follow the log, and not the leader's clock. */
+  hasJobClocks: true,
+  /** The call records of a structured workflow do not count toward the limit on its waits. */
+  hasCallRecords: true,
+} as const;
+
+export type QueueRules = { readonly [Rule in keyof typeof CURRENT_RULES]: boolean };
+
+/** Holds the rules in effect, which change with the cluster version. */
+export interface RulesHolder {
+  readonly rules: QueueRules;
+}
