@@ -56,7 +56,7 @@ export async function stageAll(home) {
   fs.cpSync(pageDirectory, path.join(home, path.relative(root, pageDirectory)), { recursive: true });
   fs.cpSync(path.join(root, 'docs'), path.join(home, 'docs'), {
     recursive: true,
-    filter: (file) => file !== path.join(root, 'docs/site') && !fs.lstatSync(file).isSymbolicLink(),
+    filter: (file) => file !== path.join(root, 'docs/site'),
   });
   for (const file of fs.readdirSync(path.join(root, EXAMPLES)).map((name) => `${EXAMPLES}/${name}`))
     write(home, file, read(file).replaceAll('@kvd/client', 'kvd').replaceAll('@kvd/embed', 'kvd/replica'));

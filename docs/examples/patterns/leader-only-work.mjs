@@ -8,7 +8,7 @@
 // that one. If the leader crashes, another instance takes over after the election's `ttlMs`.
 //
 // Not guaranteed:
-// - Two instances can briefly run the task at once, if the leader was paused for longer than `ttlMs`. To protect other
+// - Two instances can run the task at once, if the leader was paused for longer than `ttlMs`. To protect other
 //   systems against this, send them `leadership.token` as a fencing token.
 // - A new leader repeats whatever its predecessor did after it last stored the cursor, so that work must be idempotent.
 // - The task does not run during a long outage of the cluster. The leader cannot renew its lease then, so its signal

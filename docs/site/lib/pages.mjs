@@ -81,9 +81,7 @@ export function stagePages(directory) {
     if (fs.statSync(path.join(root, file)).isDirectory()) {
       write(pageOf(file), withSiteLinks(`${file}/index.md`, directoryPage(file)));
     } else if (isMovedPage(file)) {
-      // The links of a page are relative to its real place, also where a symbolic link leads to it.
-      const source = path.relative(root, fs.realpathSync(path.join(root, file)));
-      write(pageOf(file), `---\nprev: false\nnext: false\n---\n\n${withSiteLinks(source, read(source))}`);
+      write(pageOf(file), `---\nprev: false\nnext: false\n---\n\n${withSiteLinks(file, read(file))}`);
     } else if (file.endsWith('.md')) {
       write(pageOf(file), withSiteLinks(file, read(file)));
     } else {

@@ -88,7 +88,7 @@ export const ERASE_COMMANDS: CommandRows = {
         '  a replica is behind    The others keep their log while it catches up. They',
         '                         stop waiting when it has been unreachable for ten',
         '                         seconds, or has made no progress for a minute.',
-        '  an archiver is behind  The replicas wait for it for a limited time.',
+        '  an archiver is behind  The replicas wait for it for up to ten minutes.',
         '  a data voter is down   In a cluster with a witness, start or replace that',
         '                         voter. The others must keep their log until then, or',
         '                         acknowledged writes could be lost.',
