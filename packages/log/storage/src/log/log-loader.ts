@@ -1,0 +1,258 @@
+/**
+ * Loads a replica's Paxos log from its database: at startup, on a reload and for verification. Any inconsistency is
+ * reported as corruption, and nothing is repaired.
+ *
+ * Besides one entry per slot, the database holds (log-records.ts):
+ * - the head: one record with the promised ballot and how far the log is chosen and truncated;
+ * - the replica's identity, and the cluster's configurations (sets of members);
+ * - markers: each write stores a numbered commit record that lists the records it wrote.
+ *
+ * Every record carries the number of the marker that it was written with. The MarkerSeries is an index of the markers,
+ * which tells each record's "owner": the last marker that lists it. Loading checks that no marker is missing, and that
+ * each record it reads carries the number of its owner.
+ */
+import {
+  type Identity,
+  type LogEntry,
+  type MarkerNumber,
+  type RecoveredLog,
+  sameBallot,
+  ZERO_BALLOT,
+} from '@kvd/paxos';
+import type { Done } from '@kvd/log-core';
+import { forEachPair, type OrderedStore, type Pair, type StoreOp } from '../database/ordered-store.js';
+import { damaged } from '../errors.js';
+import {
+  CONFIGURATIONS_KEY,
+  entryKey,
+  HEAD_KEY,
+  type StoredLogHead,
+  IDENTITY_KEY,
+  keyNumber,
+  MARKERS_END,
+  type LogMarker,
+  markerKey,
+  encodeHeadRecord,
+  encodeIdentityRecord,
+  encodeMarkerRecord,
+  decodeConfigurationsRecord,
+  decodeEntryRecord,
+  decodeHeadRecord,
+  decodeIdentityRecord,
+  decodeMarkerRecord,
+} from './log-records.js';
+import { MarkerSeries } from './marker-series.js';
+
+export interface LoadedLog {
+  /** What the Paxos core needs to resume. Its `cutThrough` is the head's `truncatedThrough`. */
+  readonly recovered: RecoveredLog;
+  readonly head: StoredLogHead;
+  readonly series: MarkerSeries;
+}
+
+const FIRST_MARKER = 1;
+
+/** The database operations that initialize ("format") a new, empty log. */
+export function initialLogOps(identity: Identity): StoreOp[] {
+  const marker: LogMarker = {
+    promised: ZERO_BALLOT,
+    oldestMarker: FIRST_MARKER,
+    slots: [],
+    identity: true,
+    configurations: false,
+    checksum: 0,
+  };
+  return [
+    { key: IDENTITY_KEY, value: encodeIdentityRecord(FIRST_MARKER, identity) },
+    { key: HEAD_KEY, value: encodeHeadRecord(FIRST_MARKER, emptyHead()) },
+    { key: markerKey(FIRST_MARKER), value: encodeMarkerRecord(FIRST_MARKER, marker) },
+  ];
+}
+
+/** What loadLog returns after initialLogOps were written. */
+export function emptyLog(identity: Identity): LoadedLog {
+  const series = new MarkerSeries(FIRST_MARKER);
+  series.add({ slots: [], identity: true, configurations: false });
+  const head = emptyHead();
+  const recovered: RecoveredLog = {
+    identity,
+    marker: FIRST_MARKER,
+    promised: head.promised,
+    chosenThrough: 0,
+    cutThrough: 0,
+    configurations: [],
+    accepted: [],
+  };
+  return { recovered, head, series };
+}
+
+/** Loads a log. `onMarker` receives every marker, in order. Errors: StoreError damaged, or a disk error. */
+export function loadLog(
+  store: OrderedStore,
+  done: Done<LoadedLog | null>,
+  onMarker: (number: MarkerNumber, marker: LogMarker) => void = () => {},
+): void {
+  const fail = (error: unknown): void => {
+    const failure = error instanceof Error ? error : damaged(String(error));
+    store.defer(() => done(failure, null));
+  };
+  try {
+    const { marker: last, head } = readHead(store);
+    readSeries(store, head, onMarker, (error, series) => {
+      if (error !== null || series === null) return done(error, null);
+      try {
+        checkSeries(series, last, head);
+        const { identity, configurations } = readIdentityAndConfigurations(store, series);
+        readAccepted(store, head, series, (failure, accepted) => {
+          if (failure !== null) return done(failure, null);
+          const { promised, chosenThrough, truncatedThrough, installedThrough } = head;
+          const recovered = {
+            identity,
+            marker: last,
+            promised,
+            chosenThrough,
+            cutThrough: truncatedThrough,
+            installedThrough,
+            configurations,
+            accepted,
+          };
+          done(null, { recovered, head, series });
+        });
+      } catch (thrown) {
+        fail(thrown);
+      }
+    });
+  } catch (error) {
+    fail(error);
+  }
+}
+
+/** The head, with the number of the last write. @throws StoreError damaged */
+export function readHead(store: OrderedStore): ReturnType<typeof decodeHeadRecord> {
+  return decodeHeadRecord(requireRecord(store, HEAD_KEY, 'head'));
+}
+
+/**
+ * Returns a `damaged` error if the disk has lost the end of the log; otherwise null. `acknowledged` is the number of
+ * the last acknowledged write, which is kept in a separate file (ack-file.ts).
+ */
+export function lostTailError(
+  { recovered: { marker } }: LoadedLog,
+  acknowledged: MarkerNumber,
+): Error | null {
+  return marker < acknowledged
+    ? damaged(`marker ${acknowledged} was acknowledged, but the log ends with ${marker}`)
+    : null;
+}
+
+/** Decodes a stored log entry. @throws StoreError damaged: it is not the version that the markers say is the latest */
+export function checkedEntry(series: MarkerSeries, [key, record]: Pair): LogEntry {
+  const { marker, entry } = decodeEntryRecord(key, record);
+  const owner = series.ownerOf(entry.slot);
+  if (owner === undefined) throw damaged(`slot ${entry.slot} is in the log, but no marker lists it`);
+  if (marker !== owner)
+    throw damaged(`slot ${entry.slot} was last written by marker ${owner}, not ${marker}`);
+  return entry;
+}
+
+function emptyHead(): StoredLogHead {
+  return {
+    promised: ZERO_BALLOT,
+    chosenThrough: 0,
+    truncatedThrough: 0,
+    lastSlot: 0,
+    oldestMarker: FIRST_MARKER,
+    installedThrough: 0,
+  };
+}
+
+/** Reads all markers, and checks that their numbers have no gap and that the last marker agrees with the head. */
+function readSeries(
+  store: OrderedStore,
+  head: StoredLogHead,
+  onMarker: (number: MarkerNumber, marker: LogMarker) => void,
+  done: Done<MarkerSeries | null>,
+): void {
+  const series = new MarkerSeries(head.oldestMarker);
+  let last: LogMarker | null = null;
+  const visit = ([key, record]: Pair): void => {
+    const number = keyNumber(key);
+    if (number !== series.last + 1)
+      throw damaged(`marker ${series.last + 1} is missing: found ${number} instead`);
+    last = decodeMarkerRecord(key, record);
+    const slots = last.slots.filter((slot) => slot > head.truncatedThrough);
+    series.add({ slots, identity: last.identity, configurations: last.configurations });
+    onMarker(number, last);
+  };
+  // Markers below `oldestMarker` were deleted. Skip them, because a LevelDB bug may have brought some back under an
+  // earlier release (misordered-versions.ts).
+  const range = { gte: markerKey(head.oldestMarker), lt: MARKERS_END };
+  forEachPair(store.range(range), visit, (error) => {
+    if (error !== null) return done(error, null);
+    if (last === null) return done(damaged('the log has no markers'), null);
+    const { promised, oldestMarker } = last;
+    if (oldestMarker !== head.oldestMarker || !sameBallot(promised, head.promised)) {
+      return done(damaged('the head and the last marker contradict each other'), null);
+    }
+    done(null, series);
+  });
+}
+
+function checkSeries(series: MarkerSeries, last: MarkerNumber, head: StoredLogHead): void {
+  if (series.last !== last)
+    throw damaged(`the head was written by marker ${last}, but the last marker is ${series.last}`);
+  for (let slot = head.truncatedThrough + 1; slot <= head.chosenThrough; slot += 1) {
+    if (series.ownerOf(slot) === undefined) throw damaged(`slot ${slot} is chosen, but no marker lists it`);
+  }
+}
+
+function readIdentityAndConfigurations(
+  store: OrderedStore,
+  series: MarkerSeries,
+): Pick<RecoveredLog, 'identity' | 'configurations'> {
+  const identity = decodeIdentityRecord(requireRecord(store, IDENTITY_KEY, 'identity'));
+  if (identity.marker !== series.identityOwner)
+    throw damaged('the identity is not the one that was written last');
+  // 0 means that no write has stored configurations yet.
+  if (series.configurationsOwner === 0) return { identity: identity.identity, configurations: [] };
+  const configurations = decodeConfigurationsRecord(
+    requireRecord(store, CONFIGURATIONS_KEY, 'configurations'),
+  );
+  if (configurations.marker !== series.configurationsOwner) {
+    throw damaged('the configurations are not the ones written last');
+  }
+  return { identity: identity.identity, configurations: configurations.configurations };
+}
+
+/** Reads the entries above `chosenThrough`: accepted, but not known to be chosen. */
+function readAccepted(
+  store: OrderedStore,
+  head: StoredLogHead,
+  series: MarkerSeries,
+  done: Done<readonly LogEntry[]>,
+): void {
+  const accepted: LogEntry[] = [];
+  let expectedCount = 0;
+  for (const [slot] of series.ownedSlots()) if (slot > head.chosenThrough) expectedCount += 1;
+  const range = { gte: entryKey(head.chosenThrough + 1), lt: entryKey(Number.MAX_SAFE_INTEGER) };
+  forEachPair(
+    store.range(range),
+    (pair) => accepted.push(checkedEntry(series, pair)),
+    (error) => {
+      if (error !== null) return done(error, []);
+      if (accepted.length !== expectedCount) {
+        return done(
+          damaged(`the markers list ${expectedCount} accepted entries, but ${accepted.length} were found`),
+          [],
+        );
+      }
+      done(null, accepted);
+    },
+  );
+}
+
+function requireRecord(store: OrderedStore, key: Buffer, what: string): Buffer {
+  const record = store.get(key);
+  if (record === undefined) throw damaged(`the ${what} is missing`);
+  return record;
+}

@@ -1,0 +1,53 @@
+/**
+ * Wires up fault injection: failures of Paxos roles, and in a local development cluster (`kvctl cluster`) also slow
+ * disks and network partitions.
+ */
+import type { Replica } from '@kvd/store-service';
+import type { PeerMesh } from '@kvd/transport';
+import { systemClock } from '@kvd/host';
+import { Chaos, seededRandom } from '../faults/chaos.js';
+import { LinkFaults } from '../faults/link-faults.js';
+import { LocalCluster } from '../faults/local-cluster.js';
+import { SlowLog } from '../faults/slow-log.js';
+import { LocalRoutes } from '../http/routes/console/local-routes.js';
+import { isLoopback } from '../network/loopback.js';
+import type { DaemonContext } from './context.js';
+
+/** Wraps the Paxos log so that a slow disk can be simulated. Returns null outside a local development cluster. */
+export function createSlowLog({ directory, localCluster }: DaemonContext): SlowLog | null {
+  return localCluster === '' ? null : new SlowLog(directory.opened.log, systemClock);
+}
+
+/** Chaos makes the replica's acceptor, learner or proposer fail at random. It is off by default. */
+export function createChaos({ options, log }: DaemonContext, replica: Replica): Chaos {
+  return new Chaos(options.chaos, {
+    replica,
+    random: options.chaosSeed === null ? Math.random : seededRandom(options.chaosSeed),
+    clock: systemClock,
+    log: (event, fields) => log('info', event, fields),
+  });
+}
+
+interface LocalRoutesDependencies {
+  readonly mesh: PeerMesh;
+  readonly slowLog: SlowLog | null;
+  readonly chaos: Chaos;
+}
+
+/** Creates the HTTP routes /v1/local, which inject faults. Returns null outside a local development cluster. */
+export function createLocalRoutes(
+  { options, localCluster, lifecycle }: DaemonContext,
+  { mesh, slowLog, chaos }: LocalRoutesDependencies,
+): LocalRoutes | null {
+  if (slowLog === null) return null;
+  return new LocalRoutes({
+    replicaId: options.id,
+    cluster: new LocalCluster(localCluster, systemClock),
+    mesh,
+    linkFaults: new LinkFaults(mesh, systemClock),
+    slowLog,
+    chaos,
+    // The routes are disabled if other machines can reach this replica.
+    isReachable: () => !isLoopback(lifecycle.listening().host),
+  });
+}

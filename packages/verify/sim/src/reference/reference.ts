@@ -1,0 +1,795 @@
+/**
+ * The simulator's reference model of kvd's state machine. It replays the chosen log as simply as possible, on maps from
+ * which nothing is ever removed just to save space. Apart from the permission check, it shares only the codec with the
+ * production code. Every result, every revision and every response to a historical read is compared with it.
+ *
+ * Some commands wrap another one: `keyed` adds an idempotency key, `noted` an author and a reason, `asked` the
+ * requesting auth token, and `guarded` preconditions for the etcd API. `tend-queues` runs the timers of job queues.
+ * `compact-programs` compacts the system keyspace: the keys under `kvd/`, which hold queues, journals and locks.
+ *
+ * A session numbers a client's writes and keeps their results, so that a retry is applied only once. A command's
+ * `origin` is its session and sequence number. Sessions and leases expire by `clusterMs`, a clock in the log that only
+ * the leader advances. Each `…_VERSION` constant is the cluster version (feature level) that introduced a behavior. A
+ * note is the audit record of a revision: who made it, when and why. An event is the change of one key.
+ *
+ * An owner id is a token's name plus a number that distinguishes it from earlier tokens of that name. A `Principal` is
+ * a token with its permissions and quota. In commands and notes, the string field `principal` is the author's name.
+ */
+import type { Configuration, ConfigurationAt } from '@kvd/paxos';
+import {
+  type Principal,
+  type Command,
+  type CommandResult,
+  decodeCommand,
+  type ErrorCode,
+  IDEMPOTENCY_TTL_MS,
+  clusterVersionOfCommand,
+  nameOfOwner,
+  NO_ORIGIN,
+  type OperationOutcome,
+  type Origin,
+  INTERNAL_TOKEN,
+  type RevisionNote,
+  type ScheduleTime,
+  SESSION_TTL_MS,
+  splitToken,
+  type TxnOperation,
+  type TokenStorageUsage,
+  supports,
+  erasureRecordBytes,
+} from '@kvd/protocol';
+import type { Batch } from '@kvd/log-core';
+import { AuthModel } from './auth-model.js';
+import {
+  callAt,
+  copiesOfResult,
+  coverageOf,
+  familyOf,
+  isPartOfObject,
+  valueKeysOf,
+} from './erasure-model.js';
+import { viewOf, waitFieldsOf } from './job-records.js';
+import { QueueModel } from './queue-model.js';
+import { type Charge, isQuotaExempt, QuotaModel } from './quota-model.js';
+import { scheduleOperations } from './schedule-model.js';
+import type { ModelTxnContext } from './txn-branch.js';
+import { putEntry, text } from './entries.js';
+import { type ModelTxnResult, evaluateTxn, rangeOf } from './txn-model.js';
+import { type ModelEvent, type ModelRange, MvccModel, nonNegativeInteger } from './versions.js';
+
+/** Session activity is recorded only if the last recorded activity is at least this old. */
+const ACTIVITY_GRAIN_MS = 10_000;
+/** The number of key ranges that one slot's commands may read. */
+const RANGES_MAX = 1024;
+/** The same limit in clusters without capability `many-ranges`. */
+const OLD_RANGES_MAX = 16;
+/**
+ * A command's position is slot * POSITIONS_PER_SLOT + its index in the batch. Sessions and leases use it as their id.
+ */
+const POSITIONS_PER_SLOT = 2 ** 16;
+const DONE: CommandResult = { type: 'done' };
+/** Replaces a stored result that contained an erased value. */
+const REDACTED = error('KVD_SEQUENCE_FORGOTTEN');
+
+type Mutation = Extract<Command, { readonly origin: Origin }>;
+type CommandOf<Type extends Command['type']> = Extract<Command, { type: Type }>;
+type AuthCommand = Parameters<AuthModel['run']>[0];
+type UnwrappedCommand = Exclude<Command, { type: 'keyed' | 'noted' | 'asked' }>;
+
+interface ModelSession {
+  activeMs: number;
+  /** The lowest sequence number whose result is still kept. */
+  lowestSequence: number;
+  /** The session's owner: the owner id of the token that opened it, or else the name that the client gave. */
+  readonly owner: string;
+  /** The results of its writes, by sequence number. */
+  readonly results: Map<number, CommandResult>;
+}
+
+export interface ModelLease {
+  readonly ttlMs: number;
+  readonly expiresMs: number;
+  /** The owner id of the token that the lease was granted to. */
+  readonly owner: string;
+}
+
+/** The sender of a command, and its position in the log. */
+interface ModelCommandContext {
+  readonly position: number;
+  readonly wallMs: number;
+  /** The idempotency key, or empty for none. */
+  readonly idempotencyKey: Uint8Array;
+  /** The name of the requesting token. */
+  readonly tokenName: string;
+  /** The owner id of the requesting token's sessions, leases and keys. */
+  readonly owner: string;
+  /** The token that is charged for the keys that the command writes, or null for none. */
+  readonly writer: Principal | null;
+  /** The cluster version of the slot. */
+  readonly clusterVersion: number;
+  readonly isAdmin: boolean;
+  /** The author and the reason to record in the note. An empty author stands for the session's owner. */
+  readonly author: string;
+  readonly reason: string;
+  /** True if the command reads more ranges than its slot allows. */
+  readonly exceedsRangeLimit: boolean;
+}
+
+export class ReferenceModel {
+  /** The keyspace, with every version of every key. */
+  readonly versions = new MvccModel();
+  readonly leases = new Map<number, ModelLease>();
+  /** The last sequence number of each journal and queue, by key prefix. */
+  private readonly lastSequenceNumbers = new Map<string, number>();
+  clusterMs = 0;
+  /** The cluster version of the slot being applied. */
+  private clusterVersion = 0;
+  compactRevision = 0;
+  /** The last erasure that is recorded as purged by all members. */
+  completedErasures = 0;
+  private systemCompactRevision = 0;
+  /** As in etcd: the number of changes to tokens and roles, plus one. */
+  private authRevision = 1;
+  private readonly sessions = new Map<number, ModelSession>();
+  /** Results by idempotency key. `command` is null if an outcome query blocked the key before any command used it. */
+  private readonly idempotentResults = new Map<
+    string,
+    { readonly createdMs: number; readonly command: string | null; readonly result: CommandResult }
+  >();
+  /** For each transaction's result, the keys whose values it contains. Null if any erasure redacts it. */
+  private readonly valueKeys = new WeakMap<CommandResult, readonly string[] | null>();
+  private readonly quotas = new QuotaModel(this.versions);
+  private readonly configurations: ConfigurationAt[] = [];
+  private readonly auth = new AuthModel({
+    sessionOwner: (session) => this.sessions.get(session)?.owner,
+    leaseOwner: (lease) => this.leases.get(lease)?.owner,
+    keysOfLease: (lease) => this.keysOf(lease).map((key) => Buffer.from(key, 'latin1')),
+  });
+
+  /** `onExpired` is called when a lease expires. */
+  constructor(private readonly onExpired: (lease: number, ttlMs: number) => void = () => undefined) {}
+
+  get revision(): number {
+    return this.versions.revision;
+  }
+
+  /** The compact revision for this range: older revisions of its keys cannot be read. */
+  compactRevisionOf({ from, to }: ModelRange): number {
+    // The system keys are the range from `kvd/` to `kvd0`. An empty `to` means no upper bound.
+    const includesSystemKeys = from < 'kvd0' && (to === '' || to > 'kvd/');
+    return includesSystemKeys
+      ? Math.max(this.compactRevision, this.systemCompactRevision)
+      : this.compactRevision;
+  }
+
+  /** The quota usage of the token with this name, or null if there is no such token. */
+  usageOf(name: string): TokenStorageUsage | null {
+    const token = this.auth.principalNamed(name);
+    return token && this.quotas.usageOf(token);
+  }
+
+  /**
+   * Records a membership configuration, which takes effect alpha slots later. It is ignored unless it replaces the
+   * latest one (safety rule S11 of PROTOCOL.md: the voters of a slot are known before anything is proposed in it).
+   */
+  configure(slot: number, configuration: Configuration): void {
+    if (configuration.replaces === (this.configurations.at(-1)?.slot ?? 0))
+      this.configurations.push({ slot, configuration });
+  }
+
+  /** The cluster version (`level`) of the configuration in force at this slot. */
+  private clusterVersionAt(slot: number): number {
+    const [first] = this.configurations;
+    const inForce = this.configurations.filter((each) => each.slot <= slot - each.configuration.alpha);
+    return (inForce.at(-1) ?? first)?.configuration.level ?? 0;
+  }
+
+  /** Applies the commands of the next slot and returns their results. For errors, only the code is meaningful. */
+  apply(slot: number, { clusterMs, wallMs, commands }: Batch): CommandResult[] {
+    this.advanceClock(clusterMs);
+    this.versions.advanceExpiryClock(wallMs);
+    const clusterVersion = this.clusterVersionAt(slot);
+    this.clusterVersion = clusterVersion;
+    if (supports(clusterVersion, 'token-identity') && wallMs > 0) this.auth.expireByClusterTime(wallMs);
+    const rangesMax = supports(clusterVersion, 'many-ranges') ? RANGES_MAX : OLD_RANGES_MAX;
+    let slotRanges = 0;
+    return commands.map((bytes, index) => {
+      if (clusterVersionOfCommand(bytes) > clusterVersion) return error('KVD_LEVEL_TOO_LOW');
+      const { token, command: inner } = splitToken(bytes);
+      const command = decodeCommand(inner);
+      const commandRanges = countRanges(command);
+      slotRanges += commandRanges;
+      const requester = this.auth.principalOfToken(token, wallMs);
+      const refusal = this.auth.refusalOf(command, requester, clusterVersion);
+      if (refusal !== null) return error(refusal);
+      const name = requester?.name ?? '';
+      return this.run(command, {
+        position: slot * POSITIONS_PER_SLOT + index,
+        wallMs,
+        idempotencyKey: new Uint8Array(0),
+        tokenName: name,
+        owner: requester?.owner ?? '',
+        writer: supports(clusterVersion, 'quotas') && token !== INTERNAL_TOKEN ? requester : null,
+        clusterVersion,
+        isAdmin: requester?.admin ?? false,
+        author: name,
+        reason: '',
+        exceedsRangeLimit: commandRanges > 0 && slotRanges > rangesMax,
+      });
+    });
+  }
+
+  private advanceClock(clusterMs: number): void {
+    if (clusterMs <= this.clusterMs) return;
+    this.clusterMs = clusterMs;
+    this.auth.clusterMs = clusterMs;
+    for (const [id, { activeMs }] of this.sessions)
+      if (clusterMs - activeMs >= SESSION_TTL_MS + ACTIVITY_GRAIN_MS) this.sessions.delete(id);
+    for (const [key, { createdMs }] of this.idempotentResults)
+      if (clusterMs - createdMs >= IDEMPOTENCY_TTL_MS) this.idempotentResults.delete(key);
+  }
+
+  private run(command: Command, context: ModelCommandContext): CommandResult {
+    if (command.type === 'keyed') return this.runKeyed(command, context);
+    // apply() has removed the outermost `asked` wrapper. A nested one is invalid.
+    if (command.type === 'asked') return error('KVD_BAD_REQUEST');
+    if (command.type === 'noted') {
+      const { reason } = command;
+      const author = context.tokenName || command.principal;
+      return this.run(decodeCommand(command.command), { ...context, author, reason });
+    }
+    return this.runUnwrapped(command, context);
+  }
+
+  private runKeyed(command: CommandOf<'keyed'>, context: ModelCommandContext): CommandResult {
+    const key = this.scopedKey(text(command.idempotencyKey), context);
+    const encodedCommand = text(command.fingerprint ?? command.command);
+    const stored = this.idempotentResults.get(key);
+    if (stored !== undefined)
+      return stored.command === null || stored.command === encodedCommand
+        ? stored.result
+        : error('KVD_IDEMPOTENCY_CONFLICT');
+    const result = this.run(decodeCommand(command.command), {
+      ...context,
+      idempotencyKey: command.idempotencyKey,
+    });
+    if (result.type !== 'error')
+      this.idempotentResults.set(key, { createdMs: this.clusterMs, command: encodedCommand, result });
+    return result;
+  }
+
+  private runUnwrapped(command: UnwrappedCommand, context: ModelCommandContext): CommandResult {
+    switch (command.type) {
+      case 'open-session': {
+        const owner = context.owner || (command.principal ?? '');
+        const results = new Map<number, CommandResult>();
+        this.sessions.set(context.position, {
+          activeMs: this.clusterMs,
+          lowestSequence: 1,
+          owner,
+          results,
+        });
+        return { type: 'session', session: context.position };
+      }
+      case 'keep-alive': {
+        const session = this.sessions.get(command.session);
+        if (session === undefined) return error('KVD_SESSION_EXPIRED');
+        this.touch(session);
+        return DONE;
+      }
+      case 'close-session':
+        this.sessions.delete(command.session);
+        return DONE;
+      case 'lease-keep-alive': {
+        const lease = this.leases.get(command.lease);
+        if (lease === undefined) return error('KVD_LEASE_NOT_FOUND');
+        return this.renew(command.lease, lease.ttlMs, lease.owner);
+      }
+      case 'expire-leases':
+        for (const lease of command.leases) this.expire(lease, context);
+        return DONE;
+      case 'rewind-expiry-clock':
+        if (this.versions.expiryClockMs === command.fromMs) this.versions.expiryClockMs = context.wallMs;
+        return { type: 'done' };
+      case 'expire-keys':
+        this.deleteExpired(command.keys, context);
+        return DONE;
+      case 'tend-queues':
+        return this.runQueueTimers(command, context);
+      case 'compact':
+        if (command.revision > this.revision) return error('KVD_FUTURE_REVISION');
+        this.compactRevision = Math.max(this.compactRevision, command.revision);
+        return DONE;
+      case 'compact-programs':
+        if (command.revision > this.revision) return error('KVD_FUTURE_REVISION');
+        this.systemCompactRevision = Math.max(this.systemCompactRevision, command.revision);
+        return DONE;
+      case 'complete-erasures': {
+        const through = Math.min(command.through, this.versions.erasures.length);
+        this.completedErasures = Math.max(this.completedErasures, through);
+        return DONE;
+      }
+      case 'outcome':
+        return this.outcome(command.session, command.sequence);
+      case 'store-response':
+        return command.text === null ? error('KVD_NOT_FOUND') : { type: 'response', text: command.text };
+      case 'keyed-outcome': {
+        const unscoped = text(command.idempotencyKey);
+        const key = this.scopedKey(unscoped, context);
+        // A non-admin token may query only the idempotency keys in its own namespace.
+        const isForeign =
+          this.auth.enabled && context.tokenName !== '' && !context.isAdmin && key === unscoped;
+        return isForeign ? error('KVD_FORBIDDEN') : this.keyedOutcome(key);
+      }
+      default:
+        // @ts-ignore
+        return this.runMutation(command, context);
+    }
+  }
+
+  /** Applies a write at most once: a retry within its session gets the stored result. */
+  private runMutation(command: Mutation, context: ModelCommandContext): CommandResult {
+    const { session: id, sequence, lowestUnanswered } = command.origin;
+    // Session 0 means no session, so retries are not detected.
+    if (id === 0) return this.mutate(command, context, '');
+    const session = this.sessions.get(id);
+    if (session === undefined) return error('KVD_SESSION_EXPIRED');
+    this.touch(session);
+    if (sequence < session.lowestSequence) return error('KVD_SEQUENCE_FORGOTTEN');
+    // The client has received all responses before `lowestUnanswered`, so their results can be dropped.
+    session.lowestSequence = Math.max(session.lowestSequence, lowestUnanswered);
+    for (const storedSequence of session.results.keys())
+      if (storedSequence < session.lowestSequence) session.results.delete(storedSequence);
+    const storedResult = session.results.get(sequence);
+    if (storedResult !== undefined) return storedResult;
+    const result = this.mutate(command, context, session.owner);
+    if (result.type !== 'error' && mayWrite(command)) session.results.set(sequence, result);
+    return result;
+  }
+
+  /** Applies a write. `sessionOwner` is its author if the command names none, and is empty without a session. */
+  private mutate(command: Mutation, context: ModelCommandContext, sessionOwner: string): CommandResult {
+    if (context.exceedsRangeLimit) return error('KVD_OVERLOADED');
+    const { versions } = this;
+    const note = noteOf(context, command.origin, sessionOwner);
+    switch (command.type) {
+      case 'put': {
+        this.deleteExpired([command.key], context);
+        const key = text(command.key);
+        const after = putEntry(versions, key, text(command.value));
+        const events = [{ key, before: versions.get(key), after }];
+        if (this.exceedsQuota(events, context)) return error('KVD_FORBIDDEN');
+        return { type: 'put', revision: this.commit(events, note, context.writer) };
+      }
+      case 'delete': {
+        const key = text(command.key);
+        return this.delete(versions.get(key) === null ? [] : [key], note);
+      }
+      case 'delete-range':
+        return this.delete(versions.keysIn(rangeOf(command)), note);
+      case 'forget-erasures':
+        throw new Error('simulated clients never remove erasure records');
+      case 'erase':
+        return this.erase(command, context, note);
+      case 'txn':
+        return this.runTxn(command, context, note);
+      case 'lease-grant':
+        return this.grantLease(command, context);
+      case 'guarded':
+        return this.runGuarded(command, context, sessionOwner);
+      case 'lease-revoke':
+        if (!this.leases.has(command.lease)) return error('KVD_LEASE_NOT_FOUND');
+        return this.endLease(command.lease, note);
+      // The model does not track retention settings.
+      case 'set-retention':
+      case 'keep-journal':
+        return DONE;
+      case 'token-create':
+      case 'token-rotate':
+      case 'token-update':
+      case 'token-limit':
+      case 'token-revoke':
+      case 'token-password':
+      case 'token-role':
+      case 'role-create':
+      case 'role-delete':
+      case 'role-grant':
+      case 'auth-enable':
+      case 'auth-resume':
+      case 'auth-disable':
+      case 'login-key':
+        return this.runAuthCommand(command, context);
+    }
+  }
+
+  private runTxn(command: CommandOf<'txn'>, context: ModelCommandContext, note: RevisionNote): CommandResult {
+    const operations = [...command.success, ...command.failure];
+    const writtenKeys = operations.flatMap((each) =>
+      each.type === 'put' || each.type === 'add' ? [each.key] : [],
+    );
+    this.deleteExpired(writtenKeys, context);
+    const txnResult = evaluateTxn(this.versions, command, this.txnContext(context));
+    if (typeof txnResult === 'string') return error(txnResult);
+    const { succeeded, events, results, numbers: sequenceNumbers } = txnResult;
+    const isExempt = isQuotaExempt(succeeded ? command.success : command.failure, this.clusterVersion);
+    if (!isExempt && this.exceedsQuota(events, context)) return error('KVD_FORBIDDEN');
+    for (const [prefix, last] of sequenceNumbers) this.lastSequenceNumbers.set(prefix, last);
+    const revision = this.commit(events, note, context.writer, txnResult);
+    const result = { type: 'txn', revision, succeeded, results } as const;
+    // An older cluster stores a sum without its key.
+    const hasUnknownKey =
+      !supports(this.clusterVersion, 'erasure') && results.some(({ type }) => type === 'added');
+    this.valueKeys.set(result, hasUnknownKey ? null : valueKeysOf(command, result));
+    return result;
+  }
+
+  private grantLease(command: CommandOf<'lease-grant'>, context: ModelCommandContext): CommandResult {
+    // The client may choose the lease's `id`, as in etcd. `leftMs` is the time until the lease first expires.
+    const { id, ttlMs, leftMs = ttlMs } = command;
+    let lease = id === undefined ? context.position : leaseNumberOf(id);
+    if (id !== undefined && this.leases.has(lease)) return error('KVD_LEASE_EXISTS');
+    while (this.leases.has(lease)) lease += 1;
+    this.leases.set(lease, { ttlMs, expiresMs: this.clusterMs + leftMs, owner: context.owner });
+    return { type: 'lease', lease, ttlMs };
+  }
+
+  private runGuarded(
+    command: CommandOf<'guarded'>,
+    context: ModelCommandContext,
+    sessionOwner: string,
+  ): CommandResult {
+    const { origin, historyFrom, authRevision, command: inner } = command;
+    // Preconditions, each disabled by 0: revision `historyFrom` is not compacted, and permissions have not changed.
+    if (historyFrom !== 0 && this.compactRevision >= historyFrom) return error('KVD_COMPACTED');
+    if (authRevision !== 0 && this.authRevision !== authRevision) return error('KVD_CONDITION_FALSE');
+    const result =
+      inner.type === 'compact'
+        ? this.runUnwrapped(inner, context)
+        : this.mutate({ ...inner, origin }, context, sessionOwner);
+    if (result.type === 'error' || result.type === 'txn') return result;
+    return {
+      type: 'applied',
+      revision: this.revision,
+      lease: result.type === 'lease' ? result.lease : 0,
+    };
+  }
+
+  /** Changes tokens, roles or the authentication settings. A revoked token loses its quota charges and sessions. */
+  private runAuthCommand(command: AuthCommand, context: ModelCommandContext): CommandResult {
+    const { position, wallMs: createdMs, tokenName: principalName, clusterVersion } = context;
+    const revokedOwner = command.type === 'token-revoke' ? this.auth.ownerNamed(command.name) : undefined;
+    const code = this.auth.run(command, { position, createdMs, principalName, clusterVersion });
+    if (code !== null) return error(code);
+    if (supports(clusterVersion, 'etcd-compat') && command.type !== 'login-key') this.authRevision += 1;
+    if (revokedOwner !== undefined) this.quotas.forgetOwner(revokedOwner);
+    if (supports(clusterVersion, 'token-identity'))
+      for (const [id, session] of this.sessions) if (session.owner === revokedOwner) this.sessions.delete(id);
+    return DONE;
+  }
+
+  private txnContext({ position, wallMs, clusterVersion }: ModelCommandContext): ModelTxnContext {
+    return {
+      isLease: (lease) => this.leases.has(lease),
+      lastNumber: (prefix) => this.lastSequenceNumbers.get(prefix) ?? 0,
+      position,
+      wallMs,
+      clusterVersion,
+    };
+  }
+
+  private touch(session: ModelSession): void {
+    if (this.clusterMs - session.activeMs >= ACTIVITY_GRAIN_MS) session.activeMs = this.clusterMs;
+  }
+
+  private exceedsQuota(events: readonly ModelEvent[], { writer }: ModelCommandContext): boolean {
+    return writer !== null && this.auth.enabled && this.quotas.exceeds(writer, events, this.clusterVersion);
+  }
+
+  /**
+   * Stores the events as a new revision, together with the changes that job queues make in response. Returns the
+   * resulting revision. `jobs` lists the jobs that the command added and completed.
+   */
+  private commit(
+    events: readonly ModelEvent[],
+    note: RevisionNote,
+    writer: Principal | null = null,
+    jobs?: Pick<ModelTxnResult, 'added' | 'completed' | 'overruled'>,
+  ): number {
+    if (events.length === 0) return this.revision;
+    this.quotas.charge(events, writer);
+    for (const { key, after } of events) if (after !== null) this.reserveNumberIn(key);
+    this.versions.commit(
+      supports(this.clusterVersion, 'jobs')
+        ? this.queueModelFor(events, note).settle([], jobs?.added, jobs?.completed, jobs?.overruled)
+        : events,
+      note,
+    );
+    this.quotas.forgetDeleted();
+    return this.revision;
+  }
+
+  /** A number at which a command has placed a waiting job is never allocated later, even if a client chose it. */
+  private reserveNumberIn(key: string): void {
+    const [, queue, priority, number] =
+      /^(kvd\/queue\/[^/]+\/)(?:ready\/|later\/\d{16}-)([+:]\d{6}-)?(0\d{15})$/.exec(key) ?? [];
+    if (queue === undefined || !supports(this.clusterVersion, priority === undefined ? 'journals' : 'jobs'))
+      return;
+    this.lastSequenceNumbers.set(queue, Math.max(this.lastSequenceNumbers.get(queue) ?? 0, Number(number)));
+  }
+
+  private queueModelFor(events: readonly ModelEvent[], { wallMs }: RevisionNote): QueueModel {
+    const time = { clusterMs: this.clusterMs, wallMs, clusterVersion: this.clusterVersion };
+    return new QueueModel(this.versions, events, time, this.lastSequenceNumbers);
+  }
+
+  /** Fires the due schedules (`times`), then processes the timers of `queues`. */
+  private runQueueTimers(
+    { queues, times }: CommandOf<'tend-queues'>,
+    context: ModelCommandContext,
+  ): CommandResult {
+    const { versions } = this;
+    const note = systemNoteOf(context, 'time has come for jobs');
+    // `settle()` adds the job moves that follow from the events, and fires the timers of `dueQueues`.
+    const commit = (txnResult: ModelTxnResult, dueQueues: readonly string[]): void => {
+      for (const [prefix, last] of txnResult.numbers) this.lastSequenceNumbers.set(prefix, last);
+      const events = this.queueModelFor(txnResult.events, note).settle(dueQueues, txnResult.added);
+      if (events.length > 0) versions.commit(events, note);
+      this.quotas.forgetDeleted();
+    };
+    // In newer clusters, each schedule gets its own revision. In older ones, all share one transaction.
+    const isStrict = supports(this.clusterVersion, 'strict-queues');
+    if (isStrict) for (const time of times) commit(this.runSchedule(time, context), []);
+    const batchedOperations = isStrict
+      ? []
+      : times.flatMap((time) => scheduleOperations(versions, time, context));
+    const txnResult = this.transact(batchedOperations, context);
+    if (typeof txnResult === 'string') return error(txnResult);
+    this.quotas.charge(txnResult.events, context.writer);
+    commit(txnResult, queues);
+    return DONE;
+  }
+
+  /**
+   * Fires a schedule, which adds a job. The job is charged to the token that wrote the schedule, or skipped if that
+   * token's quota is used up.
+   */
+  private runSchedule(time: ScheduleTime, context: ModelCommandContext): ModelTxnResult {
+    const { versions, quotas } = this;
+    const [scheduleKey = '', jobDataKey = ''] = ['schedule', 'scheduled'].map(
+      (kind) => `kvd/queue/${time.queue}/${kind}/${time.id}`,
+    );
+    const charges = [quotas.chargeOf(scheduleKey), quotas.chargeOf(jobDataKey)].filter(
+      (each) => each !== undefined,
+    );
+    const tokenOf = ({ owner }: Charge): Principal | null => this.auth.principalNamed(nameOfOwner(owner));
+    const hasQuota = (token: Principal | null): boolean =>
+      token !== null && token.quota.maxKeys + token.quota.maxBytes > 0;
+    // The schedule and its job data may have different writers. Prefer the one that has a quota.
+    const charge = charges.find((each) => hasQuota(tokenOf(each))) ?? charges[0];
+    const chargeOf = (key: string): Charge | undefined =>
+      key === scheduleKey ? quotas.chargeOf(key) : charge;
+    const operations = scheduleOperations(versions, time, context);
+    const txnResult = this.transact(operations, context) as ModelTxnResult;
+    // A single operation only updates the schedule, and adds no job to pay for.
+    const payer = charge !== undefined && operations.length > 1 && this.auth.enabled ? tokenOf(charge) : null;
+    if (payer !== null && quotas.exceeds(payer, txnResult.events, this.clusterVersion, chargeOf))
+      return this.transact(
+        scheduleOperations(versions, time, context, 'quota-exceeded'),
+        context,
+      ) as ModelTxnResult;
+    for (const { key } of txnResult.events) quotas.setCharge(key, chargeOf(key));
+    return txnResult;
+  }
+
+  private transact(
+    success: readonly TxnOperation[],
+    context: ModelCommandContext,
+  ): ModelTxnResult | ErrorCode {
+    const txn = { type: 'txn', origin: NO_ORIGIN, compares: [], success, failure: [] } as const;
+    return evaluateTxn(this.versions, txn, this.txnContext(context));
+  }
+
+  private delete(keys: readonly string[], note: RevisionNote): CommandResult {
+    const events = keys.map((key) => ({ key, before: this.versions.stored(key), after: null }));
+    return { type: 'deleted', revision: this.commit(events, note), deleted: keys.length };
+  }
+
+  /** Deletes the target's keys in a revision of its own, even if there are none, and records each erasure. */
+  private erase(
+    { origin, target }: CommandOf<'erase'>,
+    context: ModelCommandContext,
+    note: RevisionNote,
+  ): CommandResult {
+    const { versions } = this;
+    const isScoped = supports(context.clusterVersion, 'scoped-erasure');
+    if (isScoped && isPartOfObject(target)) return error('KVD_BAD_REQUEST');
+    const view = viewOf(versions, new Map());
+    const hasFamily = isScoped && target.type === 'job';
+    const family = hasFamily ? familyOf(view, target) : [target];
+    const keys = family.flatMap((each) => versions.storedKeys().filter(coverageOf(each, isScoped)));
+    const copies = (hasFamily ? copiesOfResult(view, target) : [])
+      .filter((key) => !keys.includes(key))
+      .map((key) => ({ type: 'key', key: Buffer.from(key, 'latin1') }) as const);
+    const targets = [...family, ...copies];
+    for (const relative of context.isAdmin ? [] : targets.slice(1)) {
+      const refusal = this.auth.refusalOf(
+        { type: 'erase', origin, target: relative },
+        context.writer,
+        context.clusterVersion,
+      );
+      if (refusal !== null) return error(refusal);
+    }
+    const result = { type: 'erased', id: versions.erasures.length + 1, revision: this.revision + 1 } as const;
+    const { writer } = context;
+    if (writer !== null && supports(this.clusterVersion, 'erasure-guards')) {
+      const sizes = targets.map((each) => erasureRecordBytes({ ...note, target: each }));
+      const isRewritten =
+        isScoped && target.type === 'key' && callAt(view, text(target.key)).outcome !== null;
+      if (this.auth.enabled && this.quotas.erasureExceeds(writer, isRewritten ? [] : keys, sizes))
+        return error('KVD_FORBIDDEN');
+      for (const bytes of sizes) this.quotas.erasureRecords.push({ owner: writer.owner, bytes });
+    }
+    const slot = Math.floor(context.position / POSITIONS_PER_SLOT);
+    let erased = 0;
+    for (const each of targets) {
+      const key = each.type === 'key' ? text(each.key) : '';
+      if (isScoped && callAt(view, key).outcome !== null) {
+        const fields = waitFieldsOf(view, key);
+        const sequence = Math.min(nonNegativeInteger(fields['sequence']), 2 ** 52) || undefined;
+        const endMs = sequence === undefined ? note.wallMs : nonNegativeInteger(fields['endMs']);
+        const after = putEntry(versions, key, JSON.stringify({ endMs, outcome: 'canceled', sequence }), 0);
+        versions.commit(
+          this.queueModelFor([{ key, before: versions.stored(key), after }], note).settle([]),
+          note,
+        );
+      } else if (each === target && keys.length > 0) {
+        this.delete(keys, note);
+        erased = keys.length;
+      } else versions.commit([], note);
+      const covers = coverageOf(each, isScoped);
+      versions.erasures.push({ id: versions.erasures.length + 1, slot, revision: this.revision, covers });
+      this.redactStoredResults(covers);
+    }
+    return { ...result, erased };
+  }
+
+  private redactStoredResults(covers: (key: string) => boolean): void {
+    const redacted = (result: CommandResult): CommandResult => {
+      const keys = this.valueKeys.get(result);
+      return keys === null || keys?.some(covers) === true ? REDACTED : result;
+    };
+    for (const { results } of this.sessions.values())
+      for (const [sequence, result] of results) results.set(sequence, redacted(result));
+    for (const [key, stored] of this.idempotentResults)
+      this.idempotentResults.set(key, { ...stored, result: redacted(stored.result) });
+  }
+
+  /** Deletes those of the keys that have expired, in a revision of their own (rules X1 and X3 of EXPIRY.md). */
+  private deleteExpired(keys: readonly Uint8Array[], context: ModelCommandContext): void {
+    const { versions } = this;
+    const expired = [...new Set(keys.map(text))].filter((key) => versions.stored(key) !== versions.get(key));
+    this.delete(expired, systemNoteOf(context, 'expired'));
+  }
+
+  private renew(lease: number, ttlMs: number, owner: string): CommandResult {
+    this.leases.set(lease, { ttlMs, expiresMs: this.clusterMs + ttlMs, owner });
+    return { type: 'lease', lease, ttlMs };
+  }
+
+  /** Expires a lease if it is due. The leader that proposed the expiry may have been wrong. */
+  private expire(lease: number, context: ModelCommandContext): void {
+    const current = this.leases.get(lease);
+    if (current === undefined || current.expiresMs > this.clusterMs) return;
+    this.endLease(lease, systemNoteOf(context, `lease ${lease} expired`));
+    this.onExpired(lease, current.ttlMs);
+  }
+
+  private endLease(lease: number, note: RevisionNote): CommandResult {
+    const keys = this.keysOf(lease);
+    this.leases.delete(lease);
+    return this.delete(keys, note);
+  }
+
+  private keysOf(lease: number): readonly string[] {
+    const keys = this.versions.keysIn({ from: '', to: '' });
+    return keys.filter((key) => this.versions.get(key)?.lease === lease);
+  }
+
+  /**
+   * Returns the map key under which an idempotency key's result is stored. While authentication is enabled, each token
+   * has its own namespace, `OWNER\0KEY`. A result that was already recorded without a namespace is still found.
+   */
+  private scopedKey(key: string, { owner }: ModelCommandContext): string {
+    if (owner === '') return key;
+    const namespacedKey = `${Buffer.from(owner).toString('latin1')}\0${key}`;
+    if (this.idempotentResults.has(namespacedKey)) return namespacedKey;
+    if (this.idempotentResults.has(key)) return key;
+    return this.auth.enabled ? namespacedKey : key;
+  }
+
+  /**
+   * Answers whether a session's write was applied. `forgotten`: the session is gone. `answered`: the client already
+   * received the result, which is no longer kept. `never`: the write was not applied, and is now fenced, so that a late
+   * copy fails with KVD_FENCED.
+   */
+  private outcome(id: number, sequence: number): CommandResult {
+    const session = this.sessions.get(id);
+    if (session === undefined) return outcomeResult({ status: 'forgotten' });
+    const storedResult = session.results.get(sequence);
+    if (storedResult !== undefined) return outcomeOfResult(storedResult);
+    if (sequence < session.lowestSequence) return outcomeResult({ status: 'answered' });
+    session.results.set(sequence, error('KVD_FENCED'));
+    return outcomeResult({ status: 'never' });
+  }
+
+  /** Like outcome(), for a write with an idempotency key. */
+  private keyedOutcome(key: string): CommandResult {
+    const stored = this.idempotentResults.get(key);
+    if (stored !== undefined)
+      return outcomeOfResult(stored.result.type === 'response' ? DONE : stored.result);
+    this.idempotentResults.set(key, {
+      createdMs: this.clusterMs,
+      command: null,
+      result: error('KVD_FENCED'),
+    });
+    return outcomeResult({ status: 'never' });
+  }
+}
+
+/** The number of key ranges that the command compares or deletes. */
+function countRanges(command: Command): number {
+  if (command.type === 'keyed' || command.type === 'noted')
+    return countRanges(decodeCommand(command.command));
+  if (command.type === 'guarded') return countRanges(command.command);
+  if (command.type === 'delete-range') return 1;
+  // Of a job, only the steps are a range.
+  if (command.type === 'erase') return ['prefix', 'job'].includes(command.target.type) ? 1 : 0;
+  if (command.type !== 'txn') return 0;
+  const { ranges = [], success, failure } = command;
+  return ranges.length + [...success, ...failure].filter(({ type }) => type === 'delete-range').length;
+}
+
+/**
+ * Converts a 64-bit etcd lease id to kvd's lease number. An id of more than 53 bits is folded into the safe integers.
+ */
+function leaseNumberOf(id: bigint): number {
+  return Number(id < 2n ** 53n ? id : 2n ** 52n + (id % 2n ** 52n));
+}
+
+/** False for a transaction that only reads. Its result is not kept, so a retry reads again. */
+function mayWrite(command: Command): boolean {
+  if (command.type === 'guarded') return mayWrite(command.command);
+  return (
+    command.type !== 'txn' || [...command.success, ...command.failure].some(({ type }) => type !== 'get')
+  );
+}
+
+function noteOf(context: ModelCommandContext, origin: Origin | null, sessionOwner: string): RevisionNote {
+  return {
+    wallMs: context.wallMs,
+    session: origin?.session ?? 0,
+    sequence: origin?.sequence ?? 0,
+    idempotencyKey: context.idempotencyKey,
+    principal: context.author === '' ? nameOfOwner(sessionOwner) : context.author,
+    reason: context.reason,
+  };
+}
+
+/** The note of a revision that kvd makes on its own. It has no author and no session. */
+function systemNoteOf(context: ModelCommandContext, reason: string): RevisionNote {
+  return noteOf({ ...context, author: '', reason }, null, '');
+}
+
+function error(code: ErrorCode): CommandResult {
+  return { type: 'error', code, message: '' };
+}
+
+function outcomeResult(outcome: OperationOutcome): CommandResult {
+  return { type: 'outcome', outcome };
+}
+
+function outcomeOfResult(result: CommandResult): CommandResult {
+  if (result === REDACTED) return outcomeResult({ status: 'answered' });
+  const fenced = result.type === 'error' && result.code === 'KVD_FENCED';
+  return outcomeResult(fenced ? { status: 'never' } : { status: 'applied', result });
+}
