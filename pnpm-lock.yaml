@@ -639,9 +639,6 @@ importers:
       '@kvd/data-directory':
         specifier: workspace:*
         version: link:../../store/data-directory
-      '@kvd/etcd':
-        specifier: workspace:*
-        version: link:../../store/etcd
       '@kvd/log-core':
         specifier: workspace:*
         version: link:../../log/core
@@ -657,22 +654,6 @@ importers:
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../../common/protocol
-      '@kvd/store-service':
-        specifier: workspace:*
-        version: link:../../store/service
-      '@msgpack/msgpack':
-        specifier: ^3.1.3
-        version: 3.1.3
-      level:
-        specifier: ^10.0.0
-        version: 10.0.0
-      ws:
-        specifier: ^8.23.0
-        version: 8.23.0
-    devDependencies:
-      '@types/ws':
-        specifier: ^8.18.2
-        version: 8.18.2
 
   packages/verify/checker: {}
 

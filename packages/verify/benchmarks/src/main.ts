@@ -72,21 +72,9 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
     summary: 'what erasures cost other clients in latency, and the replicas in disk writes',
     load: () => import('./suites/erasure.js'),
   },
-  floor: {
-    summary: 'the throughput of LevelDB and WebSocket replication without a consensus protocol',
-    load: () => import('./suites/floor.js'),
-  },
   soak: {
     summary: 'the memory use of the replicas under a long, steady load',
     load: () => import('./suites/soak.js'),
-  },
-  msgpack: {
-    summary: "kvd's MessagePack codec beside @msgpack/msgpack",
-    load: () => import('./suites/msgpack.js'),
-  },
-  protobuf: {
-    summary: "kvd's Protocol Buffers codec beside protobufjs",
-    load: () => import('./suites/protobuf.js'),
   },
 };
 
