@@ -4,6 +4,7 @@
  */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import { CLUSTER_VERSION } from '@kvd/protocol';
 import { MixedLoad, runArchiveScenario } from './support/archive-scenario.js';
@@ -18,7 +19,6 @@ import {
   startCluster,
 } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 import { testSeed } from '../support/random.js';
 import { releasedProgram } from '../support/released.js';
 

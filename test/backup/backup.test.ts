@@ -7,11 +7,11 @@ import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { type KvdClient, KvdError } from '@kvd/client';
+import { freePorts } from '@kvd/processes';
 import { type Test, test } from 'tap';
 import { shellScriptOf } from '../docs/support/manual.js';
 import { kvctlBin, root, startCluster, type TestCluster } from '../support/cluster.js';
 import { http, KvdProcess, until } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 
 const REVISION_STEP = 1_000_000_000;
 

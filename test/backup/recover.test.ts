@@ -9,10 +9,10 @@ import { createHash, randomBytes } from 'node:crypto';
 import { once } from 'node:events';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { freePorts } from '@kvd/processes';
 import { type Test, test } from 'tap';
 import { shellScriptOf } from '../docs/support/manual.js';
 import { kvctlBin, kvdBin, runProgram, startCluster, TestCluster } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 import { pick, seededRandom, testSeed } from '../support/random.js';
 import { letRun } from '../support/writers.js';
 

@@ -9,10 +9,10 @@ import { syncBuiltinESMExports } from 'node:module';
 import path from 'node:path';
 import { compare, connect, type Job, op } from '@kvd/client';
 import { startReplica } from '@kvd/embed';
+import { freePorts } from '@kvd/processes';
 import { startCluster } from '@kvd/test';
 import t from 'tap';
 import { root } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 
 t.setTimeout(200_000);
 

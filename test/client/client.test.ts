@@ -1,12 +1,10 @@
 /** @kvd/client against real replicas that are killed, paused, partitioned and restarted. */
-import { once } from 'node:events';
-import { type AddressInfo, connect as dial, createServer, type Server, type Socket } from 'node:net';
 import { KvdError } from '@kvd/client';
+import { LinkProxy } from '@kvd/processes';
 import t from 'tap';
 import { KvdClient } from '../../packages/sdk/client/src/client.js';
 import { openSocket } from '../../packages/sdk/client/src/connection/link.js';
 import { startCluster } from '../support/cluster.js';
-import { type ThrottledProxy, startThrottledProxy } from './support/throttled-proxy.js';
 
 /** At this rate, transferring a maximum-size value takes longer than the timeout for a silent replica. */
 const LINE_BYTES_PER_S = 400_000;
@@ -50,10 +48,12 @@ t.test(
     const cluster = await startCluster({ replicas: 3 });
     t.teardown(() => cluster.close());
     await cluster.leader();
-    const lines = new Map<string, ThrottledProxy>();
+    const lines = new Map<string, LinkProxy>();
     for (const id of cluster.ids) {
       const address = cluster.address(id);
-      lines.set(address, await startThrottledProxy(Number(address.split(':')[1]), LINE_BYTES_PER_S));
+      const line = await LinkProxy.open(Number(address.split(':')[1]), Math.random, 'all');
+      line.set({ type: 'narrow', bytesPerS: LINE_BYTES_PER_S });
+      lines.set(address, line);
     }
     t.teardown(() => lines.forEach((line) => line.close()));
     const kv = await KvdClient.connect(
@@ -64,7 +64,7 @@ t.test(
     const keys = ['large/1', 'large/2', 'large/3'];
     const value = Buffer.alloc(900_000, 'x');
     await Promise.all(keys.map((key) => kv.put(key, value)));
-    const sent = [...lines.values()].reduce((sum, { bytesSent }) => sum + bytesSent, 0);
+    const sent = [...lines.values()].reduce((sum, { receivedBytes }) => sum + receivedBytes.outbound, 0);
     t.ok(
       sent < 2.5 * keys.length * value.length,
       `${sent} bytes were sent for values of ${keys.length * value.length}`,
@@ -123,15 +123,15 @@ t.test('a client fails over from a paused leader within seconds', async (t) => {
 });
 
 t.test('a watch moves to another replica when its own is partitioned from the others', async (t) => {
-  const gates = new Map<number, Gate>();
-  for (const id of [1, 2, 3]) gates.set(id, await Gate.open());
-  t.teardown(() => Promise.all([...gates.values()].map((gate) => gate.close())));
+  const gates = new Map<number, LinkProxy>();
+  for (const id of [1, 2, 3]) gates.set(id, await LinkProxy.open(0, Math.random, 'all'));
+  t.teardown(() => gates.forEach((gate) => gate.close()));
   const dialOf = (id: number) =>
     [...gates].filter(([peer]) => peer !== id).map(([peer, { port }]) => `${peer}=127.0.0.1:${port}`);
   const flagsOf = (id: number) => ['--dial', dialOf(id).join(',')];
   const cluster = await startCluster({ replicas: 3, flagsOf, noWait: true });
   t.teardown(() => cluster.close());
-  for (const [id, gate] of gates) gate.target = Number(cluster.address(id).split(':')[1]);
+  for (const [id, gate] of gates) gate.targetPort = Number(cluster.address(id).split(':')[1]);
   await cluster.waitReady();
 
   const leader = await cluster.leader();
@@ -142,7 +142,7 @@ t.test('a watch moves to another replica when its own is partitioned from the ot
   const events = watch[Symbol.asyncIterator]();
   await others.put('key', 'before');
   t.equal((await events.next()).value?.text(), 'before');
-  gates.get(leader)?.cut();
+  gates.get(leader)?.set({ type: 'cut' });
   await cluster.waitFor('another leader', async () => {
     const statuses = await cluster.statuses();
     return statuses.some(({ id, role }) => role === 'leader' && id !== leader) || undefined;
@@ -181,50 +181,3 @@ t.test('without a quorum a put fails with the outcome not-done', async (t) => {
   await cluster.restart(leader);
   t.equal((await kv.get('a', { timeoutMs: 20_000 }))?.version, 1);
 });
-
-/** A proxy that the other replicas dial instead of one replica. It forwards everything until `cut()` is called. */
-class Gate {
-  /** Port of that replica; while it is 0, connections are refused. */
-  target = 0;
-  private readonly sockets = new Set<Socket>();
-  private isCut = false;
-
-  private constructor(private readonly server: Server) {
-    server.on('connection', (socket) => this.accept(socket));
-  }
-
-  static async open(): Promise<Gate> {
-    const server = createServer({ noDelay: true }).listen(0, '127.0.0.1');
-    await once(server, 'listening');
-    return new Gate(server);
-  }
-
-  get port(): number {
-    return (this.server.address() as AddressInfo).port;
-  }
-
-  cut(): void {
-    this.isCut = true;
-    for (const socket of this.sockets) socket.destroy();
-  }
-
-  async close(): Promise<void> {
-    this.cut();
-    await new Promise((resolve) => this.server.close(resolve));
-  }
-
-  private accept(socket: Socket): void {
-    if (this.isCut || this.target === 0) return void socket.destroy();
-    const onward = dial({ port: this.target, host: '127.0.0.1', noDelay: true });
-    for (const end of [socket, onward]) {
-      this.sockets.add(end);
-      end.on('error', () => end.destroy());
-      end.on('close', () => {
-        this.sockets.delete(end);
-        socket.destroy();
-        onward.destroy();
-      });
-    }
-    socket.pipe(onward).pipe(socket);
-  }
-}

@@ -7,10 +7,9 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type KvdClient, KvdError } from '@kvd/client';
+import { freePorts, LinkProxy } from '@kvd/processes';
 import t, { type Test } from 'tap';
-import { LinkProxy } from '../../packages/verify/drills/src/cluster/link-proxy.js';
 import { root, TestCluster } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 import { seededRandom, testSeed } from '../support/random.js';
 
 /** The TTL of the locks. Some faults last longer. */

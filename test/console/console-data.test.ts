@@ -1,10 +1,10 @@
 /** The console in a real browser, as used by the owner of the data and by a user with permissions on part of it. */
 import { connect, op } from '@kvd/client';
+import { freePorts } from '@kvd/processes';
 import t from 'tap';
 import { NO_BROWSER } from './support/browser.js';
 import { jsonLines, kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
 import { runShownCommand, pageErrors, openBrowser, openConsole } from './support/console.js';
-import { freePorts } from '../support/ports.js';
 
 const MARKUP = '<img src=x onerror="document.title=1">';
 

@@ -2,12 +2,12 @@
  * The console in a real browser while replicas fail: it stays available, marks stale data, and fails over to a live
  * replica.
  */
+import { freePorts } from '@kvd/processes';
 import type { Page } from 'playwright-core';
 import t from 'tap';
 import { NO_BROWSER } from './support/browser.js';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
 import { pageErrors, openBrowser, openConsole } from './support/console.js';
-import { freePorts } from '../support/ports.js';
 
 /** Waits until the page knows all members, which is when it announces the leader. Only then can it fail over. */
 function waitForMembers(page: Page): Promise<void> {

@@ -1,12 +1,12 @@
 /** Every page of the console in a real browser: accessibility, responsive layout, and preservation of unsaved input. */
 import { connect } from '@kvd/client';
+import { freePorts } from '@kvd/processes';
 import t from 'tap';
 import { faultsOf } from './support/accessibility.js';
 import { NO_BROWSER } from './support/browser.js';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
 import { pageErrors, openBrowser, openConsole } from './support/console.js';
 import { until } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 
 const WIDTHS = [375, 1024, 1440];
 /** Each page, with a text that appears once it has loaded. */

@@ -1,12 +1,12 @@
 /** The console in a real browser, as used by a student of Paxos and by an operator. */
 import path from 'node:path';
 import { connect, type Job, JsonText } from '@kvd/client';
+import { freePorts } from '@kvd/processes';
 import t from 'tap';
 import { NO_BROWSER } from './support/browser.js';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
 import { runShownCommand, pageErrors, openBrowser, openConsole } from './support/console.js';
 import { until } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 
 /** Shifts the clock of a replica by the milliseconds in a file. */
 const SHIFTED_CLOCK = new URL(

@@ -3,12 +3,12 @@
  * cluster.
  */
 import fs from 'node:fs';
+import { freePorts } from '@kvd/processes';
 import t from 'tap';
 import { NO_BROWSER } from './support/browser.js';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
 import { pageErrors, openBrowser, openConsole } from './support/console.js';
 import { until } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 
 interface Lesson {
   readonly name: string;

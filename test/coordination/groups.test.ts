@@ -3,11 +3,10 @@
  */
 import { once } from 'node:events';
 import { connect, type Member } from '@kvd/client';
+import { freePorts, LinkProxy } from '@kvd/processes';
 import t from 'tap';
-import { LinkProxy } from '../../packages/verify/drills/src/cluster/link-proxy.js';
 import { type ClientProgram, startClientTestBed } from '../support/client-programs.js';
 import { startCluster, TestCluster } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 import { pick } from '../support/random.js';
 
 const TTL_MS = 1_000;

@@ -14,11 +14,11 @@ import {
 } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { freePorts } from '@kvd/processes';
 import { MEMORY_SETTINGS } from '@kvd/protocol';
 import { type Test, test } from 'tap';
 import { environmentOf } from '../support/environment.js';
 import { http, KVD, KvdProcess, peersOf, status, until, untilReady } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 import { HAS_TERMINAL, onTerminal } from '../support/terminal.js';
 
 const NO_PIPES = spawnSync('mkfifo', ['--version']).error === undefined ? false : 'there is no mkfifo';

@@ -3,10 +3,10 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { freePorts } from '@kvd/processes';
 import { ClientSocket } from '@kvd/socket';
 import { type Test, test } from 'tap';
 import { http, KvdProcess, peersOf, status, until, untilReady } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 
 const pathOf = (path: string): string => fileURLToPath(new URL(`../../${path}`, import.meta.url));
 /** Environment for a process that resolves names ending in .test to this machine, after `lookupMs`. */

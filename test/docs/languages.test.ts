@@ -9,10 +9,10 @@ import { execFile, execFileSync, spawnSync } from 'node:child_process';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { promisify } from 'node:util';
+import { freePorts } from '@kvd/processes';
 import t from 'tap';
 import { root, startCluster } from '../support/cluster.js';
 import { codeBlocksOf, codeContaining, expectedOutput, withAddresses } from './support/manual.js';
-import { freePorts } from '../support/ports.js';
 import { IS_FULL_RUN } from '../support/scale.js';
 
 const EXAMPLES = path.join(root, 'docs/examples/languages');

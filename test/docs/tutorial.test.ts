@@ -8,10 +8,10 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { promisify } from 'node:util';
+import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import { kvctlBin, root, runProgram } from '../support/cluster.js';
 import { shellScriptOf, withAddresses } from './support/manual.js';
-import { freePorts } from '../support/ports.js';
 
 test('the commands of the tutorial work as written', { timeout: 300_000 }, async (t) => {
   const { code = '', prints = /commands/ } =

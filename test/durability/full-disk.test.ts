@@ -6,9 +6,9 @@ import { execFileSync } from 'node:child_process';
 import { closeSync, mkdirSync, openSync, rmSync, writeSync } from 'node:fs';
 import path from 'node:path';
 import { connect } from '@kvd/client';
+import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import { kvctlBin, runProgram, TestCluster } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 
 /** Enough space for the reserve and a little more. */
 const DISK_MB = 110;

@@ -16,11 +16,11 @@ import {
 import { randomBytes } from 'node:crypto';
 import path from 'node:path';
 import { connect } from '@kvd/client';
+import { freePorts } from '@kvd/processes';
 import { type Test, test } from 'tap';
 import { BadSectors, noBadSectors } from './support/bad-sectors.js';
 import { kvctlBin, type RunResult, runProgram, startCluster, type TestCluster } from '../support/cluster.js';
 import { http, KvdProcess, status as statusOf, until, untilReady } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 
 const KEYS = 40;
 const MIB = 1024 * 1024;

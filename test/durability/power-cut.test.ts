@@ -8,9 +8,9 @@ import { mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync, symlinkSync, w
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { connect } from '@kvd/client';
+import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import { TestCluster } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 
 /**
  * Number of puts before each power loss. The first run ends in the first pass over the write-ahead log (WAL) file, the

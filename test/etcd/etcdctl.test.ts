@@ -4,6 +4,7 @@
  */
 import { spawn, spawnSync } from 'node:child_process';
 import path from 'node:path';
+import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import {
   kvctlBin,
@@ -15,7 +16,6 @@ import {
 import { until } from '../support/kvd-process.js';
 import { codeBlocksOf } from '../docs/support/manual.js';
 import { runPageWithReplica } from '../docs/support/manual-with-replica.js';
-import { freePorts } from '../support/ports.js';
 import { goProgram, NO_GO } from './support/go.js';
 
 const VERSION = 'v3.7.4';

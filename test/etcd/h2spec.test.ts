@@ -1,9 +1,9 @@
 /** Runs h2spec, the HTTP/2 conformance suite, built with Go. The port of the etcd API must pass all of its tests. */
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
+import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import { startCluster } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 import { goProgram, NO_GO } from './support/go.js';
 
 const VERSION = 'v2.2.1+incompatible';

@@ -1,9 +1,9 @@
 /** Transactions with many ranges, through etcd's JSON API on real processes, before and after a rolling upgrade. */
 import { KvdError, op } from '@kvd/client';
+import { freePorts } from '@kvd/processes';
 import { CLUSTER_VERSION } from '@kvd/protocol';
 import { test } from 'tap';
 import { kvdBin, startCluster } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 import { releasedProgram } from '../support/released.js';
 
 const released = releasedProgram('0.2.0');

@@ -3,11 +3,11 @@
  * changes.
  */
 import { Agent, request } from 'node:http';
+import { freePorts } from '@kvd/processes';
 import { test, type Test } from 'tap';
 import { kvctlBin, runProgram, startCluster, type TestCluster } from '../support/cluster.js';
 import { withWrongSignature } from '../security/support/forged-token.js';
 import { until } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 
 interface Answer {
   readonly code?: number;

@@ -4,13 +4,13 @@
  */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
+import { freePorts } from '@kvd/processes';
 import { tokenIdOf } from '@kvd/protocol';
 import { Validator } from '@seriousme/openapi-schema-validator';
 import t, { type Test } from 'tap';
 import { kvctlBin, localClusterDirectory, root, runProgram } from '../support/cluster.js';
 import { startDaemonCluster } from '../support/daemon-cluster.js';
 import { type Call, OpenApiClient, type OpenApiDocument, type Operation } from './support/openapi-client.js';
-import { freePorts } from '../support/ports.js';
 
 const BINARY = Buffer.from([0, 255, 254]);
 /** Operations whose handlers ignore the query. */

@@ -6,6 +6,7 @@
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { KvdError, op } from '@kvd/client';
+import { freePorts } from '@kvd/processes';
 import { CLUSTER_VERSION, VALUE_BYTES_MAX } from '@kvd/protocol';
 import fc from 'fast-check';
 import t from 'tap';
@@ -16,7 +17,6 @@ import { listJobs } from '../../packages/tools/console/src/jobs/jobs.js';
 import { listQueues, readQueue } from '../../packages/tools/console/src/jobs/queues.js';
 import { reservedEntry } from '../../packages/store/state/test/totality/odd-values.js';
 import { jsonLines, kvctlBin, runProgram, startCluster } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 import { testSeed } from '../support/random.js';
 
 t.setTimeout(200_000);

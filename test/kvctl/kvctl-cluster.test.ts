@@ -4,11 +4,11 @@ import { once } from 'node:events';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
+import { freePorts } from '@kvd/processes';
 import { MEMORY_SETTINGS } from '@kvd/protocol';
 import t from 'tap';
 import { jsonLines, kvctlBin, localClusterDirectory, root, runProgram } from '../support/cluster.js';
 import { environmentOf } from '../support/environment.js';
-import { freePorts } from '../support/ports.js';
 
 t.test('kvctl cluster starts, pauses, kills, extends and stops a local cluster', async (t) => {
   const dir = localClusterDirectory(t);

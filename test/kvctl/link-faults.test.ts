@@ -2,10 +2,10 @@
  * POST /v1/local partitions single links or groups of replicas in a local cluster, and the partitions heal
  * automatically.
  */
+import { freePorts } from '@kvd/processes';
 import t from 'tap';
 import { kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 
 type Json = Record<string, unknown>;
 

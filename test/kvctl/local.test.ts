@@ -2,9 +2,9 @@
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { freePorts } from '@kvd/processes';
 import t, { type Test } from 'tap';
 import { kvctlBin, localClusterDirectory, runProgram, startCluster } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 
 const WAIT_MS = 60_000;
 

@@ -2,8 +2,8 @@
 import { spawnSync } from 'node:child_process';
 import { cpSync } from 'node:fs';
 import path from 'node:path';
+import { freePorts } from '@kvd/processes';
 import t, { type Test } from 'tap';
-import { freePorts } from '../support/ports.js';
 import { scaled } from '../support/scale.js';
 import { ExampleCluster, installProject } from './support/example-cluster.js';
 import { ExampleLoad } from './support/example-load.js';

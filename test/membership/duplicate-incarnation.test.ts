@@ -3,10 +3,10 @@
  */
 import { cpSync } from 'node:fs';
 import path from 'node:path';
+import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import { kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 import { KvdProcess, status, until } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 
 /** A configuration takes effect this many slots after the slot in which it is chosen. */
 const ALPHA = 256;

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
+import { freePorts } from '@kvd/processes';
 import { type Test, test } from 'tap';
 import { http, KvdProcess, peersOf, status, until, untilReady } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 
 const FAST = { KVD_ELECTION_TIMEOUT_MS: '300', KVD_HEARTBEAT_MS: '40' };
 

@@ -4,6 +4,7 @@
  */
 import { rmSync } from 'node:fs';
 import path from 'node:path';
+import { freePorts } from '@kvd/processes';
 import type { MemberReport, MembersReport } from '@kvd/protocol';
 import { type Test, test } from 'tap';
 import {
@@ -17,7 +18,6 @@ import {
 } from '../support/cluster.js';
 import { assertNothingLost, Writers } from '../support/writers.js';
 import { KvdProcess } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 
 const WRITERS = 2;
 const PAUSE_MS = 10;

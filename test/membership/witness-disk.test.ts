@@ -6,9 +6,9 @@
 import { execFileSync } from 'node:child_process';
 import { mkdirSync } from 'node:fs';
 import { connect, KvdError } from '@kvd/client';
+import { freePorts } from '@kvd/processes';
 import { type Test, test } from 'tap';
 import { TestCluster } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 
 const WITNESS = 3;
 const DISK_MB = 96;

@@ -1,9 +1,9 @@
 /** Checks the metrics of real processes against Prometheus's conventions, with `promtool check metrics`. */
 import { spawnSync } from 'node:child_process';
+import { freePorts } from '@kvd/processes';
 import { type Test, test } from 'tap';
 import { metricsText } from '../../packages/tools/kvctl/src/archive/metrics-port.js';
 import { kvctlBin, runProgram, startCluster } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 
 const skip = spawnSync('promtool', ['--version']).status === 0 ? false : 'promtool is not installed';
 const DEPRECATED = ['kvd_replica_slow_ms', 'nodejs_eventloop_lag_seconds'];

@@ -8,11 +8,11 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect } from '@kvd/client';
+import { freePorts } from '@kvd/processes';
 import { type Test, test } from 'tap';
 import { root } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
 import { codeContaining } from '../docs/support/manual.js';
-import { freePorts } from '../support/ports.js';
 
 const SHOP = path.join(root, 'packages/sdk/client/examples/shop.mjs');
 const COPIES = [1, 2, 3] as const;

@@ -16,12 +16,11 @@ import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { promisify } from 'node:util';
 import { startReplica } from '@kvd/embed';
-import { killAndWait } from '@kvd/processes';
+import { freePorts, killAndWait } from '@kvd/processes';
 import t from 'tap';
 import { codeBlocksOf } from '../docs/support/manual.js';
 import { root, startCluster } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 import { type ExportedSpan, WORKFLOW_FILES, WORKFLOW_PACKAGES } from './support/next-workflow.js';
 
 const TOOLS = [

@@ -6,9 +6,9 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
+import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import { root } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 import { codeBlocksOf, programOf, withAddresses } from '../docs/support/manual.js';
 
 /** TypeScript's `module` and `moduleResolution` settings, each with the extension of the file to compile. */

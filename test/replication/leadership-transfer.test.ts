@@ -1,10 +1,10 @@
 /**
  * Leadership transfer to a replica that does not take over: through every API, and when the leader stops or is removed.
  */
+import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import { kvctlBin, type RunResult, runProgram, startCluster, type TestCluster } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 
 const ELECTION_MS = 500;
 const TIMEOUT = { 'Kvd-Timeout-Ms': '30000' };

@@ -5,10 +5,10 @@
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:http';
 import { join } from 'node:path';
+import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import { Browser, NO_BROWSER, type Page } from '../console/support/browser.js';
 import { http, KvdProcess, untilReady } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 
 /** Serves pages that do not belong to kvd. */
 async function servePages(port: number): Promise<Server> {

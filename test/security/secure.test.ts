@@ -4,10 +4,10 @@ import { once } from 'node:events';
 import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { connect } from '@kvd/client';
+import { freePorts } from '@kvd/processes';
 import { type Test, test } from 'tap';
 import { jsonLines, kvctlBin, localClusterDirectory, root, runProgram } from '../support/cluster.js';
 import { codeBlocksOf } from '../docs/support/manual.js';
-import { freePorts } from '../support/ports.js';
 
 /** Runs a shell script as a user would type it. Returns its stdout. */
 async function run(t: Test, script: string, cwd: string): Promise<string> {

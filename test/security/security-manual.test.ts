@@ -1,7 +1,7 @@
 /** Runs the commands of docs/guide/SECURITY.md, which start a replica with TLS and then enable authentication. */
+import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import { runPageWithReplica } from '../docs/support/manual-with-replica.js';
-import { freePorts } from '../support/ports.js';
 
 test('the commands of the security page work as written', async (t) => {
   const [port = 0] = await freePorts(1);

@@ -1,4 +1,5 @@
 /** The console in a real browser, for clusters that span sites and for a held upgrade. */
+import { freePorts } from '@kvd/processes';
 import type { Page } from 'playwright-core';
 import t from 'tap';
 import { faultsOf } from '../console/support/accessibility.js';
@@ -14,7 +15,6 @@ import {
 import { openBrowser, openConsole, pageErrors, runShownCommand } from '../console/support/console.js';
 import { startDaemonCluster } from '../support/daemon-cluster.js';
 import { until } from '../support/kvd-process.js';
-import { freePorts } from '../support/ports.js';
 import { releasedProgram } from '../support/released.js';
 
 const released = releasedProgram('0.4.0');

@@ -1,9 +1,9 @@
 /** A local cluster with sites and delayed links: `kvctl cluster up --sites --rtt`. */
 import { setTimeout as sleep } from 'node:timers/promises';
+import { freePorts } from '@kvd/processes';
 import type { ReplicaStatus } from '@kvd/store-service';
 import t from 'tap';
 import { jsonLines, kvctlBin, localClusterDirectory, runProgram } from '../support/cluster.js';
-import { freePorts } from '../support/ports.js';
 
 /** A busy machine can only lengthen a round trip, so the test checks that none is shorter than this. */
 const ROUND_TRIP_MS = 60;

@@ -7,19 +7,18 @@
  *     t.teardown(() => cluster.close());
  *     await cluster.kill(await cluster.leader());
  */
-import { type ChildProcess, spawn } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { mkdtempSync, readFileSync, renameSync, rmSync } from 'node:fs';
+import { mkdtempSync, renameSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import type { Test } from 'tap';
 import { connect, type KvdClient } from '@kvd/client';
-import { getJson, hasExited, readLogTail, spawnWithLog } from '@kvd/processes';
+import { freePorts, getJson, hasExited, ProcessCluster } from '@kvd/processes';
 import type { MembersReport } from '@kvd/protocol';
 import type { ReplicaStatus } from '@kvd/store-service';
-import { freePorts } from './ports.js';
 
 export const root = fileURLToPath(new URL('../..', import.meta.url));
 export const kvdBin = path.join(root, 'bin', 'kvd');
@@ -60,18 +59,17 @@ export interface Ended {
   readonly signal: NodeJS.Signals | null;
 }
 
-export class TestCluster {
+export class TestCluster extends ProcessCluster {
   /** Stops load generators that a failed test has left running. */
   isClosed = false;
-  private readonly children = new Map<number, ChildProcess>();
   private readonly joinFlags = new Map<number, readonly string[]>();
-  readonly dir = mkdtempSync(path.join(tmpdir(), 'kvd-cluster-'));
 
   constructor(
     private readonly ports: number[],
     private readonly options: ClusterOptions,
   ) {
-    process.once('exit', this.killAll);
+    const { replicas: initialMembers, witnesses = [] } = options;
+    super(mkdtempSync(path.join(tmpdir(), 'kvd-cluster-')), { initialMembers, witnesses });
   }
 
   get ids(): number[] {
@@ -87,28 +85,14 @@ export class TestCluster {
     return `127.0.0.1:${this.ports[id - 1]}`;
   }
 
-  dataDir(id: number): string {
-    return path.join(this.dir, `replica-${id}`);
-  }
-
-  /** Everything that replica `id` has written to stdout and stderr, restarts included. */
-  log(id: number): string {
-    return readFileSync(this.logFile(id), 'utf8');
+  protected get joinTargets(): readonly number[] {
+    return this.running;
   }
 
   pid(id: number): number {
     const pid = this.children.get(id)?.pid;
     if (pid === undefined) throw new Error(`replica ${id} does not run`);
     return pid;
-  }
-
-  isRunning(id: number): boolean {
-    const child = this.children.get(id);
-    return child !== undefined && !hasExited(child);
-  }
-
-  get running(): number[] {
-    return this.ids.filter((id) => this.isRunning(id));
   }
 
   /**
@@ -132,13 +116,12 @@ export class TestCluster {
 
   /** Starts a stopped replica without waiting until it is ready. `flags` come after all others. */
   async start(id: number, flags: readonly string[] = []): Promise<void> {
-    if (this.isRunning(id)) throw new Error(`replica ${id} runs already`);
-    const own = this.options.flagsOf?.(id) ?? [];
-    const args = ['--id', String(id), ...this.discoveryFlags(id), '--data', this.dataDir(id)];
-    const program = this.options.programOf?.(id) ?? kvdBin;
-    const argv = [program, ...args, ...(this.options.flags ?? []), ...own, ...flags];
-    const env = { ...process.env, ...this.options.env };
-    this.children.set(id, spawnWithLog(process.execPath, argv, this.logFile(id), { env }));
+    const { programOf, flags: common = [], flagsOf, env } = this.options;
+    this.launch(id, {
+      program: programOf?.(id) ?? kvdBin,
+      flags: [...(this.joinFlags.get(id) ?? []), ...common, ...(flagsOf?.(id) ?? []), ...flags],
+      env: { ...process.env, ...env },
+    });
   }
 
   /** Starts a stopped replica and waits until it is ready. */
@@ -167,8 +150,7 @@ export class TestCluster {
 
   /** Waits until the process exits on its own. */
   async ended(id: number): Promise<Ended> {
-    const child = this.children.get(id);
-    if (child === undefined) throw new Error(`replica ${id} was never started`);
+    const child = this.child(id);
     if (!hasExited(child)) await once(child, 'exit');
     return { code: child.exitCode, signal: child.signalCode };
   }
@@ -275,7 +257,7 @@ export class TestCluster {
   async close(): Promise<void> {
     this.isClosed = true;
     await Promise.all(this.running.map((id) => this.kill(id)));
-    process.removeListener('exit', this.killAll);
+    this.removeExitListener();
     rmSync(this.dir, { recursive: true, force: true });
   }
 
@@ -284,31 +266,8 @@ export class TestCluster {
     return this.ended(id);
   }
 
-  /** The flags that give a replica the addresses of the others. */
-  private discoveryFlags(id: number): string[] {
-    const { replicas, witnesses = [] } = this.options;
-    if (id <= replicas) {
-      const initialMembers = this.ids.slice(0, replicas);
-      const roleOf = (peer: number): string => (witnesses.includes(peer) ? '/witness' : '');
-      return [
-        '--peers',
-        initialMembers.map((peer) => `${peer}=${this.address(peer)}${roleOf(peer)}`).join(','),
-      ];
-    }
-    const others = this.running.filter((other) => other !== id).map((other) => this.address(other));
-    return ['--join', others.join(','), '--listen', this.address(id), ...(this.joinFlags.get(id) ?? [])];
-  }
-
-  private readonly killAll = (): void => {
-    for (const child of this.children.values()) child.kill('SIGKILL');
-  };
-
-  private logFile(id: number): string {
-    return path.join(this.dir, `replica-${id}.log`);
-  }
-
   private logTail(id: number): string {
-    return readLogTail(this.logFile(id), 5);
+    return this.lastLogLines(id, 5);
   }
 
   private tails(): string {

@@ -3,17 +3,15 @@
  * and compiled code, so they take a fraction of the CPU time of kvd processes. A test that kills a replica or reads its
  * log needs a process (cluster.ts).
  */
-import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
-import { type AddressInfo, connect as connectTcp, createServer, type Socket } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { connect, type KvdClient } from '@kvd/client';
 import { createLog, type Daemon, parseCommandLine, startDaemon } from '@kvd/daemon';
+import { type Discovery, freePorts, LinkProxy, OPEN, replicaFlags } from '@kvd/processes';
 import type { Test } from 'tap';
 import { configureHeapGrowth } from '../../packages/store/daemon/src/process/process-setup.js';
 import { until } from './kvd-process.js';
-import { freePorts } from './ports.js';
 
 const VERSION = '1.2.3';
 /** Slower than the defaults: an idle cluster takes less CPU time, and a busy machine causes fewer elections. */
@@ -47,11 +45,12 @@ export class DaemonCluster {
   argumentsOf(id: number): string[] {
     const { replicas, flagsOf } = this.options;
     const founders = this.ids.slice(0, replicas);
-    const discovery = founders.includes(id)
-      ? ['--peers', founders.map((peer) => `${peer}=${this.address(peer)}`).join()]
-      : ['--join', founders.map((peer) => this.address(peer)).join(), '--listen', this.address(id)];
+    const members = founders.map((peer) => ({ id: peer, address: this.address(peer) }));
+    const discovery: Discovery = founders.includes(id)
+      ? { type: 'bootstrap', members }
+      : { type: 'join', address: this.address(id), others: members.map(({ address }) => address) };
     const data = path.join(this.#directory, `replica-${id}`);
-    return ['--id', String(id), ...discovery, '--data', data, ...TIMING, ...(flagsOf?.(id) ?? [])];
+    return [...replicaFlags(id, data, discovery), ...TIMING, ...(flagsOf?.(id) ?? [])];
   }
 
   /** Starts a stopped replica without waiting until it is ready. */
@@ -131,45 +130,16 @@ export async function startPausableCluster(
   { replicas, flagsOf }: DaemonClusterOptions,
 ): Promise<DaemonCluster & { readonly links: PausableLinks }> {
   const ports = await freePorts(replicas);
-  const sockets = new Set<Socket>();
-  let isPaused = false;
-  const forward = (from: Socket, to: Socket): void => {
-    sockets.add(from);
-    from.on('data', (bytes) => to.write(bytes));
-    from.on('error', () => undefined);
-    from.once('close', () => {
-      sockets.delete(from);
-      to.destroy();
-    });
-    if (isPaused) from.pause();
-  };
-  const overrides: string[] = [];
-  for (const [index, port] of ports.entries()) {
-    const proxy = createServer({ noDelay: true }, (inbound) => {
-      const outbound = connectTcp({ host: '127.0.0.1', port, noDelay: true });
-      forward(inbound, outbound);
-      forward(outbound, inbound);
-    });
-    await once(proxy.listen(0, '127.0.0.1'), 'listening');
-    t.teardown(() => {
-      proxy.close();
-      for (const socket of sockets) socket.destroy();
-    });
-    overrides.push(`${index + 1}=127.0.0.1:${(proxy.address() as AddressInfo).port}`);
-  }
+  const proxies = await Promise.all(ports.map((port) => LinkProxy.open(port, Math.random, 'all')));
+  t.teardown(() => proxies.forEach((proxy) => proxy.close()));
+  const overrides = proxies.map(({ address }, index) => `${index + 1}=${address}`);
   const cluster = await startOn(t, ports, {
     replicas,
     flagsOf: (id) => ['--dial', overrides.filter((_, i) => i + 1 !== id).join(), ...(flagsOf?.(id) ?? [])],
   });
   const links: PausableLinks = {
-    pause() {
-      isPaused = true;
-      for (const socket of sockets) socket.pause();
-    },
-    resume() {
-      isPaused = false;
-      for (const socket of sockets) socket.resume();
-    },
+    pause: () => proxies.forEach((proxy) => proxy.set({ type: 'held' })),
+    resume: () => proxies.forEach((proxy) => proxy.set(OPEN)),
   };
   return Object.assign(cluster, { links });
 }

@@ -5,10 +5,10 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import path from 'node:path';
+import { freePorts } from '@kvd/processes';
 import type { Test } from 'tap';
 import { jsonLines, kvctlBin, runProgram, type RunResult, type TestCluster } from '../../support/cluster.js';
 import { KvdProcess, until } from '../../support/kvd-process.js';
-import { freePorts } from '../../support/ports.js';
 
 export class Archiver {
   readonly directory: string;

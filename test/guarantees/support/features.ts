@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { writeFileSync } from 'node:fs';
 import path from 'node:path';
+import { freePorts } from '@kvd/processes';
 import type { Test } from 'tap';
 import { findMarkers } from '../../erasure/support/file-search.js';
 import { KvdProcess, until } from '../../support/kvd-process.js';
-import { freePorts } from '../../support/ports.js';
 import { pick } from '../../support/random.js';
 import { since } from './oracle.js';
 import {

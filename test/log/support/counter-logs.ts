@@ -6,8 +6,8 @@ import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { ApplyContext, Machine } from '@kvd/machine';
 import { openLog, type OpenLogOptions, Rejection } from '@kvd/log-library';
+import { freePorts } from '@kvd/processes';
 import type { Test } from 'tap';
-import { freePorts } from '../../support/ports.js';
 
 export const PATIENT = { timeoutMs: 60_000 };
 

@@ -4,9 +4,9 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { text } from 'node:stream/consumers';
 import { type Log, type Machine, openLog, type OpenLogOptions } from '@kvd/log-library';
+import { freePorts } from '@kvd/processes';
 import type { Test } from 'tap';
 import { peersOf, until } from '../../support/kvd-process.js';
-import { freePorts } from '../../support/ports.js';
 
 export const PATIENT = { timeoutMs: 60_000 };
 

@@ -18,10 +18,10 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { pipeline } from 'node:stream/promises';
 import type { MachineStatus } from '@kvd/log-library';
+import { freePorts } from '@kvd/processes';
 import type { Test } from 'tap';
 import { root } from '../../support/cluster.js';
 import { http, peersOf, until } from '../../support/kvd-process.js';
-import { freePorts } from '../../support/ports.js';
 
 /** Returns a project that has kvd and `packages` installed, with the examples and the programs of this folder. */
 export function installProject(t: Test, ...packages: string[]): string {

@@ -8,8 +8,8 @@ import { mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { freePorts } from '@kvd/processes';
 import { kvdBin, root } from '../../support/cluster.js';
-import { freePorts } from '../../support/ports.js';
 
 const START_MS = 60_000;
 const POLL_MS = 20;

@@ -4,9 +4,9 @@
  */
 import type { Test } from 'tap';
 import { type ConnectOptions, KvdClient } from '@kvd/client';
+import { LinkProxy } from '@kvd/processes';
 import type { Request } from '@kvd/protocol';
 import { ClientSocket } from '@kvd/socket';
-import { LinkProxy } from '../../../packages/verify/drills/src/cluster/link-proxy.js';
 
 export class ClientNetwork {
   /** The id of the replica for each connection attempt, request and watch, in order. */

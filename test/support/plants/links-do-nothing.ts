@@ -1,5 +1,5 @@
 /** Planted bug: the proxies between the replicas inject no faults, so all links stay healthy. For kvctl. */
-import { LinkProxy } from '../../../packages/verify/drills/src/cluster/link-proxy.js';
+import { LinkProxy } from '@kvd/processes';
 import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 
 wrap(LinkProxy.prototype, 'set', () => () => undefined);

@@ -6,8 +6,8 @@ import { compare, connect, KvdClient, KvdError, op, parseEndpoints, tlsFor } fro
 import { type Response, SESSION_IN_FLIGHT_MAX } from '@kvd/protocol';
 import path from 'node:path';
 import { setImmediate as nextTurn } from 'node:timers/promises';
+import { freePorts } from '@kvd/processes';
 import t from 'tap';
-import { freePorts } from '../../../../test/support/ports.js';
 import { openSocket } from '../src/connection/link.js';
 import { FakeCluster, isUserMutation, refusal } from './support/fake-cluster.js';
 import { failure, setUp, until } from './support/set-up.js';

@@ -6,7 +6,7 @@
  * The calls of `checkNoOptions()` reject an options object that is passed to a method that takes none.
  */
 import { connect, type ConnectOptions, type KvdClient } from '@kvd/client';
-import { ephemeralPorts, getJson, HOST } from '@kvd/processes';
+import { ephemeralPorts, getJson, HOST, LinkProxy, OPEN } from '@kvd/processes';
 import { checkNoOptions, checkOptionNames, unsupportedPlatformReason } from '@kvd/protocol';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
@@ -14,7 +14,6 @@ import path from 'node:path';
 import { inspect } from 'node:util';
 import { performance, requireRealTimers, sleep } from '@kvd/socket';
 import { ManualClock } from './manual-clock.js';
-import { PartitionProxy } from './partition-proxy.js';
 import { EXIT_PORT_IN_USE, ReplicaProcess } from './replica-process.js';
 
 /** Options of startCluster(). */
@@ -76,7 +75,7 @@ type Status = Readonly<Record<string, unknown>>;
 interface ProxiedLink {
   readonly from: number;
   readonly to: number;
-  readonly proxy: PartitionProxy;
+  readonly proxy: LinkProxy;
 }
 
 const REPLICAS_MAX = 9;
@@ -167,14 +166,13 @@ export class TestCluster {
     const links: ProxiedLink[] = [];
     for (const from of ids)
       for (const [index, port] of ports.entries())
-        if (index + 1 !== from) links.push({ from, to: index + 1, proxy: await PartitionProxy.to(port) });
+        if (index + 1 !== from)
+          links.push({ from, to: index + 1, proxy: await LinkProxy.open(port, Math.random, 'all') });
     const peers = ports.map((port, index) => `${index + 1}=${HOST}:${port}`).join(',');
     const replicas = ports.map((port, index) => {
       const id = index + 1;
       // --dial makes this replica reach each peer through a proxy, not at the peer's address in --peers.
-      const dial = links
-        .filter(({ from }) => from === id)
-        .map(({ to, proxy }) => `${to}=${HOST}:${proxy.port}`);
+      const dial = links.filter(({ from }) => from === id).map(({ to, proxy }) => `${to}=${proxy.address}`);
       const replicaFlags = dial.length === 0 ? SINGLE_REPLICA_FLAGS : ['--dial', dial.join(',')];
       const data = directories[index] ?? '';
       return new ReplicaProcess(
@@ -310,13 +308,14 @@ export class TestCluster {
     checkNoOptions('partition', ids.at(-1));
     // Throws if an id is unknown.
     for (const id of ids) this.#replica(id);
-    for (const { from, to, proxy } of this.#links) proxy.isCut = ids.includes(from) !== ids.includes(to);
+    for (const { from, to, proxy } of this.#links)
+      proxy.set(ids.includes(from) === ids.includes(to) ? OPEN : { type: 'cut' });
   }
 
   /** Ends the partition. */
   heal(): void {
     checkNoOptions('heal', arguments[0]);
-    for (const { proxy } of this.#links) proxy.isCut = false;
+    for (const { proxy } of this.#links) proxy.set(OPEN);
   }
 
   /** Stops all replicas and removes their data. */
@@ -324,7 +323,7 @@ export class TestCluster {
     checkNoOptions('stop', arguments[0]);
     this.#clock?.stop();
     await Promise.all(this.#replicas.map((replica) => replica.kill()));
-    await Promise.all(this.#links.map(({ proxy }) => proxy.close()));
+    for (const { proxy } of this.#links) proxy.close();
     for (const directory of this.#directories) await rm(directory, { recursive: true, force: true });
   }
 

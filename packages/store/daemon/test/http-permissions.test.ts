@@ -1,8 +1,8 @@
 /** Tests that over HTTP a permission error takes precedence over any validation error in the request. */
 import { join } from 'node:path';
+import { freePorts } from '@kvd/processes';
 import { tokenIdOf } from '@kvd/protocol';
 import { test } from 'tap';
-import { freePorts } from '../../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 import { call } from './http-call.js';

@@ -6,7 +6,7 @@ import type { Trace } from '@kvd/store-service';
 import { pino } from 'pino';
 import { test, type Test } from 'tap';
 import { findCluster, RivalClusterDetector } from '@kvd/host';
-import { freePorts } from '../../../../test/support/ports.js';
+import { freePorts } from '@kvd/processes';
 import type { Daemon, DaemonPorts } from '../src/daemon/daemon-types.js';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { optionsFrom, ports, untilReady } from './daemons.js';

@@ -1,7 +1,7 @@
 /** A single-replica cluster for HTTP tests, and common assertions. */
 import { join } from 'node:path';
+import { freePorts } from '@kvd/processes';
 import type { Test } from 'tap';
-import { freePorts } from '../../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 import { call, type Reply } from './http-call.js';

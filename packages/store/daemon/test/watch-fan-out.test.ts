@@ -3,6 +3,7 @@
  * watcher.
  */
 import { join } from 'node:path';
+import { freePorts } from '@kvd/processes';
 import {
   encodeCommand,
   type KvEvent,
@@ -13,7 +14,6 @@ import {
 } from '@kvd/protocol';
 import { ClientSocket } from '@kvd/socket';
 import { type Test, test } from 'tap';
-import { freePorts } from '../../../../test/support/ports.js';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { optionsOf, ports, untilReady } from './daemons.js';
 

@@ -19,11 +19,11 @@ import { connect, KvdError } from '@kvd/client';
 import { type KvdSettings, type Replica, startReplica } from '@kvd/embed';
 import type { OptionName } from '@kvd/daemon';
 import { MEMORY_SETTINGS } from '@kvd/protocol';
+import { freePorts } from '@kvd/processes';
 import { type Test, test } from 'tap';
 import { kvctlBin } from '../../../../test/support/cluster.js';
 import { environmentOf } from '../../../../test/support/environment.js';
 import { until } from '../../../../test/support/kvd-process.js';
-import { freePorts } from '../../../../test/support/ports.js';
 
 type CamelCase<S extends string> = S extends `${infer First}-${infer Rest}`
   ? `${First}${Capitalize<CamelCase<Rest>>}`

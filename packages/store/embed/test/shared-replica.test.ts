@@ -5,11 +5,10 @@ import { cpSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { type Replica, type ReplicaOptions, startReplica } from '@kvd/embed';
-import { replicaEnvironment } from '@kvd/processes';
+import { freePorts, replicaEnvironment } from '@kvd/processes';
 import { type Test, test } from 'tap';
 import { kvctlBin, root, runProgram } from '../../../../test/support/cluster.js';
 import { until } from '../../../../test/support/kvd-process.js';
-import { freePorts } from '../../../../test/support/ports.js';
 
 const moduleOf = (name: string): string =>
   JSON.stringify(pathToFileURL(path.join(root, 'packages', name, 'dist/index.js')).href);

@@ -7,10 +7,10 @@
 import { spawn } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
+import { freePorts } from '@kvd/processes';
 import { Etcd3 } from 'etcd3';
 import t from 'tap';
 import { startCluster, type TestCluster } from '../../../../test/support/cluster.js';
-import { freePorts } from '../../../../test/support/ports.js';
 import { goProgram, NO_GO } from '../../../../test/etcd/support/go.js';
 
 interface Count {

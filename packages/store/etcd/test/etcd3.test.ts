@@ -1,8 +1,8 @@
 /** Tests three real replicas with npm's etcd3, the usual etcd client for Node.js, together with kvd's own client. */
 import { startDaemonCluster } from '../../../../test/support/daemon-cluster.js';
 import { KvdProcess, until } from '../../../../test/support/kvd-process.js';
-import { freePorts } from '../../../../test/support/ports.js';
 import { connect as connectHttp2 } from 'node:http2';
+import { freePorts } from '@kvd/processes';
 import { Etcd3 } from 'etcd3';
 import { test } from 'tap';
 import { PutRequest } from '../src/codec/kv-messages.js';

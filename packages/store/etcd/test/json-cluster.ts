@@ -1,9 +1,9 @@
 /** Starts real replicas with the etcd API, and calls them through the JSON gateway. */
 import { on, once } from 'node:events';
+import { freePorts } from '@kvd/processes';
 import type { Test } from 'tap';
 import { WebSocket } from 'ws';
 import type { DaemonCluster, DaemonClusterOptions } from '../../../../test/support/daemon-cluster.js';
-import { freePorts } from '../../../../test/support/ports.js';
 import { postJson } from './http-client.js';
 
 export const base64 = (text: string): string => Buffer.from(text).toString('base64');

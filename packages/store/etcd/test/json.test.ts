@@ -2,11 +2,11 @@
 import { on, once } from 'node:events';
 import { request as requestHttp } from 'node:http';
 import type { Socket } from 'node:net';
+import { freePorts } from '@kvd/processes';
 import { type Test, test } from 'tap';
 import { WebSocket } from 'ws';
 import { startCluster } from '../../../../test/support/cluster.js';
 import { until } from '../../../../test/support/kvd-process.js';
-import { freePorts } from '../../../../test/support/ports.js';
 import { parseExactJson } from '../src/server/lossless-json.js';
 import { getText, issueToken, postJson, send } from './http-client.js';
 

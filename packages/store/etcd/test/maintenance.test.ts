@@ -5,12 +5,12 @@
 import { once } from 'node:events';
 import { connect as connectHttp2 } from 'node:http2';
 import type { AddressInfo } from 'node:net';
+import { freePorts } from '@kvd/processes';
 import type { MembersReport } from '@kvd/protocol';
 import { Etcd3 } from 'etcd3';
 import { test } from 'tap';
 import { startDaemonCluster } from '../../../../test/support/daemon-cluster.js';
 import { until } from '../../../../test/support/kvd-process.js';
-import { freePorts } from '../../../../test/support/ports.js';
 import { FakeReplica } from '../../daemon/test/fake-replica.js';
 import type { EtcdPorts } from '../src/ports.js';
 import { EtcdServer } from '../src/server/etcd-server.js';

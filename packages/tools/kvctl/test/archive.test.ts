@@ -2,12 +2,12 @@
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
+import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import { runArchiveScenario } from '../../../../test/backup/support/archive-scenario.js';
 import { Archiver, contentOf, restored } from '../../../../test/backup/support/archiver.js';
 import { jsonLines, kvctlBin, kvdBin, runProgram, startCluster } from '../../../../test/support/cluster.js';
 import { http, until } from '../../../../test/support/kvd-process.js';
-import { freePorts } from '../../../../test/support/ports.js';
 import { testSeed } from '../../../../test/support/random.js';
 
 test('an archiver that is killed under load still archives every revision', async (t) => {

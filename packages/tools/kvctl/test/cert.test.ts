@@ -10,9 +10,9 @@ import { type AddressInfo, createServer as createPlainServer, type Server } from
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { connect, type ConnectionOptions, createServer, type SecureVersion, type TlsOptions } from 'node:tls';
+import { freePorts } from '@kvd/processes';
 import { test, type Test } from 'tap';
 import { root } from '../../../../test/support/cluster.js';
-import { freePorts } from '../../../../test/support/ports.js';
 import { CertificateAuthority } from '../src/cert/authority.js';
 import { CertificateFiles } from '../src/cert/files.js';
 import { runCli } from '../src/cli/run-cli.js';

@@ -4,8 +4,8 @@
  */
 import { spawnSync } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
+import { freePorts } from '@kvd/processes';
 import t, { type Test } from 'tap';
-import { freePorts } from '../../../../test/support/ports.js';
 import { runCli } from '../src/cli/run-cli.js';
 import { exitCodeOf } from '../src/errors.js';
 import { printable, printableAs } from '../src/io/bytes.js';

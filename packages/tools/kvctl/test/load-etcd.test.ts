@@ -9,6 +9,7 @@ import type { IncomingMessage, RequestListener, ServerResponse } from 'node:http
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import path from 'node:path';
+import { freePorts } from '@kvd/processes';
 import t, { type Test } from 'tap';
 import { TestAuthority } from '../../../../test/security/support/certificates.js';
 import { startDaemonCluster } from '../../../../test/support/daemon-cluster.js';
@@ -16,7 +17,6 @@ import { runCli } from '../src/cli/run-cli.js';
 import { Context } from '../src/context.js';
 import { exitCodeOf } from '../src/errors.js';
 import { Output } from '../src/io/output.js';
-import { freePorts } from '../../../../test/support/ports.js';
 import { serve } from './serve.js';
 
 interface Recorded {

@@ -8,8 +8,8 @@ import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from '
 import type { ServerResponse } from 'node:http';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { freePorts } from '@kvd/processes';
 import { type Test, test } from 'tap';
-import { freePorts } from '../../../../test/support/ports.js';
 import { parseMembers } from '../src/cli/peers.js';
 import { runCli } from '../src/cli/run-cli.js';
 import { exitCodeOf } from '../src/errors.js';

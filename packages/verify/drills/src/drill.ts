@@ -2,7 +2,7 @@
  * The definition of a drill (a fault-injection test): its name, the faults it injects into a cluster under load, and
  * what must hold afterward.
  */
-import type { LinkEffect } from './cluster/link-proxy.js';
+import { type LinkEffect } from '@kvd/processes';
 import type { DrillContext } from './drill-context.js';
 
 /** Thrown by `prepare` if this machine does not support the drill, which is then skipped. */

@@ -13,9 +13,9 @@ import { checkHistory, formatFinal, formatHeader, formatOperation, type History 
 import { mkdirSync, rmSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import path from 'node:path';
+import { EFFECTS } from '@kvd/processes';
 import { messageOf } from '@kvd/protocol';
 import { DrillCluster } from './cluster/drill-cluster.js';
-import { EFFECTS } from './cluster/link-proxy.js';
 import type { Templates } from './cluster/templates.js';
 import { type Drill, DrillUnsupportedError } from './drill.js';
 import { staleScan } from './load/drill-client.js';

@@ -4,7 +4,6 @@ import { connect, createServer, type AddressInfo, type Server, type Socket } fro
 import { setTimeout as sleep } from 'node:timers/promises';
 import { checkHistory, type History } from '@kvd/checker';
 import t, { type Test } from 'tap';
-import { LinkProxy } from '../src/cluster/link-proxy.js';
 import { DrillNetwork } from '../src/cluster/network.js';
 import { PinnedHttpClient } from '../src/load/drill-client.js';
 import { LoadGenerator } from '../src/load/load.js';
@@ -13,6 +12,7 @@ import { reportPage } from '../src/report/report-html.js';
 import { resultText, summaryText } from '../src/report/report-text.js';
 import { type DrillResult, type FinishedDrill, resultLine } from '../src/report/result.js';
 import { sample, seededRandom } from '@kvd/load-generator';
+import { LinkProxy } from '@kvd/processes';
 import { serve } from '../../../tools/kvctl/test/serve.js';
 
 const PEER = 'GET /peer HTTP/1.1\r\n';

@@ -2,13 +2,24 @@
 import { readFile } from 'node:fs/promises';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import { type InitialMember, replicaFlags } from '@kvd/processes';
 import { fetchJson, isHealthy } from './probes.js';
 import { toFlags } from './programs.js';
-import type { System } from './system.js';
+import type { CommandLine } from './sandbox.js';
+import type { Member, System } from './system.js';
 
 const ROOT = fileURLToPath(new URL('../../../../..', import.meta.url));
 
-export const KVD_BIN = path.join(ROOT, 'bin/kvd');
+const KVD_BIN = path.join(ROOT, 'bin/kvd');
+
+export function kvdCommandLine(
+  { id, directory }: Member,
+  members: readonly InitialMember[],
+  flags: readonly string[],
+): CommandLine {
+  const identity = replicaFlags(id, path.join(directory, 'data'), { type: 'bootstrap', members });
+  return { command: process.execPath, args: [KVD_BIN, ...identity, ...flags] };
+}
 
 export const kvd: System = {
   name: 'kvd',
@@ -27,14 +38,11 @@ export const kvd: System = {
 
   configure(member, members) {
     const flags = {
-      id: String(member.id),
-      data: path.join(member.directory, 'data'),
-      peers: members.map(({ id, address }) => `${id}=${address}`).join(','),
       // The address on which kvd serves its etcd-compatible API.
       etcd: `127.0.0.1:${member.ports.extra}`,
       'log-level': 'error',
     };
-    return { command: process.execPath, args: [KVD_BIN, ...toFlags(flags)] };
+    return kvdCommandLine(member, members, toFlags(flags));
   },
 
   isReady: ({ address }) => isHealthy(`http://${address}/readyz`),

@@ -6,14 +6,8 @@ import { type ChildProcess, execFile, fork } from 'node:child_process';
 import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { isPortFree, killAndWait, spawnWithLog } from '@kvd/processes';
+import { freePorts, killAndWait, spawnWithLog } from '@kvd/processes';
 
-/**
- * The ports for servers. They lie below the ephemeral port range, so that no outgoing connection takes the port of a
- * server that is being restarted.
- */
-const PORT_MIN = 20_000;
-const PORT_MAX = 30_000;
 const LOG_FILE = 'output.log';
 const LOG_TAIL_CHARS = 600;
 
@@ -26,7 +20,6 @@ export class Sandbox {
   readonly root = mkdtempSync(path.join(tmpdir(), 'kvd-bench-'));
   isClosed = false;
   private readonly children = new Set<ChildProcess>();
-  private nextPort = PORT_MIN + Math.floor(Math.random() * 5_000);
 
   constructor() {
     // The exit event also fires after an uncaught error, when `close()` is never called.
@@ -79,11 +72,8 @@ export class Sandbox {
   }
 
   async freePort(): Promise<number> {
-    for (;;) {
-      if (this.nextPort >= PORT_MAX) this.nextPort = PORT_MIN;
-      const port = this.nextPort++;
-      if (await isPortFree(port)) return port;
-    }
+    const [port] = await freePorts(1);
+    return port as number;
   }
 
   /** Kills all processes, and then removes the files that they wrote. */

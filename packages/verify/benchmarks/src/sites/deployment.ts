@@ -3,9 +3,9 @@
  * the simulated network between all of them. The benchmark's own status requests bypass that network.
  */
 import { type MemberChange, type MembersReport, membersQueryJson } from '@kvd/protocol';
-import path from 'node:path';
+import { type InitialMember } from '@kvd/processes';
 import { allocateMembers, Cluster } from '../harness/cluster.js';
-import { kvd, KVD_BIN } from '../harness/kvd-system.js';
+import { kvd, kvdCommandLine } from '../harness/kvd-system.js';
 import { fetchJson } from '../harness/probes.js';
 import { toFlags } from '../harness/programs.js';
 import type { Sandbox } from '../harness/sandbox.js';
@@ -127,8 +127,10 @@ async function openProxies(
 
 /** Learners start as voters, because the initial members cannot include any. */
 function kvdAtSites(layout: Layout, proxyPorts: ProxyPorts): System {
-  const peerEntry = (member: Member): string =>
-    `${member.id}=${member.address}${placementOf(layout, member).role === 'witness' ? '/witness' : ''}`;
+  const initialMember = (member: Member): InitialMember => ({
+    ...member,
+    isWitness: placementOf(layout, member).role === 'witness',
+  });
   return {
     ...kvd,
     size: layout.replicas.length,
@@ -137,16 +139,13 @@ function kvdAtSites(layout: Layout, proxyPorts: ProxyPorts): System {
       const dialEntry = ({ id, ports }: Member): string =>
         `${id}=127.0.0.1:${proxyPorts.get(site)?.[ports.client]}`;
       const flags = {
-        id: member.id,
         site,
-        data: path.join(member.directory, 'data'),
-        peers: members.map(peerEntry).join(','),
         dial: members
           .filter((other) => other !== member)
           .map(dialEntry)
           .join(','),
       };
-      return { command: process.execPath, args: [KVD_BIN, ...toFlags(flags)] };
+      return kvdCommandLine(member, members.map(initialMember), toFlags(flags));
     },
   };
 }

@@ -3,21 +3,19 @@
  * them, and reads their status. Detects unexpected exits. The processes are killed when this process exits.
  */
 import {
-  hasExited,
+  freePorts,
   HOST,
   killAndWait,
-  readLogTail,
+  ProcessCluster,
   replicaEnvironment,
-  spawnWithLog,
   stopGracefully,
 } from '@kvd/processes';
 import { MEMORY_SETTINGS } from '@kvd/protocol';
 import type { ChildProcess } from 'node:child_process';
-import { cpSync, mkdirSync, readFileSync } from 'node:fs';
+import { cpSync, mkdirSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { request } from './http.js';
-import { freePorts } from './ports.js';
 import path from 'node:path';
 
 const KVD = fileURLToPath(new URL('../../../../../bin/kvd', import.meta.url));
@@ -50,7 +48,7 @@ export interface ReplicaState {
 
 export type Condition = () => boolean | Promise<boolean>;
 
-export class DrillCluster {
+export class DrillCluster extends ProcessCluster {
   /** The replicas that are not removed. */
   ids: readonly number[];
   /** HOST:PORT of each replica, for clients. It is updated in place, so that running clients see a replacement. */
@@ -63,24 +61,16 @@ export class DrillCluster {
   environment?: (id: number) => NodeJS.ProcessEnv;
   /** HOST:PORT of replica N is at index N - 1. */
   private readonly addresses: string[];
-  /** The value of --peers: the initial members as `ID=HOST:PORT,…`. */
-  private readonly peers: string;
-  private readonly children = new Map<number, ChildProcess>();
   private readonly expectedExits = new Set<ChildProcess>();
   private readonly paused = new Set<number>();
 
   /** `port` is that of replica 1. The other initial members use the following ports. */
-  constructor(
-    readonly dir: string,
-    port: number,
-    private readonly initialMembers: number,
-  ) {
+  constructor(dir: string, port: number, initialMembers: number) {
+    super(dir, { initialMembers });
     this.ids = Array.from({ length: initialMembers }, (_, index) => index + 1);
     this.addresses = this.ids.map((id) => `${HOST}:${port + id - 1}`);
     this.endpoints = [...this.addresses];
-    this.peers = this.ids.map((id) => `${id}=${this.address(id)}`).join(',');
     mkdirSync(dir, { recursive: true });
-    process.prependOnceListener('exit', this.killAll);
   }
 
   address(id: number): string {
@@ -89,10 +79,15 @@ export class DrillCluster {
     return address;
   }
 
+  protected get joinTargets(): readonly number[] {
+    return this.ids;
+  }
+
   /** Starts one more replica, which joins the others. Returns its id without waiting for it. */
   async join(): Promise<number> {
+    const [port] = await freePorts(1);
     // push() returns the new length, which is the next replica id.
-    const id = this.addresses.push(`${HOST}:${await freePorts(1)}`);
+    const id = this.addresses.push(`${HOST}:${port}`);
     this.start(id);
     this.ids = [...this.ids, id];
     return id;
@@ -106,8 +101,8 @@ export class DrillCluster {
     if (at >= 0 && successor !== undefined) this.endpoints[at] = this.address(successor);
   }
 
-  dataDir(id: number): string {
-    return this.dataDirOverrides.get(id) ?? path.join(this.dir, `replica-${id}`);
+  override dataDir(id: number): string {
+    return this.dataDirOverrides.get(id) ?? super.dataDir(id);
   }
 
   /** Copies the data directories of another cluster with the same size and ports. */
@@ -123,14 +118,6 @@ export class DrillCluster {
    * link proxies (network.ts).
    */
   start(id: number, dial = ''): void {
-    if (this.isRunning(id)) throw new Error(`replica ${id} is already running`);
-    const others = this.ids.filter((other) => other !== id).map((other) => this.address(other));
-    const peerFlags =
-      id <= this.initialMembers
-        ? ['--peers', this.peers]
-        : ['--join', others.join(','), '--listen', this.address(id)];
-    const args = [KVD, '--id', String(id), ...peerFlags, '--data', this.dataDir(id)];
-    if (dial !== '') args.push('--dial', dial);
     // The log level is fixed because drills inspect the log. MEMORY_SETTINGS tunes malloc.
     const env = {
       ...MEMORY_SETTINGS,
@@ -138,8 +125,7 @@ export class DrillCluster {
       KVD_LOG_LEVEL: 'info',
       ...this.environment?.(id),
     };
-    const child = spawnWithLog(process.execPath, args, this.logFile(id), { env });
-    this.children.set(id, child);
+    const child = this.launch(id, { program: KVD, flags: dial === '' ? [] : ['--dial', dial], env });
     this.paused.delete(id);
     child.on('error', (error) =>
       this.unexpectedExits.push(`replica ${id} could not be started: ${error.message}`),
@@ -152,19 +138,10 @@ export class DrillCluster {
     });
   }
 
-  isRunning(id: number): boolean {
-    const child = this.children.get(id);
-    return child?.pid !== undefined && !hasExited(child);
-  }
-
   /** How the process of a replica ended, as in `SIGKILL` or `exit 0`. */
   exitStatusOf(id: number): string {
     const { signalCode, exitCode } = this.child(id);
     return this.isRunning(id) ? 'still running' : (signalCode ?? `exit ${exitCode}`);
-  }
-
-  get running(): number[] {
-    return this.ids.filter((id) => this.isRunning(id));
   }
 
   /** Kills replicas (kill -9). */
@@ -204,11 +181,6 @@ export class DrillCluster {
     return (await this.states(ids)).filter(predicate).length === ids.length;
   }
 
-  /** Returns everything that a replica has written to stdout and stderr since its first start. */
-  log(id: number): string {
-    return readFileSync(this.logFile(id), 'utf8');
-  }
-
   /** The last lines that each replica has written, for a message. */
   logTails(): string {
     return this.ids.map((id) => `replica ${id}: ${this.logTail(id)}`).join('\n');
@@ -235,13 +207,7 @@ export class DrillCluster {
 
   async close(): Promise<void> {
     await this.kill(...this.children.keys());
-    process.removeListener('exit', this.killAll);
-  }
-
-  private child(id: number): ChildProcess {
-    const child = this.children.get(id);
-    if (child === undefined) throw new Error(`replica ${id} was never started`);
-    return child;
+    this.removeExitListener();
   }
 
   private expectExit(id: number): ChildProcess {
@@ -250,15 +216,7 @@ export class DrillCluster {
     return child;
   }
 
-  private readonly killAll = (): void => {
-    for (const child of this.children.values()) child.kill('SIGKILL');
-  };
-
-  private logFile(id: number): string {
-    return path.join(this.dir, `replica-${id}.log`);
-  }
-
   private logTail(id: number): string {
-    return readLogTail(this.logFile(id), LOG_TAIL_LINES);
+    return this.lastLogLines(id, LOG_TAIL_LINES);
   }
 }

@@ -3,8 +3,7 @@
  * pair. A replica sends only on connections that it dialed, so the proxy from a to b carries exactly the messages from
  * a to b.
  */
-import { HOST } from '@kvd/processes';
-import { type LinkCondition, type LinkEffect, LinkProxy, OPEN } from './link-proxy.js';
+import { HOST, type LinkCondition, type LinkEffect, LinkProxy, OPEN } from '@kvd/processes';
 
 export const BLOCKED: LinkCondition = { type: 'held' };
 

@@ -4,9 +4,9 @@
  */
 import path from 'node:path';
 import { RunSetupError } from '@kvd/load-generator';
+import { freePorts } from '@kvd/processes';
 import { messageOf } from '@kvd/protocol';
 import { DrillCluster } from './drill-cluster.js';
-import { freePorts } from './ports.js';
 
 const BOOTSTRAP_TIMEOUT_MS = 60_000;
 
@@ -20,7 +20,7 @@ export class Templates {
   /** @throws `RunSetupError` if the cluster cannot be bootstrapped */
   async get(replicas: number): Promise<{ readonly dir: string; readonly port: number }> {
     const dir = path.join(this.dir, `founded-${replicas}`);
-    const port = this.ports.get(replicas) ?? (await freePorts(replicas));
+    const port = this.ports.get(replicas) ?? ((await freePorts(replicas))[0] as number);
     if (!this.ports.has(replicas)) await bootstrap(new DrillCluster(dir, port, replicas));
     this.ports.set(replicas, port);
     return { dir, port };

@@ -1,27 +1,36 @@
 /**
- * A fault-injecting TCP proxy for the traffic from one replica to another. The sender dials the proxy instead of its
+ * A fault-injecting TCP proxy for the traffic to one replica. The sender dials the proxy instead of its
  * peer. The proxy can add latency, limit bandwidth, hold traffic back like a broken cable (nothing arrives and nothing
  * is closed), or reset the connection.
  *
- * Drills (fault-injection tests) put one proxy on each link. A replica tells clients the addresses at which it reaches
+ * Tests, drills and benchmarks put one proxy on each link. A replica tells clients the addresses at which it reaches
  * its peers, so clients may connect to a proxy too. Faults affect only connections between replicas, which begin with
  * `GET /peer`, unless the proxy was opened with the scope `all`. The proxy never alters, drops or reorders bytes on a
  * connection that stays open.
  */
 import { once } from 'node:events';
 import { type AddressInfo, connect, createServer, type Server, type Socket } from 'node:net';
-import { HOST } from '@kvd/processes';
+import { HOST } from './loopback.js';
 
 /** Bytes buffered in one direction before the proxy stops reading from that side. */
 const BUFFER_BYTES_MAX = 4 * 1024 * 1024;
 /** The buffer limit for a bandwidth-limited link, which would otherwise accept data as fast as an unlimited one. */
 const THROTTLED_BUFFER_BYTES_MAX = 64 * 1024;
+/** On a `distant` link, a chunk that is due this soon is forwarded now. Waiting for another timer would make it late by more. */
+const TIMER_TOLERANCE_MS = 0.5;
+
+/** `outbound` is from the dialer to the target. */
+type Direction = 'outbound' | 'inbound';
 
 /** What happens to the bytes on a link. */
 export type LinkCondition =
   | { readonly type: 'open' }
   /** Nothing passes. Connections stay open, and new ones get no response. */
   | { readonly type: 'held' }
+  /** All connections are reset, and so is each new one. */
+  | { readonly type: 'cut' }
+  /** Each direction takes half of the round trip, and opening a connection a whole one, as in TCP. For measurements. */
+  | { readonly type: 'distant'; readonly roundTripMs: number }
   /** Each chunk is delayed by delayMs to delayMs + jitterMs. Order is preserved. */
   | { readonly type: 'slow'; readonly delayMs: number; readonly jitterMs: number }
   /** Each connection is limited to this many bytes per second. */
@@ -43,16 +52,20 @@ export type LinkEffect = keyof typeof EFFECTS;
 export class LinkProxy {
   condition: LinkCondition = OPEN;
   readonly effects = { held: 0, late: 0, reset: 0 };
+  readonly receivedBytes: Record<Direction, number> = { outbound: 0, inbound: 0 };
   readonly connections = new Set<ProxiedConnection>();
 
   private constructor(
     private readonly server: Server,
-    /** New connections are forwarded to this port. */
+    /** New connections are forwarded to this port, or reset while it is 0. */
     public targetPort: number,
     readonly random: () => number,
     readonly affectsAll: boolean,
   ) {
-    server.on('connection', (socket) => this.connections.add(new ProxiedConnection(this, socket)));
+    server.on('connection', (socket) => {
+      if (this.condition.type === 'cut' || this.targetPort === 0) socket.destroy();
+      else this.connections.add(new ProxiedConnection(this, socket));
+    });
   }
 
   /** Listens on a free loopback port. `scope` selects the connections that are affected. */
@@ -66,12 +79,17 @@ export class LinkProxy {
     return new LinkProxy(server, targetPort, random, scope === 'all');
   }
 
+  get port(): number {
+    return (this.server.address() as AddressInfo).port;
+  }
+
   get address(): string {
-    return `${HOST}:${(this.server.address() as AddressInfo).port}`;
+    return `${HOST}:${this.port}`;
   }
 
   set(condition: LinkCondition): void {
     this.condition = condition;
+    if (condition.type === 'cut') this.reset();
     for (const { pumps } of this.connections) for (const pump of pumps) pump.flush();
   }
 
@@ -94,6 +112,7 @@ export class LinkProxy {
 class ProxiedConnection {
   /** True if the link condition applies to this connection. Determined from its first bytes, before any response. */
   isAffected: boolean;
+  readonly openedMs = performance.now();
   /** One for each direction. */
   readonly pumps: readonly Pump[];
 
@@ -106,7 +125,10 @@ class ProxiedConnection {
     downstream.once('data', (firstBytes: Buffer) => {
       this.isAffected ||= firstBytes.indexOf('GET /peer') === 0;
     });
-    this.pumps = [new Pump(this, downstream, upstream), new Pump(this, upstream, downstream)];
+    this.pumps = [
+      new Pump(this, 'outbound', downstream, upstream),
+      new Pump(this, 'inbound', upstream, downstream),
+    ];
   }
 
   get condition(): LinkCondition {
@@ -132,6 +154,7 @@ class Pump {
 
   constructor(
     private readonly connection: ProxiedConnection,
+    private readonly direction: Direction,
     private readonly from: Socket,
     private readonly to: Socket,
   ) {
@@ -150,8 +173,9 @@ class Pump {
     const now = performance.now();
     for (let next = this.queue[0]; next !== undefined; next = this.queue[0]) {
       const remainingMs = condition.type === 'open' ? 0 : next.dueMs - now;
-      if (remainingMs > 0) {
-        this.timer = setTimeout(() => this.flush(), remainingMs);
+      const isDistant = condition.type === 'distant';
+      if (remainingMs > (isDistant ? TIMER_TOLERANCE_MS : 0)) {
+        this.timer = setTimeout(() => this.flush(), isDistant ? Math.round(remainingMs) : remainingMs);
         break;
       }
       this.queue.shift();
@@ -172,7 +196,10 @@ class Pump {
     if (condition.type === 'slow' || condition.type === 'narrow') proxy.effects.late += 1;
     this.lastDueMs = this.dueMs(condition, typeof chunk === 'string' ? 0 : chunk.length);
     this.queue.push({ chunk, dueMs: this.lastDueMs });
-    if (typeof chunk !== 'string') this.queuedBytes += chunk.length;
+    if (typeof chunk !== 'string') {
+      this.queuedBytes += chunk.length;
+      proxy.receivedBytes[this.direction] += chunk.length;
+    }
     this.flush();
     if (this.isFull) this.from.pause();
   }
@@ -182,6 +209,13 @@ class Pump {
     const now = performance.now();
     if (condition.type === 'narrow')
       return Math.max(this.lastDueMs, now) + (bytes / condition.bytesPerS) * 1000;
+    if (condition.type === 'distant') {
+      const { roundTripMs } = condition;
+      // Timers count whole milliseconds, so an odd round trip is split unevenly.
+      return this.direction === 'outbound'
+        ? Math.max(now, this.connection.openedMs + roundTripMs) + Math.ceil(roundTripMs / 2)
+        : now + Math.floor(roundTripMs / 2);
+    }
     const latencyMs =
       condition.type === 'slow' ? condition.delayMs + condition.jitterMs * this.connection.proxy.random() : 0;
     return Math.max(this.lastDueMs, now + latencyMs);

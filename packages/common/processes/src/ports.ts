@@ -1,22 +1,23 @@
 /**
- * Allocates ports for the processes that tests start. Test files run in parallel, so a port that was free a moment ago
- * may be taken by another test's replica before ours listens on it.
+ * Allocates ports for local clusters. Tests, drills and benchmarks can run in parallel, so a port that was free a moment ago
+ * may be taken by another cluster's replica before ours listens on it.
  *
  * Ports are therefore claimed in blocks. The process that listens on the first port of a block owns the other ports
  * until it exits.
  */
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:net';
+import { HOST } from './loopback.js';
 
-/** Above the ports that drills use, below the system's ephemeral port range. */
-const FIRST_PORT = 30_000;
-const BLOCKS = 86;
+/** Below the ephemeral port range, so that no outgoing connection takes the port of a replica that is down. */
+const FIRST_PORT = 20_016;
+const BLOCKS = 398;
 const BLOCK_PORTS = 32;
 
 /** Ports of this process's block that have not been allocated yet. */
 let left: number[] = [];
 
-/** Returns `count` consecutive ports that are not in use and that no other test gets. */
+/** Returns `count` consecutive ports that are not in use and that no other caller gets, in any process. */
 export async function freePorts(count: number): Promise<number[]> {
   if (count >= BLOCK_PORTS) throw new Error(`${count} ports are more than a block has`);
   while (left.length < count) left = await claimBlock();
@@ -47,6 +48,6 @@ function listen(port: number): Promise<Server | null> {
   return new Promise((resolve) => {
     const server = createServer();
     server.once('error', () => resolve(null));
-    server.listen(port, '127.0.0.1', () => resolve(server));
+    server.listen(port, HOST, () => resolve(server));
   });
 }
