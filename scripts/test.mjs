@@ -3,14 +3,19 @@
 //   npm test                    the quick tier (suites.mjs)
 //   npm test -- --ci            the files that .ci/run adds to it
 //   npm run test:all            every file at full size, and the quick tier again on the Node.js of the Docker image
+//   npm run test:search         the randomized files of all tiers, with a fresh seed
 //   npm test -- test/jobs       the given files or folders, whatever their tier
 //
+//   --resume                    runs only the files that the same command has not finished in its latest run
+//   --failed                    runs only the files that have failed in that run
+//   --watch                     runs the files again after each change
 //   --fail-on-skip              a skip is a failure, unless allowed-skips.mjs lists it
 //   --timeout SECONDS           the time limit of each file, in place of that of its tier
 //   --save-durations            updates test/durations.json, by which the longest files start first
 //
 // A test is what a test file declares at its top level. A file that fails without a failed test (it crashed, timed out,
 // declared none) counts as one failed test.
+import { randomInt } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { availableParallelism, constants, getPriority } from 'node:os';
 import path from 'node:path';
@@ -19,11 +24,14 @@ import { longestFirst, saveDurations } from './lib/durations.mjs';
 import { otherNode, shippedNodeVersion } from './lib/other-node.mjs';
 import { Progress } from './lib/progress.mjs';
 import { root } from './lib/run.mjs';
+import { RunRecord } from './lib/run-record.mjs';
+import { watchTests } from './lib/watch-tests.mjs';
 import { setup, SetupError } from './setup.mjs';
 import {
   isBackground,
   isIn,
   isLong,
+  isRandomized,
   isTimed,
   runsOnOtherNode,
   testFiles,
@@ -31,7 +39,7 @@ import {
   timeoutSecondsOf,
 } from './lib/suites.mjs';
 
-const FLAGS = ['ci', 'all', 'fail-on-skip', 'save-durations'];
+const FLAGS = ['ci', 'all', 'search', 'resume', 'failed', 'watch', 'fail-on-skip', 'save-durations'];
 const { values: flags, positionals: names } = parseArgs({
   options: {
     ...Object.fromEntries(FLAGS.map((name) => [name, { type: 'boolean' }])),
@@ -39,6 +47,14 @@ const { values: flags, positionals: names } = parseArgs({
   },
   allowPositionals: true,
 });
+
+if (flags.watch) {
+  const options = process.argv.slice(2).filter((arg) => arg !== '--watch' && !names.includes(arg));
+  await watchTests([...options, ...names.map((name) => path.resolve(name))]);
+  process.exit();
+}
+
+class UsageError extends Error {}
 
 /** The duration of each file that has passed on this Node.js. */
 const durationsMs = new Map();
@@ -50,6 +66,7 @@ const LINES_OF_A_FAILURE = 12;
 if (process.env.KVD_EARLIER_RUN) continueFrom(readFileSync(process.env.KVD_EARLIER_RUN, 'utf8'));
 let interrupted = false;
 let progress;
+let record;
 /** Imported after the set-up, because it needs an installed package. */
 let runTestFile;
 let bundle;
@@ -59,26 +76,40 @@ try {
   ({ runTestFile } = await import('./lib/test-file.mjs'));
   const { TestBundle } = await import('./lib/bundle-tests.mjs');
   const files = longestFirst(chosen(testFiles()));
+  const again = flags.all && !flags.search ? files.filter(runsOnOtherNode) : [];
+  record = openRecord();
+  if (record.seed !== undefined) {
+    process.env.KVD_TEST_SEED = record.seed;
+    console.log(`KVD_TEST_SEED=${record.seed}`);
+  }
+  const dueFiles = files.filter((file) => isDue(taskOf(file, false)));
+  const dueAgain = again.filter((file) => isDue(taskOf(file, true)));
+  countEarlierResults([
+    ...files.map((file) => taskOf(file, false)),
+    ...again.map((file) => taskOf(file, true)),
+  ]);
   bundle = new TestBundle();
-  await bundle.build(files);
-  await runAll(files);
+  await bundle.build([...new Set([...dueFiles, ...dueAgain])]);
+  await runAll(dueFiles, dueAgain);
   if (flags['save-durations']) saveDurations(durationsMs, testFiles());
 } catch (error) {
-  fail(error instanceof SetupError ? `setup: ${error.message}` : error.stack);
+  if (error instanceof UsageError) fail(error.message);
+  else fail(error instanceof SetupError ? `setup: ${error.message}` : error.stack);
 } finally {
   bundle?.remove();
 }
 if (process.env.KVD_LINT_FAILED === '1') fail('lint, see above');
-const skipped = totals.skipped > 0 ? `, ${totals.skipped} skipped` : '';
+const skipCount = totals.skipped > 0 ? `, ${totals.skipped} skipped` : '';
+if (failures.length > 0 && record?.seed !== undefined) failures.push(`  with KVD_TEST_SEED=${record.seed}`);
 if (failures.length > 0) console.log(FAILURES + failures.join('\n'));
-console.log(`${totals.passed} passed, ${totals.failed} failed${skipped}`);
+console.log(`${totals.passed} passed, ${totals.failed} failed${skipCount}`);
 process.exitCode = totals.failed > 0 ? 1 : 0;
 
 /** Reads the counts and the failures of an earlier run from its output. */
 function continueFrom(output) {
   const counts = output.trimEnd().split('\n').at(-1);
-  for (const [, count, kind] of counts.matchAll(/(\d+) (passed|failed|skipped)/g))
-    totals[kind] += Number(count);
+  for (const [, number, kind] of counts.matchAll(/(\d+) (passed|failed|skipped)/g))
+    totals[kind] += Number(number);
   if (!/^\d+ passed/.test(counts)) fail('the earlier run did not finish');
   else if (output.includes(FAILURES))
     failures.push(
@@ -86,8 +117,58 @@ function continueFrom(output) {
     );
 }
 
-async function runAll(files) {
-  const again = flags.all ? files.filter(runsOnOtherNode) : [];
+/** Each command has a record of its own, so that running a single file does not replace that of a long run. */
+function openRecord() {
+  const parts = ['search', 'all', 'ci'].filter((flag) => flags[flag]);
+  const suite = [...parts, ...(names.length > 0 ? ['named'] : [])].join('-') || 'quick';
+  const seed = process.env.KVD_TEST_SEED;
+  if (seed !== undefined && !/^\d+$/.test(seed)) throw new UsageError('KVD_TEST_SEED must be a whole number');
+  const earlier = flags.resume || flags.failed ? RunRecord.read(suite) : null;
+  if (earlier === null) {
+    if (flags.failed && !flags.resume)
+      throw new UsageError('this command has no earlier run whose failures it could repeat');
+    return RunRecord.begin(suite, seed ?? (flags.search ? String(randomInt(2, 2 ** 30)) : undefined));
+  }
+  if (seed !== undefined && seed !== earlier.seed)
+    throw new UsageError('the earlier run had another seed. Unset KVD_TEST_SEED, or start a new run');
+  return earlier;
+}
+
+/** The name under which a run of the file is recorded. */
+function taskOf(file, isOnOtherNode) {
+  return isOnOtherNode ? `${file} on the other Node.js` : file;
+}
+
+function isDue(task) {
+  const result = record.results.get(task);
+  if (result === undefined) return flags.resume || !flags.failed;
+  return flags.failed && result.failed > 0;
+}
+
+/** Counts the tasks that are not run now, so that the total is always that of the whole suite. */
+function countEarlierResults(tasks) {
+  const omitted = tasks.filter((task) => !isDue(task));
+  const results = omitted.flatMap((task) => record.results.get(task) ?? []);
+  results.forEach(count);
+  if (results.length > 0)
+    console.log(`${results.length} of ${tasks.length} files keep their results of the earlier run`);
+  if (results.length < omitted.length)
+    fail(`not run yet: ${omitted.length - results.length} of ${tasks.length} files. Add --resume`);
+}
+
+function count(result) {
+  for (const kind of Object.keys(totals)) totals[kind] += result[kind];
+  failures.push(...result.summary);
+}
+
+/** The counts of a file, and the beginning of its report if it has failed. */
+function summarize({ passed, failed, skipped, report }) {
+  const lines = failed === 0 ? [] : report.slice(report.search(/^FAIL/m)).split('\n');
+  return { passed, failed, skipped, summary: lines.slice(0, LINES_OF_A_FAILURE).map((line) => `  ${line}`) };
+}
+
+/** `again` are the files to run on the other Node.js. */
+async function runAll(files, again) {
   progress = new Progress(files.length + again.length);
   const foreground = async () => {
     const parallel = files.filter((file) => !isBackground(file) && !isTimed(file));
@@ -100,7 +181,7 @@ async function runAll(files) {
   });
   await Promise.all([background, foreground()]);
   progress.end();
-  if (interrupted) fail('interrupted');
+  if (interrupted) fail('interrupted. Add --resume to continue');
 }
 
 async function runOnOtherNode(files) {
@@ -138,11 +219,10 @@ async function runConcurrently(files, jobs, { priority = getPriority(), node } =
       if (node === undefined && result.failed === 0 && !result.interrupted)
         durationsMs.set(file, result.durationMs);
       interrupted ||= result.interrupted;
-      for (const kind of Object.keys(totals)) totals[kind] += result[kind];
+      const summary = summarize(result);
+      count(summary);
+      if (!result.interrupted) record.add(taskOf(file, node !== undefined), summary);
       progress.done(file, result.report);
-      if (result.failed === 0) continue;
-      const lines = result.report.slice(result.report.search(/^FAIL/m)).split('\n');
-      failures.push(...lines.slice(0, LINES_OF_A_FAILURE).map((line) => `  ${line}`));
     }
   };
   await Promise.all(Array.from({ length: jobs }, work));
@@ -150,6 +230,7 @@ async function runConcurrently(files, jobs, { priority = getPriority(), node } =
 
 function chosen(files) {
   if (names.length > 0) return named(files);
+  if (flags.search) return files.filter(isRandomized);
   if (flags.all) return files;
   return files.filter((file) => tierOf(file) === (flags.ci ? 'ci' : 'quick'));
 }

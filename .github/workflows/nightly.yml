@@ -26,3 +26,5 @@ jobs:
       - run: .ci/install-tools
       # As root, so that the tests of full disks and power cuts can mount file systems.
       - run: sudo env "PATH=$PATH" npm run test:all -- --fail-on-skip
+      - if: ${{ !cancelled() }}
+        run: sudo env "PATH=$PATH" npm run test:search

@@ -8,7 +8,7 @@ const ALLOWED_SKIPS = [
   // test:all runs this file again on a newer Node.js.
   { file: 'test/daemon/daemon.test.ts', reason: /^Node\.js 22\.15 and later/ },
   // The examples with etcd's Go and Java clients download and build for minutes.
-  { file: 'test/docs/languages.test.ts', reason: /^only test:all runs it$/ },
+  { file: 'test/docs/languages.nightly.test.ts', reason: /^only test:all runs it$/ },
   // Only root can mount a file system, and many containers have no loop devices.
   {
     file: 'test/durability/power-cut.test.ts',
@@ -16,7 +16,7 @@ const ALLOWED_SKIPS = [
     when: !isRoot || !existsSync('/dev/loop-control'),
   },
   { file: 'test/durability/full-disk.test.ts', reason: /root/, when: !isRoot },
-  { file: 'test/membership/witness-disk.test.ts', reason: /root/, when: !isRoot },
+  { file: 'test/membership/witness-disk.nightly.test.ts', reason: /root/, when: !isRoot },
   { file: 'test/drills/drills.test.ts', reason: /root/, when: !isRoot },
 ];
 

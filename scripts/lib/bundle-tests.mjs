@@ -12,6 +12,7 @@ import { root } from './run.mjs';
 
 /** The libraries that are bundled. All others are loaded from where they are installed. */
 const BUNDLED = /^(tap$|@kvd\/)/;
+const SEEDED_FAST_CHECK = path.join(root, 'scripts/lib/seeded-fast-check.mjs');
 const TARGET = 'node20';
 
 export class TestBundle {
@@ -80,6 +81,7 @@ const installedLibraries = {
     onResolve({ filter: /^[^.]/ }, async ({ path: name, kind, importer, resolveDir, pluginData }) => {
       const isOurs = kind !== 'entry-point' && !importer.includes('node_modules');
       if (!isOurs || pluginData?.isResolving || isBuiltin(name) || BUNDLED.test(name)) return undefined;
+      if (name === 'fast-check' && importer !== SEEDED_FAST_CHECK) return { path: SEEDED_FAST_CHECK };
       const found = await resolve(name, { kind, resolveDir, pluginData: { isResolving: true } });
       return found.errors.length > 0 ? found : { path: pathToFileURL(found.path).href, external: true };
     });

@@ -22,160 +22,50 @@ const WORKFLOW_ENGINE = [
   'test/jobs/workflows/workflow-scopes.test.ts',
 ];
 
-/**
- * The files and folders of each tier. The longest matching path decides. `npm test` runs `quick`, .ci/run adds `ci`, and
- * `npm run test:all` adds `nightly`.
- */
-const TIERS = {
-  quick: [
-    'packages',
-    'packages/store/data-directory/test/memory-disk.test.ts',
-    'packages/store/recovery/test/recover/describe-commands.test.ts',
-    'test/backup/log-readers.test.ts',
-    'test/benchmarks/round-trips.test.ts',
-    'test/client/clients-through-faults.test.ts',
-    'test/docs/docs.test.ts',
-    'test/docs/reference.test.ts',
-    'test/docs/safe-commands.test.ts',
-    'test/durability/promises.test.ts',
-    'test/erasure/erased-values.test.ts',
-    'test/jobs/queue-observability.test.ts',
-    'test/jobs/results.test.ts',
-    'test/jobs/tracing.test.ts',
-    'test/jobs/typed-queues.test.ts',
-    'test/jobs/workflows/error-classes.test.ts',
-    'test/jobs/workflows/structured-workflows.test.ts',
-    'test/keys/large-requests.test.ts',
-    'test/monitoring/alerts.test.ts',
-    'test/replication/deferred-apply.test.ts',
-    'test/replication/followers.test.ts',
-    'test/replication/roles.test.ts',
-    'test/tooling',
-  ],
-  ci: [
-    'packages/store/data-directory/test/failing-disk.test.ts',
-    'packages/store/embed/test/replica.test.ts',
-    'packages/store/etcd/test/like-etcd.test.ts',
-    'packages/store/etcd/test/maintenance.test.ts',
-    'packages/store/etcd/test/range-stream.test.ts',
-    'packages/store/etcd/test/revisions.test.ts',
-    'packages/tools/kvctl/test/archive.test.ts',
-    'packages/tools/kvctl/test/options.test.ts',
-    'packages/store/daemon/test/gc-scheduler.test.ts',
-    'packages/store/daemon/test/http-browse.test.ts',
-    'packages/store/daemon/test/http-data.test.ts',
-    'packages/store/daemon/test/watch-fan-out.test.ts',
-    'packages/tools/playground/test/game.test.ts',
-    'packages/store/recovery/test/archive/archive-purger.test.ts',
-    'packages/store/recovery/test/archive/redaction.test.ts',
-    'packages/verify/sim/test/jobs.test.ts',
-    'packages/verify/sim/test/workflows.test.ts',
-    'packages/store/state/test/erasure/erasure-model.test.ts',
-    'packages/store/state/test/history/history.test.ts',
-    'packages/store/state/test/journal/journals.test.ts',
-    'packages/store/state/test/kv/large-deletions.test.ts',
-    'packages/store/state/test/persistence/kv-state.test.ts',
-    'packages/store/state/test/queue/workflow-records.test.ts',
-    'packages/store/state/test/session/result-store.test.ts',
-    'packages/log/storage/test/leveldb/level-purge.test.ts',
-    'packages/sdk/test-cluster/test/cluster.test.ts',
-    'test/backup/backup.test.ts',
-    'test/benchmarks/costs.test.ts',
-    'test/client/client-calls.test.ts',
-    'test/client/client-options.test.ts',
-    'test/console/console.test.ts',
-    'test/coordination/journals.test.ts',
-    'test/coordination/mirror.test.ts',
-    'test/coordination/ownership.test.ts',
-    'test/daemon/daemon.test.ts',
-    'test/docs/api.test.ts',
-    'test/docs/readme.test.ts',
-    'test/drills/drills.test.ts',
-    'test/durability/crashes.test.ts',
-    'test/durability/full-disk.test.ts',
-    'test/durability/power-cut.test.ts',
-    'test/erasure/erasure-api.test.ts',
-    'test/erasure/erasure.test.ts',
-    'test/erasure/restore-erasures.test.ts',
-    'test/etcd/etcdctl.test.ts',
-    'test/etcd/h2spec.test.ts',
-    'test/guarantees/combinations.test.ts',
-    'test/http/openapi.test.ts',
-    'test/http/write-routes.test.ts',
-    'test/jobs/conformance.test.ts',
-    'test/jobs/job-handlers.test.ts',
-    'test/jobs/life-cycle.test.ts',
-    'test/jobs/queue-drill.test.ts',
-    'test/jobs/repair-conformance.test.ts',
-    'test/jobs/schedules.test.ts',
-    'test/jobs/workflows/canceled-children.test.ts',
-    'test/jobs/workflows/enrollment.test.ts',
-    'test/jobs/workflows/half-done-workflows.test.ts',
-    'test/jobs/workflows/http-workflows.test.ts',
-    'test/jobs/workflows/interleaving-property.test.ts',
-    'test/jobs/workflows/late-signals.test.ts',
-    'test/jobs/workflows/queue-drill-workflows.test.ts',
-    'test/jobs/workflows/workflow-backlog.test.ts',
-    'test/keys/data-model.test.ts',
-    'test/keys/expiring-keys.test.ts',
-    'test/keys/expiry-order.test.ts',
-    'test/keys/history-bounds.test.ts',
-    'test/kvctl/kvctl-cluster.test.ts',
-    'test/kvctl/load.test.ts',
-    'test/log',
-    'test/membership/operations.test.ts',
-    'test/monitoring/metric-names.test.ts',
-    'test/package/install.test.ts',
-    'test/package/kubernetes-rollout.test.ts',
-    'test/package/package.test.ts',
-    'test/replication/long-snapshot.test.ts',
-    'test/replication/slow-links.test.ts',
-    'test/security/browser.test.ts',
-    'test/security/secure.test.ts',
-    'test/security/token-file.test.ts',
-    'test/sim/application-seeds.test.ts',
-    'test/sim/regressions.test.ts',
-    'test/sim/seeds.test.ts',
-    'test/sim/simulate.test.ts',
-    'test/sites/leader-preference.test.ts',
-    'test/upgrade/rollback.test.ts',
-    ...WORKFLOW_ENGINE,
-  ],
-  nightly: [
-    'packages/verify/checker/test/transactions.test.ts',
-    'packages/store/data-directory/test',
-    'packages/store/embed/test/shared-replica.test.ts',
-    'packages/store/etcd/test/clients.test.ts',
-    'packages/store/recovery/test/recover',
-    'packages/log/storage/test/leveldb',
-    'test',
-    'test/log/large-backup.test.ts',
-    'test/log/large-snapshot.test.ts',
-  ],
-};
+/** The end of a file name that states its tier. */
+const TIER_SUFFIX = /\.(quick|ci|nightly)\.test\.ts$/;
 
 /** Tests that inject faults and assert on how long recovery takes. They run one at a time. */
-const TIMED = ['test/drills', 'test/replication/failover.test.ts', 'test/replication/leader-health.test.ts'];
+const TIMED = [
+  'test/drills',
+  'test/replication/failover.test.ts',
+  'test/replication/leader-health.nightly.test.ts',
+];
 /** Tests without deadlines or disk writes. They run at low priority beside the others, so that no core is idle. */
 const BACKGROUND = [
   'test/sim',
-  'packages/verify/checker/test/transactions.test.ts',
-  'test/jobs/workflows/replay-seeds.test.ts',
-  'test/jobs/workflows/structured-seeds.test.ts',
+  'packages/verify/checker/test/transactions.nightly.test.ts',
+  'test/jobs/workflows/replay-seeds.nightly.test.ts',
+  'test/jobs/workflows/structured-seeds.nightly.test.ts',
 ];
 /** Long files that also run on the other version of Node.js, because signals, terminals, promises, HTTP and garbage collection differ. */
 const DEPENDS_ON_NODE = [
-  'packages/store/etcd/test/like-etcd.test.ts',
-  'packages/store/daemon/test/gc-scheduler.test.ts',
-  'packages/store/daemon/test/http-data.test.ts',
+  'packages/store/etcd/test/like-etcd.ci.test.ts',
+  'packages/store/daemon/test/gc-scheduler.ci.test.ts',
+  'packages/store/daemon/test/http-data.ci.test.ts',
   'test/daemon/daemon.test.ts',
   'test/http/write-routes.test.ts',
-  'test/kvctl/kvctl-data.test.ts',
+  'test/kvctl/kvctl-data.nightly.test.ts',
   ...WORKFLOW_ENGINE,
 ];
 
+/** The files that draw from the seed, themselves or through a helper. `npm run test:search` runs these. */
+export function isRandomized(file) {
+  const sources = new Set([path.join(root, file)]);
+  for (const source of sources) {
+    const text = fs.readFileSync(source, 'utf8');
+    if (/(?<!function )\btestSeeds?\(|from 'fast-check'/.test(text)) return true;
+    for (const [, name] of text.matchAll(/(?:from|import) '(\.[^']*)\.js'/g)) {
+      const helper = path.resolve(path.dirname(source), `${name}.ts`);
+      const isHelper = !name.includes('/src/') && !helper.endsWith('support/random.ts');
+      if (isHelper && fs.existsSync(helper)) sources.add(helper);
+    }
+  }
+  return false;
+}
+
 /** Every path above. A test checks that each of them exists. */
-export const LISTED_PATHS = [...Object.values(TIERS), TIMED, BACKGROUND, DEPENDS_ON_NODE].flat();
+export const LISTED_PATHS = [TIMED, BACKGROUND, DEPENDS_ON_NODE].flat();
 
 /** All test files, from the root, with slashes. */
 export function testFiles() {
@@ -191,11 +81,13 @@ export function testFiles() {
     .sort();
 }
 
+/**
+ * `npm test` runs the tier `quick`, .ci/run adds `ci`, and `npm run test:all` adds `nightly`. A name such as
+ * `archive.nightly.test.ts` states the tier. Otherwise the folder decides, and the file runs in CI either way.
+ */
 export function tierOf(file) {
-  const matches = Object.entries(TIERS).flatMap(([tier, names]) =>
-    names.filter((name) => isIn(file, name)).map((name) => ({ tier, name })),
-  );
-  return matches.sort((a, b) => b.name.length - a.name.length)[0].tier;
+  const isUnitTest = isIn(file, 'packages') || isIn(file, 'test/tooling');
+  return TIER_SUFFIX.exec(file)?.[1] ?? (isUnitTest ? 'quick' : 'ci');
 }
 
 export const isLong = (file) => tierOf(file) !== 'quick';
@@ -210,7 +102,12 @@ export function timeoutSecondsOf(file, isFullSize) {
   return (isLong(file) ? 900 : 300) * (isFullSize ? 2 : 1);
 }
 
-/** Is it the file `name`, or in the folder `name`? */
+/** Is it the file `name`, with or without its tier, or in the folder `name`? */
 export function isIn(file, name) {
-  return file === name || name === '' || file.startsWith(`${name}/`);
+  return (
+    file === name ||
+    file.replace(TIER_SUFFIX, '.test.ts') === name ||
+    name === '' ||
+    file.startsWith(`${name}/`)
+  );
 }

@@ -10,7 +10,7 @@ import { kvctlBin, runProgram } from '../support/cluster.js';
 import { testSeed } from '../support/random.js';
 
 const LOAD_SECONDS = 2;
-/** Needs five replicas; drills-more.test.ts runs it. */
+/** Needs five replicas; drills-more.nightly.test.ts runs it. */
 const NEEDS_FIVE = 'crash-two-of-five';
 const NAMES = [
   'crash-acceptor',

@@ -1,12 +1,11 @@
 /** The promises of docs/guide/GUARANTEES.md hold when features are combined at random. KVD_TEST_SEED=… repeats a run. */
 import { test } from 'tap';
 import { testSeed } from '../support/random.js';
-import { IS_FULL_RUN, scaled } from '../support/scale.js';
+import { scaled } from '../support/scale.js';
 import { combine, type Feature } from './support/combine.js';
 import { FEATURES } from './support/features.js';
 
-/** Only the full run draws a new seed, so that CI's verdict on a change does not depend on chance. */
-const seed = IS_FULL_RUN ? testSeed() : Number(process.env.KVD_TEST_SEED ?? 1);
+const seed = testSeed();
 
 test(`all features together keep their promises (KVD_TEST_SEED=${seed})`, async (t) => {
   const features = Object.keys(FEATURES) as Feature[];

@@ -264,7 +264,7 @@ const DRIVERS: Record<string, DriverRow> = {
       // A program has no request for a release. kvctl releases a job only when it is interrupted itself.
       'a released job keeps its attempt',
       'a job that is released with a delay waits for it',
-      // A program has no request for a step either. Its rounds are steps, which kvctl-workflows.test.ts covers.
+      // A program has no request for a step either. Its rounds are steps, which kvctl-workflows.nightly.test.ts covers.
       'a step is recorded once, and survives a retry',
     ],
   },

@@ -142,7 +142,7 @@ test('npx --no fails outside a project', async (t) => {
 });
 
 test('the files that a Git install takes from a built clone include those that Bun and Deno are given', async (t) => {
-  // Unpacking the package stands for scripts/prepare.mjs, which takes minutes. git-install.test.ts runs that too.
+  // Unpacking the package stands for scripts/prepare.mjs, which takes minutes. git-install.nightly.test.ts runs that too.
   const clone = project('clone', { ...rootManifest, scripts: {} });
   cpSync(path.join(root, 'bin'), path.join(clone, 'bin'), { recursive: true });
   await sh(`mkdir dist; tar -xzf '${archiveOf('kvd')}' -C dist; npm pack`, clone);

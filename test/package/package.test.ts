@@ -208,7 +208,7 @@ console.log(createRequire(import.meta.url)('kvd').KvdError === KvdError); ${get}
       `the parser of ${name} is packed`,
     );
   }
-  // Together, these pages import every entry point except kvd/otel, which frameworks.test.ts covers.
+  // Together, these pages import every entry point except kvd/otel, which frameworks.nightly.test.ts covers.
   for (const page of [
     'README.md',
     'docs/guide/TUTORIAL.md',

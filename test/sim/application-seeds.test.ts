@@ -1,6 +1,6 @@
 /**
- * Tests the log with machines that are not kvd's: fresh seeds must pass, and planted bugs must be found. KVD_SIM_FROM and
- * KVD_SIM_SEEDS set the first seed, and the number of seeds for each machine.
+ * Tests the log with machines that are not kvd's: random runs must pass, and planted bugs must be found. KVD_TEST_SEED and
+ * KVD_TEST_RUNS set the first seed, and the number of seeds for each machine.
  */
 import type { MachineReplica, MachineState } from '@kvd/machine';
 import {
@@ -16,8 +16,9 @@ import { scaled } from '../support/scale.js';
 import { firstSeed } from './support/first-seed.js';
 import { deposit, HoldingLedger, Ledger, StoredLedger } from './support/ledger.js';
 import { say } from './support/say.js';
+import { testRuns } from '../support/random.js';
 
-const SEEDS = Number(process.env['KVD_SIM_SEEDS'] ?? scaled(25, 250));
+const SEEDS = testRuns(scaled(25, 250));
 const SEEDS_PER_BUG_MAX = 100;
 
 const IN_MEMORY: Application = { machine: () => new Ledger(), command: deposit };
@@ -52,7 +53,7 @@ const APPLICATIONS = {
 };
 
 for (const [position, [name, application]] of Object.entries(APPLICATIONS).entries())
-  test(`fresh seeds pass with ${name}`, async (t) => {
+  test(`random runs pass with ${name}`, async (t) => {
     const from = firstSeed() + position * SEEDS;
     const found: string[] = [];
     for (let seed = from; seed < from + SEEDS; seed++) {
@@ -63,7 +64,7 @@ for (const [position, [name, application]] of Object.entries(APPLICATIONS).entri
     t.strictSame(found, []);
   });
 
-test('fresh seeds pass with directories that are restored from different moments', async (t) => {
+test('random runs pass with directories that are restored from different moments', async (t) => {
   const from = firstSeed();
   const found: string[] = [];
   for (let seed = from; seed < from + SEEDS; seed++) {

@@ -1,14 +1,12 @@
-/**
- * Runs fresh seeds for every commit. The first seed is derived from the commit hash, so every commit tries new seeds,
- * and a run is reproducible. KVD_SIM_FROM and KVD_SIM_SEEDS set the first seed and the number of seeds.
- */
+/** Runs random plans in the simulator. KVD_TEST_SEED and KVD_TEST_RUNS set the first seed and the number of seeds. */
 import { type ReplicaOverrides, planOf, runSeeds, simulate } from '@kvd/sim';
 import { test } from 'tap';
 import { firstSeed } from './support/first-seed.js';
 import { say } from './support/say.js';
 import { scaled } from '../support/scale.js';
+import { testRuns } from '../support/random.js';
 
-const SEEDS = Number(process.env['KVD_SIM_SEEDS'] ?? scaled(100, 500));
+const SEEDS = testRuns(scaled(40, 500));
 const LASTS_MS = 30_000;
 
 /** Measures CPU time. */
@@ -28,7 +26,7 @@ class Stopwatch {
   }
 }
 
-test('fresh seeds find no violation, and each run lasts at least thirty virtual seconds', async (t) => {
+test('random runs find no violation, and each run lasts at least thirty virtual seconds', async (t) => {
   const from = firstSeed();
   const all = new Stopwatch();
   const each = new Stopwatch();

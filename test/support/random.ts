@@ -1,11 +1,20 @@
 /**
- * A small seeded random number generator, which makes failures reproducible: KVD_TEST_SEED=… reproduces a run's
- * choices.
+ * The seeds of randomized tests, and a small random number generator. Seeds are fixed, so that the verdict on a change does
+ * not depend on chance. KVD_TEST_SEED selects others, and `npm run test:search` sets it to a fresh one.
  */
 
-export function testSeed(): number {
-  const given = process.env.KVD_TEST_SEED;
-  return given === undefined ? Math.floor(Math.random() * 2 ** 31) : Number(given);
+export function testSeed(fixed = 1): number {
+  return Number(process.env.KVD_TEST_SEED ?? fixed);
+}
+
+/** How many seeds or generated cases a test tries. KVD_TEST_RUNS overrides it. */
+export function testRuns(usual: number): number {
+  return Number(process.env.KVD_TEST_RUNS ?? usual);
+}
+
+/** Consecutive seeds, for a test that tries several. */
+export function testSeeds(usualCount: number, fixedFirst = 1): number[] {
+  return Array.from({ length: testRuns(usualCount) }, (_, index) => testSeed(fixedFirst) + index);
 }
 
 /** Returns numbers from 0 up to, but not including, 1. (mulberry32) */

@@ -315,7 +315,7 @@ test('every bug that tests plant in processes finds its target, and only in the 
   t.ok(plants.every((plant) => plant.wasInstalled()));
 });
 
-test('the tiers name only tests that exist, and CI runs tests of every feature', async (t) => {
+test('the lists of the runner name only tests that exist, and CI runs tests of every feature', async (t) => {
   const { LISTED_PATHS, testFiles, tierOf } = await import(path.join(root, 'scripts/lib/suites.mjs'));
   t.strictSame(
     LISTED_PATHS.filter((name: string) => !fs.existsSync(path.join(root, name))),

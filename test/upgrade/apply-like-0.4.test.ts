@@ -9,11 +9,11 @@ import { encodeBatch } from '@kvd/log-core';
 import { createMemoryState, type KvState } from '@kvd/state';
 import { test } from 'tap';
 import { startCluster, kvdBin } from '../support/cluster.js';
-import { seededRandom, testSeed } from '../support/random.js';
+import { seededRandom, testRuns, testSeed } from '../support/random.js';
 import { releasedProgram } from '../support/released.js';
 
 const released = releasedProgram('0.4.0');
-const RUNS = Number(process.env['KVD_TEST_RUNS'] ?? 30);
+const RUNS = testRuns(30);
 const START_MS = 1_700_000_000_000;
 const nested = (levels: number): string => '['.repeat(levels) + ']'.repeat(levels);
 

@@ -16,7 +16,7 @@ export interface CodeBlock {
   /** As named after the fence, except that `ts` counts as `js`. */
   readonly language: string;
   readonly code: string;
-  /** The test file that runs the block, or `none, REASON`. Undefined: test/docs/manual.test.ts runs it. */
+  /** The test file that runs the block, or `none, REASON`. Undefined: test/docs/manual.nightly.test.ts runs it. */
   readonly test: string | undefined;
 }
 

@@ -1,6 +1,6 @@
 /**
  * A handler observes the same whether or not a worker was running when its events happened, and so does every replay
- * (docs/guide/WORKFLOWS.md, "Signals"). SEED sets the first seed, and SEEDS their number.
+ * (docs/guide/WORKFLOWS.md, "Signals"). KVD_TEST_SEED sets the first seed, and KVD_TEST_RUNS their number.
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Job, KvdClient } from '@kvd/client';
@@ -8,7 +8,7 @@ import { errorMessage, NO_ORIGIN } from '@kvd/protocol';
 import t from 'tap';
 import { WaitOrder } from '../../../packages/sdk/client/src/jobs/replay/wait-order.js';
 import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
-import { pick, seededRandom } from '../../support/random.js';
+import { pick, seededRandom, testRuns, testSeed } from '../../support/random.js';
 import { JOB_OPTIONS } from './support/interpreter.js';
 import { MemoryCluster } from './support/memory-cluster.js';
 
@@ -174,13 +174,13 @@ async function firstFailure(firstSeed: number, seeds: number) {
   return undefined;
 }
 
-const firstSeed = Number(process.env['SEED'] ?? 1);
-const seeds = Number(process.env['SEEDS'] ?? 15);
+const firstSeed = testSeed();
+const seeds = testRuns(15);
 
 t.test(`${seeds} generated handlers observe the same after an outage, from seed ${firstSeed}`, async (t) => {
   const failure = await firstFailure(firstSeed, seeds);
   if (failure === undefined) t.pass();
-  else t.fail(`SEED=${failure.seed} SEEDS=1 reproduces this`, { details: failure.details });
+  else t.fail(`KVD_TEST_SEED=${failure.seed} KVD_TEST_RUNS=1 reproduces this`, { details: failure.details });
 });
 
 t.test('finds the planted bug: late waits are not moved', async (t) => {

@@ -1,12 +1,13 @@
 /**
  * A call keeps its outcome, its child and its idempotency key, however the branches interleave (docs/internals/WORKFLOWS.md, H13).
- * SEED sets the first seed, and SEEDS their number.
+ * KVD_TEST_SEED sets the first seed, and KVD_TEST_RUNS their number.
  */
 import t from 'tap';
 import { CallIds } from '../../../packages/sdk/client/src/jobs/replay/call-ids.js';
 import { Turns } from '../../../packages/sdk/client/src/jobs/replay/turns.js';
 import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 import { runInterleavingTrial, type Violation } from './support/interleaving-trial.js';
+import { testRuns, testSeed } from '../../support/random.js';
 
 const HUNT_SEEDS_MAX = 300;
 process.removeAllListeners('warning');
@@ -23,8 +24,8 @@ async function firstViolation(
   return undefined;
 }
 
-const firstSeed = Number(process.env['SEED'] ?? 1);
-const seeds = Number(process.env['SEEDS'] ?? 60);
+const firstSeed = testSeed();
+const seeds = testRuns(60);
 t.test(`${seeds} generated workflows keep their calls apart, from seed ${firstSeed}`, async (t) => {
   t.strictSame(await firstViolation(firstSeed, seeds), undefined);
 });

@@ -1,6 +1,6 @@
 /**
  * Generated handlers keep the promise of workflows, wherever they are interrupted (docs/internals/WORKFLOWS.md, "Tests").
- * This file has a few seeds, the regressions and the planted bugs. replay-seeds.test.ts has many more seeds.
+ * This file has a few seeds, the regressions and the planted bugs. replay-seeds.nightly.test.ts has many more seeds.
  */
 import t from 'tap';
 import { check, describeFailure } from './support/check.js';

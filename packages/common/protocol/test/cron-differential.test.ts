@@ -10,9 +10,10 @@ import { nextTime } from '../src/queue/schedules.js';
 import { holds } from './frames.js';
 import { DAY_MINUTES, MINUTE_MS, vixieRuns, type WakeUp, wakeUps } from './vixie-model.js';
 import { scaled } from '../../../../test/support/scale.js';
+import { testRuns, testSeed } from '../../../../test/support/random.js';
 
-const seed = Number(process.env['KVD_TEST_SEED'] ?? Date.now() % 2 ** 31);
-const numRuns = Number(process.env['KVD_CRON_RUNS'] ?? scaled(40, 100));
+const seed = testSeed();
+const numRuns = testRuns(scaled(40, 100));
 t.comment(`KVD_TEST_SEED=${seed}`);
 t.setTimeout(200_000);
 

@@ -1,6 +1,7 @@
 /** A fuzzer that feeds decoders random frames and corrupted copies of valid ones. */
 import fc from 'fast-check';
 import t from 'tap';
+import { testSeed } from '../../../../test/support/random.js';
 
 const FRAMES = 50_000;
 const FRAME_BYTES_MAX = 4_096;
@@ -15,8 +16,8 @@ const HEADERS = [
   0xc1, 0xc4, 0xc5, 0xc6, 0xcb, 0xcf, 0xd3, 0xd9, 0xdb, 0xdc, 0xdd, 0xde, 0xdf, 0x8f, 0x9f, 0xbf,
 ];
 
-/** Seed of this run. FUZZ_SEED=N repeats a run. */
-const seed = Number(process.env['FUZZ_SEED'] ?? Date.now() % 2 ** 31);
+/** Seed of this run. KVD_TEST_SEED=N repeats a run. */
+const seed = testSeed();
 
 /** mulberry32 */
 function generator(start: number): () => number {
@@ -127,7 +128,7 @@ export function fuzz({ name, valid, decoders, isRefusal }: FuzzTarget): void {
     `${FRAMES} ${name}: refused with a KvdError or read, in bounded memory and time`,
     { timeout: 0 },
     async (t) => {
-      t.comment(`FUZZ_SEED=${seed}`);
+      t.comment(`KVD_TEST_SEED=${seed}`);
       const fuzzer = new Fuzzer(generator(seed), valid);
       const heapBefore = process.memoryUsage().heapUsed;
       const cpuBefore = process.cpuUsage();

@@ -2,8 +2,9 @@
 import fc from 'fast-check';
 import { test } from 'tap';
 import { canonicalJson, jsonDepth, jsonMembers, JsonText, op, parseRecordJson } from '../src/index.js';
+import { testSeed } from '../../../../test/support/random.js';
 
-const seed = Number(process.env['SEED'] ?? Date.now() % 2 ** 31);
+const seed = testSeed();
 const nested = (levels: number): string => '['.repeat(levels) + ']'.repeat(levels);
 
 const PIECES = [
@@ -60,7 +61,7 @@ function byEngine(text: string): string | null {
   }
 }
 
-test(`the scanner accepts and serializes what the engine does (SEED=${seed})`, async (t) => {
+test(`the scanner accepts and serializes what the engine does (KVD_TEST_SEED=${seed})`, async (t) => {
   const agrees = fc.property(texts, (text) => {
     const expected = byEngine(text);
     if (canonicalJson(text) !== expected || (jsonDepth(text) === null) !== (expected === null)) return false;

@@ -1,7 +1,7 @@
 /**
  * The name of every event that the replicated log or its host logs. Operators filter and alert on these names, so a
  * released one never changes. docs/reference/LOG-EVENTS.md is generated from the docstrings below, and
- * test/docs/reference.test.ts compares their levels and fields with the calls that log each event.
+ * test/docs/reference.quick.test.ts compares their levels and fields with the calls that log each event.
  */
 export type LogEvent =
   /**

@@ -1,16 +1,15 @@
 /**
  * Randomized fault injection over many seeds, on 1 to 9 replicas. support/storm.ts injects the faults, and
  * support/oracle.ts is the invariant checker. To repeat one seed:
- *     KVD_SEED=123 npm test -- packages/log/paxos/test/random.test.ts
+ *     KVD_TEST_SEED=123 KVD_TEST_RUNS=1 npm test -- packages/log/paxos/test/random.test.ts
  */
 import { test } from 'tap';
 import { runStorm, weatherOf } from './support/storm.js';
 import { scaled } from '../../../../test/support/scale.js';
+import { testSeeds } from '../../../../test/support/random.js';
 
 const SEEDS = scaled(180, 360);
-const chosenSeed = process.env.KVD_SEED;
-const seeds =
-  chosenSeed === undefined ? Array.from({ length: SEEDS }, (_, i) => i + 1) : [Number(chosenSeed)];
+const seeds = testSeeds(SEEDS);
 
 for (const size of [1, 2, 3, 4, 5, 6, 7, 8, 9]) {
   const mine = seeds.filter((seed) => weatherOf(seed).size === size);
@@ -31,7 +30,7 @@ for (const size of [1, 2, 3, 4, 5, 6, 7, 8, 9]) {
       }
     }
     t.comment(`${mine.length} seeds, ${slots} slots chosen, ${reads} reads confirmed`);
-    if (chosenSeed === undefined)
+    if (seeds.length >= SEEDS)
       t.ok(slots > mine.length * 5, 'a storm in which nothing happens proves nothing');
   });
 }

@@ -1,5 +1,5 @@
 /**
- * Tests the archive spool, which retains the log while an archive is offline. test/backup/archive-disconnected.test.ts
+ * Tests the archive spool, which retains the log while an archive is offline. test/backup/archive-disconnected.nightly.test.ts
  * covers this with real replicas.
  */
 import { encodeBatch } from '@kvd/log-core';

@@ -1,6 +1,6 @@
 /**
  * A fake replica for testing the code around it: a map of keys, with injectable failures. It has no log, peers, history
- * or transactions; http-data.test.ts uses a real replica for those.
+ * or transactions; http-data.ci.test.ts uses a real replica for those.
  */
 import {
   type CommandResult,

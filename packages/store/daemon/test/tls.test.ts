@@ -1,5 +1,5 @@
 /**
- * Tests certificate validation and which TLS files a replica accepts. test/security/tls.test.ts uses real clusters.
+ * Tests certificate validation and which TLS files a replica accepts. test/security/tls.nightly.test.ts uses real clusters.
  */
 import { X509Certificate } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';

@@ -13,8 +13,9 @@ import {
 import { test } from 'tap';
 import { bruteForce, type Kind, linearizableHistory, Random, type Shape, spoil } from './support/random.js';
 import { scaled } from '../../../../test/support/scale.js';
+import { testSeed } from '../../../../test/support/random.js';
 
-const baseSeed = Number(process.env['KVD_CHECKER_SEED'] ?? 1);
+const baseSeed = testSeed();
 
 const KINDS: readonly (readonly Kind[])[] = [
   ['get', 'put'],

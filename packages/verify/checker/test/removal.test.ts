@@ -11,8 +11,9 @@ import { search } from '../src/search/search.js';
 import { linearizableHistory, Random } from './support/random.js';
 import { transactionalHistory } from './support/transactions.js';
 import { scaled } from '../../../../test/support/scale.js';
+import { testSeed } from '../../../../test/support/random.js';
 
-const baseSeed = Number(process.env['KVD_CHECKER_SEED'] ?? 1);
+const baseSeed = testSeed();
 const unlimited = { spend: () => true };
 
 /** Returns a random range of indices. */

@@ -1,8 +1,9 @@
-/** Checks the programs of a range of seeds. SEED sets the first seed, and SEEDS their number. */
+/** Checks the programs of a range of seeds. KVD_TEST_SEED sets the first seed, and KVD_TEST_RUNS their number. */
 import t from 'tap';
 import { check, describeFailure, type Failure, shrink } from './check.js';
 import { generateCanceledProgram, generateProgram } from './generate.js';
 import { generateStructuredProgram } from './generate-structured.js';
+import { testRuns, testSeed } from '../../../support/random.js';
 
 const GENERATORS = {
   handlers: generateProgram,
@@ -28,13 +29,13 @@ export async function firstFailure(
 }
 
 export function testSeeds(kind: Kind, defaultSeeds: number): void {
-  const firstSeed = Number(process.env['SEED'] ?? 1);
-  const seeds = Number(process.env['SEEDS'] ?? defaultSeeds);
+  const firstSeed = testSeed();
+  const seeds = testRuns(defaultSeeds);
   void t.test(`${seeds} generated ${kind} keep the promise, from seed ${firstSeed}`, async (t) => {
     const failure = await firstFailure(kind, firstSeed, seeds);
     if (failure === undefined) t.pass();
     else
-      t.fail(`SEED=${failure.seed} SEEDS=1 reproduces this`, {
+      t.fail(`KVD_TEST_SEED=${failure.seed} KVD_TEST_RUNS=1 reproduces this`, {
         shrunk: describeFailure(await shrink(failure)),
       });
   });

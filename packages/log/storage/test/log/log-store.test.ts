@@ -22,6 +22,7 @@ import {
   randomFrom,
   scratch,
 } from '../../../../store/state/test/helpers.js';
+import { testSeed } from '../../../../../test/support/random.js';
 
 const KINDS = ['a memory store', 'LevelDB'] as const;
 
@@ -129,8 +130,8 @@ for (const kind of KINDS) {
   });
 
   test(`after random writes, truncations and reloads the log matches a reference Map, on ${kind}`, async (t) => {
-    const seed = Number(process.env.SEED ?? 77);
-    t.comment(`SEED=${seed}`);
+    const seed = testSeed(77);
+    t.comment(`KVD_TEST_SEED=${seed}`);
     const random = randomFrom(seed);
     const pick = (n: number): number => Math.floor(random() * n);
     const parts = await rig(t, kind);

@@ -7,7 +7,7 @@
  * Why it holds: the key is attached to the lease, which expires on its own. A member that finds its lease lost or its
  *   key deleted, as after a pause, rejoins under the same id with a new lease. A delayed write with the old lease is
  *   either rejected, or causes the key to be deleted with that lease, which the member also notices.
- * The tests that catch a violation: groups.test.ts, whose members are killed and paused, and membership.test.ts.
+ * The tests that catch a violation: groups.nightly.test.ts, whose members are killed and paused, and membership.test.ts.
  */
 import { checkOptions, ERRORS, KvdError, type TxnOperation } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';

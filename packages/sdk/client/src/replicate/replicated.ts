@@ -12,7 +12,7 @@
  *   trimmed entries are in the snapshot that the manifest points to, so the instance continues from there. Recent
  *   results are part of the snapshot. They answer a command whose idempotency key (`id`) is a duplicate, and a caller
  *   that was paused while its command was applied.
- * The test that catches a violation: replicate.test.ts replays what processes did while they were killed and paused,
+ * The test that catches a violation: replicate.nightly.test.ts replays what processes did while they were killed and paused,
  * and compares their states at equal log positions.
  */
 import { closeTimeoutOf, Fifo, journalIndex, KvdError } from '@kvd/protocol';

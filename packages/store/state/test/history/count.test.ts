@@ -20,6 +20,7 @@ import {
   scanRequest,
   scratch,
 } from '../helpers.js';
+import { testSeed } from '../../../../../test/support/random.js';
 
 const PAGE = 7;
 
@@ -42,7 +43,7 @@ async function total(state: KvState, countOnly: boolean, from: string, to: strin
 }
 
 test('a count matches the number of keys in a scan, despite concurrent changes', async (t) => {
-  const seed = Math.floor(Math.random() * 1e6);
+  const seed = testSeed();
   t.comment(`seed ${seed}`);
   const random = randomFrom(seed);
   const int = (below: number): number => Math.floor(random() * below);

@@ -10,12 +10,13 @@ import { openDirectory } from '@kvd/data-directory';
 import { freshState } from '../../src/persistence/state-loader.js';
 import { SMALL_CACHE } from '../fresh-store.js';
 import { call, del, delRange, flush, kept, put, putAll, randomFrom, run, scratch } from '../helpers.js';
+import { testSeed } from '../../../../../test/support/random.js';
 
 const hashOf = (state: KvState, revision: number | null, isWanted = () => true): Promise<KeysHash> =>
   call((done) => state.hashKeys({ revision, isWanted }, done));
 
 test('the hash at a revision is the same when it is current, later on, and in another state', async (t) => {
-  const seed = Math.floor(Math.random() * 1e6);
+  const seed = testSeed();
   t.comment(`seed ${seed}`);
   const random = randomFrom(seed);
   const int = (below: number): number => Math.floor(random() * below);

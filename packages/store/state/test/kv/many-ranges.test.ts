@@ -16,6 +16,7 @@ import { KvState } from '../../src/kv-state.js';
 import { putRecord } from '../../src/kv/kv-record.js';
 import { initialStateOps, freshState } from '../../src/persistence/state-loader.js';
 import { apply, batch, bytes, delRange, flush, keyed, put, randomFrom, run } from '../helpers.js';
+import { testSeed } from '../../../../../test/support/random.js';
 
 const MEMBER = { replicaId: 1, incarnation: 'ab'.repeat(16), role: 'voter', address: '127.0.0.1:1' } as const;
 
@@ -172,7 +173,7 @@ test('prefetching stops once a transaction is certain to be rejected', async (t)
 });
 
 test('deleting many ranges in bulk or key by key gives the same results and hashes', async (t) => {
-  const seed = Math.floor(Math.random() * 1e6);
+  const seed = testSeed();
   t.comment(`seed ${seed}`);
   const random = randomFrom(seed);
   const int = (below: number): number => Math.floor(random() * below);

@@ -31,6 +31,7 @@ import {
 import { StateStore } from '../../src/persistence/state-store.js';
 import { bytes, call, randomFrom, scratch } from '../helpers.js';
 import { scaled } from '../../../../../test/support/scale.js';
+import { testRuns, testSeed } from '../../../../../test/support/random.js';
 
 const OUTDATED_MAX = 5;
 const GENERATION = 1;
@@ -320,8 +321,8 @@ function same(found: readonly string[], wanted: readonly string[], what: string)
 }
 
 test('a batch is atomic, for readers and after a crash at any point', async (t) => {
-  const first = Number(process.env.SEED ?? 1);
-  const seeds = process.env.SEED === undefined ? scaled(100, 250) : 1;
+  const first = testSeed();
+  const seeds = testRuns(scaled(100, 250));
   const seen = { unfinished: 0, swept: 0, midway: 0, landed: 0 };
   for (let seed = first; seed < first + seeds; seed += 1) {
     const random = randomFrom(seed);
@@ -340,13 +341,13 @@ test('a batch is atomic, for readers and after a crash at any point', async (t) 
         lives.crash();
       }
     } catch (error) {
-      t.fail(`SEED=${seed}: ${messageOf(error)}`);
+      t.fail(`KVD_TEST_SEED=${seed}: ${messageOf(error)}`);
       return;
     }
     for (const name of ['unfinished', 'swept', 'midway', 'landed'] as const) seen[name] += lives.seen[name];
   }
   t.comment(JSON.stringify(seen));
-  if (seeds > 1) for (const [name, count] of Object.entries(seen)) t.ok(count > 20, `${name}: ${count}`);
+  if (seeds >= 100) for (const [name, count] of Object.entries(seen)) t.ok(count > 20, `${name}: ${count}`);
 });
 
 const SMALL = { writeBufferBytes: 128 * 1024, cacheBytes: 0, compression: false };

@@ -1,9 +1,8 @@
 /**
  * Property test that apply is total: no command and no value makes it throw, stall or diverge between replicas, and
- * every kind of read still succeeds afterwards. KVD_TEST_SEED=… repeats a run, and KVD_TOTALITY_RUNS=… sets the number
+ * every kind of read still succeeds afterwards. KVD_TEST_SEED=… repeats a run, and KVD_TEST_RUNS=… sets the number
  * of logs for each cluster version.
  */
-import { randomInt } from 'node:crypto';
 import { inspect } from 'node:util';
 import { BATCH_BYTES_MAX, CLUSTER_VERSION, versionOf } from '@kvd/protocol';
 import fc from 'fast-check';
@@ -12,9 +11,10 @@ import { type LoggedCommand, loggedCommand } from './odd-commands.js';
 import { mostly } from './odd-values.js';
 import { Replicas, withLittleStack } from './replicas.js';
 import { scaled } from '../../../../../test/support/scale.js';
+import { testRuns, testSeed } from '../../../../../test/support/random.js';
 
-const seed = Number(process.env['KVD_TEST_SEED'] ?? randomInt(2 ** 31));
-const numRuns = Number(process.env['KVD_TOTALITY_RUNS'] ?? scaled(12, 25));
+const seed = testSeed();
+const numRuns = testRuns(scaled(12, 25));
 /** Shrinking a failed log completely may take hours, and the failure would be reported only after that. */
 const SHRINK_MS = 60_000;
 

@@ -14,7 +14,7 @@ const USAGE = `Usage: npm run spec [-- OPTIONS]
 Checks the TLA+ specification in spec/ with TLC, and validates runs of the simulator against it. It needs Java.
 Without options, it checks the small scopes, every counterexample, a few traces and the planted bugs.
 
-  --all             also the large scopes, a simulation, and 200 fresh seeds
+  --all             also the large scopes, a simulation, and 200 random runs
   --seed N          validate the trace of this seed
   --seeds COUNT     validate this many seeds, from --seed or from a random one
   --scenario NAME   the scenario of those seeds; bin/kvd-sim --list names them
@@ -24,7 +24,7 @@ Without options, it checks the small scopes, every counterexample, a few traces 
 
 KVD_TLA_TOOLS may name a tla2tools.jar. Otherwise TLC is downloaded once.`;
 
-const FRESH_SEEDS = { small: 2, all: 200 };
+const RANDOM_RUNS = { small: 2, all: 200 };
 const EXIT = { ok: 0, failed: 1, usage: 2 } as const;
 
 export async function main(args: readonly string[]): Promise<number> {
@@ -50,9 +50,9 @@ export async function main(args: readonly string[]): Promise<number> {
   return failures.length === 0 ? EXIT.ok : EXIT.failed;
 }
 
-export function allChecks(isFullSize: boolean): Check[] {
-  const freshSeeds = seedChecks(freshSeed(), isFullSize ? FRESH_SEEDS.all : FRESH_SEEDS.small, null);
-  return [...modelChecks(isFullSize), ...traceChecks(), ...freshSeeds];
+export function allChecks(isFullSize: boolean, firstSeed = EXTENDED_SEEDS_FROM + 1): Check[] {
+  const randomRuns = seedChecks(firstSeed, isFullSize ? RANDOM_RUNS.all : RANDOM_RUNS.small, null);
+  return [...modelChecks(isFullSize), ...traceChecks(), ...randomRuns];
 }
 
 function checksFor(args: readonly string[]): readonly Check[] | 'help' {

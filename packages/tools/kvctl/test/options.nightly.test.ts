@@ -47,27 +47,27 @@ const GLOBALS = [
 /** Options that every command uses, if only for errors. */
 const EVERYWHERE = ['output', 'token-file', 'help', 'version'];
 
-const APPLY_FAILURE = 'test/backup/apply-failure.test.ts';
-const ARCHIVE = 'packages/tools/kvctl/test/archive.test.ts';
+const APPLY_FAILURE = 'test/backup/apply-failure.nightly.test.ts';
+const ARCHIVE = 'packages/tools/kvctl/test/archive.nightly.test.ts';
 const BENCH = 'packages/tools/kvctl/test/bench.test.ts';
 const CERT = 'packages/tools/kvctl/test/cert.test.ts';
 const CLUSTER = 'test/kvctl/kvctl-cluster.test.ts';
 const DRILL = 'packages/verify/drills/test/drill.test.ts';
-const MEMBERS = 'test/membership/membership.test.ts';
-const RECOVER = 'test/backup/recover.test.ts';
+const MEMBERS = 'test/membership/membership.nightly.test.ts';
+const RECOVER = 'test/backup/recover.nightly.test.ts';
 const ROLLBACK = 'test/upgrade/rollback.test.ts';
-const SEED = 'packages/store/recovery/test/recover/recovery.test.ts';
+const SEED = 'packages/store/recovery/test/recover/recovery.nightly.test.ts';
 const ERASURE = 'test/erasure/erasure-api.test.ts';
-const ERASED_VALUES = 'test/erasure/erased-values.test.ts';
-const RESTORE_GUARDS = 'test/erasure/restore-guards.test.ts';
+const ERASED_VALUES = 'test/erasure/erased-values.quick.test.ts';
+const RESTORE_GUARDS = 'test/erasure/restore-guards.nightly.test.ts';
 const RESTORE_ERASURES = 'packages/tools/kvctl/test/restore-erasures.test.ts';
-const CLUSTER_SITES = 'test/sites/kvctl-cluster-sites.test.ts';
-const KVCTL = 'test/kvctl/kvctl.test.ts';
-const LOAD = 'test/kvctl/load.test.ts';
-const QUEUE = 'test/jobs/queue.test.ts';
-const TOKENS = 'test/security/tokens.test.ts';
-const WORKFLOWS = 'test/jobs/workflows/kvctl-workflows.test.ts';
-const USERS = 'test/etcd/users.test.ts';
+const CLUSTER_SITES = 'test/sites/kvctl-cluster-sites.nightly.test.ts';
+const KVCTL = 'test/kvctl/kvctl.nightly.test.ts';
+const LOAD = 'test/kvctl/load.nightly.test.ts';
+const QUEUE = 'test/jobs/queue.nightly.test.ts';
+const TOKENS = 'test/security/tokens.nightly.test.ts';
+const WORKFLOWS = 'test/jobs/workflows/kvctl-workflows.nightly.test.ts';
+const USERS = 'test/etcd/users.nightly.test.ts';
 
 /**
  * The command-specific options. The fixture provides the keys o/1 to o/3, each written twice, the lease LEASE, and the
@@ -85,7 +85,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   },
   'put --keep-lease': 'test/keys/data-model.test.ts',
   'get --revision': { words: ['get', 'o/1'], option: ['--revision', 'PAST'] },
-  'get --at': 'test/keys/clocks.test.ts',
+  'get --at': 'test/keys/clocks.nightly.test.ts',
   'get --raw': { words: ['get', 'o/1'], option: ['--raw'] },
   'del --prefix': { words: ['del'], option: ['--prefix', 'none/'] },
   'del --if-revision': { words: ['del', 'x'], option: ['--if-revision', '1'] },
@@ -107,7 +107,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'scan --limit': { words: ['scan', 'o/'], option: ['--limit', '1'] },
   'scan --reverse': { words: ['scan', 'o/'], option: ['--reverse'] },
   'scan --revision': { words: ['scan', 'o/'], option: ['--revision', 'PAST'] },
-  'scan --at': 'test/keys/clocks.test.ts',
+  'scan --at': 'test/keys/clocks.nightly.test.ts',
   'scan --keys-only': { words: ['scan', 'o/'], option: ['--keys-only'] },
   'scan --count': { words: ['scan', 'o/'], option: ['--count'] },
   'search --prefix': { words: ['search', 'o'], option: ['--prefix', 'o/3'] },
@@ -130,7 +130,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
     words: ['watch', 'o/1', '--from-revision', '1', '--limit', '1'],
     option: ['--limit', '2'],
   },
-  'watch --keep-going': 'test/kvctl/kvctl-data.test.ts',
+  'watch --keep-going': 'test/kvctl/kvctl-data.nightly.test.ts',
   'journal read --from': { words: ['journal', 'read', 'j'], option: ['--from', '2'] },
   'journal read --follow': 'test/coordination/journals.test.ts',
   'journal read --limit': { words: ['journal', 'read', 'j'], option: ['--limit', '1'] },
@@ -171,13 +171,13 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'journal trim --before': { words: ['journal', 'trim', 'j'], option: ['--before', '1'] },
   'journal trim --keep-entries': { words: ['journal', 'trim', 'j'], option: ['--keep-entries', '9'] },
   'journal trim --keep-hours': { words: ['journal', 'trim', 'j'], option: ['--keep-hours', '9'] },
-  'lock --ttl': 'test/kvctl/kvctl-data.test.ts',
-  'lock --try': 'test/kvctl/kvctl-data.test.ts',
-  'elect --ttl': 'test/kvctl/kvctl-data.test.ts',
-  'elect --observe': 'test/kvctl/kvctl-data.test.ts',
+  'lock --ttl': 'test/kvctl/kvctl-data.nightly.test.ts',
+  'lock --try': 'test/kvctl/kvctl-data.nightly.test.ts',
+  'elect --ttl': 'test/kvctl/kvctl-data.nightly.test.ts',
+  'elect --observe': 'test/kvctl/kvctl-data.nightly.test.ts',
   'log --prefix': { words: ['log'], option: ['--prefix', 'o/1'] },
   'log --from-revision': { words: ['log', 'o/1'], option: ['--from-revision', 'PAST'] },
-  'log --since': 'test/keys/clocks.test.ts',
+  'log --since': 'test/keys/clocks.nightly.test.ts',
   'log --limit': { words: ['log', 'o/1'], option: ['--limit', '1'] },
   'log --last': { words: ['log', 'o/1'], option: ['--last', '1'] },
   'blame --all': { words: ['blame', 'o/1'], option: ['--all'] },
@@ -192,7 +192,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   ...Object.fromEntries(
     ['archive', 'backup', 'at', 'scratch'].map((name) => [
       `restore-keys --${name}`,
-      'test/backup/archive.test.ts',
+      'test/backup/archive.nightly.test.ts',
     ]),
   ),
   'restore-keys --in-parts': {
@@ -256,7 +256,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
     ]),
   ),
   'archive run --keep': ARCHIVE,
-  'archive run --purge-within': 'test/erasure/archive-purge.test.ts',
+  'archive run --purge-within': 'test/erasure/archive-purge.nightly.test.ts',
   'archive run --metrics': ARCHIVE,
   ...Object.fromEntries(
     ['at', 'revision', 'scratch', 'data', 'peers', 'revision-step'].map((name) => [
@@ -565,7 +565,7 @@ t.test(
           if (!['del', 'restore-keys', 'run', 'journal append', 'queue add'].includes(command))
             t.equal(steady(encoded), steady(plain), shown);
         } else if (name.startsWith('tls-')) {
-          // test/security/tls.test.ts covers valid files.
+          // test/security/tls.nightly.test.ts covers valid files.
           const { exitCode, text } = await bed.run([...values[name], ...words]);
           t.equal(exitCode, 2, `${shown}: ${text}`);
           t.match(text, `--${name}: `, shown);

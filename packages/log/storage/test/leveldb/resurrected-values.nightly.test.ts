@@ -19,6 +19,7 @@ import { MemtableEstimate, memtableBytesOf } from '../../src/leveldb/memtable-es
 import { isInOrder, misorderedVersions } from '../../src/leveldb/legacy/misordered-versions.js';
 import { levelLogFiles } from '../../src/leveldb/level-log-file.js';
 import { call, randomFrom, scratch } from '../../../../store/state/test/helpers.js';
+import { testSeed } from '../../../../../test/support/random.js';
 
 const OPTIONS = {
   createIfMissing: true,
@@ -206,11 +207,12 @@ async function readersBesideWrites(
   return seen;
 }
 
-const SEED = Number(process.env.KVD_SEED ?? 1);
+const EXPOSING_SEED = 1;
+const SEED = testSeed();
 
 test('plain LevelDB resurrects overwritten values if readers are open while it compacts', async (t) => {
-  const failure = await runAt(t, unprotected, SEED, 3_000);
-  t.match(failure, /^step \d+: key/, `seed ${SEED}: ${failure}`);
+  const failure = await runAt(t, unprotected, EXPOSING_SEED, 3_000);
+  t.match(failure, /^step \d+: key/, `seed ${EXPOSING_SEED}: ${failure}`);
 });
 
 test('a LevelStore does not resurrect values, and its readers see a snapshot as of their creation', async (t) => {

@@ -1,4 +1,4 @@
-/** Tests `kvctl archive` with real replicas. test/backup/archive.test.ts kills the archiver more often. */
+/** Tests `kvctl archive` with real replicas. test/backup/archive.nightly.test.ts kills the archiver more often. */
 import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';

@@ -1,6 +1,6 @@
 /**
  * Archiving through many kills and leader changes, with twenty point-in-time restores; restoring keys; TLS. The quick
- * tests are in packages/tools/kvctl/test/archive.test.ts.
+ * tests are in packages/tools/kvctl/test/archive.nightly.test.ts.
  */
 import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';

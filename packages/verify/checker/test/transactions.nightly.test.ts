@@ -18,8 +18,9 @@ import {
   type TxnShape,
 } from './support/transactions.js';
 import { scaled } from '../../../../test/support/scale.js';
+import { testSeed } from '../../../../test/support/random.js';
 
-const baseSeed = Number(process.env['KVD_CHECKER_SEED'] ?? 1);
+const baseSeed = testSeed();
 
 function shapeOf(random: Random, operations: number, versions: boolean): TxnShape {
   return {

@@ -18,14 +18,12 @@ import { showResult } from '../src/checkers/responses.js';
 import { Random, times } from '../src/run/random.js';
 import { drawWorkflowFuzzOperation } from '../src/workload/workflow-fuzzer.js';
 import { Pair, START_MS, txn } from './support/pair.js';
+import { testSeeds } from '../../../../test/support/random.js';
 
 const QUEUES = ['q', 'ü'];
 const IDS = ['a', 'a/b', 'a-', 'é'];
 const STEPS = 150;
-const seeds =
-  process.env['SEED'] === undefined
-    ? times(Number(process.env['SEEDS'] ?? 4), (i) => i)
-    : [Number(process.env['SEED'])];
+const seeds = testSeeds(4, 0);
 
 function drawOperation(random: Random, queue: string, id: string): TxnOperation {
   const delayMs = random.pick([0, 0, 300]);

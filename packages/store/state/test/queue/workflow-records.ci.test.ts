@@ -7,8 +7,8 @@ import { encodeAs, op, responseCodec, type TxnOperation } from '@kvd/protocol';
 import { test } from 'tap';
 import { randomFrom } from '../helpers.js';
 import { startQueues, waitOf } from './workflow-fixture.js';
+import { testSeeds } from '../../../../../test/support/random.js';
 
-const SEEDS = Number(process.env['KVD_TEST_SEEDS'] ?? 8);
 const QUEUES = ['q', 'children'];
 const IDS = ['a', 'b', 'c', 'd/é'];
 const NAMES = ['x', 'y'];
@@ -64,7 +64,7 @@ function randomOperation(random: () => number): TxnOperation {
 }
 
 test('a reloaded state applies groups, waits and malformed records like one that kept running', async (t) => {
-  for (let seed = 1; seed <= SEEDS; seed += 1) {
+  for (const seed of testSeeds(8)) {
     const random = randomFrom(seed);
     const [running, reloaded] = [await startQueues(2), await startQueues(2)];
     for (let step = 0; step < 150; step += 1) {

@@ -9,13 +9,11 @@ import { text } from '../src/reference/entries.js';
 import { Random } from '../src/run/random.js';
 import { Pair, START_MS, txn } from './support/pair.js';
 import { scaled } from '../../../../test/support/scale.js';
+import { testSeeds } from '../../../../test/support/random.js';
 
 const QUEUE = 'kvd/queue/q/';
 const IDS = ['a', 'b', 'c', 'd', 'e', 'f'];
-const seeds =
-  process.env['SEED'] === undefined
-    ? [...Array(Number(process.env['SEEDS'] ?? scaled(24, 60))).keys()]
-    : [Number(process.env['SEED'])];
+const seeds = testSeeds(scaled(24, 60), 0);
 
 /** Picks a random command for the current state. */
 function draw(random: Random, pair: Pair, leases: readonly number[]): Command {

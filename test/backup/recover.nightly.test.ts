@@ -255,7 +255,7 @@ test('recover rejects the directory of a running replica, and the replica keeps 
 });
 
 test('the commands of docs/guide/BACKUP.md for a lost majority work as written', async (t) => {
-  const script = shellScriptOf('docs/guide/BACKUP.md', 'test/backup/recover.test.ts')?.code ?? '';
+  const script = shellScriptOf('docs/guide/BACKUP.md', 'test/backup/recover.nightly.test.ts')?.code ?? '';
   const cluster = await startCluster({ replicas: 3 });
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();

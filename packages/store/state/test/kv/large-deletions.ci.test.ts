@@ -12,6 +12,7 @@ import { putRecord } from '../../src/kv/kv-record.js';
 import { initialStateOps, freshState } from '../../src/persistence/state-loader.js';
 import { generationPrefix, kvKey } from '../../src/persistence/state-records.js';
 import { apply, batch, bytes, call, delRange, flush, put, randomFrom, run } from '../helpers.js';
+import { testSeed } from '../../../../../test/support/random.js';
 
 const NO_ORIGIN = { session: 0, sequence: 0, lowestUnanswered: 0 };
 const KEYS = 2_000;
@@ -150,7 +151,7 @@ test("an expired lease does not wait behind thousands of another owner's leases 
 });
 
 test('deleting keys in bulk or one by one gives the same results and hashes', async (t) => {
-  const seed = Math.floor(Math.random() * 1e6);
+  const seed = testSeed();
   t.comment(`seed ${seed}`);
   const random = randomFrom(seed);
   const int = (below: number): number => Math.floor(random() * below);

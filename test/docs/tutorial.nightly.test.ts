@@ -1,7 +1,7 @@
 /**
  * Runs the shell commands of docs/guide/TUTORIAL.md, which start a local cluster of their own and kill its replicas. Three
  * things differ from the page: the ports, the cluster's directory, and the timeout of kvctl, which is longer to allow
- * for a busy machine. manual.test.ts and package.test.ts run the tutorial's program.
+ * for a busy machine. manual.nightly.test.ts and package.test.ts run the tutorial's program.
  */
 import { execFile } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
@@ -15,7 +15,7 @@ import { shellScriptOf, withAddresses } from './support/manual.js';
 
 test('the commands of the tutorial work as written', { timeout: 300_000 }, async (t) => {
   const { code = '', prints = /commands/ } =
-    shellScriptOf('docs/guide/TUTORIAL.md', 'test/docs/tutorial.test.ts') ?? {};
+    shellScriptOf('docs/guide/TUTORIAL.md', 'test/docs/tutorial.nightly.test.ts') ?? {};
   const [port = 0] = await freePorts(3);
   const directory = mkdtempSync(path.join(tmpdir(), 'kvd-tutorial-'));
   const data = path.join(directory, 'data');

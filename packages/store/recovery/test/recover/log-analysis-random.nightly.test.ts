@@ -17,6 +17,7 @@ import {
 import t from 'tap';
 import { type LogAnalysis, analyzeLogs, type SurvivorLog } from '@kvd/log-core';
 import { randomFrom } from '../../../state/test/helpers.js';
+import { testSeed } from '../../../../../test/support/random.js';
 
 const RUNS = 4_000;
 const STEPS = 60;
@@ -193,7 +194,7 @@ function contradictions(run: Run, logs: readonly SurvivorLog[], judgement: LogAn
 }
 
 t.test(`${RUNS} random clusters: no verdict contradicts what was chosen`, async (t) => {
-  const first = Number(process.env.KVD_TEST_SEED ?? Math.floor(Math.random() * 2 ** 31));
+  const first = testSeed();
   const seen = { lost: 0, warned: 0, safe: 0, proven: 0, kept: 0, excluded: 0 };
   for (let seed = first; seed < first + RUNS; seed += 1) {
     const run = new Run(randomFrom(seed));

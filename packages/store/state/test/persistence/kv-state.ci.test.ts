@@ -47,6 +47,7 @@ import {
 } from '../helpers.js';
 import { scaled } from '../../../../../test/support/scale.js';
 import assert from 'node:assert/strict';
+import { testSeed } from '../../../../../test/support/random.js';
 
 /** Most values in the fuzz test are stored out of line, and some inline. */
 const OPTIONS = {
@@ -89,8 +90,8 @@ for (const kind of KINDS) {
   });
 
   test(`fuzzed puts, deletes, range deletions, flushes and reloads agree with a reference Map, on ${kind}`, async (t) => {
-    const seed = Number(process.env.SEED ?? 20_26);
-    t.comment(`SEED=${seed}`);
+    const seed = testSeed(20_26);
+    t.comment(`KVD_TEST_SEED=${seed}`);
     const random = randomFrom(seed);
     const pick = (n: number): number => Math.floor(random() * n);
     const key = (): string => `k${String(pick(300)).padStart(3, '0')}`;

@@ -53,6 +53,7 @@ import {
 } from '../helpers.js';
 import { scaled } from '../../../../../test/support/scale.js';
 import assert from 'node:assert/strict';
+import { testSeed } from '../../../../../test/support/random.js';
 
 /** Most values in the fuzz test are stored out of line, and some inline. */
 const OPTIONS = {
@@ -157,8 +158,8 @@ function oldestFirst(back: readonly string[]): string[] {
 
 for (const kind of KINDS) {
   test(`fuzzed historical reads agree with a model that retains everything, on ${kind}`, async (t) => {
-    const seed = Number(process.env.SEED ?? 20_26);
-    t.comment(`SEED=${seed}`);
+    const seed = testSeed(20_26);
+    t.comment(`KVD_TEST_SEED=${seed}`);
     const random = randomFrom(seed);
     const pick = (n: number): number => Math.floor(random() * n);
     // Names with zero bytes, and names that are prefixes of one another, to test the order of encoded keys.

@@ -1,0 +1,148 @@
+/** The test runner's tiers, seeds and watch mode, and how it continues an earlier run. */
+import { spawn, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
+import fs from 'node:fs';
+import path from 'node:path';
+import { fileURLToPath } from 'node:url';
+import { type Test, test } from 'tap';
+import { until } from '../support/kvd-process.js';
+
+const root = fileURLToPath(new URL('../..', import.meta.url));
+
+/** Test files that print TAP themselves, because tap takes a second to bundle. */
+const PASSES = String.raw`console.log('ok 1\n1..1');`;
+const FAILS = String.raw`console.log('not ok 1 - broken\n1..1');`;
+const HANGS = `console.log('1..1'); (await import('node:fs')).writeFileSync('hanging', ''); setInterval(() => {}, 1_000);`;
+
+/** A checkout with this one's scripts, no packages, and only the given tests. */
+class Checkout {
+  private readonly directory: string;
+
+  constructor(
+    private readonly t: Test,
+    tests: Readonly<Record<string, string>>,
+  ) {
+    this.directory = t.testdir({ packages: {}, '.setup': {}, test: {} });
+    fs.cpSync(path.join(root, 'scripts'), this.at('scripts'), { recursive: true });
+    for (const name of ['node_modules', 'test/support']) fs.symlinkSync(path.join(root, name), this.at(name));
+    this.write(
+      'scripts/setup.mjs',
+      'export class SetupError extends Error {} export async function setup() {}',
+    );
+    for (const [name, text] of Object.entries(tests)) this.write(`test/${name}.test.ts`, text);
+  }
+
+  at(file: string): string {
+    return path.join(this.directory, file);
+  }
+
+  write(file: string, text: string): void {
+    fs.writeFileSync(this.at(file), text);
+  }
+
+  /** `ran` has the names of the files that were run, and `total` is the last line. */
+  run(args: readonly string[], env: NodeJS.ProcessEnv = {}) {
+    const options = { ...this.optionsWith(env), encoding: 'utf8' } as const;
+    const { status, stdout } = spawnSync(process.execPath, ['scripts/test.mjs', ...args], options);
+    const ran = [...stdout.matchAll(/^(?:ok|FAIL) +test\/(\S+)\.test\.ts/gm)].map(([, name]) => name);
+    return { status, stdout, ran: ran.sort().join(), total: stdout.trimEnd().split('\n').at(-1) };
+  }
+
+  start(args: readonly string[]) {
+    const child = spawn(process.execPath, ['scripts/test.mjs', ...args], this.optionsWith({}));
+    this.t.teardown(() => void child.kill());
+    const closed = once(child, 'close');
+    let output = '';
+    child.stdout.on('data', (text: Buffer) => (output += text.toString()));
+    return {
+      waitFor: (pattern: RegExp) =>
+        until(
+          () => pattern.test(output),
+          String(pattern),
+          () => output,
+        ),
+      async interrupt() {
+        child.kill('SIGINT');
+        await closed;
+      },
+    };
+  }
+
+  private optionsWith(env: NodeJS.ProcessEnv) {
+    const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('KVD_'));
+    return { cwd: this.directory, env: { ...Object.fromEntries(inherited), ...env } };
+  }
+}
+
+test('a new test runs in CI, unless its name says otherwise', async (t) => {
+  const { tierOf } = await import(path.join(root, 'scripts/lib/suites.mjs'));
+  t.equal(tierOf('test/unheard-of/new.test.ts'), 'ci');
+  t.equal(tierOf('packages/log/core/test/new.test.ts'), 'quick');
+  t.equal(tierOf('packages/log/core/test/new.ci.test.ts'), 'ci');
+  t.equal(tierOf('test/tooling/new.nightly.test.ts'), 'nightly');
+
+  const checkout = new Checkout(t, { a: PASSES, 'b.quick': PASSES, 'c.nightly': PASSES });
+  t.equal(checkout.run([]).ran, 'b.quick');
+  t.equal(checkout.run(['--ci']).ran, 'a');
+  t.equal(checkout.run(['test/c.test.ts']).ran, 'c.nightly', 'a file can be named without its tier');
+});
+
+test('--failed repeats only the failures, and counts the whole run', async (t) => {
+  const checkout = new Checkout(t, { a: PASSES, b: FAILS, 'c.quick': PASSES });
+  t.match(checkout.run(['--ci', '--failed']), { status: 1, stdout: /no earlier run/ });
+  t.has(checkout.run(['--ci']), { status: 1, ran: 'a,b', total: '1 passed, 1 failed' });
+  checkout.run([]);
+  checkout.run(['test/a.test.ts']);
+  t.has(checkout.run(['--ci', '--failed']), { status: 1, ran: 'b', total: '1 passed, 1 failed' });
+  const resumed = checkout.run(['--ci', '--resume']);
+  t.has(resumed, { status: 1, ran: '', total: '1 passed, 1 failed' }, 'resuming does not hide a failure');
+  t.match(resumed.stdout, /What failed:\n.*broken/s);
+  checkout.write('test/b.test.ts', PASSES);
+  t.has(checkout.run(['--ci', '--failed']), { status: 0, ran: 'b', total: '2 passed, 0 failed' });
+  t.equal(checkout.run(['--ci']).ran, 'a,b', 'a run without these flags starts over');
+});
+
+test('--resume runs the files that an interrupted run has not finished', async (t) => {
+  const checkout = new Checkout(t, { 'a.nightly': PASSES, 'b.nightly': HANGS });
+  const runner = checkout.start(['--all']);
+  await runner.waitFor(/ok +test\/a\./);
+  await until(() => fs.existsSync(checkout.at('hanging')), 'the second file to start');
+  await runner.interrupt();
+  fs.appendFileSync(checkout.at('test/.results/all.jsonl'), '\n{"task":"cut sho');
+  t.match(checkout.run(['--all', '--failed']), { status: 1, stdout: /not run yet: 1 of 2 files/ });
+  checkout.write('test/b.nightly.test.ts', PASSES);
+  t.has(checkout.run(['--all', '--resume']), { status: 0, ran: 'b.nightly', total: '2 passed, 0 failed' });
+  t.has(checkout.run(['--all', '--resume']), { status: 0, ran: '', total: '2 passed, 0 failed' });
+});
+
+test('seeds are fixed, except in a search, whose seed reproduces its failures', async (t) => {
+  const checkout = new Checkout(t, { plain: PASSES, drawing: `import './draw.js'; ${FAILS}` });
+  checkout.write(
+    'test/draw.ts',
+    `import fc from 'fast-check';
+     import { testSeed } from './support/random.js';
+     console.error('drawn', testSeed(), ...fc.sample(fc.noBias(fc.integer()), 3));`,
+  );
+  const drawn = ({ stdout }: { stdout: string }) => /^drawn .*/m.exec(stdout)?.[0];
+  const fixed = drawn(checkout.run(['--ci']));
+  t.match(fixed, /^drawn 1 /);
+  t.equal(drawn(checkout.run(['--ci'])), fixed);
+
+  const search = checkout.run(['--search']);
+  t.equal(search.ran, 'drawing', 'only randomized files are searched');
+  t.not(drawn(search), fixed);
+  t.equal(drawn(checkout.run(['--search', '--failed'])), drawn(search));
+  const [, KVD_TEST_SEED] = /What failed:.*KVD_TEST_SEED=(\d+)/s.exec(search.stdout) ?? [];
+  t.equal(drawn(checkout.run(['test/drawing.test.ts'], { KVD_TEST_SEED })), drawn(search));
+  t.match(checkout.run(['--ci'], { KVD_TEST_SEED: 'x' }), { status: 1, stdout: /must be a whole number/ });
+});
+
+test('--watch runs the tests again after a change', async (t) => {
+  const checkout = new Checkout(t, { a: FAILS });
+  const runner = checkout.start(['--watch', 'test/a.test.ts']);
+  await runner.waitFor(/0 passed, 1 failed\nWaiting/);
+  checkout.write('test/a.test.ts', PASSES);
+  await runner.waitFor(/1 passed, 0 failed\nWaiting/);
+  await runner.interrupt();
+  t.pass();
+});
