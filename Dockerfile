@@ -1,6 +1,6 @@
 # Build and final stage are the same base image, so that what was built for one libc and node runs on it.
 FROM node:26-bookworm-slim AS build
-WORKDIR /app
+WORKDIR /src
 ENV CI=true
 # Dependencies first: this layer is built again only when the lock file changes.
 COPY pnpm-lock.yaml pnpm-workspace.yaml ./
@@ -8,14 +8,17 @@ RUN npx --yes pnpm@12 fetch
 COPY . .
 # For `kvd --version`: --build-arg KVD_COMMIT=$(git rev-parse --short HEAD)
 ARG KVD_COMMIT
-# The folder says to scripts/prepare.mjs that no package has to be made.
-RUN mkdir .setup && npx --yes pnpm@12 install --offline --frozen-lockfile && npm run build
-# Only what runs: production dependencies installed anew, no sources, tests, maps or other platforms' binaries.
-RUN rm -r node_modules packages/*/node_modules \
- && npx --yes pnpm@12 install --offline --frozen-lockfile --prod \
- && find packages -type d \( -name src -o -name test \) -prune -exec rm -r {} + \
- && find packages -type f \( -name '*.map' -o -name '*.d.ts' -o -name '*.tsbuildinfo' -o -name 'tsconfig.json' \) -delete \
+RUN npm run pack -- --out /packed
+
+# The image holds the package that users install, with the LevelDB of the lock file, and only this platform's binary of it.
+WORKDIR /app
+RUN tar -xzf /packed/kvd-[0-9]*.tgz --strip-components=1 --exclude=package/docs \
+ && npm install --no-save --ignore-scripts --no-audit --no-fund \
+      "classic-level@$(node -p "require('/src/node_modules/classic-level/package.json').version")" \
  && find node_modules -path '*/prebuilds/*' -type d -not -name "linux-$(node -p process.arch)*" -prune -exec rm -r {} +
+# Users' compose files name this path.
+RUN mkdir -p packages/kvd/dist && ln -s ../../../bin/dist/health.mjs packages/kvd/dist/health.js
+COPY data/scripts data/scripts
 
 FROM node:26-bookworm-slim
 WORKDIR /app
@@ -23,11 +26,7 @@ ENV NODE_ENV=production PATH=/app/bin:$PATH KVD_DATA=/data KVD_LISTEN=0.0.0.0:15
 # Or the C library keeps several times the memory that large values need.
 ENV MALLOC_ARENA_MAX=2 MALLOC_MMAP_THRESHOLD_=131072
 RUN mkdir /data && chown node:node /data
-COPY --from=build /app/package.json ./
-COPY --from=build /app/bin ./bin
-COPY --from=build /app/node_modules ./node_modules
-COPY --from=build /app/packages ./packages
-COPY --from=build /app/data ./data
+COPY --from=build /app ./
 USER node
 VOLUME /data
 EXPOSE 15000
