@@ -14,7 +14,7 @@ import { manualPages, pagesIn } from './support/manual.js';
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
 let commands: ReadonlySet<string> | null = null;
-const documents = [...manualPages(), ...['docs', 'docs/internals'].flatMap(pagesIn)];
+const documents = [...manualPages(), ...['docs', 'docs/internals'].flatMap(pagesIn), 'packages/README.md'];
 /** Paths of the source files, by file name. */
 const sourceFiles = allSourceFiles();
 const plantedBugs = new Set(PLANTED_BUGS.map(({ name }) => name));

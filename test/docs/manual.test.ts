@@ -31,7 +31,7 @@ import {
 const ENTRY_POINTS = {
   '.': 'client',
   './level': 'level',
-  './log': 'open-log',
+  './log': 'log-library',
   './log/test': 'sim/simulate',
   './otel': 'otel',
   './replica': 'embed',

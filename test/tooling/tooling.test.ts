@@ -78,6 +78,11 @@ test('every package is in a group, and a group may import only groups that prece
     );
 });
 
+test('packages/README.md lists every package', async (t) => {
+  const listed = [...read('packages/README.md').matchAll(/^\| \[?`([^`]+)`/gm)].map(([, folder]) => folder);
+  t.strictSame(new Set(listed), new Set(PACKAGES.map(({ folder }) => folder)));
+});
+
 test('the rules for imports reject an import from a higher layer', async (t) => {
   t.ok(mayImport('log/host', 'log/core'));
   t.ok(mayImport('store/embed', 'sdk/client'));

@@ -1,6 +1,6 @@
 /**
  * Authorization: the permissions that each request requires, and whether a token has them. The state machine's own
- * cases are in packages/store.
+ * cases are in packages/store/state.
  */
 import t from 'tap';
 import { NO_ORIGIN } from '../src/commands/command-fields.js';

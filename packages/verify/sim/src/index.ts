@@ -6,7 +6,7 @@
  * - plan/: the plan that a seed determines, as data, and its random generation
  * - scenarios/: plans for specific situations, with their expected outcomes
  * - run/: a single run: its world, virtual clock, random number generator and event log
- * - machine/: a simulated machine with a disk and a kvd process
+ * - host/: a simulated machine with a disk and a kvd process
  * - network/: connections between replicas, and from clients to replicas
  * - workload/: clients, watchers, lock holders, and the cluster's operator
  * - faults/: fault injection, within the limits that the cluster tolerates
