@@ -125,7 +125,7 @@ test('a replica that recorded a wrong revision for its purge repairs itself from
   erase(roles);
   cluster.until(() => state.erasures.completedThrough === 1);
   Object.assign(replica.ports.purger ?? {}, { purgedRevision: 1_000 });
-  replica.log.stateManager.trust.onDiverged('injected', leader);
+  replica.log.internals.stateManager.trust.onDiverged('injected', leader);
   cluster.until(() => events.includes('snapshot-installed'));
   t.ok(events.includes('snapshot-aborted'));
   write(roles, 1);

@@ -268,7 +268,7 @@ test('a follower that is far behind does not delay responses', async (t) => {
 test('an internal error in a replica is fatal, and is not mistaken for a bad frame', async (t) => {
   const { cluster, follower } = await start();
   const { replica } = cluster.at(follower);
-  replica.log.requests.pump = () => {
+  replica.log.internals.requests.pump = () => {
     throw new KvdError('KVD_BAD_REQUEST', 'planted');
   };
   const isDefect = (error: unknown): boolean => error instanceof Error && !(error instanceof KvdError);
@@ -301,7 +301,7 @@ test('with authentication enabled, requests forwarded by a removed replica are r
   const forward = (): void => {
     const request = { type: 'mutate', timeoutMs: 1_000, command: encodeCommand(put('x')) } as const;
     const asked = { type: 'forward-asked', forwardId: forwardId++, tenant: INTERNAL_TOKEN, request } as const;
-    const marker = cluster.at(removed).replica.log.logDriver.marker;
+    const marker = cluster.at(removed).replica.log.internals.logDriver.marker;
     cluster.at(leader).replica.onPeerFrame(cluster.at(removed).identity, encodePeerMessage(marker, asked));
     cluster.settle();
   };

@@ -29,7 +29,7 @@ async function withFailedLog(t: Test): Promise<ClusterRoles> {
   disk.wal?.failWrites(new StoreError('no-space', 'the disk is full'), 'once');
   cluster.resultOf(cluster.mutate(leader, put('a')));
   cluster.advance(100);
-  t.equal(replica.log.logDriver.hasFailed, true, 'its log has failed');
+  t.equal(replica.log.internals.logDriver.hasFailed, true, 'its log has failed');
   t.match(replica.status(), { role: 'stopped', ready: false });
   return cast;
 }
@@ -37,7 +37,7 @@ async function withFailedLog(t: Test): Promise<ClusterRoles> {
 test('a replica whose log has failed counts as healthy again only after a test write, which it attempts automatically, succeeds', async (t) => {
   const { cluster, leader, follower, third } = await withFailedLog(t);
   const { disk, replica } = cluster.at(follower);
-  const { progress } = cluster.at(leader).replica.log.membership;
+  const { progress } = cluster.at(leader).replica.log.internals.membership;
   const member = { replicaId: follower, incarnation: cluster.at(follower).identity.incarnation };
   t.match(progress.whyCannotVote(member), /its log is not writable/);
   t.equal(progress.isReachable(member), true);
@@ -49,7 +49,7 @@ test('a replica whose log has failed counts as healthy again only after a test w
   });
   await settleAll(cluster);
   cluster.advance(1_000);
-  t.equal(replica.log.logDriver.hasFailed, true, 'it has tried');
+  t.equal(replica.log.internals.logDriver.hasFailed, true, 'it has tried');
   t.match(progress.whyCannotVote(member), /its log is not writable/);
   replica.recoverLog((error) => t.equal(error, null));
   await settleAll(cluster);
@@ -143,7 +143,7 @@ test('after its log was recovered, a replica sends watchers no revision that its
   cluster.advance(200);
   disk.wal?.failWrites(new StoreError('no-space', 'the disk is full'), 'once');
   cluster.reconnect(leader, follower);
-  cluster.until(() => replica.log.logDriver.hasFailed);
+  cluster.until(() => replica.log.internals.logDriver.hasFailed);
   cluster.isolate(follower);
   replica.recoverLog((error) => t.equal(error, null));
   await settleAll(cluster);

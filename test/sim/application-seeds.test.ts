@@ -202,7 +202,7 @@ finds(
 finds(
   'a restarted replica serves before its history is confirmed',
   /^S12/,
-  inReplica(({ log }) => Object.defineProperty(log.serving, 'isConfirmed', { value: true })),
+  inReplica(({ log }) => Object.defineProperty(log.internals.serving, 'isConfirmed', { value: true })),
   'restored directories',
 );
 finds(
@@ -235,7 +235,7 @@ finds(
 finds(
   "time follows the leader's own clock",
   /^time|time of the log stands still/,
-  inReplica(({ clock, log }) => wrap(clock, 'nowMs', () => () => log.requests.wallMs)),
+  inReplica(({ clock, log }) => wrap(clock, 'nowMs', () => () => log.internals.requests.wallMs)),
 );
 finds(
   'time stands still after a correction',
@@ -271,7 +271,7 @@ finds(
   /^leader-task/,
   inReplica(({ service, log }) =>
     Object.defineProperty(service?.leadership ?? {}, 'current', {
-      get: () => log.node.leadingBallot?.counter ?? 0,
+      get: () => log.internals.node.leadingBallot?.counter ?? 0,
     }),
   ),
 );

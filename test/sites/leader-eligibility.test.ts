@@ -19,7 +19,7 @@ async function preferFaulty(inject: (replica: Replica) => void) {
   cluster.advance(6_000);
   const change = { type: 'prefer-leader', sites: SITES.slice(preferred - 1, preferred) } as const;
   cluster.request(leader, { type: 'members', timeoutMs: 10_000, change, plan: false, force: false });
-  cluster.until(() => cluster.at(third).replica.log.sites.preferredSites.length > 0);
+  cluster.until(() => cluster.at(third).replica.log.internals.sites.preferredSites.length > 0);
   cluster.advance(15_000);
   return { cluster, leader, preferred, third };
 }
@@ -29,10 +29,10 @@ const FAULTS: Record<string, (replica: Replica) => void> = {
     replica.slowMs = 300;
   },
   'has lost its proposer': (replica) => replica.killRole('proposer'),
-  'stores its log but does not apply it': (replica) => replica.log.stateManager.applier.pause(),
+  'stores its log but does not apply it': (replica) => replica.log.internals.stateManager.applier.pause(),
   'cannot repair its state': (replica) => {
     replica.ports.state.reload = () => undefined;
-    replica.log.stateManager.onReadFailure(new Error('injected'));
+    replica.log.internals.stateManager.onReadFailure(new Error('injected'));
   },
 };
 
@@ -55,7 +55,7 @@ for (const [fault, inject] of Object.entries(FAULTS))
 test('an idle cluster measures only a disk that is slow or preferred, and notices its recovery', async (t) => {
   const { cluster, preferred, third } = await preferFaulty((replica) => replica.killRole('proposer'));
   const writers = (): ReplicaId[] => {
-    const markerOf = (id: ReplicaId): number => cluster.at(id).replica.log.logDriver.marker;
+    const markerOf = (id: ReplicaId): number => cluster.at(id).replica.log.internals.logDriver.marker;
     const before = cluster.others().map(markerOf);
     cluster.advance(3_000);
     return cluster.others().filter((id, i) => markerOf(id) !== before[i]);

@@ -136,6 +136,15 @@ test('the packages of the log import no code for keys, jobs or tokens', async (t
   );
 });
 
+test('only the simulator reaches into the components of the log', async (t) => {
+  const others = PACKAGES.filter(({ folder }) => folder !== 'log/core' && folder !== 'verify/sim');
+  const files = others.flatMap(({ folder }) => sourceFiles(folder));
+  t.strictSame(
+    files.filter((file) => /\.internals\b|\binternals(:| })/.test(read(file))),
+    [],
+  );
+});
+
 test('the cycle detector finds an import cycle', (t) => {
   const imports = { a: ['b', 'c'], b: ['c'], c: ['d'], d: ['b'] };
   t.strictSame(cycleIn(new Map(Object.entries(imports))), ['b', 'c', 'd', 'b']);

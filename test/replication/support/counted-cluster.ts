@@ -162,7 +162,7 @@ export class CountedCluster {
   /** For each replica, the number of slots that it knows to be chosen and has not applied. */
   get unappliedSlots(): readonly number[] {
     return this.members.map(
-      ({ replica }) => replica.log.node.chosenThrough - replica.ports.state.appliedThrough,
+      ({ replica }) => replica.log.internals.node.chosenThrough - replica.ports.state.appliedThrough,
     );
   }
 
@@ -223,7 +223,7 @@ export class CountedCluster {
 
   private mutate(command: Uint8Array, done: (result: CommandResult) => void): void {
     // status() is too slow to call for each command.
-    if (!this.knownLeader?.log.node.isLeading) this.knownLeader = this.leader;
+    if (!this.knownLeader?.log.internals.node.isLeading) this.knownLeader = this.leader;
     const leader = this.knownLeader;
     if (leader === undefined) throw new Error('there is no leader');
     const reply = (_id: number, response: Response): void => {

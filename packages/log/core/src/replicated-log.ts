@@ -1,7 +1,8 @@
 /**
- * One replica of the log, on which a service runs (service.ts). This class wires up the components and implements the methods that the host calls
- * (documented in api.ts, and under TransportHandler in ports.ts). Each input goes to the components that it concerns;
- * then the main loop (loop.ts) runs until no more progress is possible without waiting.
+ * One replica of the log, on which a service runs (service.ts, handle.ts). This class wires up the components and
+ * implements the methods that the host calls (documented in api.ts, and under TransportHandler in ports.ts). Each input
+ * goes to the components that it concerns; then the main loop (loop.ts) runs until no more progress is possible without
+ * waiting.
  *
  * The host is the kvd daemon or `openLog()`, with LevelDB and WebSockets, or the simulator, with virtual disks and a virtual network.
  * A replica has no clock, timer, randomness or promise of its own. It does I/O through ports: interfaces that the host
@@ -40,11 +41,14 @@ import { ServingStatus, type ServingRefusal } from './serving-status.js';
 import { SiteTracker } from './sites/site-tracker.js';
 import { FreshnessTracker } from './stale-reads/freshness-tracker.js';
 import { StateManager } from './state/state-manager.js';
-import { describeStatus, type StatusSources } from './status.js';
+import { describeStatus } from './status.js';
 import { StepTracer } from './live-trace/step-tracer.js';
 import type { PeerMessage } from './wire/peer-messages.js';
 import { Tracer } from './tracer.js';
 import { createCore } from './create-core.js';
+import { createHandle } from './create-handle.js';
+import type { ReplicaComponents } from './components.js';
+import type { LogHandle } from './handle.js';
 import type { LogService } from './service.js';
 
 export const STOPPING_REFUSAL: ServingRefusal = {
@@ -76,42 +80,50 @@ const ROUTINE_MESSAGES: ReadonlySet<string> = new Set<PeerMessage['type']>([
   'freshness-proof',
 ]);
 
+export interface LogInternals extends ReplicaComponents {
+  readonly loop: MainLoop;
+  readonly inbox: PeerInbox;
+}
+
 export class ReplicatedLog implements LogApi, TransportHandler {
   readonly identity: Identity;
+  /** All that the service may use. */
+  readonly handle: LogHandle;
+  /** The components, for the simulator's checkers and planted bugs, and for tests. No other code may use them. */
+  readonly internals: LogInternals;
   /** Writes structured log lines. */
-  readonly tracer: Tracer;
+  private readonly tracer: Tracer;
   /** Reports events to the console's live trace. */
-  readonly steps: StepTracer;
-  readonly neighbors: Neighbors;
-  readonly versions: ClusterVersionManager;
-  readonly serving: ServingStatus;
+  private readonly steps: StepTracer;
+  private readonly neighbors: Neighbors;
+  private readonly versions: ClusterVersionManager;
+  private readonly serving: ServingStatus;
   /** The Paxos roles that chaos testing has shut down. */
-  readonly killedRoles = new Set<PaxosRole>();
-  readonly notifier: ChangeNotifier;
-  readonly roles: RoleManager;
-  readonly inbox: PeerInbox;
-  readonly loop: MainLoop;
+  private readonly killedRoles = new Set<PaxosRole>();
+  private readonly notifier: ChangeNotifier;
+  private readonly roles: RoleManager;
+  private readonly inbox: PeerInbox;
+  private readonly loop: MainLoop;
   /** The Paxos core. */
-  readonly node: PaxosNode;
-  readonly logDriver: LogDriver;
-  readonly traffic: PeerTraffic;
-  readonly clock: ClusterClock;
-  readonly sites: SiteTracker;
-  readonly freshness: FreshnessTracker;
-  readonly requests: RequestRouter;
-  readonly membership: MembershipManager;
-  readonly stateManager: StateManager;
-  readonly catchUp: CatchUpServer;
+  private readonly node: PaxosNode;
+  private readonly logDriver: LogDriver;
+  private readonly traffic: PeerTraffic;
+  private readonly clock: ClusterClock;
+  private readonly sites: SiteTracker;
+  private readonly freshness: FreshnessTracker;
+  private readonly requests: RequestRouter;
+  private readonly membership: MembershipManager;
+  private readonly stateManager: StateManager;
+  private readonly catchUp: CatchUpServer;
   private readonly catchUpReporter: CatchUpReporter;
   private readonly diskProber: DiskProber;
   private readonly slowLeader: SlowLeaderMonitor;
-  private readonly statusSources: StatusSources;
   // The host sets these: the latency of a synced write, whether the disk is full, and the next slot that an
   // archive (a continuous backup) needs.
   slowMs = 0;
   isDiskFull = false;
   logNeededFrom = (): Slot => Number.POSITIVE_INFINITY;
-  stopped = false;
+  private stopped = false;
   /** The callback passed to stop(). Non-null from the moment that shutdown begins. */
   private onStopped: (() => void) | null = null;
   /** Ticks until stop() fails the requests that are still unanswered. */
@@ -119,12 +131,12 @@ export class ReplicatedLog implements LogApi, TransportHandler {
   private readonly mayBeIdle: boolean;
   /** Ticks since the last request or message that was not routine. */
   private idleTicks = 0;
-  readonly toTicks = (ms: number): number => Math.max(1, Math.round(ms / this.options.tickMs));
+  private readonly toTicks = (ms: number): number => Math.max(1, Math.round(ms / this.options.tickMs));
 
   /** Builds the components from the lowest layer up. Each calls a higher one only through the callbacks given here. */
   constructor(
-    readonly options: LogOptions,
-    readonly ports: LogPorts,
+    private readonly options: LogOptions,
+    private readonly ports: LogPorts,
     private readonly service: LogService,
   ) {
     const { log, state, transport, random } = ports;
@@ -349,22 +361,41 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       freshness,
       catchUpReporter: this.catchUpReporter,
     });
-    this.statusSources = {
+    this.internals = {
       identity,
       options,
       ports,
+      service,
+      tracer,
+      steps,
       node,
       logDriver,
       neighbors,
       versions,
-      sites,
-      membership,
+      traffic,
+      clock,
       killedRoles,
+      slowMs,
+      isDiskFull,
+      logNeededFrom,
       isStopped,
+      toTicks,
+      sites,
+      freshness,
+      membership,
       stateManager,
       serving,
       requests,
+      catchUp,
+      loop: this.loop,
+      inbox: this.inbox,
     };
+    this.handle = createHandle({
+      ...this.internals,
+      wake: () => this.wake(),
+      isStopping: () => this.onStopped !== null,
+      sendToHost: (to, topic, body) => this.sendToHost(to, topic, body),
+    });
   }
 
   /** Called once, before any input. Reports what the replica knows to the host, and resumes from where it stopped. */
@@ -428,15 +459,9 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     return this.mayBeIdle && this.idleTicks >= IDLE_TICKS;
   }
 
-  /** The service calls this before it handles an input of its own, such as a client's request. */
-  wake(): void {
+  private wake(): void {
     this.idleTicks = 0;
     this.loop.applyDeferredSlots();
-  }
-
-  /** True from the moment that shutdown begins. The service admits no more requests then. */
-  get isStopping(): boolean {
-    return this.onStopped !== null;
   }
 
   onPeerFrame(from: Identity, bytes: Uint8Array): number {
@@ -516,7 +541,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
   }
 
   status(): LogStatus {
-    return describeStatus(this.statusSources);
+    return describeStatus(this.internals);
   }
 
   sendToHost(to: ReplicaId, topic: string, body: Uint8Array): boolean {

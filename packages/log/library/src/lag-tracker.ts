@@ -26,13 +26,13 @@ export class LagTracker {
   /** Called by the Ticker. */
   sample(intervalMs: number): void {
     const { log, state } = this.replica();
-    const { leader, isLeading } = log.node;
+    const { leader, isLeading } = log.handle.leadership;
     if (!isLeading) this.#indexes.clear();
     this.#sinceReportMs += intervalMs;
     if (state === null || leader === 0 || isLeading) return;
     const { index } = state;
     const hasChanged = leader !== this.#reported.leader || index !== this.#reported.index;
-    if (this.#sinceReportMs < log.options.heartbeatMs * (hasChanged ? 1 : REPEAT_HEARTBEATS)) return;
+    if (this.#sinceReportMs < log.handle.options.heartbeatMs * (hasChanged ? 1 : REPEAT_HEARTBEATS)) return;
     const body = Buffer.alloc(U53_BYTES);
     writeU53(body, index, 0);
     if (!log.sendToHost(leader, TOPIC, body)) return;
@@ -47,7 +47,7 @@ export class LagTracker {
   /** Null if this replica does not lead, or has no report of that member. */
   lagOf(id: number): number | null {
     const { log, state } = this.replica();
-    if (state === null || !log.node.isLeading) return null;
+    if (state === null || !log.handle.leadership.isLeading) return null;
     const index = id === log.identity.replicaId ? state.index : this.#indexes.get(id);
     return index === undefined ? null : Math.max(0, state.index - index);
   }

@@ -60,8 +60,8 @@ export class MachineMetrics {
 
   /** Called when the leader may have changed. */
   onChange(): void {
-    const { node, steps } = this.replica().log;
-    this.log.onLeader(node.leader, steps.hasWonElection);
+    const { leadership, steps } = this.replica().log.handle;
+    this.log.onLeader(leadership.leader, steps.hasWonElection);
   }
 
   async text(): Promise<string> {

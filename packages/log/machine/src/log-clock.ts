@@ -6,7 +6,7 @@
  *   rate of the steady clock.
  * Why: `timeMs` never decreases. After a correction it must not stand still, yet the agreed time must catch up with it.
  */
-import { AgreedClock, CLOCK_POLL_MS, ClockPoller, type ReplicatedLog } from '@kvd/log-core';
+import { AgreedClock, CLOCK_POLL_MS, ClockPoller, type LogHandle } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
 import { supports } from '@kvd/protocol/base';
 import type { MachinePorts } from './ports.js';
@@ -27,15 +27,15 @@ export class LogClock {
 
   /** @param appliedTimeMs returns the time of the last batch that was applied */
   constructor(
-    private readonly log: ReplicatedLog,
+    private readonly log: LogHandle,
     private readonly ports: Pick<MachinePorts, 'steadyMs' | 'wallMs'>,
     private readonly appliedTimeMs: () => number,
   ) {
     const clocks = { wallMs: ports.wallMs, monotonicMs: ports.steadyMs };
     this.poller = new ClockPoller({
       clocks,
-      peers: () => this.otherMembers.filter((id) => log.neighbors.supports(id, 'agreed-log-time')),
-      sendToHost: (to, topic, body) => log.sendToHost(to, topic, body),
+      peers: () => this.otherMembers.filter((id) => log.peers.supports(id, 'agreed-log-time')),
+      sendToHost: (to, topic, body) => log.peers.sendToHost(to, topic, body),
     });
     this.agreed = new AgreedClock(this.poller, clocks);
   }
@@ -90,16 +90,15 @@ export class LogClock {
   /** A sole voter has to do without other clocks, and so has a replica whose peers run an older release. */
   private get isUnchecked(): boolean {
     if (this.agreed.trust !== 'unchecked') return false;
-    const members = this.log.node.history.latest?.configuration.members ?? [];
+    const { members } = this.log.cluster;
     return (
       members.filter(({ role }) => role !== 'learner').length > 1 &&
-      supports(this.log.versions.current, 'agreed-log-time')
+      supports(this.log.cluster.version, 'agreed-log-time')
     );
   }
 
   private get otherMembers(): ReplicaId[] {
-    const { node, identity } = this.log;
-    const members = node.history.latest?.configuration.members ?? [];
-    return members.map(({ replicaId }) => replicaId).filter((id) => id !== identity.replicaId);
+    const { cluster, identity } = this.log;
+    return cluster.members.map(({ replicaId }) => replicaId).filter((id) => id !== identity.replicaId);
   }
 }

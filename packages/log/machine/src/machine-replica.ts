@@ -6,6 +6,7 @@ import type { Readable } from 'node:stream';
 import {
   type Divergence,
   type ForwardedRequest,
+  type LogHandle,
   type LogService,
   type ReplicaListeners,
   ReplicatedLog,
@@ -48,7 +49,9 @@ const STOP_GRACE_MS = 1_000;
 const RETENTION_BYTES = 64 * 1024 * 1024;
 
 export class MachineReplica<Command = unknown, Result = unknown> {
+  /** For the host. */
   readonly log: ReplicatedLog;
+  private readonly handle: LogHandle;
   readonly clock: LogClock;
   /** Null on a witness, and once the machine has failed or the replica has stopped. */
   service: MachineService | null;
@@ -111,9 +114,10 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       { ...ports, state: port, listeners: this.createListeners() },
       this.createService(options),
     );
-    this.memberChanges = new MemberChanges(this.log, ports.steadyMs);
-    this.clock = new LogClock(this.log, ports, () => state?.metadata.head.timeMs ?? 0);
-    this.service = state && new MachineService(this.log, state, options, ports, this.clock);
+    this.handle = this.log.handle;
+    this.memberChanges = new MemberChanges(this.handle, ports.steadyMs);
+    this.clock = new LogClock(this.handle, ports, () => state?.metadata.head.timeMs ?? 0);
+    this.service = state && new MachineService(this.handle, state, options, ports, this.clock);
     this.leaderTasks = new LeaderTasks(ports, () => this.service?.leadership.current ?? 0);
     if (state !== null) state.onFailure = (error) => this.fail(error);
   }
@@ -145,16 +149,17 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     return {
       codec: machinePeerCodec,
       onForwarded: (_from, { forwardId, request }: ForwardedRequest<Request>, sink) =>
-        this.log.requests.add(createRequest(this.log, sink, forwardId, request, true)),
+        this.handle.requests.add(createRequest(this.handle, sink, forwardId, request, true)),
       handleAsLeader: (pending: MachineRequest) => {
         const { request } = pending;
-        if (request.type !== 'mutate') this.log.requests.confirm(pending);
+        if (request.type !== 'mutate') this.handle.requests.confirm(pending);
         else if (pending.changesSettings || this.service?.versions.holdsCommands === false)
-          this.log.requests.propose(pending, request.command);
-        else this.log.requests.postpone(pending);
+          this.handle.requests.propose(pending, request.command);
+        else this.handle.requests.postpone(pending);
       },
       serve: (pending: MachineRequest, slot) => {
-        if (pending.request.type === 'members') this.log.membership.handleRequest(pending, pending.request);
+        if (pending.request.type === 'members')
+          this.handle.cluster.handleMembersRequest(pending, pending.request);
         else pending.reply({ type: 'read-index', slot });
       },
       batchTimeMs: () => this.clock.nowMs(),
@@ -195,7 +200,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   /** Only a leader shows that the cluster still has what it acknowledged. Until then, a restore might destroy that. */
   private get mayHoldOnlyCopy(): boolean {
-    return this.hasLostLog && this.state?.isRestoring === true && this.log.node.leader === 0;
+    return this.hasLostLog && this.state?.isRestoring === true && this.handle.leadership.leader === 0;
   }
 
   private reportApplied(): void {
@@ -227,14 +232,14 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   /** Starts the log, and replays it. That needs neither ticks nor peers. If it fails, the host must call stop(). */
   async start(): Promise<void> {
-    const { log, state } = this;
+    const { log, handle, state } = this;
     const { chosenThrough } = this.ports.log.recovered;
     log.start();
     await this.until(
-      () => state === null || state.appliedThrough >= chosenThrough || log.serving.isStateBehindLog,
+      () => state === null || state.appliedThrough >= chosenThrough || handle.serving.isStateBehindLog,
     );
     if (this.failure !== null) throw this.failure;
-    if (state !== null) checkRecovered(log, state);
+    if (state !== null) checkRecovered(handle, state);
     this.hasStarted = true;
   }
 
@@ -283,15 +288,15 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   /** Sends one membership request of any kind. */
   requestMembers(request: MembersRequest, done: (response: MembersResponse | ErrorResponse) => void): void {
-    sendRequest(this.log, request, (response) => done(response as MembersResponse | ErrorResponse));
-    this.log.loop.drainAtEndOfTurn();
+    sendRequest(this.handle, request, (response) => done(response as MembersResponse | ErrorResponse));
+    this.handle.loop.drainAtEndOfTurn();
   }
 
   /** Never runs the main loop at once, so the state does not change in the middle of the application's code. */
   private call<T>(begin: () => Promise<T>): Promise<T> {
     try {
       this.checkOpen();
-      this.log.loop.drainAtEndOfTurn();
+      this.handle.loop.drainAtEndOfTurn();
       return begin();
     } catch (error) {
       return Promise.reject(error as Error);
@@ -312,7 +317,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   }
 
   get isLeader(): boolean {
-    return this.stopping === null && this.failure === null && this.log.node.isLeading;
+    return this.stopping === null && this.failure === null && this.handle.leadership.isLeading;
   }
 
   status(): MachineStatus {
@@ -355,20 +360,20 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   private async shutDown(isGraceful: boolean): Promise<void> {
     const { log, ports } = this;
-    const { node, logDriver } = log;
+    const { loop, leadership, slots, requests } = this.handle;
     this.leaderTasks.close();
     const waitBriefly = (isDone: () => boolean): Promise<void> => {
       const deadlineMs = ports.steadyMs() + STOP_GRACE_MS;
-      log.loop.drainAtEndOfTurn();
+      loop.drainAtEndOfTurn();
       return this.until(() => !isGraceful || isDone() || ports.steadyMs() >= deadlineMs);
     };
-    await waitBriefly(() => this.service?.hasPendingCalls !== true || node.leader === 0);
+    await waitBriefly(() => this.service?.hasPendingCalls !== true || leadership.leader === 0);
     this.releaseMachine();
     // The next start recovers all that was applied, even without a quorum.
-    const { chosenThrough } = node;
-    if (isGraceful) node.step({ type: 'persist-chosen-through' });
-    await waitBriefly(() => logDriver.chosenThrough >= chosenThrough || logDriver.hasFailed);
-    log.requests.failAll('KVD_UNAVAILABLE', 'the replica is stopping');
+    const { chosenThrough } = slots;
+    if (isGraceful) slots.persistChosenThrough();
+    await waitBriefly(() => slots.durableChosenThrough >= chosenThrough || slots.hasFailed);
+    requests.failAll('KVD_UNAVAILABLE', 'the replica is stopping');
     await new Promise<void>((resolve) => log.stop(resolve));
     await this.state?.close();
   }
@@ -388,7 +393,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     this.service?.backups.close(new KvdError('KVD_CLOSED', `${this.whyClosed}; the backup is incomplete`));
     this.service = null;
     this.leaderTasks.close();
-    this.log.stateManager.applier.stop();
+    this.handle.state.stopApplying();
     void this.state?.close();
   }
 

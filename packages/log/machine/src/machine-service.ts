@@ -1,5 +1,5 @@
 /** The components that work on an application's machine, and the hooks that drive them. A witness has none. */
-import type { ReplicatedLog } from '@kvd/log-core';
+import type { LogHandle } from '@kvd/log-core';
 import type { Identity } from '@kvd/paxos';
 import { IDEMPOTENCY_TTL_MS, supports } from '@kvd/protocol/base';
 import type { Call } from './calls/call.js';
@@ -30,7 +30,7 @@ export class MachineService {
   private isProposingRetention = false;
 
   constructor(
-    private readonly log: ReplicatedLog,
+    private readonly log: LogHandle,
     private readonly state: MachineState,
     private readonly options: MachineOptions,
     private readonly ports: MachinePorts,
@@ -60,8 +60,8 @@ export class MachineService {
   }
 
   pump(): void {
-    const { stateManager, logDriver } = this.log;
-    this.state.commands.trim(stateManager.truncator.truncatedThrough, logDriver.chosenThrough);
+    const { retention, slots } = this.log;
+    this.state.commands.trim(retention.truncatingThrough, slots.durableChosenThrough);
     this.submitter.pump();
     this.reader.pump();
     this.entries.pump();
@@ -78,7 +78,7 @@ export class MachineService {
     this.entries.tick(nowMs);
     this.proposeIdRetention();
     this.requestReadIndex();
-    if (this.state.needsFlush) this.log.stateManager.applier.flush();
+    if (this.state.needsFlush) this.log.state.flush();
   }
 
   onPeerMessage(from: Identity, message: Message): void {
@@ -91,7 +91,7 @@ export class MachineService {
   private proposeIdRetention(): void {
     const { idRetentionMs: retentionMs = IDEMPOTENCY_TTL_MS } = this.options;
     if (retentionMs === this.state.metadata.ids.retentionMs || this.isProposingRetention) return;
-    if (this.leadership.current === 0 || !supports(this.log.versions.current, 'id-retention')) return;
+    if (this.leadership.current === 0 || !supports(this.log.cluster.version, 'id-retention')) return;
     this.isProposingRetention = true;
     proposeHere(this.log, { type: 'set-id-retention', retentionMs }, () => {
       this.isProposingRetention = false;
@@ -102,7 +102,7 @@ export class MachineService {
   private requestReadIndex(): void {
     const { log } = this;
     const { guard } = this.state;
-    if (guard.readIndex !== 'wanted' || log.node.leader === 0) return;
+    if (guard.readIndex !== 'wanted' || log.leadership.leader === 0) return;
     guard.readIndex = 'requested';
     sendRequest(log, { type: 'read-index', timeoutMs: 2 * log.options.electionTimeoutMs }, (response) => {
       guard.readIndex = response.type === 'read-index' ? response.slot : 'wanted';

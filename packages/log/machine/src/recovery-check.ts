@@ -1,11 +1,11 @@
 /** Decides whether a replica may go on with what it has recovered from its disk, and says what to do if it may not. */
-import type { ReplicatedLog } from '@kvd/log-core';
+import type { LogHandle } from '@kvd/log-core';
 import { KvdError } from '@kvd/protocol/base';
 import { MachineError } from './state/machine-driver.js';
 import type { MachineState } from './state/machine-state.js';
 
 /** Called after the replay. @throws KvdError */
-export function checkRecovered(log: ReplicatedLog, { driver, index }: MachineState): void {
+export function checkRecovered(log: LogHandle, { driver, index }: MachineState): void {
   const mayHavePeer = mayHavePeerWithState(log);
   if (log.serving.isStateBehindLog) {
     if (mayHavePeer) return;
@@ -27,8 +27,8 @@ export function checkRecovered(log: ReplicatedLog, { driver, index }: MachineSta
   );
 }
 
-function mayHavePeerWithState({ node, identity, options }: ReplicatedLog): boolean {
-  const members = node.history.latest?.configuration.members.map(({ replicaId, role }) => ({
+function mayHavePeerWithState({ cluster, identity, options }: LogHandle): boolean {
+  const members = cluster.configuration?.members.map(({ replicaId, role }) => ({
     id: replicaId,
     role,
   }));

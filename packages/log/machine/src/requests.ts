@@ -2,7 +2,7 @@
 import {
   deadlineOf,
   PendingRequest,
-  type ReplicatedLog,
+  type LogHandle,
   type ResponseSink,
   STOPPING_REFUSAL,
 } from '@kvd/log-core';
@@ -24,7 +24,7 @@ export class MachineRequest extends PendingRequest<Request, Response> {
 
 /** `forwarded` is true if the request must not be passed on to another replica. */
 export function createRequest(
-  { requests }: ReplicatedLog,
+  { requests }: LogHandle,
   sink: ResponseSink<Response>,
   requestId: number,
   request: Request,
@@ -42,13 +42,13 @@ export function createRequest(
 }
 
 /** Sends a request of this replica. `done` may be called synchronously. The caller then runs the main loop. */
-export function sendRequest(log: ReplicatedLog, request: Request, done: (response: Response) => void): void {
-  if (log.isStopping) done(errorResponse(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message));
+export function sendRequest(log: LogHandle, request: Request, done: (response: Response) => void): void {
+  if (log.loop.isStopping) done(errorResponse(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message));
   else log.requests.add(createRequest(log, { reply: (_id, response) => done(response) }, 0, request, false));
 }
 
 /** Has this replica propose an entry. It is neither forwarded nor repeated. `done` follows, whatever became of it. */
-export function proposeHere(log: ReplicatedLog, entry: Entry, done: () => void): void {
+export function proposeHere(log: LogHandle, entry: Entry, done: () => void): void {
   const command = encodeAs(entryCodec, entry);
   const request = createRequest(
     log,
@@ -62,9 +62,9 @@ export function proposeHere(log: ReplicatedLog, entry: Entry, done: () => void):
 }
 
 /** True if the replica knows a leader, and would soon apply a slot that is chosen now. */
-export function isCaughtUp({ node, serving }: ReplicatedLog): boolean {
+export function isCaughtUp({ leadership, serving }: LogHandle): boolean {
   return (
-    node.leader !== 0 &&
+    leadership.leader !== 0 &&
     serving.isConfirmed &&
     serving.readRefusal === null &&
     !serving.isFarBehind &&

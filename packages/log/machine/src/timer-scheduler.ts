@@ -6,7 +6,7 @@
  * Why safe: the command is never forwarded or resent, so only a batch of this replica can contain it. The log's clock
  *   promises that time for all its later batches.
  */
-import type { ReplicatedLog } from '@kvd/log-core';
+import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import type { Leadership } from './leadership.js';
 import type { LogClock } from './log-clock.js';
@@ -21,7 +21,7 @@ const REPEAT_MS_MIN = 100;
 const REPEAT_MS_MAX = 5_000;
 
 export interface TimerSchedulerDependencies {
-  readonly log: ReplicatedLog;
+  readonly log: LogHandle;
   readonly state: MachineState;
   readonly ports: Pick<MachinePorts, 'steadyMs' | 'random'>;
   readonly clock: LogClock;

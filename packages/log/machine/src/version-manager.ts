@@ -11,7 +11,7 @@
  * silent may be dead, or may be blocked by that snapshot. The leader waits for it for a while, and twice as long in each
  * further attempt, so that an upgrade ends however slow the snapshot is.
  */
-import type { ReplicatedLog } from '@kvd/log-core';
+import type { LogHandle } from '@kvd/log-core';
 import type { Identity, Incarnation, Slot } from '@kvd/paxos';
 import { isCaughtUp, proposeHere } from './requests.js';
 import type { MachineState } from './state/machine-state.js';
@@ -35,7 +35,7 @@ export class VersionManager {
   private attempt = { preparedSlot: 0 as Slot, patienceMs: PATIENCE_MS / 2 };
 
   constructor(
-    private readonly log: ReplicatedLog,
+    private readonly log: LogHandle,
     private readonly state: MachineState,
   ) {}
 
@@ -44,7 +44,7 @@ export class VersionManager {
     const { version, driver } = this.state;
     if (version === 0) return true;
     // As after the restore of an old backup. With other members, this replica stops instead, and one of them leads.
-    const isOnlyMember = this.log.node.history.latest?.configuration.members.length === 1;
+    const isOnlyMember = this.log.cluster.members.length === 1;
     if (isOnlyMember && version < driver.oldestVersion) return true;
     // A new leader first checks for an upgrade, so that the only member's commands get its version at once.
     return version < driver.version && (this.isUpgrading || !this.hasChecked);
@@ -60,45 +60,44 @@ export class VersionManager {
 
   tick(): void {
     const { log, state } = this;
-    const { node, requests } = log;
+    const { leadership, requests } = log;
     this.isUpgrading = false;
-    this.hasChecked = node.isEstablished && log.serving.isConfirmed;
-    if (!node.isEstablished) this.ableAtTick = requests.nowTick;
+    this.hasChecked = leadership.isEstablished && log.serving.isConfirmed;
+    if (!leadership.isEstablished) this.ableAtTick = requests.nowTick;
     const { preparedVersion, preparedSlot } = state.metadata.head;
     if (preparedVersion > state.version && preparedSlot !== this.attempt.preparedSlot)
       this.attempt = { preparedSlot, patienceMs: Math.min(PATIENCE_MS_MAX, 2 * this.attempt.patienceMs) };
     for (const [incarnation, { untilTick }] of this.reports)
       if (untilTick < requests.nowTick) this.reports.delete(incarnation);
     // A replica that has nothing newer stays silent, which prevents an upgrade.
-    if (state.driver.version <= state.version || node.leader === 0) return;
+    if (state.driver.version <= state.version || leadership.leader === 0) return;
     const report = {
       version: state.driver.version,
       snapshotSlot: state.durableThrough,
       canSnapshot: isCaughtUp(log) && !state.schedule.hasFailed,
     };
-    if (!node.isLeading)
-      return void log.traffic.sendForService<Message>(node.leader, { type: 'version-report', ...report });
+    if (!leadership.isLeading)
+      return void log.peers.send<Message>(leadership.leader, { type: 'version-report', ...report });
     this.onReport(log.identity, report);
-    if (node.isEstablished) this.lead();
+    if (leadership.isEstablished) this.lead();
   }
 
   private lead(): void {
-    const { node, neighbors, membership, identity, requests, toTicks } = this.log;
+    const { cluster, peers, identity, requests, toTicks } = this.log;
     const { head } = this.state.metadata;
-    const { progress } = membership;
-    const members = (node.history.latest?.configuration.members ?? []).filter(
+    const members = cluster.members.filter(
       ({ role, promoteTo }) => role !== 'witness' && promoteTo !== 'witness',
     );
     // The first version does not wait for a member that is down. Later ones wait for all members, but not for a replica
     // that has yet to be added, which knows no leader to report to.
-    const connected = neighbors.all
+    const connected = peers.all
       .map((peer) => peer.identity)
-      .filter((peer) => progress.isWitness(peer) !== true);
+      .filter((peer) => peers.reports.isWitness(peer) !== true);
     const replicas =
       head.version === 0
         ? [
             identity,
-            ...connected.filter((peer) => progress.isNewLeader || this.reports.has(peer.incarnation)),
+            ...connected.filter((peer) => peers.reports.isNewLeader || this.reports.has(peer.incarnation)),
           ]
         : members;
     const reports = replicas.flatMap(({ incarnation }) => this.reports.get(incarnation) ?? []);

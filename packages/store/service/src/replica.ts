@@ -18,6 +18,7 @@ import type { ClusterId, Identity, ReplicaId, Slot } from '@kvd/paxos';
 import {
   type ForwardedRequest,
   type LogHooks,
+  type LogHandle,
   type LogService,
   type PaxosRole,
   ReplicatedLog,
@@ -48,7 +49,9 @@ import { describeHistory } from './leadership/retention.js';
 import { refusalOfCommand } from './requests/client-commands.js';
 
 export class Replica implements ReplicaApi, TransportHandler {
+  /** For the host. */
   readonly log: ReplicatedLog;
+  private readonly handle: LogHandle;
   readonly requests: RequestServer;
   readonly internalRequests: InternalRequests;
   readonly purger: ReplicaPurger;
@@ -65,10 +68,10 @@ export class Replica implements ReplicaApi, TransportHandler {
     readonly ports: ReplicaPorts,
   ) {
     const state = 'revision' in ports.state ? ports.state : null;
-    this.scheduler = new FairScheduler(options.tickMs, () => this.log.steps.nowMs());
+    this.scheduler = new FairScheduler(options.tickMs, () => this.handle.steps.nowMs());
     this.log = new ReplicatedLog(options, ports, this.createService());
-    const { log, scheduler } = this;
-    const { node, versions, logDriver, toTicks, stateManager } = log;
+    this.handle = this.log.handle;
+    const { handle: log, scheduler } = this;
     const tracer = new Tracer(ports.trace, log.identity.replicaId);
     this.requests = new RequestServer({
       log,
@@ -76,17 +79,12 @@ export class Replica implements ReplicaApi, TransportHandler {
       scheduler,
       readStale: (pending) => this.serverFor(pending)?.readStale(pending),
     });
-    this.internalRequests = new InternalRequests({ node, versions, requests: this.requests });
+    this.internalRequests = new InternalRequests({ log, requests: this.requests });
     this.purger = new ReplicaPurger({
-      options,
+      log,
       ports,
       state,
       tracer,
-      node,
-      logDriver,
-      toTicks,
-      stateManager,
-      isStopped: () => log.stopped,
       activeArchiveNeedsFrom: () => this.activeArchiveNeedsFrom(),
     });
     const { internalRequests, purger } = this;
@@ -129,7 +127,7 @@ export class Replica implements ReplicaApi, TransportHandler {
         this.store?.server.pump();
       },
       onApplied: (slot) => {
-        this.log.steps.onApplied(slot, this.store?.state.revision ?? 0);
+        this.handle.steps.onApplied(slot, this.store?.state.revision ?? 0);
         this.store?.server.reader.onApplied(slot);
       },
       onStateReplaced: () => this.store?.watches.onStateReplaced(),
@@ -154,7 +152,7 @@ export class Replica implements ReplicaApi, TransportHandler {
   private onPurgeMessage(from: Identity, message: PeerMessage): void {
     if (message.type === 'purge') {
       this.purger.onTarget(from.replicaId, message);
-      this.log.traffic.sendForService(from.replicaId, this.purger.status);
+      this.handle.peers.send(from.replicaId, this.purger.status);
     } else if (message.type === 'purge-status') this.store?.purgeCoordinator.onStatus(from, message);
     else if (message.type === 'catch-up-progress') this.purger.laggingPeers.onProgress(from, message);
   }
@@ -170,12 +168,12 @@ export class Replica implements ReplicaApi, TransportHandler {
    * they have work in progress.
    */
   runTimers(clock: HostClock): boolean {
-    return !this.log.stopped && this.store !== null && this.store.runTimers(clock);
+    return !this.handle.loop.isStopped && this.store !== null && this.store.runTimers(clock);
   }
 
   request(sink: ReplySink, requestId: number, request: Request): void {
-    this.log.wake();
-    const refusal = this.log.isStopping ? STOPPING_REFUSAL : refusalOfCommand(request);
+    this.handle.loop.wake();
+    const refusal = this.handle.loop.isStopping ? STOPPING_REFUSAL : refusalOfCommand(request);
     if (refusal !== null) {
       sink.reply(requestId, errorResponse(refusal.code, refusal.message));
       return;
@@ -183,18 +181,18 @@ export class Replica implements ReplicaApi, TransportHandler {
     // `false`: the request comes from a client, and was not forwarded by a peer.
     const pending = rethrowAsInternalError(() => this.requests.request(sink, requestId, request, false));
     if (request.type === 'mutate' && pending !== null) this.store?.watches.onMutation(pending);
-    this.log.loop.drainAtEndOfTurn();
+    this.handle.loop.drainAtEndOfTurn();
   }
 
   dropRequests(sink: ReplySink, requestId?: number): void {
-    const { log } = this;
-    log.requests.dropRequests(sink, requestId);
+    const { requests, loop } = this.handle;
+    requests.dropRequests(sink, requestId);
     if (requestId === undefined) this.store?.server.presence.onClosed(sink);
-    if (!log.stopped && log.requests.hasWork) log.loop.drainAtEndOfTurn();
+    if (!loop.isStopped && requests.hasWork) loop.drainAtEndOfTurn();
   }
 
   refusalOf(requiredPermissions: readonly RequiredPermission[], token: TokenId): Refusal | null {
-    return this.store?.state.refusalOf(() => requiredPermissions, token, this.log.requests.wallMs) ?? null;
+    return this.store?.state.refusalOf(() => requiredPermissions, token, this.handle.requests.wallMs) ?? null;
   }
 
   chargeRateLimit(token: TokenId): string | null {
@@ -202,15 +200,16 @@ export class Replica implements ReplicaApi, TransportHandler {
   }
 
   watch(sink: WatchSink, watchId: number, request: WatchRequest): void {
-    const { log, store } = this;
-    log.wake();
-    const refusal = log.isStopping
+    const { store } = this;
+    const { loop, serving } = this.handle;
+    loop.wake();
+    const refusal = loop.isStopping
       ? STOPPING_REFUSAL
-      : (log.serving.readRefusal ?? store?.watchAuthorizer.refusalOf(sink, request));
+      : (serving.readRefusal ?? store?.watchAuthorizer.refusalOf(sink, request));
     if (refusal) sink.notify(watchId, { type: 'ended', ...refusal, resumeRevision: request.fromRevision });
     else {
       rethrowAsInternalError(() => store?.watches.open(sink, watchId, request));
-      log.loop.drainAtEndOfTurn();
+      loop.drainAtEndOfTurn();
     }
   }
 

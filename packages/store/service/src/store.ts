@@ -2,7 +2,7 @@
  * The components that work on the key-value state: its request server, watches, and the leader's background work. A
  * witness has none of them.
  */
-import type { ReplicatedLog } from '@kvd/log-core';
+import type { LogHandle } from '@kvd/log-core';
 import type { Trace } from './log-events.js';
 import type { ClockReading, KvStateMachine } from './ports.js';
 import type { FairScheduler } from './flow-control/fair-scheduler.js';
@@ -23,7 +23,7 @@ const LEADERLESS_MS_MIN = 10_000;
 const LEADERLESS_ELECTIONS = 5;
 
 export interface StoreDependencies {
-  readonly log: ReplicatedLog;
+  readonly log: LogHandle;
   readonly state: KvStateMachine;
   readonly options: ReplicaOptions;
   readonly ports: ReplicaPorts;
@@ -39,7 +39,7 @@ export class Store {
   readonly watches: WatchHub;
   readonly watchAuthorizer: WatchAuthorizer;
   readonly purgeCoordinator: PurgeCoordinator;
-  private readonly log: ReplicatedLog;
+  private readonly log: LogHandle;
   private readonly maintenance: LeaderMaintenance;
   private readonly journalTrimmer: JournalTrimmer;
   private readonly queueTimers: LeaderQueueTimers;
@@ -56,10 +56,9 @@ export class Store {
     purger,
   }: StoreDependencies) {
     const { tickMs, electionTimeoutMs } = options;
-    const { identity, node, neighbors, traffic, toTicks, membership } = log;
     const { propose } = internalRequests;
-    const clusterVersion = (): number => log.versions.current;
-    const onReadFailure = (error: Error): void => log.stateManager.onReadFailure(error);
+    const clusterVersion = (): number => log.cluster.version;
+    const onReadFailure = (error: Error): void => log.state.onReadFailure(error);
     this.log = log;
     this.state = state;
     this.server = new StoreServer({
@@ -86,7 +85,7 @@ export class Store {
       clock: this.server.leaderClock,
       clusterVersion,
       hasWaitingReads: () => this.server.expiryBarrier.hasWaitingReads,
-      isLeading: () => !log.stopped && node.isEstablished,
+      isLeading: () => !log.loop.isStopped && log.leadership.isEstablished,
       propose,
       drain: () => log.loop.drain(),
       onReadFailure,
@@ -100,14 +99,8 @@ export class Store {
       onReadFailure,
     );
     this.purgeCoordinator = new PurgeCoordinator({
-      identity,
-      options,
+      log,
       state,
-      node,
-      neighbors,
-      traffic,
-      toTicks,
-      membership,
       ownPurger: purger,
       propose,
     });
@@ -117,13 +110,13 @@ export class Store {
     this.maintenance.tick(now.clusterMs);
     this.journalTrimmer.tick(now.clusterMs);
     this.keyExpirer.tick();
-    this.queueTimers.tick(now, this.log.versions.current);
+    this.queueTimers.tick(now, this.log.cluster.version);
   }
 
   afterTick(): void {
-    const { requests, node } = this.log;
+    const { requests, leadership } = this.log;
     if (requests.isSweepTick) this.server.sweep();
-    this.watches.tick(node.leader !== 0);
+    this.watches.tick(leadership.leader !== 0);
     this.watchAuthorizer.tick(requests.wallMs);
   }
 
@@ -150,13 +143,13 @@ export class Store {
     const { log } = this;
     const wallMs = clock.peekMs();
     this.server.setAgreedTime(wallMs, clock);
-    const { leadingBallot, isEstablished } = log.node;
+    const { leadingBallot, isEstablished } = log.leadership;
     if (leadingBallot === null || !isEstablished) return false;
     log.loop.applyDeferredSlots();
     const { clusterMs } = this.state;
-    log.clock.startLeadership(leadingBallot, clusterMs);
+    log.clusterTime.startLeadership(leadingBallot, clusterMs);
     this.keyExpirer.startRound();
-    this.queueTimers.tick({ clusterMs: log.clock.read(clusterMs), wallMs }, log.versions.current);
+    this.queueTimers.tick({ clusterMs: log.clusterTime.read(clusterMs), wallMs }, log.cluster.version);
     const isBusy = this.keyExpirer.isBusy || this.queueTimers.isBusy;
     log.loop.drain();
     return isBusy;

@@ -20,6 +20,7 @@ import { JournalTrimmer } from '../src/leadership/journal-trimmer.js';
 import { KvRequest } from '../src/requests/kv-request.js';
 import { ClusterVersionManager } from '../../../log/core/src/membership/cluster-version-manager.js';
 import { type VersionCheck, VersionGate } from '../src/requests/version-gate.js';
+import { createHandle, type HandleDependencies } from '../../../log/core/src/create-handle.js';
 import { Neighbors } from '../../../log/core/src/peers/neighbors.js';
 import { compactionTargets } from '../src/leadership/retention.js';
 import type { HistoryMark, KvStateMachine } from '../src/ports.js';
@@ -335,7 +336,8 @@ function requestsTo(leader: number) {
     rateBytesOf: () => 0,
     nameOf: (token: string) => (token === 'stranger' ? '' : token),
   };
-  const deps = { log: { ...parts, requests }, state: { authState }, scheduler };
+  const log = createHandle({ ...parts, requests, membership: {} } as unknown as HandleDependencies);
+  const deps = { log, state: { authState }, scheduler };
   const server = new RequestServer(deps as unknown as RequestServerDependencies);
   return { server, requests, scheduler, node, forwards };
 }
@@ -505,7 +507,8 @@ test('an established leader, not a lagging replica, decides whether the cluster 
       neighbours,
       () => node as PaxosNode,
     );
-    return new VersionGate({ node: node as PaxosNode, versions: levels, neighbors: neighbours }).checkRequest(
+    const components = { node, versions: levels, neighbors: neighbours, membership: {} };
+    return new VersionGate(createHandle(components as unknown as HandleDependencies)).checkRequest(
       request,
       token,
     );

@@ -2,7 +2,7 @@
  * Reads the commands that apply() has received, for entries(). The batches come from the log, and the command index says
  * which of their commands were applied. A reader holds at most one page of the log in memory, and retains nothing on disk.
  */
-import { decodeBatch, type ReplicatedLog } from '@kvd/log-core';
+import { decodeBatch, type LogHandle } from '@kvd/log-core';
 import type { LogEntry as StoredEntry, Slot } from '@kvd/paxos';
 import {
   checkOptionNames,
@@ -30,7 +30,7 @@ export class EntryReader {
   private epoch: { failure: KvdError | null } = { failure: null };
 
   constructor(
-    private readonly log: ReplicatedLog,
+    private readonly log: LogHandle,
     private readonly state: MachineState,
   ) {}
 
@@ -121,7 +121,7 @@ export class EntryReader {
 
   private checkRetained(index: number): void {
     const { commands } = this.state;
-    commands.trim(this.log.stateManager.truncator.truncatedThrough, this.log.logDriver.chosenThrough);
+    commands.trim(this.log.retention.truncatingThrough, this.log.slots.durableChosenThrough);
     if (index < commands.firstIndex)
       throw new KvdError(
         'KVD_COMPACTED',
@@ -137,7 +137,7 @@ export class EntryReader {
     if (first === undefined) return slots.flatMap((slot) => recentBatches.get(slot) ?? []);
     const wanted = new Set(stored);
     const entries = await new Promise<readonly StoredEntry[]>((resolve, reject) =>
-      this.log.ports.log.read(first, stored.at(-1) ?? first, PAGE_BYTES_MAX, (error, result) =>
+      this.log.slots.read(first, stored.at(-1) ?? first, PAGE_BYTES_MAX, (error, result) =>
         error === null ? resolve(result) : reject(error),
       ),
     );

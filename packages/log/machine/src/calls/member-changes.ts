@@ -2,7 +2,7 @@
  * Changes of members, and transfers of leadership. Each asks the leader for its report until that shows the wanted
  * result, and requests the change while the report shows that it has not begun. So it survives changes of the leader.
  */
-import type { ReplicatedLog } from '@kvd/log-core';
+import type { LogHandle } from '@kvd/log-core';
 import { KvdError, type MemberChange, type MembersReport, REPLICA_ID_MAX } from '@kvd/protocol/base';
 import type { AddMemberOptions, CallOptions } from '../api.js';
 import { REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
@@ -27,7 +27,7 @@ export class MemberChanges {
   private pending: PendingChange[] = [];
 
   constructor(
-    private readonly log: ReplicatedLog,
+    private readonly log: LogHandle,
     private readonly steadyMs: () => number,
   ) {}
 
@@ -37,9 +37,11 @@ export class MemberChanges {
 
   /** A replica that waits to be added knows no leader, so it can request nothing. */
   private get isOutsider(): boolean {
-    const { node, identity } = this.log;
-    const members = node.history.latest?.configuration.members;
-    return node.leader === 0 && members?.every(({ replicaId }) => replicaId !== identity.replicaId) === true;
+    const { cluster, leadership, identity } = this.log;
+    const members = cluster.configuration?.members;
+    return (
+      leadership.leader === 0 && members?.every(({ replicaId }) => replicaId !== identity.replicaId) === true
+    );
   }
 
   /** @throws KvdError */
@@ -132,7 +134,7 @@ export class MemberChanges {
     // A replica connects to every id but its own, so a leader cannot see a duplicate of itself.
     const isDuplicated =
       member.stranger !== '' ||
-      this.log.neighbors.withId(id).some(({ identity }) => identity.incarnation !== member.incarnation);
+      this.log.peers.withId(id).some(({ identity }) => identity.incarnation !== member.incarnation);
     return member.reachable && isDuplicated
       ? `the id ${id} is already in use by the member that runs at ${member.address}: open the new replica with another id and a new data directory`
       : '';

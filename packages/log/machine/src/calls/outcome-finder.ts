@@ -2,7 +2,7 @@
  * Asks the peers for the outcome of a command that this replica has applied, but whose outcome it lacks
  * (outcome-journal.ts).
  */
-import type { ReplicatedLog } from '@kvd/log-core';
+import type { LogHandle } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol/base';
 import { decodeOutcome, errorOf } from '../outcome.js';
@@ -21,7 +21,7 @@ export class OutcomeFinder {
   private searches: Search[] = [];
 
   constructor(
-    private readonly log: ReplicatedLog,
+    private readonly log: LogHandle,
     private readonly state: MachineState,
   ) {}
 
@@ -48,11 +48,11 @@ export class OutcomeFinder {
       call.check(nowMs, 'KVD_UNAVAILABLE', 'a member that has the outcome of the command'),
     );
     for (const { query, call, lacking } of this.searches) {
-      const members = this.log.node.history.latest?.configuration.members ?? [];
+      const { members } = this.log.cluster;
       const others = members.filter(({ replicaId, role }) => role !== 'witness' && !lacking.has(replicaId));
       if (others.length === 0)
         call.reject(lost(`every member crashed before it had stored the outcome of index ${query.index}`));
-      for (const { replicaId } of others) this.log.traffic.sendForService(replicaId, query);
+      for (const { replicaId } of others) this.log.peers.send(replicaId, query);
     }
   }
 
@@ -60,7 +60,7 @@ export class OutcomeFinder {
     if (this.state.index < index) return;
     const record = this.state.metadata.ids.get(id);
     const outcome = record?.index === index ? record.outcome : new Uint8Array(0);
-    this.log.traffic.sendForService<Message>(from, { type: 'outcome-reply', index, outcome });
+    this.log.peers.send<Message>(from, { type: 'outcome-reply', index, outcome });
   }
 
   onReply(from: ReplicaId, reply: Message<'outcome-reply'>): void {

@@ -2,7 +2,7 @@
  * Linearizable reads at any replica. The reads of one turn of the event loop ask the leader for a read index: a slot
  * that covers everything acknowledged before. They run once this replica has applied that slot. (S7)
  */
-import type { ReplicatedLog } from '@kvd/log-core';
+import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol/base';
 import type { CallOptions } from '../api.js';
@@ -29,7 +29,7 @@ export class Reader {
   private readonly rounds = new Set<Round>();
 
   constructor(
-    private readonly log: ReplicatedLog,
+    private readonly log: LogHandle,
     private readonly state: MachineState,
     private readonly steadyMs: () => number,
   ) {}

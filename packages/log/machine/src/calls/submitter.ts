@@ -3,7 +3,7 @@
  * until it is applied (sessions.ts). Outcomes come from this replica's own machine. So results never cross the
  * network, and a caller finds its command in the local state.
  */
-import type { ReplicatedLog } from '@kvd/log-core';
+import type { LogHandle } from '@kvd/log-core';
 import {
   type ClusterMs,
   encodeAs,
@@ -65,7 +65,7 @@ export class Submitter {
   private wantsIdsExpired = false;
 
   constructor(
-    private readonly log: ReplicatedLog,
+    private readonly log: LogHandle,
     private readonly state: MachineState,
     private readonly ports: MachinePorts,
     private readonly finder: OutcomeFinder,
@@ -130,7 +130,7 @@ export class Submitter {
       bytes += next.bytes.length;
       commands.push(next);
     }
-    this.log.wake();
+    this.log.loop.wake();
     this.lastSequence += 1;
     this.groups.set(this.lastSequence, { commands, bytes, phase: 'unsent' });
     this.sendGroups(this.lastSequence);
@@ -147,7 +147,7 @@ export class Submitter {
   private send(sequence: number, after: number, group: SentGroup): void {
     const { commands, bytes } = group;
     const { session, seenMs } = this;
-    const entry: Group = supports(this.log.versions.current, 'stamped-groups')
+    const entry: Group = supports(this.log.cluster.version, 'stamped-groups')
       ? { type: 'stamped-group', session, sequence, after, commands, seenMs }
       : { type: 'group', session, sequence, after, commands };
     const command = encodeAs(entryCodec, entry, bytes + 8 * commands.length);
@@ -218,7 +218,8 @@ export class Submitter {
   }
 
   private checkQueued(submission: Submission, nowMs: number): boolean {
-    const waitingFor = this.log.node.leader === 0 ? 'a leader' : 'this replica to apply earlier commands';
+    const waitingFor =
+      this.log.leadership.leader === 0 ? 'a leader' : 'this replica to apply earlier commands';
     if (submission.check(nowMs, 'KVD_UNAVAILABLE', waitingFor)) return true;
     this.pendingCommands -= 1;
     this.pendingBytes -= submission.bytes.length;

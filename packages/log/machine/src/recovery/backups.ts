@@ -5,7 +5,7 @@
  * A backup has no commands to replay. It can therefore be restored by a program that has dropped the rules of its version.
  */
 import { Readable } from 'node:stream';
-import type { ReplicatedLog, SnapshotReader } from '@kvd/log-core';
+import type { LogHandle, SnapshotReader } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import type { BackupOptions } from '../api.js';
@@ -34,7 +34,7 @@ export class Backups {
   private closeError: KvdError | null = null;
 
   constructor(
-    private readonly log: ReplicatedLog,
+    private readonly log: LogHandle,
     private readonly state: MachineState,
     private readonly reader: Reader,
     private readonly steadyMs: () => number,
@@ -77,20 +77,20 @@ export class Backups {
 
   private advance(backup: PendingBackup): void {
     const { state, log } = this;
-    const { applier, trust } = log.stateManager;
+    const { isFlushing, isTrusted, distrustReason } = log.state;
     const nowMs = this.steadyMs();
     const head = state.stored?.head;
     const isStored = head !== undefined && head.slot >= backup.slot && head.index >= backup.index;
-    const mayOpen = isStored && trust.isTrusted;
-    const isWriting = applier.isFlushing && !log.logDriver.hasFailed;
+    const mayOpen = isStored && isTrusted;
+    const isWriting = isFlushing && !log.slots.hasFailed;
     if (isWriting || (mayOpen && backup.openError === '')) backup.writingMs += nowMs - backup.checkedAtMs;
     backup.checkedAtMs = nowMs;
-    const problem = trust.reason || state.snapshotError || backup.openError;
+    const problem = distrustReason || state.snapshotError || backup.openError;
     const waitingFor = `a snapshot of this replica's state${problem === '' ? '' : ` (${problem})`}`;
     if (!backup.call.check(nowMs - backup.writingMs, 'KVD_TIMEOUT', waitingFor)) return;
     if (mayOpen) this.open(backup);
     // A snapshot that is being written may cover the slot.
-    else if (!applier.isFlushing) state.schedule.isWanted = true;
+    else if (!isFlushing) state.schedule.isWanted = true;
   }
 
   private open(backup: PendingBackup): void {

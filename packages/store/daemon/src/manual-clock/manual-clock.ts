@@ -57,12 +57,12 @@ export class ManualClock implements ManualClockPort {
     }
     while (id === this.#latestRequestId) {
       const target = this.#target;
-      if (target === null || target.replica.log.stopped || !target.replica.isLeading()) {
+      if (target === null || target.replica.log.handle.loop.isStopped || !target.replica.isLeading()) {
         await sleep(FOLLOWER_POLL_MS);
         continue;
       }
       const { replica, state } = target;
-      const ballot = replica.log.node.leadingBallot?.counter ?? null;
+      const ballot = replica.log.handle.leadership.leadingBallot?.counter ?? null;
       if (ballot !== this.#confirmedBallot) {
         if (await commitNoOp(replica)) this.#confirmedBallot = ballot;
         else await sleep(FOLLOWER_POLL_MS);
@@ -80,6 +80,6 @@ export class ManualClock implements ManualClockPort {
 function commitNoOp(replica: Replica): Promise<boolean> {
   return new Promise((resolve) => {
     replica.internalRequests.propose(NO_OP, (response) => resolve(errorIn(response) === null));
-    replica.log.loop.drain();
+    replica.log.handle.loop.drain();
   });
 }

@@ -7,7 +7,7 @@
  */
 import type { Identity, Incarnation, Member, Slot } from '@kvd/paxos';
 import { encodeCommand, type ErasureId, type PurgeProgress, supports } from '@kvd/protocol';
-import type { MembershipManager, ReplicaContext } from '@kvd/log-core';
+import type { LogHandle } from '@kvd/log-core';
 import type { PurgeTarget, KvStateMachine } from '../ports.js';
 import type { MessageOf } from '../peer-protocol.js';
 import type { ReplicaPurger } from './replica-purger.js';
@@ -29,10 +29,9 @@ interface Round {
   isAnnounced: boolean;
 }
 
-export interface PurgeCoordinatorDependencies
-  extends Pick<ReplicaContext, 'identity' | 'options' | 'node' | 'neighbors' | 'traffic' | 'toTicks'> {
+export interface PurgeCoordinatorDependencies {
+  readonly log: LogHandle;
   readonly state: Pick<KvStateMachine, 'erasures' | 'appliedThrough'>;
-  readonly membership: Pick<MembershipManager, 'progress' | 'wantsProposalPause'>;
   readonly ownPurger: ReplicaPurger;
   /** Proposes an internal command. `done` is called when it has been applied or has failed. */
   readonly propose: (command: Uint8Array, done: () => void) => void;
@@ -53,7 +52,7 @@ export class PurgeCoordinator {
     return this.members.map((member) => {
       const { purgedThrough = null, waitingFor = '', quarantined = [] } = this.statusOf(member) ?? {};
       const isDone = this.purgedThroughOf(member) >= lastId;
-      const reason = this.deps.membership.progress.isReachable(member)
+      const reason = this.deps.log.peers.reports.isReachable(member)
         ? waitingFor || 'the next purge round has not begun'
         : 'it cannot be reached, and will purge when it returns';
       return { id: member.replicaId, purgedThrough, waitingFor: isDone ? '' : reason, quarantined };
@@ -61,17 +60,18 @@ export class PurgeCoordinator {
   }
 
   tick(): void {
-    const { node, state, toTicks } = this.deps;
+    const { log, state } = this.deps;
+    const { isLeading, isEstablished } = log.leadership;
     this.ticks += 1;
-    if (!node.isLeading) return this.reset();
-    if (!node.isEstablished || state.erasures.lastId === 0 || this.ticks % toTicks(POLL_MS) !== 0) return;
+    if (!isLeading) return this.reset();
+    if (!isEstablished || state.erasures.lastId === 0 || this.ticks % log.toTicks(POLL_MS) !== 0) return;
     this.beginRoundIfDue();
     this.poll();
     this.completeErasures();
   }
 
   onStatus({ incarnation }: Identity, status: MessageOf<'purge-status'>): void {
-    if (this.deps.node.isLeading) this.statuses.set(incarnation, status);
+    if (this.deps.log.leadership.isLeading) this.statuses.set(incarnation, status);
   }
 
   /** The replica may have quarantined files when it restarted. */
@@ -79,21 +79,9 @@ export class PurgeCoordinator {
     this.statuses.delete(incarnation);
   }
 
-  /**
-   * Every log keeps its last alpha slots (S9), so that many slots must follow the target before it can be truncated.
-   * This fills them with no-ops, and leaves half of the pipeline to clients. Called after every input.
-   */
+  /** Lets the logs be truncated through the target. Called after every input. */
   proposeNoops(): void {
-    if (this.round === null) return;
-    const { node, membership, options } = this.deps;
-    const lastSlot = this.round.target.slot + node.history.alpha;
-    while (
-      node.proposedThrough < lastSlot &&
-      node.proposedThrough - node.chosenThrough < options.inFlightSlots / 2 &&
-      node.canPropose &&
-      !membership.wantsProposalPause
-    )
-      node.propose({ type: 'noop' });
+    if (this.round !== null) this.deps.log.retention.proposeNoopsAfter(this.round.target.slot);
   }
 
   private reset(): void {
@@ -103,19 +91,19 @@ export class PurgeCoordinator {
   }
 
   private get members(): readonly Member[] {
-    return this.deps.node.history.latest?.configuration.members ?? [];
+    return this.deps.log.cluster.members;
   }
 
   /** Includes replicas that are not members yet, since they have copied the log too. */
   private get peers(): readonly Identity[] {
-    return this.deps.neighbors.all
+    return this.deps.log.peers.all
       .filter(({ supportedVersion }) => supports(supportedVersion, 'erasure'))
       .map(({ identity }) => identity);
   }
 
   private statusOf({ incarnation }: Identity): MessageOf<'purge-status'> | undefined {
-    const { identity, ownPurger } = this.deps;
-    return incarnation === identity.incarnation ? ownPurger.status : this.statuses.get(incarnation);
+    const { log, ownPurger } = this.deps;
+    return incarnation === log.identity.incarnation ? ownPurger.status : this.statuses.get(incarnation);
   }
 
   private purgedThroughOf(replica: Identity): ErasureId {
@@ -123,14 +111,14 @@ export class PurgeCoordinator {
   }
 
   private beginRoundIfDue(): void {
-    const { identity, state, toTicks } = this.deps;
+    const { log, state } = this.deps;
     const { erasures, appliedThrough } = state;
     const { round } = this;
     if (round?.target.erasureId === erasures.lastId) return;
-    if ([identity, ...this.peers].every((replica) => this.purgedThroughOf(replica) >= erasures.lastId))
+    if ([log.identity, ...this.peers].every((replica) => this.purgedThroughOf(replica) >= erasures.lastId))
       return;
-    const afterLastRound = round === null ? 0 : round.startTick + toTicks(ROUND_INTERVAL_MS);
-    this.nextRoundTick ??= Math.max(this.ticks + toTicks(GATHER_MS), afterLastRound);
+    const afterLastRound = round === null ? 0 : round.startTick + log.toTicks(ROUND_INTERVAL_MS);
+    this.nextRoundTick ??= Math.max(this.ticks + log.toTicks(GATHER_MS), afterLastRound);
     if (this.ticks < this.nextRoundTick) return;
     this.nextRoundTick = null;
     const target = { erasureId: erasures.lastId, slot: appliedThrough };
@@ -139,22 +127,22 @@ export class PurgeCoordinator {
 
   /** Sends the target to the replicas that have not purged it, and asks those whose status is unknown. */
   private poll(): void {
-    const { identity, ownPurger, traffic, toTicks, state } = this.deps;
+    const { log, ownPurger, state } = this.deps;
     const { round } = this;
     if (round !== null)
       round.isAnnounced ||=
-        this.ticks >= round.startTick + toTicks(CATCH_UP_MS) || this.havePeersStored(round.target.slot);
+        this.ticks >= round.startTick + log.toTicks(CATCH_UP_MS) || this.havePeersStored(round.target.slot);
     const target = round?.isAnnounced === true ? round.target : NO_TARGET;
-    ownPurger.onTarget(identity.replicaId, target);
+    ownPurger.onTarget(log.identity.replicaId, target);
     for (const peer of this.peers)
       if ((this.statusOf(peer)?.purgedThrough ?? 0) < state.erasures.lastId)
-        traffic.sendForService<MessageOf<'purge'>>(peer.replicaId, { type: 'purge', ...target });
+        log.peers.send<MessageOf<'purge'>>(peer.replicaId, { type: 'purge', ...target });
   }
 
   private havePeersStored(slot: Slot): boolean {
-    const { progress } = this.deps.membership;
+    const { reports } = this.deps.log.peers;
     return this.peers.every(
-      (peer) => !progress.isReachable(peer) || (progress.durableThrough(peer) ?? 0) >= slot,
+      (peer) => !reports.isReachable(peer) || (reports.durableThrough(peer) ?? 0) >= slot,
     );
   }
 

@@ -7,7 +7,7 @@
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
-import type { ReplicaContext, StateManager, RefusedSnapshot } from '@kvd/log-core';
+import type { LogHandle, RefusedSnapshot } from '@kvd/log-core';
 import type { PurgeTarget, KvStateMachine } from '../ports.js';
 import { type MessageOf, QUARANTINED_MAX } from '../peer-protocol.js';
 import { LaggingPeers } from './lagging-peers.js';
@@ -24,13 +24,12 @@ const RETRY_MS = 5_000;
  */
 const SNAPSHOT_GRACE_MS = 10_000;
 
-export interface ReplicaPurgerDependencies
-  extends Pick<ReplicaContext, 'options' | 'node' | 'logDriver' | 'toTicks' | 'isStopped'> {
+export interface ReplicaPurgerDependencies {
+  readonly log: LogHandle;
   readonly ports: Pick<ReplicaPorts, 'purger'>;
   /** Null on a witness, which has only its log to purge. */
   readonly state: Pick<KvStateMachine, 'erasures'> | null;
   readonly tracer: Trace;
-  readonly stateManager: Pick<StateManager, 'unusableReason' | 'copying' | 'truncator' | 'sender'>;
   readonly activeArchiveNeedsFrom: () => Slot;
 }
 
@@ -87,7 +86,7 @@ export class ReplicaPurger {
     if (!(error instanceof UnscrubbedSnapshotError)) return;
     const previousId = this.refusedSnapshotIds.get(from) ?? Number.POSITIVE_INFINITY;
     this.refusedSnapshotIds.delete(from);
-    if (slot < this.deps.logDriver.truncatedThrough) return;
+    if (slot < this.deps.log.retention.truncatedThrough) return;
     if (snapshotId > previousId) this.correctedRevision = error.scrubbedRevision;
     else this.refusedSnapshotIds.set(from, snapshotId);
   }
@@ -103,17 +102,20 @@ export class ReplicaPurger {
   }
 
   onTarget(from: ReplicaId, { erasureId, slot }: PurgeTarget): void {
-    const { node, ports } = this.deps;
+    const { log, ports } = this.deps;
     if (this.target === null) this.targetSinceTick = this.ticks;
-    if (from === node.leader && erasureId > (ports.purger?.purgedThrough ?? Number.POSITIVE_INFINITY))
+    if (
+      from === log.leadership.leader &&
+      erasureId > (ports.purger?.purgedThrough ?? Number.POSITIVE_INFINITY)
+    )
       this.target ??= { erasureId, slot };
   }
 
   tick(): void {
-    const { stateManager, toTicks } = this.deps;
+    const { options, retention, toTicks } = this.deps.log;
     this.ticks += 1;
-    this.laggingPeers.tick(this.deps.options.tickMs);
-    const slot = stateManager.sender.logNeededFrom;
+    this.laggingPeers.tick(options.tickMs);
+    const slot = retention.snapshotReceiverNeedsFrom;
     if (Number.isFinite(slot))
       this.sentSnapshot = { slot, keepUntilTick: this.ticks + toTicks(SNAPSHOT_GRACE_MS) };
     const { target, failure } = this;
@@ -124,14 +126,14 @@ export class ReplicaPurger {
 
   /** Why the files cannot be rewritten for this target yet, or '' if they can. */
   whyNotReady(target: PurgeTarget): string {
-    const { stateManager, logDriver, state } = this.deps;
-    if (logDriver.hasFailed) return 'its log has failed';
-    if (stateManager.unusableReason !== '') return 'its state is being repaired';
+    const { log, state } = this.deps;
+    if (log.slots.hasFailed) return 'its log has failed';
+    if (log.serving.refusal !== null) return 'its state is being repaired';
     // The snapshot may be older than the erasure.
-    if (stateManager.copying !== null) return 'it is receiving a snapshot';
+    if (log.state.isReceivingSnapshot) return 'it is receiving a snapshot';
     // Even if the log is truncated, the archiver may need the spool, which the rewrite deletes.
     if (this.isKeepingLogForArchive(target.slot)) return this.whyLogIsKept(target);
-    if (logDriver.truncatedThrough < target.slot) return this.whyNotTruncated(target);
+    if (log.retention.truncatedThrough < target.slot) return this.whyNotTruncated(target);
     const isScrubbed = state === null || state.erasures.scrubbedThrough >= target.erasureId;
     return isScrubbed ? '' : 'the erased values are being deleted from its state';
   }
@@ -144,10 +146,10 @@ export class ReplicaPurger {
   }
 
   private whyNotTruncated(target: PurgeTarget): string {
-    if (this.deps.node.chosenThrough < target.slot) return 'it is catching up';
+    if (this.deps.log.slots.chosenThrough < target.slot) return 'it is catching up';
     const reason = this.whyLogIsKept(target);
     if (reason !== '') return reason;
-    return this.deps.stateManager.truncator.witnessBound() < target.slot
+    return this.deps.log.retention.witnessBound < target.slot
       ? 'its log is kept until every voter has caught up, because the cluster has a witness'
       : 'its log is being truncated';
   }
@@ -163,8 +165,8 @@ export class ReplicaPurger {
   }
 
   private logDelay(target: PurgeTarget): void {
-    const { logDriver, tracer } = this.deps;
-    if (this.delayedTarget === target || logDriver.truncatedThrough >= target.slot) return;
+    const { log, tracer } = this.deps;
+    if (this.delayedTarget === target || log.retention.truncatedThrough >= target.slot) return;
     const reason = this.whyLogIsKept(target);
     if (reason === '') return;
     this.delayedTarget = target;
@@ -176,27 +178,27 @@ export class ReplicaPurger {
    * Why: those slots also hold the recovery points of all other keys.
    */
   private isKeepingLogForArchive(slot: Slot): boolean {
-    const { toTicks, activeArchiveNeedsFrom } = this.deps;
+    const { log, activeArchiveNeedsFrom } = this.deps;
     return (
-      this.ticks < this.targetSinceTick + toTicks(ARCHIVE_WAIT_MS_MAX) && activeArchiveNeedsFrom() <= slot
+      this.ticks < this.targetSinceTick + log.toTicks(ARCHIVE_WAIT_MS_MAX) && activeArchiveNeedsFrom() <= slot
     );
   }
 
   private rewriteFiles(target: PurgeTarget): void {
-    const { ports, tracer, toTicks, isStopped } = this.deps;
+    const { log, ports, tracer } = this.deps;
     this.isRewriting = true;
     this.correctedRevision = null;
     this.refusedSnapshotIds.clear();
     this.rewritingRevision = this.deps.state?.erasures.list(target.erasureId - 1, 1)[0]?.revision ?? 0;
     ports.purger?.purge(target, (error) => {
       this.isRewriting = false;
-      if (isStopped()) return;
+      if (log.loop.isStopped) return;
       if (error === null) {
         this.target = null;
         this.failure = null;
         tracer.event('info', 'purged', { erasure: target.erasureId, quarantined: this.status.quarantined });
       } else {
-        this.failure = { message: error.message, retryAtTick: this.ticks + toTicks(RETRY_MS) };
+        this.failure = { message: error.message, retryAtTick: this.ticks + log.toTicks(RETRY_MS) };
         tracer.event('warn', 'purge-failed', { erasure: target.erasureId, reason: error.message });
       }
     });

@@ -1,5 +1,6 @@
 /** Keeps a wrong machine clock out of the log, where it would expire keys early or late (EXPIRY.md, X5). */
-import type { PaxosNode, Slot } from '@kvd/paxos';
+import type { LogLeadership } from '@kvd/log-core';
+import type { Slot } from '@kvd/paxos';
 import { clusterVersionOfCommand, supports } from '@kvd/protocol';
 import type { ClockTrust, HostClock } from '../api.js';
 import type { KvStateMachine } from '../ports.js';
@@ -14,7 +15,7 @@ const TTL_ERROR_MAX = 0.05;
 
 export interface LeaderClockDependencies {
   readonly state: Pick<KvStateMachine, 'hasExpiringKeys' | 'hasQueues' | 'expiryClockMs' | 'appliedThrough'>;
-  readonly node: Pick<PaxosNode, 'isEstablished' | 'claimedThrough'>;
+  readonly node: Pick<LogLeadership, 'isEstablished' | 'claimedThrough'>;
   readonly clusterVersion: () => number;
   /** True if this replica is the only voter, so that it has to do without other clocks. */
   readonly isOnlyVoter: () => boolean;

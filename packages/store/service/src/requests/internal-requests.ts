@@ -1,6 +1,6 @@
 /** Internal requests, which a replica sends to the cluster on its own behalf, for instance to expire leases. */
 import { NO_TOKEN, INTERNAL_TOKEN, type Response } from '@kvd/protocol';
-import type { ReplicaContext } from '@kvd/log-core';
+import type { LogHandle } from '@kvd/log-core';
 import type { CurrentRevisionResult } from '../watches/watch-starts.js';
 import type { KvRequest } from './kv-request.js';
 import type { RequestServer } from './request-server.js';
@@ -8,7 +8,8 @@ import type { RequestServer } from './request-server.js';
 /** The timeout of the commands that a leader proposes on its own behalf. */
 const COMMAND_TIMEOUT_MS = 2_000;
 
-export interface InternalRequestDependencies extends Pick<ReplicaContext, 'node' | 'versions'> {
+export interface InternalRequestDependencies {
+  readonly log: LogHandle;
   readonly requests: Pick<RequestServer, 'request' | 'isAuthEnabled'>;
 }
 
@@ -39,9 +40,10 @@ export class InternalRequests {
    * revision.
    */
   requestCurrentRevision(timeoutMs: number, callback: (now: CurrentRevisionResult) => void): void {
-    const { node, versions, requests } = this.deps;
+    const { log, requests } = this.deps;
+    const { isLeading, leader } = log.leadership;
     // The release that introduced chosen-slot notices also introduced the `now` request.
-    if (!node.isLeading && node.leader !== 0 && !versions.supportsNotices(node.leader))
+    if (!isLeading && leader !== 0 && !log.peers.supportsNotices(leader))
       return callback({ type: 'not-asked' });
     let pending: KvRequest | null = null;
     const reply = (_: number, response: Response): void => {

@@ -13,7 +13,7 @@ import {
   supports,
   wireIdOf,
 } from '@kvd/protocol';
-import { type ForwardedRequest, type ReplicatedLog, type RequestSummarizer, deadlineOf } from '@kvd/log-core';
+import { type ForwardedRequest, type LogHandle, type RequestSummarizer, deadlineOf } from '@kvd/log-core';
 import { type Identity, type ReplicaId, memberOf } from '@kvd/paxos';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
 import { KvRequest } from './kv-request.js';
@@ -27,7 +27,7 @@ import { VersionGate } from './version-gate.js';
 const OUTSTANDING_MAX = 100_000;
 
 export interface RequestServerDependencies {
-  readonly log: ReplicatedLog;
+  readonly log: LogHandle;
   /** Null on a witness, which leaves all checks of tokens to the leader. */
   readonly state: Pick<KvStateMachine, 'authState' | 'revision'> | null;
   readonly scheduler: FairScheduler;
@@ -45,7 +45,7 @@ export class RequestServer {
     this.versionGate = new VersionGate(log);
     this.staleReads = new StaleReadGate({
       revision: () => state?.revision ?? 0,
-      freshness: log.freshness,
+      freshness: log.state,
       electionTicks: log.toTicks(log.options.electionTimeoutMs),
       readLocally: deps.readStale,
       readLinearizably: (pending) => {
@@ -103,7 +103,7 @@ export class RequestServer {
     { forwardId, tenant: token, request }: ForwardedRequest<Request>,
     sink: ReplySink,
   ): void {
-    const members = this.deps.log.node.history.latest?.configuration.members ?? [];
+    const { members } = this.deps.log.cluster;
     const member = members.find(({ replicaId }) => replicaId === from.replicaId);
     if (!this.isAuthEnabled || member?.incarnation === from.incarnation) {
       this.request(token === undefined ? sink : { ...sink, token }, forwardId, request, true);
@@ -116,21 +116,21 @@ export class RequestServer {
 
   /** False if the leader's onForwarded() would refuse this replica. */
   get mayForward(): boolean {
-    const { node, identity } = this.deps.log;
-    const { latest } = node.history;
+    const { cluster, identity } = this.deps.log;
+    const { configuration } = cluster;
     return (
-      !this.isAuthEnabled || latest === undefined || memberOf(latest.configuration, identity) !== undefined
+      !this.isAuthEnabled || configuration === undefined || memberOf(configuration, identity) !== undefined
     );
   }
 
   /** The token is omitted for a leader that is too old to support tokens; authentication cannot be enabled then. */
   forwardedTokenOf({ token }: KvRequest, to: ReplicaId): TokenId | undefined {
-    const { versions, neighbors } = this.deps.log;
+    const { cluster, peers } = this.deps.log;
     if (token === NO_TOKEN) return undefined;
-    const isSupported = neighbors
+    const isSupported = peers
       .withId(to)
       .every(({ supportedVersion }) => supports(supportedVersion, 'tokens'));
-    return isSupported ? wireIdOf(token, versions.current) : undefined;
+    return isSupported ? wireIdOf(token, cluster.version) : undefined;
   }
 
   /** Deals with a stale read, or with a request that the cluster version does not allow. Returns false for any other. */

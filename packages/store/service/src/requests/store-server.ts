@@ -18,7 +18,7 @@ import {
   requiredPermissionsOfRequest,
   supports,
 } from '@kvd/protocol';
-import type { ReplicatedLog } from '@kvd/log-core';
+import type { LogHandle } from '@kvd/log-core';
 import { type Slot, votersOf } from '@kvd/paxos';
 import type { ClockReading, KvStateMachine } from '../ports.js';
 import { ConcurrencyLimiter } from '../flow-control/concurrency-limiter.js';
@@ -34,7 +34,7 @@ import { commandWithToken, operationsOf } from './client-commands.js';
 import { erasuresPage } from '../erasure/erasures-page.js';
 
 export interface StoreServerDependencies {
-  readonly log: ReplicatedLog;
+  readonly log: LogHandle;
   readonly state: KvStateMachine;
   readonly scheduler: FairScheduler;
   /** Sends a command to the leader on this replica's own behalf. */
@@ -53,7 +53,7 @@ export class StoreServer {
   private readonly jobLongPoll: JobLongPoll;
   /** Commands that read many keys of the state are prefetched one at a time. */
   private readonly prefetches = new ConcurrencyLimiter(1);
-  private readonly log: ReplicatedLog;
+  private readonly log: LogHandle;
   private readonly state: KvStateMachine;
   private isClockManual = false;
 
@@ -63,10 +63,10 @@ export class StoreServer {
     this.state = state;
     this.leaderClock = new LeaderClock({
       state,
-      node: log.node,
-      clusterVersion: () => log.versions.current,
+      node: log.leadership,
+      clusterVersion: () => log.cluster.version,
       isOnlyVoter: () => this.isOnlyVoter,
-      leadership: () => log.node.leadingBallot?.counter ?? 0,
+      leadership: () => log.leadership.leadingBallot?.counter ?? 0,
     });
     this.expiryBarrier = new ExpiryBarrier({
       state,
@@ -79,7 +79,7 @@ export class StoreServer {
       {
         isReadable: (slot) => log.serving.readRefusal === null && state.appliedThrough >= slot,
         retry: (pending, reason) => log.requests.retry(pending, reason),
-        onFailure: (error) => log.stateManager.onReadFailure(error),
+        onFailure: (error) => log.state.onReadFailure(error),
         expiry: this.expiryBarrier,
       },
       deps.scheduler,
@@ -93,7 +93,7 @@ export class StoreServer {
     const { request } = pending;
     // A membership change may skip the read round only if no permissions can apply. Reads need the round.
     if (request.type === 'members' && pending.isChange && !this.mayRequireAuth)
-      this.log.membership.handleRequest(pending, request);
+      this.log.cluster.handleMembersRequest(pending, request);
     else if (request.type !== 'mutate') this.log.requests.confirm(pending);
     // A write that looks forbidden is checked again on an up-to-date state, rather than proposed: unauthorized clients
     // must not be able to fill the log.
@@ -109,7 +109,7 @@ export class StoreServer {
    */
   private mayPrefetchInFlight(command: Uint8Array): boolean {
     return (
-      this.log.sites.isQuorumDistant &&
+      this.log.cluster.isQuorumDistant &&
       this.state.readsRanges(command) &&
       !operationsOf(command).some(({ type }) => type === 'delete-range')
     );
@@ -118,7 +118,7 @@ export class StoreServer {
   private proposeAndPrefetch(pending: KvRequest, command: Uint8Array): void {
     this.enqueue(pending, command);
     // Apply decides the result, so a refusal or a failure to read is of no interest here.
-    this.log.ports.endOfTurn(() =>
+    this.log.loop.endOfTurn(() =>
       this.prefetches.run(pending, (release) => {
         try {
           this.state.prefetch(pending.loggedCommand ?? command, release);
@@ -134,7 +134,7 @@ export class StoreServer {
    * are authorized again when they are applied, but membership changes are not, so they wait for a read round.
    */
   private get mayRequireAuth(): boolean {
-    return this.state.authState.enabled || supports(this.log.versions.current, 'tokens');
+    return this.state.authState.enabled || supports(this.log.cluster.version, 'tokens');
   }
 
   private enqueue(pending: KvRequest, command: Uint8Array): void {
@@ -150,7 +150,7 @@ export class StoreServer {
    */
   private commandToLog(pending: KvRequest, command: Uint8Array): Uint8Array | null {
     try {
-      return commandWithToken(command, pending.token, this.log.versions.current);
+      return commandWithToken(command, pending.token, this.log.cluster.version);
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;
       pending.fail(error.code, error.message);
@@ -173,12 +173,12 @@ export class StoreServer {
       if (refusal !== null) pending.fail(refusal.code, refusal.message);
       else if (request.type === 'mutate')
         this.prefetch(pending, request.command, (result) => pending.reply({ type: 'result', result }));
-      else if (request.type === 'members') this.log.membership.handleRequest(pending, request);
+      else if (request.type === 'members') this.log.cluster.handleMembersRequest(pending, request);
       else if (request.type === 'jobs') this.serveJobs(pending, request);
       else if (request.type === 'cluster-version')
         pending.reply({
           type: 'cluster-version',
-          version: this.log.versions.current,
+          version: this.log.cluster.version,
           nowMs: Math.floor(this.leaderClock.batchMs),
           isClockManual: this.isClockManual,
         });
@@ -216,14 +216,14 @@ export class StoreServer {
   }
 
   private get isOnlyVoter(): boolean {
-    const configuration = this.log.node.history.latest?.configuration;
+    const { configuration } = this.log.cluster;
     const voters = configuration === undefined ? [] : votersOf(configuration);
     return voters.length === 1 && voters[0]?.replicaId === this.log.identity.replicaId;
   }
 
   private get now(): ClockReading {
     return {
-      clusterMs: this.log.clock.read(this.state.clusterMs),
+      clusterMs: this.log.clusterTime.read(this.state.clusterMs),
       wallMs: this.leaderClock.batchMs,
       isManual: this.isClockManual,
     };
@@ -269,7 +269,7 @@ export class StoreServer {
   }
 
   private proposeOrRetry(pending: KvRequest, command: Uint8Array): void {
-    if (this.log.node.isLeading) this.enqueue(pending, command);
+    if (this.log.leadership.isLeading) this.enqueue(pending, command);
     else this.log.requests.retry(pending, 'no longer the leader');
   }
 
@@ -280,7 +280,7 @@ export class StoreServer {
 
   /** Serves the requests that have waited for a change of the state. */
   pump(): void {
-    if (this.log.node.isLeading) this.expiryBarrier.pump();
+    if (this.log.leadership.isLeading) this.expiryBarrier.pump();
     else if (this.expiryBarrier.hasWaitingReads) this.retryWaitingReads('no longer the leader');
     this.jobLongPoll.onApplied();
   }

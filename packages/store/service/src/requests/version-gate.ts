@@ -7,7 +7,7 @@ import {
   isFinalization,
   versionOf,
 } from '@kvd/protocol';
-import type { ReplicaContext } from '@kvd/log-core';
+import type { LogHandle } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
 
 /** Whether the cluster version is high enough for a request. */
@@ -22,7 +22,7 @@ const PASSED: VersionCheck = { type: 'passed' };
 const UNDECIDED: VersionCheck = { type: 'undecided' };
 
 export class VersionGate {
-  constructor(private readonly deps: Pick<ReplicaContext, 'node' | 'versions' | 'neighbors'>) {}
+  constructor(private readonly log: LogHandle) {}
 
   /**
    * Checks whether all members support the request.
@@ -32,24 +32,24 @@ export class VersionGate {
    * Why it matters: a cluster version that is too low for tokens also implies that no request needs one.
    */
   checkRequest(request: Request, token: TokenId): VersionCheck {
-    const { node, versions } = this.deps;
+    const { cluster, leadership } = this.log;
     const required = clusterVersionOfRequest(request);
-    const { history, isLeading, isEstablished, leader } = node;
+    const { isLeading, isEstablished, leader } = leadership;
     // A write with an auth token needs capability `tokens` to be logged with it. In older clusters it is not refused,
     // but logged without the token. So a new leader must first be sure of the version.
     const hasToken = request.type === 'mutate' && token !== NO_TOKEN;
     const requiredWithToken = hasToken ? Math.max(required, versionOf('tokens')) : required;
     // The fast path: most requests need no particular cluster version.
-    if (requiredWithToken === 0 || requiredWithToken <= versions.current) return PASSED;
+    if (requiredWithToken === 0 || requiredWithToken <= cluster.version) return PASSED;
     // A new cluster gets its version with its first configuration, which the first leader has yet to get chosen.
-    if (!history.isBootstrapped) return isLeading ? UNDECIDED : PASSED;
+    if (!cluster.isBootstrapped) return isLeading ? UNDECIDED : PASSED;
     if (isLeading && !isEstablished) return UNDECIDED;
     if (isLeading && isFinalization(request)) return PASSED;
-    if (required <= versions.current || (!isLeading && this.isSupportedBy(leader, required))) return PASSED;
-    const members = history.latest?.configuration.members ?? [];
-    const outdated = members.filter((member) => (versions.ofMember(member) ?? 0) < required);
-    const problem = `this request requires cluster version ${required}, but the cluster is at version ${versions.current}`;
-    if (outdated.length === 0 && members.some((member) => versions.isHeldBy(member)))
+    if (required <= cluster.version || (!isLeading && this.isSupportedBy(leader, required))) return PASSED;
+    const { members } = cluster;
+    const outdated = members.filter((member) => (cluster.supportedVersionOf(member) ?? 0) < required);
+    const problem = `this request requires cluster version ${required}, but the cluster is at version ${cluster.version}`;
+    if (outdated.length === 0 && members.some((member) => cluster.holdsUpgrade(member)))
       return { type: 'too-low', message: `${problem}: the upgrade is held until kvctl upgrade finalize` };
     const ids = outdated.map(({ replicaId }) => replicaId).join(', ') || '(unknown, or upgraded just now)';
     const names = outdated.length === 1 ? `replica ${ids} runs` : `replicas ${ids} run`;
@@ -58,6 +58,6 @@ export class VersionGate {
 
   /** Does the leader support this cluster version? True while there is no leader, because the request waits for one. */
   private isSupportedBy(leader: ReplicaId, required: number): boolean {
-    return this.deps.neighbors.withId(leader).every(({ supportedVersion }) => supportedVersion >= required);
+    return this.log.peers.withId(leader).every(({ supportedVersion }) => supportedVersion >= required);
   }
 }

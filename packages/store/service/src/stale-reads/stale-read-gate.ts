@@ -9,7 +9,7 @@
  * its revision here for up to an election timeout, which is cheaper than a request to another site.
  */
 import type { ReadBounds, Revision } from '@kvd/protocol';
-import type { FreshnessTracker } from '@kvd/log-core';
+import type { LogState } from '@kvd/log-core';
 import type { KvRequest } from '../requests/kv-request.js';
 
 /** The replica asks to be notified of chosen slots for this many election timeouts after a read with a `minRevision`. */
@@ -23,7 +23,7 @@ interface WaitingRead {
 
 export interface StaleReadGateDependencies {
   readonly revision: () => Revision;
-  readonly freshness: Pick<FreshnessTracker, 'isWithin'>;
+  readonly freshness: Pick<LogState, 'isFreshWithin'>;
   readonly electionTicks: number;
   readonly readLocally: (pending: KvRequest) => void;
   readonly readLinearizably: (pending: KvRequest) => void;
@@ -64,7 +64,7 @@ export class StaleReadGate {
   }
 
   isFreshEnough({ maxStalenessMs }: ReadBounds): boolean {
-    return maxStalenessMs === null || this.deps.freshness.isWithin(maxStalenessMs);
+    return maxStalenessMs === null || this.deps.freshness.isFreshWithin(maxStalenessMs);
   }
 
   private decide(read: WaitingRead): void {

@@ -121,7 +121,7 @@ export abstract class MachineHost<Context extends LogContext, Command> extends L
 
   private startReplica(directory: LogDirectory, replica: MachineReplica<Command>): void {
     const { log } = replica;
-    this.state = log.ports.state;
+    this.state = log.internals.ports.state;
     observeState(this.state, directory.identity, this.world);
     this.world.overrides.machineReplica?.(replica);
     this.afterStartupStep(replica.start(), () => {

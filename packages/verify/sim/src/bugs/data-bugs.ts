@@ -62,7 +62,7 @@ export const DATA_BUGS: readonly Bug[] = [
         leaderMs = Math.floor(wallMs - EPOCH_MS);
         tick(wallMs);
       });
-      replica.log.clock.read = (stateMs) => Math.max(stateMs, leaderMs);
+      replica.log.internals.clock.read = (stateMs) => Math.max(stateMs, leaderMs);
     },
   },
   {
@@ -282,7 +282,7 @@ export const DATA_BUGS: readonly Bug[] = [
     title: "a follower relays the leader's response before it has applied the command",
     replicas: 3,
     replica: ({ log }) => {
-      log.requests.deferredResponses.add = (pending) => pending.sendHeldResponse();
+      log.internals.requests.deferredResponses.add = (pending) => pending.sendHeldResponse();
     },
   },
   {

@@ -36,7 +36,12 @@ export const ERASURE_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'erase-with-witness',
     seed: 4,
-    replica: ({ ports, log: { stateManager, node } }) => {
+    replica: ({
+      ports,
+      log: {
+        internals: { stateManager, node },
+      },
+    }) => {
       // The argument is the highest slot that is safe to truncate. This one keeps S9, but ignores W1.
       wrap(
         stateManager.truncator,

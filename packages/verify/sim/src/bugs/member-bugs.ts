@@ -61,7 +61,11 @@ function keepRemovedMembers(history: ConfigurationHistory): void {
  * truncation). Unlike an ordinary truncation, this kind does not prove that all data voters have the slots. The replica
  * now lets a witness skip them anyway.
  */
-function ignoreSnapshotInstalls({ log: { logDriver } }: Replica): void {
+function ignoreSnapshotInstalls({
+  log: {
+    internals: { logDriver },
+  },
+}: Replica): void {
   overrideProperty(logDriver, 'installedThrough', () => 0);
 }
 
@@ -86,7 +90,11 @@ export const MEMBER_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'moved',
     // The addresses in the log are out of date once the machines have moved.
-    replica: ({ log: { neighbors } }) =>
+    replica: ({
+      log: {
+        internals: { neighbors },
+      },
+    }) =>
       wrap(
         neighbors,
         'peersToDial',
@@ -102,7 +110,11 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a replica that lost its disk is readmitted before it has caught up',
     replicas: 3,
     scenario: 'slow-newcomer',
-    replica: ({ log: { membership } }) => {
+    replica: ({
+      log: {
+        internals: { membership },
+      },
+    }) => {
       // `whyBehind()` returns the reason why a replica has not caught up. An empty string means that it has.
       membership.progress.whyBehind = () => '';
     },
@@ -126,7 +138,12 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a witness truncates its log beyond what every data voter holds',
     replicas: 3,
     scenario: 'witness-holds-the-rest',
-    replica: ({ options, log: { stateManager } }) => {
+    replica: ({
+      options,
+      log: {
+        internals: { stateManager },
+      },
+    }) => {
       // `witnessBound()` is the highest slot that may be truncated in a cluster with a witness.
       if (options.witness === true) stateManager.truncator.witnessBound = () => Number.POSITIVE_INFINITY;
     },
@@ -136,7 +153,11 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a lagging witness skips to the last slot of the sender instead of its truncation point',
     replicas: 5,
     scenario: 'witness-far-behind',
-    replica: ({ log: { logDriver, stateManager } }) =>
+    replica: ({
+      log: {
+        internals: { logDriver, stateManager },
+      },
+    }) =>
       // `sendLogBase()` tells a lagging witness to skip to the slot through which the sender's log is truncated.
       wrap(stateManager, 'sendLogBase', (sendLogBase) => (witness) => {
         // During the call, pretend that the log is truncated through the last chosen slot.

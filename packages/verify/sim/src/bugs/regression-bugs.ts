@@ -21,7 +21,9 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     seed: 1,
     replica: ({
       log: {
-        requests: { forwarder },
+        internals: {
+          requests: { forwarder },
+        },
       },
     }) => {
       forwarder.nextId = 1;
@@ -33,7 +35,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'rolling-restart',
     seed: 160,
-    replica: ({ log: { requests } }) =>
+    replica: ({
+      log: {
+        internals: { requests },
+      },
+    }) =>
       wrap(requests, 'failAll', (failAll) => (code, message) => {
         // A `forwardId` of 0 means that the request is not in flight to the leader.
         for (const pending of requests.requests) pending.forwardId = 0;
@@ -48,7 +54,9 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     seed: 22,
     replica: ({
       log: {
-        stateManager: { trust },
+        internals: {
+          stateManager: { trust },
+        },
       },
     }) =>
       // `false` claims that no peer has a snapshot, so the repair is always a reload.
@@ -60,7 +68,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 5,
     scenario: 'damaged-source',
     seed: 13,
-    replica: ({ log: { catchUp } }) => {
+    replica: ({
+      log: {
+        internals: { catchUp },
+      },
+    }) => {
       catchUp.onUnreadable = () => undefined;
     },
   },
@@ -70,7 +82,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'read-error-and-laggard',
     seed: 78,
-    replica: ({ log: { stateManager } }) =>
+    replica: ({
+      log: {
+        internals: { stateManager },
+      },
+    }) =>
       wrap(stateManager, 'onPeerMessage', (onPeerMessage) => (from, message) => {
         if (message.type !== 'snapshot-fetch' || stateManager.trust.isTrusted) onPeerMessage(from, message);
       }),
@@ -81,7 +97,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 5,
     scenario: 'damaged-source',
     seed: 116,
-    replica: ({ log: { stateManager } }) => {
+    replica: ({
+      log: {
+        internals: { stateManager },
+      },
+    }) => {
       stateManager.onSnapshotUnreadable = () => undefined;
     },
   },
@@ -93,7 +113,9 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     seed: 1589,
     replica: ({
       log: {
-        stateManager: { trust },
+        internals: {
+          stateManager: { trust },
+        },
       },
     }) =>
       wrap(trust, 'onNoSnapshot', (onNoSnapshot) => (whileInstalling) => {
@@ -105,7 +127,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'after one write error, no snapshot can be installed again (seed 107669)',
     replicas: 3,
     scenario: 'snapshot-write-errors',
-    replica: ({ log: { stateManager } }) => {
+    replica: ({
+      log: {
+        internals: { stateManager },
+      },
+    }) => {
       stateManager.onInstallFailure = () => stateManager.applier.resume();
     },
   },
@@ -115,7 +141,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'read-error-and-laggard',
     seed: 104,
-    replica: ({ log: { stateManager } }) => {
+    replica: ({
+      log: {
+        internals: { stateManager },
+      },
+    }) => {
       // '' allows every snapshot.
       stateManager.whyNotInstallable = () => '';
     },
@@ -128,7 +158,9 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     seed: 11,
     replica: ({
       log: {
-        stateManager: { sender },
+        internals: {
+          stateManager: { sender },
+        },
       },
     }) => {
       sender.onReceiverAborted = () => undefined;
@@ -141,7 +173,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a reelected leader resumes from its own unreplicated cluster time (leaders-take-turns, seed 1)',
     scenario: 'leaders-take-turns',
     seed: 7,
-    replica: ({ log: { clock } }) =>
+    replica: ({
+      log: {
+        internals: { clock },
+      },
+    }) =>
       wrap(
         clock,
         'startLeadership',
@@ -156,7 +192,9 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     seed: 17,
     replica: ({
       log: {
-        inbox: { forwardDeduplicator },
+        internals: {
+          inbox: { forwardDeduplicator },
+        },
       },
     }) => {
       forwardDeduplicator.recordIfNew = () => true;
@@ -168,7 +206,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a removed replica that knows only a witness never learns that it was removed (seed 910000113)',
     replicas: 3,
     scenario: 'witness-names-members',
-    replica: ({ log: { membership } }) => {
+    replica: ({
+      log: {
+        internals: { membership },
+      },
+    }) => {
       membership.onChosen = () => false;
     },
   },

@@ -14,7 +14,15 @@ export const STALE_READ_BUGS: readonly Bug[] = [
     name: 'staleness-bound-exceeded',
     title: 'a proof of freshness counts from its arrival, and not from when it was requested',
     scenario: 'bounded-reads-at-paused-follower',
-    replica: ({ ports, log: { freshness } }, context) => {
+    replica: (
+      {
+        ports,
+        log: {
+          internals: { freshness },
+        },
+      },
+      context,
+    ) => {
       let latest = { arrivedMs: Number.NEGATIVE_INFINITY, slot: 0 };
       wrap(freshness, 'onProof', (onProof) => (proof) => {
         latest = { arrivedMs: context.now(), slot: proof.slot };
@@ -33,7 +41,11 @@ export const STALE_READ_BUGS: readonly Bug[] = [
     name: 'freshness-without-round',
     title: 'a deposed leader proves freshness without a heartbeat round that a quorum has confirmed',
     scenario: 'bounded-reads-at-deposed-leader',
-    replica: ({ log: { freshness } }) => {
+    replica: ({
+      log: {
+        internals: { freshness },
+      },
+    }) => {
       wrap(freshness.prover, 'isConfirmed', () => () => true);
     },
   },

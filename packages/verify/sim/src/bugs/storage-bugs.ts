@@ -130,7 +130,11 @@ export const STORAGE_BUGS: readonly Bug[] = [
   {
     name: 'unmarked-catch-up',
     title: 'a peer that is behind gets accepted values as if they were chosen',
-    replica: ({ log: { logDriver } }) => {
+    replica: ({
+      log: {
+        internals: { logDriver },
+      },
+    }) => {
       overrideProperty(logDriver, 'chosenThrough', () => Number.MAX_SAFE_INTEGER);
     },
   },
@@ -138,7 +142,11 @@ export const STORAGE_BUGS: readonly Bug[] = [
     name: 'digest-never-speaks',
     title: 'state hashes are never compared',
     scenario: 'state-diverges',
-    replica: ({ log: { stateManager } }) => {
+    replica: ({
+      log: {
+        internals: { stateManager },
+      },
+    }) => {
       stateManager.divergence.compare = () => undefined;
     },
   },

@@ -10,15 +10,15 @@ const PENDING_MAX = 100_000;
 const APPLY_QUEUE_MAX = 1024;
 
 export function checkBounds(log: ReplicatedLog, id: number): void {
-  const { alpha } = log.options;
-  const { acceptor, learner } = log.node.context;
+  const { alpha } = log.internals.options;
+  const { acceptor, learner } = log.internals.node.context;
   const check = (what: string, size: number, bound: number): void => {
     if (size > bound)
       throw safety('bounds', `replica ${id}: ${what} has ${size} entries, exceeding the limit of ${bound}`);
   };
   check('accepted entries', acceptor?.accepted.size ?? 0, alpha + 1);
   check('known values', learner?.chosenOutOfOrder.size ?? 0, alpha + 1);
-  check('slots in flight', log.node.proposer?.leadership?.inFlight.size ?? 0, alpha);
-  check('apply queue', log.stateManager.applier.queue.length, APPLY_QUEUE_MAX);
-  check('requests', log.requests.unanswered, PENDING_MAX);
+  check('slots in flight', log.internals.node.proposer?.leadership?.inFlight.size ?? 0, alpha);
+  check('apply queue', log.internals.stateManager.applier.queue.length, APPLY_QUEUE_MAX);
+  check('requests', log.internals.requests.unanswered, PENDING_MAX);
 }

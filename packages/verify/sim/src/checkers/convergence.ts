@@ -68,7 +68,9 @@ export class ConvergenceCheck<Host extends LogHost> {
    * removal, for instance if all the members that it knows have left too.
    */
   private isConnectedToMember({ identity }: LogHost): boolean {
-    return this.members.some(({ log }) => identity !== null && log?.neighbors.find(identity) !== undefined);
+    return this.members.some(
+      ({ log }) => identity !== null && log?.internals.neighbors.find(identity) !== undefined,
+    );
   }
 }
 

@@ -226,7 +226,7 @@ function replicaViewOf(cluster: LessonCluster, id: number): ReplicaView {
 }
 
 function stateOf(cluster: LessonCluster, id: number): ReplicaView['state'] {
-  const status = cluster.host(id).replica?.log.node.status();
+  const status = cluster.host(id).replica?.log.internals.node.status();
   if (status === undefined) return 'down';
   if (status.phase === 'leading') return 'leads';
   if (status.phase === 'preparing') return 'stands';

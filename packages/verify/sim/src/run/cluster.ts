@@ -49,5 +49,7 @@ export function findTarget({ hosts }: LogCluster, target: FaultTarget): LogHost 
 
 /** The counter of this machine's ballot (7 in the ballot "7.2") if it is a leader, otherwise 0. */
 function leaderBallotCounterOf({ log }: LogHost): number {
-  return log?.node.isLeading === true ? Number(log.node.status().ballot.split('.')[0]) : 0;
+  return log?.internals.node.isLeading === true
+    ? Number(log.internals.node.status().ballot.split('.')[0])
+    : 0;
 }

@@ -178,7 +178,11 @@ export function expectReadmitted({ protocol: { chain }, hosts }: EndedRun): void
     const host = hosts[replicaId - 1];
     if (host?.identity?.incarnation === incarnation) continue;
     const member = chain.members.find((one) => one.incarnation === host?.identity?.incarnation);
-    if (member === undefined || member.role === 'learner' || host?.replica?.log.node.status().votes !== true)
+    if (
+      member === undefined ||
+      member.role === 'learner' ||
+      host?.replica?.log.internals.node.status().votes !== true
+    )
       throw liveness('members', `replica ${replicaId} lost its disk and does not vote again`);
   }
 }

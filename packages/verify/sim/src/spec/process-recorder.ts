@@ -25,7 +25,7 @@ export class ProcessRecorder {
     private readonly disk: DiskRecorder,
     private readonly nextReadId: () => number,
   ) {
-    this.node = replica.log.node;
+    this.node = replica.log.internals.node;
   }
 
   observe(): void {
@@ -33,7 +33,7 @@ export class ProcessRecorder {
     this.observeNode();
     this.observeLearner();
     this.observeTruncation();
-    wrap(this.replica.log.traffic, 'transmit', (transmit) => (envelopes, onUnsent) => {
+    wrap(this.replica.log.internals.traffic, 'transmit', (transmit) => (envelopes, onUnsent) => {
       for (const { message } of envelopes) this.onSent(message);
       transmit(envelopes, onUnsent);
     });
@@ -174,7 +174,7 @@ export class ProcessRecorder {
 
   private observeTruncation(): void {
     const { disk } = this;
-    const { stateManager, membership, traffic } = this.replica.log;
+    const { stateManager, membership, traffic } = this.replica.log.internals;
     const { out } = this.node.context;
     let purgeThrough = 0;
     wrap(
