@@ -300,7 +300,12 @@ test('with authentication enabled, requests forwarded by a removed replica are r
   let forwardId = 1;
   const forward = (): void => {
     const request = { type: 'mutate', timeoutMs: 1_000, command: encodeCommand(put('x')) } as const;
-    const asked = { type: 'forward-asked', forwardId: forwardId++, tenant: INTERNAL_TOKEN, request } as const;
+    const asked = {
+      type: 'forward-asked',
+      forwardId: forwardId++,
+      senderId: INTERNAL_TOKEN,
+      request,
+    } as const;
     const marker = cluster.at(removed).replica.log.internals.logDriver.marker;
     cluster.at(leader).replica.onPeerFrame(cluster.at(removed).identity, encodePeerMessage(marker, asked));
     cluster.settle();

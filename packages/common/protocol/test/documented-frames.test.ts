@@ -122,7 +122,7 @@ t.test('the documented type numbers of peer messages match the codec', async (t)
     {
       type: 'forward-asked',
       forwardId: 1,
-      tenant: 'a'.repeat(32),
+      senderId: 'a'.repeat(32),
       request: { type: 'mutate', timeoutMs: 1, command: putCommand },
     },
     { type: 'forward-reply', forwardId: 1, response: { type: 'result', result: { type: 'done' } } },

@@ -68,17 +68,17 @@ export class MainLoop {
 
   private run(policy: ApplyPolicy): void {
     const { requests, node, stateManager, notifier } = this.deps;
-    const { hooks } = this.deps.service;
+    const { loopHooks } = this.deps.service;
     do {
       requests.submit();
-      hooks.afterSubmit?.();
+      loopHooks?.afterSubmit?.();
       for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.execute(ready);
       this.isApplyDeferred = policy === 'may-defer-apply' && this.mayDeferApply;
       if (!this.isApplyDeferred) stateManager.applier.pump(node.chosenThrough);
       stateManager.divergence.pump();
-      hooks.afterApply?.();
+      loopHooks?.afterApply?.();
       requests.pump();
-      hooks.afterReads?.();
+      loopHooks?.afterReads?.();
       notifier.check();
       this.notifyChosen();
     } while (node.hasReady || requests.hasWork);
@@ -93,7 +93,7 @@ export class MainLoop {
    */
   private get mayDeferApply(): boolean {
     const { node, options, ports, requests, service, stateManager } = this.deps;
-    if (node.isLeading || requests.hasRecentRequests || service.hooks.isFollowingLog?.() === true)
+    if (node.isLeading || requests.hasRecentRequests || service.urgency?.isFollowingLog() === true)
       return false;
     const { applyBatchSlots = APPLY_BATCH_SLOTS } = options;
     const waitingSlots = node.chosenThrough - ports.state.appliedThrough;
@@ -135,7 +135,7 @@ export class MainLoop {
   /** The state manager has applied a slot. */
   onApplied(entry: ChosenEntry, results: readonly unknown[]): void {
     const { service, requests, notifier, membership } = this.deps;
-    service.hooks.onApplied?.(entry.slot);
+    service.stateHooks?.onApplied?.(entry.slot);
     requests.onApplied(entry, results);
     if (entry.value.type === 'configuration') notifier.checkConfiguration();
     membership.onApplied(entry.slot);
@@ -147,7 +147,7 @@ export class MainLoop {
     requests.onSkipped(slot);
     notifier.checkConfiguration();
     membership.onApplied(slot);
-    service.hooks.onStateReplaced?.();
+    service.stateHooks?.onReplaced?.();
   }
 
   /**
@@ -247,10 +247,10 @@ export class MainLoop {
     if (error !== null) {
       node.killRole('proposer');
       requests.onStateDistrusted();
-      service.hooks.onStateDistrusted?.(stateManager.unusableReason);
+      service.stateHooks?.onDistrusted?.(stateManager.unusableReason);
       ports.listeners?.onFailure?.({ kind: 'state', error });
     } else {
-      service.hooks.onStateReplaced?.();
+      service.stateHooks?.onReplaced?.();
       if (!killedRoles.has('proposer')) node.restoreRole('proposer', ports.log.recovered);
     }
     notifier.notifyHost();

@@ -169,7 +169,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       toTicks,
       mayServe: () => !this.serving.isStateBehindLog,
       wantsChosenNotice: () =>
-        (service.hooks.isFollowingLog?.() === true || service.hooks.wantsChosenNotice?.() === true) &&
+        (service.urgency?.isFollowingLog() === true || service.urgency?.wantsChosenNotice?.() === true) &&
         versions.supportsNotices(this.node.leader),
       campaignDelayTicks: () => this.membership.preference.campaignDelayTicks,
       isQuorumDistant: () => this.sites.isQuorumDistant,
@@ -419,7 +419,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
   // Inputs
 
   tick(wallMs: number): void {
-    const { hooks } = this.service;
+    const { loopHooks } = this.service;
     if (this.stopped) return;
     this.idleTicks += 1;
     // A large message that is still arriving shows that its sender is alive, and may be delaying other messages.
@@ -439,7 +439,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       if (isConfirmed) this.clock.tick(this.node.confirmedRound);
       // Established: this leader knows everything that was chosen under older ballots.
       if (this.node.isEstablished && isConfirmed)
-        hooks.onLeaderTick?.(this.clock.read(this.ports.state.clusterMs));
+        loopHooks?.onLeaderTick?.(this.clock.read(this.ports.state.clusterMs));
     }
     this.sites.tick();
     this.membership.tick();
@@ -448,9 +448,9 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.serving.tick();
     this.stateManager.tick();
     this.catchUpReporter.tick();
-    hooks.onTick?.();
+    loopHooks?.onTick?.();
     this.requests.tick(wallMs);
-    hooks.afterTick?.();
+    loopHooks?.afterTick?.();
     this.shutdownTicksLeft -= 1;
     this.loop.drain();
   }
@@ -560,7 +560,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.node.killRole('proposer');
     if (!this.logDriver.hasFailed) this.stateManager.applier.flush();
     if (this.neighbors.ids.length > 0) this.shutdownTicksLeft = this.toTicks(SHUTDOWN_GRACE_MS);
-    this.service.hooks.onStopping?.();
+    this.service.loopHooks?.onStopping?.();
     this.loop.drain();
   }
 

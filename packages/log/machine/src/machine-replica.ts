@@ -163,8 +163,8 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         else pending.reply({ type: 'read-index', slot });
       },
       batchTimeMs: () => this.clock.nowMs(),
-      mayPropose: () => this.clock.isReady,
-      hooks: {
+      admission: { mayPropose: () => this.clock.isReady },
+      loopHooks: {
         onTick: () => {
           this.clock.tick();
           this.memberChanges.tick();
@@ -176,25 +176,33 @@ export class MachineReplica<Command = unknown, Result = unknown> {
           this.reportApplied();
           if (this.waiters.length > 0) this.checkWaiters();
         },
+      },
+      stateHooks: {
         onApplied: () => this.service?.submitter.onApplied(),
-        onStateReplaced: () => {
+        onReplaced: () => {
           this.reported.wasRestored = true;
           this.service?.submitter.onStateReplaced();
           this.service?.entries.onRepaired();
         },
         onDiverged: (divergence) => this.onDiverged(divergence),
+      },
+      urgency: {
         isFollowingLog: () =>
           this.waiters.length > 0 ||
           this.observer?.isActive() === true ||
           this.service?.hasPendingCalls === true ||
           this.service?.entries.isWaiting === true,
+      },
+      retention: {
         retainFrom: () =>
           retainBytes > 0 && this.state !== null
             ? this.state.commands.slotOfLast(retainBytes)
             : Number.POSITIVE_INFINITY,
-        mayFetchSnapshot: () => this.state?.guard.awaitsReadIndex !== true && !this.mayHoldOnlyCopy,
-        onPeerMessage: (from, message: Message) => this.service?.onPeerMessage(from, message),
       },
+      snapshots: {
+        mayFetch: () => this.state?.guard.awaitsReadIndex !== true && !this.mayHoldOnlyCopy,
+      },
+      onPeerMessage: (from, message: Message) => this.service?.onPeerMessage(from, message),
     };
   }
 

@@ -17,9 +17,9 @@ import {
 import type { ClusterId, Identity, ReplicaId, Slot } from '@kvd/paxos';
 import {
   type ForwardedRequest,
-  type LogHooks,
   type LogHandle,
   type LogService,
+  type LoopHooks,
   type PaxosRole,
   ReplicatedLog,
   STOPPING_REFUSAL,
@@ -29,6 +29,7 @@ import {
   rethrowAsInternalError,
 } from '@kvd/log-core';
 import { FairScheduler } from './flow-control/fair-scheduler.js';
+import { logSchedulerOf } from './flow-control/log-scheduler.js';
 import type {
   HostClock,
   ReplicaApi,
@@ -95,22 +96,44 @@ export class Replica implements ReplicaApi, TransportHandler {
   private createService(): LogService {
     return {
       codec: kvPeerCodec,
-      scheduler: this.scheduler,
-      hooks: this.createHooks(),
       onForwarded: (from, forward: ForwardedRequest<Request>, sink) =>
         this.requests.onForwarded(from, forward, sink),
-      intercept: (pending: KvRequest) => this.requests.intercept(pending),
       handleAsLeader: (pending: KvRequest) => this.serverFor(pending)?.handleAsLeader(pending),
       serve: (pending: KvRequest, slot) => this.serverFor(pending)?.serve(pending, slot),
       batchTimeMs: () => this.store?.server.leaderClock.batchMs ?? 0,
-      mayPropose: () => this.store?.server.leaderClock.mayPropose ?? false,
-      mayForward: () => this.requests.mayForward,
-      forwardedTenantOf: (pending: KvRequest, to) => this.requests.forwardedTokenOf(pending, to),
-      senderOf: ({ tenant }) => this.requests.nameOf(tenant),
+      admission: {
+        intercept: (pending: KvRequest) => this.requests.intercept(pending),
+        mayPropose: () => this.store?.server.leaderClock.mayPropose ?? false,
+        mayForward: () => this.requests.mayForward,
+      },
+      scheduler: logSchedulerOf(this.scheduler),
+      senders: {
+        idOf: (pending: KvRequest, to) => this.requests.forwardedTokenOf(pending, to),
+        nameOf: ({ token }: KvRequest) => this.requests.nameOf(token),
+      },
+      loopHooks: this.createLoopHooks(),
+      stateHooks: {
+        onApplied: (slot) => {
+          this.handle.steps.onApplied(slot, this.store?.state.revision ?? 0);
+          this.store?.server.reader.onApplied(slot);
+        },
+        onReplaced: () => this.store?.watches.onStateReplaced(),
+        onDistrusted: (reason) => this.store?.onStateDistrusted(reason),
+      },
+      urgency: {
+        isFollowingLog: () => this.store !== null && this.store.watches.size > 0,
+        wantsChosenNotice: () => this.requests.staleReads.wantsChosenNotice,
+      },
+      retention: { truncateThrough: () => this.purger.truncateThrough },
+      snapshots: {
+        createInstaller: () => this.ports.state.createInstaller(this.purger.purgedRevision),
+        onRefused: (snapshot) => this.purger.onSnapshotRefused(snapshot),
+      },
+      onPeerMessage: (from, message: PeerMessage) => this.onPurgeMessage(from, message),
     };
   }
 
-  private createHooks(): LogHooks {
+  private createLoopHooks(): LoopHooks {
     return {
       onLeaderTick: (clusterMs) => this.store?.tickAsLeader({ clusterMs, wallMs: this.agreedMs }),
       onTick: () => {
@@ -126,18 +149,6 @@ export class Replica implements ReplicaApi, TransportHandler {
         this.requests.staleReads.pump();
         this.store?.server.pump();
       },
-      onApplied: (slot) => {
-        this.handle.steps.onApplied(slot, this.store?.state.revision ?? 0);
-        this.store?.server.reader.onApplied(slot);
-      },
-      onStateReplaced: () => this.store?.watches.onStateReplaced(),
-      onStateDistrusted: (reason) => this.store?.onStateDistrusted(reason),
-      isFollowingLog: () => this.store !== null && this.store.watches.size > 0,
-      wantsChosenNotice: () => this.requests.staleReads.wantsChosenNotice,
-      truncateThrough: () => this.purger.truncateThrough,
-      createInstaller: () => this.ports.state.createInstaller(this.purger.purgedRevision),
-      onSnapshotRefused: (snapshot) => this.purger.onSnapshotRefused(snapshot),
-      onPeerMessage: (from, message: PeerMessage) => this.onPurgeMessage(from, message),
       onStopping: () => this.store?.watches.endAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message),
     };
   }

@@ -5,6 +5,7 @@ import type { PendingRequest } from '@kvd/log-core';
 import { Batcher } from '../../../log/core/src/requests/batcher.js';
 import { ClusterClock } from '../../../log/core/src/leadership/cluster-clock.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
+import { FairWriteQueue } from '../src/flow-control/fair-write-queue.js';
 import { KvRequest } from '../src/requests/kv-request.js';
 
 const LIMITS = { batchBytes: 1_000, batchCommands: 100, queueBytesMax: 10_000 };
@@ -14,7 +15,11 @@ const NOOP: Value = { type: 'noop' };
 class Leader {
   readonly answers: Response[] = [];
   readonly givenBack: PendingRequest[] = [];
-  readonly batcher = new Batcher(LIMITS, new ClusterClock(20, 400), new FairScheduler(20));
+  readonly batcher = new Batcher(
+    LIMITS,
+    new ClusterClock(20, 400),
+    new FairWriteQueue(new FairScheduler(20)),
+  );
   nextSlot = 1;
   ballot = { counter: 1, replicaId: 1 };
 

@@ -27,6 +27,7 @@ import type { HistoryMark, KvStateMachine } from '../src/ports.js';
 import { type MessageOf, kvPeerCodec } from '../src/peer-protocol.js';
 import { type RequestServerDependencies, RequestServer } from '../src/requests/request-server.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
+import { logSchedulerOf } from '../src/flow-control/log-scheduler.js';
 import { StateReader } from '../src/requests/state-reader.js';
 import { StepTracer } from '../../../log/core/src/live-trace/step-tracer.js';
 import { NO_EXPIRY } from './no-expiry.js';
@@ -321,7 +322,7 @@ function requestsTo(leader: number) {
     options: { tickMs: 20, electionTimeoutMs: 5_000 },
     node,
     ports: { state: { appliedThrough: 0 } },
-    service: { codec: kvPeerCodec, scheduler },
+    service: { codec: kvPeerCodec, scheduler: logSchedulerOf(scheduler) },
     steps: new StepTracer(1),
     toTicks: (ms: number) => ms / 20,
     serving: { refusal: null, isApplied: () => true },

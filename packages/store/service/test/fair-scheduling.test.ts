@@ -9,11 +9,14 @@ import {
   type TokenId,
 } from '@kvd/protocol';
 import { test } from 'tap';
-import { RoundRobinQueue, type PendingRequest } from '@kvd/log-core';
+import type { PendingRequest } from '@kvd/log-core';
 import { ClusterClock } from '../../../log/core/src/leadership/cluster-clock.js';
 import type { KvStateMachine } from '../src/ports.js';
 import { Batcher } from '../../../log/core/src/requests/batcher.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
+import { FairWriteQueue } from '../src/flow-control/fair-write-queue.js';
+import { logSchedulerOf } from '../src/flow-control/log-scheduler.js';
+import { RoundRobinQueue } from '../src/flow-control/round-robin-queue.js';
 import { KvRequest } from '../src/requests/kv-request.js';
 import { ReadRoundQueue } from '../../../log/core/src/requests/read-round-queue.js';
 import { StateReader, type StateRequest } from '../src/requests/state-reader.js';
@@ -33,6 +36,8 @@ const SCAN: StateRequest = {
   revision: 0,
   reverse: false,
 };
+
+const tokenOf = (pending: PendingRequest): TokenId => (pending as KvRequest).token;
 
 function pendingOf(token: TokenId, request: Request, answers: Response[] = []): KvRequest {
   const sink = { token, reply: (_id: number, response: Response) => void answers.push(response) };
@@ -98,26 +103,24 @@ test('scan concurrency is limited, another token is served next, and abandoned s
 
 test("another token's command is admitted to a full queue and goes into the next batch", async (t) => {
   const limits = { batchBytes: 1_000, batchCommands: 100, queueBytesMax: 10_000 };
-  const batcher = new Batcher(limits, new ClusterClock(20, 400), new FairScheduler(20));
+  const batcher = new Batcher(limits, new ClusterClock(20, 400), new FairWriteQueue(new FairScheduler(20)));
   const add = (token: TokenId): boolean => {
     const request = { type: 'mutate', timeoutMs: 1_000, command: new Uint8Array(500) } as const;
-    if (!batcher.canEnqueue(token)) return false;
-    batcher.add(pendingOf(token, request), request.command);
+    const pending = pendingOf(token, request);
+    if (!batcher.canEnqueue(pending)) return false;
+    batcher.add(pending, request.command);
     return true;
   };
   while (add(SMALL)) t.ok(batcher.queuedCommands < 100);
   t.ok(add(ADMIN));
   const { requests = [] } = batcher.takeBatch({ counter: 1, replicaId: 1 }, 0, 0) ?? {};
-  t.same(
-    requests.map(({ tenant }) => tenant),
-    [SMALL, ADMIN],
-  );
+  t.same(requests.map(tokenOf), [SMALL, ADMIN]);
 });
 
 test('a token may fill all slots while it is alone, and gets only its fair share while another token is active', async (t) => {
   const shares = new FairScheduler(20);
   const limits = { batchBytes: 1e6, batchCommands: 4_096, queueBytesMax: 1e8 };
-  const batcher = new Batcher(limits, new ClusterClock(20, 400), shares);
+  const batcher = new Batcher(limits, new ClusterClock(20, 400), new FairWriteQueue(shares));
   const ballot = { counter: 1, replicaId: 1 };
   const add = (token: TokenId, count: number, bytes = 128): void => {
     for (let i = 0; i < count; i += 1) {
@@ -131,7 +134,7 @@ test('a token may fill all slots while it is alone, and gets only its fair share
   const propose = (): TokenId[] => {
     const { requests = [] } = batcher.takeBatch(ballot, 0, 0) ?? {};
     batcher.onProposed(++slot, ballot, requests);
-    return requests.map(({ tenant }) => tenant);
+    return requests.map(tokenOf);
   };
   const pass = (ms: number): void => {
     for (let i = 0; i < ms / 20; i += 1) shares.tick();
@@ -173,7 +176,7 @@ function inCompany(): { shares: FairScheduler; clock: { ms: number } } {
 test("a transaction's cost depends on its operations, and a token that floods with slow ones is paused between them", async (t) => {
   const { shares, clock } = inCompany();
   const limits = { batchBytes: 1e6, batchCommands: 4_096, queueBytesMax: 1e8 };
-  const batcher = new Batcher(limits, new ClusterClock(20, 400), shares);
+  const batcher = new Batcher(limits, new ClusterClock(20, 400), new FairWriteQueue(shares));
   const ballot = { counter: 1, replicaId: 1 };
   const add = (token: TokenId, jobs: number): void => {
     const success = Array.from({ length: jobs }, () => op.enqueue('q', 1));
@@ -187,7 +190,7 @@ test("a transaction's cost depends on its operations, and a token that floods wi
     batcher.onProposed(1, ballot, batch.requests);
     clock.ms += ms;
     batcher.onApplied({ slot: 1, value: batch.value }, Array(batch.requests.length).fill({ type: 'done' }));
-    return batch.requests.map(({ tenant }) => tenant);
+    return batch.requests.map(tokenOf);
   };
   add(ADMIN, 1);
   slotOf(2);
@@ -210,14 +213,15 @@ test("only a fair share of one token's many reads is served per turn, and anothe
   for (const token of [...Array<TokenId>(1_500).fill(SMALL), ADMIN]) queue.add(pendingOf(token, SCAN));
   queue.onConfirmed([{ token: queue.takeReadToken(1) ?? 0, slot: 1 }]);
   const served: TokenId[] = [];
-  const serve = ({ tenant: token }: PendingRequest): void => {
+  const serve = (pending: PendingRequest): void => {
+    const token = tokenOf(pending);
     served.push(token);
     shares.onRead(token, 0);
   };
-  t.equal(queue.pump(1, serve, shares.mayRead), false);
+  t.equal(queue.pump(1, serve, logSchedulerOf(shares).reads.mayServe), false);
   t.same([served.length, served.at(-1)], [1_025, ADMIN]);
   shares.onNextTurn();
-  t.equal(queue.pump(1, serve, shares.mayRead), true);
+  t.equal(queue.pump(1, serve, logSchedulerOf(shares).reads.mayServe), true);
   t.equal(served.length, 1_501);
 });
 

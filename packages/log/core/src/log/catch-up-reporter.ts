@@ -1,5 +1,5 @@
 /**
- * While this replica lags behind, tells all its peers how far it has caught up, so that no purge truncates the slots
+ * While this replica lags behind, tells all its peers how far it has caught up, so that none truncates early the slots
  * that it still needs (lagging-peers.ts). All of them must know, because it may fetch its next page from any.
  */
 import type { Slot } from '@kvd/paxos';

@@ -1,7 +1,8 @@
 /**
  * Log truncation (Raft: log compaction): deletes old slots whose effects are already in the state on disk (safety rule
  * S9 of PROTOCOL.md). Slots are kept longer for lagging replicas, for the receiver of a snapshot, for an archive (a
- * continuous backup that copies the log), and in clusters with a witness (a voter without state). After an erasure, the log is truncated early, but only as far as is safe.
+ * continuous backup that copies the log), and in clusters with a witness (a voter without state). A service may have the
+ * log truncated early, but only as far as is safe.
  */
 import type { ChosenEntry, PaxosNode, Slot } from '@kvd/paxos';
 import { hasWitness } from '@kvd/paxos';
@@ -33,8 +34,8 @@ export interface LogTruncatorHandler {
   serviceNeedsFrom(): Slot;
   /** Every data voter (a voter that is not a witness) has everything through this slot on disk. */
   heldThrough(): Slot;
-  /** The slots through this one may contain erased values, and must go as soon as that is safe. 0 if there are none. */
-  purgeThrough(): Slot;
+  /** The service wants the slots through this one deleted as soon as that is safe. 0 if there are none. */
+  serviceTruncatesThrough(): Slot;
 }
 
 export class LogTruncator {
@@ -77,10 +78,10 @@ export class LogTruncator {
   truncate(): void {
     const { truncatedThrough } = this.driver;
     const safeThrough = this.safeThrough();
-    const purgeThrough = this.purgeBound(safeThrough);
-    const through = Math.max(purgeThrough, Math.min(safeThrough, this.unwantedThrough()));
+    const earlyThrough = this.earlyBound(safeThrough);
+    const through = Math.max(earlyThrough, Math.min(safeThrough, this.unwantedThrough()));
     const isWorthAStep = through - truncatedThrough >= Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots);
-    if (!isWorthAStep && purgeThrough <= truncatedThrough) return;
+    if (!isWorthAStep && earlyThrough <= truncatedThrough) return;
     this.requestedThrough = Math.min(through, truncatedThrough + TRUNCATE_STEP_SLOTS);
     this.node.step({ type: 'cut', through: this.requestedThrough });
   }
@@ -95,11 +96,11 @@ export class LogTruncator {
   }
 
   /**
-   * The slot through which a purge truncates now. It overrides the retention, but no safety rule (rule E3 of
-   * ERASURE.md). It waits until its whole target is safe, because a part of it would gain nothing.
+   * The slot through which the log is truncated now at the service's request. That overrides the retention, but no safety
+   * rule. It waits until the whole range is safe, because a part of it would gain nothing.
    */
-  purgeBound(safeThrough: Slot): Slot {
-    const through = this.handler.purgeThrough();
+  earlyBound(safeThrough: Slot): Slot {
+    const through = this.handler.serviceTruncatesThrough();
     return through <= safeThrough ? through : 0;
   }
 

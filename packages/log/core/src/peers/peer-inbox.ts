@@ -34,9 +34,9 @@ export class PeerInbox {
   /** The messages are described in wire/peer-messages.ts. `marker` is the number of the sender's last synced write. */
   dispatch(from: Identity, marker: MarkerNumber, message: PeerMessage | ServiceMessage): void {
     const { requests, stateManager, node, membership, sites, freshness, service, traffic } = this.deps;
-    if (!service.codec.isLogMessage(message)) return service.hooks.onPeerMessage?.(from, message);
+    if (!service.codec.isLogMessage(message)) return service.onPeerMessage?.(from, message);
     switch (message.type) {
-      // A client's request that a follower passes on to the leader. `forward-asked` also names its tenant.
+      // A client's request that a follower passes on to the leader. `forward-asked` also names its sender.
       case 'forward':
       case 'forward-asked':
         if (this.forwardDeduplicator.recordIfNew(from.replicaId, message.forwardId))
@@ -86,7 +86,7 @@ export class PeerInbox {
         freshness.onProof(message);
         return;
       case 'catch-up-progress':
-        service.hooks.onPeerMessage?.(from, message);
+        service.onPeerMessage?.(from, message);
         return;
       default:
         this.stepCore(from, marker, message);

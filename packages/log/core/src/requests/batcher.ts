@@ -3,16 +3,14 @@
  * (the value of one slot), and responds to each with its result when the slot is applied. A batch is proposed in only
  * one slot. If it is not chosen there, its requests are handed back to the caller to be retried.
  *
- * Batches take commands from the tenants in round-robin order, and the fair
- * scheduler may hold back a tenant that has used more than its share.
+ * Batches take the commands in the order of their arrival, unless the service has a scheduler.
  */
 import type { ChosenEntry, Slot, Value } from '@kvd/paxos';
-import { hasCapacityFor, UsageByOwner } from '@kvd/protocol/base';
+import { Fifo, hasCapacityFor } from '@kvd/protocol/base';
 import { compareLeaders, encodeBatch, type LeaderBallot, peekBatchBallot } from '../wire/batch.js';
 import type { ClusterClock } from '../leadership/cluster-clock.js';
 import type { PendingRequest } from './pending-request.js';
-import { RoundRobinQueue } from './round-robin-queue.js';
-import type { Scheduler } from './scheduler.js';
+import type { WriteQueue, WriteScheduler } from './scheduler.js';
 
 interface ProposedBatch {
   readonly ballot: LeaderBallot;
@@ -31,11 +29,15 @@ export interface BatcherLimits {
   readonly queueBytesMax: number;
 }
 
+class ArrivalQueue extends Fifo<PendingRequest> implements WriteQueue {
+  takeAll(): PendingRequest[] {
+    return Array.from({ length: this.length }, () => this.shift() as PendingRequest);
+  }
+}
+
 export class Batcher {
-  private readonly queue = new RoundRobinQueue<PendingRequest>();
+  private readonly queue: WriteQueue;
   private queuedBytes = 0;
-  /** The queued bytes by tenant. */
-  private readonly bytesByTenant = new UsageByOwner();
   private readonly proposedBySlot = new Map<Slot, ProposedBatch>();
   /** Commands that were proposed in this leadership and are not applied yet. */
   private inFlightCommands = 0;
@@ -43,23 +45,23 @@ export class Batcher {
   constructor(
     private readonly limits: BatcherLimits,
     private readonly clock: ClusterClock,
-    private readonly scheduler?: Scheduler,
-  ) {}
+    private readonly scheduler?: WriteScheduler,
+  ) {
+    this.queue = scheduler ?? new ArrivalQueue();
+  }
 
   get queuedCommands(): number {
-    return this.queue.size;
+    return this.queue.length;
   }
 
-  /** True if a command is queued whose tenant is within its fair share. */
+  /** True if a command is queued that the scheduler does not hold back. */
   get hasNext(): boolean {
-    return (
-      this.queue.size > 0 &&
-      (this.scheduler?.isActive !== true || this.queue.skipBlocked(this.scheduler.mayPropose))
-    );
+    return this.queue.length > 0 && this.queue.peek() !== undefined;
   }
 
-  canEnqueue(tenant: string): boolean {
-    return hasCapacityFor(this.bytesByTenant.get(tenant), this.queuedBytes, this.limits.queueBytesMax);
+  canEnqueue(pending: PendingRequest): boolean {
+    const heldBytes = this.scheduler?.queuedBytesAgainst(pending) ?? this.queuedBytes;
+    return hasCapacityFor(heldBytes, this.queuedBytes, this.limits.queueBytesMax);
   }
 
   /** True if a full batch is queued. It gets a slot even while the disk is busy. */
@@ -77,13 +79,8 @@ export class Batcher {
 
   add(pending: PendingRequest, command: Uint8Array): void {
     pending.loggedCommand = command;
-    this.queue.add(pending.tenant, pending);
-    this.addQueuedBytes(pending.tenant, command.length);
-  }
-
-  private addQueuedBytes(tenant: string, bytes: number): void {
-    this.queuedBytes += bytes;
-    this.bytesByTenant.add(tenant, bytes);
+    this.queue.push(pending);
+    this.queuedBytes += command.length;
   }
 
   /**
@@ -100,13 +97,13 @@ export class Batcher {
     const commands: Uint8Array[] = [];
     let bytes = 0;
     while (requests.length < this.limits.batchCommands) {
-      const pending = this.hasNext ? this.queue.peek() : undefined;
+      const pending = this.queue.peek();
       if (pending === undefined) break;
       // Only a peek so far: a command that does not fit stays queued for the next batch.
       const command = commandOf(pending);
       if (commands.length > 0 && bytes + command.length > this.limits.batchBytes) break;
-      this.queue.take();
-      this.addQueuedBytes(pending.tenant, -command.length);
+      this.queue.shift();
+      this.queuedBytes -= command.length;
       if (pending.answered) continue;
       this.scheduler?.onProposed(pending, command);
       requests.push(pending);
@@ -184,7 +181,7 @@ export class Batcher {
       }
     }
     for (const pending of this.queue.takeAll()) {
-      this.addQueuedBytes(pending.tenant, -commandOf(pending).length);
+      this.queuedBytes -= commandOf(pending).length;
       retryable.push(pending);
     }
     return retryable.filter((pending) => !pending.answered);
@@ -194,11 +191,7 @@ export class Batcher {
   private endInFlight(proposed: ProposedBatch, wasApplied = false): void {
     if (!proposed.isInFlight) return;
     this.inFlightCommands -= proposed.requests.length;
-    this.scheduler?.onSlotFinished(
-      proposed.requests,
-      this.bytesByTenant,
-      wasApplied ? proposed.atMs : undefined,
-    );
+    this.scheduler?.onSlotFinished(proposed.requests, wasApplied ? proposed.atMs : undefined);
     proposed.isInFlight = false;
   }
 }

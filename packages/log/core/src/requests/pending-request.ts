@@ -100,16 +100,6 @@ export abstract class PendingRequest<
     outstanding.count += 1;
   }
 
-  /** Whose request this is, as far as fairness is concerned. The log only compares tenants. Empty if there is none. */
-  get tenant(): string {
-    return '';
-  }
-
-  /** True if the leader may hold the request for a long time, during which it puts no load on the connection. */
-  get isLongPoll(): boolean {
-    return this.request.type === 'members';
-  }
-
   /** May the request be sent again after an attempt with an unknown outcome? */
   get retrySafe(): boolean {
     const { request } = this;

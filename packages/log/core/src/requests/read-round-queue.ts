@@ -86,13 +86,13 @@ export class ReadRoundQueue {
    * place in the log: writes acknowledged before the request arrived are at or below it, and writes that arrived later
    * are above it.
    *
-   * `mayProceed` says whether requests of this tenant may be served now. The others are throttled, and stay
+   * `mayProceed` says whether a request may be served now. The others are throttled, and stay
    * queued. Returns true if no request was throttled.
    */
   pump(
     appliedThrough: Slot,
     serve: (pending: PendingRequest, slot: Slot) => void,
-    mayProceed: (tenant: string) => boolean = () => true,
+    mayProceed: (pending: PendingRequest) => boolean = () => true,
   ): boolean {
     if (this.confirmed.length === 0) return true;
     const remainingGroups: ConfirmedGroup[] = [];
@@ -105,7 +105,7 @@ export class ReadRoundQueue {
       const throttled: PendingRequest[] = [];
       const placeInLog = Math.min(group.slot, group.claimedThrough);
       for (const pending of group.requests) {
-        if (mayProceed(pending.tenant)) serve(pending, placeInLog);
+        if (mayProceed(pending)) serve(pending, placeInLog);
         else throttled.push(pending);
       }
       if (throttled.length > 0) {

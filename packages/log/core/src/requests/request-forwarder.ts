@@ -7,23 +7,18 @@
  * (deferred-responses.ts).
  */
 import type { ReplicaId } from '@kvd/paxos';
-import { UsageByOwner, type LogRequest, type LogResponse } from '@kvd/protocol/base';
+import type { LogRequest, LogResponse } from '@kvd/protocol/base';
 import type { PendingRequest } from './pending-request.js';
 import type { ReplicaContext } from '../replica-context.js';
-import { RoundRobinQueue } from './round-robin-queue.js';
+import type { ForwardScheduler } from './scheduler.js';
 
 /** The leader gets this many election timeouts to respond before a request is retransmitted. */
 const RESEND_ELECTIONS = 4;
-/**
- * All clients share one connection (link) to the leader. While several tenants are active (`scheduler.isActive`), each
- * may have about this many bytes outstanding on it. A read also counts its expected response.
- */
-const LINK_SHARE_BYTES = 1.5 * 1024 * 1024;
 
 interface SentForward {
   readonly pending: PendingRequest;
   readonly to: ReplicaId;
-  /** The bytes that it is charged on the connection. */
+  /** The bytes that the scheduler has charged it. */
   bytes: number;
 }
 
@@ -35,11 +30,7 @@ export type ForwardingDependencies = Pick<
 export class RequestForwarder {
   /** The requests in flight, by forward id. */
   private readonly sent = new Map<number, SentForward>();
-  private readonly bytesOnLink = new UsageByOwner();
-  /** By tenant, the size of the last response to a read, as the estimate for the next. */
-  private readonly responseBytes = new Map<string, number>();
-  /** Requests whose tenant had used up its share of the connection. */
-  private readonly waiting = new RoundRobinQueue<PendingRequest>();
+  private readonly scheduler: ForwardScheduler | undefined;
   private readonly resendTicks: number;
 
   constructor(
@@ -50,35 +41,8 @@ export class RequestForwarder {
      */
     public nextId: number,
   ) {
+    this.scheduler = deps.service.scheduler?.forwards;
     this.resendTicks = deps.toTicks(deps.options.electionTimeoutMs) * RESEND_ELECTIONS;
-  }
-
-  /**
-   * Queues the request for takeNext() if its tenant has used up its share of the connection. Returns false if it may be
-   * sent now.
-   */
-  queueIfThrottled(pending: PendingRequest): boolean {
-    if (pending.isLongPoll || this.isWithinShare(pending.tenant)) return false;
-    this.waiting.add(pending.tenant, pending);
-    return true;
-  }
-
-  /** A request that was held back and may be sent now. */
-  takeNext(): PendingRequest | undefined {
-    return this.waiting.skipBlocked(this.isWithinShare) ? this.waiting.take() : undefined;
-  }
-
-  private get isContended(): boolean {
-    return this.deps.service.scheduler?.isActive === true;
-  }
-
-  private readonly isWithinShare = (tenant: string): boolean =>
-    !this.isContended || this.bytesOnLink.get(tenant) < LINK_SHARE_BYTES;
-
-  private bytesOf({ tenant, request, isLongPoll }: PendingRequest): number {
-    if (!this.isContended || tenant === '' || isLongPoll) return 0;
-    const responseBytes = request.type === 'mutate' ? 0 : (this.responseBytes.get(tenant) ?? 0);
-    return this.deps.service.codec.protocol.requestBytesHint(request) + responseBytes;
   }
 
   /**
@@ -93,17 +57,15 @@ export class RequestForwarder {
     pending.attempts += 1;
     pending.forwardId = forwardId;
     pending.sentTick = nowTick;
-    const bytes = this.bytesOf(pending);
-    if (bytes > 0) this.bytesOnLink.add(pending.tenant, bytes);
-    this.sent.set(forwardId, { pending, to, bytes });
+    this.sent.set(forwardId, { pending, to, bytes: this.scheduler?.charge(pending) ?? 0 });
     return true;
   }
 
   private transmit(to: ReplicaId, forwardId: number, request: LogRequest, pending: PendingRequest): boolean {
     const { traffic, service } = this.deps;
-    const tenant = service.forwardedTenantOf?.(pending, to);
-    if (tenant === undefined) return traffic.send(to, { type: 'forward', forwardId, request });
-    return traffic.send(to, { type: 'forward-asked', forwardId, tenant, request });
+    const senderId = service.senders?.idOf(pending, to);
+    if (senderId === undefined) return traffic.send(to, { type: 'forward', forwardId, request });
+    return traffic.send(to, { type: 'forward-asked', forwardId, senderId, request });
   }
 
   /** The request that a response belongs to, or null if none is waiting for it. */
@@ -112,9 +74,7 @@ export class RequestForwarder {
     if (forward?.to !== from) return null;
     const { pending, bytes } = forward;
     this.forget(pending);
-    if (!this.isContended && this.responseBytes.size > 0) this.responseBytes.clear();
-    if (bytes > 0 && pending.request.type !== 'mutate')
-      this.responseBytes.set(pending.tenant, this.deps.service.codec.protocol.responseBytesHint(response));
+    this.scheduler?.onResponse(pending, bytes, response);
     return pending;
   }
 
@@ -148,7 +108,7 @@ export class RequestForwarder {
 
   private releaseLinkBytes(forward: SentForward | undefined): void {
     if (forward === undefined || forward.bytes === 0) return;
-    this.bytesOnLink.add(forward.pending.tenant, -forward.bytes);
+    this.scheduler?.release(forward.pending, forward.bytes);
     forward.bytes = 0;
   }
 
@@ -160,6 +120,6 @@ export class RequestForwarder {
 
   clear(): void {
     for (const { pending } of this.sent.values()) this.forget(pending);
-    this.waiting.takeAll();
+    this.scheduler?.clear();
   }
 }

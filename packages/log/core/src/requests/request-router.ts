@@ -62,7 +62,7 @@ export class RequestRouter {
     this.state = deps.ports.state;
     this.tickMs = tickMs;
     const limits = { batchBytes, batchCommands, queueBytesMax: QUEUE_BYTES_MAX };
-    this.batcher = new Batcher(limits, deps.clock, deps.service.scheduler);
+    this.batcher = new Batcher(limits, deps.clock, deps.service.scheduler?.writes);
     this.forwarder = new RequestForwarder(deps, firstForwardId);
     this.deferredResponses = new DeferredResponses((slot) => deps.serving.isApplied(slot));
   }
@@ -101,7 +101,7 @@ export class RequestRouter {
     if (pending.isTimedOut(this)) return pending.expire();
     const refusal = serving.refusal;
     if (refusal !== null) return pending.fail(refusal.code, refusal.message);
-    if (service.intercept?.(pending) === true) return;
+    if (service.admission?.intercept?.(pending) === true) return;
     if (this.node.isLeading) {
       if (!serving.isConfirmed) return this.postpone(pending);
       pending.attempts += 1;
@@ -117,7 +117,7 @@ export class RequestRouter {
   }
 
   private forward(pending: PendingRequest): void {
-    if (this.forwarder.queueIfThrottled(pending)) return;
+    if (this.deps.service.scheduler?.forwards.queueIfThrottled(pending) === true) return;
     if (!this.forwarder.send(pending, this.node.leader, pending.requestToForward(this), this.nowTick))
       this.awaitingLeader.push(pending);
   }
@@ -126,7 +126,7 @@ export class RequestRouter {
 
   /** Queues a command for a batch. The request is answered with its result. */
   propose(pending: PendingRequest, command: Uint8Array): void {
-    if (this.batcher.canEnqueue(pending.tenant)) this.batcher.add(pending, command);
+    if (this.batcher.canEnqueue(pending)) this.batcher.add(pending, command);
     else pending.fail('KVD_OVERLOADED', 'too many writes are waiting; try again');
   }
 
@@ -142,7 +142,8 @@ export class RequestRouter {
 
   /** Submits to the core the queued commands and reads that may proceed. */
   submit(): void {
-    for (let next = this.forwarder.takeNext(); next; next = this.forwarder.takeNext()) this.route(next);
+    const forwards = this.deps.service.scheduler?.forwards;
+    for (let next = forwards?.takeNext(); next; next = forwards?.takeNext()) this.route(next);
     // The token identifies a group of reads to the core.
     const token = this.readRoundQueue.takeReadToken(this.node.claimedThrough);
     if (token !== null) this.node.step({ type: 'read', token });
@@ -157,7 +158,7 @@ export class RequestRouter {
   private get wantsToPropose(): boolean {
     const { batcher, node } = this;
     if (!batcher.hasNext || !node.canPropose || this.deps.membership.wantsProposalPause) return false;
-    if (this.deps.service.mayPropose?.() === false) return false;
+    if (this.deps.service.admission?.mayPropose?.() === false) return false;
     // Waiting for a distant quorum to choose the previous slot would cost a command more than a slot of its own.
     const isWorthASlot = batcher.isWorthASlot || this.deps.sites.isQuorumDistant;
     return (node.isDiskIdle && isWorthASlot) || batcher.isFull;
@@ -200,20 +201,20 @@ export class RequestRouter {
     const isDrained = this.readRoundQueue.pump(
       this.state.appliedThrough,
       this.serve,
-      this.deps.service.scheduler?.mayRead,
+      this.deps.service.scheduler?.reads.mayServe,
     );
-    if (isDrained) this.deps.service.scheduler?.onNextTurn();
+    if (isDrained) this.deps.service.scheduler?.reads.onNextTurn();
     else this.pumpInNextTurn();
     this.deferredResponses.pump();
   }
 
-  /** Yields to the event loop, so that other tenants' requests can arrive in the meantime. */
+  /** Yields to the event loop, so that other requests can arrive in the meantime. */
   private pumpInNextTurn(): void {
     if (this.isPumpScheduled) return;
     this.isPumpScheduled = true;
     this.deps.ports.endOfTurn(() => {
       this.isPumpScheduled = false;
-      this.deps.service.scheduler?.onNextTurn();
+      this.deps.service.scheduler?.reads.onNextTurn();
       this.deps.drain();
     });
   }
@@ -254,7 +255,7 @@ export class RequestRouter {
     if (
       isErrorResponse(response) &&
       code === 'KVD_UNAVAILABLE' &&
-      this.deps.service.mayForward?.() === false
+      this.deps.service.admission?.mayForward?.() === false
     ) {
       // Another attempt from here would be refused too. The client is told why, and tries another replica.
       pending.fail(code, response.message);

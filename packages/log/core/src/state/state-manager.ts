@@ -114,7 +114,7 @@ export class StateManager {
   constructor(private readonly deps: StateManagerDependencies) {
     const { options, ports, node, logDriver } = deps;
     const { state, log } = ports;
-    const { hooks } = deps.service;
+    const { snapshots, retention } = deps.service;
     this.options = options;
     this.ports = ports;
     this.node = node;
@@ -161,7 +161,7 @@ export class StateManager {
       this.catchUpRetention,
     );
     this.receiver = new SnapshotReceiver(
-      { createInstaller: () => hooks.createInstaller?.() ?? state.createInstaller() },
+      { createInstaller: () => snapshots?.createInstaller?.() ?? state.createInstaller() },
       deps.toTicks(options.electionTimeoutMs),
       timeoutTicks,
       {
@@ -169,7 +169,7 @@ export class StateManager {
         isConnected: (peer) => deps.neighbors.has(peer),
         onRefused: (from, snapshot) => {
           this.lastPeerWithoutSnapshot = from;
-          if (snapshot !== undefined) hooks.onSnapshotRefused?.(snapshot);
+          if (snapshot !== undefined) snapshots?.onRefused?.(snapshot);
         },
         whyUnwanted: (slot) => (slot < this.divergedAt ? 'the snapshot is older than the divergence' : ''),
         beforeInstall: (slot) => this.pauseIfInstallable(slot),
@@ -187,9 +187,9 @@ export class StateManager {
         snapshotNeedsFrom: () => this.sender.logNeededFrom,
         catchUpNeedsFrom: () => this.catchUpRetention.logNeededFrom,
         archiveNeedsFrom: deps.logNeededFrom,
-        serviceNeedsFrom: () => hooks.retainFrom?.() ?? Number.POSITIVE_INFINITY,
+        serviceNeedsFrom: () => retention?.retainFrom?.() ?? Number.POSITIVE_INFINITY,
         heldThrough: () => deps.membership.heldThrough,
-        purgeThrough: () => hooks.truncateThrough?.() ?? 0,
+        serviceTruncatesThrough: () => retention?.truncateThrough?.() ?? 0,
       },
       options.retentionBytes,
     );
@@ -309,7 +309,7 @@ export class StateManager {
   startSnapshot(preferred: ReplicaId | null): void {
     const isReloading = this.trust.repair?.type === 'reloading';
     if (this.isLearnerDown || isReloading || preferred === null || this.receiver.active) return;
-    if (this.deps.service.hooks.mayFetchSnapshot?.() === false) return;
+    if (this.deps.service.snapshots?.mayFetch?.() === false) return;
     // `preferred` may have no state to offer, because it is a witness or needs repair itself. If it has already
     // refused, ask another peer.
     const from =
@@ -454,7 +454,7 @@ export class StateManager {
     this.tracer.event('error', 'state-diverged', { slot, what });
     const reason = `${what} about the state after slot ${slot}`;
     this.divergedAt = slot;
-    this.deps.service.hooks.onDiverged?.(divergence);
+    this.deps.service.stateHooks?.onDiverged?.(divergence);
     this.trust.onDiverged(reason, from);
     this.onDistrusted(new Error(reason));
   }

@@ -13,10 +13,10 @@ export function forwardMessages<Request, Response>(requestCodec: Codec<Request>,
     /** The response to a forwarded request, in the older format. 'forward-answer' below is the newer one. */
     'forward-reply': [16, { forwardId, response }],
     /**
-     * Like `forward`, plus the id of the request's tenant, which is opaque to the log. Sent only to
+     * Like `forward`, plus the id of the request's sender, which is opaque to the log. Sent only to
      * members that support cluster version 2 or higher.
      */
-    'forward-asked': [22, { forwardId, tenant: identifier('tenant id'), request }],
+    'forward-asked': [22, { forwardId, senderId: identifier('sender id'), request }],
     /**
      * The response to a forwarded request, in the newer format: 'forward-reply' plus the leader's progress. The receiver
      * relays the response only after it has applied the slots that the response depends on. Sent only to members that

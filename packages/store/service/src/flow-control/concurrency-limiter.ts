@@ -5,7 +5,7 @@
  * Why it matters: a thousand concurrent scans would take memory and time from all other requests.
  */
 import { UsageByOwner, type TokenId } from '@kvd/protocol';
-import { RoundRobinQueue } from '@kvd/log-core';
+import { RoundRobinQueue } from './round-robin-queue.js';
 import type { KvRequest } from '../requests/kv-request.js';
 
 /** Must call `release` exactly once, when it has finished with the state. */

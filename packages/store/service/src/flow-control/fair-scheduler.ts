@@ -2,7 +2,7 @@
  * The fair scheduler: keeps one client from starving the others of log slots and event loop time. Clients are
  * distinguished by their authentication token. It also reports which tokens put the most load on this replica.
  *
- * The leader's batcher, which packs queued commands into slots, asks `mayPropose()` for each token. Reads ask
+ * The leader's queue of commands (fair-write-queue.ts) asks `mayPropose()` for each token. Reads ask
  * `mayRead()`. Requests without a token (NO_TOKEN) and kvd's own (INTERNAL_TOKEN) are never limited.
  *
  * Rule: while several tokens are active, each may have only its share of work (see SHARE_BYTES) in proposed slots, and
@@ -13,7 +13,6 @@
  *   is served later sees a newer state.
  */
 import { UsageByOwner, NO_TOKEN, INTERNAL_TOKEN, type TokenId } from '@kvd/protocol';
-import type { Scheduler } from '@kvd/log-core';
 import type { TokenUse } from '../api.js';
 import type { KvRequest } from '../requests/kv-request.js';
 import { operationsOf } from '../requests/client-commands.js';
@@ -55,7 +54,7 @@ function isExempt(token: TokenId): boolean {
   return token === NO_TOKEN || token === INTERNAL_TOKEN;
 }
 
-export class FairScheduler implements Scheduler {
+export class FairScheduler {
   private nowMs = 0;
   /** The token that sent the latest request, and when. */
   private lastRequest = { token: NO_TOKEN, atMs: Number.NEGATIVE_INFINITY };
@@ -155,6 +154,10 @@ export class FairScheduler implements Scheduler {
     this.inFlightCostByToken.add(pending.token, cost);
   }
 
+  /**
+   * @param queuedBytes the bytes of commands that each token has queued
+   * @param proposedMs the time of the proposal by exactMs, if the slot was chosen and applied
+   */
   onSlotFinished(
     requests: readonly (KvRequest | null)[],
     queuedBytes: UsageByOwner,

@@ -1,4 +1,4 @@
-/** An unanswered request to the key-value service. Its tenant is its client's auth token. */
+/** An unanswered request to the key-value service. */
 import {
   type Request,
   type Response,
@@ -38,12 +38,9 @@ export class KvRequest extends PendingRequest<Request, Response, ReplySink> {
     );
   }
 
-  override get tenant(): string {
-    return this.token;
-  }
-
-  override get isLongPoll(): boolean {
-    return this.request.type === 'jobs' || super.isLongPoll;
+  /** True if the leader may hold the request for a long time, during which it puts no load on the connection. */
+  get isLongPoll(): boolean {
+    return this.request.type === 'jobs' || this.request.type === 'members';
   }
 
   override requestToForward(time: RequestTime): Request {

@@ -100,7 +100,7 @@ export class RequestServer {
    */
   onForwarded(
     from: Identity,
-    { forwardId, tenant: token, request }: ForwardedRequest<Request>,
+    { forwardId, senderId: token, request }: ForwardedRequest<Request>,
     sink: ReplySink,
   ): void {
     const { members } = this.deps.log.cluster;

@@ -179,7 +179,7 @@ export class ProcessRecorder {
     let purgeThrough = 0;
     wrap(
       stateManager.truncator,
-      'purgeBound',
+      'earlyBound',
       (bound) => (safeThrough) => (purgeThrough = bound(safeThrough)),
     );
     wrap(out, 'persistInstalled', (persist) => (slot) => {
