@@ -410,10 +410,10 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.loop.drain();
   }
 
-  /** The log on disk holds the chosen slots above `cutThrough` (where it is truncated) through `chosenThrough`. */
-  get heldSlots(): { readonly cutThrough: Slot; readonly chosenThrough: Slot } {
+  /** The log on disk holds the chosen slots above `truncatedThrough` through `chosenThrough`. */
+  get heldSlots(): { readonly truncatedThrough: Slot; readonly chosenThrough: Slot } {
     const { truncatedThrough, chosenThrough, hasFailed } = this.logDriver;
-    return { cutThrough: truncatedThrough, chosenThrough: hasFailed ? 0 : chosenThrough };
+    return { truncatedThrough, chosenThrough: hasFailed ? 0 : chosenThrough };
   }
 
   // Inputs

@@ -66,7 +66,7 @@ const RECOVERED: RecoveredLog = {
   marker: 7,
   promised: ZERO_BALLOT,
   chosenThrough: 0,
-  cutThrough: 0,
+  truncatedThrough: 0,
   configurations: [],
   accepted: [],
 };

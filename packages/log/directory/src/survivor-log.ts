@@ -34,14 +34,7 @@ export async function inspectLog(
   if (damage !== null) return { ...emptyLog, logDamage: damage };
   const log = await openSurvivorLog(disk);
   await closeStore(log);
-  const {
-    identity,
-    promised,
-    chosenThrough,
-    cutThrough: truncatedThrough,
-    configurations,
-    accepted,
-  } = log.recovered;
+  const { identity, promised, chosenThrough, truncatedThrough, configurations, accepted } = log.recovered;
   const isForeign = fileIdentity !== null && fileIdentity.incarnation !== identity.incarnation;
   const logDamage = isForeign ? 'log/ and identity.json were not formatted together' : null;
   return { identity, logDamage, promised, chosenThrough, truncatedThrough, configurations, accepted };

@@ -37,7 +37,7 @@ export type PaxosInput =
   /** Writes to the log even if there is nothing to write, to test whether it accepts writes. */
   | { readonly type: 'try-log' }
   /** The slots through this one are covered by durable state, and may be truncated from the log. */
-  | { readonly type: 'cut'; readonly through: Slot }
+  | { readonly type: 'truncate'; readonly through: Slot }
   | {
       readonly type: 'snapshot-installed';
       readonly slot: Slot;

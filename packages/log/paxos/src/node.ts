@@ -400,7 +400,7 @@ export class PaxosNode {
       case 'try-log':
         return this.out.forceEmpty();
       // The key-value state on disk covers the slots through `through`, so truncate the log.
-      case 'cut':
+      case 'truncate':
         return this.keepProofOfMembership(() => this.truncate(input.through));
       case 'snapshot-installed':
         return this.keepProofOfMembership(() =>

@@ -35,13 +35,13 @@ export class Outbox {
   /** The ids of the reads that this replica cannot serve, because it does not lead. */
   refusedReads: number[] = [];
 
-  // The parts of the next write; null means unchanged. `chosenThrough` is Raft's commit index. `cutThrough` truncates
+  // The parts of the next write; null means unchanged. `chosenThrough` is Raft's commit index. `truncatedThrough` truncates
   // the log through that slot, and `installedThrough` is the slot of an installed snapshot.
   private promised: Ballot | null = null;
   private entries: LogEntry[] = [];
   private chosenThrough: Slot | null = null;
   private configurations: readonly ConfigurationAt[] | null = null;
-  private cutThrough: Slot | null = null;
+  private truncatedThrough: Slot | null = null;
   private installedThrough: Slot | null = null;
   /** True if the next write is needed even without a new promise or entry. */
   private forced = false;
@@ -106,7 +106,7 @@ export class Outbox {
   }
 
   persistTruncation(through: Slot): void {
-    this.cutThrough = Math.max(through, this.cutThrough ?? 0);
+    this.truncatedThrough = Math.max(through, this.truncatedThrough ?? 0);
     this.forced = true;
   }
 
@@ -136,13 +136,16 @@ export class Outbox {
 
   takePersist(): Persist | null {
     if (!this.needsWrite) return null;
-    const { cutThrough } = this;
+    const { truncatedThrough } = this;
     const persist: Persist = {
-      entries: cutThrough === null ? this.entries : this.entries.filter((entry) => entry.slot > cutThrough),
+      entries:
+        truncatedThrough === null
+          ? this.entries
+          : this.entries.filter((entry) => entry.slot > truncatedThrough),
       ...(this.promised && { promised: this.promised }),
       ...(this.chosenThrough !== null && { chosenThrough: this.chosenThrough }),
       ...(this.configurations && { configurations: this.configurations }),
-      ...(this.cutThrough !== null && { cutThrough: this.cutThrough }),
+      ...(this.truncatedThrough !== null && { truncatedThrough: this.truncatedThrough }),
       ...(this.installedThrough !== null && { installedThrough: this.installedThrough }),
     };
     this.clearPersist();
@@ -180,7 +183,7 @@ export class Outbox {
     this.entries = [];
     this.chosenThrough = null;
     this.configurations = null;
-    this.cutThrough = null;
+    this.truncatedThrough = null;
     this.installedThrough = null;
     this.forced = false;
   }

@@ -126,7 +126,7 @@ export interface RecoveredLog {
   /** Every slot through this one is chosen, and its value is in the log unless it was truncated. */
   readonly chosenThrough: Slot;
   /** Slots through this one are no longer in the log. */
-  readonly cutThrough: Slot;
+  readonly truncatedThrough: Slot;
   /**
    * The slot of the last installed snapshot, through which the log was truncated; absent if there was none. Such a
    * truncation implies nothing about the disks of other replicas (witness rule W2 in MEMBERSHIP.md).
@@ -147,7 +147,7 @@ export interface Persist {
   /** The whole list, if it changed. */
   readonly configurations?: readonly ConfigurationAt[];
   /** Deletes the slots through this one. */
-  readonly cutThrough?: Slot;
+  readonly truncatedThrough?: Slot;
   /** The log was truncated because a snapshot at this slot replaced the entries. */
   readonly installedThrough?: Slot;
 }

@@ -282,16 +282,16 @@ test('entries that are truncated in the same write are not written', async (t) =
   const replica = new Alone();
   replica.accept(2, batch('a'));
   replica.heartbeat(2);
-  replica.node.step({ type: 'cut', through: 2 });
+  replica.node.step({ type: 'truncate', through: 2 });
   const persist = replica.node.takeReady()?.persist;
   t.same(persist?.entries, []);
-  t.equal(persist?.cutThrough, 2);
+  t.equal(persist?.truncatedThrough, 2);
 });
 
 test('truncation never goes past the chosen slots of the log', async (t) => {
   const replica = new Alone();
-  replica.node.step({ type: 'cut', through: 7 });
-  t.equal(replica.node.takeReady()?.persist?.cutThrough, 1);
+  replica.node.step({ type: 'truncate', through: 7 });
+  t.equal(replica.node.takeReady()?.persist?.truncatedThrough, 1);
 });
 
 test('S5: a prepare from a rolled-back directory gets no promise, and the sender is notified of the rollback', async (t) => {
@@ -622,7 +622,7 @@ test('S9: a snapshot replaces chosenThrough, configurations and log in one write
   t.ok(replica.begin());
   replica.end();
   t.equal(replica.disk.chosenThrough, 20);
-  t.equal(replica.disk.cutThrough, 20);
+  t.equal(replica.disk.truncatedThrough, 20);
   t.equal(replica.disk.entryAt(2), undefined);
   t.equal(replica.node.chosenThrough, 20);
 });

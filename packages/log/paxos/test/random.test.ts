@@ -64,7 +64,7 @@ for (const size of [1, 2, 3, 4, 5, 6, 7, 8, 9]) {
       alpha: 8,
       wipe: 0,
       reconfigure: 'never',
-      cut: 0,
+      truncate: 0,
       campaign: 0,
     } as const;
     const { slots, reads, cluster } = runStorm(size, weather);

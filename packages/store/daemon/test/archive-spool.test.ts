@@ -20,7 +20,7 @@ class Scene {
   readonly events: string[] = [];
   readonly folder: string;
   slot = 100;
-  cutThrough = 0;
+  truncatedThrough = 0;
   freeBytes = GIB;
   kept: ArchiveSpool;
 
@@ -49,10 +49,10 @@ class Scene {
         read: (from, through, _bytes, done) => {
           const slots = Array.from({ length: Math.max(0, through - from + 1) }, (_, i) => from + i);
           const entries = slots.map((each) => ({ slot: each, ballot: batch.ballot, value, chosen: true }));
-          setImmediate(() => done(null, from > this.cutThrough ? entries : []));
+          setImmediate(() => done(null, from > this.truncatedThrough ? entries : []));
         },
       },
-      storedSlots: () => ({ cutThrough: this.cutThrough, chosenThrough: this.slot }),
+      storedSlots: () => ({ truncatedThrough: this.truncatedThrough, chosenThrough: this.slot }),
       status: () => ({ id: 1, clusterId: 'ab'.repeat(16), ready: true }),
       readers: this.readers,
       version: '1',
@@ -70,7 +70,10 @@ class Scene {
       () => {
         if (isSo()) return true;
         this.clock.pass(1_000);
-        this.cutThrough = Math.max(this.cutThrough, Math.min(this.slot, this.kept.logNeededFrom - 1));
+        this.truncatedThrough = Math.max(
+          this.truncatedThrough,
+          Math.min(this.slot, this.kept.logNeededFrom - 1),
+        );
         return false;
       },
       what,
@@ -101,7 +104,7 @@ test('a purge spares the whole spool for an archiver that reads it, until it has
   scene.readers.setPosition('archive', 101);
   await scene.kept.start();
   scene.slot = 200;
-  await scene.until(() => scene.cutThrough > 180, 'a shorter log');
+  await scene.until(() => scene.truncatedThrough > 180, 'a shorter log');
   scene.readers.setPosition('archive', 150);
   t.equal(scene.kept.activeReadersNeedFrom, 101);
   scene.readers.setPosition('other', 201);
@@ -117,13 +120,13 @@ test('the log is spooled while an archive is offline, also across a restart, and
   scene.clock.pass(2_000);
   t.same(scene.events, [], 'one that is a little behind finds all in the log');
   scene.slot = 200;
-  await scene.until(() => scene.cutThrough > 180, 'a shorter log');
+  await scene.until(() => scene.truncatedThrough > 180, 'a shorter log');
   await scene.restart();
   scene.slot = 300;
-  await scene.until(() => scene.cutThrough > 280, 'a shorter log');
+  await scene.until(() => scene.truncatedThrough > 280, 'a shorter log');
   const slots = await scene.slotsFrom(101);
   t.same(slots, range(101, slots.at(-1) ?? 0));
-  t.ok((slots.at(-1) ?? 0) >= scene.cutThrough, 'no slot is missing between the files and the log');
+  t.ok((slots.at(-1) ?? 0) >= scene.truncatedThrough, 'no slot is missing between the files and the log');
 
   scene.readers.setPosition('archive', 250);
   await scene.until(() => scene.kept.firstSpooledSlot > 200, 'the end of what it has');
@@ -142,7 +145,7 @@ test('an archive that never returns does not fill the disk', async (t) => {
   scene.freeBytes = 100;
   await scene.until(() => !existsSync(scene.folder), 'the end of the files');
   scene.freeBytes = GIB;
-  await scene.until(() => scene.cutThrough === 1_000, 'the end of the log');
+  await scene.until(() => scene.truncatedThrough === 1_000, 'the end of the log');
   scene.slot = 2_000;
   scene.readers.setPosition('other', 1_001);
   await scene.until(() => scene.kept.has(1_900), 'the files for another archive');
@@ -155,7 +158,7 @@ test('a damaged spool file is not sent, and the spool is dropped when a gap appe
   scene.readers.setPosition('archive', 101);
   await scene.kept.start();
   scene.slot = 200;
-  await scene.until(() => scene.cutThrough > 180, 'a shorter log');
+  await scene.until(() => scene.truncatedThrough > 180, 'a shorter log');
   const [name = ''] = readdirSync(scene.folder).filter((each) => each.startsWith('log-'));
   writeFileSync(path.join(scene.folder, name), 'nonsense');
   t.same(await scene.slotsFrom(101), []);
@@ -164,7 +167,7 @@ test('a damaged spool file is not sent, and the spool is dropped when a gap appe
   scene.readers.setPosition('archive', 201);
   await scene.until(() => scene.kept.has(250), 'the files');
   scene.slot = 350;
-  scene.cutThrough = 350;
+  scene.truncatedThrough = 350;
   await scene.until(() => scene.events.at(-1)?.includes('snapshot') === true, 'the end of the files');
 });
 
@@ -173,7 +176,7 @@ test('a purge deletes the spool, unless it begins after the purged slot', async 
   scene.readers.setPosition('archive', 101);
   await scene.kept.start();
   scene.slot = 200;
-  await scene.until(() => scene.cutThrough > 180, 'a shorter log');
+  await scene.until(() => scene.truncatedThrough > 180, 'a shorter log');
   await scene.kept.purgeThrough(100);
   t.ok(scene.kept.has(101));
   await scene.kept.purgeThrough(101);

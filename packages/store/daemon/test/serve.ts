@@ -112,7 +112,7 @@ export async function serve(
         log: new LogStreams({
           state: null,
           log: { read: (_from, _through, _bytes, done) => done(null, []) },
-          storedSlots: () => ({ cutThrough: 0, chosenThrough: 0 }),
+          storedSlots: () => ({ truncatedThrough: 0, chosenThrough: 0 }),
           spool: { has: () => false, async *read() {} },
           readers: new LogReaders(() => 0),
           version: 'test',

@@ -81,7 +81,7 @@ async function eraseAndScrub({ state }: OpenedDirectory): Promise<void> {
 test('the log and the earlier rounds of its WAL are purged, and a power failure meanwhile loses nothing', async (t) => {
   const { path, opened } = await create(t, true);
   for (let slot = 2; slot <= 9; slot += 1) await write(opened, { entries: [entry(slot, SECRET)] });
-  await write(opened, { entries: [], chosenThrough: 9, cutThrough: 9 });
+  await write(opened, { entries: [], chosenThrough: 9, truncatedThrough: 9 });
   await write(opened, { entries: [entry(10, 'only in the WAL')] });
   t.match(findMarkers(path, [SECRET]), [/log\/\d+\.log$/, /log\/AHEAD$/]);
   const crashed = join(path, '..', 'crashed');

@@ -96,7 +96,7 @@ async function fill({ log, state }: OpenedDirectory): Promise<void> {
     if (slot <= 30) await run(kvStateOf(state), [...smallPuts(slot), put(`key ${slot}`, valueOf(slot))]);
     if (slot % 3 === 0) await flush(kvStateOf(state));
   }
-  await call<number>((done) => log.write(persist([], { cutThrough: 5 }), done));
+  await call<number>((done) => log.write(persist([], { truncatedThrough: 5 }), done));
 }
 
 const SMALL_PUTS = 6;

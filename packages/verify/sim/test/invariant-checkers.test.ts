@@ -84,7 +84,7 @@ test('a promise that was sent is on disk, binds its replica and survives a resta
     identity: identity(2),
     marker: 3,
     chosenThrough: 0,
-    cutThrough: 0,
+    truncatedThrough: 0,
     configurations: [],
     accepted: [],
   };
@@ -136,14 +136,14 @@ test('a replica persists the configurations of the slots that it has recorded as
 
 test("a log is not truncated beyond the state's durable slot", (t) => {
   const votes = bootstrappedChecker();
-  votes.onWritten(identity(1), { entries: [], cutThrough: 4 }, 4);
-  objects(t, 'S9', () => votes.onWritten(identity(1), { entries: [], cutThrough: 6 }, 5));
+  votes.onWritten(identity(1), { entries: [], truncatedThrough: 4 }, 4);
+  objects(t, 'S9', () => votes.onWritten(identity(1), { entries: [], truncatedThrough: 6 }, 5));
   t.end();
 });
 
 test('a snapshot is not installed if the log no longer reaches back to it', (t) => {
   const votes = bootstrappedChecker();
-  votes.onWritten(identity(1), { entries: [], cutThrough: 4 }, 4);
+  votes.onWritten(identity(1), { entries: [], truncatedThrough: 4 }, 4);
   votes.onInstalled(identity(1), 4);
   objects(t, 'S9', () => votes.onInstalled(identity(1), 3));
   t.end();
@@ -247,8 +247,8 @@ test('with a witness, no log is truncated beyond what a data voter holds', (t) =
   for (let slot = 2; slot <= 6; slot++) accepted(votes, [1, 3], slot, NOOP);
   for (const id of [1, 3]) knows(votes, id, 6);
   knows(votes, 2, 1);
-  const cut = (id: number, cutThrough: number, installedThrough = 0) =>
-    votes.onWritten(identity(id), { entries: [], cutThrough, installedThrough }, 6);
+  const cut = (id: number, truncatedThrough: number, installedThrough = 0) =>
+    votes.onWritten(identity(id), { entries: [], truncatedThrough, installedThrough }, 6);
   cut(3, 1);
   objects(t, 'W1', () => cut(3, 4), 'a witness');
   objects(t, 'W1', () => cut(1, 4), 'a data replica, which a witness may follow');

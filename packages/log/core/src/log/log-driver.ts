@@ -70,8 +70,7 @@ export class LogDriver {
       this.failureMessage = '';
       this.marker = marker;
       this.chosenThrough = Math.max(this.chosenThrough, persist.chosenThrough ?? 0);
-      // `cutThrough` is the stored name of truncatedThrough.
-      this.truncatedThrough = Math.max(this.truncatedThrough, persist.cutThrough ?? 0);
+      this.truncatedThrough = Math.max(this.truncatedThrough, persist.truncatedThrough ?? 0);
       this.installedThrough = Math.max(this.installedThrough, persist.installedThrough ?? 0);
       const released = this.deferredMessages;
       this.deferredMessages = [];
@@ -113,7 +112,7 @@ export class LogDriver {
     this.failed = false;
     this.marker = recovered.marker;
     this.chosenThrough = recovered.chosenThrough;
-    this.truncatedThrough = recovered.cutThrough;
+    this.truncatedThrough = recovered.truncatedThrough;
     this.installedThrough = recovered.installedThrough ?? 0;
   }
 

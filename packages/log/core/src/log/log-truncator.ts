@@ -83,7 +83,7 @@ export class LogTruncator {
     const isWorthAStep = through - truncatedThrough >= Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots);
     if (!isWorthAStep && earlyThrough <= truncatedThrough) return;
     this.requestedThrough = Math.min(through, truncatedThrough + TRUNCATE_STEP_SLOTS);
-    this.node.step({ type: 'cut', through: this.requestedThrough });
+    this.node.step({ type: 'truncate', through: this.requestedThrough });
   }
 
   /** The highest slot whose truncation endangers no value (S9, W1). */

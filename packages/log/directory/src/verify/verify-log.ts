@@ -85,8 +85,7 @@ function verifyEntries(
     }
     entryCount += 1;
   };
-  // `cutThrough` is the last slot that was truncated from the log.
-  const allEntries = { gte: entryKey(recovered.cutThrough + 1), lt: entryKey(Number.MAX_SAFE_INTEGER) };
+  const allEntries = { gte: entryKey(recovered.truncatedThrough + 1), lt: entryKey(Number.MAX_SAFE_INTEGER) };
   forEachPair(store.range(allEntries), onEntry, (readError) => {
     const error = readError ?? countError(series.slotCount, entryCount) ?? checksumError(tallies);
     done(error, error === null ? recovered : null);

@@ -66,7 +66,7 @@ export async function createFromBackup(backup: SnapshotChunks, replica: NewRepli
   const { slot, index, leader, configurations } = await writeSnapshot(readBackup(backup), replica);
   const configuration = latestOf(configurations);
   await replica.createLog([
-    { entries: [], chosenThrough: slot, cutThrough: slot, configurations },
+    { entries: [], chosenThrough: slot, truncatedThrough: slot, configurations },
     promiseAbove(leader, replica),
   ]);
   return { index, configuration };
@@ -93,12 +93,14 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   const configuration = latestOf(configurations);
   // A snapshot sums up the old configurations, so no new member may reach its slot by a replay of the new ones. Without
   // slot 1, which has no commands, each needs a snapshot.
-  const cutThrough = isLogBehind ? head.slot : Math.max(inspected.truncatedThrough, Math.min(head.slot, 1));
+  const truncatedThrough = isLogBehind
+    ? head.slot
+    : Math.max(inspected.truncatedThrough, Math.min(head.slot, 1));
   const applyToMetadata = createApplier(metadata, replica.files);
 
   async function* writes(): AsyncGenerator<Persist> {
-    yield { entries: [], chosenThrough: cutThrough, cutThrough, configurations };
-    for await (const page of pagesOf(survivor, cutThrough + 1, accepted)) {
+    yield { entries: [], chosenThrough: truncatedThrough, truncatedThrough, configurations };
+    for await (const page of pagesOf(survivor, truncatedThrough + 1, accepted)) {
       for (const entry of page) if (entry.slot > head.slot) applyToMetadata(entry);
       const entries = page.map((entry) => asChosen(entry, replica));
       yield { entries, chosenThrough: (page.at(-1) as LogEntry).slot };

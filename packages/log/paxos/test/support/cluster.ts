@@ -175,9 +175,9 @@ export class Cluster {
   }
 
   /** Truncates the log, at most up to the last applied slot. */
-  cut(id: ReplicaId, through: Slot): void {
+  truncate(id: ReplicaId, through: Slot): void {
     const { applied } = this.at(id);
-    this.step(id, { type: 'cut', through: Math.min(through, applied) });
+    this.step(id, { type: 'truncate', through: Math.min(through, applied) });
   }
 
   // Disks
@@ -397,8 +397,8 @@ export class Cluster {
   private serve(replica: Replica, { to, fromSlot, throughSlot }: FetchRequest): void {
     const { disk, node } = replica;
     const chosenThrough = node?.chosenThrough ?? 0;
-    if (fromSlot <= disk.cutThrough)
-      return this.post(replica, to, { type: 'cut', cutThrough: disk.cutThrough });
+    if (fromSlot <= disk.truncatedThrough)
+      return this.post(replica, to, { type: 'cut', cutThrough: disk.truncatedThrough });
     const entries = [];
     for (
       let slot = fromSlot;

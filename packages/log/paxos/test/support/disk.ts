@@ -36,8 +36,8 @@ export class Disk {
     return this.durable.chosenThrough;
   }
 
-  get cutThrough(): Slot {
-    return this.durable.cutThrough;
+  get truncatedThrough(): Slot {
+    return this.durable.truncatedThrough;
   }
 
   get configurations(): readonly ConfigurationAt[] {
@@ -55,14 +55,14 @@ export class Disk {
     assert.ok(compareBallots(promised, before.promised) >= 0, 'a promise on disk went back');
     const chosenThrough = persist.chosenThrough ?? before.chosenThrough;
     assert.ok(chosenThrough >= before.chosenThrough, 'the mark on disk went back');
-    const cutThrough = Math.max(persist.cutThrough ?? 0, before.cutThrough);
+    const truncatedThrough = Math.max(persist.truncatedThrough ?? 0, before.truncatedThrough);
     assert.ok(
-      cutThrough <= chosenThrough,
-      `cut through ${cutThrough}, known chosen through ${chosenThrough}`,
+      truncatedThrough <= chosenThrough,
+      `truncated through ${truncatedThrough}, known chosen through ${chosenThrough}`,
     );
     for (const entry of persist.entries) this.log.set(entry.slot, entry);
-    for (let slot = before.cutThrough + 1; slot <= cutThrough; slot++) this.log.delete(slot);
-    for (let slot = Math.max(before.chosenThrough, cutThrough) + 1; slot <= chosenThrough; slot++) {
+    for (let slot = before.truncatedThrough + 1; slot <= truncatedThrough; slot++) this.log.delete(slot);
+    for (let slot = Math.max(before.chosenThrough, truncatedThrough) + 1; slot <= chosenThrough; slot++) {
       assert.ok(this.log.has(slot), `the mark claims slot ${slot}, and the log lacks it`);
     }
     this.durable = {
@@ -70,7 +70,7 @@ export class Disk {
       marker: before.marker + 1,
       promised,
       chosenThrough,
-      cutThrough,
+      truncatedThrough,
       configurations: persist.configurations ?? before.configurations,
     };
   }

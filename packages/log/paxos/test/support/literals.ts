@@ -93,7 +93,7 @@ export function recovered(replica: ReplicaId, parts: Partial<RecoveredLog> = {})
     marker: 0,
     promised: ZERO_BALLOT,
     chosenThrough: 0,
-    cutThrough: 0,
+    truncatedThrough: 0,
     configurations: [],
     accepted: [],
     ...parts,

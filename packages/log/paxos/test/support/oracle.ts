@@ -77,7 +77,7 @@ export class Oracle {
   onCommit(identity: Identity, disk: Disk, persist: Persist, markBefore: Slot): void {
     for (const entry of persist.entries) if (!entry.chosen) this.count(identity, entry);
     const through = persist.chosenThrough ?? 0;
-    const from = Math.max(markBefore, disk.cutThrough) + 1;
+    const from = Math.max(markBefore, disk.truncatedThrough) + 1;
     for (let slot = from; slot <= through; slot++) {
       const held = disk.entryAt(slot);
       assert.ok(held, `the log lacks slot ${slot}`);

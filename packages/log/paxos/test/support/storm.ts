@@ -26,7 +26,7 @@ export interface Weather {
   readonly partition: number;
   readonly wipe: number;
   readonly reconfigure: 'never' | 'readmit' | 'roles';
-  readonly cut: number;
+  readonly truncate: number;
   readonly campaign: number;
 }
 
@@ -51,7 +51,7 @@ export function weatherOf(seed: number): Weather {
     partition: oneOf(0, 0.01, 0.05),
     wipe: reconfigure === 'roles' ? 0 : oneOf(0, 0.01, 0.03),
     reconfigure,
-    cut: oneOf(0, 0.05),
+    truncate: oneOf(0, 0.05),
     campaign: oneOf(0, 0, 0.03),
   };
 }
@@ -142,7 +142,7 @@ class Storm {
     if (node.isLeading && this.chance(0.2)) cluster.read(id);
     if (this.chance(weather.campaign)) cluster.step(id, { type: 'campaign' });
     if (this.chance(weather.campaign)) cluster.step(id, { type: 'transfer', to: null });
-    if (this.chance(weather.cut)) cluster.cut(id, cluster.at(id).applied - 5);
+    if (this.chance(weather.truncate)) cluster.truncate(id, cluster.at(id).applied - 5);
   }
 
   private moveNetwork(): void {

@@ -44,7 +44,7 @@ import {
 import { MarkerSeries } from './marker-series.js';
 
 export interface LoadedLog {
-  /** What the Paxos core needs to resume. Its `cutThrough` is the head's `truncatedThrough`. */
+  /** What the Paxos core needs to resume. */
   readonly recovered: RecoveredLog;
   readonly head: StoredLogHead;
   readonly series: MarkerSeries;
@@ -79,7 +79,7 @@ export function emptyLog(identity: Identity): LoadedLog {
     marker: FIRST_MARKER,
     promised: head.promised,
     chosenThrough: 0,
-    cutThrough: 0,
+    truncatedThrough: 0,
     configurations: [],
     accepted: [],
   };
@@ -111,7 +111,7 @@ export function loadLog(
             marker: last,
             promised,
             chosenThrough,
-            cutThrough: truncatedThrough,
+            truncatedThrough,
             installedThrough,
             configurations,
             accepted,

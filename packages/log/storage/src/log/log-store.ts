@@ -352,8 +352,7 @@ export class OrderedLogStore implements LogStore {
   /** Builds the database operations and the new head for a batch. Also adds the batch's marker to `series`. */
   private planWrite(batch: Persist): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead } {
     const markerNumber = this.series.last + 1;
-    // `cutThrough` asks to truncate the log through that slot.
-    const truncatedThrough = Math.max(batch.cutThrough ?? 0, this.head.truncatedThrough);
+    const truncatedThrough = Math.max(batch.truncatedThrough ?? 0, this.head.truncatedThrough);
     const ops: StoreOp[] = [];
     const writeIdentity = this.shouldRewrite(this.series.identityOwner, markerNumber);
     const writeConfigurations =

@@ -102,7 +102,13 @@ for (const kind of KINDS) {
     t.equal(await write(log, persist([initialMembers])), 4);
 
     const recovered = await reload(log);
-    t.match(recovered, { identity: IDENTITY, marker: 4, promised: higher, chosenThrough: 2, cutThrough: 0 });
+    t.match(recovered, {
+      identity: IDENTITY,
+      marker: 4,
+      promised: higher,
+      chosenThrough: 2,
+      truncatedThrough: 0,
+    });
     t.same(recovered.configurations, configurations);
     t.same(slotsOf(recovered.accepted), [4, 5]);
     t.same(recovered.accepted[1], initialMembers);
@@ -123,7 +129,7 @@ for (const kind of KINDS) {
     t.same(slotsOf(await read(log, 1, 5, 1200)), [1, 2]);
     t.same(slotsOf(await read(log, 1, 5, 1)), [1]);
     t.same(slotsOf(await read(log, 3, 2)), []);
-    await write(log, persist([], { chosenThrough: 5, cutThrough: 3 }));
+    await write(log, persist([], { chosenThrough: 5, truncatedThrough: 3 }));
     t.same(slotsOf(await read(log, 3, 5)), []);
     t.same(slotsOf(await read(log, 4, 5)), [4, 5]);
   });
@@ -151,12 +157,15 @@ for (const kind of KINDS) {
       for (const slot of model.keys()) if (slot <= cut) model.delete(slot);
       const more = pick(8) === 0 ? { promised: { ...BALLOT, counter: step } } : {};
       markers += 1;
-      const marker = await write(log, persist(entries, { ...more, chosenThrough: chosen, cutThrough: cut }));
+      const marker = await write(
+        log,
+        persist(entries, { ...more, chosenThrough: chosen, truncatedThrough: cut }),
+      );
       if (marker !== markers) t.fail(`step ${step} wrote marker ${marker}, not ${markers}`);
       if (step % 50 !== 49) continue;
       await verify(parts);
       const recovered = await reload(log);
-      t.match(recovered, { chosenThrough: chosen, cutThrough: cut, marker: markers });
+      t.match(recovered, { chosenThrough: chosen, truncatedThrough: cut, marker: markers });
       const kept = [...model.keys()].sort((a, b) => a - b);
       t.same(
         slotsOf(recovered.accepted),
@@ -177,11 +186,14 @@ test('a snapshot far ahead removes all earlier entries', async (t) => {
   await write(log, persist([entry(1, 'a'), entry(2, 'b'), entry(9, 'c')]));
   await write(
     log,
-    persist([entry(3, 'late'), entry(1_000_001, 'new')], { chosenThrough: 1_000_000, cutThrough: 1_000_000 }),
+    persist([entry(3, 'late'), entry(1_000_001, 'new')], {
+      chosenThrough: 1_000_000,
+      truncatedThrough: 1_000_000,
+    }),
   );
   await verify(parts);
   const recovered = await reload(log);
-  t.match(recovered, { chosenThrough: 1_000_000, cutThrough: 1_000_000 });
+  t.match(recovered, { chosenThrough: 1_000_000, truncatedThrough: 1_000_000 });
   t.same(slotsOf(recovered.accepted), [1_000_001]);
 });
 
@@ -190,8 +202,8 @@ test('old markers are removed even when no entries are truncated', async (t) => 
   const { log, content } = parts;
   const markers = (): number => content.keys().filter((key) => key[0] === markerKey(1)[0]).length;
   for (let slot = 1; slot <= 500; slot += 1) {
-    const cutThrough = slot % 100 === 0 ? slot - 10 : 0;
-    await write(log, persist([entry(slot, 'x')], { chosenThrough: slot, cutThrough }));
+    const truncatedThrough = slot % 100 === 0 ? slot - 10 : 0;
+    await write(log, persist([entry(slot, 'x')], { chosenThrough: slot, truncatedThrough }));
   }
   t.ok(markers() < 150, `${markers()} markers are kept`);
   await verify(parts);
@@ -209,12 +221,12 @@ test('truncated entries that were resurrected are ignored', async (t) => {
   await write(log, persist([entry(1, 'one'), entry(2, 'two')]));
   const old = [entryKey(1), markerKey(1)].map((key) => ({ key, value: content.get(key) ?? null }));
   for (let slot = 3; slot <= 300; slot += 1)
-    await write(log, persist([entry(slot, 'x')], { chosenThrough: slot, cutThrough: slot - 10 }));
+    await write(log, persist([entry(slot, 'x')], { chosenThrough: slot, truncatedThrough: slot - 10 }));
   for (const { key } of old) t.equal(content.get(key), undefined, 'it was deleted');
   // LevelDB could resurrect them like this under an earlier release.
   content.apply(old);
   await verify(parts);
-  t.match(await reload(log), { cutThrough: 290, chosenThrough: 300 });
+  t.match(await reload(log), { truncatedThrough: 290, chosenThrough: 300 });
   t.same(slotsOf(await read(log, 291, 300)).length, 10);
 });
 
@@ -245,7 +257,7 @@ test('truncated entries are compacted once the log has grown enough', async (t) 
   const cutAt = async (size: number): Promise<number> => {
     slot += 1;
     store.size = size;
-    await write(log, persist([entry(slot, 'a')], { chosenThrough: slot, cutThrough: slot - 1 }));
+    await write(log, persist([entry(slot, 'a')], { chosenThrough: slot, truncatedThrough: slot - 1 }));
     await new Promise((soon) => setImmediate(soon));
     return store.compacted.length;
   };

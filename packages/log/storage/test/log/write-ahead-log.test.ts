@@ -259,20 +259,20 @@ test('reads see the latest entries of the WAL and the database, across many WAL 
     let opened = await open();
     await write(opened, initialMembers(opened));
     const values = ['', 'configuration'];
-    let cutThrough = 0;
+    let truncatedThrough = 0;
     for (let step = 1; step <= 600; step += 1) {
       // Either rewrite one of the last slots or write the next one.
       const slot = Math.max(2, values.length - below(3));
       values[slot] = `${step} ${'x'.repeat(random() < 0.01 ? 40_000 : below(isReal ? 8000 : 700))}`;
       const chosenThrough = Math.max(1, values.length - 4);
-      if (step % 150 === 0) cutThrough = chosenThrough - 20;
-      await write(opened, persist([entry(slot, values[slot])], { chosenThrough, cutThrough }));
+      if (step % 150 === 0) truncatedThrough = chosenThrough - 20;
+      await write(opened, persist([entry(slot, values[slot])], { chosenThrough, truncatedThrough }));
       if (step % 170 === 0) await call((done) => opened.log.reload(done));
       if (step % 290 === 0) {
         await opened.close();
         opened = await open();
       }
-      const from = Math.max(cutThrough + 1, values.length - 1 - below(12));
+      const from = Math.max(truncatedThrough + 1, values.length - 1 - below(12));
       const through = from + below(12);
       const bytesMax = random() < 0.3 ? 2000 : 1e7;
       const found = contents(await read(opened, from, through, bytesMax));

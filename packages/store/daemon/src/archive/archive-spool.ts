@@ -49,7 +49,7 @@ const POLL_MS = 1_000;
 /** The delay before the next attempt after the disk was full or failed. */
 const RETRY_DELAY_MS = 60_000;
 
-/** In storedSlots(), `cutThrough` is the last slot truncated from the log, and `chosenThrough` the last chosen one. */
+/** In storedSlots(), `truncatedThrough` is the last slot truncated from the log, and `chosenThrough` the last chosen one. */
 interface ArchiveSpoolPorts extends LogSource {
   /**
    * `durable` is the position of the state on disk. A witness (a voter that stores no keys) stays at slot 0 forever and
@@ -109,12 +109,12 @@ export class ArchiveSpool {
    */
   get #readersNeedFrom(): Slot {
     const { readers, storedSlots } = this.#ports;
-    return readers.firstNeededFrom(Math.min(this.firstSpooledSlot, storedSlots().cutThrough + 1));
+    return readers.firstNeededFrom(Math.min(this.firstSpooledSlot, storedSlots().truncatedThrough + 1));
   }
 
   /** The first slot that a purge must spare. A purge deletes the whole spool, so a reader of the spool needs all of it. */
   get activeReadersNeedFrom(): Slot {
-    const firstLogSlot = this.#ports.storedSlots().cutThrough + 1;
+    const firstLogSlot = this.#ports.storedSlots().truncatedThrough + 1;
     const from = this.#ports.readers.firstNeededFrom(
       Math.min(this.firstSpooledSlot, firstLogSlot),
       READER_ACTIVE_MS,
@@ -199,7 +199,7 @@ export class ArchiveSpool {
     const isContiguous = this.#parts.every(
       ({ first }, i) => first === (this.#parts[i - 1]?.last ?? first - 1) + 1,
     );
-    if (this.#parts.length > 0 && isContiguous && nextSlot > storedSlots().cutThrough)
+    if (this.#parts.length > 0 && isContiguous && nextSlot > storedSlots().truncatedThrough)
       this.#activate(nextSlot);
     else await this.#deleteFiles();
   }
@@ -209,7 +209,7 @@ export class ArchiveSpool {
     this.#samplePosition();
     const firstNeededSlot = this.#readersNeedFrom;
     const isReaderBehind = this.#isReaderBehind(firstNeededSlot);
-    const { cutThrough } = storedSlots();
+    const { truncatedThrough } = storedSlots();
     try {
       if (this.#openPart === null) {
         if (!isReaderBehind || freeBytes() < FREE_BYTES_MIN || nowMs() < this.#retryAtMs) return;
@@ -218,9 +218,10 @@ export class ArchiveSpool {
         this.#activate(firstNeededSlot);
         logEvent('log-kept', { from: firstNeededSlot });
       }
-      if (!isReaderBehind && firstNeededSlot > cutThrough)
+      if (!isReaderBehind && firstNeededSlot > truncatedThrough)
         return await this.#deactivate('no reader needs it anymore');
-      if (this.#nextSlot <= cutThrough) return await this.#deactivate('this replica installed a snapshot');
+      if (this.#nextSlot <= truncatedThrough)
+        return await this.#deactivate('this replica installed a snapshot');
       await this.#deleteBefore(firstNeededSlot);
       const bytes = this.#parts.reduce((sum, part) => sum + part.bytes, 0);
       if (bytes > Math.min(BYTES_MAX, freeBytes()))

@@ -11,10 +11,10 @@ import type { ReplicaStatus } from '@kvd/store-service';
 export interface LogSource {
   readonly log: Pick<LogStore, 'read'>;
   /**
-   * The range of chosen slots that the on-disk log holds: those after `cutThrough` (the last truncated slot), up to
+   * The range of chosen slots that the on-disk log holds: those after `truncatedThrough`, up to
    * `chosenThrough`.
    */
-  readonly storedSlots: () => { readonly cutThrough: Slot; readonly chosenThrough: Slot };
+  readonly storedSlots: () => { readonly truncatedThrough: Slot; readonly chosenThrough: Slot };
   readonly status: () => Pick<ReplicaStatus, 'id' | 'clusterId' | 'ready'>;
   /** The version of kvd. */
   readonly version: string;

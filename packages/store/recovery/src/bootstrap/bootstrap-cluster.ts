@@ -138,9 +138,8 @@ async function createDirectories(
   const states: KvState[] = [];
   try {
     for (const { disk, identity, witness } of replicas) {
-      // `cutThrough` is the slot through which the log is truncated.
       await createLog(disk, identity, [
-        { entries: [], chosenThrough: slot, cutThrough: slot, configurations },
+        { entries: [], chosenThrough: slot, truncatedThrough: slot, configurations },
       ]);
       // Create the reserve file (space held back for a full disk) now, not with the identity. The identities must be
       // written in quick succession: a crash between two of them would leave only some members able to start.

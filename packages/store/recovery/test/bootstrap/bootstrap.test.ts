@@ -108,7 +108,7 @@ test('every member gets a directory that lists all members and has the same stat
     t.equal(clusterId, CLUSTER);
     t.equal(initialCluster, '1=127.0.0.1:1,2=127.0.0.1:2,3=127.0.0.1:3');
     t.equal(mayBootstrap, false);
-    t.match(log.recovered, { chosenThrough: 10_000, cutThrough: 10_000, accepted: [] });
+    t.match(log.recovered, { chosenThrough: 10_000, truncatedThrough: 10_000, accepted: [] });
     const [first] = log.recovered.configurations;
     t.match(first, { slot: 10_000, configuration: { clusterId: CLUSTER, alpha: 16, replaces: 0 } });
     t.same(

@@ -85,7 +85,7 @@ async function survivors(t: Test, written: readonly Written[]): Promise<string[]
     await call((done) => directory.log.write(persist, done));
     for (const { slot, value } of chosen) if (slot <= applied) await apply(kvStateOf(directory.state), value);
     if (applied > 0) await flush(kvStateOf(directory.state));
-    if (cut > 0) await call((done) => directory.log.write({ entries: [], cutThrough: cut }, done));
+    if (cut > 0) await call((done) => directory.log.write({ entries: [], truncatedThrough: cut }, done));
     directory.setClusterId(CLUSTER);
     await directory.close();
   }

@@ -106,7 +106,7 @@ async function written(
           entries,
           promised: ballot,
           chosenThrough,
-          cutThrough: slot,
+          truncatedThrough: slot,
           configurations: [{ slot: 1, configuration }],
         },
         done,

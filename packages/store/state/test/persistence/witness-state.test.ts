@@ -252,7 +252,7 @@ test('a witness skips ahead to a head-only snapshot, and takes its configuration
   await call<void>((done) => installer.finish(1000, done));
   t.match(state, { appliedThrough: 1000, durableThrough: 0 });
   const configurations = [at(990, 800), at(999, 990)];
-  const mark = { chosenThrough: 1000, cutThrough: 1000, configurations };
+  const mark = { chosenThrough: 1000, truncatedThrough: 1000, configurations };
   await call<number>((done) => log.write(persist([], mark), done));
   t.match(state, { appliedThrough: 1000, durableThrough: 1000, configurations });
   state.apply(1001, change(999));

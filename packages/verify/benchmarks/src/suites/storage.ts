@@ -18,7 +18,7 @@ import { ownCpuUs } from '../harness/measure.js';
 import { markdownTable } from '../harness/table.js';
 
 const BALLOT = { counter: 1, replicaId: 1, incarnation: 'ab'.repeat(16) };
-/** The log is truncated (`cutThrough`) to this many recent slots. */
+/** The log is truncated to this many recent slots. */
 const RETAINED_SLOTS = 1_000;
 const VALUE_POOL_BYTES = 1 << 20;
 
@@ -74,7 +74,7 @@ export const benchmark = defineBenchmark({
           ...(slot === 1 && { promised: BALLOT }),
           entries: [{ slot, ballot: BALLOT, value, chosen: false }],
           chosenThrough: slot - 1,
-          cutThrough: Math.max(0, slot - RETAINED_SLOTS),
+          truncatedThrough: Math.max(0, slot - RETAINED_SLOTS),
         };
         await stages['log write'].measure(() => fromCallback((done) => log.write(write, done)));
         let results: ReturnType<typeof state.apply> = [];

@@ -56,8 +56,9 @@ export const STORAGE_BUGS: readonly Bug[] = [
         'write',
         (write) => (batch, done) =>
           write(
-            // `cutThrough` is the slot through which this write truncates the log.
-            batch.cutThrough === undefined ? batch : { ...batch, cutThrough: batch.cutThrough + 1000 },
+            batch.truncatedThrough === undefined
+              ? batch
+              : { ...batch, truncatedThrough: batch.truncatedThrough + 1000 },
             done,
           ),
       ),

@@ -124,15 +124,15 @@ export class ProtocolChecker {
 
   /**
    * Called when a log write has become durable. `durableThrough` is the last slot of the replica's state on disk.
-   * `batch.cutThrough` is the slot through which the write truncates the log.
+   * `batch.truncatedThrough` is the slot through which the write truncates the log.
    */
   onWritten(identity: Identity, batch: Persist, durableThrough: Slot): void {
     if (this.isSuspended) return;
     const directory = this.directories.recordOf(identity);
-    if ((batch.cutThrough ?? 0) > durableThrough) {
+    if ((batch.truncatedThrough ?? 0) > durableThrough) {
       throw safety(
         'S9',
-        `replica ${identity.replicaId} truncated its log through slot ${batch.cutThrough}, but its state is on disk only through ${durableThrough}`,
+        `replica ${identity.replicaId} truncated its log through slot ${batch.truncatedThrough}, but its state is on disk only through ${durableThrough}`,
       );
     }
     for (const entry of batch.entries) {
@@ -168,7 +168,7 @@ export class ProtocolChecker {
     }
     const truncatedBefore = directory.truncatedThrough;
     directory.chosenThrough = Math.max(directory.chosenThrough, batch.chosenThrough ?? 0);
-    directory.truncatedThrough = Math.max(truncatedBefore, batch.cutThrough ?? 0);
+    directory.truncatedThrough = Math.max(truncatedBefore, batch.truncatedThrough ?? 0);
     directory.stateThrough = durableThrough;
     this.assertChosen(directory);
     if (batch.configurations) directory.configurations = slotsOf(batch.configurations);

@@ -70,7 +70,13 @@ export function observeLog(log: LogStore, identity: Identity, host: StorageProce
 }
 
 /** Formats a write for the trace. */
-function describePersist({ promised, entries, chosenThrough, configurations, cutThrough }: Persist): string {
+function describePersist({
+  promised,
+  entries,
+  chosenThrough,
+  configurations,
+  truncatedThrough,
+}: Persist): string {
   const parts: string[] = [];
   if (promised) parts.push(`promise ${promised.counter}.${promised.replicaId}`);
   for (const { slot, ballot, value, chosen } of entries)
@@ -79,7 +85,7 @@ function describePersist({ promised, entries, chosenThrough, configurations, cut
     );
   if (chosenThrough !== undefined) parts.push(`chosen through ${chosenThrough}`);
   if (configurations) parts.push(`${configurations.length} configurations`);
-  if (cutThrough !== undefined) parts.push(`truncate through ${cutThrough}`);
+  if (truncatedThrough !== undefined) parts.push(`truncate through ${truncatedThrough}`);
   return parts.join(', ');
 }
 

@@ -110,7 +110,7 @@ export class DiskRecorder {
     ({ chosenThrough: this.chosenThrough, truncatedThrough: this.truncatedThrough } = this.head);
   }
 
-  onRecovered({ marker, promised, chosenThrough, cutThrough, accepted }: RecoveredLog): void {
+  onRecovered({ marker, promised, chosenThrough, truncatedThrough, accepted }: RecoveredLog): void {
     if (this.write?.sync !== undefined) {
       if (marker > this.marker) this.onSynced(marker);
       this.write = undefined;
@@ -119,7 +119,7 @@ export class DiskRecorder {
       ({ chosenThrough: this.chosenThrough, truncatedThrough: this.truncatedThrough } = this.head);
     this.hasCrashed = false;
     const entries = accepted.map(({ slot, ballot, value }) => [slot, ballot, value]);
-    this.append('Recovered', [promised, chosenThrough, cutThrough, entries]);
+    this.append('Recovered', [promised, chosenThrough, truncatedThrough, entries]);
   }
 
   /** A witness has no state, so the slot that it skips to is recorded when its log is truncated. */
@@ -143,11 +143,11 @@ export class DiskRecorder {
   }
 }
 
-function headAfter(head: LogHead, { promised, chosenThrough = 0, cutThrough = 0 }: Persist): LogHead {
+function headAfter(head: LogHead, { promised, chosenThrough = 0, truncatedThrough = 0 }: Persist): LogHead {
   return {
     promised: promised ?? head.promised,
     chosenThrough: Math.max(head.chosenThrough, chosenThrough),
-    truncatedThrough: Math.max(head.truncatedThrough, cutThrough),
+    truncatedThrough: Math.max(head.truncatedThrough, truncatedThrough),
   };
 }
 

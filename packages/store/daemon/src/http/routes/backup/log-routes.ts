@@ -15,7 +15,7 @@
  * none.
  *
  * A slot is a position in the Paxos log, and "chosen" means committed. Of the slots that this replica stores,
- * `cutThrough` is the last that was truncated, and `chosenThrough` the last up to which all are chosen.
+ * `truncatedThrough` is the last that was truncated, and `chosenThrough` the last up to which all are chosen.
  */
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
@@ -81,10 +81,9 @@ export class LogStreams {
     if (this.#openStreams.size >= READERS_MAX)
       throw new KvdError('KVD_OVERLOADED', `too many concurrent log readers (limit: ${READERS_MAX})`);
     const firstSlot = from ?? state.durable.slot + 1;
-    const { cutThrough } = storedSlots();
-    // The log has been truncated up to and including `cutThrough`.
-    if (firstSlot <= cutThrough && !spool.has(firstSlot))
-      throw new KvdError('KVD_COMPACTED', `the log of this replica begins with slot ${cutThrough + 1}`);
+    const { truncatedThrough } = storedSlots();
+    if (firstSlot <= truncatedThrough && !spool.has(firstSlot))
+      throw new KvdError('KVD_COMPACTED', `the log of this replica begins with slot ${truncatedThrough + 1}`);
     // A reader that reconnects may not have saved what it last received, so its recorded position is not advanced to
     // `from`. The checkpoint estimates from elapsed time how much the reader has saved.
     const recordedPosition =
@@ -165,9 +164,9 @@ class LogStream {
   async #sendNextPage(): Promise<boolean> {
     const { response, ports } = this;
     const { slot: durableSlot, revision, stateHash } = this.state.durable;
-    const { cutThrough, chosenThrough } = ports.storedSlots();
+    const { truncatedThrough, chosenThrough } = ports.storedSlots();
     this.checkpoint.onConsumed(this.nextSlot, performance.now());
-    if (this.nextSlot <= cutThrough) return this.#sendFromSpool();
+    if (this.nextSlot <= truncatedThrough) return this.#sendFromSpool();
     if (!this.#hasSentOrigin) response.write(encodeOriginBlock(ports, this.nextSlot));
     this.#hasSentOrigin = true;
     const lastSendableSlot = Math.min(durableSlot, chosenThrough);
