@@ -194,7 +194,7 @@ finds(
   'a new member replays commands of a dropped version',
   /oldestVersion/,
   inState((state) =>
-    Object.defineProperty(state, 'needsSnapshot' satisfies keyof MachineState, { value: false }),
+    Object.defineProperty(state, 'needsPeerSnapshot' satisfies keyof MachineState, { value: false }),
   ),
   upgrading(IN_MEMORY),
 );

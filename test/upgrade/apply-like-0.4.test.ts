@@ -129,8 +129,13 @@ async function apply(state: KvState, slot: number, bytes: Uint8Array) {
 }
 
 async function reload(state: KvState): Promise<void> {
-  state.freeze();
-  for (const step of [state.writeFrozen.bind(state), state.reload.bind(state)])
+  // 0.4.0 has other names for these two methods.
+  const old = state as {
+    freeze?: KvState['captureSnapshot'];
+    writeFrozen?: KvState['persistSnapshot'];
+  };
+  (old.freeze ?? state.captureSnapshot).call(state);
+  for (const step of [(old.writeFrozen ?? state.persistSnapshot).bind(state), state.reload.bind(state)])
     await new Promise<void>((resolve, reject) =>
       step((error: Error | null) => (error ? reject(error) : resolve())),
     );

@@ -25,8 +25,8 @@ function writeNext(cache: WriteCache): void {
   setTimeout(() => next.write(() => writeNext(cache)), Math.max(0, next.dueMs - performance.now()));
 }
 
-wrap(KvState.prototype, 'writeFrozen', (writeFrozen) => (done) => {
-  setTimeout(() => writeFrozen(done), DELAY_MS);
+wrap(KvState.prototype, 'persistSnapshot', (persistSnapshot) => (done) => {
+  setTimeout(() => persistSnapshot(done), DELAY_MS);
 });
 
 wrap(OrderedLogStore.prototype, 'write', (write, log) => (batch, done) => {

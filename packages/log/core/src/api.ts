@@ -2,7 +2,7 @@
  * The interface between the replicated log and its host, the program that runs it (the daemon or the simulator): options, ports,
  * status, events and methods. Ports are the interfaces through which the replica does all its I/O.
  *
- * Terms used below: the state is what results from applying the log, and a flush writes its changes to
+ * Terms used below: the state is what results from applying the log, and a snapshot is the state on
  * disk. A witness is a member that votes but keeps no state. An incarnation is the unique id of a data directory, which
  * changes when the disk is lost.
  */
@@ -91,8 +91,8 @@ export interface LogOptions {
    * All replicas need the same value. Defaults to DIGEST_SLOTS.
    */
   readonly digestSlots?: number;
-  /** Changes to the state are flushed when they reach this age. Defaults to FLUSH_MS. */
-  readonly flushMs?: number;
+  /** A snapshot is taken when a change to the state reaches this age. Defaults to SNAPSHOT_INTERVAL_MS. */
+  readonly snapshotIntervalMs?: number;
   /** A follower without clients applies up to this many slots together. Defaults to APPLY_BATCH_SLOTS. */
   readonly applyBatchSlots?: number;
   /** Applying yields to the event loop after this many changed records. Defaults to APPLY_RECORDS_PER_TURN. */
@@ -203,8 +203,8 @@ export interface ReplicaListeners {
   readonly onFailure?: (failure: ReplicaFailure) => void;
   /** A bug has ended the main loop, and only stop() still works. Without this listener, the process ends. */
   readonly onInternalError?: (error: unknown) => void;
-  /** Called when a flush or reload of the state begins. Returns a function that is called when it ends. */
-  readonly onStateWork?: (work: 'flush' | 'reload') => (error: Error | null) => void;
+  /** Called when the write of a snapshot, or a reload of the state, begins. Returns a function that is called when it ends. */
+  readonly onStateWork?: (work: 'snapshot' | 'reload') => (error: Error | null) => void;
   /** A state that was damaged or had diverged was replaced by a peer's. `reason` describes the problem. */
   readonly onStateRebuilt?: (reason: string) => void;
   /** Called for a message that a peer's host sent with sendToHost(). `body` is a view on the received frame. */
@@ -265,6 +265,6 @@ export interface LogApi {
   recoverLog(done: (error: Error | null) => void): void;
   /** Starts an election at once, without a probe (pre-vote). Used by failure drills. */
   campaign(): void;
-  /** Transfers leadership, flushes, and stops. After `done`, no messages or responses are sent. */
+  /** Transfers leadership, takes a snapshot, and stops. After `done`, no messages or responses are sent. */
   stop(done: () => void): void;
 }

@@ -146,9 +146,9 @@ function stateOf({ stateManager, freshness }: HandleDependencies): LogState {
     },
     isFreshWithin: (maxStalenessMs) => freshness.isWithin(maxStalenessMs),
     onReadFailure: (error) => stateManager.onReadFailure(error),
-    flush: () => stateManager.applier.flush(),
-    get isFlushing() {
-      return stateManager.applier.isFlushing;
+    takeSnapshot: () => stateManager.applier.takeSnapshot(),
+    get isTakingSnapshot() {
+      return stateManager.applier.isTakingSnapshot;
     },
     stopApplying: () => stateManager.applier.stop(),
   };

@@ -213,9 +213,9 @@ export interface LogState {
   isFreshWithin(maxStalenessMs: number): boolean;
   /** Reports that the service could not read the state. The log then repairs it. */
   onReadFailure(error: Error): void;
-  /** Writes the state to disk without waiting for the timer. */
-  flush(): void;
-  readonly isFlushing: boolean;
+  /** Takes a snapshot without waiting for the timer. */
+  takeSnapshot(): void;
+  readonly isTakingSnapshot: boolean;
   /** Applies no further slot, for good. The state machine may call this from inside any of its methods. */
   stopApplying(): void;
 }

@@ -52,7 +52,7 @@ export interface MainLoopDependencies
     | 'catchUp'
   > {
   readonly notifier: ChangeNotifier;
-  /** Completes a shutdown once all requests are answered and everything is flushed. */
+  /** Completes a shutdown once all requests are answered and the last snapshot is on disk. */
   readonly finishStop: () => void;
 }
 

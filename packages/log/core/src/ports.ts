@@ -51,42 +51,10 @@ export interface LogStore {
 }
 
 /**
- * The state that chosen commands are applied to. Its commands, results and snapshots are opaque to the log. Changes
- * accumulate in memory, and are flushed to disk from time to time with freeze() and writeFrozen().
+ * The state that chosen commands are applied to. Its commands, results and snapshots are opaque to the log. Every state
+ * machine applies slots and takes snapshots. The members of the other two groups are optional.
  */
-export interface StateMachine {
-  /** The last slot applied in memory; 0: the state is empty. */
-  readonly appliedThrough: Slot;
-  /** The last slot whose effects are on disk. */
-  readonly durableThrough: Slot;
-  /** Cluster time (cluster-clock.ts). It advances with the timestamps of the applied batches. */
-  readonly clusterMs: ClusterMs;
-  /** The highest ballot of the applied batches. A batch of a lower ballot has no effect. */
-  readonly leader: LeaderBallot;
-  /**
-   * A hash chain over all slots that were applied, 16 hex digits. The log compares it between replicas (S12), so it must
-   * differ for good once two replicas have applied different values.
-   */
-  readonly stateHash: string;
-  /** The service's own number for the state, by which it describes a divergence. */
-  readonly index?: number;
-  /** The applied configurations (member lists) that still govern later slots, ascending. (S9) */
-  readonly configurations: readonly ConfigurationAt[];
-  /** How many changed records wait for a flush. Its growth measures the work of a slot. */
-  readonly dirtyRecords?: number;
-  /** True if so much has changed that a flush should not wait for its timer. */
-  readonly needsFlush?: boolean;
-  /** True if the state cannot continue from the log, and needs a peer's snapshot. */
-  readonly needsSnapshot?: boolean;
-  /** True if apply() itself may write to disk. It then gets only slots that the log on disk records as chosen. */
-  readonly persistsOnApply?: boolean;
-
-  /**
-   * Loads the data that apply() will need and cannot read synchronously. If it returns true, apply() may be
-   * called immediately. If it returns false, apply() may be called after `done`, and for no other slot before that.
-   * `done` may be called synchronously.
-   */
-  prepare?(value: Value, done: Done<void>): boolean;
+export interface StateMachine extends Snapshotting, ApplyPacing, DivergenceDetails {
   /**
    * Applies the next slot; any other slot violates rule S6 and throws. It reads nothing but the state and the value,
    * and gives the same results on every replica.
@@ -98,24 +66,70 @@ export interface StateMachine {
    * failed. After either, the state must be reloaded.
    */
   apply(slot: Slot, value: Value): readonly unknown[] | null;
+  /** The last slot applied in memory; 0: the state is empty. */
+  readonly appliedThrough: Slot;
+  /** Cluster time (cluster-clock.ts). It advances with the timestamps of the applied batches. */
+  readonly clusterMs: ClusterMs;
+  /** The highest ballot of the applied batches. A batch of a lower ballot has no effect. */
+  readonly leader: LeaderBallot;
+  /** The applied configurations (member lists) that still govern later slots, ascending. (S9) */
+  readonly configurations: readonly ConfigurationAt[];
   /**
-   * For a state whose `stateHash` does not cover its contents: a hash of those, 16 hex digits, or null if there is none
-   * now. It is called about once a second while the log grows.
+   * A hash chain over all slots that were applied, 16 hex digits. The log compares it between replicas (S12), so it must
+   * differ for good once two replicas have applied different values.
    */
-  hashContents?(): string | null;
-  /** Sets aside the unflushed changes through the last applied slot for writeFrozen(), and returns that slot. */
-  freeze(): Slot;
-  /** Writes what was frozen, with its appliedThrough, as one atomic, synced batch. One at a time. */
-  writeFrozen(done: Done<void>): void;
+  readonly stateHash: string;
+}
+
+/**
+ * A snapshot is the state on disk at some slot. The log can be truncated through that slot, and a lagging peer gets the
+ * snapshot instead. It may be incremental: a state in a database writes only what has changed since the last one.
+ */
+export interface Snapshotting {
+  /** The slot of the latest snapshot that is on disk. */
+  readonly durableThrough: Slot;
+  /** Captures the state at the last applied slot for persistSnapshot(), and returns that slot. Applying continues. */
+  captureSnapshot(): Slot;
+  /** Writes what was captured, with its appliedThrough, in one atomic, synced step. One at a time. */
+  persistSnapshot(done: Done<void>): void;
   /**
-   * Opens a reader of the state as it is on disk, to send it to a peer. It does not flush first, because that could put
-   * the state on disk ahead of the log, which would be mistaken for an installed snapshot.
+   * Opens a reader of the snapshot on disk, to send it to a peer. It takes no new one first, because that could put the
+   * state on disk ahead of the log, which would be mistaken for an installed snapshot.
    */
   openSnapshot(done: Done<SnapshotReader>): void;
   /** Opens a writer for a peer's snapshot. The current state stays in use until finish() replaces it. (S10) */
   createInstaller(): SnapshotInstaller;
   /** Drops what is in memory and reads everything from disk again, as a new process would. */
   reload(done: Done<void>): void;
+  /** True if so much has changed that the next snapshot should not wait for its timer. */
+  readonly isSnapshotDue?: boolean;
+  /** True if the state cannot continue from the log. */
+  readonly needsPeerSnapshot?: boolean;
+}
+
+/** For a state that uses a disk while it applies. */
+export interface ApplyPacing {
+  /**
+   * Loads the data that apply() will need and cannot read synchronously. If it returns true, apply() may be
+   * called immediately. If it returns false, apply() may be called after `done`, and for no other slot before that.
+   * `done` may be called synchronously.
+   */
+  prepare?(value: Value, done: Done<void>): boolean;
+  /** How many changed records wait for a snapshot. Its growth measures the work of a slot. */
+  readonly dirtyRecords?: number;
+  /** True if apply() itself may write to disk. It then gets only slots that the log on disk records as chosen. */
+  readonly persistsOnApply?: boolean;
+}
+
+/** Helps to find and describe a state that differs from those of other replicas. */
+export interface DivergenceDetails {
+  /**
+   * For a state whose `stateHash` does not cover its contents: a hash of those, 16 hex digits, or null if there is none
+   * now. It is called about once a second while the log grows.
+   */
+  hashContents?(): string | null;
+  /** The service's own number for the state, by which it describes a divergence. */
+  readonly index?: number;
 }
 
 export interface SnapshotReader {

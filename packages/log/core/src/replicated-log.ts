@@ -56,7 +56,7 @@ export const STOPPING_REFUSAL: ServingRefusal = {
   message: 'the replica is stopping',
 };
 /**
- * The number of ticks after the last request in which work may still be pending, such as a flush or a late response.
+ * The number of ticks after the last request in which work may still be pending, such as a snapshot or a late response.
  */
 const IDLE_TICKS = 20;
 /**
@@ -558,15 +558,15 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.tracer.event('info', 'replica-stop');
     this.node.step({ type: 'transfer', to: this.membership.progress.successor });
     this.node.killRole('proposer');
-    if (!this.logDriver.hasFailed) this.stateManager.applier.flush();
+    if (!this.logDriver.hasFailed) this.stateManager.applier.takeSnapshot();
     if (this.neighbors.ids.length > 0) this.shutdownTicksLeft = this.toTicks(SHUTDOWN_GRACE_MS);
     this.service.loopHooks?.onStopping?.();
     this.loop.drain();
   }
 
-  /** Completes the shutdown once all requests are answered and everything is flushed. */
+  /** Completes the shutdown once all requests are answered and the last snapshot is on disk. */
   private finishStop(): void {
-    if (!this.onStopped || this.stopped || this.stateManager.applier.isFlushing) return;
+    if (!this.onStopped || this.stopped || this.stateManager.applier.isTakingSnapshot) return;
     if (this.requests.unanswered > 0 && this.shutdownTicksLeft > 0) return;
     this.steps.record({ type: 'stopped' });
     this.stopped = true;

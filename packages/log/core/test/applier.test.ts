@@ -78,7 +78,7 @@ test('a slot whose apply threw is retried only after the preceding slots are flu
       return [];
     },
     freeze: (): Slot => state.appliedThrough,
-    writeFrozen(done: (error: null) => void) {
+    persistSnapshot(done: (error: null) => void) {
       state.durableThrough = state.appliedThrough;
       done(null);
     },

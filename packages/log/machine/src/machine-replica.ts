@@ -109,7 +109,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         howToAdd: `call addMember(${ports.log.recovered.identity.replicaId}) at a member`,
         ...options,
         witness: state === null,
-        flushMs: Number.POSITIVE_INFINITY,
+        snapshotIntervalMs: Number.POSITIVE_INFINITY,
       },
       { ...ports, state: port, listeners: this.createListeners() },
       this.createService(options),

@@ -78,7 +78,7 @@ export class MachineService {
     this.entries.tick(nowMs);
     this.proposeIdRetention();
     this.requestReadIndex();
-    if (this.state.needsFlush) this.log.state.flush();
+    if (this.state.isSnapshotDue) this.log.state.takeSnapshot();
   }
 
   onPeerMessage(from: Identity, message: Message): void {

@@ -36,7 +36,7 @@ export interface DraftFile {
   discard(): Promise<void>;
 }
 
-export interface MachineOptions extends Omit<LogOptions, 'flushMs' | 'witness'> {
+export interface MachineOptions extends Omit<LogOptions, 'snapshotIntervalMs' | 'witness'> {
   /** The log keeps at least this many bytes of the newest commands. Default: 0. */
   readonly retainBytes?: number | undefined;
   /** How long ids are remembered while this replica leads. Default: an hour. */

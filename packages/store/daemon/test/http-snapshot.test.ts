@@ -39,9 +39,9 @@ function puts(from: number, count: number, valueBytes: number): Value {
 
 async function write(state: KvState, value: Value): Promise<void> {
   state.apply(state.appliedThrough + 1, value);
-  state.freeze();
+  state.captureSnapshot();
   await new Promise<void>((resolve, reject) => {
-    state.writeFrozen((error) => (error === null ? resolve() : reject(error)));
+    state.persistSnapshot((error) => (error === null ? resolve() : reject(error)));
   });
 }
 

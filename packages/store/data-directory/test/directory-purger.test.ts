@@ -199,9 +199,9 @@ test('a snapshot that has not scrubbed a purged erasure is refused before any of
 
   const beforeErasure = await openSnapshot();
   await run(kvStateOf(sender.state), [ERASE]);
-  sender.state.freeze();
+  sender.state.captureSnapshot();
   const beforeScrub = await call<SnapshotReader>((done) =>
-    sender.state.writeFrozen(() => done(null, new StateSnapshot(kept(sender.state).store, 'all'))),
+    sender.state.persistSnapshot(() => done(null, new StateSnapshot(kept(sender.state).store, 'all'))),
   );
   t.equal(beforeScrub.slot, sender.state.appliedThrough, 'this snapshot has the erasure');
   const refusal = new UnscrubbedSnapshotError(0, kvStateOf(sender.state).revision);

@@ -300,7 +300,7 @@ test('an older state that stores values in the state database remains usable, an
   t.equal(text(before?.value ?? Buffer.of()), valueOf(1), 'an earlier version is read too');
   await run(state, [{ type: 'compact', revision: state.revision }]);
   await flush(state);
-  await call<void>((done) => state.writeFrozen(done));
+  await call<void>((done) => state.persistSnapshot(done));
   await whole('compacted');
   await opened.close();
 

@@ -6,7 +6,7 @@
  * replaced by a snapshot. It must never contain a partial slot, and nothing may be applied after an apply that failed
  * midway.
  *
- * A flush has two steps: `freeze()` captures the pending changes, and `writeFrozen()` writes them while later slots are
+ * A flush has two steps: `captureSnapshot()` captures the pending changes, and `persistSnapshot()` writes them while later slots are
  * applied. The pending changes are those of the keys (`writeBack`), of their history, and of the tables (leases,
  * sessions, tokens and so on). Every write ends with the head, the state's metadata record.
  *
@@ -91,7 +91,7 @@ export class KvState extends StateQueries implements KvStateMachine {
   private discardsPending = 0;
   /** True if the events of new revisions are collected for watchers. */
   private watched = false;
-  /** The changes that `freeze()` captured, until they are on disk. */
+  /** The changes that `captureSnapshot()` captured, until they are on disk. */
   private frozen: FrozenState | null = null;
   /** The error that prevents flushing until a reload. */
   private flushError: Error | null = null;
@@ -138,7 +138,7 @@ export class KvState extends StateQueries implements KvStateMachine {
     return size;
   }
 
-  get needsFlush(): boolean {
+  get isSnapshotDue(): boolean {
     return this.dirtyRecords >= FLUSH_KEYS || this.dirtyBytes >= FLUSH_BYTES;
   }
 
@@ -189,7 +189,7 @@ export class KvState extends StateQueries implements KvStateMachine {
     return this.model.keySpace.takeRevisions();
   }
 
-  freeze(): Slot {
+  captureSnapshot(): Slot {
     if (this.frozen === null && this.applyError === null) {
       const { keySpace } = this.model;
       const head = this.model.head(this.diskHead);
@@ -202,7 +202,7 @@ export class KvState extends StateQueries implements KvStateMachine {
     return this.frozen?.head.appliedThrough ?? this.durableThrough;
   }
 
-  writeFrozen(done: Done<void>): void {
+  persistSnapshot(done: Done<void>): void {
     this.runSerially(this.flushFrozen(), (error) => {
       if (error === null) this.continueCompaction();
       if (error === null) this.continueScrub();
@@ -237,7 +237,7 @@ export class KvState extends StateQueries implements KvStateMachine {
     yield* this.flushFrozen();
     // An offline erasure creates a revision without a slot.
     if (this.appliedThrough !== this.durableThrough || this.revision !== this.diskHead.revision) {
-      this.freeze();
+      this.captureSnapshot();
       yield* this.flushFrozen();
     }
     while (this.isScrubDue) yield* this.scrubNext(this.epoch);

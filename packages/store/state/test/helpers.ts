@@ -113,8 +113,8 @@ export function run(
 }
 
 export async function flush(state: KvStateMachine): Promise<void> {
-  state.freeze();
-  await call<void>((done) => state.writeFrozen(done));
+  state.captureSnapshot();
+  await call<void>((done) => state.persistSnapshot(done));
 }
 
 export function scanRequest(more: Partial<ScanRequest> = {}): ScanRequest {

@@ -2,9 +2,9 @@
  * Applies chosen slots to the state machine, in order and exactly once (safety rule S6 of PROTOCOL.md). Newly chosen
  * slots come from a queue in memory. After a restart, or if the queue was full, they are replayed from the log.
  *
- * It also decides when the state's changes are flushed to disk. A flush first freezes the changes through some slot: it
- * sets them aside, so that applying can continue. It writes them only once the log on disk records that slot as chosen
- * (`driver.chosenThrough`, the durable commit index), so that the state on disk is never ahead of the log.
+ * It also decides when to take a snapshot. That first captures the state at some slot, so that applying can continue. The
+ * snapshot is persisted only once the log on disk records that slot as chosen (`driver.chosenThrough`, the durable commit
+ * index), so that the state on disk is never ahead of the log.
  */
 import type { ChosenEntry, LogEntry, Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
@@ -20,22 +20,22 @@ export interface ApplierHandler {
   onStateBehindLog(): void;
   /** Reading or writing the state failed. Nothing is applied until resume(). */
   onStateFailure(error: Error): void;
-  /** Asks the Paxos core to write its commit index to the log, because a flush or a replay waits for it. */
+  /** Asks the Paxos core to write its commit index to the log, because a snapshot or a replay waits for it. */
   persistChosenThrough(): void;
   /** Runs the task in a later turn of the event loop, after the inputs that have arrived meanwhile. */
   yieldThen(task: () => void): void;
-  /** Called when the write of a flush begins. Returns a function that is called when it ends. */
-  onFlush?(): ((error: Error | null) => void) | undefined;
+  /** Called when the write of a snapshot begins. Returns a function that is called when it ends. */
+  onSnapshotWrite?(): ((error: Error | null) => void) | undefined;
 }
 
 /** The maximum number of chosen entries that wait in memory to be applied. Later ones are read from the log. */
 const QUEUE_SLOTS_MAX = 1024;
 const QUEUE_BYTES_MAX = 64 * 1024 * 1024;
 /**
- * Changes are flushed after this long at the latest. The sync of a flush delays log writes on the same disk, so flushes
- * are kept rare enough to affect fewer than one in a hundred isolated commands.
+ * A change is in a snapshot after this long at the latest. The sync of a snapshot delays log writes on the same disk, so
+ * snapshots are kept rare enough to affect fewer than one in a hundred isolated commands.
  */
-const FLUSH_MS = 1000;
+const SNAPSHOT_INTERVAL_MS = 1000;
 
 /**
  * Applying yields to the event loop when about this many records have changed, so that a replica that replays or catches up
@@ -52,11 +52,11 @@ export class Applier {
   private isStopped = false;
   /** Incremented on each pause. Completions from an older generation are ignored. */
   private generation = 0;
-  /** The current flush: the last slot that it includes, and whether its write has begun. */
-  private currentFlush: { readonly slot: Slot; hasWriteBegun: boolean } | null = null;
+  /** The snapshot that is being taken: the last slot that it includes, and whether its write has begun. */
+  private pendingSnapshot: { readonly slot: Slot; hasWriteBegun: boolean } | null = null;
   /** A write of the state is in flight, possibly one from before the last pause. */
   private isStateWriteInFlight = false;
-  /** The ticks for which there have been unflushed changes. */
+  /** The ticks for which there have been changes that are in no snapshot. */
   private dirtyTicks = 0;
   /** The slot at which apply last threw, or 0 if it never did. */
   private failedSlot: Slot = 0;
@@ -67,7 +67,7 @@ export class Applier {
     private readonly driver: LogDriver,
     private readonly tickMs: number,
     private readonly handler: ApplierHandler,
-    private readonly flushMs = FLUSH_MS,
+    private readonly snapshotIntervalMs = SNAPSHOT_INTERVAL_MS,
     private readonly recordsPerTurn = APPLY_RECORDS_PER_TURN,
   ) {}
 
@@ -75,8 +75,8 @@ export class Applier {
     return this.paused;
   }
 
-  get isFlushing(): boolean {
-    return this.currentFlush !== null;
+  get isTakingSnapshot(): boolean {
+    return this.pendingSnapshot !== null;
   }
 
   push(entries: readonly ChosenEntry[]): void {
@@ -96,11 +96,11 @@ export class Applier {
         this.pumpInNextTurn(chosenThrough);
         return;
       }
-      if (this.mustFlushBeforeRetry) {
-        this.flush();
+      if (this.needsSnapshotBeforeRetry) {
+        this.takeSnapshot();
         return;
       }
-      if (this.state.needsSnapshot === true) return this.handler.onStateBehindLog();
+      if (this.state.needsPeerSnapshot === true) return this.handler.onStateBehindLog();
       if (this.state.persistsOnApply === true && this.state.appliedThrough >= this.driver.chosenThrough)
         return this.handler.persistChosenThrough();
       const entry = this.takeNext(this.state.appliedThrough + 1);
@@ -130,28 +130,28 @@ export class Applier {
       return;
     }
     this.dirtyTicks += 1;
-    if (this.dirtyTicks * this.tickMs >= this.flushMs) this.flush();
+    if (this.dirtyTicks * this.tickMs >= this.snapshotIntervalMs) this.takeSnapshot();
   }
 
-  /** Freezes the state now. It is written when the log's chosenThrough covers it. */
-  flush(): void {
+  /** Captures the state now. It is written when the log's chosenThrough covers it. */
+  takeSnapshot(): void {
     if (
-      this.currentFlush ||
+      this.pendingSnapshot ||
       this.isStateWriteInFlight ||
       this.paused ||
       this.state.appliedThrough === this.state.durableThrough
     )
       return;
     this.dirtyTicks = 0;
-    const slot = this.state.freeze();
+    const slot = this.state.captureSnapshot();
     if (this.isStopped) return;
-    this.currentFlush = { slot, hasWriteBegun: false };
-    this.writeFlush();
+    this.pendingSnapshot = { slot, hasWriteBegun: false };
+    this.persistPendingSnapshot();
   }
 
   /** Called when the log's chosenThrough has advanced. */
   onChosenThroughWritten(): void {
-    this.writeFlush();
+    this.persistPendingSnapshot();
   }
 
   /**
@@ -162,7 +162,7 @@ export class Applier {
     this.paused = true;
     this.generation += 1;
     this.isWaiting = false;
-    this.currentFlush = null;
+    this.pendingSnapshot = null;
   }
 
   /** Pauses for good. The state machine may cause this from inside any of its methods. */
@@ -227,7 +227,7 @@ export class Applier {
     }
     const changedRecords = Math.max(results.length, (this.state.dirtyRecords ?? 0) - dirtyRecordsBefore);
     this.handler.onApplied(entry, results);
-    if (this.state.needsFlush === true) this.flush();
+    if (this.state.isSnapshotDue === true) this.takeSnapshot();
     return changedRecords;
   }
 
@@ -235,7 +235,7 @@ export class Applier {
    * A slot at which apply threw is retried only when everything before it is on disk. Each failure reloads the state
    * from disk, and would otherwise temporarily undo the latest changes.
    */
-  private get mustFlushBeforeRetry(): boolean {
+  private get needsSnapshotBeforeRetry(): boolean {
     const { appliedThrough, durableThrough } = this.state;
     return appliedThrough + 1 === this.failedSlot && durableThrough < appliedThrough;
   }
@@ -272,23 +272,23 @@ export class Applier {
     });
   }
 
-  private writeFlush(): void {
-    const { currentFlush, generation } = this;
-    if (!currentFlush || currentFlush.hasWriteBegun) return;
-    if (this.driver.chosenThrough < currentFlush.slot) {
+  private persistPendingSnapshot(): void {
+    const { pendingSnapshot, generation } = this;
+    if (!pendingSnapshot || pendingSnapshot.hasWriteBegun) return;
+    if (this.driver.chosenThrough < pendingSnapshot.slot) {
       this.handler.persistChosenThrough();
       return;
     }
-    currentFlush.hasWriteBegun = true;
+    pendingSnapshot.hasWriteBegun = true;
     this.isStateWriteInFlight = true;
-    const onEnded = this.handler.onFlush?.();
-    this.state.writeFrozen((error) => {
+    const onEnded = this.handler.onSnapshotWrite?.();
+    this.state.persistSnapshot((error) => {
       onEnded?.(error);
       this.isStateWriteInFlight = false;
       if (generation !== this.generation) return;
-      this.currentFlush = null;
+      this.pendingSnapshot = null;
       if (error) this.fail(error);
-      else if (this.state.needsFlush === true) this.flush();
+      else if (this.state.isSnapshotDue === true) this.takeSnapshot();
     });
   }
 

@@ -11,10 +11,10 @@ import type { Slot } from '@kvd/paxos';
  */
 export function durableThrough(
   isTrusted: boolean,
-  state: { readonly durableThrough: Slot; readonly needsSnapshot?: boolean },
+  state: { readonly durableThrough: Slot; readonly needsPeerSnapshot?: boolean },
   log: { readonly chosenThrough: Slot; readonly truncatedThrough: Slot },
 ): Slot {
   const inState = isTrusted ? state.durableThrough : 0;
-  const continuesInLog = inState >= log.truncatedThrough && state.needsSnapshot !== true;
+  const continuesInLog = inState >= log.truncatedThrough && state.needsPeerSnapshot !== true;
   return continuesInLog ? log.chosenThrough : Math.min(inState, log.chosenThrough);
 }

@@ -1,6 +1,6 @@
 /**
  * Manages this replica's state (the data that results from applying the log) for the replica's main loop. It
- * applies chosen slots, flushes the state to disk, sends and receives snapshots, and compares state hashes with peers.
+ * applies chosen slots, takes, sends and receives snapshots, and compares state hashes with peers.
  *
  * The state becomes "distrusted" if reading, writing or applying fails, or if its hash differs from the majority's. It
  * is then repaired by a reload from disk or by a peer's snapshot (state-trust.ts). Meanwhile the replica serves nothing
@@ -141,7 +141,7 @@ export class StateManager {
       },
       onStateFailure: (error) => this.onFailure(error),
       persistChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
-      onFlush: () => ports.listeners?.onStateWork?.('flush'),
+      onSnapshotWrite: () => ports.listeners?.onStateWork?.('snapshot'),
     };
     this.applier = new Applier(
       state,
@@ -149,7 +149,7 @@ export class StateManager {
       logDriver,
       options.tickMs,
       handler,
-      options.flushMs,
+      options.snapshotIntervalMs,
       options.applyRecordsPerTurn,
     );
     this.catchUpRetention = new CatchUpRetention(state, timeoutTicks);
@@ -221,7 +221,7 @@ export class StateManager {
    */
   get isBehindLog(): boolean {
     const { state } = this.ports;
-    if (state.needsSnapshot === true) return true;
+    if (state.needsPeerSnapshot === true) return true;
     return !this.options.witness && state.appliedThrough < this.driver.truncatedThrough;
   }
 
@@ -375,7 +375,7 @@ export class StateManager {
     // Back off, because the next peer may have nothing to offer either.
     this.snapshotBackoffTicks = this.deps.toTicks(this.options.electionTimeoutMs);
     if (!this.trust.isTrusted) this.trust.onNoSnapshot(whileInstalling);
-    // Our own state store failed a write, and must be reopened. Report that now: the next flush, which would also
+    // Our own state store failed a write, and must be reopened. Report that now: the next snapshot, which would also
     // reveal it, may be a long time away.
     else if (whileInstalling && !this.isLearnerDown) this.onInstallFailure(reason);
   }

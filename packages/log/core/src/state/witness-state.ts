@@ -33,7 +33,7 @@ export class WitnessState implements StateMachine {
     this.appliedThrough = log.durable.chosenThrough;
   }
 
-  /** A witness has nothing to flush. A slot is durable when the log has it on disk. */
+  /** A witness has no changes to write. A slot is durable when the log has it on disk. */
   get durableThrough(): Slot {
     return Math.min(this.appliedThrough, this.log.durable.chosenThrough);
   }
@@ -62,13 +62,13 @@ export class WitnessState implements StateMachine {
     return value.type === 'batch' ? resultsOf(value.bytes) : [];
   }
 
-  /** The first half of a flush, of which `writeFrozen()` is the second. Returns the last slot that the flush covers. */
-  freeze(): Slot {
+  /** Returns the last slot that the snapshot covers. */
+  captureSnapshot(): Slot {
     return this.appliedThrough;
   }
 
   /** Writes nothing: the replica calls this only when the log has everything on disk. */
-  writeFrozen(done: Done<void>): void {
+  persistSnapshot(done: Done<void>): void {
     this.log.defer(() => done(null, undefined));
   }
 

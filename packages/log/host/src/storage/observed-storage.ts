@@ -24,7 +24,7 @@ export function stateListener(
     const startMs = performance.now();
     return (error) => {
       if (error !== null) observer.onFailure('state', error);
-      else if (work === 'flush') observer.onStateFlushed(secondsSince(startMs));
+      else if (work === 'snapshot') observer.onStateFlushed(secondsSince(startMs));
     };
   };
 }

@@ -77,12 +77,12 @@ export class Backups {
 
   private advance(backup: PendingBackup): void {
     const { state, log } = this;
-    const { isFlushing, isTrusted, distrustReason } = log.state;
+    const { isTakingSnapshot, isTrusted, distrustReason } = log.state;
     const nowMs = this.steadyMs();
     const head = state.stored?.head;
     const isStored = head !== undefined && head.slot >= backup.slot && head.index >= backup.index;
     const mayOpen = isStored && isTrusted;
-    const isWriting = isFlushing && !log.slots.hasFailed;
+    const isWriting = isTakingSnapshot && !log.slots.hasFailed;
     if (isWriting || (mayOpen && backup.openError === '')) backup.writingMs += nowMs - backup.checkedAtMs;
     backup.checkedAtMs = nowMs;
     const problem = distrustReason || state.snapshotError || backup.openError;
@@ -90,7 +90,7 @@ export class Backups {
     if (!backup.call.check(nowMs - backup.writingMs, 'KVD_TIMEOUT', waitingFor)) return;
     if (mayOpen) this.open(backup);
     // A snapshot that is being written may cover the slot.
-    else if (!isFlushing) state.schedule.isWanted = true;
+    else if (!isTakingSnapshot) state.schedule.isWanted = true;
   }
 
   private open(backup: PendingBackup): void {

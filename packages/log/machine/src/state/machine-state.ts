@@ -1,6 +1,5 @@
 /**
- * Presents an application's machine to the log as its StateMachine port. The state on disk is the latest snapshot, and
- * a flush writes a new one.
+ * Presents an application's machine to the log as its StateMachine port. Each of its snapshots is a full one.
  *
  * The state has two parts: the metadata, and the machine. Loading a snapshot always replaces the metadata, but restores
  * the machine only if that is behind. Replay then passes over the commands that the machine has. So a machine with
@@ -196,7 +195,7 @@ export class MachineState implements StateMachine {
     return this.driver.hasOwnStorage;
   }
 
-  get needsSnapshot(): boolean {
+  get needsPeerSnapshot(): boolean {
     return this.isRestoring || !this.guard.mayApply(this.version);
   }
 
@@ -215,11 +214,13 @@ export class MachineState implements StateMachine {
   /** A snapshot from before the first version would count as a base for a replay of all versions (replay-guard.ts). */
   private get mayCapture(): boolean {
     return (
-      this.version > 0 && !this.needsSnapshot && !this.guard.wasRemoved(this.stored?.head, this.metadata.head)
+      this.version > 0 &&
+      !this.needsPeerSnapshot &&
+      !this.guard.wasRemoved(this.stored?.head, this.metadata.head)
     );
   }
 
-  get needsFlush(): boolean {
+  get isSnapshotDue(): boolean {
     const { head } = this.metadata;
     if (!this.isAtSlotBoundary || !this.mayCapture) return false;
     // The last two cases let a later version of the program recover without a peer.
@@ -277,7 +278,7 @@ export class MachineState implements StateMachine {
 
   // Writing a snapshot
 
-  freeze(): Slot {
+  captureSnapshot(): Slot {
     const { index, version, preparedSlot } = this.metadata.head;
     this.schedule.restart(this.durableThrough < preparedSlot);
     try {
@@ -302,7 +303,7 @@ export class MachineState implements StateMachine {
     return this.appliedThrough;
   }
 
-  writeFrozen(done: Done<void>): void {
+  persistSnapshot(done: Done<void>): void {
     const { captured, generation } = this;
     this.captured = null;
     this.complete(

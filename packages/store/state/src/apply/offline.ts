@@ -49,9 +49,9 @@ export class BackgroundFlush {
     const thresholdFactor = this.#isBusy ? 2 : 1;
     if (state.dirtyRecords >= thresholdFactor * keys || state.dirtyBytes >= bytes) {
       await this.#writing;
-      state.freeze();
+      state.captureSnapshot();
       this.#isBusy = true;
-      this.#writing = asPromise<void>((done) => state.writeFrozen(done)).finally(() => {
+      this.#writing = asPromise<void>((done) => state.persistSnapshot(done)).finally(() => {
         this.#isBusy = false;
       });
       // The error is thrown where the promise is awaited.
@@ -70,6 +70,6 @@ export class BackgroundFlush {
 }
 
 export async function flushOffline(state: KvState): Promise<void> {
-  state.freeze();
-  await asPromise<void>((done) => state.writeFrozen(done));
+  state.captureSnapshot();
+  await asPromise<void>((done) => state.persistSnapshot(done));
 }

@@ -178,9 +178,9 @@ test('a snapshot waits for earlier erasures, and its receiver scrubs later ones'
 
   // This reader stands for a snapshot that began before the erasure, and was opened between its flush and its scrub.
   await one(state, eraseKey('k1'));
-  state.freeze();
+  state.captureSnapshot();
   const reader = await call<SnapshotReader>((done) =>
-    state.writeFrozen(() => done(null, new StateSnapshot(state.store, 'all'))),
+    state.persistSnapshot(() => done(null, new StateSnapshot(state.store, 'all'))),
   );
   const chunks = await readSnapshot(reader, 1e6);
   t.ok(Buffer.concat(chunks).includes(`${MARKER}1`));

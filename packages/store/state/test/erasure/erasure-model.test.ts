@@ -173,10 +173,10 @@ async function runSeed(seed: number): Promise<void> {
   for (let step = 0; step < 120; step += 1) {
     // The command may be applied between the two steps of a flush.
     const isFlushed = random() < 0.2;
-    if (isFlushed) state.freeze();
+    if (isFlushed) state.captureSnapshot();
     await one(state, nextCommand(step));
     assert.equal(state.revision, model.revisions.length);
-    if (isFlushed) await call<void>((done) => state.writeFrozen(done));
+    if (isFlushed) await call<void>((done) => state.persistSnapshot(done));
     const choice = random();
     if (choice < 0.04) {
       await one(state, { type: 'compact', revision: Math.max(0, state.revision - between(0, 40)) });

@@ -257,7 +257,7 @@ for (const kind of KINDS) {
       );
       const what = pick(12);
       if (what < 4) await flush(state);
-      else if (what === 4) state.freeze();
+      else if (what === 4) state.captureSnapshot();
       else if (what === 5) {
         if (step > 30 && !unseen.has('one-order')) options.versionLayout = 'spans';
         unseen.delete(options.versionLayout);

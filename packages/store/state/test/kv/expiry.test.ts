@@ -268,7 +268,7 @@ test('keys expire as in the model, under flushes, reloads, snapshots and clocks 
       if (disturbance < 3) await flush(state);
       if (disturbance === 0) await call<void>((done) => state.reload(done));
       if (disturbance === 3) state = await copyBySnapshot(state);
-      if (disturbance === 4) state.freeze();
+      if (disturbance === 4) state.captureSnapshot();
       if (disturbance <= 3) await call<void>((done) => state.scrub(done));
       if (below(2) === 0)
         await checkReads(
@@ -277,7 +277,7 @@ test('keys expire as in the model, under flushes, reloads, snapshots and clocks 
           wallMs + below(30) - 10,
           below(2) * Math.max(0, state.revision - below(6)),
         );
-      if (disturbance === 4) await call<void>((done) => state.writeFrozen(done));
+      if (disturbance === 4) await call<void>((done) => state.persistSnapshot(done));
     }
   }
   t.pass();
@@ -304,7 +304,7 @@ test('a key that is stored during a search is found by the next one', async (t) 
   const state = await newState();
   await runAt(state, 1_000, putFor('late', 500));
   const search = expiredKeys(state, 1_000, 10);
-  state.freeze();
+  state.captureSnapshot();
   await Promise.all([runAt(state, 1_000, putFor('early', 5), Number.POSITIVE_INFINITY), search]);
   t.ok(state.mayHaveExpiredKeys(1_005));
   t.same((await expiredKeys(state, 1_005, 10)).map(text), ['early']);

@@ -132,13 +132,13 @@ for (const kind of KINDS) {
       );
       const what = pick(10);
       if (what < 3) {
-        state.freeze();
+        state.captureSnapshot();
         if (what === 0) {
           log.push({ type: 'noop' });
           await apply(state, { type: 'noop' });
           await apply(witness, { type: 'noop' });
         }
-        await call<void>((done) => state.writeFrozen(done));
+        await call<void>((done) => state.persistSnapshot(done));
       } else if (what === 3 && pick(4) === 0) {
         await call<void>((done) => state.reload(done));
         reloads += 1;
@@ -442,7 +442,7 @@ test('a range deletion sees the effects of earlier commands in its batch, and ke
   await run(state, [put('a1', ''), put('a2', ''), put('a3', ''), put('b', '')]);
   await flush(state);
   await run(state, [put('a4', ''), del('a1')]);
-  state.freeze();
+  state.captureSnapshot();
   await run(state, [put('a5', ''), del('a4')]);
   const results = await run(state, [
     put('a6', ''),
@@ -461,11 +461,11 @@ test('a range deletion sees the effects of earlier commands in its batch, and ke
 test('a range deletion is complete even if a flush finishes between prepare and apply', async (t) => {
   const state = smallState();
   await run(state, [put('a', ''), put('b', '')]);
-  state.freeze();
+  state.captureSnapshot();
   await run(state, [put('c', '')]);
   const value = batch([delRange('', '')]);
   await call<void>((done) => t.equal(state.prepare(value, done), false));
-  await call<void>((done) => state.writeFrozen(done));
+  await call<void>((done) => state.persistSnapshot(done));
   await flush(state);
   t.same(state.apply(state.appliedThrough + 1, value), [{ type: 'deleted', revision: 4, deleted: 3 }]);
   t.same(await scanAll(state), []);
@@ -707,7 +707,7 @@ test('a command that needs a higher cluster version than its slot has is rejecte
   t.same(new Set(told[0]), new Set(['KVD_LEVEL_TOO_LOW']));
 });
 
-test('after a crash between freeze and writeFrozen, the state is that of the last flush', async (t) => {
+test('after a crash between captureSnapshot and persistSnapshot, the state is that of the last flush', async (t) => {
   const content = new MemoryContent();
   content.apply(initialStateOps());
   const store = new MemoryStore(content);
@@ -715,7 +715,7 @@ test('after a crash between freeze and writeFrozen, the state is that of the las
   await run(state, [put('a', '1')]);
   await flush(state);
   await run(state, [put('a', '2')]);
-  t.equal(state.freeze(), 2);
+  t.equal(state.captureSnapshot(), 2);
   store.crash();
   const after = new KvState(new MemoryStore(content), freshState(), SMALL_CACHE);
   await call<void>((done) => after.reload(done));

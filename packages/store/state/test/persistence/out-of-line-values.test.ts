@@ -90,12 +90,12 @@ test('a value is written once, and deleted with its record', async (t) => {
 
   await run(state, [del('b'), compact(5)]);
   await flush(state);
-  await call<void>((done) => state.writeFrozen(done));
+  await call<void>((done) => state.persistSnapshot(done));
   t.strictSame(values(content), ['4 a', '5 b'], 'compacted');
   await call<void>((done) => state.scrub(done));
   await run(state, [compact(6)]);
   await flush(state);
-  await call<void>((done) => state.writeFrozen(done));
+  await call<void>((done) => state.persistSnapshot(done));
   t.strictSame(values(content), ['4 a'], 'only the present one is left');
   await call<void>((done) => state.scrub(done));
   t.equal(text(state.get(bytes('a'))?.value ?? bytes('')), 'third value');
@@ -135,7 +135,7 @@ test('a state with only inline values remains usable', async (t) => {
   await call<void>((done) => state.scrub(done));
   await run(state, [compact(3)]);
   await flush(state);
-  await call<void>((done) => state.writeFrozen(done));
+  await call<void>((done) => state.persistSnapshot(done));
   await call<void>((done) => state.scrub(done));
 });
 
@@ -304,7 +304,7 @@ test('a backup that is read slowly contains the values as of its start', async (
   await flush(state);
   await run(state, [compact(4)]);
   await flush(state);
-  await call<void>((done) => state.writeFrozen(done));
+  await call<void>((done) => state.persistSnapshot(done));
   t.strictSame(values(content), [], 'the values are deleted on the disk');
   const found = Buffer.concat(await readSnapshot(reader)).toString('latin1');
   t.match(found, 'value of a');

@@ -185,10 +185,10 @@ test('a flush writes nothing, and a slot is durable when the log has it', async 
   const { state } = opened;
   await accept(opened, 1, 6, 2);
   for (let slot = 1; slot <= 5; slot += 1) state.apply(slot, NOOP);
-  t.equal(state.freeze(), 5);
+  t.equal(state.captureSnapshot(), 5);
   t.equal(state.durableThrough, 2);
   await call<number>((done) => opened.log.write(persist([], { chosenThrough: 6 }), done));
-  await call<void>((done) => state.writeFrozen(done));
+  await call<void>((done) => state.persistSnapshot(done));
   t.equal(state.durableThrough, 5, 'slot 6 was not applied yet');
 });
 

@@ -114,7 +114,7 @@ for (const seed of [1, 2])
         await both(erase(counter));
         for (const each of applied.values()) each.isErased ||= each.counter === counter;
       }
-      if (pick(10) === 0) disturbed.state.freeze();
+      if (pick(10) === 0) disturbed.state.captureSnapshot();
       if (pick(25) > 0) continue;
       await scrubOffline(disturbed.state);
       const reader = await call<SnapshotReader>((done) => disturbed.state.openSnapshot(done));

@@ -83,9 +83,9 @@ export const benchmark = defineBenchmark({
         });
         if (state.dirtyRecords >= flushKeys) {
           await stages.flush.measure(() => {
-            // `freeze()` sets the current dirty keys apart, and `writeFrozen()` writes them.
-            state.freeze();
-            return fromCallback((done) => state.writeFrozen(done));
+            // `captureSnapshot()` sets the current dirty keys apart, and `persistSnapshot()` writes them.
+            state.captureSnapshot();
+            return fromCallback((done) => state.persistSnapshot(done));
           });
         }
         return results;

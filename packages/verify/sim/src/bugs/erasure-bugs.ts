@@ -17,10 +17,10 @@ export const ERASURE_BUGS: readonly Bug[] = [
     seed: 3,
     state: (state) => {
       let staleView: StateSnapshot | null = null;
-      wrap(state, 'writeFrozen', (writeFrozen) => (done) => {
+      wrap(state, 'persistSnapshot', (persistSnapshot) => (done) => {
         const { lastId, scrubbedThrough } = state.erasures;
         if (scrubbedThrough < lastId) staleView ??= new StateSnapshot(state.store, 'all');
-        writeFrozen(done);
+        persistSnapshot(done);
       });
       wrap(state, 'openSnapshot', (openSnapshot) => (done) => {
         const view = staleView;

@@ -82,7 +82,7 @@ export function replicaOptions(
     // Replicas compare their state hashes once in this many slots.
     digestSlots: plan.digestSlots,
     // Most runs are short, so flush often enough for crashes to coincide with flushes.
-    flushMs: plan.seed % 4 === 0 ? 1000 : 100,
+    snapshotIntervalMs: plan.seed % 4 === 0 ? 1000 : 100,
     // Simulated slots are small, so only a low limit makes a replica yield while it applies a backlog.
     ...(batchesReplication(plan) ? { applyRecordsPerTurn: 8 } : { applyBatchSlots: 1 }),
   };

@@ -72,8 +72,8 @@ export class Pair {
 
   /** Flushes the state and reloads it from disk. */
   async restart(): Promise<void> {
-    this.state.freeze();
-    for (const step of [this.state.writeFrozen.bind(this.state), this.state.reload.bind(this.state)])
+    this.state.captureSnapshot();
+    for (const step of [this.state.persistSnapshot.bind(this.state), this.state.reload.bind(this.state)])
       await new Promise<void>((resolve, reject) =>
         step((error: Error | null) => (error === null ? resolve() : reject(error))),
       );
