@@ -22,7 +22,7 @@ interface PurgeRecord {
 /**
  * Rule: `purged` stays valid when the state is dropped or replaced.
  * Why safe: the log is truncated beyond the purged erasures, so a new state can only come from a snapshot, and a
- *   snapshot that has not scrubbed them is refused before any of it is written (E4).
+ *   snapshot that has not vacuumed them is refused before any of it is written (E4).
  */
 export class DirectoryPurger implements Purger {
   private record: PurgeRecord;
@@ -70,8 +70,8 @@ export class DirectoryPurger implements Purger {
 
   private unpurgedErasures({ erasures }: KvState, through: ErasureId): readonly Erasure[] {
     // The state may have been reloaded while the log was purged.
-    if (erasures.scrubbedThrough < through)
-      throw new StoreError('io', `the state has not scrubbed erasure ${through} yet`);
+    if (erasures.vacuumedThrough < through)
+      throw new StoreError('io', `the state has not vacuumed erasure ${through} yet`);
     return erasures.list(this.purgedThrough, Math.max(0, through - this.purgedThrough));
   }
 }

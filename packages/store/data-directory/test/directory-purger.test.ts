@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import type { LogEntry, Persist } from '@kvd/paxos';
 import type { Command } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/log-core';
-import { UnscrubbedSnapshotError } from '@kvd/store-service';
+import { UnvacuumedSnapshotError } from '@kvd/store-service';
 import { DEFAULT_STATE_OPTIONS, StateSnapshot } from '@kvd/state';
 import { SECTOR_BYTES } from '@kvd/storage';
 import { findMarkers } from '../../../../test/erasure/support/file-search.js';
@@ -72,10 +72,10 @@ async function create(t: Test, witness = false): Promise<{ path: string; opened:
   return { path, opened };
 }
 
-async function eraseAndScrub({ state }: OpenedDirectory): Promise<void> {
+async function eraseAndVacuum({ state }: OpenedDirectory): Promise<void> {
   await run(kvStateOf(state), [ERASE]);
   await flush(kvStateOf(state));
-  await until(() => kvStateOf(state).erasures.scrubbedThrough === 1, 'the scrub');
+  await until(() => kvStateOf(state).erasures.vacuumedThrough === 1, 'the vacuum');
 }
 
 test('the log and the earlier rounds of its WAL are purged, and a power failure meanwhile loses nothing', async (t) => {
@@ -134,9 +134,9 @@ test('versions in all spans are purged, and so are values that history compactio
   }
   await run(state, [put('patient/17/a', '<current>')]);
   await flushToTables();
-  await t.rejects(purge(opened), /not scrubbed/);
+  await t.rejects(purge(opened), /not vacuumed/);
   t.notOk(existsSync(join(path, 'purged')));
-  await eraseAndScrub(opened);
+  await eraseAndVacuum(opened);
   for (const marker of markers) t.not(findMarkers(path, [marker]).length, 0, `${marker} is still in a file`);
 
   await purge(opened);
@@ -158,13 +158,13 @@ test('a state that a snapshot replaced is purged, and one that is being installe
     ]);
     await flush(kvStateOf(opened.state));
   }
-  await eraseAndScrub(sender.opened);
+  await eraseAndVacuum(sender.opened);
   const reader = await call<SnapshotReader>((done) => sender.opened.state.openSnapshot(done));
   const chunks = await readSnapshot(reader);
   reader.close();
   await install(kvStateOf(receiver.opened.state), chunks, sender.opened.state.appliedThrough);
   await until(
-    () => kvStateOf(receiver.opened.state).erasures.scrubbedThrough === 1,
+    () => kvStateOf(receiver.opened.state).erasures.vacuumedThrough === 1,
     'the old state to be deleted',
   );
   t.match(findMarkers(receiver.path, [SECRET]), [/in state\//, /in values\//]);
@@ -177,13 +177,13 @@ test('a state that a snapshot replaced is purged, and one that is being installe
   await Promise.all([receiver.opened.close(), sender.opened.close()]);
 });
 
-test('a snapshot that has not scrubbed a purged erasure is refused before any of it is written', async (t) => {
+test('a snapshot that has not vacuumed a purged erasure is refused before any of it is written', async (t) => {
   const [receiver, { opened: sender }] = [await create(t), await create(t)];
   for (const { state } of [receiver.opened, sender]) {
     await run(kvStateOf(state), [put('patient/17/a', SECRET), put('patient/17/b', SECRET.padEnd(2_000))]);
     await flush(kvStateOf(state));
   }
-  await eraseAndScrub(receiver.opened);
+  await eraseAndVacuum(receiver.opened);
   await purge(receiver.opened);
   // Without its state, the receiver knows the erasure only from the file `purged`.
   receiver.opened.markStateCorrupt('a test');
@@ -200,13 +200,13 @@ test('a snapshot that has not scrubbed a purged erasure is refused before any of
   const beforeErasure = await openSnapshot();
   await run(kvStateOf(sender.state), [ERASE]);
   sender.state.captureSnapshot();
-  const beforeScrub = await call<SnapshotReader>((done) =>
+  const beforeVacuum = await call<SnapshotReader>((done) =>
     sender.state.persistSnapshot(() => done(null, new StateSnapshot(kept(sender.state).store, 'all'))),
   );
-  t.equal(beforeScrub.slot, sender.state.appliedThrough, 'this snapshot has the erasure');
-  const refusal = new UnscrubbedSnapshotError(0, kvStateOf(sender.state).revision);
+  t.equal(beforeVacuum.slot, sender.state.appliedThrough, 'this snapshot has the erasure');
+  const refusal = new UnvacuumedSnapshotError(0, kvStateOf(sender.state).revision);
   await t.rejects(receive(beforeErasure), refusal);
-  await t.rejects(receive(beforeScrub), refusal);
+  await t.rejects(receive(beforeVacuum), refusal);
   await receive(await openSnapshot());
   t.equal(dropped.state.appliedThrough, sender.state.appliedThrough);
   t.same(findMarkers(receiver.path, [SECRET]), []);
@@ -215,7 +215,7 @@ test('a snapshot that has not scrubbed a purged erasure is refused before any of
 
 test('the result survives a restart and a dropped state, but not a quarantine', async (t) => {
   const { path, opened } = await create(t);
-  await eraseAndScrub(opened);
+  await eraseAndVacuum(opened);
   t.equal(opened.purger.purgedThrough, 0);
   await purge(opened);
   t.same(opened.purger.quarantined, []);
@@ -237,7 +237,7 @@ test('the result survives a restart and a dropped state, but not a quarantine', 
 
 test('a record of the purge with a flipped bit is ignored', async (t) => {
   const { path, opened } = await create(t);
-  await eraseAndScrub(opened);
+  await eraseAndVacuum(opened);
   await purge(opened);
   const { purgedThrough, purgedRevision } = opened.purger;
   await opened.close();

@@ -8,5 +8,5 @@ export type * from './ports.js';
 export * from './expiry/expiry-time.js';
 export { longPollKeyOf } from './requests/job-long-poll.js';
 export { Replica } from './replica.js';
-export { UnscrubbedSnapshotError } from './erasure/unscrubbed-snapshot-error.js';
+export { UnvacuumedSnapshotError } from './erasure/unvacuumed-snapshot-error.js';
 export * from './peer-protocol.js';

@@ -72,7 +72,7 @@ export interface ErasureState {
    * The state on disk contains this erasure, and none of its records has a value that this or an earlier erasure has
    * erased. The files may still contain the deleted bytes. The state advances this by itself.
    */
-  readonly scrubbedThrough: ErasureId;
+  readonly vacuumedThrough: ErasureId;
   /** At most `limit` erasures with ids above `after`, in ascending order. */
   list(after: ErasureId, limit: number): readonly Erasure[];
   /** Tells which versions may not be restored (E5). */
@@ -94,7 +94,7 @@ export interface Purger {
   /** The quarantined directories, relative to the data directory. They are never purged. */
   readonly quarantined: readonly string[];
   /**
-   * Called once the log on disk is truncated through the target's slot, and the state has scrubbed its erasure. The
+   * Called once the log on disk is truncated through the target's slot, and the state has vacuumed its erasure. The
    * replica keeps running meanwhile. It is called again only after `done`, and is retried after an error.
    */
   purge(target: PurgeTarget, done: Done<void>): void;
@@ -208,11 +208,11 @@ export interface KvStateMachine extends StateMachine {
   /** The journal entries that are outside their retention at this time. `prefixes` restricts this to those journals. */
   expiredJournalEntries(nowMs: ClusterMs, prefixes?: readonly string[]): Iterable<ExpiredJournalEntries>;
 
-  /** If an erasure was applied, it waits until that has been flushed and scrubbed. (E2) */
+  /** If an erasure was applied, it waits until that has been flushed and vacuumed. (E2) */
   openSnapshot(done: Done<SnapshotReader>): void;
   /**
-   * Unless the snapshot has scrubbed the erasures through `purgedRevision`, nothing is written, and the first write()
-   * fails with an UnscrubbedSnapshotError. (E4)
+   * Unless the snapshot has vacuumed the erasures through `purgedRevision`, nothing is written, and the first write()
+   * fails with an UnvacuumedSnapshotError. (E4)
    */
   createInstaller(purgedRevision?: Revision): SnapshotInstaller;
   close(done: Done<void>): void;

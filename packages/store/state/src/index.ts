@@ -19,7 +19,7 @@ export { PermissionChecker } from './auth/permission-checker.js';
 export { QuotaAccounts } from './auth/quota-accounts.js';
 export { AuthTable } from './auth/auth-table.js';
 export { ErasureCommands } from './erasure/apply-erasure.js';
-export { eraseOffline, type RepeatedErasure, scrubOffline, storedKeysIn } from './erasure/erase-offline.js';
+export { eraseOffline, type RepeatedErasure, vacuumOffline, storedKeysIn } from './erasure/erase-offline.js';
 export { ErasureIndex } from './erasure/erasure-index.js';
 export { ErasureTable } from './erasure/erasure-table.js';
 export { decodeRevisions } from './history/history-records.js';

@@ -37,7 +37,7 @@ import { readsRanges } from './apply/batches.js';
 import { StateModel } from './apply/state-model.js';
 import { SlotApplier } from './apply/slot-applier.js';
 import { SlotPreparer } from './apply/preparation.js';
-import { scrubPage, unscrubbedErasures } from './erasure/scrub.js';
+import { vacuumPage, unvacuumedErasures } from './erasure/vacuum.js';
 import { compactPage, systemCompactedThrough } from './history/compactor.js';
 import { HistoryLayer, HistoryRecords } from './history/history-buffer.js';
 import { loadQueues } from './queue/load-queues.js';
@@ -82,10 +82,10 @@ export class KvState extends StateQueries implements KvStateMachine {
   private compacting = false;
   /** The revisions up to which nothing is left to remove from disk: for all keys, and for the system keyspace. */
   private compactedThrough = NOT_COMPACTED;
-  private scrubbing = false;
-  /** The disk key at which the scrub of an erasure continues (erasure/scrub.ts). */
-  private scrubResumeKey: Buffer | null = null;
-  /** The snapshots that wait for an erasure to be flushed or scrubbed (E2). Each function tries to open one again. */
+  private vacuuming = false;
+  /** The disk key at which the vacuum of an erasure continues (erasure/vacuum.ts). */
+  private vacuumResumeKey: Buffer | null = null;
+  /** The snapshots that wait for an erasure to be flushed or vacuumed (E2). Each function tries to open one again. */
   private waitingSnapshots: (() => void)[] = [];
   /** The number of deletions of other generations that have not succeeded yet. These may hold erased values. */
   private discardsPending = 0;
@@ -106,7 +106,7 @@ export class KvState extends StateQueries implements KvStateMachine {
     this.diskHead = loaded.head;
     this.durableThrough = loaded.head.appliedThrough;
     this.discardOtherGenerations();
-    this.continueScrub();
+    this.continueVacuum();
   }
 
   get erasures(): ErasureState {
@@ -114,7 +114,7 @@ export class KvState extends StateQueries implements KvStateMachine {
     return {
       lastId: erasures.lastId,
       completedThrough: erasures.completedThrough,
-      scrubbedThrough: this.discardsPending > 0 ? 0 : erasures.lastIdAt(this.diskHead.scrubbedRevision),
+      vacuumedThrough: this.discardsPending > 0 ? 0 : erasures.lastIdAt(this.diskHead.vacuumedRevision),
       list: (after, limit) => erasures.list(after, limit),
       check: ({ versions, copiedMs }) => ({
         type: 'erased-keys',
@@ -205,7 +205,7 @@ export class KvState extends StateQueries implements KvStateMachine {
   persistSnapshot(done: Done<void>): void {
     this.runSerially(this.flushFrozen(), (error) => {
       if (error === null) this.continueCompaction();
-      if (error === null) this.continueScrub();
+      if (error === null) this.continueVacuum();
       this.retryWaitingSnapshots();
       done(error, undefined);
     });
@@ -224,23 +224,23 @@ export class KvState extends StateQueries implements KvStateMachine {
   }
 
   private *flushedSnapshot(extent: SnapshotExtent): Coroutine<StateSnapshot> {
-    yield* this.flushAndScrubAll();
+    yield* this.flushAndVacuumAll();
     return new StateSnapshot(this.store, extent);
   }
 
-  /** Flushes the state, and scrubs all its erasures. For a state without a log, like `openFlushed()`. */
-  flushAndScrub(done: Done<void>): void {
-    this.runSerially(this.flushAndScrubAll(), done);
+  /** Flushes the state, and vacuums all its erasures. For a state without a log, like `openFlushed()`. */
+  flushAndVacuum(done: Done<void>): void {
+    this.runSerially(this.flushAndVacuumAll(), done);
   }
 
-  private *flushAndScrubAll(): Coroutine {
+  private *flushAndVacuumAll(): Coroutine {
     yield* this.flushFrozen();
     // An offline erasure creates a revision without a slot.
     if (this.appliedThrough !== this.durableThrough || this.revision !== this.diskHead.revision) {
       this.captureSnapshot();
       yield* this.flushFrozen();
     }
-    while (this.isScrubDue) yield* this.scrubNext(this.epoch);
+    while (this.isVacuumDue) yield* this.vacuumNext(this.epoch);
     this.retryWaitingSnapshots();
   }
 
@@ -249,7 +249,7 @@ export class KvState extends StateQueries implements KvStateMachine {
    * Recently applied slots are therefore missing (see durableThrough).
    *
    * Rule: the reader returns no version that was erased before this call. (E2)
-   * Why safe: it is opened only once the last of those erasures is on disk, and, if it includes the history, scrubbed.
+   * Why safe: it is opened only once the last of those erasures is on disk, and, if it includes the history, vacuumed.
    */
   openDurable(extent: SnapshotExtent, done: Done<StateSnapshot>): void {
     const { epoch } = this;
@@ -257,8 +257,8 @@ export class KvState extends StateQueries implements KvStateMachine {
     const tryOpen = (release: () => void): void => {
       let snapshot: StateSnapshot;
       let failure = this.applyError ?? this.flushError;
-      const { revision, scrubbedRevision } = this.diskHead;
-      if (failure === null && (extent === 'all' ? scrubbedRevision : revision) < erasedAt) {
+      const { revision, vacuumedRevision } = this.diskHead;
+      if (failure === null && (extent === 'all' ? vacuumedRevision : revision) < erasedAt) {
         // A state that replaces this one may lack the erasure, as after a reload. Its own erasures count then.
         if (epoch === this.epoch) this.waitingSnapshots.push(() => this.queue.run(tryOpen));
         else this.store.defer(() => this.openDurable(extent, done));
@@ -346,8 +346,8 @@ export class KvState extends StateQueries implements KvStateMachine {
     this.diskHead = loaded.head;
     this.compacting = false;
     this.compactedThrough = NOT_COMPACTED;
-    this.scrubbing = false;
-    this.scrubResumeKey = null;
+    this.vacuuming = false;
+    this.vacuumResumeKey = null;
     this.lastFlushNumber = loaded.flush;
     this.lastGeneration = Math.max(loaded.lastGeneration, this.lastGeneration);
     this.durableThrough = loaded.head.appliedThrough;
@@ -356,7 +356,7 @@ export class KvState extends StateQueries implements KvStateMachine {
     this.applyError = null;
     this.epoch += 1;
     this.discardOtherGenerations();
-    this.continueScrub();
+    this.continueVacuum();
     this.retryWaitingSnapshots();
   }
 
@@ -384,13 +384,13 @@ export class KvState extends StateQueries implements KvStateMachine {
     // The head counts and hashes the history records on disk (`retainedHistory`). This flush's records are generated
     // lazily, so their totals are known only after the last page.
     const headAfter = (): StateHead => {
-      const { retainedHistory, systemHistoryFrom, scrubbedRevision } = this.diskHead;
+      const { retainedHistory, systemHistoryFrom, vacuumedRevision } = this.diskHead;
       const hash = retainedHistory.hash.clone();
       hash.add(history.hash);
       return {
         ...frozen.head,
         systemHistoryFrom,
-        scrubbedRevision,
+        vacuumedRevision,
         retainedHistory: { ...retainedHistory, records: retainedHistory.records + history.count, hash },
       };
     };
@@ -514,41 +514,41 @@ export class KvState extends StateQueries implements KvStateMachine {
     if (this.frozen === null && this.dirtyRecords === 0) this.store.sweep();
   }
 
-  private get isScrubDue(): boolean {
-    return unscrubbedErasures(this.model, this.diskHead, 1).length > 0;
+  private get isVacuumDue(): boolean {
+    return unvacuumedErasures(this.model, this.diskHead, 1).length > 0;
   }
 
   /** Deletes erased versions from disk one page at a time, each in its own batch between flushes. */
-  continueScrub(): void {
-    if (this.scrubbing || !this.isScrubDue) return;
-    this.scrubbing = true;
+  continueVacuum(): void {
+    if (this.vacuuming || !this.isVacuumDue) return;
+    this.vacuuming = true;
     const { epoch } = this;
-    this.runSerially(this.scrubNext(epoch), (error) => {
+    this.runSerially(this.vacuumNext(epoch), (error) => {
       if (epoch !== this.epoch) return;
-      this.scrubbing = false;
+      this.vacuuming = false;
       if (isCorruption(error)) this.applyError = error;
-      // After any other error, the next flush resumes the scrub.
-      if (error === null) this.continueScrub();
+      // After any other error, the next flush resumes the vacuum.
+      if (error === null) this.continueVacuum();
       this.retryWaitingSnapshots();
     });
   }
 
-  /** Scrubs one page. `epoch` is the value with which the scrub was queued. */
-  private *scrubNext(epoch: number): Coroutine {
+  /** Vacuums one page. `epoch` is the value with which the vacuum was queued. */
+  private *vacuumNext(epoch: number): Coroutine {
     if (epoch !== this.epoch) return;
     const failure = this.applyError ?? this.flushError;
     if (failure !== null) throw failure;
-    const page = yield* scrubPage(this.model, this.diskHead, this.scrubResumeKey);
-    const { ops, retainedHistory, scrubbedRevision } = page;
+    const page = yield* vacuumPage(this.model, this.diskHead, this.vacuumResumeKey);
+    const { ops, retainedHistory, vacuumedRevision } = page;
     if (ops.length > 0)
       yield* wait((done) => this.writeHead({ ...this.diskHead, retainedHistory }, ops, done));
-    if (scrubbedRevision > this.diskHead.scrubbedRevision) {
+    if (vacuumedRevision > this.diskHead.vacuumedRevision) {
       // Deleting a large value only marks it as outdated. The sweep deletes it, and the store finishes that before it
-      // writes the head, so that an erasure never counts as scrubbed while a database still has one of its values.
+      // writes the head, so that an erasure never counts as vacuumed while a database still has one of its values.
       this.store.sweep();
-      yield* wait((done) => this.writeHead({ ...this.diskHead, scrubbedRevision }, [], done));
+      yield* wait((done) => this.writeHead({ ...this.diskHead, vacuumedRevision }, [], done));
     }
-    this.scrubResumeKey = page.resumeKey;
+    this.vacuumResumeKey = page.resumeKey;
   }
 
   /** Removes generations that an install replaced or left behind. */

@@ -1,6 +1,6 @@
 /**
  * This replica's part in a purge round (docs/internals/ERASURE.md). For the leader's target, it has the log truncated,
- * waits until the state has scrubbed the erased values, and then has the host rewrite the files.
+ * waits until the state has vacuumed the erased values, and then has the host rewrite the files.
  *
  * Rule: the files are rewritten only after the erased values are deleted from both the log and the state on disk.
  * Why it matters: a rewrite removes only deleted records, and its success is reported as proof that the values are gone.
@@ -13,7 +13,7 @@ import { type MessageOf, QUARANTINED_MAX } from '../peer-protocol.js';
 import { LaggingPeers } from './lagging-peers.js';
 import type { ReplicaPorts } from '../api.js';
 import type { Trace } from '../log-events.js';
-import { UnscrubbedSnapshotError } from './unscrubbed-snapshot-error.js';
+import { UnvacuumedSnapshotError } from './unvacuumed-snapshot-error.js';
 
 /** An archiver that never catches up must not keep erased values in the files forever. */
 const ARCHIVE_WAIT_MS_MAX = 10 * 60_000;
@@ -63,9 +63,9 @@ export class ReplicaPurger {
   /**
    * The revision of the last erasure that is purged, or is being purged.
    *
-   * Rule: no record of a snapshot is written unless the snapshot has scrubbed that erasure. (E4)
+   * Rule: no record of a snapshot is written unless the snapshot has vacuumed that erasure. (E4)
    * Why it matters: the sender may lag behind. Its erased values would stay in the files even if the snapshot were then
-   *   refused or scrubbed, because no erasure is purged twice.
+   *   refused or vacuumed, because no erasure is purged twice.
    * Why safe: no rewrite begins while a snapshot is being received, so this value does not grow during a transfer.
    */
   get purgedRevision(): Revision {
@@ -78,16 +78,16 @@ export class ReplicaPurger {
    * A state that had diverged before the purge may have supplied too high a revision, which no snapshot can satisfy.
    *
    * Rule: if two successive snapshots of one peer include all our truncated slots, the revision that the second has
-   *   scrubbed is sufficient.
+   *   vacuumed is sufficient.
    * Why safe: every purged erasure is in a truncated slot, and slots do not depend on the state. The first snapshot
-   *   shows that the peer had applied those erasures. The second was begun after that, so it has scrubbed them (E2).
+   *   shows that the peer had applied those erasures. The second was begun after that, so it has vacuumed them (E2).
    */
   onSnapshotRefused({ from, snapshotId, slot, error }: RefusedSnapshot): void {
-    if (!(error instanceof UnscrubbedSnapshotError)) return;
+    if (!(error instanceof UnvacuumedSnapshotError)) return;
     const previousId = this.refusedSnapshotIds.get(from) ?? Number.POSITIVE_INFINITY;
     this.refusedSnapshotIds.delete(from);
     if (slot < this.deps.log.retention.truncatedThrough) return;
-    if (snapshotId > previousId) this.correctedRevision = error.scrubbedRevision;
+    if (snapshotId > previousId) this.correctedRevision = error.vacuumedRevision;
     else this.refusedSnapshotIds.set(from, snapshotId);
   }
 
@@ -134,8 +134,8 @@ export class ReplicaPurger {
     // Even if the log is truncated, the archiver may need the spool, which the rewrite deletes.
     if (this.isKeepingLogForArchive(target.slot)) return this.whyLogIsKept(target);
     if (log.retention.truncatedThrough < target.slot) return this.whyNotTruncated(target);
-    const isScrubbed = state === null || state.erasures.scrubbedThrough >= target.erasureId;
-    return isScrubbed ? '' : 'the erased values are being deleted from its state';
+    const isVacuumed = state === null || state.erasures.vacuumedThrough >= target.erasureId;
+    return isVacuumed ? '' : 'the erased values are being deleted from its state';
   }
 
   private get waitingFor(): string {

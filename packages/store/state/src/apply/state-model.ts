@@ -173,7 +173,7 @@ export class StateModel {
    * Builds the head: the metadata record that each flush writes (state-records.ts). The fields that describe the
    * on-disk history are taken from the existing head.
    */
-  head({ retainedHistory, systemHistoryFrom, scrubbedRevision }: StateHead): StateHead {
+  head({ retainedHistory, systemHistoryFrom, vacuumedRevision }: StateHead): StateHead {
     const { generation, appliedThrough, revision, clusterMs, configurations, compactRevision, retention } =
       this;
     const { user, system } = this.keySpace.meters;
@@ -200,7 +200,7 @@ export class StateModel {
       retention,
       isRetentionSizeLimited: this.isRetentionSizeLimited,
       retainedHistory,
-      scrubbedRevision,
+      vacuumedRevision,
       leader: this.leader,
     };
   }

@@ -2,7 +2,7 @@
  * Applies the commands `erase`, `complete-erasures` and `forget-erasures` (ERASURE.md).
  *
  * An erasure deletes the current keys as a range deletion does, with the same limits and the same consequences for
- * leases, quotas and queues. Its record in the erasure table then hides their earlier versions (E1), which scrub.ts
+ * leases, quotas and queues. Its record in the erasure table then hides their earlier versions (E1), which vacuum.ts
  * deletes from disk later.
  */
 import {

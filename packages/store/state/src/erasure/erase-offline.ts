@@ -21,7 +21,7 @@ export type RepeatedErasure = Pick<Erasure, 'target' | 'principal' | 'reason' | 
 /**
  * Applies the erasure in memory, in a new revision but without a slot, and returns its record. No permission, cluster
  * version or size limit applies. Nothing else may change the state meanwhile. Afterward, `KvState.openFlushed()` or
- * `scrubOffline()` writes it to disk.
+ * `vacuumOffline()` writes it to disk.
  */
 export async function eraseOffline(
   state: KvState,
@@ -63,6 +63,6 @@ export async function* storedKeysIn({ store, model }: KvState, target: ErasureTa
 }
 
 /** Flushes the state, and deletes all erased versions from its databases. Their files may still contain the bytes. */
-export function scrubOffline(state: KvState): Promise<void> {
-  return asPromise<void>((done) => state.flushAndScrub(done));
+export function vacuumOffline(state: KvState): Promise<void> {
+  return asPromise<void>((done) => state.flushAndVacuum(done));
 }

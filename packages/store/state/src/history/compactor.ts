@@ -206,7 +206,7 @@ class PageBuilder extends HistoryRemovals {
     const version = model.erasures.mayBeErased(key, previousRevision)
       ? model.spans.tryFind(model.readFromDisk, key, previousRevision, supersededAt)
       : model.spans.find(model.readFromDisk, key, previousRevision, supersededAt);
-    // An erased version may have been scrubbed, or never written.
+    // An erased version may have been vacuumed, or never written.
     if (version === null) return;
     this.deleteVersion(
       [stateKey(generation, version.unprefixedKey), version.checksummed],

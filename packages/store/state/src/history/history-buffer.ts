@@ -297,7 +297,7 @@ export class HistoryRecords {
   *generate(): Generator<StoreOp> {
     const { layer, flushNumber, flushedRevision, spans } = this;
     for (const [key, version] of layer.versions()) {
-      // An erased version is not written, unless its value is already on disk: the scrub finds a value by its stub.
+      // An erased version is not written, unless its value is already on disk: the vacuum finds a value by its stub.
       const hasValueOnDisk = isOutOfLine(version.record) && version.revision <= flushedRevision;
       if (!hasValueOnDisk && this.isErased(key, version.revision)) continue;
       const unprefixedKey = spans.keyOf(key, version);

@@ -1,5 +1,5 @@
 /**
- * Collects the store operations that remove history records, for a page of a compaction or of an erasure's scrub. It
+ * Collects the store operations that remove history records, for a page of a compaction or of an erasure's vacuum. It
  * keeps the count and hash of the history up to date, which the head must hold after the page is written.
  */
 import { type Hash64, keyBytes, type Pair, type StoreOp, subtractRecordFromHash } from '@kvd/storage';

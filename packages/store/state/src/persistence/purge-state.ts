@@ -29,7 +29,7 @@ import {
 
 /**
  * Removes from the files the bytes of the deleted records of the erased keys, of outdated stored results, and of other
- * generations. The erasures must have been scrubbed.
+ * generations. The erasures must have been vacuumed.
  * @throws StoreError; the purge can be repeated
  */
 export async function purgeState(state: KvState, erasures: readonly Erasure[]): Promise<void> {
@@ -61,7 +61,7 @@ export async function purgeState(state: KvState, erasures: readonly Erasure[]): 
   await assertOnlyGeneration(state, otherGenerations);
 }
 
-/** Another generation has not been scrubbed. It is either being installed or being deleted, so it will not last. */
+/** Another generation has not been vacuumed. It is either being installed or being deleted, so it will not last. */
 async function assertOnlyGeneration(
   { store }: KvState,
   otherGenerations: readonly KeyRange[],

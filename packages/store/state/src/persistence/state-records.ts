@@ -159,10 +159,10 @@ export interface StateHead {
   /** Samples of the history's size over time (history-meter.ts). */
   readonly marks: HistoryMarks;
   /**
-   * The disk has no version that an erasure up to this revision has erased (erasure/scrub.ts). Like `retainedHistory`,
-   * it differs between replicas. 0 until the first erasure is scrubbed.
+   * The disk has no version that an erasure up to this revision has erased (erasure/vacuum.ts). Like `retainedHistory`,
+   * it differs between replicas. 0 until the first erasure is vacuumed.
    */
-  readonly scrubbedRevision: Revision;
+  readonly vacuumedRevision: Revision;
 }
 
 /** The history retention policy. 0 disables the respective limit. */
@@ -205,7 +205,7 @@ export function emptyHead(generation: number): StateHead {
     retainedHistory: { compactedThrough: 0, records: 0, hash: new Hash64() },
     leader: NO_LEADER,
     ...NO_HISTORY_METRICS,
-    scrubbedRevision: 0,
+    vacuumedRevision: 0,
   };
 }
 
@@ -456,9 +456,9 @@ export const stateHeadCodec: Codec<StateHead> = extendedRecord(
   },
   // The third extension. It is absent in a state that has no erasure.
   {
-    added: { scrubbedRevision: uint('scrubbed revision') },
-    defaults: () => ({ scrubbedRevision: 0 }),
-    omitsFields: (head) => head.scrubbedRevision === 0,
+    added: { vacuumedRevision: uint('vacuumed revision') },
+    defaults: () => ({ vacuumedRevision: 0 }),
+    omitsFields: (head) => head.vacuumedRevision === 0,
   },
   // The fourth extension.
   {

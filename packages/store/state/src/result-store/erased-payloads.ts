@@ -22,7 +22,7 @@ import {
   isPayloadKey,
   NUMBER,
   payloadKey,
-  SCRUBBED_PAYLOAD,
+  VACUUMED_PAYLOAD,
 } from './result-records.js';
 
 export function hasErasedPayload({ valueKeys, revision }: EntryRecord, erasures: ErasureTable): boolean {
@@ -34,7 +34,7 @@ function isErased(key: string, revision: Revision, erasures: ErasureTable): bool
   return key === UNKNOWN_KEY ? revision < erasures.lastRevision : erasures.mayBeErased(key, revision);
 }
 
-/** The disk ranges of the erasure index that the scrub of these keys reads. */
+/** The disk ranges of the erasure index that the vacuum of these keys reads. */
 export function erasureIndexRanges(generation: number, ranges: readonly KeyStringRange[]): KeyRange[] {
   const coversUnknownKey = ranges.some(({ from }) => from === UNKNOWN_KEY);
   const all = coversUnknownKey ? ranges : [{ from: UNKNOWN_KEY, to: `${UNKNOWN_KEY}\0` }, ...ranges];
@@ -46,11 +46,11 @@ export function erasureIndexRanges(generation: number, ranges: readonly KeyStrin
  * result is newer than the erasure.
  * @throws StoreError damaged
  */
-export function scrubPayload([diskKey, record]: Pair, erasedAt: Revision): StoreOp | null {
+export function vacuumPayload([diskKey, record]: Pair, erasedAt: Revision): StoreOp | null {
   const indexKey = diskKey.subarray(PREFIX_BYTES);
   if (decodeRecord(indexKey, verifyChecksum(indexKey, record).body, NUMBER) >= erasedAt) return null;
   const key = payloadKey(readU53(indexKey, indexKey.length - U53_BYTES));
-  return { key: stateKey(generationOf(diskKey), key), value: addChecksum(key, 0, SCRUBBED_PAYLOAD) };
+  return { key: stateKey(generationOf(diskKey), key), value: addChecksum(key, 0, VACUUMED_PAYLOAD) };
 }
 
 /**
@@ -64,5 +64,5 @@ export function withoutErasedPayload(key: Buffer, record: Buffer, erasures: Eras
   const result = decodeBody(key, body, decodeStoredResult);
   const hasErasedValue =
     result.type === 'txn' && valueKeysOf(result).some((each) => isErased(each, result.revision, erasures));
-  return hasErasedValue ? addChecksum(key, 0, SCRUBBED_PAYLOAD) : record;
+  return hasErasedValue ? addChecksum(key, 0, VACUUMED_PAYLOAD) : record;
 }

@@ -7,7 +7,7 @@
  *     q + i + key' + number  the erasure index: the entry's result has a value of this key. Holds its revision
  *     q + l + name           the lookup index. Holds the number of the newest entry with this name
  *     q + n + number         an entry
- *     q + v + number         the entry's payload: its result, if that contains values. Empty once it is scrubbed
+ *     q + v + number         the entry's payload: its result, if that contains values. Empty once it is vacuumed
  */
 import {
   bin,
@@ -37,7 +37,7 @@ const PAYLOAD_PREFIX = 'qv';
 /** The first character of an entry's name, which says what it stores. */
 export const NAMESPACES = { idempotencyKey: 'k', session: 's', sessionResult: 'r' } as const;
 
-export const SCRUBBED_PAYLOAD = new Uint8Array(0);
+export const VACUUMED_PAYLOAD = new Uint8Array(0);
 
 /** The entries have the numbers from `first` to `next - 1`. The hash is the sum over all records of kind `q`. */
 export const SUMMARY = record('summary of stored results', {
@@ -83,9 +83,9 @@ export function isIdempotencyKey({ name }: EntryRecord): boolean {
   return name[0] === NAMESPACES.idempotencyKey.charCodeAt(0);
 }
 
-/** Only the existence of a payload is hashed, because each replica scrubs it in its own time. */
+/** Only the existence of a payload is hashed, because each replica vacuums it in its own time. */
 export function resultRecordHash(key: Buffer, body: Uint8Array): Hash64 {
-  return recordHash(key, isPayloadKey(key) ? SCRUBBED_PAYLOAD : body);
+  return recordHash(key, isPayloadKey(key) ? VACUUMED_PAYLOAD : body);
 }
 
 /** The disk range of the erasure index for these keys. */

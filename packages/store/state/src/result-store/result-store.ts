@@ -4,7 +4,7 @@
  *
  * Rule: what `get()` returns depends only on the log. (S6)
  * Why safe: cluster time decides whether an entry has expired, and the erasure table whether its result is redacted.
- *   A replica scrubs only payloads that the erasure table already hides.
+ *   A replica vacuums only payloads that the erasure table already hides.
  *
  * Methods that read the disk throw StoreError.
  */
@@ -34,7 +34,7 @@ import {
   lookupKey,
   NUMBER,
   payloadKey,
-  SCRUBBED_PAYLOAD,
+  VACUUMED_PAYLOAD,
 } from './result-records.js';
 import type { ResultTable } from './result-table.js';
 
@@ -77,7 +77,7 @@ export class ResultStore {
     const entry = this.entryAt(number);
     if (this.isExpired(entry.createdMs)) return undefined;
     const hasPayload = entry.valueKeys.length > 0 && !hasErasedPayload(entry, this.model.erasures);
-    const payload = hasPayload ? this.readExisting(payloadKey(number)) : SCRUBBED_PAYLOAD;
+    const payload = hasPayload ? this.readExisting(payloadKey(number)) : VACUUMED_PAYLOAD;
     // A salvage replaces a lost payload with an empty one.
     const encoded = payload.length > 0 ? payload : entry.result;
     return { metadata: entry.metadata, result: decodeBody(entryKey(number), encoded, decodeStoredResult) };
@@ -87,7 +87,7 @@ export class ResultStore {
     this.delete(name);
     const valueKeys = [...new Set(valueKeysOf(result))].map(keyBytes);
     const hasValues = result.type === 'txn' && valueKeys.length > 0;
-    const payload = hasValues ? encodeStoredResult(result) : SCRUBBED_PAYLOAD;
+    const payload = hasValues ? encodeStoredResult(result) : VACUUMED_PAYLOAD;
     const entry = {
       name: keyBytes(name),
       owner,

@@ -15,7 +15,7 @@ import {
   NUMBER,
   payloadKey,
   resultRecordHash,
-  SCRUBBED_PAYLOAD,
+  VACUUMED_PAYLOAD,
   SUMMARY,
   SUMMARY_KEY,
   USAGE,
@@ -75,7 +75,7 @@ export class ResultTable extends Table {
 
   /** Removes the oldest entry, which must have been unlinked. */
   removeFirst(entry: EntryRecord): void {
-    this.changeEntry(this.first, entry, SCRUBBED_PAYLOAD, -1);
+    this.changeEntry(this.first, entry, VACUUMED_PAYLOAD, -1);
     this.first += 1;
     this.writeSummary();
   }

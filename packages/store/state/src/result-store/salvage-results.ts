@@ -21,7 +21,7 @@ import {
   type EntryRecord,
   isIdempotencyKey,
   payloadKey,
-  SCRUBBED_PAYLOAD,
+  VACUUMED_PAYLOAD,
 } from './result-records.js';
 import { ResultTable } from './result-table.js';
 
@@ -65,10 +65,10 @@ function entryOf([diskKey, record]: Pair): EntryRecord {
   return decodeRecord(key, verifyChecksum(key, record).body, ENTRY);
 }
 
-/** A damaged LevelDB may have lost the payload, or may return it as it was before its scrub. */
+/** A damaged LevelDB may have lost the payload, or may return it as it was before its vacuum. */
 function payloadOf(source: IntactRecords, [diskKey]: Pair, entry: EntryRecord): Uint8Array {
-  if (entry.valueKeys.length === 0 || hasErasedPayload(entry, source.erasures)) return SCRUBBED_PAYLOAD;
+  if (entry.valueKeys.length === 0 || hasErasedPayload(entry, source.erasures)) return VACUUMED_PAYLOAD;
   const key = payloadKey(readU53(diskKey, diskKey.length - U53_BYTES));
   const record = source.get(stateKey(source.generation, key));
-  return record === undefined ? SCRUBBED_PAYLOAD : verifyChecksum(key, record).body;
+  return record === undefined ? VACUUMED_PAYLOAD : verifyChecksum(key, record).body;
 }

@@ -10,7 +10,7 @@
 import type { Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
 import type { Done, SnapshotInstaller } from '@kvd/log-core';
-import { UnscrubbedSnapshotError } from '@kvd/store-service';
+import { UnvacuumedSnapshotError } from '@kvd/store-service';
 import {
   asStoreError,
   withReaders,
@@ -53,7 +53,7 @@ export class StateInstaller implements SnapshotInstaller {
   constructor(
     private readonly target: InstallTarget,
     private readonly generation: number,
-    /** The snapshot must have scrubbed the erasures through this revision. (Rule E4 of ERASURE.md) */
+    /** The snapshot must have vacuumed the erasures through this revision. (Rule E4 of ERASURE.md) */
     private readonly purgedRevision: Revision,
   ) {}
 
@@ -64,7 +64,7 @@ export class StateInstaller implements SnapshotInstaller {
       if (this.ended) throw damaged('the installation has ended');
       if (this.failure === null) for (const item of decodeChunk(chunk)) this.addItem(item, ops);
     } catch (error) {
-      this.failure = error instanceof UnscrubbedSnapshotError ? error : asStoreError(error);
+      this.failure = error instanceof UnvacuumedSnapshotError ? error : asStoreError(error);
     }
     if (this.failure !== null || ops.length === 0) {
       store.defer(() => done(this.failure, undefined));
@@ -133,8 +133,8 @@ export class StateInstaller implements SnapshotInstaller {
       throw damaged('the head of the snapshot is missing or repeated');
     switch (item.type) {
       case 'head':
-        if (item.head.scrubbedRevision < this.purgedRevision)
-          throw new UnscrubbedSnapshotError(item.head.scrubbedRevision, this.purgedRevision);
+        if (item.head.vacuumedRevision < this.purgedRevision)
+          throw new UnvacuumedSnapshotError(item.head.vacuumedRevision, this.purgedRevision);
         this.head = item.head;
         return;
       case 'record':

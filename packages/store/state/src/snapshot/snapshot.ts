@@ -116,7 +116,7 @@ export class StateSnapshot implements SnapshotReader {
         const unprefixedKey = diskKey.subarray(PREFIX_BYTES);
         this.verifier.add(unprefixedKey, record);
         size += this.itemBytes(unprefixedKey, record);
-        // A backup does not wait for the scrub. The erasures sort before the payloads, so they are all known. (E2)
+        // A backup does not wait for the vacuum. The erasures sort before the payloads, so they are all known. (E2)
         chunkPairs.push([unprefixedKey, withoutErasedPayload(unprefixedKey, record, this.verifier.erasures)]);
       }
       this.recordsSent += chunkPairs.length;

@@ -13,7 +13,7 @@ import {
 import { encodeBatch, type SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { diskRangesOfErasures, PURGE_RANGES_MAX } from '../../src/erasure/disk-ranges.js';
-import { eraseOffline, scrubOffline } from '../../src/erasure/erase-offline.js';
+import { eraseOffline, vacuumOffline } from '../../src/erasure/erase-offline.js';
 import { DEFAULT_SPAN_REVISIONS, VersionSpans } from '../../src/history/version-spans.js';
 import type { KvState } from '../../src/kv-state.js';
 import { emptyHead, stateKey } from '../../src/persistence/state-records.js';
@@ -32,7 +32,7 @@ import {
   scanAll,
   text,
 } from '../helpers.js';
-import { erasableState, erase, eraseKey, erasePrefix, scrubbed } from './erasure-fixture.js';
+import { erasableState, erase, eraseKey, erasePrefix, vacuumed } from './erasure-fixture.js';
 
 const MARKER = 'MARKER';
 const txn = (...success: readonly TxnOperation[]): Command => ({
@@ -129,7 +129,7 @@ test('erasing a running job with many steps cancels it, and frees its id', async
   const { revision } = state;
   await one(state, erasePrefix('unrelated'));
   await flush(state);
-  await scrubbed(state);
+  await vacuumed(state);
   t.notMatch(await diskText(), MARKER);
   t.match((await scanAll(state, { revision })).map(({ value }) => text(value)).join(), 'again');
 
@@ -161,7 +161,7 @@ test('a journal skips erased entries, wherever they are', async (t) => {
   t.same(await indexesFrom(6), [7]);
 });
 
-test('a snapshot waits for earlier erasures, and its receiver scrubs later ones', async (t) => {
+test('a snapshot waits for earlier erasures, and its receiver vacuums later ones', async (t) => {
   const { state } = await erasableState({ outOfLineBytes: 4 });
   await run(
     state,
@@ -176,7 +176,7 @@ test('a snapshot waits for earlier erasures, and its receiver scrubs later ones'
   for (const reader of await Promise.all(opened))
     t.notMatch(Buffer.concat(await readSnapshot(reader, 1e6)).toString('latin1'), `${MARKER}0`);
 
-  // This reader stands for a snapshot that began before the erasure, and was opened between its flush and its scrub.
+  // This reader stands for a snapshot that began before the erasure, and was opened between its flush and its vacuum.
   await one(state, eraseKey('k1'));
   state.captureSnapshot();
   const reader = await call<SnapshotReader>((done) =>
@@ -186,7 +186,7 @@ test('a snapshot waits for earlier erasures, and its receiver scrubs later ones'
   t.ok(Buffer.concat(chunks).includes(`${MARKER}1`));
   const receiver = await erasableState();
   await install(receiver.state, chunks, reader.slot);
-  await scrubbed(receiver.state);
+  await vacuumed(receiver.state);
   t.notOk((await receiver.diskText()).includes(MARKER));
   await call<void>((done) => receiver.state.scrub(done));
 });
@@ -214,11 +214,11 @@ test('an offline erasure keeps its author, reason and time', async (t) => {
     wallMs: 5,
   } as const;
   t.same(await eraseOffline(state, original), { ...original, revision: 4, erased: 1, completedMs: null });
-  await scrubOffline(state);
+  await vacuumOffline(state);
   t.notMatch(await diskText(), MARKER);
   await call<void>((done) => state.reload(done));
-  await scrubbed(state);
-  t.same([await keysOf(state), state.erasures.scrubbedThrough], [['q'], 7]);
+  await vacuumed(state);
+  t.same([await keysOf(state), state.erasures.vacuumedThrough], [['q'], 7]);
   await call<void>((done) => state.scrub(done));
 });
 
@@ -236,7 +236,7 @@ test('an offline erasure includes keys that have expired, and updates the number
   await flush(state);
   const target = { type: 'prefix', prefix: bytes('p/') } as const;
   t.match(await eraseOffline(state, { target, principal: '', reason: '', wallMs: 5 }), { erased: 2 });
-  await scrubOffline(state);
+  await vacuumOffline(state);
   t.notMatch(await diskText(), MARKER);
   await call<void>((done) => state.reload(done));
   t.equal(state.model.expiry.keys, 0);

@@ -51,9 +51,9 @@ async function textOf(store: OrderedStore): Promise<string> {
   return text;
 }
 
-/** Resolves when the background scrub has finished all erasures. They must have been flushed. */
-export async function scrubbed(state: KvState): Promise<void> {
-  while (state.erasures.scrubbedThrough < state.erasures.lastId) await new Promise(setImmediate);
+/** Resolves when the background vacuum has finished all erasures. They must have been flushed. */
+export async function vacuumed(state: KvState): Promise<void> {
+  while (state.erasures.vacuumedThrough < state.erasures.lastId) await new Promise(setImmediate);
 }
 
 /** Applies the first configuration of a cluster with this cluster version. */

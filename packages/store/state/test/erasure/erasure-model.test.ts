@@ -21,7 +21,7 @@ import {
   scanPage,
   text,
 } from '../helpers.js';
-import { erasableState, eraseKey, erasePrefix, scrubbed } from './erasure-fixture.js';
+import { erasableState, eraseKey, erasePrefix, vacuumed } from './erasure-fixture.js';
 import assert from 'node:assert/strict';
 
 const KEYS = ['a', 'a\0', 'a/1', 'a/2', 'a/3', 'a/30', 'b', 'b/1', 'b/2', 'c'];
@@ -65,7 +65,7 @@ class Model {
       .map(([key, value]) => `${revision} ${key}=${value} was ${this.valueAt(key, revision - 1)}`);
   }
 
-  /** The values that no file may contain once they are scrubbed. */
+  /** The values that no file may contain once they are vacuumed. */
   erasedValues(): string[] {
     return this.revisions.flatMap(({ changes }, i) =>
       changes.flatMap(([key, value]) => (value !== null && this.valueAt(key, i + 1) === null ? value : [])),
@@ -181,7 +181,7 @@ async function runSeed(seed: number): Promise<void> {
     if (choice < 0.04) {
       await one(state, { type: 'compact', revision: Math.max(0, state.revision - between(0, 40)) });
     } else if (choice < 0.09) {
-      // A crash, which may interrupt the scrub.
+      // A crash, which may interrupt the vacuum.
       await call<void>((done) => state.reload(done));
       model.revisions.length = state.revision;
     } else if (choice < 0.12) {
@@ -203,7 +203,7 @@ async function runSeed(seed: number): Promise<void> {
       await checkReads(state, model, between(Math.max(state.compactRevision, 1), state.revision));
   }
   await flush(state);
-  await scrubbed(state);
+  await vacuumed(state);
   assertNoMarker(await diskText());
   await checkReads(state, model, Math.max(state.compactRevision, 1));
   await one(state, { type: 'compact', revision: state.revision });
@@ -213,7 +213,7 @@ async function runSeed(seed: number): Promise<void> {
   await call<void>((done) => state.scrub(done));
 }
 
-test('no read returns an erased version, and the scrub leaves none on disk', async (t) => {
+test('no read returns an erased version, and the vacuum leaves none on disk', async (t) => {
   for (let seed = 1; seed <= 12; seed += 1) await t.resolves(runSeed(seed), `seed ${seed}`);
 });
 

@@ -18,7 +18,7 @@ import {
 import type { SnapshotReader } from '@kvd/log-core';
 import { eachPair, type KeyRange, type Pair, run } from '@kvd/storage';
 import { test } from 'tap';
-import { scrubOffline } from '../../src/erasure/erase-offline.js';
+import { vacuumOffline } from '../../src/erasure/erase-offline.js';
 import { KvState } from '../../src/kv-state.js';
 import { type LoadedState, loadState, StateRecords } from '../../src/persistence/state-loader.js';
 import { KIND_RESULT_STORE, kindRange, stateKey } from '../../src/persistence/state-records.js';
@@ -70,7 +70,7 @@ async function pairsIn({ store }: Cluster, range: KeyRange): Promise<Pair[]> {
 }
 
 async function storedRecords(cluster: Cluster): Promise<Pair[]> {
-  await scrubOffline(cluster.state);
+  await vacuumOffline(cluster.state);
   return pairsIn(cluster, kindRange(cluster.state.model.generation, KIND_RESULT_STORE, KIND_RESULT_STORE));
 }
 
@@ -116,7 +116,7 @@ for (const seed of [1, 2])
       }
       if (pick(10) === 0) disturbed.state.captureSnapshot();
       if (pick(25) > 0) continue;
-      await scrubOffline(disturbed.state);
+      await vacuumOffline(disturbed.state);
       const reader = await call<SnapshotReader>((done) => disturbed.state.openSnapshot(done));
       const chunks = await readSnapshot(reader, 100_000);
       if (pick(2) === 0) await install(disturbed.state, chunks, reader.slot);
@@ -159,11 +159,11 @@ test('a token that fills its space is refused until its keys expire, and others 
   t.match(await cluster.as('greedy', write(200)), { type: 'put' });
 });
 
-test('an erased value is in no backup before the scrub, and in no record after it', async (t) => {
+test('an erased value is in no backup before the vacuum, and in no record after it', async (t) => {
   const cluster = await Cluster.start(CLUSTER_VERSION);
   await cluster.as('root', put('a', MARKER), ...times(1_200, (i) => keyed(`key ${i}`, txn([op.get('a')]))));
   t.ok(await diskHas(cluster, MARKER));
-  cluster.state.continueScrub = () => undefined;
+  cluster.state.continueVacuum = () => undefined;
   await cluster.as('root', erase('a'), put('a', 'a-later-value'), keyed('later', txn([op.get('a')])));
   await flush(cluster.state);
   const backup = await call<SnapshotReader>((done) => cluster.state.openDurable('present', done));

@@ -12,14 +12,14 @@ import { wrap } from './patch.js';
 export const ERASURE_BUGS: readonly Bug[] = [
   {
     name: 'erased-value-in-snapshot',
-    title: 'a snapshot is read from a view of the disk that was opened before an erasure was scrubbed',
+    title: 'a snapshot is read from a view of the disk that was opened before an erasure was vacuumed',
     scenario: 'erase-under-crashes',
     seed: 3,
     state: (state) => {
       let staleView: StateSnapshot | null = null;
       wrap(state, 'persistSnapshot', (persistSnapshot) => (done) => {
-        const { lastId, scrubbedThrough } = state.erasures;
-        if (scrubbedThrough < lastId) staleView ??= new StateSnapshot(state.store, 'all');
+        const { lastId, vacuumedThrough } = state.erasures;
+        if (vacuumedThrough < lastId) staleView ??= new StateSnapshot(state.store, 'all');
         persistSnapshot(done);
       });
       wrap(state, 'openSnapshot', (openSnapshot) => (done) => {
@@ -52,7 +52,7 @@ export const ERASURE_BUGS: readonly Bug[] = [
   },
   {
     name: 'purged-value-received',
-    title: 'a replica that has purged writes the snapshot of a peer that has not scrubbed the erasure',
+    title: 'a replica that has purged writes the snapshot of a peer that has not vacuumed the erasure',
     scenario: 'erase-with-lagging-sender',
     state: (state) => {
       wrap(state, 'createInstaller', (createInstaller) => () => createInstaller(0));

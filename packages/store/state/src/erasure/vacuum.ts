@@ -1,12 +1,12 @@
 /**
- * The scrub of erasures: deletes erased versions and their out-of-line values from disk, page by page. kv-state.ts
- * writes each page as one batch, between flushes. (It is unrelated to the scrub that verifies a state's checksums.)
+ * The vacuum of erasures: deletes erased versions and their out-of-line values from disk, page by page. kv-state.ts
+ * writes each page as one batch, between flushes. (It is unrelated to the vacuum that verifies a state's checksums.)
  *
- * Rule: only erasures that are on disk are scrubbed.
+ * Rule: only erasures that are on disk are vacuumed.
  * Why safe: a reader looks for no version that the erasure table hides, and after a crash the table still hides every
  *   version that is missing. The flush that writes an erasure also writes the last versions that it erased, if at all,
- *   so none can appear after the scrub.
- * Persists: `scrubbedRevision` in the head. After a restart, an unfinished erasure is scrubbed again from its first key.
+ *   so none can appear after the vacuum.
+ * Persists: `vacuumedRevision` in the head. After a restart, an unfinished erasure is vacuumed again from its first key.
  *
  * Revision records are kept. They hold keys and revisions, but no values. In the result store, the payloads that contain
  * an erased value are emptied.
@@ -33,59 +33,59 @@ import {
 } from '../history/history-records.js';
 import { keyStringRangeOf } from '../kv/key-range.js';
 import { KIND_RESULT_STORE, PREFIX_BYTES, type StateHead } from '../persistence/state-records.js';
-import { erasureIndexRanges, scrubPayload } from '../result-store/erased-payloads.js';
+import { erasureIndexRanges, vacuumPayload } from '../result-store/erased-payloads.js';
 
 /** The most erasures that one page works on, and the most versions that it reads. */
 const PAGE_ERASURES_MAX = 64;
 const PAGE_VERSIONS_MAX = 512;
 
-export interface ScrubbedPage {
+export interface VacuumedPage {
   readonly ops: readonly StoreOp[];
   /** The count and hash of the history after `ops`. */
   readonly retainedHistory: StateHead['retainedHistory'];
-  /** After `ops`, all erasures up to this revision are scrubbed. */
-  readonly scrubbedRevision: Revision;
-  /** The disk key at which the scrub of the next erasure continues. Null if it has not begun. */
+  /** After `ops`, all erasures up to this revision are vacuumed. */
+  readonly vacuumedRevision: Revision;
+  /** The disk key at which the vacuum of the next erasure continues. Null if it has not begun. */
   readonly resumeKey: Buffer | null;
 }
 
-/** The first erasures that are on disk but not scrubbed. `head` is the head on disk. */
-export function unscrubbedErasures(
+/** The first erasures that are on disk but not vacuumed. `head` is the head on disk. */
+export function unvacuumedErasures(
   { erasures }: StateModel,
   head: StateHead,
   limit: number,
 ): readonly Erasure[] {
-  const next = erasures.list(erasures.lastIdAt(head.scrubbedRevision), limit);
+  const next = erasures.list(erasures.lastIdAt(head.vacuumedRevision), limit);
   return next.filter(({ revision }) => revision <= head.revision);
 }
 
 /** Builds the next page. `resumeKey` is from the previous one. @throws StoreError damaged */
-export function* scrubPage(
+export function* vacuumPage(
   model: StateModel,
   head: StateHead,
   resumeKey: Buffer | null,
-): Coroutine<ScrubbedPage> {
-  const page = new ScrubPageBuilder(head);
-  let { scrubbedRevision } = head;
+): Coroutine<VacuumedPage> {
+  const page = new VacuumPageBuilder(head);
+  let { vacuumedRevision } = head;
   let from = resumeKey;
-  for (const erasure of unscrubbedErasures(model, head, PAGE_ERASURES_MAX)) {
-    const reader = model.store.range(...startingAt(rangesToScrub(model, head, erasure), from));
+  for (const erasure of unvacuumedErasures(model, head, PAGE_ERASURES_MAX)) {
+    const reader = model.store.range(...startingAt(rangesToVacuum(model, head, erasure), from));
     from = yield* withReaders([reader], page.removeVersions(reader, erasure.revision));
     if (from !== null) break;
-    scrubbedRevision = erasure.revision;
+    vacuumedRevision = erasure.revision;
   }
   const { ops, valueDeletions, records, hash } = page.removals;
   const retainedHistory = { ...head.retainedHistory, records, hash };
   return {
-    ops: [...ops, ...page.scrubbedPayloads, ...valueDeletions],
+    ops: [...ops, ...page.vacuumedPayloads, ...valueDeletions],
     retainedHistory,
-    scrubbedRevision,
+    vacuumedRevision,
     resumeKey: from,
   };
 }
 
 /** The disk ranges of the erasure's versions, which its revision superseded, and of its stored results, in order. */
-function rangesToScrub(
+function rangesToVacuum(
   { spans, tables }: StateModel,
   { generation, retainedHistory }: StateHead,
   { target, revision }: Erasure,
@@ -104,9 +104,9 @@ function startingAt(ranges: readonly KeyRange[], from: Buffer | null): readonly 
     .map((range) => (range.gte.compare(from) < 0 ? { ...range, gte: from } : range));
 }
 
-class ScrubPageBuilder {
+class VacuumPageBuilder {
   readonly removals: HistoryRemovals;
-  readonly scrubbedPayloads: StoreOp[] = [];
+  readonly vacuumedPayloads: StoreOp[] = [];
   private versionsLeft = PAGE_VERSIONS_MAX;
   /** The disk keys of the removed versions. Several erasures of a page may cover the same one. */
   private readonly removed = new Set<string>();
@@ -129,8 +129,8 @@ class ScrubPageBuilder {
 
   private removeIfErased(pair: Pair, erasedAt: Revision): void {
     if (pair[0][PREFIX_BYTES] === KIND_RESULT_STORE) {
-      const op = scrubPayload(pair, erasedAt);
-      if (op !== null) this.scrubbedPayloads.push(op);
+      const op = vacuumPayload(pair, erasedAt);
+      if (op !== null) this.vacuumedPayloads.push(op);
       return;
     }
     const [unprefixedKey, body] = unwrapHistoryRecord(pair);
