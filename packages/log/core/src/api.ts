@@ -49,8 +49,6 @@ export interface LogOptions {
   readonly acceptQuorum?: number;
   /** Whether a leader automatically readmits a member that has lost its disk. */
   readonly readmit?: 'auto' | 'manual';
-  /** How the service's user adds this replica to the cluster, for the status. Default: by kvctl. */
-  readonly howToAdd?: string;
   /** The name of this replica's site. */
   readonly site?: string;
   /** How long a voter at a preferred site must be healthy before it gets leadership. Defaults to LEADER_HOLD_DOWN_MS. */

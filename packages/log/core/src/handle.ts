@@ -236,7 +236,6 @@ export interface LogSteps {
   nowMs(): number;
   /** Starts tracing a request that has just arrived, if it is sampled. Called only while isRecording. */
   onRequest(pending: PendingRequest, summarizer: RequestSummarizer): void;
-  onApplied(slot: Slot, revision: number): void;
   /** True if this replica leads, and not because of a leadership transfer. */
   readonly hasWonElection: boolean;
 }

@@ -254,10 +254,9 @@ export interface Recorder {
   /**
    * Records that a slot has reached this stage. It is called for every slot at all times, so it must be cheap.
    *
-   * @param revision the service's own number for the state, once the slot is applied
    * @param atMs the time of the event, if that is not now
    */
-  mark(stage: SlotStage, slot: Slot, revision?: number, atMs?: number): void;
+  mark(stage: SlotStage, slot: Slot, atMs?: number): void;
   /** Records the votes, besides its own, that this replica had counted when the slot was chosen. */
   recordVotes(slot: Slot, votes: readonly ReplicaId[]): void;
   nowMs(): number;

@@ -29,6 +29,7 @@ export interface LogService {
   serve(pending: PendingRequest, slot: Slot): void;
   /** The wall-clock time to record in the next batch. */
   batchTimeMs(): number;
+  readonly hints: OperatorHints;
 
   // The rest is optional.
 
@@ -50,6 +51,18 @@ export interface ForwardedRequest<Request extends LogRequest = LogRequest> {
   /** See RequestSenders.idOf(). */
   readonly senderId?: string;
   readonly request: Request;
+}
+
+/** How the service's users administer a cluster, as phrases for the log's messages. */
+export interface OperatorHints {
+  /** How to make this replica a member, such as "call addMember(4) at a member". */
+  readonly howToAdd: string;
+  /** How to start a replica that is to be added. */
+  howToStart(replicaId: ReplicaId): string;
+  /** What readmits a replica if the option `readmit` is 'manual'. */
+  readonly readmitCommand: string;
+  /** The option that gives a replica its site. */
+  readonly siteOption: string;
 }
 
 /** Holds requests back, or keeps them from the leader. */

@@ -16,6 +16,7 @@ export type StatusSources = Pick<
   | 'identity'
   | 'options'
   | 'ports'
+  | 'service'
   | 'node'
   | 'logDriver'
   | 'neighbors'
@@ -104,12 +105,12 @@ function foundingReason({ node, options }: StatusSources): string {
     : 'its data directory was quarantined: it is waiting for a peer that knows the cluster. If there is none, restore the directory from a backup';
 }
 
-function learnerReason({ node, identity, options }: StatusSources): string {
+function learnerReason({ node, identity, options, service }: StatusSources): string {
   const members = node.history.latest?.configuration.members ?? [];
   const listed = members.find(({ replicaId }) => replicaId === identity.replicaId);
   if (listed === undefined) {
     if (node.history.listsMember(identity)) return 'it is not a member: it was removed';
-    const { howToAdd = 'add it with kvctl member add' } = options;
+    const { howToAdd } = service.hints;
     // The initial members that it was started with may be those of the past, or of the future.
     return options.initialMembers?.length
       ? `it is not a member: it was removed, or has not been added yet; ${howToAdd}`

@@ -137,7 +137,9 @@ class Stage {
         log: { recovered: { promised: ZERO_BALLOT } },
         transport: {},
       },
-      service: {},
+      service: {
+        hints: { howToStart: () => 'start it', readmitCommand: 'a readmission', siteOption: 'a site' },
+      },
       logDriver: live({ marker: () => this.marker }, { isWritable: true, truncatedThrough: 0 }),
       durableThrough: chosenThrough,
       traffic: { send: (to: ReplicaId, message: PeerMessage) => this.sent.push({ to, message }) },
@@ -322,7 +324,7 @@ test('a new leader, an unestablished leader and a leader with --readmit manual d
   manual.speaks(identity(3, 1));
   manual.run(LONG);
   t.equal(manual.proposed.length, 0);
-  t.match(manual.membership.noteOn(3), /kvctl member readmit/);
+  t.match(manual.membership.noteOn(3), /waiting for a readmission/);
   manual.ask({ type: 'readmit', replicaId: 3 });
   manual.run(REPORT_TICKS);
   t.strictSame(manual.proposedMembers, ['1v', '2v', "3v'"]);

@@ -106,7 +106,6 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     this.log = new ReplicatedLog(
       {
         retentionBytes: RETENTION_BYTES,
-        howToAdd: `call addMember(${ports.log.recovered.identity.replicaId}) at a member`,
         ...options,
         witness: state === null,
         snapshotIntervalMs: Number.POSITIVE_INFINITY,
@@ -163,6 +162,12 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         else pending.reply({ type: 'read-index', slot });
       },
       batchTimeMs: () => this.clock.nowMs(),
+      hints: {
+        howToAdd: `call addMember(${this.ports.log.recovered.identity.replicaId}) at a member`,
+        howToStart: () => 'open it with the option join',
+        readmitCommand: 'an operator to readmit it',
+        siteOption: 'the option site',
+      },
       admission: { mayPropose: () => this.clock.isReady },
       loopHooks: {
         onTick: () => {

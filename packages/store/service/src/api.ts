@@ -19,6 +19,7 @@ import type {
   LogApi,
   LogOptions,
   LogPorts,
+  Recorder,
   LogStatus,
   ResponseSink,
   WitnessState,
@@ -49,9 +50,15 @@ export interface ReplicaOptions extends LogOptions {
   readonly history?: HistoryBounds;
 }
 
+export interface KvRecorder extends Recorder {
+  /** Like mark(), for a slot that was applied and has left the state at this revision. */
+  markApplied(slot: Slot, revision: Revision): void;
+}
+
 export interface ReplicaPorts extends LogPorts {
   readonly state: KvStateMachine | WitnessState;
   readonly trace: Trace;
+  readonly recorder?: KvRecorder;
   /** If absent, this replica never reports an erasure as purged. */
   readonly purger?: Purger;
   /** Evaluates cron expressions for job schedules. If absent, cron schedules add no jobs. */

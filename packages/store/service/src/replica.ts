@@ -41,6 +41,7 @@ import type {
 } from './api.js';
 import { InternalRequests } from './requests/internal-requests.js';
 import type { KvRequest } from './requests/kv-request.js';
+import { OPERATOR_HINTS } from './operator-hints.js';
 import { type PeerMessage, kvPeerCodec } from './peer-protocol.js';
 import { ReplicaPurger } from './erasure/replica-purger.js';
 import { RequestServer } from './requests/request-server.js';
@@ -101,6 +102,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       handleAsLeader: (pending: KvRequest) => this.serverFor(pending)?.handleAsLeader(pending),
       serve: (pending: KvRequest, slot) => this.serverFor(pending)?.serve(pending, slot),
       batchTimeMs: () => this.store?.server.leaderClock.batchMs ?? 0,
+      hints: OPERATOR_HINTS,
       admission: {
         intercept: (pending: KvRequest) => this.requests.intercept(pending),
         mayPropose: () => this.store?.server.leaderClock.mayPropose ?? false,
@@ -114,7 +116,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       loopHooks: this.createLoopHooks(),
       stateHooks: {
         onApplied: (slot) => {
-          this.handle.steps.onApplied(slot, this.store?.state.revision ?? 0);
+          this.recordApplied(slot);
           this.store?.server.reader.onApplied(slot);
         },
         onReplaced: () => this.store?.watches.onStateReplaced(),
@@ -151,6 +153,16 @@ export class Replica implements ReplicaApi, TransportHandler {
       },
       onStopping: () => this.store?.watches.endAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message),
     };
+  }
+
+  private recordApplied(slot: Slot): void {
+    const { recorder } = this.ports;
+    if (recorder === undefined) return;
+    const revision = this.store?.state.revision ?? 0;
+    recorder.markApplied(slot, revision);
+    if (!recorder.isRecording) return;
+    const step = { type: 'applied', slot, revision } as const;
+    recorder.step(step);
   }
 
   /** On a witness, fails the request and returns null. */

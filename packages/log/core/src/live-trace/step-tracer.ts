@@ -95,8 +95,8 @@ export class StepTracer {
 
   /** Called when a batch with these requests was proposed in the slot. */
   onBatch(slot: Slot, requests: readonly PendingRequest[]): void {
-    // The slot has no revision yet, and counts as arrived when its first request did.
-    this.recorder?.mark('arrived', slot, undefined, requests[0]?.arrivedMs);
+    // The slot counts as arrived when its first request did.
+    this.recorder?.mark('arrived', slot, requests[0]?.arrivedMs);
     if (this.isRecording) this.requestsBySlot.set(slot, requests);
   }
 
@@ -160,13 +160,6 @@ export class StepTracer {
           why: this.campaignReason,
         });
     }
-  }
-
-  onApplied(slot: Slot, revision: number): void {
-    const { recorder } = this;
-    if (recorder === null) return;
-    recorder.mark('applied', slot, revision);
-    if (recorder.isRecording) recorder.step({ type: 'applied', slot, revision });
   }
 
   private onProposal(recorder: Recorder, { ballot, slot, value }: Proposal): void {

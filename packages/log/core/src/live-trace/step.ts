@@ -16,7 +16,7 @@ export type SlotStage = 'arrived' | 'proposed' | 'accepted' | 'durable' | 'chose
  */
 export type RequestName = string;
 
-/** Ballots are strings of the form `counter.replica`. A revision is the service's own number for a state. */
+/** Ballots are strings of the form `counter.replica`. */
 export type Step =
   /** A request arrived. `about` summarizes it. */
   | {
@@ -35,11 +35,10 @@ export type Step =
     }
   /** A linearizable read asks a majority to confirm the leader; then it may be served. */
   | { readonly type: 'read'; readonly request: RequestName; readonly phase: 'asked' | 'confirmed' }
-  /** The response was sent. `error` is null on success. */
+  /** The response was sent. `error` is null on success. The service may add fields. */
   | {
       readonly type: 'answered';
       readonly request: RequestName;
-      readonly revision: number | null;
       readonly error: ErrorCode | null;
     }
   /** The leader proposes a value. A value that it found in phase 1 has no requests. */
@@ -65,7 +64,8 @@ export type Step =
       readonly ballot?: string;
       readonly votes?: readonly ReplicaId[];
     }
-  | { readonly type: 'applied'; readonly slot: Slot; readonly revision: number }
+  /** The service records this step, and may add fields. */
+  | { readonly type: 'applied'; readonly slot: Slot }
   /** A candidate begins a pre-vote (`probing`) or phase 1 (`preparing`). `why` is its reason for campaigning. */
   | { readonly type: 'probing' | 'preparing'; readonly ballot: string; readonly why: string }
   /** This replica has won the election. `votes` lists the other replicas that promised. */
@@ -87,7 +87,7 @@ export type Step =
 /** Describes a service's requests and responses for their steps. */
 export interface RequestSummarizer {
   ofRequest(request: LogRequest): Readonly<Record<string, unknown>>;
-  ofResponse(response: LogResponse): Pick<Extract<Step, { type: 'answered' }>, 'revision' | 'error'>;
+  ofResponse(response: LogResponse): Readonly<Record<string, unknown>> & { readonly error: ErrorCode | null };
 }
 
 /** A request whose further steps are recorded. */

@@ -1,5 +1,5 @@
 /**
- * Plans membership changes for the leader: turns a request such as `kvctl member add` into a sequence of configurations
+ * Plans membership changes for the leader: turns a request such as "add replica 4" into a sequence of configurations
  * (member lists), each with its fault tolerance, or gives the reason for refusing it. No I/O. For example, adding a
  * voter takes two steps: add it as a learner, then promote it once it has caught up.
  *
@@ -24,6 +24,7 @@ import {
   withoutRemovedMember,
 } from '@kvd/paxos';
 import type { MemberChange, PlanStep, Tolerance } from '@kvd/protocol/base';
+import type { OperatorHints } from '../service.js';
 import type { ProgressTracker, NonMember } from './progress-tracker.js';
 
 export interface MembershipStep extends PlanStep {
@@ -48,12 +49,13 @@ const refused = (message: string): ChangePlan => ({ type: 'refused', message });
 export function planChange(
   change: Exclude<MemberChange, { type: 'prefer-leader' | 'finalize-upgrade' }>,
   progress: ProgressTracker,
+  hints: OperatorHints,
 ): ChangePlan {
   const { configuration } = progress.latest;
   const { members } = configuration;
   if (change.type === 'accept-quorum') return planQuorumChange(change.size, progress);
   const member = members.find(({ replicaId }) => replicaId === change.replicaId);
-  if (change.type === 'add') return planAdd(change, member, progress);
+  if (change.type === 'add') return planAdd(change, member, progress, hints);
   if (change.type === 'move-leader') return planLeadershipTransfer(change.replicaId, member, progress);
   if (member === undefined) {
     const message = `replica ${change.replicaId} is not a member`;
@@ -99,6 +101,7 @@ function planAdd(
   { replicaId, promote: shouldPromote, replaces }: Extract<MemberChange, { type: 'add' }>,
   member: Member | undefined,
   progress: ProgressTracker,
+  hints: OperatorHints,
 ): ChangePlan {
   const { members } = progress.latest.configuration;
   const name = `replica ${replicaId}`;
@@ -115,7 +118,7 @@ function planAdd(
     return refused(`replica ${replaces}, which it is to replace, is not a member`);
   const [nonMember, duplicate] = progress.nonMembersWithId(replicaId);
   if (nonMember === undefined)
-    return refused(`${name} is not connected: start it with kvd --id ${replicaId} --join, and try again`);
+    return refused(`${name} is not connected: ${hints.howToStart(replicaId)}, and try again`);
   if (duplicate !== undefined) return refused(`two processes claim to be ${name}; stop one of them`);
   const { identity, address, witness } = nonMember;
   // Whether the replica is a witness is unknown until its first progress report.

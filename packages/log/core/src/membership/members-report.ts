@@ -1,5 +1,5 @@
 /**
- * Builds the leader's response to `kvctl member list` and to membership changes: the members, their health, and the
+ * Builds the leader's response to a request for the members and to membership changes: the members, their health, and the
  * cluster's fault tolerance. An incarnation is the id of a replica's data directory; it changes if the disk is lost.
  */
 import { clusterVersionOf, type Configuration, type Member, type ReplicaId } from '@kvd/paxos';
@@ -98,7 +98,7 @@ function memberReport(
   };
 }
 
-/** The connected replicas whose id is not in the configuration: they wait for `kvctl member add`. */
+/** The connected replicas whose id is not in the configuration: they wait to be added. */
 function waitingReplicas(
   progress: ProgressTracker,
   { node, neighbors }: MembershipDependencies,

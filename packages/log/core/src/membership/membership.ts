@@ -253,7 +253,7 @@ export class MembershipManager {
       this.tracer.event('warn', 'site-layout', { reason });
   }
 
-  /** The note that `kvctl member list` shows for a member that has a problem. */
+  /** The note in the list of members for a member that has a problem. */
   noteOn(id: ReplicaId): string {
     return this.waitReasons.get(id) ?? '';
   }
@@ -393,9 +393,10 @@ export class MembershipManager {
 
   private plan(change: MemberChange): ChangePlan {
     const { progress, deps } = this;
-    if (change.type === 'prefer-leader') return planLeaderPreference(change.sites, progress, deps.sites);
+    if (change.type === 'prefer-leader')
+      return planLeaderPreference(change.sites, progress, deps.sites, deps.service.hints);
     if (change.type === 'finalize-upgrade') return planFinalization(progress, deps.versions);
-    return planChange(change, progress);
+    return planChange(change, progress, deps.service.hints);
   }
 
   /**
@@ -497,7 +498,9 @@ export class MembershipManager {
       this.progress.whyNotReadmitted(member, nonMember) ||
       this.progress.whyReadmissionMustWait(nonMember) ||
       this.progress.whyBehind(nonMember.identity) ||
-      (this.deps.options.readmit === 'manual' ? 'it is waiting for kvctl member readmit' : '');
+      (this.deps.options.readmit === 'manual'
+        ? `it is waiting for ${this.deps.service.hints.readmitCommand}`
+        : '');
     if (reason !== '')
       return this.recordWaitReason(
         member.replicaId,

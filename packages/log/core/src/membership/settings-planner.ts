@@ -3,6 +3,7 @@
  * version. change-planner.ts plans the changes to the members. No I/O.
  */
 import { clusterVersionOf, nextConfiguration, withPlacement } from '@kvd/paxos';
+import type { OperatorHints } from '../service.js';
 import type { SiteTracker } from '../sites/site-tracker.js';
 import { assessStep, type ChangePlan } from './change-planner.js';
 import type { ClusterVersionManager } from './cluster-version-manager.js';
@@ -13,6 +14,7 @@ export function planLeaderPreference(
   preferredSites: readonly string[],
   progress: ProgressTracker,
   sites: SiteTracker,
+  { siteOption }: OperatorHints,
 ): ChangePlan {
   const { latest } = progress;
   const { configuration } = latest;
@@ -25,7 +27,8 @@ export function planLeaderPreference(
   const known = [...new Set(placement.sites.map(({ site }) => site))].sort();
   const unknown = preferredSites.find((site) => !known.includes(site));
   if (unknown === undefined || step.refused !== '') return { type: 'steps', steps: [step] };
-  const hint = known.length === 0 ? 'no member was started with --site' : `the sites are ${known.join(', ')}`;
+  const hint =
+    known.length === 0 ? `no member was started with ${siteOption}` : `the sites are ${known.join(', ')}`;
   const refused = `no member is at site ${unknown}; ${hint}`;
   return { type: 'steps', steps: [{ ...step, refused, forceable: true }] };
 }

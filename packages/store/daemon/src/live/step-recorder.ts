@@ -7,7 +7,8 @@
  * sampled slot lacks the step `durable`, that slot is really not on disk yet.
  */
 import type { JsonFields } from '@kvd/protocol';
-import { type Recorder, type SlotStage, type Step, stepJson } from '@kvd/log-core';
+import { type SlotStage, type Step, stepJson } from '@kvd/log-core';
+import type { KvRecorder } from '@kvd/store-service';
 import { SlotTimes } from './slot-times.js';
 
 /** The maximum numbers of requests, slots and steps recorded between two calls of drain(). */
@@ -42,7 +43,7 @@ export interface Leadership {
   readonly why: string;
 }
 
-export class StepRecorder implements Recorder {
+export class StepRecorder implements KvRecorder {
   /** Set by live-hub.ts while a client is watching. */
   isRecording = false;
   readonly times = new SlotTimes();
@@ -81,9 +82,12 @@ export class StepRecorder implements Recorder {
     return false;
   }
 
-  /** Records that a slot reached a stage. `revision` is the store's revision after the slot was applied. */
-  mark(stage: SlotStage, slot: number, revision?: number, atMs = this.#nowMs()): void {
-    this.times.mark(stage, slot, atMs, revision);
+  mark(stage: SlotStage, slot: number, atMs = this.#nowMs()): void {
+    this.times.mark(stage, slot, atMs);
+  }
+
+  markApplied(slot: number, revision: number): void {
+    this.times.mark('applied', slot, this.#nowMs(), revision);
   }
 
   recordVotes(slot: number, votes: readonly number[]): void {

@@ -11,6 +11,7 @@
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { CLUSTER_VERSION, supports } from '@kvd/protocol';
 import type { LogOptions, LogPorts, ReplicatedLog, StateMachine, TransportHandler } from '@kvd/log-core';
+import type { ReplicaPorts } from '@kvd/store-service';
 import type { LogDirectory, LogDirectoryOptions } from '@kvd/log-directory';
 import { DirectoryError, type Schedule } from '@kvd/storage';
 import type { MemoryProcessPorts } from '@kvd/data-directory';
@@ -393,7 +394,7 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
   /** Returns what a log on this directory is created with, with the invariant checkers and overrides attached. */
   protected prepareLog(opened: LogDirectory): {
     readonly options: LogOptions;
-    readonly ports: Omit<LogPorts, 'state'>;
+    readonly ports: Omit<LogPorts, 'state'> & Pick<ReplicaPorts, 'recorder'>;
   } {
     const { world } = this;
     const { overrides } = world;
@@ -465,7 +466,10 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
   }
 
   /** Connects the replica to its stores, and to the simulated network, clock and randomness. */
-  private createLogPorts(opened: LogDirectory, storageGuard: SimStorageGuard): Omit<LogPorts, 'state'> {
+  private createLogPorts(
+    opened: LogDirectory,
+    storageGuard: SimStorageGuard,
+  ): Omit<LogPorts, 'state'> & Pick<ReplicaPorts, 'recorder'> {
     const { world, id } = this;
     const { overrides } = world;
     return {

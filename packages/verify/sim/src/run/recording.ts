@@ -8,7 +8,8 @@
 import { formatBallot } from '@kvd/paxos';
 import type { JsonFields } from '@kvd/protocol';
 import { decodePeerFrame, type PeerMessage } from '@kvd/store-service';
-import { type Recorder, stepJson } from '@kvd/log-core';
+import { stepJson } from '@kvd/log-core';
+import type { KvRecorder } from '@kvd/store-service';
 import type { Violation } from '../checkers/violation.js';
 import type { Plan } from '../plan/plan.js';
 import type { VirtualClock } from './clock.js';
@@ -38,11 +39,12 @@ export class Recording {
    * Creates the recorder to which a replica reports its steps. `isDead` returns true once the simulated process has
    * died, even if its code is still running in the same event.
    */
-  recorderOf(replica: number, isDead: () => boolean): Recorder {
+  recorderOf(replica: number, isDead: () => boolean): KvRecorder {
     return {
       isRecording: true,
       shouldSampleRequest: () => true,
       mark: () => undefined,
+      markApplied: () => undefined,
       recordVotes: () => undefined,
       nowMs: () => this.clock.nowMs,
       // A process that dies reports nothing itself. onEnd() records that it stopped.

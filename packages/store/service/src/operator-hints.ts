@@ -1,0 +1,9 @@
+/** The commands and flags that the log's messages recommend to an operator of the store. */
+import type { OperatorHints } from '@kvd/log-core';
+
+export const OPERATOR_HINTS: OperatorHints = {
+  howToAdd: 'add it with kvctl member add',
+  howToStart: (replicaId) => `start it with kvd --id ${replicaId} --join`,
+  readmitCommand: 'kvctl member readmit',
+  siteOption: '--site',
+};
