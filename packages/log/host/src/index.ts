@@ -1,5 +1,5 @@
 /** @kvd/host: what the daemon and kvd/log both need to run a log on a real machine. It knows nothing about keys. */
-export * from './exit-codes.js';
+export * from './start-error.js';
 export * from './metrics/log-metrics.js';
 export * from './metrics/prometheus.js';
 export * from './network/bind-port.js';

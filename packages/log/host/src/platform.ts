@@ -1,7 +1,7 @@
 /** Refuses to start a replica on an operating system or a runtime that cannot run one. */
 import { unsupportedPlatformReason } from '@kvd/protocol/base';
 import * as perfHooks from 'node:perf_hooks';
-import { badUsage } from './exit-codes.js';
+import { badUsage } from './start-error.js';
 
 /** Called before anything is written. @throws StartError */
 export function requireReplicaPlatform(): void {

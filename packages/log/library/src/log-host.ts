@@ -5,7 +5,6 @@ import {
   createIsolatedMesh,
   DirectoryMarkers,
   type DiscoveredCluster,
-  EXIT,
   freeBytes,
   logOptionsOf,
   NO_ADDRESS,
@@ -78,7 +77,7 @@ export class LogHost<Command, Result> {
       trace,
       status: () => this.replica.log.status(),
       isUnused: () => this.replica.status().index === 0,
-      shutDown: (reason, exitCode) => this.#stopBecause(hostError(exitCode, reason)),
+      shutDown: (reason, kind) => this.#stopBecause(hostError(kind, reason)),
     });
     this.#mesh = createIsolatedMesh(options, directory, {
       asker,
@@ -184,7 +183,7 @@ export class LogHost<Command, Result> {
       freeBytesOnReserve: () => (opened.hasReserve() ? null : freeBytes(options.dataDirectory)),
       clock: systemClock,
       log: trace.event,
-      shutDown: (reason) => this.#stopBecause(hostError(EXIT.storage, reason)),
+      shutDown: (reason) => this.#stopBecause(hostError('storage', reason)),
     });
     this.#throwIfInterrupted();
     const cancel = (): void => this.close();

@@ -5,7 +5,6 @@ import {
   type Asker,
   badUsage,
   Certificates,
-  EXIT,
   type JoinWaitListener,
   openReplicaDirectory,
   queryAll,
@@ -15,7 +14,7 @@ import { LOG_VERIFIER } from '@kvd/log-directory';
 import type { Machine } from '@kvd/machine';
 import { KvdError, withCause } from '@kvd/protocol/base';
 import { requireRealTimers } from '@kvd/socket';
-import { asKvdError, hostError } from './errors.js';
+import { asKvdError } from './errors.js';
 import { EventOutput } from './event-output.js';
 import { type HostContext, LogHost } from './log-host.js';
 import { Log } from './log.js';
@@ -71,7 +70,7 @@ export async function openLog<Command = unknown, Result = unknown>(
       ([address, reason]) => `; it could not join through ${address}: ${reason}`,
     );
     throw withCause(
-      hostError(EXIT.clean, `openLog() was canceled by its signal${waits.join('')}`),
+      new KvdError('KVD_CLOSED', `openLog() was canceled by its signal${waits.join('')}`, 'not-done'),
       options.signal.reason,
     );
   }

@@ -80,12 +80,11 @@ export { Reclaimer } from './database/reclaimer.js';
 export { SerialQueue } from './database/serial-queue.js';
 export { DURABILITY } from './durability.js';
 export {
-  ArchiveError,
   asStoreError,
-  BackupError,
   damaged,
   DirectoryError,
   type DirectoryErrorKind,
+  ErrorOfKind,
   StoreError,
   type StoreErrorKind,
 } from './errors.js';

@@ -2,7 +2,8 @@
 export { startDaemon } from './daemon/daemon.js';
 export type { Daemon, DaemonPorts } from './daemon/daemon-types.js';
 export type { FromReplica, EmbeddedOptions, ToReplica } from './embed/messages.js';
-export { EXIT, type ExitCode, StartError } from '@kvd/host';
+export { StartError } from '@kvd/host';
+export { EXIT, type ExitCode } from './process/exit-codes.js';
 export { createLog, type DaemonLog } from './logging/log.js';
 export type { OptionName } from './options/option-table.js';
 export type { ChaosSettings, KvdOptions } from './options/kvd-options.js';

@@ -85,7 +85,7 @@ test('a daemon whose port is in use releases its data directory', async (t) => {
   const port = typeof address === 'object' && address !== null ? address.port : 0;
   const options = await optionsOf(1, `1=127.0.0.1:${port}`, data);
   await t.rejects(startDaemon(options, ports), {
-    exitCode: 5,
+    kind: 'portTaken',
     message: `127.0.0.1:${port} is already in use by another process`,
   });
   await new Promise((resolve) => blocker.close(resolve));
@@ -120,5 +120,5 @@ test('the data directory of an embedded replica without a port needs --listen to
   t.match(daemon.status(), { address: 'none.invalid:1' });
   await daemon.stop();
   const again = await optionsFrom('--id', '1', '--data', data, '--ephemeral');
-  await t.rejects(startDaemon(again, ports), { exitCode: 2, message: /specify --listen$/ });
+  await t.rejects(startDaemon(again, ports), { kind: 'badUsage', message: /specify --listen$/ });
 });

@@ -184,7 +184,7 @@ test('a data directory keeps its role and its cluster', async (t) => {
   t.equal((await fetch(`http://${three.address}/v1/kv/a?consistency=stale`)).status, 503, 'it has no state');
   t.equal(await three.stop(), 0);
   await t.rejects(start(t, '--id', '3', '--peers', peers.replace('/witness', ''), ...data('3')), {
-    exitCode: 2,
+    kind: 'badUsage',
     message: /belongs to a cluster bootstrapped with .*\/witness', but the initial members given are/,
   });
   const lines: string[] = [];
@@ -214,18 +214,18 @@ test('a data directory keeps its role and its cluster', async (t) => {
   await membersOnce(one, ({ waiting }) => waiting.some(({ id, witness }) => id === 4 && witness));
   t.equal(await waits.stop(), 0);
   await t.rejects(start(t, '--id', '4', ...data('4')), {
-    exitCode: 2,
+    kind: 'badUsage',
     message:
       /the address of replica 4 is not known, because no known configuration contains it: specify --advertise/,
   });
   await t.rejects(start(t, ...joins, '--join', `127.0.0.1:${first}`), {
-    exitCode: 3,
+    kind: 'directory',
     message: /belongs to a witness, which keeps no state; this replica is not a witness/,
   });
   await untilReady(t, other);
   t.match(await membersOnce(other, () => true), { acceptQuorum: 1, readmit: 'manual' });
   await t.rejects(start(t, ...joins, '--join', `127.0.0.1:${alone}`, '--witness'), {
-    exitCode: 3,
+    kind: 'directory',
     message: /belongs to cluster [0-9a-f]{32}, not [0-9a-f]{32}/,
   });
 

@@ -1,7 +1,7 @@
 /** Tests that the tables in the manual match the code: options, exit codes, metrics, HTTP statuses and limits. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { test } from 'tap';
-import { EXIT } from '@kvd/host';
+import { EXIT } from '../src/process/exit-codes.js';
 import { DEFAULT_HTTP_LIMITS } from '../src/http/http-limits.js';
 import { Metrics } from '../src/metrics/metrics.js';
 import { RequestMeter } from '../src/metrics/request-meter.js';

@@ -5,6 +5,7 @@ import { StartError } from '@kvd/host';
 import type { KvdOptions } from '../src/options/kvd-options.js';
 import { OPTION_NAMES, type OptionName } from '../src/options/option-table.js';
 import { parseCommandLine } from '../src/options/options.js';
+import { exitCodeOf } from '../src/process/exit-codes.js';
 
 const PEERS = '1=127.0.0.1:15000,2=127.0.0.1:15001,3=127.0.0.1:15002';
 const REQUIRED = ['--id', '1', '--peers', PEERS, '--data', 'data/replica-1'];
@@ -23,7 +24,7 @@ async function refusal(t: Test, argv: readonly string[], env: Env = {}): Promise
     await parse(argv, env);
   } catch (error) {
     if (!(error instanceof StartError)) throw error;
-    t.equal(error.exitCode, 2, argv.join(' '));
+    t.equal(exitCodeOf(error), 2, argv.join(' '));
     return error.message;
   }
   return t.fail(`accepted ${argv.join(' ')} ${JSON.stringify(env)}`) ? '' : 'accepted';

@@ -81,7 +81,7 @@ test('unusable TLS files abort startup, and the error names the option', (t) => 
   ];
   for (const [paths, message] of cases) {
     const open = () => new Certificates({ paths, mode: 'require', clients: 'optional' });
-    t.throws(open, { constructor: StartError, exitCode: 2, message });
+    t.throws(open, { constructor: StartError, kind: 'badUsage', message });
   }
   t.end();
 });

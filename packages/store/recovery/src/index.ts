@@ -68,4 +68,4 @@ export {
 } from './bootstrap/bootstrap-cluster.js';
 export { DEFAULT_REVISION_STEP, SLOT_STEP } from './bootstrap/convert-snapshot.js';
 export { entriesOfState } from './backup/state-entries.js';
-export { ArchiveError, BackupError } from '@kvd/storage';
+export { ArchiveError, BackupError } from './errors.js';

@@ -2,7 +2,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Trace } from '@kvd/log-core';
 import { performance } from '@kvd/socket';
-import { badUsage, EXIT, StartError } from '../exit-codes.js';
+import { badUsage, StartError } from '../start-error.js';
 import { formatAddress, type HostPort } from '../options/addresses.js';
 
 const RETRY_DELAY_MS = 500;
@@ -42,6 +42,6 @@ export async function bindPort(
 export function bindError(cause: unknown, code: string, listenAddress: HostPort): StartError {
   const address = formatAddress(listenAddress);
   if (code === 'EADDRINUSE')
-    return new StartError(EXIT.portTaken, `${address} is already in use by another process`);
+    return new StartError('portTaken', `${address} is already in use by another process`);
   return badUsage(`cannot listen on ${address}: ${code}`, { cause });
 }

@@ -11,7 +11,7 @@ import { performance } from '@kvd/socket';
 import { formatPeers, type InitialMember, type PeerAddress } from '../options/addresses.js';
 import type { Certificates } from '../tls/certificates.js';
 import { type HttpGetResponse, httpGet, NoTlsError } from './http-get.js';
-import { EXIT, StartError } from '../exit-codes.js';
+import { StartError } from '../start-error.js';
 import { SERVICE_PATHS } from './services.js';
 import * as v from 'valibot';
 
@@ -46,7 +46,7 @@ const RESPONSE_OF_OTHER_SERVICE = {
 /** A replica of kvd has found one of kvd/log, or the reverse. */
 export class OtherServiceError extends StartError {
   constructor(message: string) {
-    super(EXIT.badUsage, message);
+    super('badUsage', message);
   }
 }
 

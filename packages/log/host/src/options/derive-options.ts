@@ -1,6 +1,6 @@
 /** Derives the options of a host from the values of its flags, with the defaults that depend on other options. */
 import { normalize } from 'node:path';
-import { badUsage } from '../exit-codes.js';
+import { badUsage } from '../start-error.js';
 import type { TlsSettings } from '../tls/tls-settings.js';
 import { formatAddress, type HostPort, isWildcard, unreachableReasonOf } from './addresses.js';
 import { BOOTSTRAP_OPTIONS, type HostOptions } from './host-options.js';
@@ -21,7 +21,7 @@ const TICK_MS = 50;
 /**
  * `sourceOf` tells which values were given explicitly. With `peersAre: 'addresses'`, --peers says only where replicas
  * are, and is not compared with the members.
- * @throws StartError (exit 2)
+ * @throws StartError
  */
 export function toHostOptions(
   values: OptionValues,

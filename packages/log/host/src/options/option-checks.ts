@@ -1,6 +1,6 @@
-/** Validates the command-line options of kvd that depend on each other. Every error is a StartError (exit code 2). */
+/** Validates the command-line options of kvd that depend on each other. Every error is a StartError. */
 import { whyInvalid } from '@kvd/paxos';
-import { badUsage } from '../exit-codes.js';
+import { badUsage } from '../start-error.js';
 import { formatPeers, formatAddress, type InitialMember } from './addresses.js';
 import type { HostOptions } from './host-options.js';
 

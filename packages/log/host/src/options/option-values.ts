@@ -1,5 +1,5 @@
 /** Validates each option against its entry in a table, and applies the fixed defaults. */
-import { badUsage } from '../exit-codes.js';
+import { badUsage } from '../start-error.js';
 import { isPemText } from '../tls/pem-files.js';
 import { withFreePort } from './free-port.js';
 import type { OptionSpec } from './option-spec.js';
@@ -18,7 +18,7 @@ export type ValuesOf<Table extends OptionTable> = {
   [Name in keyof Table]?: v.InferOutput<Table[Name]['schema']>;
 };
 
-/** @throws StartError (exit 2) */
+/** @throws StartError */
 export async function readValues<Table extends OptionTable>(
   table: Table,
   sourceOf: OptionSources,
@@ -33,7 +33,7 @@ export async function readValues<Table extends OptionTable>(
   return Object.fromEntries(entries) as ValuesOf<Table>;
 }
 
-/** @throws StartError (exit 2) */
+/** @throws StartError */
 export function parseValue(name: string, spec: OptionSpec, source: OptionSource): unknown {
   const { value, origin } = source;
   const invalid = (reason: string): Error =>

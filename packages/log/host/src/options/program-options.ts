@@ -8,7 +8,7 @@ import { type DiskWaitOptions, waitUntilDiskResponds } from '@kvd/log-directory'
 import { closestName } from '@kvd/protocol/base';
 import { isWildcard, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import { expandHome } from '../options/home-path.js';
-import { badUsage, type StartError } from '../exit-codes.js';
+import { badUsage, type StartError } from '../start-error.js';
 import { isPemText } from '../tls/pem-files.js';
 import { HOST_OPTION_TABLE } from './host-option-table.js';
 import { type OptionSources, type OptionTable, parseValue } from './option-values.js';

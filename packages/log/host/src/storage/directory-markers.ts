@@ -6,7 +6,7 @@ import type { LogDirectory } from '@kvd/log-directory';
 import type { LogStatus, Trace } from '@kvd/log-core';
 import { DirectoryError } from '@kvd/storage';
 import type { DiscoveredCluster } from '../network/discovery.js';
-import { EXIT, type ExitCode } from '../exit-codes.js';
+import { type FailureKind } from '../start-error.js';
 
 export interface DirectoryMarkersPorts {
   readonly dataDirectory: string;
@@ -15,7 +15,7 @@ export interface DirectoryMarkersPorts {
   isUnused(): boolean;
   readonly trace: Trace;
   /** Stops the replica. */
-  shutDown(reason: string, exitCode: ExitCode): void;
+  shutDown(reason: string, kind: FailureKind): void;
 }
 
 export class DirectoryMarkers {
@@ -33,7 +33,7 @@ export class DirectoryMarkers {
       this.#directory.setClusterId(clusterId);
     } catch (error) {
       const isForeign = error instanceof DirectoryError && error.kind === 'foreign';
-      this.#ports.shutDown(String(error), isForeign ? EXIT.directory : EXIT.storage);
+      this.#ports.shutDown(String(error), isForeign ? 'directory' : 'storage');
     }
   }
 
@@ -47,7 +47,7 @@ export class DirectoryMarkers {
     const { replicaId } = this.#directory.identity;
     const message = `replica ${replicaId} was removed from the cluster (configuration of slot ${slot})`;
     this.writeMarker(() => this.#directory.recordRemoval(message));
-    this.#ports.shutDown(message, EXIT.removed);
+    this.#ports.shutDown(message, 'removed');
   }
 
   /**
@@ -61,13 +61,13 @@ export class DirectoryMarkers {
     const problem = `replica ${id} founded cluster ${ownClusterId} on an empty directory, but it is a member of cluster ${clusterId}`;
     if (this.#ports.isUnused()) {
       this.writeMarker(() => this.#directory.leaveCluster(problem));
-      this.#ports.shutDown(`${problem}: the next start rejoins that cluster`, EXIT.removed);
+      this.#ports.shutDown(`${problem}: the next start rejoins that cluster`, 'removed');
       return true;
     }
     const path = this.#ports.dataDirectory;
     const message = `${problem}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with --join ${otherAddresses.join()}. To keep using this data instead, delete ${this.#directory.name}/removed and start on an address other than ${address}`;
     this.writeMarker(() => this.#directory.recordRemoval(message));
-    this.#ports.shutDown(message, EXIT.removed);
+    this.#ports.shutDown(message, 'removed');
     return false;
   }
 

@@ -6,7 +6,7 @@
  * - the latest configuration (membership) in the Paxos log;
  * - the replicas named in --join.
  *
- * This file also maps errors to exit codes, and warns about everything that was quarantined (moved aside because it is
+ * This file also classifies errors, and warns about everything that was quarantined (moved aside because it is
  * corrupt). The layout of the directory and the detection of corruption are in @kvd/log-directory.
  */
 import { isIP } from 'node:net';
@@ -27,7 +27,7 @@ import {
 import { formatPeers, NO_ADDRESS, parseAddress, parsePeers, type PeerAddress } from '../options/addresses.js';
 import type { HostOptions } from '../options/host-options.js';
 import { connectableAddressOf } from '../options/derive-options.js';
-import { EXIT, type ExitCode, StartError } from '../exit-codes.js';
+import { type FailureKind, StartError } from '../start-error.js';
 
 export interface ReplicaDirectory<Opened extends LogDirectory = LogDirectory> {
   readonly opened: Opened;
@@ -45,15 +45,15 @@ export interface ReplicaDirectory<Opened extends LogDirectory = LogDirectory> {
   readonly address: string;
 }
 
-const EXIT_CODE_BY_KIND: Readonly<Record<DirectoryErrorKind, ExitCode>> = {
-  foreign: EXIT.directory,
-  locked: EXIT.directory,
-  'newer-format': EXIT.directory,
-  'older-format': EXIT.directory,
-  'founding-differs': EXIT.badUsage,
-  'founding-missing': EXIT.badUsage,
-  removed: EXIT.removed,
-  io: EXIT.storage,
+const FAILURE_BY_KIND: Readonly<Record<DirectoryErrorKind, FailureKind>> = {
+  foreign: 'directory',
+  locked: 'directory',
+  'newer-format': 'directory',
+  'older-format': 'directory',
+  'founding-differs': 'badUsage',
+  'founding-missing': 'badUsage',
+  removed: 'removed',
+  io: 'storage',
 };
 
 export interface DirectoryPorts<Opened extends LogDirectory> {
@@ -183,7 +183,7 @@ function advertisedAddressOf(
   const cause =
     initialAddress === undefined ? 'no known configuration contains it' : 'it has not had a port before';
   throw new StartError(
-    EXIT.badUsage,
+    'badUsage',
     `the address of replica ${id} is not known, because ${cause}: specify --advertise`,
   );
 }
@@ -270,7 +270,7 @@ async function clusterToJoin(
   if (join === null) {
     if (knowsPeers) return null;
     const message = `${dataDirectory} joined a cluster and knows none of its members yet: --join must be given again`;
-    throw new StartError(EXIT.badUsage, message);
+    throw new StartError('badUsage', message);
   }
   trace.event('info', 'joining', { asked: join });
   if (!knowsPeers) return findCluster(join, trace, asker, onWait);
@@ -283,13 +283,13 @@ function startError(error: unknown, options: HostOptions): StartError {
   if (error instanceof StartError) return error;
   const reason = messageOf(error);
   if (!(error instanceof DirectoryError)) {
-    return new StartError(EXIT.storage, `the data directory cannot be used: ${reason}`, { cause: error });
+    return new StartError('storage', `the data directory cannot be used: ${reason}`, { cause: error });
   }
   const hint =
     error.kind === 'founding-missing'
       ? ` (--peers; or --join, for a cluster that others founded; the directory is ${options.dataDirectory})`
       : '';
-  return new StartError(EXIT_CODE_BY_KIND[error.kind], `${reason}${hint}`, { cause: error });
+  return new StartError(FAILURE_BY_KIND[error.kind], `${reason}${hint}`, { cause: error });
 }
 
 /**

@@ -37,7 +37,7 @@ export interface StorageGuardPorts {
   readonly freeBytesOnReserve: () => number | null;
   readonly clock: Clock;
   readonly log: (level: 'info' | 'warn', event: LogEvent, fields: Readonly<Record<string, unknown>>) => void;
-  /** Stops the replica with EXIT.storage, because only a restart helps. */
+  /** Stops the replica because only a restart helps. */
   readonly shutDown: (reason: string) => void;
 }
 

@@ -11,7 +11,7 @@ import { clearInterval, setInterval } from '@kvd/socket';
 import type { PeerTls } from '@kvd/transport';
 import { warnAndPrint } from '../warn.js';
 import { parseAddress } from '../options/addresses.js';
-import { badUsage } from '../exit-codes.js';
+import { badUsage } from '../start-error.js';
 import { CertifiedConnections } from './certified-connections.js';
 import {
   type CertificateProblem,

@@ -13,6 +13,7 @@ import type { Slot } from '@kvd/paxos';
 import { fsErrorReason } from '@kvd/protocol';
 import type { LogEvent } from '@kvd/store-service';
 import {
+  ArchiveError,
   ArchiveDirectory,
   readSegmentBlocks,
   type DecodedLogItem,
@@ -21,7 +22,6 @@ import {
   type SegmentName,
 } from '@kvd/recovery';
 import type { KvState } from '@kvd/state';
-import { ArchiveError } from '@kvd/storage';
 import { type Clock, every, type Timer } from '@kvd/host';
 import type { Fields } from '../logging/fields.js';
 import { readLog } from '../storage/read-log.js';

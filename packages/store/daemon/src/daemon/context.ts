@@ -4,7 +4,8 @@
  */
 import type { HostClock, Trace } from '@kvd/store-service';
 import type { KvState } from '@kvd/state';
-import type { DiscoveredCluster, HostPort, ExitCode, Certificates } from '@kvd/host';
+import type { DiscoveredCluster, HostPort, Certificates } from '@kvd/host';
+import type { ExitCode } from '../process/exit-codes.js';
 import type { EtcdListener } from '../etcd/etcd-listener.js';
 import type { DaemonInfo } from '../http/routes/admin-routes.js';
 import type { KvdOptions } from '../options/kvd-options.js';

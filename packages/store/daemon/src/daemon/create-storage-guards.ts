@@ -1,7 +1,8 @@
 /** Wires up the components that watch the data directory and handle its failures. */
 import { checkTablesInChild } from '@kvd/data-directory';
 import type { Replica } from '@kvd/store-service';
-import { EXIT, freeBytes, StorageGuard, systemClock, type DiskSpaceMonitor } from '@kvd/host';
+import { freeBytes, StorageGuard, systemClock, type DiskSpaceMonitor } from '@kvd/host';
+import { EXIT } from '../process/exit-codes.js';
 import { StateMarkers } from '../storage/state-markers.js';
 import { TableScrubber } from '../storage/table-scrubber.js';
 import type { DaemonContext, Later } from './context.js';
@@ -20,7 +21,7 @@ export function createMarkers(
     },
     isStopping: () => lifecycle.isStopping(),
     trace,
-    shutDown: (reason, exitCode) => lifecycle.shutDownAfterFailure(reason, exitCode),
+    shutDown: (reason, kind) => lifecycle.shutDownAfterFailure(reason, EXIT[kind]),
   });
 }
 

@@ -5,7 +5,8 @@
 import type { DiskWaitListener } from '@kvd/data-directory';
 import type { HostClock, Replica, ReplicaStatus } from '@kvd/store-service';
 import type { KvState } from '@kvd/state';
-import type { JoinWaitListener, HostPort, ExitCode } from '@kvd/host';
+import type { JoinWaitListener, HostPort } from '@kvd/host';
+import type { ExitCode } from '../process/exit-codes.js';
 import type { UpgradeHandler } from '../http/http-server.js';
 import type { Fields } from '../logging/fields.js';
 import type { DaemonLog } from '../logging/log.js';

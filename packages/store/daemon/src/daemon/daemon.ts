@@ -20,14 +20,13 @@ import {
   NO_ADDRESS,
   parseAddress,
   badUsage,
-  EXIT,
-  type ExitCode,
   systemClock,
   type Timer,
   withTimeout,
   Certificates,
   startupPeersOf,
 } from '@kvd/host';
+import { EXIT, type ExitCode } from '../process/exit-codes.js';
 import { persistLogReaders } from '../archive/log-readers-file.js';
 import { watchAdminRecovery } from '../auth/admin-recovery.js';
 import type { EtcdListener } from '../etcd/etcd-listener.js';

@@ -8,7 +8,8 @@ import { createHash } from 'node:crypto';
 import type { DiskWaitListener } from '@kvd/data-directory';
 import { messageOf } from '@kvd/protocol';
 import { DirectoryError } from '@kvd/storage';
-import { NO_ADDRESS, EXIT, type ExitCode, StartError, requireReplicaPlatform } from '@kvd/host';
+import { NO_ADDRESS, StartError, requireReplicaPlatform } from '@kvd/host';
+import { EXIT, type ExitCode, exitCodeOf } from '../process/exit-codes.js';
 import type { Daemon } from '../daemon/daemon-types.js';
 import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
 import { createLog } from '../logging/log.js';
@@ -53,7 +54,7 @@ function failWith(error: unknown): Promise<never> {
   const isLocked = cause instanceof DirectoryError && cause.kind === 'locked';
   const hint = isLocked ? '; processes can share a replica if all of them pass shared: true' : '';
   const reason = messageOf(error) + hint;
-  return fail(error instanceof StartError ? error.exitCode : EXIT.internal, reason);
+  return fail(exitCodeOf(error), reason);
 }
 
 /** Shuts the replica down. During startup the process exits at once, which loses nothing. */
@@ -96,7 +97,7 @@ async function run(start: StartMessage): Promise<void> {
     const other = await sharedDirectory.elect();
     if (other !== null && other.id !== options.id)
       throw new StartError(
-        EXIT.directory,
+        'directory',
         `${options.dataDirectory} belongs to replica ${other.id}, not ${options.id}`,
       );
     // Another process runs the replica. This one exits when its host lets go of it.

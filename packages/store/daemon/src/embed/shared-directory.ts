@@ -9,7 +9,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { makeDirectory, SHARED_DIRECTORY } from '@kvd/data-directory';
 import { messageOf } from '@kvd/protocol';
 import { asStoreError, LevelStore } from '@kvd/storage';
-import { EXIT, StartError } from '@kvd/host';
+import { StartError } from '@kvd/host';
 import { STOP_DEADLINE_MS } from '../process/process-setup.js';
 import path from 'node:path';
 
@@ -53,7 +53,7 @@ export class SharedDirectory {
       else if (await isReachable(published.socket)) return published;
       else if (performance.now() - unreachableSinceMs > UNREACHABLE_MS_MAX)
         throw new StartError(
-          EXIT.directory,
+          'directory',
           `the shared replica of ${this.#directory} is running, but its socket ${published.socket} cannot be reached. ` +
             'Its processes must run as the same user, and see the same temporary directory. If that was cleaned, restart them all',
         );
@@ -81,7 +81,7 @@ export class SharedDirectory {
       return await LevelStore.open(this.#path('lock'), LOCK_OPTIONS);
     } catch (error) {
       if (asStoreError(error).kind === 'locked') return null;
-      throw new StartError(EXIT.directory, `cannot lock ${this.#path('lock')}: ${messageOf(error)}`);
+      throw new StartError('directory', `cannot lock ${this.#path('lock')}: ${messageOf(error)}`);
     }
   }
 

@@ -7,7 +7,7 @@
  */
 import { once } from 'node:events';
 import type { ManualClockRequest } from '@kvd/protocol';
-import { EXIT } from '@kvd/host';
+import { EXIT } from '../process/exit-codes.js';
 import { runProgram } from '../process/run-program.js';
 import { ManualClock } from './manual-clock.js';
 

@@ -1,7 +1,7 @@
 /** Setup shared by every process that runs a replica, whether standalone or embedded. */
 import { readFileSync } from 'node:fs';
 import { setFlagsFromString } from 'node:v8';
-import { EXIT } from '@kvd/host';
+import { EXIT } from './exit-codes.js';
 import type { DaemonLog } from '../logging/log.js';
 
 /** A shutdown that takes longer is aborted. The log is synced, so no acknowledged write is lost. */

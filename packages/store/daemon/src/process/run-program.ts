@@ -5,7 +5,8 @@
  */
 import { constants } from 'node:os';
 import { messageOf } from '@kvd/protocol';
-import { EXIT, type ExitCode, StartError, requireReplicaPlatform } from '@kvd/host';
+import { requireReplicaPlatform } from '@kvd/host';
+import { EXIT, type ExitCode, exitCodeOf } from './exit-codes.js';
 import type { Daemon, ManualClockPort } from '../daemon/daemon-types.js';
 import { startDaemon } from '../daemon/daemon.js';
 import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
@@ -19,7 +20,7 @@ import { EphemeralData } from '../storage/ephemeral-data.js';
 function exitWithError(error: unknown): never {
   const reason = messageOf(error);
   process.stderr.write(`kvd: ${reason}\n`);
-  process.exit(error instanceof StartError ? error.exitCode : EXIT.internal);
+  process.exit(exitCodeOf(error));
 }
 
 /** The first signal starts a graceful shutdown. The second exits immediately. */

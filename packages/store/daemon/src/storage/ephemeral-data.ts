@@ -3,7 +3,7 @@
  * permanent data is never deleted.
  */
 import { existsSync, rmSync, writeFileSync } from 'node:fs';
-import { EXIT, StartError } from '@kvd/host';
+import { StartError } from '@kvd/host';
 import path from 'node:path';
 
 export class EphemeralData {
@@ -16,7 +16,7 @@ export class EphemeralData {
     this.#markerPath = path.join(directory, 'ephemeral');
     if (existsSync(path.join(directory, 'identity.json')) && !existsSync(this.#markerPath))
       throw new StartError(
-        EXIT.badUsage,
+        'badUsage',
         `--ephemeral: ${directory} already contains data that is not ephemeral`,
       );
   }

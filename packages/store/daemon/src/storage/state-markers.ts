@@ -3,7 +3,7 @@ import type { OpenedDirectory } from '@kvd/data-directory';
 import type { ReplicaStatus, Trace } from '@kvd/store-service';
 import { KvState } from '@kvd/state';
 import { isUnreadable, StoreError } from '@kvd/storage';
-import { EXIT, DirectoryMarkers, type DirectoryMarkersPorts } from '@kvd/host';
+import { DirectoryMarkers, type DirectoryMarkersPorts } from '@kvd/host';
 import { scrubThrottle } from './scrub-throttle.js';
 
 interface StateMarkersPorts extends DirectoryMarkersPorts {
@@ -32,7 +32,7 @@ export class StateMarkers extends DirectoryMarkers {
     const canRebuild = hasOtherCopy || cutThrough === 0;
     if (canRebuild) this.writeMarker(() => this.#directory.markStateCorrupt(message));
     const consequence = canRebuild ? 'the next start rebuilds it' : 'no other replica has it';
-    this.#ports.shutDown(`the state is damaged (${message}); ${consequence}`, EXIT.storage);
+    this.#ports.shutDown(`the state is damaged (${message}); ${consequence}`, 'storage');
   }
 
   /**

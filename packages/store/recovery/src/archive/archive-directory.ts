@@ -31,7 +31,8 @@ import {
 } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ClusterId, Slot } from '@kvd/paxos';
-import { ArchiveError, CAN_SYNC_DIRECTORIES } from '@kvd/storage';
+import { CAN_SYNC_DIRECTORIES } from '@kvd/storage';
+import { ArchiveError } from '../errors.js';
 
 const FORMAT = 1;
 const IDENTITY = 'archive.json';

@@ -3,7 +3,8 @@
  * is the file lock of an empty LevelDB, so the operating system releases it however the process exits.
  */
 import { join } from 'node:path';
-import { ArchiveError, asPromise, asStoreError, LevelStore } from '@kvd/storage';
+import { asPromise, asStoreError, LevelStore } from '@kvd/storage';
+import { ArchiveError } from '../errors.js';
 
 const OPTIONS = { createIfMissing: true, writeBufferBytes: 65_536, cacheBytes: 0, compression: false };
 

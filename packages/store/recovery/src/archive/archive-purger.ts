@@ -11,7 +11,7 @@
 import type { Slot, Value } from '@kvd/paxos';
 import type { Erasure, ErasureId } from '@kvd/protocol';
 import { decodeSlot, plainCommandOf } from '@kvd/state';
-import { ArchiveError } from '@kvd/storage';
+import { ArchiveError } from '../errors.js';
 import { checkBackup, erasuresOfBackup } from '../backup/backup-source.js';
 import type { ArchiveDirectory, BaseBackupName, SegmentName } from './archive-directory.js';
 import { readBase } from './archive.js';

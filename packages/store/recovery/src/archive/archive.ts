@@ -6,7 +6,7 @@
  */
 import type { ClusterId, Slot } from '@kvd/paxos';
 import { fsErrorReason } from '@kvd/protocol';
-import { ArchiveError, BackupError } from '@kvd/storage';
+import { ArchiveError, BackupError } from '../errors.js';
 import { BackupDecoder } from '../backup/backup-decoder.js';
 import { checkBackup } from '../backup/backup-source.js';
 import {

@@ -28,7 +28,6 @@ import {
 } from '@kvd/protocol';
 import { decodeBatch, valueBytesHint, valueCodec } from '@kvd/log-core';
 import {
-  ArchiveError,
   type Block,
   BLOCK_HEADER_BYTES,
   type BlockFile,
@@ -39,6 +38,7 @@ import {
   SHA256_BYTES,
   U53_BYTES,
 } from '@kvd/storage';
+import { ArchiveError } from '../errors.js';
 import type { ClockStamp } from '@kvd/state';
 
 export const LOG_MAGIC = Buffer.from('kvd log\n');

@@ -12,7 +12,8 @@ import { join } from 'node:path';
 import type { ClusterId, Slot } from '@kvd/paxos';
 import type { Erasure, ExportedErasure, Revision } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/log-core';
-import { ArchiveError, asPromise, BackupError } from '@kvd/storage';
+import { asPromise } from '@kvd/storage';
+import { ArchiveError, BackupError } from '../errors.js';
 import { ambiguousTimeMessage, type ClockStamp } from '@kvd/state';
 import { type BackupProgress, inheritedSettingsOf } from '../backup/backup-source.js';
 import {

@@ -4,7 +4,7 @@
  */
 import type { Slot } from '@kvd/paxos';
 import { type Erasure, type ErasureId, erasureJson, KvdError, readErasure } from '@kvd/protocol';
-import { ArchiveError } from '@kvd/storage';
+import { ArchiveError } from '../errors.js';
 import { type ArchiveDirectory, isMissing } from './archive-directory.js';
 
 const PURGE_RECORD = 'purge.json';

@@ -5,7 +5,7 @@
  */
 import type { Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
-import { ArchiveError } from '@kvd/storage';
+import { ArchiveError } from '../errors.js';
 import { timeText } from '@kvd/state';
 import type { BaseBackupName, SegmentName, ArchiveProgress } from './archive-directory.js';
 

@@ -10,7 +10,8 @@
  */
 import type { Slot } from '@kvd/paxos';
 import { ApplyError } from '@kvd/log-core';
-import { ArchiveError, asPromise } from '@kvd/storage';
+import { asPromise } from '@kvd/storage';
+import { ArchiveError } from '../errors.js';
 import {
   applyOffline,
   BackgroundFlush,

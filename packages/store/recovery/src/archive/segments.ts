@@ -7,7 +7,8 @@
  */
 import { createHash } from 'node:crypto';
 import type { Slot } from '@kvd/paxos';
-import { ArchiveError, decodeBlock } from '@kvd/storage';
+import { decodeBlock } from '@kvd/storage';
+import { ArchiveError } from '../errors.js';
 import { type ArchiveDirectory, segmentName, type SegmentName } from './archive-directory.js';
 import {
   damagedLog,

@@ -9,7 +9,7 @@
  */
 import type { Slot } from '@kvd/paxos';
 import { type ClockStamp, searchByTime, timeText } from '@kvd/state';
-import { ArchiveError } from '@kvd/storage';
+import { ArchiveError } from '../errors.js';
 import { type ArchiveDirectory, isRedacted } from './archive-directory.js';
 import { stampOf } from './log-format.js';
 import { readEffects } from './redaction/effects-format.js';

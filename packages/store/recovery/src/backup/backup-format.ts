@@ -33,7 +33,8 @@ import {
   supports,
 } from '@kvd/protocol';
 import { type LeaderBallot, NO_LEADER } from '@kvd/log-core';
-import { BackupError, type BlockFile, encodeBlockFrame, SHA256_BYTES, U53_BYTES } from '@kvd/storage';
+import { type BlockFile, encodeBlockFrame, SHA256_BYTES, U53_BYTES } from '@kvd/storage';
+import { BackupError } from '../errors.js';
 import { leaderFields, type StateHead, stateHeadCodec } from '@kvd/state';
 
 export const BACKUP_MAGIC = Buffer.from('kvd backup\n');

@@ -8,7 +8,8 @@
 import { type ClusterId, type ConfigurationAt, clusterVersionOf } from '@kvd/paxos';
 import type { Entry, Erasure } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/log-core';
-import { asBuffer, asPromise, BackupError } from '@kvd/storage';
+import { asBuffer, asPromise } from '@kvd/storage';
+import { BackupError } from '../errors.js';
 import { decodeChunk, encodeItem, entryOf, KIND_KEY, type KvState, type StateHead } from '@kvd/state';
 import {
   bootstrapCluster,

@@ -22,7 +22,8 @@ import {
 } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/log-core';
-import { asPromise, BackupError } from '@kvd/storage';
+import { asPromise } from '@kvd/storage';
+import { BackupError } from '../errors.js';
 import {
   type ClusterSettings,
   createLog,

@@ -16,7 +16,8 @@
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import { NO_LEADER } from '@kvd/log-core';
-import { BackupError, damaged, Hash64 } from '@kvd/storage';
+import { damaged, Hash64 } from '@kvd/storage';
+import { BackupError } from '../errors.js';
 import {
   decodeChunk,
   encodeItem,

@@ -5,7 +5,7 @@
 import type { Done, SnapshotReader } from '@kvd/log-core';
 import { cpSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { BackupError } from '@kvd/storage';
+import type { BackupError } from '../../src/errors.js';
 import { openDirectory, type OpenedDirectory } from '@kvd/data-directory';
 import { createMemoryState, type KvState } from '@kvd/state';
 import { type BootstrapRequest, bootstrapCluster } from '../../src/bootstrap/bootstrap-cluster.js';

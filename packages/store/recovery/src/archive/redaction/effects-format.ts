@@ -27,7 +27,8 @@ import {
   uint,
 } from '@kvd/protocol';
 import { type ClockStamp, type StateHead, stateHeadCodec } from '@kvd/state';
-import { ArchiveError, type BlockFile, BlockReader, encodeBlockFrame } from '@kvd/storage';
+import { type BlockFile, BlockReader, encodeBlockFrame } from '@kvd/storage';
+import { ArchiveError } from '../../errors.js';
 import type { ArchiveDirectory, PendingArchiveFile } from '../archive-directory.js';
 import { damagedLog, decodeLogItem, encodeLogItem, type LogEnd, newerFormatError } from '../log-format.js';
 import { withFileName } from '../segments.js';

@@ -6,16 +6,15 @@ import type { Revision } from '@kvd/protocol';
 import { type ClockStamp, DEFAULT_STATE_OPTIONS, type StateHead } from '@kvd/state';
 import {
   ALL_KEYS,
-  ArchiveError,
   asBuffer,
   asPromise,
-  BackupError,
   closeStore,
   LevelStore,
   type Pair,
   type StoreOp,
   writeAll,
 } from '@kvd/storage';
+import { ArchiveError, BackupError } from '../../errors.js';
 import { withoutHistory } from '../../bootstrap/convert-snapshot.js';
 import { openState } from '../../recover/open-copy.js';
 import { type StateBuilder, writeState } from '../../recover/state-builder.js';
