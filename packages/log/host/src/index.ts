@@ -16,6 +16,7 @@ export * from './options/host-option-table.js';
 export * from './options/host-options.js';
 export * from './options/integer-schema.js';
 export * from './options/log-options.js';
+export * from './options/option-names.js';
 export * from './options/option-spec.js';
 export * from './options/option-values.js';
 export * from './options/program-options.js';

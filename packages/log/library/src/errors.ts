@@ -1,11 +1,5 @@
-/** Translates the failures of the host's parts, which name the daemon's flags. */
-import {
-  type FailureKind,
-  HOST_OPTION_TABLE,
-  OtherServiceError,
-  StartError,
-  withCamelCaseNames,
-} from '@kvd/host';
+/** Translates the failures of the host's parts into error codes. */
+import { type FailureKind, OtherServiceError, StartError } from '@kvd/host';
 import { type ErrorCode, KvdError, messageOf, withCause } from '@kvd/protocol/base';
 
 const ERROR_CODES: Readonly<Record<FailureKind | 'internal', ErrorCode>> = {
@@ -18,7 +12,7 @@ const ERROR_CODES: Readonly<Record<FailureKind | 'internal', ErrorCode>> = {
 };
 
 export function hostError(kind: keyof typeof ERROR_CODES, reason: string): KvdError {
-  return new KvdError(ERROR_CODES[kind], withCamelCaseNames(HOST_OPTION_TABLE, reason), 'not-done');
+  return new KvdError(ERROR_CODES[kind], reason, 'not-done');
 }
 
 export function asKvdError(error: unknown): KvdError {

@@ -1,6 +1,6 @@
 /** Writes the replica's diagnostic events to the target of the option `log`, in the daemon's format. */
 import { appendFileSync, closeSync, openSync } from 'node:fs';
-import { badUsage, HOST_OPTION_TABLE, type HostOptions, LOG_LEVELS, withCamelCaseNames } from '@kvd/host';
+import { badUsage, type HostOptions, LOG_LEVELS } from '@kvd/host';
 import type { Trace } from '@kvd/log-core';
 import { fsErrorReason } from '@kvd/protocol/base';
 import { queueMicrotask } from '@kvd/socket';
@@ -26,14 +26,11 @@ export class EventOutput implements Trace {
     const { id, logLevel } = this.#options;
     if (target === undefined || LOG_LEVELS.indexOf(level) < LOG_LEVELS.indexOf(logLevel)) return;
     try {
-      const reason = fields?.['reason'];
       const line = JSON.stringify({
         level,
         time: new Date().toISOString(),
         event,
         ...fields,
-        // The host's parts name the daemon's flags.
-        ...(typeof reason === 'string' && { reason: withCamelCaseNames(HOST_OPTION_TABLE, reason) }),
         replica: id,
         msg: event,
       });

@@ -74,6 +74,7 @@ export class LogHost<Command, Result> {
     const { options, directory, asker, trace } = context;
     this.#markers = new DirectoryMarkers(directory.opened, {
       dataDirectory: options.dataDirectory,
+      nameOf: options.nameOf,
       trace,
       status: () => this.replica.log.status(),
       isUnused: () => this.replica.status().index === 0,

@@ -105,7 +105,7 @@ async function openContext<Command, Result>(
     );
   const options = await readOptions(given);
   const { signal } = given;
-  const certificates = options.tls === null ? null : new Certificates(options.tls);
+  const certificates = options.tls === null ? null : new Certificates(options.tls, options.nameOf);
   await certificates?.loadRevocations();
   const asker: Asker = { service: 'kvd/log', certificates, signal };
   const trace = new EventOutput(given.log, options);

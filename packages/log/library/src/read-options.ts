@@ -1,6 +1,7 @@
 /** Validates the options of openLog(), with the same table and rules as the daemon's. */
 import { join, resolve } from 'node:path';
 import {
+  asProperty,
   badUsage,
   belongsToCluster,
   HOST_OPTION_TABLE,
@@ -42,10 +43,10 @@ export async function readOptions<Command, Result>(
   if (flags.tlsCert !== undefined) flags.tlsClients ??= 'required';
   const sourceOf = await programOptionSources(OPEN_LOG, flags, { signal });
   checkMachine(machine);
-  const values = await untilAborted(readValues(HOST_OPTION_TABLE, sourceOf), signal);
+  const values = await untilAborted(readValues(HOST_OPTION_TABLE, sourceOf, asProperty), signal);
   // A program keeps one list in its configuration, which is edited before or after each change of the members.
   const isLaterStart = belongsToCluster(join(values.data ?? '', LOG_SUBDIRECTORY));
-  const options = toHostOptions(values, sourceOf, isLaterStart ? 'addresses' : 'members');
+  const options = toHostOptions(values, sourceOf, isLaterStart ? 'addresses' : 'members', asProperty);
   // The application may change its working directory later.
   return { ...options, retainBytes, idRetentionMs, dataDirectory: resolve(options.dataDirectory) };
 }

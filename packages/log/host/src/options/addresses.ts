@@ -119,7 +119,8 @@ export function parsePeers(text: string): InitialMember[] {
  */
 export function parseDial(text: string): PeerAddress[] {
   const replicas = parsePeers(text);
-  if (replicas.some(({ role }) => role === 'witness')) throw new Error('/witness is allowed only in --peers');
+  if (replicas.some(({ role }) => role === 'witness'))
+    throw new Error('/witness is allowed only in the list of peers');
   return replicas.map(({ id, address }) => ({ id, address }));
 }
 

@@ -7,6 +7,7 @@ import { BOOTSTRAP_OPTIONS, type HostOptions } from './host-options.js';
 import { checkCombinations } from './option-checks.js';
 import { required, type ValuesOf, type OptionSources } from './option-values.js';
 import { HOST_OPTION_TABLE } from './host-option-table.js';
+import { asFlag, type OptionNamer } from './option-names.js';
 
 type OptionValues = ValuesOf<typeof HOST_OPTION_TABLE>;
 
@@ -27,6 +28,7 @@ export function toHostOptions(
   values: OptionValues,
   sourceOf: OptionSources,
   peersAre: 'members' | 'addresses' = 'members',
+  nameOf = asFlag,
 ): HostOptions {
   const { listen = null } = values;
   const peers = peersAre === 'members' ? (values.peers ?? null) : null;
@@ -41,6 +43,7 @@ export function toHostOptions(
   const alpha = required(values, 'alpha');
   const inFlightSlots = required(values, 'in-flight-slots');
   const options: HostOptions = {
+    nameOf,
     id,
     peers,
     peerAddresses: values.peers ?? [],
@@ -50,7 +53,7 @@ export function toHostOptions(
     dialOverrides: values.dial ?? [],
     witness: witnessOf(values, peers, id),
     dataDirectory: withoutDetours(required(values, 'data', HOST_OPTION_TABLE.data.allowed)),
-    tls: tlsOf(values),
+    tls: tlsOf(values, nameOf),
     tickMs: values['tick-ms'] ?? fractionOf(heartbeatMs, 2, TICK_MS),
     electionTimeoutMs,
     heartbeatMs,
@@ -96,7 +99,7 @@ export function connectableAddressOf(listen: HostPort | null): string | null {
 const TLS_FILES = ['tls-cert', 'tls-key', 'tls-ca'] as const;
 
 /** @throws StartError if only some of the required TLS options are given */
-function tlsOf(values: OptionValues): TlsSettings | null {
+function tlsOf(values: OptionValues, nameOf: OptionNamer): TlsSettings | null {
   const { 'tls-cert': cert, 'tls-key': key, 'tls-ca': ca, 'tls-crl': crl } = values;
   const { tls: mode = 'require', 'tls-clients': clients = 'optional' } = values;
   if (cert !== undefined && key !== undefined && ca !== undefined)
@@ -104,8 +107,8 @@ function tlsOf(values: OptionValues): TlsSettings | null {
   const names = [...TLS_FILES, 'tls-crl', 'tls', 'tls-clients'] as const;
   const firstGiven = names.find((name) => values[name] !== undefined);
   if (firstGiven === undefined) return null;
-  const missing = TLS_FILES.filter((name) => values[name] === undefined).map((name) => `--${name}`);
-  throw badUsage(`--${firstGiven} requires ${missing.join(' and ')}`);
+  const missing = TLS_FILES.filter((name) => values[name] === undefined).map(nameOf);
+  throw badUsage(`${nameOf(firstGiven)} requires ${missing.join(' and ')}`);
 }
 
 /**

@@ -2,8 +2,11 @@
 import type { TlsSettings } from '../tls/tls-settings.js';
 import type { InitialMember, HostPort, PeerAddress } from './addresses.js';
 import type { LOG_LEVELS } from './host-option-table.js';
+import type { OptionNamer } from './option-names.js';
 
 export interface HostOptions {
+  /** Names an option in a message. */
+  readonly nameOf: OptionNamer;
   readonly id: number;
   /**
    * The initial members of the cluster (--peers), sorted by id. Null when not given, as for a replica that joins, or

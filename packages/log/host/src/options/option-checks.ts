@@ -6,19 +6,19 @@ import type { HostOptions } from './host-options.js';
 
 /** `alpha` is the delay, in slots, after which a membership change takes effect. It limits the slots in flight. */
 export function checkCombinations(options: HostOptions): void {
-  const { tickMs, heartbeatMs, electionTimeoutMs, alpha, inFlightSlots } = options;
+  const { tickMs, heartbeatMs, electionTimeoutMs, alpha, inFlightSlots, nameOf } = options;
 
   checkUsage(
     tickMs <= heartbeatMs,
-    `--tick-ms (${tickMs}) must not be above --heartbeat-ms (${heartbeatMs})`,
+    `${nameOf('tick-ms')} (${tickMs}) must not be above ${nameOf('heartbeat-ms')} (${heartbeatMs})`,
   );
   checkUsage(
     heartbeatMs < electionTimeoutMs,
-    `--heartbeat-ms (${heartbeatMs}) must be below --election-timeout-ms (${electionTimeoutMs})`,
+    `${nameOf('heartbeat-ms')} (${heartbeatMs}) must be below ${nameOf('election-timeout-ms')} (${electionTimeoutMs})`,
   );
   checkUsage(
     inFlightSlots <= alpha,
-    `--in-flight-slots (${inFlightSlots}) must not be above --alpha (${alpha})`,
+    `${nameOf('in-flight-slots')} (${inFlightSlots}) must not be above ${nameOf('alpha')} (${alpha})`,
   );
   if (options.peers !== null) checkBootstrap(options, options.peers);
   if (options.join !== null) checkJoining(options, options.join);
@@ -30,18 +30,21 @@ function checkUsage(condition: boolean, message: string): void {
 
 /** Checks the options of a replica that bootstraps a cluster with --peers. A witness votes but stores no keys. */
 function checkBootstrap(
-  { id, join, witness, alpha, acceptQuorum }: HostOptions,
+  { id, join, witness, alpha, acceptQuorum, nameOf }: HostOptions,
   peers: readonly InitialMember[],
 ): void {
-  checkUsage(join === null, '--peers founds a cluster and --join joins one: only one of them can be given');
+  checkUsage(
+    join === null,
+    `${nameOf('peers')} founds a cluster and ${nameOf('join')} joins one: only one of them can be given`,
+  );
   const ownEntry = peers.find((peer) => peer.id === id);
   checkUsage(
     ownEntry !== undefined,
-    `--peers does not list this replica (--id ${id}): ${formatPeers(peers)}`,
+    `${nameOf('peers')} does not list this replica (${nameOf('id')} ${id}): ${formatPeers(peers)}`,
   );
   checkUsage(
     witness === (ownEntry?.role === 'witness'),
-    `--witness: the entry of replica ${id} in --peers does not end in /witness`,
+    `${nameOf('witness')}: the entry of replica ${id} in ${nameOf('peers')} does not end in /witness`,
   );
   const members = peers.map(({ id: replicaId, address, role }) => ({
     replicaId,
@@ -55,19 +58,19 @@ function checkBootstrap(
 }
 
 /** Checks the options of a replica that joins a cluster. An `acceptQuorum` of 0 means that the flag was not given. */
-function checkJoining({ address, listen, acceptQuorum }: HostOptions, join: readonly string[]): void {
+function checkJoining({ address, listen, acceptQuorum, nameOf }: HostOptions, join: readonly string[]): void {
   checkUsage(
     join.length > 0,
-    '--join lists only this replica itself: specify another replica of the cluster',
+    `${nameOf('join')} lists only this replica itself: specify another replica of the cluster`,
   );
   checkUsage(
     address !== null,
     listen === null
-      ? '--join needs --advertise or --listen, so that peers and clients can reach this replica'
-      : `--listen ${formatAddress(listen)} is an address to bind, and not one that peers can reach: specify --advertise too`,
+      ? `${nameOf('join')} needs ${nameOf('advertise')} or ${nameOf('listen')}, so that peers and clients can reach this replica`
+      : `${nameOf('listen')} ${formatAddress(listen)} is an address to bind, and not one that peers can reach: specify ${nameOf('advertise')} too`,
   );
   checkUsage(
     acceptQuorum === 0,
-    '--accept-quorum takes effect only when a cluster is founded, so it cannot be given with --join',
+    `${nameOf('accept-quorum')} takes effect only when a cluster is founded, so it cannot be given with ${nameOf('join')}`,
   );
 }

@@ -4,6 +4,7 @@ import { isPemText } from '../tls/pem-files.js';
 import { withFreePort } from './free-port.js';
 import type { OptionSpec } from './option-spec.js';
 import * as v from 'valibot';
+import { asFlag, type OptionNamer } from './option-names.js';
 
 /** A raw option value, and where it came from, for error messages. */
 export interface OptionSource {
@@ -22,22 +23,28 @@ export type ValuesOf<Table extends OptionTable> = {
 export async function readValues<Table extends OptionTable>(
   table: Table,
   sourceOf: OptionSources,
+  nameOf = asFlag,
 ): Promise<ValuesOf<Table>> {
   // New values for the address options in which port 0 was replaced by a free port.
   const valuesWithFreePort = await withFreePort(sourceOf);
   const entries = Object.entries(table).map(([name, spec]) => {
     const value = valuesWithFreePort.get(name);
     const source = value === undefined ? sourceOf(name) : { value, origin: 'with a free port' };
-    return [name, source === undefined ? spec.defaultValue : parseValue(name, spec, source)];
+    return [name, source === undefined ? spec.defaultValue : parseValue(name, spec, source, nameOf)];
   });
   return Object.fromEntries(entries) as ValuesOf<Table>;
 }
 
 /** @throws StartError */
-export function parseValue(name: string, spec: OptionSpec, source: OptionSource): unknown {
+export function parseValue(
+  name: string,
+  spec: OptionSpec,
+  source: OptionSource,
+  nameOf: OptionNamer,
+): unknown {
   const { value, origin } = source;
   const invalid = (reason: string): Error =>
-    badUsage(`--${name} must be ${spec.allowed}: ${reason} (${origin})`);
+    badUsage(`${nameOf(name)} must be ${spec.allowed}: ${reason} (${origin})`);
   // The parsers quote their input, which must not be a private key.
   const hasPem = [value].flat().some((item) => typeof item === 'string' && isPemText(item));
   if (hasPem && spec.takesPem !== true) throw invalid('not PEM text');

@@ -14,6 +14,7 @@ import { HOST_OPTION_TABLE } from './host-option-table.js';
 import { type OptionSources, type OptionTable, parseValue } from './option-values.js';
 import type { OptionSpec } from './option-spec.js';
 import path from 'node:path';
+import { asProperty } from './option-names.js';
 
 /** A function that takes options. */
 export interface OptionTaker {
@@ -37,13 +38,13 @@ export async function programOptionSources(
 ): Promise<OptionSources> {
   const options = new Map<string, unknown>();
   for (const [camelCase, value] of Object.entries(given)) {
-    const entry = Object.entries(taker.table).find(([name]) => toCamelCase(name) === camelCase);
+    const entry = Object.entries(taker.table).find(([name]) => asProperty(name) === camelCase);
     if (entry === undefined) throw unknownOption(taker, camelCase);
     const [name, spec] = entry;
     if (value !== undefined) options.set(name, toFlagValue(spec, value));
   }
   const data = options.get('data');
-  if (data === undefined) throw badUsage(`--data is missing: ${HOST_OPTION_TABLE.data.allowed}`);
+  if (data === undefined) throw badUsage(`data is missing: ${HOST_OPTION_TABLE.data.allowed}`);
   if (typeof data === 'string') {
     const directory = path.join(expandHome(data), taker.subdirectory);
     await waitUntilDiskResponds(directory, waitOptions);
@@ -53,20 +54,9 @@ export async function programOptionSources(
     options.has(name) ? { value: options.get(name), origin: `given to ${taker.name}` } : undefined;
 }
 
-/** Turns `--tls-cert` into `tlsCert` in a message. */
-export function withCamelCaseNames(table: OptionTable, message: string): string {
-  return message.replace(/(?<![^\s(])--([a-z]+(?:-[a-z]+)*)/g, (flag, name: string) =>
-    Object.hasOwn(table, name) ? toCamelCase(name) : flag,
-  );
-}
-
-function toCamelCase(name: string): string {
-  return name.replace(/-([a-z])/g, (_, letter: string) => letter.toUpperCase());
-}
-
 function unknownOption(taker: OptionTaker, name: string): StartError {
-  const suggestion = closestName(toCamelCase(name), [
-    ...Object.keys(taker.table).map(toCamelCase),
+  const suggestion = closestName(asProperty(name), [
+    ...Object.keys(taker.table).map(asProperty),
     ...taker.otherNames,
   ]);
   const hint = suggestion === undefined ? '' : `; did you mean '${suggestion}'?`;
@@ -109,7 +99,7 @@ function addDerivedOptions(options: Map<string, unknown>, directory: string): vo
   const isStandalone = !options.has('peers') && !options.has('join');
   if (!options.has('id') && (storedIdentity !== null || isStandalone))
     options.set('id', storedIdentity?.replicaId ?? 1);
-  if (!options.has('id')) throw badUsage(`--id is missing: ${HOST_OPTION_TABLE.id.allowed}`);
+  if (!options.has('id')) throw badUsage(`id is missing: ${HOST_OPTION_TABLE.id.allowed}`);
   if (isStandalone) addStandaloneOptions(options, { isNewDirectory: storedIdentity === null });
 }
 
@@ -130,14 +120,12 @@ function addStandaloneOptions(
     ['advertise', advertise],
   ] as const)
     if (value !== undefined && !value.endsWith(':0'))
-      parseValue(name, HOST_OPTION_TABLE[name], { value, origin: 'given by the program' });
+      parseValue(name, HOST_OPTION_TABLE[name], { value, origin: 'given by the program' }, asProperty);
   const address = advertise ?? (listen === undefined || isWildcardAddress(listen) ? undefined : listen);
   if (address !== undefined) options.set('advertise', address);
   if (!isNewDirectory) return;
   if (listen !== undefined && address === undefined)
-    throw badUsage(
-      `--listen ${listen} is not an address that others can connect to: specify --advertise too`,
-    );
+    throw badUsage(`listen ${listen} is not an address that others can connect to: specify advertise too`);
   // This replica is the only initial member. NO_ADDRESS stands for a replica without a port.
   options.set('peers', `${String(options.get('id'))}=${address ?? NO_ADDRESS}`);
 }

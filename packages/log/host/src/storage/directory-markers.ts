@@ -7,9 +7,11 @@ import type { LogStatus, Trace } from '@kvd/log-core';
 import { DirectoryError } from '@kvd/storage';
 import type { DiscoveredCluster } from '../network/discovery.js';
 import { type FailureKind } from '../start-error.js';
+import type { OptionNamer } from '../options/option-names.js';
 
 export interface DirectoryMarkersPorts {
   readonly dataDirectory: string;
+  readonly nameOf: OptionNamer;
   status(): Pick<LogStatus, 'id' | 'address' | 'clusterId'>;
   /** True if no client has ever written anything, so that nothing is lost by discarding this cluster. */
   isUnused(): boolean;
@@ -65,7 +67,7 @@ export class DirectoryMarkers {
       return true;
     }
     const path = this.#ports.dataDirectory;
-    const message = `${problem}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with --join ${otherAddresses.join()}. To keep using this data instead, delete ${this.#directory.name}/removed and start on an address other than ${address}`;
+    const message = `${problem}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with ${this.#ports.nameOf('join')} ${otherAddresses.join()}. To keep using this data instead, delete ${this.#directory.name}/removed and start on an address other than ${address}`;
     this.writeMarker(() => this.#directory.recordRemoval(message));
     this.#ports.shutDown(message, 'removed');
     return false;

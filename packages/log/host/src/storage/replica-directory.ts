@@ -165,7 +165,7 @@ function adoptCluster(
  * @throws StartError if no source specifies it
  */
 function advertisedAddressOf(
-  { id, address, listen }: HostOptions,
+  { id, address, listen, nameOf }: HostOptions,
   initialAddress: string | undefined,
   addressInLog: string | undefined,
 ): string {
@@ -184,7 +184,7 @@ function advertisedAddressOf(
     initialAddress === undefined ? 'no known configuration contains it' : 'it has not had a port before';
   throw new StartError(
     'badUsage',
-    `the address of replica ${id} is not known, because ${cause}: specify --advertise`,
+    `the address of replica ${id} is not known, because ${cause}: specify ${nameOf('advertise')}`,
   );
 }
 
@@ -205,7 +205,7 @@ function warnAboutIgnoredOptions(
     if (actualValue === givenValue) continue;
     const actualValueText =
       actualValue === undefined ? '' : `, and this one has ${actualValue === 0 ? 'a majority' : actualValue}`;
-    const reason = `--${option} ${givenValue} is ignored: it takes effect only when a cluster is founded${actualValueText}`;
+    const reason = `${options.nameOf(option)} ${givenValue} is ignored: it takes effect only when a cluster is founded${actualValueText}`;
     warnAndPrint(
       trace,
       'option-ignored',
@@ -220,14 +220,14 @@ function warnAboutIgnoredOptions(
  * told from a first start, so the operator has to change it while the disk still works.
  */
 function warnAboutSoleFounder(
-  { id, peerAddresses }: HostOptions,
+  { id, peerAddresses, nameOf }: HostOptions,
   address: string,
   members: readonly PeerAddress[],
   trace: HostTrace,
 ): void {
   const others = members.filter((member) => member.id !== id).map((member) => member.address);
   if (peerAddresses.length !== 1 || peerAddresses[0]?.id !== id || others.length === 0) return;
-  const reason = `--peers lists only this replica, so it could found a second cluster if it loses its disk: replace --peers with --join ${others.join()} --advertise ${address}`;
+  const reason = `${nameOf('peers')} lists only this replica, so it could found a second cluster if it loses its disk: replace ${nameOf('peers')} with ${nameOf('join')} ${others.join()} ${nameOf('advertise')} ${address}`;
   trace.event('warn', 'option-ignored', {
     option: 'peers',
     given: `${id}=${peerAddresses[0].address}`,
@@ -240,7 +240,7 @@ function warnAboutSoleFounder(
  * the internal address of a forwarded port. Only the operator knows whether the replica has moved.
  */
 function warnAboutOldAddress(
-  { id, address, listen }: HostOptions,
+  { id, address, listen, nameOf }: HostOptions,
   storedAddress: string,
   trace: HostTrace,
 ): void {
@@ -252,7 +252,7 @@ function warnAboutOldAddress(
     isIP(parseAddress(storedAddress).host) === 0
   )
     return;
-  const reason = `peers and clients still connect to it at ${storedAddress}: if it has moved, specify --advertise ${bound}`;
+  const reason = `peers and clients still connect to it at ${storedAddress}: if it has moved, specify ${nameOf('advertise')} ${bound}`;
   warnAndPrint(trace, 'address-kept', { address: storedAddress, reason }, `replica ${id}: ${reason}`);
 }
 
@@ -261,7 +261,7 @@ function warnAboutOldAddress(
  * answer. Otherwise a cluster whose replicas are all started with --join at the same time would never start.
  */
 async function clusterToJoin(
-  { join, dataDirectory }: HostOptions,
+  { join, dataDirectory, nameOf }: HostOptions,
   knowsPeers: boolean,
   trace: HostTrace,
   asker: Asker,
@@ -269,7 +269,7 @@ async function clusterToJoin(
 ): Promise<DiscoveredCluster | null> {
   if (join === null) {
     if (knowsPeers) return null;
-    const message = `${dataDirectory} joined a cluster and knows none of its members yet: --join must be given again`;
+    const message = `${dataDirectory} joined a cluster and knows none of its members yet: ${nameOf('join')} must be given again`;
     throw new StartError('badUsage', message);
   }
   trace.event('info', 'joining', { asked: join });
@@ -279,7 +279,7 @@ async function clusterToJoin(
   return queryAll(join, onProblem, asker);
 }
 
-function startError(error: unknown, options: HostOptions): StartError {
+function startError(error: unknown, { dataDirectory, nameOf }: HostOptions): StartError {
   if (error instanceof StartError) return error;
   const reason = messageOf(error);
   if (!(error instanceof DirectoryError)) {
@@ -287,7 +287,7 @@ function startError(error: unknown, options: HostOptions): StartError {
   }
   const hint =
     error.kind === 'founding-missing'
-      ? ` (--peers; or --join, for a cluster that others founded; the directory is ${options.dataDirectory})`
+      ? ` (${nameOf('peers')}; or ${nameOf('join')}, for a cluster that others founded; the directory is ${dataDirectory})`
       : '';
   return new StartError(FAILURE_BY_KIND[error.kind], `${reason}${hint}`, { cause: error });
 }

@@ -26,6 +26,7 @@ import {
 import { PEM_PARTS, pemSourceName, readPem, readPemSync } from './pem-files.js';
 import type { Revocations } from './revocations.js';
 import type { TlsReport, TlsSettings } from './tls-settings.js';
+import { asFlag } from '../options/option-names.js';
 
 /**
  * How often the files are read. They may be partially written, so they are used only when two consecutive reads match.
@@ -60,16 +61,19 @@ export class Certificates implements PeerTls {
   });
 
   /** @throws StartError when a file cannot be read, or does not hold what it should */
-  constructor(settings: TlsSettings) {
+  constructor(
+    settings: TlsSettings,
+    readonly nameOf = asFlag,
+  ) {
     this.settings = settings;
     const { paths } = settings;
     try {
       const pems = {
-        cert: readPemSync('cert', paths.cert),
-        key: readPemSync('key', paths.key),
-        ca: readPemSync('ca', paths.ca),
+        cert: readPemSync('cert', paths.cert, this.nameOf),
+        key: readPemSync('key', paths.key, this.nameOf),
+        ca: readPemSync('ca', paths.ca, this.nameOf),
       };
-      this.#credentials = parseCredentials(pems, paths);
+      this.#credentials = parseCredentials(pems, paths, this.nameOf);
       this.#secureContext = createSecureContext(pems);
       this.#lastPolledText = this.#lastEvaluatedText = JSON.stringify(pems);
     } catch (error) {
@@ -85,7 +89,7 @@ export class Certificates implements PeerTls {
     const { crl } = this.settings.paths;
     if (crl === undefined) return;
     try {
-      await this.#readRevocations(crl, await readPem('crl', crl));
+      await this.#readRevocations(crl, await readPem('crl', crl, this.nameOf));
     } catch (error) {
       throw badUsage(messageOf(error), { cause: error });
     }
@@ -95,9 +99,9 @@ export class Certificates implements PeerTls {
   async #readRevocations(crl: string, text: string): Promise<void> {
     const { readRevocations } = await import('./revocations.js');
     try {
-      this.#revocations = readRevocations(text, this.#credentials.authorities);
+      this.#revocations = readRevocations(text, this.#credentials.authorities, this.nameOf);
     } catch (cause) {
-      throw new Error(`--tls-crl: ${pemSourceName(crl)}: ${messageOf(cause)}`, { cause });
+      throw new Error(`${this.nameOf('tls-crl')}: ${pemSourceName(crl)}: ${messageOf(cause)}`, { cause });
     }
     this.#crlText = text;
   }
@@ -201,11 +205,11 @@ export class Certificates implements PeerTls {
     const nextUpdateMs = this.#revocations?.nextUpdateMs ?? Number.POSITIVE_INFINITY;
     return nextUpdateMs > Date.now()
       ? ''
-      : `--tls-crl: the next list was due at ${new Date(nextUpdateMs).toISOString()}`;
+      : `${this.nameOf('tls-crl')}: the next list was due at ${new Date(nextUpdateMs).toISOString()}`;
   }
 
   #problems(credentials = this.#credentials): readonly CertificateProblem[] {
-    return certificateProblemsOf(credentials, this.#host, Date.now());
+    return certificateProblemsOf(credentials, this.#host, Date.now(), this.nameOf);
   }
 
   async #poll(): Promise<void> {
@@ -213,7 +217,7 @@ export class Certificates implements PeerTls {
     await this.#pollRevocations();
     const { paths } = this.settings;
     const contents = await Promise.all(
-      PEM_PARTS.map((part) => readPem(part, paths[part]).catch((error: Error) => error)),
+      PEM_PARTS.map((part) => readPem(part, paths[part], this.nameOf).catch((error: Error) => error)),
     );
     const readError = contents.find((each) => each instanceof Error);
     const [cert = '', key = '', ca = ''] = contents.map(String);
@@ -241,7 +245,7 @@ export class Certificates implements PeerTls {
     const { crl } = this.settings.paths;
     if (crl === undefined) return;
     try {
-      const text = await readPem('crl', crl);
+      const text = await readPem('crl', crl, this.nameOf);
       if (text === this.#crlText) return;
       await this.#readRevocations(crl, text);
       this.#crlProblem = '';
@@ -256,7 +260,7 @@ export class Certificates implements PeerTls {
 
   /** Switches to new files. Throws if they are unusable, or have a kind of problem that the current ones do not. */
   #install(pems: Pems): void {
-    const newCredentials = parseCredentials(pems, this.settings.paths);
+    const newCredentials = parseCredentials(pems, this.settings.paths, this.nameOf);
     const currentKinds = new Set(this.#problems().map(({ kind }) => kind));
     const newProblem = this.#problems(newCredentials).find(({ kind }) => !currentKinds.has(kind));
     if (newProblem !== undefined) throw new Error(newProblem.reason);

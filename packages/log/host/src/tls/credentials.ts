@@ -12,6 +12,7 @@ import {
 } from '@kvd/protocol/base';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { pemSourceName } from './pem-files.js';
+import { asFlag, type OptionNamer } from '../options/option-names.js';
 
 /** The options --tls-cert, --tls-key, --tls-ca and --tls-crl. Each is the path of a PEM file, or PEM text, so none may be logged. */
 export interface TlsPaths {
@@ -47,33 +48,40 @@ const CLIENT_URI = 'urn:kvd:client:';
 /**
  * @throws Error naming the option whose file holds no certificate or key, or a key that does not match the certificate
  */
-export function parseCredentials(pems: Pems, paths: TlsPaths): Credentials {
-  const [leaf, ...intermediates] = readCertificates('cert', pems, paths);
-  const authorities = readCertificates('ca', pems, paths);
+export function parseCredentials(pems: Pems, paths: TlsPaths, nameOf = asFlag): Credentials {
+  const [leaf, ...intermediates] = readCertificates('cert', pems, paths, nameOf);
+  const authorities = readCertificates('ca', pems, paths, nameOf);
   if (leaf === undefined || authorities.length === 0) throw new Error('no certificate');
   let keyMatches: boolean;
   try {
     keyMatches = leaf.checkPrivateKey(createPrivateKey(pems.key));
   } catch {
     throw new Error(
-      `--tls-key: ${pemSourceName(paths.key)} contains no unencrypted private key in PEM format`,
+      `${nameOf('tls-key')}: ${pemSourceName(paths.key)} contains no unencrypted private key in PEM format`,
     );
   }
   if (!keyMatches)
     throw new Error(
-      `--tls-key: ${pemSourceName(paths.key)} is not the key of the certificate in ${pemSourceName(paths.cert)}`,
+      `${nameOf('tls-key')}: ${pemSourceName(paths.key)} is not the key of the certificate in ${pemSourceName(paths.cert)}`,
     );
   return { pems, chain: [leaf, ...intermediates], authorities };
 }
 
-function readCertificates(part: 'cert' | 'ca', pems: Pems, paths: TlsPaths): X509Certificate[] {
+function readCertificates(
+  part: 'cert' | 'ca',
+  pems: Pems,
+  paths: TlsPaths,
+  nameOf: OptionNamer,
+): X509Certificate[] {
   try {
     const certificates = certificatesIn(pems[part]).map((pem) => new X509Certificate(pem));
     if (certificates.length > 0) return certificates;
   } catch {
     // The error below covers that.
   }
-  throw new Error(`--tls-${part}: ${pemSourceName(paths[part])} contains no certificate in PEM format`);
+  throw new Error(
+    `${nameOf(`tls-${part}`)}: ${pemSourceName(paths[part])} contains no certificate in PEM format`,
+  );
 }
 
 /** Returns the problems that make others reject this replica's certificate when it advertises `host`. */
@@ -81,6 +89,7 @@ export function certificateProblemsOf(
   credentials: Credentials,
   host: string,
   nowMs: number,
+  nameOf = asFlag,
 ): readonly CertificateProblem[] {
   const [leaf] = credentials.chain;
   const problems: CertificateProblem[] = [];
@@ -89,7 +98,8 @@ export function certificateProblemsOf(
   if (nowMs >= notAfterMs) add('dates', `the certificate expired at ${new Date(notAfterMs).toISOString()}`);
   else if (nowMs < notBeforeMs)
     add('dates', `the certificate is not valid before ${new Date(notBeforeMs).toISOString()}`);
-  if (issuerOf(credentials) === null) add('issuer', 'the certificate was not issued by the CA in --tls-ca');
+  if (issuerOf(credentials) === null)
+    add('issuer', `the certificate was not issued by the CA in ${nameOf('tls-ca')}`);
   // A replica is a TLS server when it accepts connections, and a TLS client when it connects to peers.
   if (!isForServers(leaf) || !isForClients(leaf))
     add('purpose', 'the certificate must be for servers and for clients (extended key usage)');

@@ -2,6 +2,7 @@
 import { AsnConvert } from '@peculiar/asn1-schema';
 import { CertificateList } from '@peculiar/asn1-x509';
 import { verify, type X509Certificate } from 'node:crypto';
+import { asFlag, type OptionNamer } from '../options/option-names.js';
 
 export interface Revocations {
   /** When the next list is due, or Infinity if no list specifies that. */
@@ -31,9 +32,13 @@ const HASHES: Readonly<Record<string, string | null>> = {
 };
 
 /** @throws Error if the PEM holds no list, or a list that none of the authorities has signed */
-export function readRevocations(pem: string, authorities: readonly X509Certificate[]): Revocations {
+export function readRevocations(
+  pem: string,
+  authorities: readonly X509Certificate[],
+  nameOf = asFlag,
+): Revocations {
   const lists = [...pem.matchAll(PEM)].map(([, body = '']) =>
-    readList(Buffer.from(body, 'base64'), authorities),
+    readList(Buffer.from(body, 'base64'), authorities, nameOf),
   );
   if (lists.length === 0) throw new Error('it contains no certificate revocation list in PEM format');
   return {
@@ -46,10 +51,10 @@ export function readRevocations(pem: string, authorities: readonly X509Certifica
   };
 }
 
-function readList(der: Buffer, authorities: readonly X509Certificate[]): RevocationList {
+function readList(der: Buffer, authorities: readonly X509Certificate[], nameOf: OptionNamer): RevocationList {
   const crl = AsnConvert.parse(der, CertificateList);
   const authority = authorities.find((ca) => hasSigned(ca, crl));
-  if (authority === undefined) throw new Error('none of the CAs in --tls-ca has signed it');
+  if (authority === undefined) throw new Error(`none of the CAs in ${nameOf('tls-ca')} has signed it`);
   const { nextUpdate, revokedCertificates = [] } = crl.tbsCertList;
   return {
     authority,

@@ -99,7 +99,7 @@ export class TlsPort {
       if (this.#options.certificates.settings.clients === 'optional') return null;
       return new KvdError(
         'KVD_UNAUTHENTICATED',
-        'this replica requires a client certificate (--tls-cert, --tls-key)',
+        `this replica requires a client certificate (${certificates.nameOf('tls-cert')}, ${certificates.nameOf('tls-key')})`,
       );
     }
     const revocationReason = this.#options.certificates.revocationReasonOf(certificate);
@@ -150,7 +150,10 @@ export class TlsPort {
         return;
       }
       this.#logPlainRefused(socket.remoteAddress ?? '');
-      refuse(socket, `${TLS_REQUIRED_MESSAGE}: connect by https://, with the CA of the cluster (--tls-ca)`);
+      refuse(
+        socket,
+        `${TLS_REQUIRED_MESSAGE}: connect by https://, with the CA of the cluster (${certificates.nameOf('tls-ca')})`,
+      );
       socket.resume();
     });
   }

@@ -13,6 +13,7 @@ export function createMarkers(
   later: Later<{ readonly replica: Replica }>,
 ): StateMarkers {
   return new StateMarkers(directory.opened, {
+    nameOf: options.nameOf,
     dataDirectory: options.dataDirectory,
     status: () => later().replica.status(),
     isUnused() {

@@ -1,6 +1,6 @@
 /** Parses the options of an embedded replica: one that an application starts in a child process with startReplica(). */
 import type { DiskWaitOptions } from '@kvd/data-directory';
-import { type OptionTaker, programOptionSources, withCamelCaseNames } from '@kvd/host';
+import { asProperty, type OptionTaker, programOptionSources } from '@kvd/host';
 import type { KvdOptions } from '../options/kvd-options.js';
 import { OPTION_TABLE } from '../options/option-table.js';
 import { readOptions } from '../options/options.js';
@@ -26,5 +26,7 @@ export async function readEmbeddedOptions(
 
 /** Turns `--tls-cert` into `tlsCert` in a message. */
 export function flagsToCamelCase(message: string): string {
-  return withCamelCaseNames(OPTION_TABLE, message);
+  return message.replace(/(?<![^\s(])--([a-z]+(?:-[a-z]+)*)/g, (flag, name: string) =>
+    Object.hasOwn(OPTION_TABLE, name) ? asProperty(name) : flag,
+  );
 }

@@ -1,0 +1,11 @@
+/** How messages name an option: as the user has written it, on a command line or in a program. */
+
+/** Takes the name of an option in its table, such as `tls-cert`. */
+export type OptionNamer = (name: string) => string;
+
+/** `--tls-cert` */
+export const asFlag: OptionNamer = (name) => `--${name}`;
+
+/** `tlsCert` */
+export const asProperty: OptionNamer = (name) =>
+  name.replace(/-([a-z])/g, (_, letter: string) => letter.toUpperCase());
