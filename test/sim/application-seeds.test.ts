@@ -195,7 +195,7 @@ finds(
   'a new member replays commands of a dropped version',
   /oldestVersion/,
   inState((state) =>
-    Object.defineProperty(state, 'needsSnapshot' satisfies keyof MachineState, { value: false }),
+    Object.defineProperty(state, 'needsPeerSnapshot' satisfies keyof MachineState, { value: false }),
   ),
   upgrading(IN_MEMORY),
 );
@@ -203,7 +203,7 @@ finds(
 finds(
   'a restarted replica serves before its history is confirmed',
   /^S12/,
-  inReplica(({ log }) => Object.defineProperty(log.serving, 'isConfirmed', { value: true })),
+  inReplica(({ log }) => Object.defineProperty(log.internals.serving, 'isConfirmed', { value: true })),
   'restored directories',
 );
 finds(
@@ -236,7 +236,7 @@ finds(
 finds(
   "time follows the leader's own clock",
   /^time|time of the log stands still/,
-  inReplica(({ clock, log }) => wrap(clock, 'nowMs', () => () => log.requests.wallMs)),
+  inReplica(({ clock, log }) => wrap(clock, 'nowMs', () => () => log.internals.requests.wallMs)),
 );
 finds(
   'time stands still after a correction',
@@ -272,7 +272,7 @@ finds(
   /^leader-task/,
   inReplica(({ service, log }) =>
     Object.defineProperty(service?.leadership ?? {}, 'current', {
-      get: () => log.node.leadingBallot?.counter ?? 0,
+      get: () => log.internals.node.leadingBallot?.counter ?? 0,
     }),
   ),
 );

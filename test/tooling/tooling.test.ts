@@ -78,6 +78,11 @@ test('every package is in a group, and a group may import only groups that prece
     );
 });
 
+test('packages/README.md lists every package', async (t) => {
+  const listed = [...read('packages/README.md').matchAll(/^\| \[?`([^`]+)`/gm)].map(([, folder]) => folder);
+  t.strictSame(new Set(listed), new Set(PACKAGES.map(({ folder }) => folder)));
+});
+
 test('the rules for imports reject an import from a higher layer', async (t) => {
   t.ok(mayImport('log/host', 'log/core'));
   t.ok(mayImport('store/embed', 'sdk/client'));
@@ -127,6 +132,15 @@ test('the packages of the log import no code for keys, jobs or tokens', async (t
   const feature = /\/(auth|commands|cron|erasure|journal|operations|queue|restore)\//;
   t.strictSame(
     [...base].filter((file) => feature.test(file)),
+    [],
+  );
+});
+
+test('only the simulator reaches into the components of the log', async (t) => {
+  const others = PACKAGES.filter(({ folder }) => folder !== 'log/core' && folder !== 'verify/sim');
+  const files = others.flatMap(({ folder }) => sourceFiles(folder));
+  t.strictSame(
+    files.filter((file) => /\.internals\b|\binternals(:| })/.test(read(file))),
     [],
   );
 });

@@ -1,5 +1,5 @@
 /** @kvd/host: what the daemon and kvd/log both need to run a log on a real machine. It knows nothing about keys. */
-export * from './exit-codes.js';
+export * from './start-error.js';
 export * from './metrics/log-metrics.js';
 export * from './metrics/prometheus.js';
 export * from './network/bind-port.js';
@@ -16,6 +16,7 @@ export * from './options/host-option-table.js';
 export * from './options/host-options.js';
 export * from './options/integer-schema.js';
 export * from './options/log-options.js';
+export * from './options/option-names.js';
 export * from './options/option-spec.js';
 export * from './options/option-values.js';
 export * from './options/program-options.js';

@@ -5,7 +5,6 @@ import {
   createIsolatedMesh,
   DirectoryMarkers,
   type DiscoveredCluster,
-  EXIT,
   freeBytes,
   logOptionsOf,
   NO_ADDRESS,
@@ -75,10 +74,11 @@ export class LogHost<Command, Result> {
     const { options, directory, asker, trace } = context;
     this.#markers = new DirectoryMarkers(directory.opened, {
       dataDirectory: options.dataDirectory,
+      nameOf: options.nameOf,
       trace,
       status: () => this.replica.log.status(),
       isUnused: () => this.replica.status().index === 0,
-      shutDown: (reason, exitCode) => this.#stopBecause(hostError(exitCode, reason)),
+      shutDown: (reason, kind) => this.#stopBecause(hostError(kind, reason)),
     });
     this.#mesh = createIsolatedMesh(options, directory, {
       asker,
@@ -184,7 +184,7 @@ export class LogHost<Command, Result> {
       freeBytesOnReserve: () => (opened.hasReserve() ? null : freeBytes(options.dataDirectory)),
       clock: systemClock,
       log: trace.event,
-      shutDown: (reason) => this.#stopBecause(hostError(EXIT.storage, reason)),
+      shutDown: (reason) => this.#stopBecause(hostError('storage', reason)),
     });
     this.#throwIfInterrupted();
     const cancel = (): void => this.close();

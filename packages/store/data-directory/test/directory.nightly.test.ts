@@ -97,7 +97,7 @@ async function fill({ log, state }: OpenedDirectory): Promise<void> {
     if (slot <= 30) await run(kvStateOf(state), [...smallPuts(slot), put(`key ${slot}`, valueOf(slot))]);
     if (slot % 3 === 0) await flush(kvStateOf(state));
   }
-  await call<number>((done) => log.write(persist([], { cutThrough: 5 }), done));
+  await call<number>((done) => log.write(persist([], { truncatedThrough: 5 }), done));
 }
 
 const SMALL_PUTS = 6;
@@ -301,7 +301,7 @@ test('an older state that stores values in the state database remains usable, an
   t.equal(text(before?.value ?? Buffer.of()), valueOf(1), 'an earlier version is read too');
   await run(state, [{ type: 'compact', revision: state.revision }]);
   await flush(state);
-  await call<void>((done) => state.writeFrozen(done));
+  await call<void>((done) => state.persistSnapshot(done));
   await whole('compacted');
   await opened.close();
 

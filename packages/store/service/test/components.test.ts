@@ -20,12 +20,14 @@ import { JournalTrimmer } from '../src/leadership/journal-trimmer.js';
 import { KvRequest } from '../src/requests/kv-request.js';
 import { ClusterVersionManager } from '../../../log/core/src/membership/cluster-version-manager.js';
 import { type VersionCheck, VersionGate } from '../src/requests/version-gate.js';
+import { createHandle, type HandleDependencies } from '../../../log/core/src/create-handle.js';
 import { Neighbors } from '../../../log/core/src/peers/neighbors.js';
 import { compactionTargets } from '../src/leadership/retention.js';
 import type { HistoryMark, KvStateMachine } from '../src/ports.js';
 import { type MessageOf, kvPeerCodec } from '../src/peer-protocol.js';
 import { type RequestServerDependencies, RequestServer } from '../src/requests/request-server.js';
 import { FairScheduler } from '../src/flow-control/fair-scheduler.js';
+import { logSchedulerOf } from '../src/flow-control/log-scheduler.js';
 import { StateReader } from '../src/requests/state-reader.js';
 import { StepTracer } from '../../../log/core/src/live-trace/step-tracer.js';
 import { NO_EXPIRY } from './no-expiry.js';
@@ -320,7 +322,7 @@ function requestsTo(leader: number) {
     options: { tickMs: 20, electionTimeoutMs: 5_000 },
     node,
     ports: { state: { appliedThrough: 0 } },
-    service: { codec: kvPeerCodec, scheduler },
+    service: { codec: kvPeerCodec, scheduler: logSchedulerOf(scheduler) },
     steps: new StepTracer(1),
     toTicks: (ms: number) => ms / 20,
     serving: { refusal: null, isApplied: () => true },
@@ -335,7 +337,8 @@ function requestsTo(leader: number) {
     rateBytesOf: () => 0,
     nameOf: (token: string) => (token === 'stranger' ? '' : token),
   };
-  const deps = { log: { ...parts, requests }, state: { authState }, scheduler };
+  const log = createHandle({ ...parts, requests, membership: {} } as unknown as HandleDependencies);
+  const deps = { log, state: { authState }, scheduler };
   const server = new RequestServer(deps as unknown as RequestServerDependencies);
   return { server, requests, scheduler, node, forwards };
 }
@@ -505,7 +508,8 @@ test('an established leader, not a lagging replica, decides whether the cluster 
       neighbours,
       () => node as PaxosNode,
     );
-    return new VersionGate({ node: node as PaxosNode, versions: levels, neighbors: neighbours }).checkRequest(
+    const components = { node, versions: levels, neighbors: neighbours, membership: {} };
+    return new VersionGate(createHandle(components as unknown as HandleDependencies)).checkRequest(
       request,
       token,
     );

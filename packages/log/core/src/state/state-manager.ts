@@ -1,6 +1,6 @@
 /**
  * Manages this replica's state (the data that results from applying the log) for the replica's main loop. It
- * applies chosen slots, flushes the state to disk, sends and receives snapshots, and compares state hashes with peers.
+ * applies chosen slots, takes, sends and receives snapshots, and compares state hashes with peers.
  *
  * The state becomes "distrusted" if reading, writing or applying fails, or if its hash differs from the majority's. It
  * is then repaired by a reload from disk or by a peer's snapshot (state-trust.ts). Meanwhile the replica serves nothing
@@ -114,7 +114,7 @@ export class StateManager {
   constructor(private readonly deps: StateManagerDependencies) {
     const { options, ports, node, logDriver } = deps;
     const { state, log } = ports;
-    const { hooks } = deps.service;
+    const { snapshots, retention } = deps.service;
     this.options = options;
     this.ports = ports;
     this.node = node;
@@ -141,7 +141,7 @@ export class StateManager {
       },
       onStateFailure: (error) => this.onFailure(error),
       persistChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
-      onFlush: () => ports.listeners?.onStateWork?.('flush'),
+      onSnapshotWrite: () => ports.listeners?.onStateWork?.('snapshot'),
     };
     this.applier = new Applier(
       state,
@@ -149,7 +149,7 @@ export class StateManager {
       logDriver,
       options.tickMs,
       handler,
-      options.flushMs,
+      options.snapshotIntervalMs,
       options.applyRecordsPerTurn,
     );
     this.catchUpRetention = new CatchUpRetention(state, timeoutTicks);
@@ -161,7 +161,7 @@ export class StateManager {
       this.catchUpRetention,
     );
     this.receiver = new SnapshotReceiver(
-      { createInstaller: () => hooks.createInstaller?.() ?? state.createInstaller() },
+      { createInstaller: () => snapshots?.createInstaller?.() ?? state.createInstaller() },
       deps.toTicks(options.electionTimeoutMs),
       timeoutTicks,
       {
@@ -169,7 +169,7 @@ export class StateManager {
         isConnected: (peer) => deps.neighbors.has(peer),
         onRefused: (from, snapshot) => {
           this.lastPeerWithoutSnapshot = from;
-          if (snapshot !== undefined) hooks.onSnapshotRefused?.(snapshot);
+          if (snapshot !== undefined) snapshots?.onRefused?.(snapshot);
         },
         whyUnwanted: (slot) => (slot < this.divergedAt ? 'the snapshot is older than the divergence' : ''),
         beforeInstall: (slot) => this.pauseIfInstallable(slot),
@@ -187,9 +187,9 @@ export class StateManager {
         snapshotNeedsFrom: () => this.sender.logNeededFrom,
         catchUpNeedsFrom: () => this.catchUpRetention.logNeededFrom,
         archiveNeedsFrom: deps.logNeededFrom,
-        serviceNeedsFrom: () => hooks.retainFrom?.() ?? Number.POSITIVE_INFINITY,
+        serviceNeedsFrom: () => retention?.retainFrom?.() ?? Number.POSITIVE_INFINITY,
         heldThrough: () => deps.membership.heldThrough,
-        purgeThrough: () => hooks.truncateThrough?.() ?? 0,
+        serviceTruncatesThrough: () => retention?.truncateThrough?.() ?? 0,
       },
       options.retentionBytes,
     );
@@ -221,7 +221,7 @@ export class StateManager {
    */
   get isBehindLog(): boolean {
     const { state } = this.ports;
-    if (state.needsSnapshot === true) return true;
+    if (state.needsPeerSnapshot === true) return true;
     return !this.options.witness && state.appliedThrough < this.driver.truncatedThrough;
   }
 
@@ -309,7 +309,7 @@ export class StateManager {
   startSnapshot(preferred: ReplicaId | null): void {
     const isReloading = this.trust.repair?.type === 'reloading';
     if (this.isLearnerDown || isReloading || preferred === null || this.receiver.active) return;
-    if (this.deps.service.hooks.mayFetchSnapshot?.() === false) return;
+    if (this.deps.service.snapshots?.mayFetch?.() === false) return;
     // `preferred` may have no state to offer, because it is a witness or needs repair itself. If it has already
     // refused, ask another peer.
     const from =
@@ -375,7 +375,7 @@ export class StateManager {
     // Back off, because the next peer may have nothing to offer either.
     this.snapshotBackoffTicks = this.deps.toTicks(this.options.electionTimeoutMs);
     if (!this.trust.isTrusted) this.trust.onNoSnapshot(whileInstalling);
-    // Our own state store failed a write, and must be reopened. Report that now: the next flush, which would also
+    // Our own state store failed a write, and must be reopened. Report that now: the next snapshot, which would also
     // reveal it, may be a long time away.
     else if (whileInstalling && !this.isLearnerDown) this.onInstallFailure(reason);
   }
@@ -454,7 +454,7 @@ export class StateManager {
     this.tracer.event('error', 'state-diverged', { slot, what });
     const reason = `${what} about the state after slot ${slot}`;
     this.divergedAt = slot;
-    this.deps.service.hooks.onDiverged?.(divergence);
+    this.deps.service.stateHooks?.onDiverged?.(divergence);
     this.trust.onDiverged(reason, from);
     this.onDistrusted(new Error(reason));
   }

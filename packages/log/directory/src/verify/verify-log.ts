@@ -96,8 +96,7 @@ function verifyEntries(
     }
     entryCount += 1;
   };
-  // `cutThrough` is the last slot that was truncated from the log.
-  forEachPair(store.range(entriesFrom(recovered.cutThrough + 1)), onEntry, (readError) => {
+  forEachPair(store.range(entriesFrom(recovered.truncatedThrough + 1)), onEntry, (readError) => {
     const end = (error: Error | null): void => done(error, error === null ? recovered : null);
     const error = readError ?? countError(series.slotCount, entryCount) ?? checksumError(tallies);
     if (error !== null || pointers.length === 0) end(error);

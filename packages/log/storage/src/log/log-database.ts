@@ -91,8 +91,7 @@ export class LogDatabase {
     wal: WalCheckpoint | null,
   ): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead } {
     const markerNumber = this.series.last + 1;
-    // `cutThrough` asks to truncate the log through that slot.
-    const truncatedThrough = Math.max(batch.cutThrough ?? 0, this.head.truncatedThrough);
+    const truncatedThrough = Math.max(batch.truncatedThrough ?? 0, this.head.truncatedThrough);
     const ops: StoreOp[] = [];
     const writeIdentity = this.shouldRewrite(this.series.identityOwner, markerNumber);
     const writeConfigurations =

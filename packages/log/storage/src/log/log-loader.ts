@@ -48,7 +48,7 @@ import {
 import { MarkerSeries } from './marker-series.js';
 
 export interface LoadedLog {
-  /** What the Paxos core needs to resume. Its `cutThrough` is the head's `truncatedThrough`. */
+  /** What the Paxos core needs to resume. */
   readonly recovered: RecoveredLog;
   readonly head: StoredLogHead;
   readonly series: MarkerSeries;
@@ -83,7 +83,7 @@ export function emptyLog(identity: Identity): LoadedLog {
     marker: FIRST_MARKER,
     promised: head.promised,
     chosenThrough: 0,
-    cutThrough: 0,
+    truncatedThrough: 0,
     configurations: [],
     accepted: [],
   };
@@ -116,7 +116,7 @@ export function loadLog(
             marker: lastWriteOf({ marker: last, head }),
             promised,
             chosenThrough,
-            cutThrough: truncatedThrough,
+            truncatedThrough,
             installedThrough,
             configurations,
             accepted,

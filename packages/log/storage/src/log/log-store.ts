@@ -132,7 +132,7 @@ export class OrderedLogStore implements LogStore {
         this.onWriteEnd();
         done(null, marker);
       };
-      this.truncationFloor = Math.max(this.truncationFloor, batch.cutThrough ?? 0);
+      this.truncationFloor = Math.max(this.truncationFloor, batch.truncatedThrough ?? 0);
       if (usesWal) wal.write(batch, onSynced);
       else wal.bypass(batch, onSynced);
     } catch (error) {

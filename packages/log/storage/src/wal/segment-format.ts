@@ -41,7 +41,7 @@ const CHANGES = record('changes', {
   promised: optional(ballotCodec),
   configurations: optional(configurationsCodec),
   chosenThrough: uint('chosen through'),
-  cutThrough: uint('truncated through'),
+  truncatedThrough: uint('truncated through'),
   installedThrough: uint('installed through'),
 });
 
@@ -78,7 +78,7 @@ export class FrameEncoder {
       promised: batch.promised ?? null,
       configurations: batch.configurations ?? null,
       chosenThrough: batch.chosenThrough ?? 0,
-      cutThrough: batch.cutThrough ?? 0,
+      truncatedThrough: batch.truncatedThrough ?? 0,
       installedThrough: batch.installedThrough ?? 0,
     });
     const changesOffset = TABLE_OFFSET + TABLE_ROW_BYTES * batch.entries.length;

@@ -19,7 +19,7 @@ export class WalTail {
     this.promised = changes.promised ?? this.promised;
     this.configurations = changes.configurations ?? this.configurations;
     this.chosenThrough = Math.max(this.chosenThrough, changes.chosenThrough ?? 0);
-    this.truncatedThrough = Math.max(this.truncatedThrough, changes.cutThrough ?? 0);
+    this.truncatedThrough = Math.max(this.truncatedThrough, changes.truncatedThrough ?? 0);
     this.installedThrough = Math.max(this.installedThrough, changes.installedThrough ?? 0);
   }
 
@@ -30,7 +30,7 @@ export class WalTail {
       ...(configurations && { configurations }),
       entries: [...this.entries.values()],
       chosenThrough,
-      cutThrough: truncatedThrough,
+      truncatedThrough,
       installedThrough,
     };
   }

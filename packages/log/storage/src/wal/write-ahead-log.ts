@@ -151,8 +151,11 @@ export class WriteAheadLog {
     }
   }
 
-  private isCheckpointDue({ cutThrough = 0 }: Persist, active: SegmentNumber): boolean {
-    return this.isTailAbove(1) || (cutThrough > 0 && this.segments.obsolete(active, cutThrough).length > 0);
+  private isCheckpointDue({ truncatedThrough = 0 }: Persist, active: SegmentNumber): boolean {
+    return (
+      this.isTailAbove(1) ||
+      (truncatedThrough > 0 && this.segments.obsolete(active, truncatedThrough).length > 0)
+    );
   }
 
   private isTailAbove(checkpoints: number): boolean {
@@ -193,7 +196,7 @@ export class WriteAheadLog {
   /** Writes a checkpoint. Returns true if it no longer lists some segments. */
   *commit(update: LogUpdate, lastWrite: MarkerNumber, { segment, offset }: WalPosition): Coroutine<boolean> {
     const { database, segments } = this;
-    const truncatedThrough = Math.max(database.head.truncatedThrough, update.cutThrough ?? 0);
+    const truncatedThrough = Math.max(database.head.truncatedThrough, update.truncatedThrough ?? 0);
     const obsolete = segments.obsolete(segment, truncatedThrough);
     segments.drop(obsolete);
     const checkpoint = { lastWrite, segment, offset, segments: segments.toRecord() };

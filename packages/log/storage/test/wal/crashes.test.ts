@@ -83,25 +83,25 @@ test('what was acknowledged can be read, and what was purged is gone, wherever t
     await finish(write(opened, initialMembers(opened)));
     const values = ['', 'configuration'];
     const replaced: string[] = [];
-    let cutThrough = 1;
+    let truncatedThrough = 1;
     let chosenThrough = 1;
     for (let step = 1; step <= 150; step += 1) {
       // Either rewrite one of the last slots or write the next one.
       const slot = Math.max(chosenThrough + 1, values.length - below(3));
       const value = `<${step}>${'x'.repeat(random() < 0.05 ? 20_000 : below(700))}`;
-      const next = { chosenThrough: Math.max(chosenThrough, values.length - 4), cutThrough };
-      if (random() < 0.1) next.cutThrough = Math.max(cutThrough, chosenThrough - below(10));
+      const next = { chosenThrough: Math.max(chosenThrough, values.length - 4), truncatedThrough };
+      if (random() < 0.1) next.truncatedThrough = Math.max(truncatedThrough, chosenThrough - below(10));
       const isPurging = random() < 0.1;
-      const erased = [...replaced, ...values.slice(2, cutThrough + 1)].map(
+      const erased = [...replaced, ...values.slice(2, truncatedThrough + 1)].map(
         (each) => each.split('x')[0] as string,
       );
       const number = opened.log.wal.lastWrite + 1;
-      const from = Math.max(cutThrough, next.cutThrough) + 1;
+      const from = Math.max(truncatedThrough, next.truncatedThrough) + 1;
       let isAcknowledged = false;
       const work = Promise.all([
         read(opened, from, chosenThrough),
         write(opened, persist([entry(slot, value)], next)).then(() => (isAcknowledged = true)),
-        read(opened, cutThrough + 1, chosenThrough),
+        read(opened, truncatedThrough + 1, chosenThrough),
         isPurging && call((done) => opened.log.purge(done)),
       ]);
       if (await runUntil(work, random() < 0.15 ? below(12) : undefined)) {
@@ -127,9 +127,9 @@ test('what was acknowledged can be read, and what was purged is gone, wherever t
       }
       if (slot < values.length) replaced.push(values[slot] as string);
       values[slot] = value;
-      ({ cutThrough, chosenThrough } = next);
-      const found = contents(await finish(read(opened, cutThrough + 1, values.length)));
-      if (!isDeepStrictEqual(found, values.slice(cutThrough + 1)))
+      ({ truncatedThrough, chosenThrough } = next);
+      const found = contents(await finish(read(opened, truncatedThrough + 1, values.length)));
+      if (!isDeepStrictEqual(found, values.slice(truncatedThrough + 1)))
         return void t.fail(`seed ${seed}, step ${step}`);
     }
   }

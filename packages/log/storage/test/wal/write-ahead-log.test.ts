@@ -170,7 +170,7 @@ test('each entry is stored once, and a truncation deletes whole segments', async
   );
   t.ok(bytes < 60 * MIB, `${bytes} bytes`);
   t.same(filesOf(path).list().slice(0, 4), [1, 2, 3, 4]);
-  await write(opened, persist([], { cutThrough: 40 }));
+  await write(opened, persist([], { truncatedThrough: 40 }));
   // The checkpoint queues the deletion.
   await idle(opened);
   await idle(opened);

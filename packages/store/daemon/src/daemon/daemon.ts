@@ -20,14 +20,13 @@ import {
   NO_ADDRESS,
   parseAddress,
   badUsage,
-  EXIT,
-  type ExitCode,
   systemClock,
   type Timer,
   withTimeout,
   Certificates,
   startupPeersOf,
 } from '@kvd/host';
+import { EXIT, type ExitCode } from '../process/exit-codes.js';
 import { persistLogReaders } from '../archive/log-readers-file.js';
 import { watchAdminRecovery } from '../auth/admin-recovery.js';
 import type { EtcdListener } from '../etcd/etcd-listener.js';
@@ -296,7 +295,7 @@ class RunningDaemon implements Daemon {
     const welcome = welcomeOf(this.status(), startupPeersOf(directory));
     if (welcome.leaderId !== 0 && welcome.leaderId !== this.#lastLeader) {
       this.#lastLeader = welcome.leaderId;
-      metrics.onLeader(welcome.leaderId, replica.log.steps.hasWonElection);
+      metrics.onLeader(welcome.leaderId, replica.log.handle.steps.hasWonElection);
       // Deferred, because this is called from within the replica.
       setImmediate(() => access.authorizer.refreshAuthEnabled());
     }

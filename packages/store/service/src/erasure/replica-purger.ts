@@ -1,19 +1,19 @@
 /**
  * This replica's part in a purge round (docs/internals/ERASURE.md). For the leader's target, it has the log truncated,
- * waits until the state has scrubbed the erased values, and then has the host rewrite the files.
+ * waits until the state has vacuumed the erased values, and then has the host rewrite the files.
  *
  * Rule: the files are rewritten only after the erased values are deleted from both the log and the state on disk.
  * Why it matters: a rewrite removes only deleted records, and its success is reported as proof that the values are gone.
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/protocol';
-import type { ReplicaContext, StateManager, RefusedSnapshot } from '@kvd/log-core';
+import type { LogHandle, RefusedSnapshot } from '@kvd/log-core';
 import type { PurgeTarget, KvStateMachine } from '../ports.js';
 import { type MessageOf, QUARANTINED_MAX } from '../peer-protocol.js';
 import { LaggingPeers } from './lagging-peers.js';
 import type { ReplicaPorts } from '../api.js';
 import type { Trace } from '../log-events.js';
-import { UnscrubbedSnapshotError } from './unscrubbed-snapshot-error.js';
+import { UnvacuumedSnapshotError } from './unvacuumed-snapshot-error.js';
 
 /** An archiver that never catches up must not keep erased values in the files forever. */
 const ARCHIVE_WAIT_MS_MAX = 10 * 60_000;
@@ -24,13 +24,12 @@ const RETRY_MS = 5_000;
  */
 const SNAPSHOT_GRACE_MS = 10_000;
 
-export interface ReplicaPurgerDependencies
-  extends Pick<ReplicaContext, 'options' | 'node' | 'logDriver' | 'toTicks' | 'isStopped'> {
+export interface ReplicaPurgerDependencies {
+  readonly log: LogHandle;
   readonly ports: Pick<ReplicaPorts, 'purger'>;
   /** Null on a witness, which has only its log to purge. */
   readonly state: Pick<KvStateMachine, 'erasures'> | null;
   readonly tracer: Trace;
-  readonly stateManager: Pick<StateManager, 'unusableReason' | 'copying' | 'truncator' | 'sender'>;
   readonly activeArchiveNeedsFrom: () => Slot;
 }
 
@@ -64,9 +63,9 @@ export class ReplicaPurger {
   /**
    * The revision of the last erasure that is purged, or is being purged.
    *
-   * Rule: no record of a snapshot is written unless the snapshot has scrubbed that erasure. (E4)
+   * Rule: no record of a snapshot is written unless the snapshot has vacuumed that erasure. (E4)
    * Why it matters: the sender may lag behind. Its erased values would stay in the files even if the snapshot were then
-   *   refused or scrubbed, because no erasure is purged twice.
+   *   refused or vacuumed, because no erasure is purged twice.
    * Why safe: no rewrite begins while a snapshot is being received, so this value does not grow during a transfer.
    */
   get purgedRevision(): Revision {
@@ -79,16 +78,16 @@ export class ReplicaPurger {
    * A state that had diverged before the purge may have supplied too high a revision, which no snapshot can satisfy.
    *
    * Rule: if two successive snapshots of one peer include all our truncated slots, the revision that the second has
-   *   scrubbed is sufficient.
+   *   vacuumed is sufficient.
    * Why safe: every purged erasure is in a truncated slot, and slots do not depend on the state. The first snapshot
-   *   shows that the peer had applied those erasures. The second was begun after that, so it has scrubbed them (E2).
+   *   shows that the peer had applied those erasures. The second was begun after that, so it has vacuumed them (E2).
    */
   onSnapshotRefused({ from, snapshotId, slot, error }: RefusedSnapshot): void {
-    if (!(error instanceof UnscrubbedSnapshotError)) return;
+    if (!(error instanceof UnvacuumedSnapshotError)) return;
     const previousId = this.refusedSnapshotIds.get(from) ?? Number.POSITIVE_INFINITY;
     this.refusedSnapshotIds.delete(from);
-    if (slot < this.deps.logDriver.truncatedThrough) return;
-    if (snapshotId > previousId) this.correctedRevision = error.scrubbedRevision;
+    if (slot < this.deps.log.retention.truncatedThrough) return;
+    if (snapshotId > previousId) this.correctedRevision = error.vacuumedRevision;
     else this.refusedSnapshotIds.set(from, snapshotId);
   }
 
@@ -103,17 +102,20 @@ export class ReplicaPurger {
   }
 
   onTarget(from: ReplicaId, { erasureId, slot }: PurgeTarget): void {
-    const { node, ports } = this.deps;
+    const { log, ports } = this.deps;
     if (this.target === null) this.targetSinceTick = this.ticks;
-    if (from === node.leader && erasureId > (ports.purger?.purgedThrough ?? Number.POSITIVE_INFINITY))
+    if (
+      from === log.leadership.leader &&
+      erasureId > (ports.purger?.purgedThrough ?? Number.POSITIVE_INFINITY)
+    )
       this.target ??= { erasureId, slot };
   }
 
   tick(): void {
-    const { stateManager, toTicks } = this.deps;
+    const { options, retention, toTicks } = this.deps.log;
     this.ticks += 1;
-    this.laggingPeers.tick(this.deps.options.tickMs);
-    const slot = stateManager.sender.logNeededFrom;
+    this.laggingPeers.tick(options.tickMs);
+    const slot = retention.snapshotReceiverNeedsFrom;
     if (Number.isFinite(slot))
       this.sentSnapshot = { slot, keepUntilTick: this.ticks + toTicks(SNAPSHOT_GRACE_MS) };
     const { target, failure } = this;
@@ -124,16 +126,16 @@ export class ReplicaPurger {
 
   /** Why the files cannot be rewritten for this target yet, or '' if they can. */
   whyNotReady(target: PurgeTarget): string {
-    const { stateManager, logDriver, state } = this.deps;
-    if (logDriver.hasFailed) return 'its log has failed';
-    if (stateManager.unusableReason !== '') return 'its state is being repaired';
+    const { log, state } = this.deps;
+    if (log.slots.hasFailed) return 'its log has failed';
+    if (log.serving.refusal !== null) return 'its state is being repaired';
     // The snapshot may be older than the erasure.
-    if (stateManager.copying !== null) return 'it is receiving a snapshot';
+    if (log.state.isReceivingSnapshot) return 'it is receiving a snapshot';
     // Even if the log is truncated, the archiver may need the spool, which the rewrite deletes.
     if (this.isKeepingLogForArchive(target.slot)) return this.whyLogIsKept(target);
-    if (logDriver.truncatedThrough < target.slot) return this.whyNotTruncated(target);
-    const isScrubbed = state === null || state.erasures.scrubbedThrough >= target.erasureId;
-    return isScrubbed ? '' : 'the erased values are being deleted from its state';
+    if (log.retention.truncatedThrough < target.slot) return this.whyNotTruncated(target);
+    const isVacuumed = state === null || state.erasures.vacuumedThrough >= target.erasureId;
+    return isVacuumed ? '' : 'the erased values are being deleted from its state';
   }
 
   private get waitingFor(): string {
@@ -144,10 +146,10 @@ export class ReplicaPurger {
   }
 
   private whyNotTruncated(target: PurgeTarget): string {
-    if (this.deps.node.chosenThrough < target.slot) return 'it is catching up';
+    if (this.deps.log.slots.chosenThrough < target.slot) return 'it is catching up';
     const reason = this.whyLogIsKept(target);
     if (reason !== '') return reason;
-    return this.deps.stateManager.truncator.witnessBound() < target.slot
+    return this.deps.log.retention.witnessBound < target.slot
       ? 'its log is kept until every voter has caught up, because the cluster has a witness'
       : 'its log is being truncated';
   }
@@ -163,8 +165,8 @@ export class ReplicaPurger {
   }
 
   private logDelay(target: PurgeTarget): void {
-    const { logDriver, tracer } = this.deps;
-    if (this.delayedTarget === target || logDriver.truncatedThrough >= target.slot) return;
+    const { log, tracer } = this.deps;
+    if (this.delayedTarget === target || log.retention.truncatedThrough >= target.slot) return;
     const reason = this.whyLogIsKept(target);
     if (reason === '') return;
     this.delayedTarget = target;
@@ -176,27 +178,27 @@ export class ReplicaPurger {
    * Why: those slots also hold the recovery points of all other keys.
    */
   private isKeepingLogForArchive(slot: Slot): boolean {
-    const { toTicks, activeArchiveNeedsFrom } = this.deps;
+    const { log, activeArchiveNeedsFrom } = this.deps;
     return (
-      this.ticks < this.targetSinceTick + toTicks(ARCHIVE_WAIT_MS_MAX) && activeArchiveNeedsFrom() <= slot
+      this.ticks < this.targetSinceTick + log.toTicks(ARCHIVE_WAIT_MS_MAX) && activeArchiveNeedsFrom() <= slot
     );
   }
 
   private rewriteFiles(target: PurgeTarget): void {
-    const { ports, tracer, toTicks, isStopped } = this.deps;
+    const { log, ports, tracer } = this.deps;
     this.isRewriting = true;
     this.correctedRevision = null;
     this.refusedSnapshotIds.clear();
     this.rewritingRevision = this.deps.state?.erasures.list(target.erasureId - 1, 1)[0]?.revision ?? 0;
     ports.purger?.purge(target, (error) => {
       this.isRewriting = false;
-      if (isStopped()) return;
+      if (log.loop.isStopped) return;
       if (error === null) {
         this.target = null;
         this.failure = null;
         tracer.event('info', 'purged', { erasure: target.erasureId, quarantined: this.status.quarantined });
       } else {
-        this.failure = { message: error.message, retryAtTick: this.ticks + toTicks(RETRY_MS) };
+        this.failure = { message: error.message, retryAtTick: this.ticks + log.toTicks(RETRY_MS) };
         tracer.event('warn', 'purge-failed', { erasure: target.erasureId, reason: error.message });
       }
     });

@@ -185,10 +185,10 @@ test('a flush writes nothing, and a slot is durable when the log has it', async 
   const { state } = opened;
   await accept(opened, 1, 6, 2);
   for (let slot = 1; slot <= 5; slot += 1) state.apply(slot, NOOP);
-  t.equal(state.freeze(), 5);
+  t.equal(state.captureSnapshot(), 5);
   t.equal(state.durableThrough, 2);
   await call<number>((done) => opened.log.write(persist([], { chosenThrough: 6 }), done));
-  await call<void>((done) => state.writeFrozen(done));
+  await call<void>((done) => state.persistSnapshot(done));
   t.equal(state.durableThrough, 5, 'slot 6 was not applied yet');
 });
 
@@ -252,7 +252,7 @@ test('a witness skips ahead to a head-only snapshot, and takes its configuration
   await call<void>((done) => installer.finish(1000, done));
   t.match(state, { appliedThrough: 1000, durableThrough: 0 });
   const configurations = [at(990, 800), at(999, 990)];
-  const mark = { chosenThrough: 1000, cutThrough: 1000, configurations };
+  const mark = { chosenThrough: 1000, truncatedThrough: 1000, configurations };
   await call<number>((done) => log.write(persist([], mark), done));
   t.match(state, { appliedThrough: 1000, durableThrough: 1000, configurations });
   state.apply(1001, change(999));

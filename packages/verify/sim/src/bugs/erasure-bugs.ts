@@ -12,15 +12,15 @@ import { wrap } from './patch.js';
 export const ERASURE_BUGS: readonly Bug[] = [
   {
     name: 'erased-value-in-snapshot',
-    title: 'a snapshot is read from a view of the disk that was opened before an erasure was scrubbed',
+    title: 'a snapshot is read from a view of the disk that was opened before an erasure was vacuumed',
     scenario: 'erase-under-crashes',
     seed: 3,
     state: (state) => {
       let staleView: StateSnapshot | null = null;
-      wrap(state, 'writeFrozen', (writeFrozen) => (done) => {
-        const { lastId, scrubbedThrough } = state.erasures;
-        if (scrubbedThrough < lastId) staleView ??= new StateSnapshot(state.store, 'all');
-        writeFrozen(done);
+      wrap(state, 'persistSnapshot', (persistSnapshot) => (done) => {
+        const { lastId, vacuumedThrough } = state.erasures;
+        if (vacuumedThrough < lastId) staleView ??= new StateSnapshot(state.store, 'all');
+        persistSnapshot(done);
       });
       wrap(state, 'openSnapshot', (openSnapshot) => (done) => {
         const view = staleView;
@@ -36,18 +36,23 @@ export const ERASURE_BUGS: readonly Bug[] = [
     replicas: 3,
     scenario: 'erase-with-witness',
     seed: 4,
-    replica: ({ ports, log: { stateManager, node } }) => {
+    replica: ({
+      ports,
+      log: {
+        internals: { stateManager, node },
+      },
+    }) => {
       // The argument is the highest slot that is safe to truncate. This one keeps S9, but ignores W1.
       wrap(
         stateManager.truncator,
-        'purgeBound',
-        (purgeBound) => () => purgeBound(ports.state.durableThrough - node.history.alpha),
+        'earlyBound',
+        (earlyBound) => () => earlyBound(ports.state.durableThrough - node.history.alpha),
       );
     },
   },
   {
     name: 'purged-value-received',
-    title: 'a replica that has purged writes the snapshot of a peer that has not scrubbed the erasure',
+    title: 'a replica that has purged writes the snapshot of a peer that has not vacuumed the erasure',
     scenario: 'erase-with-lagging-sender',
     state: (state) => {
       wrap(state, 'createInstaller', (createInstaller) => () => createInstaller(0));

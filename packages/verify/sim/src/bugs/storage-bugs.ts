@@ -56,8 +56,9 @@ export const STORAGE_BUGS: readonly Bug[] = [
         'write',
         (write) => (batch, done) =>
           write(
-            // `cutThrough` is the slot through which this write truncates the log.
-            batch.cutThrough === undefined ? batch : { ...batch, cutThrough: batch.cutThrough + 1000 },
+            batch.truncatedThrough === undefined
+              ? batch
+              : { ...batch, truncatedThrough: batch.truncatedThrough + 1000 },
             done,
           ),
       ),
@@ -130,7 +131,11 @@ export const STORAGE_BUGS: readonly Bug[] = [
   {
     name: 'unmarked-catch-up',
     title: 'a peer that is behind gets accepted values as if they were chosen',
-    replica: ({ log: { logDriver } }) => {
+    replica: ({
+      log: {
+        internals: { logDriver },
+      },
+    }) => {
       overrideProperty(logDriver, 'chosenThrough', () => Number.MAX_SAFE_INTEGER);
     },
   },
@@ -138,7 +143,11 @@ export const STORAGE_BUGS: readonly Bug[] = [
     name: 'digest-never-speaks',
     title: 'state hashes are never compared',
     scenario: 'state-diverges',
-    replica: ({ log: { stateManager } }) => {
+    replica: ({
+      log: {
+        internals: { stateManager },
+      },
+    }) => {
       stateManager.divergence.compare = () => undefined;
     },
   },
