@@ -16,8 +16,8 @@ const PER_1000: Record<number, Counts> = {
     frameBytes: 459_450,
     logSyncs: 3_000,
     logRecords: 9_000,
-    // One sector of the WAL file for each write, and later its records in the database.
-    logBytes: 2_252_460,
+    // One sector of the WAL for each write, the zeros that it overwrites, and later its pointer in the database.
+    logBytes: 3_335_736,
     stateSyncs: 12,
     stateRecords: 6_084,
     stateBytes: 1_207_875,
@@ -28,7 +28,7 @@ const PER_1000: Record<number, Counts> = {
     frameBytes: 264_846,
     logSyncs: 47,
     logRecords: 142,
-    logBytes: 401_123,
+    logBytes: 826_584,
     stateSyncs: 1,
     stateRecords: 3_027,
     stateBytes: 669_400,
@@ -39,7 +39,7 @@ const PER_1000: Record<number, Counts> = {
     frameBytes: 262_166,
     logSyncs: 3,
     logRecords: 10,
-    logBytes: 393_539,
+    logBytes: 474_408,
     stateSyncs: 1,
     stateRecords: 3_029,
     stateBytes: 667_647,
@@ -89,7 +89,7 @@ for (const [inFlight, allowed] of Object.entries(WATCHED_PER_1000)) {
  * Totals over all three replicas, for 1,000 puts of 10 KB, 64 in flight: each value is written once to the log and once
  * to the state.
  */
-const LARGE_PER_1000 = { logBytes: 30_827_507, stateBytes: 26_356_280 };
+const LARGE_PER_1000 = { logBytes: 32_077_994, stateBytes: 26_356_280 };
 
 test('a large value is written once to the log and once to the state', async (t) => {
   const cluster = await CountedCluster.start(await defaultOptions());

@@ -134,8 +134,9 @@ async function reload(state: KvState): Promise<void> {
     freeze?: KvState['captureSnapshot'];
     writeFrozen?: KvState['persistSnapshot'];
   };
-  (old.freeze ?? state.captureSnapshot).call(state);
-  for (const step of [(old.writeFrozen ?? state.persistSnapshot).bind(state), state.reload.bind(state)])
+  (old.freeze?.bind(state) ?? state.captureSnapshot.bind(state))();
+  const persist = old.writeFrozen?.bind(state) ?? state.persistSnapshot.bind(state);
+  for (const step of [persist, state.reload.bind(state)])
     await new Promise<void>((resolve, reject) =>
       step((error: Error | null) => (error ? reject(error) : resolve())),
     );

@@ -181,11 +181,11 @@ export class CountedCluster {
       completed: (task) => void this.tasks.push(task),
     });
     this.count(opened.disk.log, 'log');
-    // The write-ahead log (WAL) is created later, once the cluster version is set.
+    // The write-ahead log (WAL) is created later, once the cluster version is set. A frame counts as one record.
     const { stores } = opened.disk;
     const set = stores.set.bind(stores);
     stores.set = (name, content) => {
-      if (name === 'wal') this.count(content, 'log');
+      if (name === 'wal') this.count(content, 'log', () => 1);
       return set(name, content);
     };
     this.count(opened.disk.state, 'state');
@@ -193,13 +193,17 @@ export class CountedCluster {
     return opened;
   }
 
-  private count(content: MemoryContent | undefined, part: 'log' | 'state'): void {
+  private count(
+    content: MemoryContent | undefined,
+    part: 'log' | 'state',
+    recordsIn = (ops: readonly unknown[]): number => ops.length,
+  ): void {
     if (content === undefined) throw new Error(`there is no ${part}`);
     const apply = content.apply.bind(content);
     const [syncs, records, bytes] = [`${part}Syncs`, `${part}Records`, `${part}Bytes`] as const;
     content.apply = (ops) => {
       this.counts[syncs] += 1;
-      this.counts[records] += ops.length;
+      this.counts[records] += recordsIn(ops);
       this.counts[bytes] += ops.reduce((sum, { key, value }) => sum + key.length + (value?.length ?? 0), 0);
       apply(ops);
     };

@@ -25,5 +25,9 @@ export function syncDirectory(path: string): void {
 export async function syncDirectoryAsync(path: string): Promise<void> {
   if (!CAN_SYNC_DIRECTORIES) return;
   const directory = await open(path, 'r');
-  await directory.sync().finally(() => directory.close());
+  try {
+    await directory.sync();
+  } finally {
+    await directory.close();
+  }
 }

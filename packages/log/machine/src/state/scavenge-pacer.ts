@@ -19,6 +19,7 @@ export class ScavengePacer {
 
   onBatch(bytes: number): void {
     for (let left = GARBAGE_PER_BYTE * bytes; left >= ARRAY_BYTES; left -= ARRAY_BYTES)
+      // oxlint-disable-next-line unicorn/no-new-array -- one allocation, with no loop over the elements
       this.garbage = new Array(ARRAY_BYTES / ELEMENT_BYTES);
   }
 }

@@ -13,17 +13,18 @@ test('once the database has run out of disk space, no write is accepted until sp
   const disk = new MemoryDisk();
   const opened = await openMemoryDirectory(disk, OPTIONS);
   await write(opened, initialMembers(opened));
-  disk.log?.failWrites(new StoreError('no-space', 'full'), 'always');
+  const full = new StoreError('no-space', 'full');
+  disk.log?.failWrites(full, 'always');
   let slot = 2;
   const writeOn = async (): Promise<void> => {
     for (; slot < 1000; slot += 1) await write(opened, persist([entry(slot, String(slot))]));
   };
-  await t.rejects(writeOn(), { kind: 'no-space' });
+  await t.rejects(writeOn(), full);
   await t.rejects(
     call((done) => opened.log.reload(done)),
-    { kind: 'no-space' },
+    full,
   );
-  await t.rejects(writeOn(), { kind: 'no-space' });
+  await t.rejects(writeOn(), full);
   disk.log?.heal();
   await call((done) => opened.log.reload(done));
   await writeOn();
