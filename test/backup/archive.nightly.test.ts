@@ -21,6 +21,9 @@ import {
 import { until } from '../support/kvd-process.js';
 import { testSeed } from '../support/random.js';
 import { releasedProgram } from '../support/released.js';
+import { seededRandom, testSeed } from '../support/random.js';
+
+const random = seededRandom(testSeed());
 
 test('an archive has every revision although the archiver is killed repeatedly under load', async (t) => {
   await runArchiveScenario(t, { seed: testSeed(), kills: 8, revisions: 10, writes: 400 });
@@ -35,7 +38,7 @@ test('archiving continues through a rolling upgrade under load', async (t) => {
   t.teardown(() => cluster.close());
   const kv = await cluster.connect();
   t.teardown(() => kv.close());
-  const load = new MixedLoad(kv, Math.random);
+  const load = new MixedLoad(kv, random);
   const archiver = new Archiver(t, cluster.endpoints);
   archiver.start();
   const waits = (): boolean =>

@@ -141,7 +141,7 @@ export interface PutOptions extends MutationOptions, Conditions {
    * if the key had a TTL before. It cannot be combined with `lease`, `keepLease` or `expiresMs`, nor be used below
    * `kvd/`. Rejected with KVD_LEVEL_TOO_LOW if the cluster version is too low for this option.
    *
-   * The leader deletes expired keys shortly afterward, in batches, and quotas count them until then. The history keeps
+   * The leader deletes expired keys in batches, and quotas count them until then. The history keeps
    * the value, and records the deletion with the reason `expired`.
    */
   readonly ttlMs?: number;

@@ -485,7 +485,7 @@ test('errors state the allowed values and the source of the invalid one', async 
       /--witness: the entry of replica 1 in --peers does not end in \/witness/,
     ],
     [[...REQUIRED, '--witness', 'perhaps'], {}, /--witness must be true or false: not "perhaps"/],
-    [[...REQUIRED, '--dial', '2=h:9/witness'], {}, /\/witness is allowed only in --peers/],
+    [[...REQUIRED, '--dial', '2=h:9/witness'], {}, /\/witness is allowed only in the list of peers/],
     [[...REQUIRED, '--readmit', 'never'], {}, /--readmit must be auto or manual: "never" is not allowed/],
     [[...REQUIRED, '--site', 'a,b'], {}, /--site must be a site name/],
     [[...REQUIRED, '--accept-quorum', '0'], {}, /--accept-quorum must be an integer from 1 to 64: not 0/],

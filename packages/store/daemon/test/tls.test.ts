@@ -6,6 +6,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { describeWrongEndpoint, describeCertificateError } from '@kvd/protocol';
 import { type Test, test } from 'tap';
 import {
+  asFlag,
   StartError,
   Certificates,
   expiryOf,
@@ -25,7 +26,11 @@ function authorityIn(t: Test, name = 'tls'): TestAuthority {
 
 function credentialsOf(paths: TlsPaths): ReturnType<typeof parseCredentials> {
   const read = (file: string): string => readFileSync(file, 'utf8');
-  return parseCredentials({ cert: read(paths.cert), key: read(paths.key), ca: read(paths.ca) }, paths);
+  return parseCredentials(
+    { cert: read(paths.cert), key: read(paths.key), ca: read(paths.ca) },
+    paths,
+    asFlag,
+  );
 }
 
 test('certificate faults that peers would reject are detected: host, dates, issuer and purpose', (t) => {
@@ -37,7 +42,7 @@ test('certificate faults that peers would reject are detected: host, dates, issu
   const nowMs = Date.now();
   // The default time is later than any certificate issued for the call. Issuing one takes seconds on a busy machine.
   const kinds = (paths: TlsPaths, host: string, atMs = Date.now() + 1_000): readonly string[] =>
-    certificateProblemsOf(credentialsOf(paths), host, atMs).map(({ kind }) => kind);
+    certificateProblemsOf(credentialsOf(paths), host, atMs, asFlag).map(({ kind }) => kind);
   for (const host of ['db1.example', 'DB1.example', '10.0.0.1', '::1'])
     t.strictSame(kinds({ ca, ...good }, host), [], host);
   t.strictSame(kinds({ ca, ...good }, 'db1'), ['host'], 'the subject names no host');

@@ -60,6 +60,9 @@ import {
   text,
 } from '../../state/test/helpers.js';
 import t, { type Test, test } from 'tap';
+import { seededRandom, testSeed } from '../../../../test/support/random.js';
+
+const random = seededRandom(testSeed());
 
 const REQUEST = { replicaId: 1, initialCluster: INITIAL_CLUSTER };
 const CLUSTER = 'cd'.repeat(16);
@@ -637,7 +640,7 @@ for (const size of ['small', 'large'] as const) {
       const copy = join(scratch(t), 'copy');
       cpSync(path, copy, { recursive: true });
       const table = fileOf(copy, part, /\.ldb$/);
-      flip(table, Math.floor(Math.random() * (statSync(table).size - 48)));
+      flip(table, Math.floor(random() * (statSync(table).size - 48)));
       const opened = await openDirectory(copy, REQUEST);
       t.match(opened.repairNotices, [/the state was dropped .*\.ldb: the block at \d+ fails its checksum/]);
       t.equal(opened.state.appliedThrough, 0);

@@ -156,7 +156,7 @@ function warningsOf(sites: readonly SiteReport[], input: LayoutInput): string[] 
   const unlabeled = voters
     .filter(({ site }) => site === '')
     .map(
-      ({ id }) => `replica ${id} has no site, so it is assumed to fail independently: start it with --site`,
+      ({ id }) => `replica ${id} has no site, so it is assumed to fail independently: start it with a site`,
     );
   const unusable = input.preferredSites
     .filter((site) => !membersAt(site, input).some(({ role }) => role === 'voter'))

@@ -12,7 +12,7 @@ import {
 } from '@kvd/protocol/base';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { pemSourceName } from './pem-files.js';
-import { asFlag, type OptionNamer } from '../options/option-names.js';
+import type { OptionNamer } from '../options/option-names.js';
 
 /** The options --tls-cert, --tls-key, --tls-ca and --tls-crl. Each is the path of a PEM file, or PEM text, so none may be logged. */
 export interface TlsPaths {
@@ -48,7 +48,7 @@ const CLIENT_URI = 'urn:kvd:client:';
 /**
  * @throws Error naming the option whose file holds no certificate or key, or a key that does not match the certificate
  */
-export function parseCredentials(pems: Pems, paths: TlsPaths, nameOf = asFlag): Credentials {
+export function parseCredentials(pems: Pems, paths: TlsPaths, nameOf: OptionNamer): Credentials {
   const [leaf, ...intermediates] = readCertificates('cert', pems, paths, nameOf);
   const authorities = readCertificates('ca', pems, paths, nameOf);
   if (leaf === undefined || authorities.length === 0) throw new Error('no certificate');
@@ -89,7 +89,7 @@ export function certificateProblemsOf(
   credentials: Credentials,
   host: string,
   nowMs: number,
-  nameOf = asFlag,
+  nameOf: OptionNamer,
 ): readonly CertificateProblem[] {
   const [leaf] = credentials.chain;
   const problems: CertificateProblem[] = [];

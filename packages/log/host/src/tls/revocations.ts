@@ -2,7 +2,7 @@
 import { AsnConvert } from '@peculiar/asn1-schema';
 import { CertificateList } from '@peculiar/asn1-x509';
 import { verify, type X509Certificate } from 'node:crypto';
-import { asFlag, type OptionNamer } from '../options/option-names.js';
+import type { OptionNamer } from '../options/option-names.js';
 
 export interface Revocations {
   /** When the next list is due, or Infinity if no list specifies that. */
@@ -35,7 +35,7 @@ const HASHES: Readonly<Record<string, string | null>> = {
 export function readRevocations(
   pem: string,
   authorities: readonly X509Certificate[],
-  nameOf = asFlag,
+  nameOf: OptionNamer,
 ): Revocations {
   const lists = [...pem.matchAll(PEM)].map(([, body = '']) =>
     readList(Buffer.from(body, 'base64'), authorities, nameOf),

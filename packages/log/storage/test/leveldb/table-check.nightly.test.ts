@@ -37,6 +37,9 @@ import {
   run,
   scratch,
 } from '../../../../store/state/test/helpers.js';
+import { seededRandom, testSeed } from '../../../../../test/support/random.js';
+
+const random = seededRandom(testSeed());
 
 const FOOTER_BYTES = 48;
 const TRAILER_BYTES = 5;
@@ -143,7 +146,7 @@ test('a flipped bit at a random offset in one of many tables is detected', async
     t.ok(tables.length > 3, `${tables.length} tables`);
     for (let i = 0; i < 40; i += 1) {
       const path = join(directory, tables[i % tables.length] ?? '');
-      const at = Math.floor(Math.random() * (statSync(path).size - FOOTER_BYTES));
+      const at = Math.floor(random() * (statSync(path).size - FOOTER_BYTES));
       flip(path, at);
       await t.rejects(checkTables(directory), { kind: 'damaged', message: /fails its checksum/ }, `at ${at}`);
       flip(path, at);
@@ -223,7 +226,7 @@ test('killing a process during compaction causes no corruption', async (t) => {
       stdio: ['ignore', 'pipe', 'inherit'],
     });
     await once(child.stdout, 'data');
-    await sleep(200 + Math.random() * 200);
+    await sleep(200 + random() * 200);
     await t.resolves(checkTables(directory), 'the check also passes while the database is open');
     child.kill('SIGKILL');
     await once(child, 'exit');

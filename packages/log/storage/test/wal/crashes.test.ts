@@ -2,9 +2,10 @@
 import { isDeepStrictEqual } from 'node:util';
 import { test } from 'tap';
 import { MemoryDisk, type OpenedDirectory, openMemoryDirectory } from '@kvd/data-directory';
+import { seededRandom, testSeeds } from '../../../../../test/support/random.js';
 import { ALL_KEYS } from '../../src/database/ordered-store.js';
 import { StoreError } from '../../src/errors.js';
-import { call, entry, INCARNATION, persist, randomFrom } from '../../../../store/state/test/helpers.js';
+import { call, entry, INCARNATION, persist } from '../../../../store/state/test/helpers.js';
 import { contents, initialMembers, read, REQUEST, write } from './helpers.js';
 
 const OPTIONS = { ...REQUEST, newIncarnation: () => INCARNATION };
@@ -56,12 +57,12 @@ test('a checkpoint that hangs delays no write, until the replay would become too
 });
 
 test('what was acknowledged can be read, and what was purged is gone, wherever the power fails', async (t) => {
-  const firstSeed = Number(process.env['KVD_SEED'] ?? 1);
-  t.comment(`seeds from ${firstSeed}`);
+  const seeds = testSeeds(10);
+  t.comment(`seeds from ${seeds[0]}`);
   let crashes = 0;
   let purges = 0;
-  for (let seed = firstSeed; seed < firstSeed + 10; seed += 1) {
-    const random = randomFrom(seed);
+  for (const seed of seeds) {
+    const random = seededRandom(seed);
     const below = (n: number): number => Math.floor(random() * n);
     const disk = new MemoryDisk();
     const tasks: (() => void)[] = [];

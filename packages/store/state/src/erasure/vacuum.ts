@@ -1,6 +1,6 @@
 /**
  * The vacuum of erasures: deletes erased versions and their out-of-line values from disk, page by page. kv-state.ts
- * writes each page as one batch, between flushes. (It is unrelated to the vacuum that verifies a state's checksums.)
+ * writes each page as one batch, between flushes.
  *
  * Rule: only erasures that are on disk are vacuumed.
  * Why safe: a reader looks for no version that the erasure table hides, and after a crash the table still hides every
