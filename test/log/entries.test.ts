@@ -43,6 +43,15 @@ test('every replica yields what apply() got, with rejected commands and without 
   }
 });
 
+test('a log of few large commands is truncated by their size', async (t) => {
+  const { open } = await logCluster(t, 1, { alpha: 4 });
+  const machine = Object.assign(new Counter(), { apply: () => 0 });
+  const log = (await open(machine)) as unknown as Log<Uint8Array, number>;
+  for (let i = 0; i < 130; i++) await log.submit(Buffer.alloc(1_000_000), PATIENT);
+  await until(async () => (await log.status()).firstIndex > 20);
+  t.ok((await log.status()).firstIndex < 70, '64 MiB are kept for replicas that lag');
+});
+
 test('retainBytes keeps the newest commands through snapshots and a restart, and no more than it must', async (t) => {
   // Each command has ten bytes.
   const { open } = await logCluster(t, 1, { ...SHORT_LOG, retainBytes: 1000 });

@@ -172,8 +172,8 @@ export type LogEvent =
    */
   | 'leader-unpinned'
   /**
-   * A write to the log failed, so the replica stops voting. If the disk is full, it retries. After any other error it
-   * exits with code 4.
+   * A write to the log failed, so the replica stops voting. If the disk is full or file descriptors have run out, it
+   * retries. After any other error it exits with code 4.
    * @levels error
    * @fields error
    */

@@ -102,7 +102,7 @@ function foundingReason({ node, options }: StatusSources): string {
   // Quarantine (moving damaged files aside) forbids a replica to take part in bootstrapping.
   return options.mayBootstrap
     ? 'waiting for all founding members'
-    : 'its data directory was quarantined: it is waiting for a peer that knows the cluster. If there is none, restore the directory from a backup';
+    : 'its data directory was quarantined: it is waiting for a peer that knows the cluster. If there is none, restore a backup';
 }
 
 function learnerReason({ node, identity, options, service }: StatusSources): string {

@@ -77,7 +77,7 @@ test('a slot whose apply threw is retried only after the preceding slots are flu
       state.appliedThrough = slot;
       return [];
     },
-    freeze: (): Slot => state.appliedThrough,
+    captureSnapshot: (): Slot => state.appliedThrough,
     persistSnapshot(done: (error: null) => void) {
       state.durableThrough = state.appliedThrough;
       done(null);

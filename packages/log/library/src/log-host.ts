@@ -167,7 +167,7 @@ export class LogHost<Command, Result> {
       const problem = `the log in ${options.dataDirectory} was damaged, and has no other replica`;
       throw new KvdError(
         'KVD_STORAGE',
-        `${problem}; its files were moved to kvd-log/set-aside: restore the directory from a backup`,
+        `${problem}; its files were moved to kvd-log/set-aside: restore a backup with restoreLog()`,
       );
     }
     this.#replica = await MachineReplica.open(

@@ -136,6 +136,7 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    *
    * @throws KvdError KVD_COMPACTED: the next command is no longer at this replica (`firstIndex`, `retainBytes`).
    *   KVD_CLOSED: the signal has fired, or the log is closed. KVD_STATE_DIVERGED: this replica differs from the majority.
+   *   KVD_STORAGE: the log on this replica's disk cannot be read.
    */
   entries(options?: EntriesOptions): AsyncGenerator<LogEntry<Command>> {
     return this.#host.replica.entries(options);

@@ -11,7 +11,7 @@ export function checkRecovered(log: LogHandle, { driver, index }: MachineState):
     if (mayHavePeer) return;
     throw new KvdError(
       'KVD_STORAGE',
-      'the snapshot is damaged or missing, and neither the log nor another member can replace it; nothing was changed: restore the directory from a backup',
+      'the snapshot is damaged or missing, and neither the log nor another member can replace it; nothing was changed: restore a backup with restoreLog()',
     );
   }
   // The machine gets a command only once the log has it on disk (`persistsOnApply`), so no crash explains this.

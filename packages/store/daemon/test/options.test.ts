@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test, type Test } from 'tap';
-import { StartError } from '@kvd/host';
+import { asFlag, StartError } from '@kvd/host';
 import type { KvdOptions } from '../src/options/kvd-options.js';
 import { OPTION_NAMES, type OptionName } from '../src/options/option-table.js';
 import { parseCommandLine } from '../src/options/options.js';
@@ -137,6 +137,7 @@ function others(name: OptionName): string[] {
 
 test('the defaults suit a LAN, and chaos is off', async (t) => {
   t.strictSame(await parse(REQUIRED), {
+    nameOf: asFlag,
     id: 1,
     peers: [
       { id: 1, address: '127.0.0.1:15000', role: 'voter' },

@@ -12,6 +12,8 @@ import { LogWindow } from './log-window.js';
 
 /** The log is truncated in steps of at most this many slots, so that no write takes long. */
 const TRUNCATE_STEP_SLOTS = 256;
+/** With large batches, a smaller step is taken whenever this many bytes have been applied. */
+const TRUNCATE_STEP_BYTES = 16 * 1024 * 1024;
 /**
  * The log keeps at most this many bytes of applied batches, however few slots that is. With a quarter of this, a
  * replica that missed two seconds of large writes would need a snapshot.
@@ -42,6 +44,7 @@ export class LogTruncator {
   private readonly window: LogWindow;
   private readonly archiveWindow: LogWindow;
   private requestedThrough: Slot = 0;
+  private bytesSinceStep = 0;
 
   constructor(
     /** How many applied slots stay in the log, so that a lagging replica needs no snapshot. */
@@ -63,6 +66,7 @@ export class LogTruncator {
 
   onApplied({ slot, value }: ChosenEntry): void {
     const bytes = value.type === 'batch' ? value.bytes.length : 0;
+    this.bytesSinceStep += bytes;
     this.window.onApplied(slot, bytes);
     this.archiveWindow.onApplied(slot, bytes);
   }
@@ -80,8 +84,10 @@ export class LogTruncator {
     const safeThrough = this.safeThrough();
     const earlyThrough = this.earlyBound(safeThrough);
     const through = Math.max(earlyThrough, Math.min(safeThrough, this.unwantedThrough()));
-    const isWorthAStep = through - truncatedThrough >= Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots);
-    if (!isWorthAStep && earlyThrough <= truncatedThrough) return;
+    const stepSlots =
+      this.bytesSinceStep >= TRUNCATE_STEP_BYTES ? 1 : Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots);
+    if (through - truncatedThrough < stepSlots && earlyThrough <= truncatedThrough) return;
+    this.bytesSinceStep = 0;
     this.requestedThrough = Math.min(through, truncatedThrough + TRUNCATE_STEP_SLOTS);
     this.node.step({ type: 'truncate', through: this.requestedThrough });
   }

@@ -113,7 +113,11 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
 
 function latestOf(configurations: readonly ConfigurationAt[]): Configuration {
   const latest = configurations.at(-1);
-  if (latest === undefined) throw new KvdError('KVD_STORAGE', 'it has received nothing from its cluster');
+  if (latest === undefined)
+    throw new KvdError(
+      'KVD_STORAGE',
+      'its log is empty: it has received nothing from its cluster, or was quarantined',
+    );
   return latest.configuration;
 }
 

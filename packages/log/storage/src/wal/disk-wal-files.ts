@@ -193,4 +193,4 @@ function asReadError(segment: SegmentNumber, error: unknown): StoreError {
 }
 
 const shortWrite = (segment: SegmentNumber): StoreError =>
-  new StoreError('no-space', `short write to the WAL file ${segmentFileName(segment)}`);
+  new StoreError('no-space', `no space left on device: a write to ${segmentFileName(segment)} was cut short`);

@@ -24,6 +24,8 @@ import { WalTail } from './wal-tail.js';
 const OVERDUE_CHECKPOINTS_MAX = 8;
 /** A frame that is larger than this fraction of the preallocation gains too little from it to be written twice. */
 const PREALLOCATED_FRACTION_MAX = 1 / 8;
+/** The preallocation doubles from this size on, so that a replica that restarts often leaves only small segments. */
+const FIRST_PREALLOCATION_BYTES = 4096;
 
 /** A segment that this process has created. `offset` is where the next frame goes. */
 interface OpenSegment extends WalPosition {
@@ -134,7 +136,8 @@ export class WriteAheadLog {
       const preallocates =
         active.offset + frame.length > active.fileBytes &&
         frame.length <= preallocateBytes * PREALLOCATED_FRACTION_MAX;
-      const bytes = encoder.bytesOf(frame, preallocates ? preallocateBytes : 0);
+      const zeroBytes = Math.min(preallocateBytes, Math.max(FIRST_PREALLOCATION_BYTES, active.offset));
+      const bytes = encoder.bytesOf(frame, preallocates ? zeroBytes : 0);
       files.write(active.segment, active.offset, bytes, (error) => {
         // A checkpoint may have failed meanwhile.
         if (error !== null || this.failure !== null) return done(this.fail(error), undefined);
