@@ -17,8 +17,13 @@ const LIMITS: WalLimits = {
   checkpointBytes: 16 * SECTOR_BYTES,
   checkpointWrites: 8,
 };
-/** A torn sector is garbage from this byte on. */
+/** A torn sector is garbage from this byte on, or from its last used byte if that comes first. */
 const TORN_OFFSET = 32;
+
+interface Sector {
+  readonly key: Buffer;
+  readonly value: Buffer;
+}
 
 /** Where the sectors are kept. */
 export interface MemoryWalMedium {
@@ -33,8 +38,8 @@ function mediumOf(content: MemoryContent): MemoryWalMedium {
 
 export class MemoryWalFiles implements WalFiles {
   private opened: MemoryStore | null = null;
-  /** What reaches the disk if the process crashes now. Empty if no write is in flight. */
-  private tornWrite: readonly StoreOp[] = [];
+  /** The sectors of the write in flight. */
+  private inFlight: readonly Sector[] = [];
 
   constructor(
     private readonly medium: MemoryWalMedium = mediumOf(new MemoryContent()),
@@ -43,7 +48,13 @@ export class MemoryWalFiles implements WalFiles {
 
   /** Of a write in flight, all sectors reach the disk, but one is garbled. */
   crash(): void {
-    if (this.tornWrite.length > 0) this.medium.content()?.apply(this.tornWrite);
+    const { inFlight } = this;
+    // Garbage in the zeros after a frame would leave it intact.
+    const used = inFlight.filter(({ value }) => value.some((byte) => byte !== 0));
+    if (used[0] === undefined) return;
+    const torn = used[(offsetOf(used[0].key) / SECTOR_BYTES) % used.length];
+    const sectors = inFlight.map((op) => (op === torn ? { key: op.key, value: garbled(op.value) } : op));
+    this.medium.content()?.apply(sectors);
   }
 
   list(): readonly SegmentNumber[] {
@@ -82,13 +93,9 @@ export class MemoryWalFiles implements WalFiles {
 
   write(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void {
     const ops = sectorOps(segment, offset, bytes);
-    const torn = (offset / SECTOR_BYTES) % ops.length;
-    this.tornWrite = ops.map(({ key, value }, i) => ({
-      key,
-      value: i === torn ? Buffer.from(value).fill(0xff, TORN_OFFSET) : value,
-    }));
+    this.inFlight = ops;
     this.store.batch(ops, (error) => {
-      this.tornWrite = [];
+      this.inFlight = [];
       done(error, undefined);
     });
   }
@@ -135,12 +142,20 @@ export class MemoryWalFiles implements WalFiles {
   }
 }
 
+function garbled(sector: Buffer): Buffer {
+  const start = Math.min(
+    TORN_OFFSET,
+    sector.findLastIndex((byte) => byte !== 0),
+  );
+  return Buffer.from(sector.map((byte, i) => (i < start ? byte : ~byte)));
+}
+
 const keyOf = (segment: SegmentNumber, offset: number): Buffer =>
   Buffer.concat([numberKey('', segment), numberKey('', offset)]);
 const segmentOf = (key: Buffer): SegmentNumber => readU53(key, 0);
 const offsetOf = (key: Buffer): number => readU53(key, U53_BYTES);
 
-function sectorOps(segment: SegmentNumber, offset: number, bytes: Buffer): { key: Buffer; value: Buffer }[] {
+function sectorOps(segment: SegmentNumber, offset: number, bytes: Buffer): Sector[] {
   return Array.from({ length: bytes.length / SECTOR_BYTES }, (_, i) => ({
     key: keyOf(segment, offset + i * SECTOR_BYTES),
     value: bytes.subarray(i * SECTOR_BYTES, (i + 1) * SECTOR_BYTES),

@@ -83,7 +83,7 @@ export class ErasureChecker {
 
   /**
    * Checks that the databases of a disk hold nothing that the erasures through `erasureId` have erased. The WAL is
-   * not searched, because overwriting it is the work of the daemon's purger, which the simulator replaces.
+   * not searched, because its bytes do not tell an erased value from a later command's copy.
    *
    * @throws StoreError if a fault makes the disk unreadable
    */

@@ -120,11 +120,11 @@ export class Host extends LogHost<MachineContext> {
     };
   }
 
-  private createPurger({ identity }: OpenedDirectory): SimPurger {
+  private createPurger({ identity, log }: OpenedDirectory): SimPurger {
     const { world, disk } = this;
     const random = new Random(world.plan.seed, `purger ${this.number} ${this.processNumber}`);
     return new SimPurger(
-      { identity, disk, random, after: (delayMs, run) => this.after(delayMs, run) },
+      { identity, log, disk, random, after: (delayMs, run) => this.after(delayMs, run) },
       world,
     );
   }

@@ -1,13 +1,13 @@
 /**
- * The purger of a simulated process. The daemon's purger rewrites files to remove the bytes of deleted records. The
- * simulated disk keeps no such bytes, so this one only takes time, sometimes fails, and checks that the replica has
- * really deleted every record with an erased value. A crash interrupts it.
+ * The purger of a simulated process. It purges the log as the daemon's purger does. The simulated databases keep no bytes of
+ * deleted records, so for them it only takes time, sometimes fails, and checks that the replica has really deleted every
+ * record with an erased value. A crash interrupts it.
  */
 import type { Identity } from '@kvd/paxos';
 import type { ErasureId, Revision } from '@kvd/protocol';
 import type { Done } from '@kvd/log-core';
 import type { Purger, PurgeTarget } from '@kvd/store-service';
-import { StoreError } from '@kvd/storage';
+import { type OrderedLogStore, StoreError } from '@kvd/storage';
 import { safety } from '../checkers/violation.js';
 import type { Random } from '../run/random.js';
 import type { VirtualDisk } from './disk.js';
@@ -20,6 +20,7 @@ const FAILURE_PROBABILITY = 0.2;
 /** The purger's view of its process. */
 export interface PurgingProcess {
   readonly identity: Identity;
+  readonly log: OrderedLogStore;
   readonly disk: VirtualDisk;
   readonly random: Random;
   /** Runs the callback after a delay, unless the process has ended by then. */
@@ -48,20 +49,24 @@ export class SimPurger implements Purger {
   }
 
   purge(target: PurgeTarget, done: Done<void>): void {
-    const { identity, random } = this.process;
+    const { identity, log, random } = this.process;
     if (this.isPurging)
       throw safety('purge', `replica ${identity.replicaId} began a purge during another one`);
     this.isPurging = true;
-    this.process.after(random.exponential(PURGE_MEAN_MS), () => {
+    const end = (logError: Error | null): void => {
       this.isPurging = false;
-      const error = this.finish(target);
+      const error = logError ?? this.finish(target);
       this.world.eventLog.trace(identity.replicaId, () =>
         error === null
           ? `has purged through erasure ${target.erasureId}`
           : `a purge failed: ${error.message}`,
       );
       done(error, undefined);
-    });
+    };
+    // Without segments, the log has nothing but its database.
+    this.process.after(random.exponential(PURGE_MEAN_MS), () =>
+      log.wal.database.head.wal === null ? end(null) : log.purge(end),
+    );
   }
 
   /** Returns the error of a purge that fails. */
