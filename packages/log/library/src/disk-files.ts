@@ -72,7 +72,9 @@ class DiskDraft implements DraftFile {
   ) {}
 
   async append(bytes: Uint8Array): Promise<void> {
-    await this.file.appendFile(bytes);
+    // appendFile() would take a turn of the event loop for each 512 KiB.
+    for (let offset = 0; offset < bytes.length; )
+      offset += (await this.file.write(bytes, offset)).bytesWritten;
     this.#unsyncedBytes += bytes.length;
     if (this.#unsyncedBytes < UNSYNCED_BYTES_MAX) return;
     this.#unsyncedBytes = 0;

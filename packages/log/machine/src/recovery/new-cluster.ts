@@ -186,7 +186,7 @@ async function copyFiles(files: MachineFiles, replica: NewReplica): Promise<Meta
   if (latest === undefined) return new Metadata();
   return withFile(files, latest.name, async (file) => {
     await writeSnapshot(readBlocks(file), replica);
-    return readMetadata(file);
+    return (await readMetadata(file)).metadata;
   });
 }
 

@@ -6,8 +6,7 @@
  */
 import { hash } from 'node:crypto';
 import { type ClusterMs, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_TTL_MS } from '@kvd/protocol/base';
-import { crc32Of } from '@kvd/storage';
-import { IdIndex } from './id-index.js';
+import { hashOf, IdIndex } from './id-index.js';
 
 const SEGMENT_BYTES = 256 * 1024;
 /** An address is the number of a segment times this, plus an offset. A large record has a segment to itself. */
@@ -55,7 +54,7 @@ export class IdTable {
 
   get(id: string): IdRecord | null {
     const length = encodedId.write(id);
-    return this.index.find(crc32Of(encodedId, 0, length), (address) => this.recordAt(address, length));
+    return this.index.find(hashOf(encodedId, 0, length), (address) => this.recordAt(address, length));
   }
 
   add(id: string, { index, appliedMs, fingerprint, outcome }: IdRecord): void {
@@ -69,7 +68,9 @@ export class IdTable {
     bytes.writeUInt32BE(outcome.length, offset + OUTCOME_LENGTH);
     for (let i = 0; i < idLength; i += 1) bytes[offset + HEADER_BYTES + i] = encodedId[i] as number;
     bytes.set(outcome, offset + HEADER_BYTES + idLength);
-    this.indexNextRecord(segment);
+    const firstAddress = this.droppedSegments * ADDRESSES_PER_SEGMENT;
+    this.index.add(hashOf(encodedId, 0, idLength), this.lastSegmentAddress + offset, firstAddress);
+    segment.used += HEADER_BYTES + idLength + outcome.length;
     segment.lastMs = appliedMs;
   }
 
@@ -89,28 +90,23 @@ export class IdTable {
     return this.segments.map(({ bytes, used }) => bytes.subarray(0, used));
   }
 
-  /** Takes over one captured segment. */
+  /** Takes over one captured segment. No id may have been added or looked up yet. */
   load(bytes: Buffer): void {
     const segment = this.addSegment(bytes);
+    const address = this.lastSegmentAddress;
     let last = 0;
-    while (segment.used < bytes.length) {
-      last = segment.used;
-      this.indexNextRecord(segment);
+    for (let offset = 0; offset < bytes.length; ) {
+      last = offset;
+      const idEnd = offset + HEADER_BYTES + bytes.readUInt16BE(offset + ID_LENGTH);
+      this.index.load(hashOf(bytes, offset + HEADER_BYTES, idEnd), address + offset);
+      offset = idEnd + bytes.readUInt32BE(offset + OUTCOME_LENGTH);
     }
+    segment.used = bytes.length;
     segment.lastMs = bytes.readUIntBE(last + APPLIED_MS, 6);
   }
 
-  /** Makes the record that follows the used part of the last segment count. */
-  private indexNextRecord(segment: Segment): void {
-    const { bytes, used: offset } = segment;
-    const idEnd = offset + HEADER_BYTES + bytes.readUInt16BE(offset + ID_LENGTH);
-    const number = this.droppedSegments + this.segments.length - 1;
-    this.index.add(
-      crc32Of(bytes, offset + HEADER_BYTES, idEnd),
-      number * ADDRESSES_PER_SEGMENT + offset,
-      this.droppedSegments * ADDRESSES_PER_SEGMENT,
-    );
-    segment.used = idEnd + bytes.readUInt32BE(offset + OUTCOME_LENGTH);
+  private get lastSegmentAddress(): number {
+    return (this.droppedSegments + this.segments.length - 1) * ADDRESSES_PER_SEGMENT;
   }
 
   /** Returns null unless the record has the id in `encodedId`, and has not expired. */

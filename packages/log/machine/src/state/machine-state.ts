@@ -29,6 +29,7 @@ import { ScavengePacer } from './scavenge-pacer.js';
 import { SESSION_IDLE_MS } from './sessions.js';
 import { type OutcomeListener, SlotApplier } from './slot-applier.js';
 import {
+  type BlockPosition,
   captureMetadata,
   encodeSnapshot,
   readBlocks,
@@ -258,7 +259,7 @@ export class MachineState implements StateMachine {
 
   private onSlotFinished(value: Value): void {
     this.unfinishedSlot = null;
-    this.schedule.onApplied(value);
+    this.schedule.onApplied(value, this.applier.addedIds);
     if (value.type === 'batch') this.pacer.onBatch(value.bytes.length);
     if (this.earlierIds.length === 0 || this.index < this.driver.index) return;
     this.earlierIds.length = 0;
@@ -409,13 +410,13 @@ export class MachineState implements StateMachine {
     if (name === null) return this.adopt(new Metadata(), 'nothing');
     const file = await this.ports.files.open(name);
     try {
-      const metadata = await readMetadata(file);
+      const { metadata, end } = await readMetadata(file);
       const { driver } = this;
       const { head } = metadata;
       driver.requireVersion(head.version);
       const chain = await this.commands.readChain(head.slot);
       if (driver.index < head[required] || (driver.index <= head.index && driver.mayJustHaveMigrated(head)))
-        await this.restore(file, head);
+        await this.restore(file, end, head);
       this.adopt(metadata, 'snapshot', chain);
       this.stored = { name, head: { ...head }, wasSent: false };
       this.schedule.onStored(file.size);
@@ -428,11 +429,11 @@ export class MachineState implements StateMachine {
     }
   }
 
-  private async restore(file: ReadableFile, { index, version }: Head): Promise<void> {
+  private async restore(file: ReadableFile, from: BlockPosition, { index, version }: Head): Promise<void> {
     // The first pass only verifies, so that a damaged snapshot leaves the machine as it is.
-    const blocks = this.untilCanceled(readBlocks(file));
+    const blocks = this.untilCanceled(readBlocks(file, from));
     while ((await blocks.next()).done !== true);
-    await this.driver.restore(this.untilCanceled(readMachineBytes(file)), { index, version });
+    await this.driver.restore(this.untilCanceled(readMachineBytes(file, from)), { index, version });
   }
 
   private adopt(metadata: Metadata, base: ReplayBase, chain: readonly StoredPage[] = []): void {

@@ -31,6 +31,8 @@ export interface SlotApplierDependencies {
 }
 
 export class SlotApplier {
+  /** How many ids the current slot has added. */
+  addedIds = 0;
   /** What the command index needs to know of the current slot: how many commands it had so far, and which were applied. */
   private position = 0;
   private skipped: number[] = [];
@@ -46,6 +48,7 @@ export class SlotApplier {
     this.position = 0;
     this.skipped = [];
     this.appliedBytes = 0;
+    this.addedIds = 0;
     const results: boolean[] = [];
     const batch = value.type === 'batch' ? decodeBatch(value.bytes) : null;
     // The batch of a superseded leader has no effect (S6).
@@ -140,6 +143,7 @@ export class SlotApplier {
       fingerprint: fingerprintOf(command.bytes),
       outcome,
     });
+    this.addedIds += 1;
     if (isNew && driver.hasOwnStorage) journal.append(head.index, outcome);
     return isNew ? executed : decodeOutcome(outcome);
   }

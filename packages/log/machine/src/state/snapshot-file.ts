@@ -22,6 +22,8 @@ import { type Head, headCodec, Metadata } from './metadata.js';
 const KIND = { head: 1, sessions: 2, ids: 3, machine: 4, end: 5, extension: 6 } as const;
 const BLOCK_BYTES_MAX = 2 * 1024 * 1024;
 const SESSIONS_PER_BLOCK = 4096;
+/** Each write waits for a turn of the event loop. With one block at a time, a busy replica would never finish. */
+const ID_BLOCKS_PER_WRITE = 16;
 
 const sessionsCodec = list(
   'sessions',
@@ -60,7 +62,12 @@ export async function* encodeSnapshot(
     checksum = withBlock(checksum, block);
     return block;
   };
-  for (const { kind, body } of metadata) yield encode(kind, body);
+  const pending: Buffer[] = [];
+  for (const [i, { kind, body }] of metadata.entries()) {
+    pending.push(encode(kind, body));
+    if (kind === KIND.ids && metadata[i + 1]?.kind === kind && pending.length < ID_BLOCKS_PER_WRITE) continue;
+    yield Buffer.concat(pending.splice(0));
+  }
   for await (const body of machineBlocks) yield encode(KIND.machine, body);
   yield encode(KIND.end, encodeAs(endCodec, checksum));
 }
@@ -71,7 +78,9 @@ const withBlock = (checksum: number, block: Buffer): number =>
 /** Verifies the blocks of one snapshot, in order. */
 export class SnapshotVerifier {
   isComplete = false;
-  private checksum = 0;
+
+  /** To begin after some blocks, pass the checksum that they have left. */
+  constructor(public checksum = 0) {}
 
   /** @throws StoreError damaged */
   verify(bytes: Buffer): Block {
@@ -86,13 +95,23 @@ export class SnapshotVerifier {
   }
 }
 
+/** The beginning of a block, and the checksum of the blocks before it. */
+export interface BlockPosition {
+  readonly offset: number;
+  readonly checksum: number;
+}
+
 /** @throws StoreError damaged */
-export async function* readBlocks(file: ReadableFile): AsyncGenerator<Block> {
-  const verifier = new SnapshotVerifier();
-  for (let position = 0; !verifier.isComplete; ) {
-    const bytes = await readBlockAt(file, position);
-    position += bytes.length;
-    yield verifier.verify(bytes);
+export async function* readBlocks(
+  file: ReadableFile,
+  from: BlockPosition = { offset: 0, checksum: 0 },
+): AsyncGenerator<Block & BlockPosition> {
+  const verifier = new SnapshotVerifier(from.checksum);
+  for (let { offset } = from; !verifier.isComplete; ) {
+    const bytes = await readBlockAt(file, offset);
+    const { checksum } = verifier;
+    yield { ...verifier.verify(bytes), offset, checksum };
+    offset += bytes.length;
   }
 }
 
@@ -109,10 +128,14 @@ export async function readBlockAt(
   return file.read(position, length);
 }
 
-/** Reads no further than the metadata goes. */
-export async function readMetadata(file: ReadableFile): Promise<Metadata> {
+/** Reads no further than the metadata goes. `end` is where the machine's bytes begin. */
+export async function readMetadata(
+  file: ReadableFile,
+): Promise<{ readonly metadata: Metadata; readonly end: BlockPosition }> {
   let metadata = new Metadata();
-  for await (const { kind, body } of readBlocks(file)) {
+  let end: BlockPosition = { offset: 0, checksum: 0 };
+  for await (const { kind, body, offset, checksum } of readBlocks(file)) {
+    end = { offset, checksum };
     if (kind === KIND.head) metadata = new Metadata(decodeAs(headCodec, body, 'head'));
     else if (kind === KIND.ids) metadata.ids.load(body);
     else if (kind === KIND.sessions)
@@ -124,7 +147,7 @@ export async function readMetadata(file: ReadableFile): Promise<Metadata> {
     } else break;
   }
   metadata.ids.expire(metadata.head.clusterMs);
-  return metadata;
+  return { metadata, end };
 }
 
 /** Null for any block but the first. */
@@ -132,8 +155,8 @@ export function headIn({ kind, body }: Block): Head | null {
   return kind === KIND.head ? decodeAs(headCodec, body, 'head') : null;
 }
 
-export async function* readMachineBytes(file: ReadableFile): AsyncGenerator<Uint8Array> {
-  for await (const { kind, body } of readBlocks(file)) if (kind === KIND.machine) yield body;
+export async function* readMachineBytes(file: ReadableFile, from: BlockPosition): AsyncGenerator<Uint8Array> {
+  for await (const { kind, body } of readBlocks(file, from)) if (kind === KIND.machine) yield body;
 }
 
 /** The same snapshot with another head. All other blocks are kept, whatever their kind. */

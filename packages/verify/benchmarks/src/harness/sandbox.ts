@@ -23,7 +23,7 @@ export class Sandbox {
 
   constructor() {
     // The exit event also fires after an uncaught error, when `close()` is never called.
-    process.once('exit', () => this.killAndRemove());
+    process.once('exit', this.killAndRemove);
   }
 
   /** Creates a directory below the root, and returns its path. */
@@ -92,9 +92,10 @@ export class Sandbox {
     return child;
   }
 
-  private killAndRemove(): void {
+  private readonly killAndRemove = (): void => {
+    process.off('exit', this.killAndRemove);
     this.isClosed = true;
     for (const child of this.children) child.kill('SIGKILL');
     this.remove(this.root);
-  }
+  };
 }
