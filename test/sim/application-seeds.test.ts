@@ -220,9 +220,10 @@ finds(
   inState(({ guard }) => wrap(guard, 'mayInstall', () => () => true)),
   upgrading(IN_MEMORY),
 );
+// The second application may first be noticed as a command out of order.
 finds(
   'a group is applied although its session may have been forgotten',
-  /^exactly-once/,
+  /^(exactly-once|order)/,
   inMetadata(({ sessions }) =>
     wrap(
       sessions,
