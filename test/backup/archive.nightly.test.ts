@@ -19,7 +19,6 @@ import {
   startCluster,
 } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
-import { testSeed } from '../support/random.js';
 import { releasedProgram } from '../support/released.js';
 import { seededRandom, testSeed } from '../support/random.js';
 
