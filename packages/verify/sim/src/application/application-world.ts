@@ -65,7 +65,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
       if (!this.hasUpgraded && this.commands.appliedVersion === this.checks.application.upgradesTo)
         this.onUpgraded();
     }
-    if (this.whyNotRecovered !== '')
+    if (this.whyNotRecovered !== '' && !this.lacksMajorityOfStates)
       this.violation ??= liveness('recovery', `long after the last fault, ${this.whyNotRecovered}`);
     for (const { machine } of this.convergence.dataMembers) this.guard(() => machine?.checked.checkState());
     for (const { machine } of this.hosts) if (machine !== null) this.betweenEvents(() => machine.dispose());
@@ -142,6 +142,19 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
       ({ id }) => this.plan.newProgramMs[id - 1] === Number.POSITIVE_INFINITY,
     );
     return this.checks.application.upgradesTo !== undefined && !this.hasUpgraded && !isPrevented;
+  }
+
+  /**
+   * One state is corrupted, and another replica has never got one. That equals a lost disk: the
+   * other two of three cannot decide, and rightly wait for an operator.
+   */
+  private get lacksMajorityOfStates(): boolean {
+    const { dataMembers } = this.convergence;
+    return (
+      dataMembers.length === 3 &&
+      dataMembers.some((host) => this.isCorrupt(host)) &&
+      dataMembers.some(({ machine }) => machine?.checked.index === 0)
+    );
   }
 
   /** The hash of the only voter is always that of the majority. */

@@ -1,13 +1,15 @@
 /**
  * A run in which an operator copies the directories one after the other, and later restores all the copies. That breaks
  * the assumptions of Paxos, so its checker is switched off then. What remains is S12: the replicas with the oldest copies
- * form a quorum and go on, and the one with the newest copy must never serve its own history. In the end, all serve again.
+ * form a quorum and go on, and the one with the newest copy must never serve its own history. In the end, all serve again,
+ * unless one of the others has learned slots from it. Then there are three logs, and all replicas rightly stop.
  */
 import { nextTick } from 'node:process';
 import { text } from 'node:stream/consumers';
 import type { LogDirectory } from '@kvd/log-directory';
 import { type Machine, machinePeerCodec } from '@kvd/machine';
 import type { Incarnation, ReplicaId } from '@kvd/paxos';
+import { KvdError } from '@kvd/protocol/base';
 import { liveness, safety, type Violation } from '../checkers/violation.js';
 import type { VirtualDisk } from '../host/disk.js';
 import type { LogContext } from '../host/machine-context.js';
@@ -35,6 +37,7 @@ function historyMachine(history: number[], hasOwnStorage: boolean): Machine<numb
 
 class RestoredHost extends MachineHost<LogContext, number> {
   history: number[] = [];
+  hasFoundNoMajority = false;
   private incarnation: Incarnation = '';
 
   protected async createMachine({ identity }: LogDirectory): Promise<Machine<number>> {
@@ -44,8 +47,9 @@ class RestoredHost extends MachineHost<LogContext, number> {
     return historyMachine(this.history, hasOwnStorage);
   }
 
-  isExpected(): boolean {
-    return false;
+  isExpected(error: unknown): boolean {
+    this.hasFoundNoMajority = error instanceof KvdError && error.code === 'KVD_STATE_DIVERGED';
+    return this.hasFoundNoMajority;
   }
 }
 
@@ -71,6 +75,7 @@ class RestoredWorld extends LogWorld<RestoredHost> {
     while (this.violation === null && this.serving.size < hosts.length && this.step()) {
       await new Promise((resolve) => nextTick(resolve));
       this.network.flush();
+      if (hosts.some((host) => host.hasFoundNoMajority)) return this.violation;
     }
     if (this.serving.size < hosts.length)
       this.violation ??= liveness('recovery', 'a restored replica serves nothing');
