@@ -357,6 +357,7 @@ class MemoryProcess implements StateDisk {
           if (isFinished) return;
           if (opsWhenArmed !== this.completedOps) return armWatchdog(this.completedOps);
           for (const store of this.opened.splice(firstStoreOfCheck)) store.crash();
+          this.wal.close();
           finish(true);
         });
       armWatchdog(this.completedOps);
