@@ -6,7 +6,7 @@ import { formatAddress, type HostPort, isWildcard, unreachableReasonOf } from '.
 import { BOOTSTRAP_OPTIONS, type HostOptions } from './host-options.js';
 import { checkCombinations } from './option-checks.js';
 import { required, type ValuesOf, type OptionSources } from './option-values.js';
-import { HOST_OPTION_TABLE } from './host-option-table.js';
+import type { HOST_OPTION_TABLE } from './host-option-table.js';
 import { asFlag, type OptionNamer } from './option-names.js';
 
 type OptionValues = ValuesOf<typeof HOST_OPTION_TABLE>;
@@ -32,7 +32,7 @@ export function toHostOptions(
 ): HostOptions {
   const { listen = null } = values;
   const peers = peersAre === 'members' ? (values.peers ?? null) : null;
-  const id = required(values, 'id', HOST_OPTION_TABLE.id.allowed);
+  const id = required(values, 'id');
   const address = addressOf(values, id);
   const electionTimeoutMs = required(values, 'election-timeout-ms');
   const heartbeatMs = values['heartbeat-ms'] ?? fractionOf(electionTimeoutMs, 4, HEARTBEAT_MS);
@@ -52,7 +52,7 @@ export function toHostOptions(
     address,
     dialOverrides: values.dial ?? [],
     witness: witnessOf(values, peers, id),
-    dataDirectory: withoutDetours(required(values, 'data', HOST_OPTION_TABLE.data.allowed)),
+    dataDirectory: withoutDetours(required(values, 'data')),
     tls: tlsOf(values, nameOf),
     tickMs: values['tick-ms'] ?? fractionOf(heartbeatMs, 2, TICK_MS),
     electionTimeoutMs,

@@ -68,10 +68,8 @@ function describeValue(value: unknown): string {
 export function required<Values, Name extends keyof Values & string>(
   values: Values,
   name: Name,
-  allowed = 'it has no default',
 ): NonNullable<Values[Name]> {
   const value = values[name];
-  if (value === undefined || value === null)
-    throw badUsage(`--${name} is missing: ${allowed}; see kvd --help`);
+  if (value === undefined || value === null) throw badUsage(`${name} is missing`);
   return value;
 }

@@ -64,6 +64,10 @@ export async function parseCommandLine(
  */
 export async function readOptions(sourceOf: (name: string) => OptionSource | undefined): Promise<KvdOptions> {
   const values = await readValues(OPTION_TABLE, sourceOf);
+  for (const name of ['id', 'data'] as const) {
+    if (values[name] === undefined)
+      throw badUsage(`--${name} is missing: ${OPTION_TABLE[name].allowed}; see kvd --help`);
+  }
   return toOptions(values, toHostOptions(values, sourceOf));
 }
 
