@@ -1,35 +1,20 @@
 // Sets up, runs test files, prints the result and duration of each, and at last `N passed, M failed`.
-//
-//   npm test                    the quick tier (suites.mjs)
-//   npm test -- --ci            the files that .ci/run adds to it
-//   npm run test:all            every file at full size, and the quick tier again on the Node.js of the Docker image
-//   npm run test:search         the randomized files of all tiers, with a fresh seed
-//   npm test -- test/jobs       the given files or folders, whatever their tier
-//
-//   --resume                    runs only the files that the same command has not finished in its latest run
-//   --failed                    runs only the files that have failed in that run
-//   --watch                     runs the files again after each change
-//   --fail-on-skip              a skip is a failure, unless allowed-skips.mjs lists it
-//   --timeout SECONDS           the time limit of each file, in place of that of its tier
-//   --save-durations            updates test/durations.json, by which the longest files start first
+// Its arguments are in lib/test-arguments.mjs.
 //
 // A test is what a test file declares at its top level. A file that fails without a failed test (it crashed, timed out,
 // declared none) counts as one failed test.
-import { randomInt } from 'node:crypto';
+import { createHash, randomInt } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { availableParallelism, constants, getPriority } from 'node:os';
-import path from 'node:path';
-import { parseArgs } from 'node:util';
 import { longestFirst, saveDurations } from './lib/durations.mjs';
 import { otherNode, shippedNodeVersion } from './lib/other-node.mjs';
 import { Progress } from './lib/progress.mjs';
-import { root } from './lib/run.mjs';
 import { RunRecord } from './lib/run-record.mjs';
+import { filesNamed, readArguments, USAGE, UsageError } from './lib/test-arguments.mjs';
 import { watchTests } from './lib/watch-tests.mjs';
 import { setup, SetupError } from './setup.mjs';
 import {
   isBackground,
-  isIn,
   isLong,
   isRandomized,
   isTimed,
@@ -39,22 +24,12 @@ import {
   timeoutSecondsOf,
 } from './lib/suites.mjs';
 
-const FLAGS = ['ci', 'all', 'search', 'resume', 'failed', 'watch', 'fail-on-skip', 'save-durations'];
-const { values: flags, positionals: names } = parseArgs({
-  options: {
-    ...Object.fromEntries(FLAGS.map((name) => [name, { type: 'boolean' }])),
-    timeout: { type: 'string' },
-  },
-  allowPositionals: true,
-});
+const { flags, names } = argumentsOrExit();
 
 if (flags.watch) {
-  const options = process.argv.slice(2).filter((arg) => arg !== '--watch' && !names.includes(arg));
-  await watchTests([...options, ...names.map((name) => path.resolve(name))]);
+  await watchTests(process.argv.slice(2).filter((arg) => arg !== '--watch'));
   process.exit();
 }
-
-class UsageError extends Error {}
 
 /** The duration of each file that has passed on this Node.js. */
 const durationsMs = new Map();
@@ -77,7 +52,7 @@ try {
   const { TestBundle } = await import('./lib/bundle-tests.mjs');
   const files = longestFirst(chosen(testFiles()));
   const again = flags.all && !flags.search ? files.filter(runsOnOtherNode) : [];
-  record = openRecord();
+  record = openRecord(files);
   if (record.seed !== undefined) {
     process.env.KVD_TEST_SEED = record.seed;
     console.log(`KVD_TEST_SEED=${record.seed}`);
@@ -91,9 +66,12 @@ try {
   bundle = new TestBundle();
   await bundle.build([...new Set([...dueFiles, ...dueAgain])]);
   await runAll(dueFiles, dueAgain);
+  if (flags.grep !== undefined && Object.values(totals).every((number) => number === 0))
+    fail(`no test matches ${flags.grep}`);
   if (flags['save-durations']) saveDurations(durationsMs, testFiles());
 } catch (error) {
-  if (error instanceof UsageError) fail(error.message);
+  // An error of esbuild has a list of `errors`, and its message names their locations.
+  if (error instanceof UsageError || Array.isArray(error.errors)) fail(error.message);
   else fail(error instanceof SetupError ? `setup: ${error.message}` : error.stack);
 } finally {
   bundle?.remove();
@@ -104,6 +82,19 @@ if (failures.length > 0 && record?.seed !== undefined) failures.push(`  with KVD
 if (failures.length > 0) console.log(FAILURES + failures.join('\n'));
 console.log(`${totals.passed} passed, ${totals.failed} failed${skipCount}`);
 process.exitCode = totals.failed > 0 ? 1 : 0;
+
+function argumentsOrExit() {
+  try {
+    const parsed = readArguments();
+    if (!parsed.flags.help) return parsed;
+    console.log(USAGE);
+    return process.exit(0);
+  } catch (error) {
+    if (!(error instanceof UsageError)) throw error;
+    console.log(error.message);
+    return process.exit(1);
+  }
+}
 
 /** Reads the counts and the failures of an earlier run from its output. */
 function continueFrom(output) {
@@ -118,11 +109,14 @@ function continueFrom(output) {
 }
 
 /** Each command has a record of its own, so that running a single file does not replace that of a long run. */
-function openRecord() {
+function openRecord(files) {
   const parts = ['search', 'all', 'ci'].filter((flag) => flags[flag]);
-  const suite = [...parts, ...(names.length > 0 ? ['named'] : [])].join('-') || 'quick';
+  if (names.length > 0 || flags.grep !== undefined) {
+    const selection = JSON.stringify([names.length > 0 ? files.toSorted() : null, flags.grep]);
+    parts.push(createHash('sha256').update(selection).digest('hex').slice(0, 8));
+  }
+  const suite = parts.join('-') || 'quick';
   const seed = process.env.KVD_TEST_SEED;
-  if (seed !== undefined && !/^\d+$/.test(seed)) throw new UsageError('KVD_TEST_SEED must be a whole number');
   const earlier = flags.resume || flags.failed ? RunRecord.read(suite) : null;
   if (earlier === null) {
     if (flags.failed && !flags.resume)
@@ -208,7 +202,14 @@ async function runByTier(files, node) {
 async function runConcurrently(files, jobs, { priority = getPriority(), node } = {}) {
   // More seeds on the second Node.js would show nothing new.
   const isFullSize = flags.all && node === undefined;
-  const options = { priority, node, isFullSize, failOnSkip: flags['fail-on-skip'] };
+  const options = {
+    priority,
+    node,
+    isFullSize,
+    failOnSkip: flags['fail-on-skip'],
+    grep: flags.grep,
+    showsOutput: names.length > 0,
+  };
   const waiting = [...files];
   const work = async () => {
     while (waiting.length > 0 && !interrupted) {
@@ -236,12 +237,12 @@ function chosen(files) {
 }
 
 function named(files) {
-  const wanted = names.map((name) => path.relative(root, path.resolve(name)).replaceAll(path.sep, '/'));
-  for (const [index, name] of wanted.entries()) {
-    if (!files.some((file) => isIn(file, name)))
-      fail(`${names[index]} is neither a test file nor a directory with test files`);
-  }
-  return files.filter((file) => wanted.some((name) => isIn(file, name)));
+  const wanted = names.flatMap((name) => {
+    const found = filesNamed(name, files);
+    if (found.length === 0) fail(`${name} is neither a test file nor a directory with test files`);
+    return found;
+  });
+  return files.filter((file) => wanted.includes(file));
 }
 
 function fail(why) {

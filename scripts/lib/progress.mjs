@@ -20,7 +20,8 @@ export class Progress {
     this.#running.delete(file);
     this.#ended++;
     this.#clear();
-    console.log(stdout.isTTY ? report : `${report}  [${this.#ended} of ${this.#files}]`);
+    const counter = `  [${this.#ended} of ${this.#files}]`;
+    console.log(stdout.isTTY ? report : report.replace(/^(ok  |FAIL|stop)  .*/m, `$&${counter}`));
     this.#show();
   }
 

@@ -21,3 +21,11 @@ export function withSourceLocations(text) {
     return `${source}:${originalLine + 1}:${originalColumn + 1}`;
   });
 }
+
+/** The line of source code at the location with which `text` ends, or undefined if it has none. */
+export function sourceLineAt(text) {
+  const [, name, line] = /(\S+):(\d+):\d+$/.exec(withSourceLocations(text)) ?? [];
+  const file = path.resolve(root, name ?? '');
+  if (name === undefined || !existsSync(file)) return undefined;
+  return readFileSync(file, 'utf8').split('\n')[line - 1]?.trim().slice(0, 200);
+}

@@ -6,7 +6,7 @@ import { inspect } from 'node:util';
 import { Parser } from 'tap-parser';
 import { root, run } from './run.mjs';
 import { Scratch } from './scratch.mjs';
-import { withSourceLocations } from './source-locations.mjs';
+import { sourceLineAt, withSourceLocations } from './source-locations.mjs';
 import { isAllowedSkip } from './allowed-skips.mjs';
 import { isLong } from './suites.mjs';
 
@@ -36,11 +36,13 @@ function prioritize(pid, priority) {
  * @param options.isFullSize whether randomized tests use their larger size (test/support/scale.ts)
  * @param options.timeoutS the time after which the file fails
  * @param options.failOnSkip whether a skip that allowed-skips.mjs does not list is a failure
+ * @param options.grep a regular expression that selects top-level tests by their names
+ * @param options.showsOutput whether the report of a file that passes includes what the file has printed
  */
 export async function runTestFile(
   file,
   bundle,
-  { priority, node = process.execPath, isFullSize, timeoutS, failOnSkip },
+  { priority, node = process.execPath, isFullSize, timeoutS, failOnSkip, grep, showsOutput },
 ) {
   const counts = { passed: 0, failed: 0, skipped: 0 };
   const notes = [];
@@ -51,6 +53,8 @@ export async function runTestFile(
     if (result.time > slowMs) notes.push(`      ${seconds(result.time)}  ${result.name}\n`);
   });
   onSkip(parser, (name, reason) => {
+    // tap reports a test that --grep has left out as a skip.
+    if (grep !== undefined && reason.startsWith('filter: ')) return;
     if (failOnSkip && !isAllowedSkip(file, reason)) {
       counts.failed++;
       failures.push(`    x ${name}: skipped (${reason}), which scripts/lib/allowed-skips.mjs does not allow`);
@@ -61,10 +65,14 @@ export async function runTestFile(
   });
   collectFailures(parser, failures, []);
   parser.on('bailout', (reason) => failures.push(`    x bail out: ${reason}`));
-  parser.on('extra', (text) => failures.push(indent(text.trimEnd(), 6)));
+  parser.on('extra', (text) => {
+    const output = indent(text.trimEnd(), 6);
+    if (showsOutput) notes.push(`${output}\n`);
+    else failures.push(output);
+  });
 
   const startedAt = performance.now();
-  const options = { node, isFullSize, timeoutS };
+  const options = { node, isFullSize, timeoutS, grep };
   const { exitCode, interrupted, isTimedOut } = await runInScratch(file, bundle, options, (child) => {
     prioritize(child.pid, priority);
     child.stdout.pipe(parser);
@@ -78,7 +86,7 @@ export async function runTestFile(
     counts.failed++;
     failures.unshift(`    x the file did not end within ${timeoutS} s`);
   }
-  const isEmpty = Object.values(counts).every((count) => count === 0);
+  const isEmpty = grep === undefined && Object.values(counts).every((count) => count === 0);
   if (!interrupted && counts.failed === 0 && (isEmpty || exitCode !== 0)) {
     counts.failed++;
     failures.push(
@@ -106,7 +114,7 @@ export async function runTestFile(
 }
 
 /** Runs the file with a temporary folder of its own, which goes in any case. */
-async function runInScratch(file, bundle, { node, isFullSize, timeoutS }, onSpawn) {
+async function runInScratch(file, bundle, { node, isFullSize, timeoutS, grep }, onSpawn) {
   const scratch = new Scratch(file);
   let timer;
   let isTimedOut = false;
@@ -119,6 +127,7 @@ async function runInScratch(file, bundle, { node, isFullSize, timeoutS }, onSpaw
         PATH: `${path.dirname(node)}${path.delimiter}${process.env.PATH}`,
         KVD_TEST_FULL: isFullSize ? '1' : undefined,
         TAP: '1',
+        TAP_GREP: grep === undefined ? undefined : `/${grep}/`,
         // tap would remove a test's folder before the teardown that stops the replica which writes there.
         TAP_SAVE_FIXTURE: '1',
         // The runner's timer also covers a file that is stuck in a loop, or stays alive after its last test.
@@ -193,15 +202,21 @@ function collectFailures(parser, failures, names) {
 /** Whatever a test threw or compared may be in `diag`: also what refers to itself. */
 function describe(diag) {
   if (!diag) return '';
-  const { at, diff, source, stack, ...rest } = diag;
+  // tap's `source` is an excerpt of the bundle.
+  const { at, diff, source: _source, stack, ...rest } = diag;
   const where = at?.fileName ? `at ${at.fileName}:${at.lineNumber}:${at.columnNumber}` : '';
   const others = Object.entries(rest)
     .filter(([name]) => !['externalID', 'jobId', 'typeName'].includes(name))
     .map(([name, value]) => `${name}: ${textOf(value)}`);
-  return [where, ...others, diff, source, stack]
+  return [where, sourceLineAt(where), ...others, diff, withoutTapFrames(stack)]
     .filter((part) => part)
     .map((part) => indent(textOf(part).trimEnd(), 8))
     .join('\n');
+}
+
+function withoutTapFrames(stack) {
+  if (typeof stack !== 'string') return stack;
+  return withSourceLocations(stack).replace(/^.*node_modules[\\/]@tapjs[\\/].*\n?/gm, '');
 }
 
 function textOf(value) {

@@ -102,6 +102,56 @@ test('--failed repeats only the failures, and counts the whole run', async (t) =
   t.equal(checkout.run(['--ci']).ran, 'a,b', 'a run without these flags starts over');
 });
 
+test('each selection of files has its own record of failures', async (t) => {
+  const checkout = new Checkout(t, { a: FAILS, b: PASSES });
+  checkout.run(['test']);
+  checkout.run(['test/b.test.ts']);
+  t.has(checkout.run(['test', '--failed']), { ran: 'a', total: '1 passed, 1 failed' });
+});
+
+test('a file is named from the current folder, from the root, or by its name alone', async (t) => {
+  const checkout = new Checkout(t, { a: `console.log('my output'); ${PASSES}`, 'b.nightly': PASSES });
+  const inTest = { INIT_CWD: checkout.at('test') };
+  t.equal(checkout.run(['./a.test.ts'], inTest).ran, 'a');
+  t.equal(checkout.run(['b.test.ts']).ran, 'b.nightly');
+  t.match(checkout.run(['test/a.test.ts'], inTest), { status: 0, stdout: /my output/ });
+  t.match(checkout.run(['c.test.ts']), { status: 1, stdout: /neither a test file/ });
+});
+
+test('--grep runs only the tests whose names match', async (t) => {
+  const declare = (name: string, verdict: string) => `test('${name}', async (t) => t.${verdict}());`;
+  const checkout = new Checkout(t, {
+    a: `import { test } from 'tap'; ${declare('sound', 'pass')} ${declare('broken', 'fail')}`,
+    b: `import { test } from 'tap'; ${declare('other', 'fail')}`,
+  });
+  t.has(checkout.run(['test', '--grep', '^so']), { status: 0, total: '1 passed, 0 failed' });
+  t.match(checkout.run(['test', '--grep', 'none']), { status: 1, stdout: /no test matches none/ });
+  t.match(checkout.run(['test', '--resume', '--grep', 'broken']), { total: '0 passed, 1 failed' });
+});
+
+test('a failure is shown with its line as it was written, and without the stack frames of tap', async (t) => {
+  const line = `test('sum', async (t) => t.equal(1 + 1, 3));`;
+  const { stdout } = new Checkout(t, { a: `import { test } from 'tap';\n${line}` }).run(['test']);
+  t.match(stdout, /at test\/a\.test\.ts:2:/);
+  t.match(stdout, line);
+  t.notMatch(stdout, '@tapjs');
+});
+
+test('a wrong argument is explained without a stack trace, and nothing runs', async (t) => {
+  const checkout = new Checkout(t, { 'a.quick': PASSES });
+  t.match(checkout.run(['--help']), { status: 0, stdout: /^Usage:.*--failed/s });
+  for (const [args, env, message] of [
+    [['--bail'], {}, /Unknown option '--bail'/],
+    [['--timeout', 'abc'], {}, /--timeout must be a whole number/],
+    [['--grep', '('], {}, /Invalid regular expression/],
+    [[], { KVD_TEST_RUNS: '1k' }, /KVD_TEST_RUNS must be a whole number/],
+  ] as const) {
+    const { status, stdout, ran } = checkout.run(args, env);
+    t.match(stdout, message);
+    t.same([status, ran, /^ +at /m.test(stdout)], [1, '', false]);
+  }
+});
+
 test('--resume runs the files that an interrupted run has not finished', async (t) => {
   const checkout = new Checkout(t, { 'a.nightly': PASSES, 'b.nightly': HANGS });
   const runner = checkout.start(['--all']);
