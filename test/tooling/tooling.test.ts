@@ -90,6 +90,8 @@ test('the rules for imports reject an import from a higher layer', async (t) => 
   t.notOk(mayImport('log/host', 'store/service'));
   t.notOk(mayImport('sdk/client', 'log/core'));
   t.notOk(mayImport('log/core', 'log/storage'));
+  const otel = PACKAGES.find(({ folder }) => folder === 'sdk/otel') as WorkspacePackage;
+  t.match(checkImport(otel, 'index.ts', '@kvd/paxos'), 'sdk/otel may import only sdk, common');
 });
 
 for (const importer of PACKAGES) {
@@ -102,7 +104,9 @@ for (const importer of PACKAGES) {
       ...PACKAGES.filter(({ name }) => dependencies.includes(name)).map((each) => each.folder),
       ...references.map((reference) => path.join(folder, reference.path)),
     ];
-    const problems = used.filter((other) => !mayImport(folder, other)).map((other) => `may not use ${other}`);
+    const problems = used
+      .filter((other) => !mayImport(folder, other))
+      .map((other) => `it depends on ${other}: ${ruleOf(folder)}`);
     for (const file of sourceFiles(folder)) {
       for (const specifier of importsOf(file)) {
         const problem = checkImport(importer, file, specifier);
@@ -395,9 +399,18 @@ function groupOf(folder: string): string {
   return folder.split('/')[0] ?? folder;
 }
 
-function mayImport(importer: string, imported: string): boolean {
+function allowedImportsOf(importer: string): readonly string[] {
   const group = groupOf(importer);
-  const allowed = PACKAGE_IMPORTS[importer] ?? [group, ...(GROUP_IMPORTS[group] ?? [])];
+  return PACKAGE_IMPORTS[importer] ?? [group, ...(GROUP_IMPORTS[group] ?? [])];
+}
+
+function ruleOf(importer: string): string {
+  const allowed = allowedImportsOf(importer).join(', ');
+  return `${importer} may import ${allowed ? `only ${allowed}` : 'no other package'} (packages/README.md)`;
+}
+
+function mayImport(importer: string, imported: string): boolean {
+  const allowed = allowedImportsOf(importer);
   return allowed.includes(imported) || allowed.includes(groupOf(imported));
 }
 
@@ -418,6 +431,8 @@ function checkImport(
       : undefined;
   }
   const dependency = specifier.split('/', specifier.startsWith('@') ? 2 : 1).join('/');
+  const imported = PACKAGES.find(({ name }) => name === dependency);
+  if (imported !== undefined && !mayImport(folder, imported.folder)) return ruleOf(folder);
   return dependencies.includes(dependency) ? undefined : 'not among the dependencies in its package.json';
 }
 
