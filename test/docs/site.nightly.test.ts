@@ -149,11 +149,9 @@ t.test('the site', async (t) => {
         await open('MEMBERS.html');
         await page.locator('main a[href*="guide/"]').first().click();
         await page.waitForURL(/guide\/OPERATIONS\.html/);
-        await open('FRAMEWORKS.html');
-        t.match(await page.getByRole('main').innerText(), 'Next.js');
-        const found = await search('Next.js');
-        t.ok(found.includes('examples/FRAMEWORKS.html'));
-        t.notOk(found.includes('FRAMEWORKS.html'));
+        const found = await search('Replace a failed disk');
+        t.ok(found.includes('guide/OPERATIONS.html'));
+        t.notOk(found.includes('MEMBERS.html'));
       },
     );
 
