@@ -190,7 +190,7 @@ t.test('the test runners run the recipes, and their fake timers do not affect kv
   await t.resolves(run(process.execPath, ['mock-timers.mjs']), 'node:test');
 });
 
-t.test("a replica starts and restarts under Yarn's Plug'n'Play", async (t) => {
+t.test("replicas, logs and backups work under Yarn's Plug'n'Play", async (t) => {
   const archive = (await run('npm', ['pack', '--silent', path.join(folder, 'staged')])).trim();
   const registry = (await run('npm', ['config', 'get', 'registry'])).trim();
   const env = {
@@ -204,8 +204,17 @@ t.test("a replica starts and restarts under Yarn's Plug'n'Play", async (t) => {
   write(
     '../pnp/app.mjs',
     `import { startReplica } from 'kvd/replica'; import { startCluster } from 'kvd/test';
+import { openLog, restoreLog } from 'kvd/log'; import { execFileSync } from 'node:child_process';
 for (const shared of [false, true]) await (await startReplica({ data: 'data', shared })).stop();
-await (await startCluster()).stop();`,
+const cluster = await startCluster();
+execFileSync('kvctl', ['snapshot', 'save', 'kvd.backup', '--endpoints', cluster.endpoints.join()]);
+await cluster.stop();
+const machine = { apply() {}, snapshot: () => [Buffer.alloc(20_000_000)], async restore(chunks) { for await (const _ of chunks); } };
+const log = await openLog({ data: 'log', machine });
+await log.submit('a');
+await restoreLog({ from: await log.backup(), data: 'restored' });
+await log.close();
+await (await openLog({ data: 'restored', machine })).close();`,
   );
   await run(bin('yarn'), ['--cwd', '../pnp', 'add', `kvd@${path.join(project, archive)}`], env);
   await t.resolves(run(bin('yarn'), ['--cwd', '../pnp', 'node', 'app.mjs'], env));

@@ -20,10 +20,9 @@ fs.fsyncSync = (fd) => {
   fsyncSync(fd);
 };
 
-const { open } = fs.promises;
-fs.promises.open = async (...args) => {
-  const handle = await open(...args);
-  handle.sync = async () => fs.fsyncSync(handle.fd);
-  return handle;
+const { fsync } = fs;
+fs.fsync = (fd, done) => {
+  refuseDirectory(fd);
+  fsync(fd, done);
 };
 syncBuiltinESMExports();

@@ -5,7 +5,7 @@ import { type FileHandle, open, readdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { makeDirectory } from '@kvd/log-directory';
 import type { DraftFile, MachineFiles, ReadableFile } from '@kvd/machine';
-import { syncDirectoryAsync } from '@kvd/storage';
+import { syncDirectoryAsync, syncFile, syncFileData } from '@kvd/storage';
 
 const DRAFT_PREFIX = '.draft-';
 /** A large file is synced in steps. One sync of all of it would hold up the syncs of the log on the same disk. */
@@ -78,12 +78,12 @@ class DiskDraft implements DraftFile {
     this.#unsyncedBytes += bytes.length;
     if (this.#unsyncedBytes < UNSYNCED_BYTES_MAX) return;
     this.#unsyncedBytes = 0;
-    await this.file.datasync();
+    await syncFileData(this.file);
   }
 
   async commit(name: string): Promise<void> {
     const directory = dirname(this.path);
-    await this.file.sync();
+    await syncFile(this.file);
     await this.file.close();
     await rename(this.path, join(directory, name));
     await syncDirectoryAsync(directory);

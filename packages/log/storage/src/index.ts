@@ -130,4 +130,4 @@ export type { WalFiles, WalLimits } from './wal/wal-files.js';
 export { WalTail } from './wal/wal-tail.js';
 export { WriteAheadLog } from './wal/write-ahead-log.js';
 export { checkReadable, isUnreadable, readFully, readText, withFile, withReadRetries } from './read-retry.js';
-export { CAN_SYNC_DIRECTORIES, syncDirectory, syncDirectoryAsync, writeSynced } from './synced-files.js';
+export { syncDirectory, syncDirectoryAsync, syncFile, syncFileData, writeSynced } from './synced-files.js';

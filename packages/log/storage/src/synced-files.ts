@@ -1,7 +1,17 @@
 /** Writes and fsyncs files and directories, so that they survive a power failure. */
-import { fsyncSync, writeFileSync } from 'node:fs';
-import { open } from 'node:fs/promises';
+import { fdatasync, fsync, fsyncSync, writeFileSync } from 'node:fs';
+import { type FileHandle, open } from 'node:fs/promises';
+import { promisify } from 'node:util';
 import { withFile } from './read-retry.js';
+
+/** Use this and syncFileData() instead of a handle's own methods, which throw under Yarn's Plug'n'Play. */
+export function syncFile(file: FileHandle): Promise<void> {
+  return promisify(fsync)(file.fd);
+}
+
+export function syncFileData(file: FileHandle): Promise<void> {
+  return promisify(fdatasync)(file.fd);
+}
 
 /** A new file is durable only once its directory has been synced too. */
 export function writeSynced(path: string, bytes: Buffer): void {
@@ -16,7 +26,7 @@ export function writeSynced(path: string, bytes: Buffer): void {
  * there: their files are synced before they are renamed, and if a file of log entries goes missing from an archive, it
  * is fetched again or reported as a gap.
  */
-export const CAN_SYNC_DIRECTORIES = process.platform !== 'win32';
+const CAN_SYNC_DIRECTORIES = process.platform !== 'win32';
 
 export function syncDirectory(path: string): void {
   if (CAN_SYNC_DIRECTORIES) withFile(path, 'r', fsyncSync);
@@ -26,7 +36,7 @@ export async function syncDirectoryAsync(path: string): Promise<void> {
   if (!CAN_SYNC_DIRECTORIES) return;
   const directory = await open(path, 'r');
   try {
-    await directory.sync();
+    await syncFile(directory);
   } finally {
     await directory.close();
   }

@@ -7,7 +7,7 @@ import type { Done } from '@kvd/log-core';
 import { type Durability, DURABILITY } from '../durability.js';
 import { asStoreError, damaged, StoreError } from '../errors.js';
 import { readBytes, readFully, withFile, withReadRetries } from '../read-retry.js';
-import { syncDirectory, syncDirectoryAsync } from '../synced-files.js';
+import { syncDirectory, syncDirectoryAsync, syncFile, syncFileData } from '../synced-files.js';
 import type { ByteRange, SegmentNumber, WalFiles, WalLimits } from './wal-files.js';
 import { WriterThread } from './writer-thread.js';
 
@@ -77,7 +77,7 @@ export class DiskWalFiles implements WalFiles {
   create(segment: SegmentNumber, header: Buffer, done: Done<void>): void {
     const creating = withHandle(this.pathOf(segment), 'w', async (file) => {
       await file.writeFile(header);
-      await file.sync();
+      await syncFile(file);
     });
     complete(
       creating.then(() => syncDirectoryAsync(this.directory)),
@@ -116,7 +116,7 @@ export class DiskWalFiles implements WalFiles {
           if ((await file.write(zeros, 0, length, offset)).bytesWritten < length) throw shortWrite(segment);
         }
       }
-      await file.datasync();
+      await syncFileData(file);
     });
     complete(clearing, done);
   }

@@ -31,7 +31,7 @@ import {
 } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { ClusterId, Slot } from '@kvd/paxos';
-import { CAN_SYNC_DIRECTORIES } from '@kvd/storage';
+import { syncDirectoryAsync, syncFile } from '@kvd/storage';
 import { ArchiveError } from '../errors.js';
 
 const FORMAT = 1;
@@ -210,7 +210,7 @@ export class ArchiveDirectory {
 
   async remove(names: readonly string[]): Promise<void> {
     for (const name of names) await rm(join(this.path, name), { force: true });
-    await syncArchiveDirectory(this.path);
+    await syncDirectoryAsync(this.path);
   }
 
   /** Removes the unfinished files that a killed process left behind. The caller must hold the lock. */
@@ -271,26 +271,16 @@ export class PendingArchiveFile {
 
   /** @param name the final name, if it differs from the one that the file was started with */
   async commit(name = this.name): Promise<void> {
-    await this.file.sync();
+    await syncFile(this.file);
     await this.file.close();
     await rename(this.temporaryPath, join(this.directory, name));
-    await syncArchiveDirectory(this.directory);
+    await syncDirectoryAsync(this.directory);
   }
 
   async discard(): Promise<void> {
     // After a failed commit it is closed already.
     await this.file.close().catch(() => undefined);
     await rm(this.temporaryPath, { force: true });
-  }
-}
-
-async function syncArchiveDirectory(path: string): Promise<void> {
-  if (!CAN_SYNC_DIRECTORIES) return;
-  const directory = await open(path, 'r');
-  try {
-    await directory.sync();
-  } finally {
-    await directory.close();
   }
 }
 

@@ -1,8 +1,12 @@
 /** Creates directories and files that only their owner can read, and writes files atomically. */
-import { existsSync, mkdirSync, statSync } from 'node:fs';
+import { existsSync, fsync, mkdirSync, statSync } from 'node:fs';
 import { type FileHandle, open, rename, rm } from 'node:fs/promises';
 import path from 'node:path';
+import { promisify } from 'node:util';
 import { fsErrorReason, refused, usage } from '../errors.js';
+
+/** A handle's own sync() throws under Yarn's Plug'n'Play. */
+const syncDescriptor = promisify(fsync);
 
 /** Creates a directory and its parents. @throws CliError refused, naming the one that cannot be created */
 export function makeDirectory(directory: string): void {
@@ -66,7 +70,7 @@ export class AtomicFileWriter {
 
   /** Syncs the file and renames it into place. */
   async commit(): Promise<void> {
-    await this.handle.sync();
+    await syncDescriptor(this.handle.fd);
     this.isOpen = false;
     await this.handle.close();
     // Check again, because another process may have created the file since open().
@@ -75,7 +79,7 @@ export class AtomicFileWriter {
     // Windows cannot sync a directory (EPERM). After a power failure the file is still either complete or absent.
     if (process.platform === 'win32') return;
     const directory = await open(path.dirname(this.file), 'r');
-    await directory.sync();
+    await syncDescriptor(directory.fd);
     await directory.close();
   }
 
