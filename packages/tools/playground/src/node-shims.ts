@@ -5,6 +5,17 @@ import checksums from 'crc-32';
 
 export { Buffer };
 
+// Like those of Node.js, these methods must take any Uint8Array. The library's own take only its buffers.
+const { equals, copy } = Buffer.prototype;
+const asBuffer = (bytes: Uint8Array): Buffer =>
+  Buffer.from(bytes.buffer as ArrayBuffer, bytes.byteOffset, bytes.length);
+Buffer.prototype.equals = function (other: Uint8Array): boolean {
+  return equals.call(this, asBuffer(other));
+};
+Buffer.prototype.copy = function (target: Uint8Array, ...range: (number | undefined)[]): number {
+  return copy.call(this, asBuffer(target), ...range);
+};
+
 export const crc32 = (data: Uint8Array | string, before = 0): number =>
   checksums.buf(typeof data === 'string' ? Buffer.from(data) : data, before) >>> 0;
 export const isUtf8 = (bytes: Uint8Array): boolean =>
