@@ -6,6 +6,7 @@ import checksums from 'crc-32';
 export { Buffer };
 
 // Like those of Node.js, these methods must take any Uint8Array. The library's own take only its buffers.
+// oxlint-disable-next-line typescript/unbound-method -- both are called with an explicit `this`
 const { equals, copy } = Buffer.prototype;
 const asBuffer = (bytes: Uint8Array): Buffer =>
   Buffer.from(bytes.buffer as ArrayBuffer, bytes.byteOffset, bytes.length);
