@@ -44,7 +44,6 @@ test('the compact revision can be read by time, also after a restart and from a 
   let kv = await cluster.connect();
   t.teardown(() => kv.close());
   const assertReadable = async (when: string): Promise<void> => {
-    // The history of a restored cluster begins when its first leader starts the cluster's clock.
     await kv.revision();
     const at = Date.now();
     t.equal((await kv.get('a', { at }))?.text(), 'new', when);
@@ -63,6 +62,13 @@ test('the compact revision can be read by time, also after a restart and from a 
   await kv.close();
   await cluster.restoreFrom(backup);
   kv = await cluster.connect();
+  // A restored cluster dates its history by the cluster's clock, which starts with the first leader and moves in ticks.
+  const hasHistory = () =>
+    kv.revisionAt(Date.now() - 1_000).then(
+      () => true,
+      (error) => (error.code === 'KVD_COMPACTED' ? false : Promise.reject(error)),
+    );
+  await until(hasHistory, 'a second of history');
   await assertReadable('in a restored cluster');
 });
 
