@@ -75,6 +75,7 @@ const SEEDS: readonly (readonly [number, number | null, string | null])[] = [
   [9100000199, null, null],
   [4481598262, null, null],
   [5838624959, null, null],
+  [4294967694, null, null],
 ];
 
 t.test('the seeds that once found a bug now run without a violation', async (t) => {

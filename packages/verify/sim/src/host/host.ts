@@ -121,10 +121,17 @@ export class Host extends LogHost<MachineContext> {
   }
 
   private createPurger({ identity, log }: OpenedDirectory): SimPurger {
-    const { world, disk } = this;
-    const random = new Random(world.plan.seed, `purger ${this.number} ${this.processNumber}`);
+    const { world, disk, processNumber } = this;
+    const random = new Random(world.plan.seed, `purger ${this.number} ${processNumber}`);
     return new SimPurger(
-      { identity, log, disk, random, after: (delayMs, run) => this.after(delayMs, run) },
+      {
+        identity,
+        log,
+        disk,
+        random,
+        after: (delayMs, run) => this.after(delayMs, run),
+        restart: (reason) => this.exit(processNumber, reason),
+      },
       world,
     );
   }

@@ -25,6 +25,7 @@ export interface PurgingProcess {
   readonly random: Random;
   /** Runs the callback after a delay, unless the process has ended by then. */
   after(delayMs: number, run: () => void): void;
+  restart(reason: string): void;
 }
 
 export class SimPurger implements Purger {
@@ -62,11 +63,26 @@ export class SimPurger implements Purger {
           : `a purge failed: ${error.message}`,
       );
       done(error, undefined);
+      if (logError instanceof StoreError && logError.kind === 'damaged') this.onLogDamaged(logError);
     };
     // Without segments, the log has nothing but its database.
     this.process.after(random.exponential(PURGE_MEAN_MS), () =>
       log.wal.database.head.wal === null ? end(null) : log.purge(end),
     );
+  }
+
+  /** Only a start repairs a damaged log. Once the faults have ended, the operator restarts the replica, as the manual asks. */
+  private onLogDamaged({ message }: StoreError): void {
+    const { identity, disk } = this.process;
+    const { clock, plan } = this.world;
+    this.world.guard(() => {
+      if (!disk.isTampered)
+        throw safety(
+          'false-alarm',
+          `replica ${identity.replicaId} reported damage on an intact disk: ${message}`,
+        );
+    });
+    if (clock.nowMs >= plan.faultsEndMs) this.process.restart('its purge has found the log damaged');
   }
 
   /** Returns the error of a purge that fails. */
