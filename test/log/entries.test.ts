@@ -58,7 +58,7 @@ test('retainBytes keeps the newest commands through snapshots and a restart, and
   let log = await open(new Counter());
   await submitEach(log, 90);
   const before = await readAll(log, { from: 1 });
-  t.ok((await log.status()).snapshotIndex > 50);
+  await until(async () => (await log.status()).snapshotIndex > 50);
   await log.close();
   log = await open(new Counter());
   t.strictSame(await readAll(log, { from: 1 }), before);
