@@ -152,6 +152,8 @@ export async function runRestoredDirectories(
     electionTimeoutMs: 400,
     // A log that is truncated beyond the end of the others' has nothing left to compare with them (S12).
     snapshotSlots: 10_000,
+    // Calls do not wait for each other. With one command in a slot, they would overload a cluster on a slow network.
+    batchCommands: 4096,
     faultsEndMs: END_MS,
     endMs: END_MS,
     clients: [],
