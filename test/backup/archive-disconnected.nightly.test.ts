@@ -1,6 +1,8 @@
 /** An archiver that is down for longer than the replicas retain their log. */
-import { existsSync, readdirSync, rmSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import path from 'node:path';
+import { ArchiveDirectory } from '@kvd/recovery';
+import type { ReplicaStatus } from '@kvd/store-service';
 import { test } from 'tap';
 import { Archiver, contentOf, restored } from './support/archiver.js';
 import { startCluster } from '../support/cluster.js';
@@ -25,15 +27,29 @@ test('an archiver that is killed and stays down for a long time, through a rolli
   const archiver = new Archiver(t, cluster.endpoints);
   archiver.start();
   await archiver.until(await write(20));
-  const isKnown = (id: number): boolean => existsSync(path.join(cluster.dataDir(id), 'log-readers'));
+  const readersFile = (id: number): string => path.join(cluster.dataDir(id), 'log-readers');
+  const isKnown = (id: number): boolean => existsSync(readersFile(id));
   await cluster.waitFor('all to know of the archive', () => cluster.ids.every(isKnown) || undefined);
   await archiver.end('SIGKILL');
-  await write(6 * SLOTS);
-  await cluster.waitFor('all replicas to keep the log', async () => {
-    const statuses = await cluster.statuses();
-    return statuses.every((status) => 'logKeptFrom' in status) || undefined;
-  });
-  const within = await write(12 * SLOTS);
+  const hasSpooled = async ({ id, chosenThrough }: ReplicaStatus): Promise<boolean> => {
+    const spool = new ArchiveDirectory(path.join(cluster.dataDir(id), 'kept-log'));
+    const { segments } = await spool.list().catch(() => ({ segments: [] }));
+    const [{ from }] = JSON.parse(readFileSync(readersFile(id), 'utf8')).readers;
+    return (
+      segments.some(({ first }) => first <= from) &&
+      segments.some(({ last }) => last > chosenThrough - 2 * SLOTS)
+    );
+  };
+  // A replica spools once a second, and a log this short would not last that long under continuous writes.
+  let within = 0;
+  for (let burst = 0; burst < 3; burst += 1) {
+    within = await write(6 * SLOTS);
+    await cluster.waitFor('all replicas to spool the log', async () => {
+      const spooled = await Promise.all((await cluster.statuses()).map(hasSpooled));
+      return spooled.every(Boolean) || undefined;
+    });
+  }
+  for (const status of await cluster.statuses()) t.ok('logKeptFrom' in status);
   const had = await contentOf(kv);
   await cluster.waitFor('shorter logs', async () => (await cutThrough()) > 13 * SLOTS || undefined);
   for (const id of cluster.ids) {

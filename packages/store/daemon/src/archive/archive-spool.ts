@@ -5,8 +5,8 @@
  * must stay small. The entries are chosen and immutable, so data safety does not depend on these files. They are
  * deleted when the archiver is back, when disk space runs low, or after an erasure.
  *
- * Rule: while spool files exist, the log is not truncated beyond their end (`logNeededFrom`), so there is no gap
- *   between the spool and the log.
+ * Rule: there is no gap between the spool and the log. The log retains the slots after the spool's end
+ *   (`logNeededFrom`), within its limit for archives (log-truncator.ts). A spool that falls further behind is deleted.
  */
 import { rm } from 'node:fs/promises';
 import type { Slot } from '@kvd/paxos';
