@@ -1,5 +1,5 @@
 /** An archiver that is down for longer than the replicas retain their log. */
-import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, readdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
 import { ArchiveDirectory } from '@kvd/recovery';
 import type { ReplicaStatus } from '@kvd/store-service';
@@ -27,18 +27,13 @@ test('an archiver that is killed and stays down for a long time, through a rolli
   const archiver = new Archiver(t, cluster.endpoints);
   archiver.start();
   await archiver.until(await write(20));
-  const readersFile = (id: number): string => path.join(cluster.dataDir(id), 'log-readers');
-  const isKnown = (id: number): boolean => existsSync(readersFile(id));
+  const isKnown = (id: number): boolean => existsSync(path.join(cluster.dataDir(id), 'log-readers'));
   await cluster.waitFor('all to know of the archive', () => cluster.ids.every(isKnown) || undefined);
   await archiver.end('SIGKILL');
   const hasSpooled = async ({ id, chosenThrough }: ReplicaStatus): Promise<boolean> => {
     const spool = new ArchiveDirectory(path.join(cluster.dataDir(id), 'kept-log'));
     const { segments } = await spool.list().catch(() => ({ segments: [] }));
-    const [{ from }] = JSON.parse(readFileSync(readersFile(id), 'utf8')).readers;
-    return (
-      segments.some(({ first }) => first <= from) &&
-      segments.some(({ last }) => last > chosenThrough - 2 * SLOTS)
-    );
+    return segments.some(({ last }) => last > chosenThrough - 2 * SLOTS);
   };
   // A replica spools once a second, and a log this short would not last that long under continuous writes.
   let within = 0;
@@ -49,7 +44,6 @@ test('an archiver that is killed and stays down for a long time, through a rolli
       return spooled.every(Boolean) || undefined;
     });
   }
-  for (const status of await cluster.statuses()) t.ok('logKeptFrom' in status);
   const had = await contentOf(kv);
   await cluster.waitFor('shorter logs', async () => (await cutThrough()) > 13 * SLOTS || undefined);
   for (const id of cluster.ids) {

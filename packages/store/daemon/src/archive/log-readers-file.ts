@@ -15,30 +15,47 @@ interface ReadersFile {
   readonly readers: readonly ReaderReport[];
 }
 
-/**
- * Persists the readers across restarts: loads their file, and then keeps it up to date. The file may be stale, in which
- * case more of the log is retained.
- */
+/** Persists the readers across restarts: loads their file, and rewrites it whenever a position changes. */
 export function persistLogReaders(logReaders: LogReaders, path: string, clock: Clock): Timer {
   try {
     const { wallMs, readers } = JSON.parse(readFileSync(path, 'utf8')) as ReadersFile;
     const sinceMs = Math.max(0, Date.now() - wallMs);
     logReaders.merge(readers.map((reader) => ({ ...reader, agoMs: reader.agoMs + sinceMs })));
+    logReaders.persisted = readers;
   } catch {
     // The file is missing or truncated. The other replicas will report the readers.
   }
-  let written = '[]';
-  return every(clock, WRITE_INTERVAL_MS, async () => {
-    const readers = logReaders.report();
-    const positions = JSON.stringify(readers.map(({ name, from }) => [name, from]));
-    // After a restart, a purge needs to know which readers were active, even if the cluster was idle.
-    if (positions === written && readers.every(({ agoMs }) => agoMs > 3 * WRITE_INTERVAL_MS)) return;
+  let isBusy = false;
+  const isOutdated = (): boolean => positionsOf(logReaders.report()) !== positionsOf(logReaders.persisted);
+  const write = async (): Promise<void> => {
+    if (isBusy) return;
+    isBusy = true;
     try {
-      await writeFile(`${path}.new`, JSON.stringify({ wallMs: Date.now(), readers } satisfies ReadersFile));
-      await rename(`${path}.new`, path);
-      written = positions;
+      do {
+        const readers = logReaders.report();
+        await writeFile(`${path}.new`, JSON.stringify({ wallMs: Date.now(), readers } satisfies ReadersFile));
+        await rename(`${path}.new`, path);
+        logReaders.persisted = readers;
+      } while (isOutdated());
     } catch {
       // The disk is full or has failed. The other replicas will report the readers.
     }
+    isBusy = false;
+  };
+  logReaders.onChange = () => void write();
+  const timer = every(clock, WRITE_INTERVAL_MS, async () => {
+    // After a restart, a purge needs to know which readers were active, even if the cluster was idle.
+    const hasActiveReader = logReaders.report().some(({ agoMs }) => agoMs <= 3 * WRITE_INTERVAL_MS);
+    if (hasActiveReader || isOutdated()) await write();
   });
+  return {
+    cancel() {
+      timer.cancel();
+      logReaders.onChange = () => {};
+    },
+  };
+}
+
+function positionsOf(readers: readonly ReaderReport[]): string {
+  return JSON.stringify(readers.map(({ name, from }) => [name, from]));
 }

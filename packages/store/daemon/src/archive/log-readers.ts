@@ -2,6 +2,10 @@
  * Tracks the readers of the Paxos log: archivers (`kvctl archive run`) that copy it to a backup. For each, it records
  * the position that the reader has certainly saved, so that the later slots are retained. All replicas share this
  * information, because a returning archiver may connect to any of them.
+ *
+ * Rule: a reader's progress releases slots only once its new position is in the file `log-readers`.
+ * Why it matters: after a restart, a position before the first retained slot would look like that of a reader that has
+ *   to start over, and the slots that the reader still needs would be deleted.
  */
 import type { Slot } from '@kvd/paxos';
 
@@ -20,6 +24,10 @@ export interface ReaderReport {
 }
 
 export class LogReaders {
+  /** Called when a reader is new or has another position. */
+  onChange = (): void => {};
+  /** The positions that a restart would load. */
+  persisted: readonly ReaderReport[] = [];
   readonly #positions = new Map<string, { readonly from: Slot; readonly atMs: number }>();
 
   /** @param nowMs a monotonic clock */
@@ -28,7 +36,11 @@ export class LogReaders {
   /** The first slot at or after `slot` that some reader still needs, or Infinity if there is none. */
   firstNeededFrom(slot: Slot, seenWithinMs = READER_TTL_MS): Slot {
     return Math.min(
-      ...this.report().flatMap(({ from, agoMs }) => (from >= slot && agoMs <= seenWithinMs ? [from] : [])),
+      ...this.report().flatMap(({ name, from, agoMs }) => {
+        if (from < slot || agoMs > seenWithinMs) return [];
+        const persisted = this.persisted.find((reader) => reader.name === name && reader.from >= slot);
+        return [from, persisted?.from ?? from];
+      }),
     );
   }
 
@@ -53,13 +65,16 @@ export class LogReaders {
   /** Adopts reports from another replica or from disk. For each reader, the most recent sighting wins. */
   merge(reports: readonly ReaderReport[]): void {
     const nowMs = this.nowMs();
+    let hasChanged = false;
     for (const { name, from, agoMs } of reports) {
       const atMs = nowMs - agoMs;
       if (atMs <= (this.#positions.get(name)?.atMs ?? Number.NEGATIVE_INFINITY)) continue;
+      hasChanged ||= from !== this.positionOf(name);
       // Delete first, so that the map stays ordered with the oldest reports first.
       this.#positions.delete(name);
       this.#positions.set(name, { from, atMs });
     }
     for (const name of [...this.#positions.keys()].slice(0, -READERS_MAX)) this.#positions.delete(name);
+    if (hasChanged) this.onChange();
   }
 }
