@@ -117,7 +117,7 @@ test('three replicas report a failing command, and the procedure of the manual l
   t.match(metrics, `kvd_apply_failed_slot{index="1",type="put",replica="${follower}"} ${slot}\n`);
   t.match(metrics, /^kvd_storage_failures_total\{part="state".* 0$/m, 'it is no disk failure');
   for (const id of cluster.ids) {
-    t.match(cluster.log(id), new RegExp(`"event":"apply-failed".*"slot":${slot},.*"key":"poison/cart"`));
+    await cluster.waitLogged(id, new RegExp(`"event":"apply-failed".*"slot":${slot},.*"key":"poison/cart"`));
     for (const secret of [SECRET_VALUE, shop]) t.notOk(cluster.log(id).includes(secret));
   }
   t.match(

@@ -228,7 +228,7 @@ test('a restore that is killed halfway leaves no directory that starts as a clus
     '--data',
     path.join(data, 'replica-1'),
   ]).ready();
-  t.match(kvd.stderr, /WARNING.*identity file is missing/);
+  await kvd.waitLogged(/WARNING.*identity file is missing/);
   t.match((await http(port, 'GET', '/readyz')).status, 503);
   t.match(await http(port, 'GET', '/v1/status'), { text: /"role":"founding".*quarantined/ });
   t.equal(await kvd.kill('SIGTERM'), 0);

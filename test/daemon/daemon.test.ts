@@ -124,7 +124,7 @@ test('startup waits for an unresponsive disk, reports that, and exits on SIGTERM
   await until(async () => why.test((await http(port, 'GET', '/readyz')).text), 'the reason');
   t.equal((await http(port, 'GET', '/livez')).status, 200);
   t.match(await http(port, 'GET', '/v1/kv/a'), { status: 503, text: why });
-  t.match(waiting.stderr, /"event":"disk-waits","reason":"still reading log\/CURRENT"/);
+  await waiting.waitLogged(/"event":"disk-waits","reason":"still reading log\/CURRENT"/);
   renameSync(`${current}.kept`, current);
   closeSync(openSync(pipe, 'w'));
   await waiting.ready();
@@ -156,8 +156,7 @@ test('on a terminal kvd writes a human-readable log, and Ctrl-C stops it', {
 }, async (t) => {
   const port = first(await freePorts(1));
   const kvd = onTerminal(t, [KVD, ...one(port, join(t.testdir({}), 'data'))]);
-  t.ok(await kvd.waitForOutput(/INFO.*replica-start/));
-  t.ok(await kvd.waitForOutput(/INFO.*leader/), 'it leads');
+  t.ok(await kvd.waitForOutput(/INFO.*replica-start[^]*INFO.*leader/), 'it starts and leads');
   kvd.type('\u0003');
   t.equal(await kvd.ended, 0);
 });
@@ -305,8 +304,8 @@ test('a damaged log is quarantined with a warning, and a single replica then doe
   await kvd.kill('SIGKILL');
   flipByteInTheMiddle(join(data, 'log'));
   const damaged = await new KvdProcess(t, one(port, data)).ready();
-  t.match(messages(damaged).join('\n'), /^kvd: WARNING: replica 1, .*set-aside/m);
-  t.match(damaged.stderr, /"level":"warn".*"event":"directory-set-aside"/);
+  await damaged.waitLogged(/"level":"warn".*"event":"directory-set-aside"/);
+  await damaged.waitLogged(/^kvd: WARNING: replica 1, .*set-aside/m);
   t.ok(readdirSync(data).includes('set-aside'));
   const now = await status(port);
   t.equal(now['ready'], false);

@@ -117,7 +117,8 @@ test('a replica whose own host name resolves to loopback warns that other machin
       KVD_TEST_NAMES_AWAY: '2',
     });
   const alone = await start(1, 'alone', `1=db1.test:${one}`).ready();
-  t.match(alone.stderr, /"own-name-unknown"[^]*"own-name-unknown"/, 'it waited for the name service');
+  // It has waited for the name service.
+  await alone.waitLogged(/"own-name-unknown"[^]*"own-name-unknown"/);
   await until(() => alone.stderr.includes('kvd: WARNING'), 'a warning');
   t.match(
     alone.stderr,

@@ -96,8 +96,7 @@ for (const { name, inflict } of DAMAGES) {
     t.equal(await staleRead(cluster, 3, 'later7'), 'value 7', 'it has learned everything and serves reads');
     for (const id of [2, 3])
       t.equal(await tryPut(cluster, id), 503, `replica ${id} refuses writes while replica 1 is down`);
-    if (name !== DAMAGES[0]?.name)
-      t.match(cluster.log(3), /directory-set-aside/, 'its log says that it set a directory aside');
+    if (name !== DAMAGES[0]?.name) await cluster.waitLogged(3, /directory-set-aside/);
     if (name === DAMAGES[1]?.name) await isToldUntilSeen(t, cluster);
 
     await cluster.restart(1);
@@ -170,7 +169,7 @@ test('a replica crashes on bad disk sectors, and rebuilds its state at the next 
   t.same(await cluster.ended(3), { code: null, signal: 'SIGBUS' });
 
   await cluster.restart(3);
-  t.match(cluster.log(3), /the state was dropped and is being rebuilt: .*cannot be read: EIO/);
+  await cluster.waitLogged(3, /the state was dropped and is being rebuilt: .*cannot be read: EIO/);
   t.equal((await cluster.status(3))?.incarnation, before, 'it votes as before');
   await cluster.waitSameState();
 });
@@ -234,7 +233,7 @@ test('a replica that was down while the log was truncated catches up by snapshot
   await kv.close();
   await cluster.restart(3);
   await cluster.waitSameState();
-  t.match(cluster.log(3), /snapshot-installed/, 'it took a snapshot');
+  await cluster.waitLogged(3, /snapshot-installed/);
   t.equal(await staleRead(cluster, 3, 'missed250'), 'value 250');
   t.equal(
     await staleRead(cluster, 3, 'early0'),
@@ -303,7 +302,7 @@ test('the replica that bootstrapped a cluster restarts first, with an empty disk
   running = [founder, second, await start.one(3)];
   await until(async () => (await statusOf(first))['clusterId'] === before['clusterId'], 'it to join again');
   await until(async () => (await http(first, 'GET', '/v1/kv/a')).text === 'kept', 'its data');
-  t.match(founder.stderr, /directory-set-aside.*founded cluster .* but it is a member of cluster/);
+  await founder.waitLogged(/directory-set-aside.*founded cluster .* but it is a member of cluster/);
 
   const writer = await loseInitialMember();
   t.equal((await http(first, 'PUT', '/v1/kv/b', { body: 'new' })).status, 200);

@@ -32,6 +32,7 @@ t.test(
     await until('many runs of another schedule', async () => (await queue.status()).waiting >= 10);
     await queue.unschedule('other');
     const leader = await cluster.leader();
+    await cluster.waitLogged(leader, /"event":"schedule-time-zone-unknown"/);
     t.equal(cluster.log(leader).match(/"event":"schedule-time-zone-unknown"/g)?.length, 1, 'one warning');
     const before = await queue.schedules();
     t.same(new Set(before.map(({ nextMs }) => nextMs)), new Set([dueMs]), 'all are still due');

@@ -87,7 +87,7 @@ test('current and past large values survive the kill of each replica, a snapshot
   await cluster.restart(3);
   await writer.stop();
   await cluster.waitSameState();
-  t.match(cluster.log(3), /snapshot-installed/, 'replica 3 took a snapshot');
+  await cluster.waitLogged(3, /snapshot-installed/);
 
   const latest = new Map<string, number>();
   let wrong = 0;

@@ -42,13 +42,11 @@ test('replicas of a cluster of five lose their disks one after another, and each
     );
     const ms = (performance.now() - fromMs).toFixed(0);
     t.comment(`replica ${id}${before.leader ? ', the leader' : ''}: a voter again ${ms} ms after its start`);
-    const logs = cluster.ids.map((other) => cluster.log(other));
-    t.ok(
-      logs.some((log) => log.includes(`"what":"readmit replica ${id}"`)),
-      "the leader's log says so",
+    const readmitted = `"what":"readmit replica ${id}"`;
+    await cluster.waitFor("the readmission in the leader's log", () =>
+      cluster.ids.find((other) => cluster.log(other).includes(readmitted)),
     );
-    const named = `"incarnation":"${member.incarnation}","role":"voter"`;
-    t.ok(cluster.log(id).includes(named), 'its own log says so too');
+    await cluster.waitLogged(id, new RegExp(`"incarnation":"${member.incarnation}","role":"voter"`));
   }
   const listed = jsonLines(await kvctl(cluster, 'member', 'list', '-o', 'json'));
   t.same(

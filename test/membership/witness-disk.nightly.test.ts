@@ -98,7 +98,7 @@ test('a witness that runs out of space stops accepting and does not truncate its
     reason: /its log failed/,
     roomLeftBytes: Number,
   });
-  t.match(cluster.log(WITNESS), /log-out-of-space/);
+  await cluster.waitLogged(WITNESS, /log-out-of-space/);
   /** The alarms that the other replica reports to etcd clients. */
   const alarms = async (): Promise<unknown> => {
     const url = `http://127.0.0.1:${etcdPorts[leader - 1]}/v3/maintenance/alarm`;

@@ -68,13 +68,15 @@ test('a failed leadership transfer is retried, and the response reports the curr
   await t.test('kvctl reports a replica that never takes over, long before --wait expires', async (t) => {
     const [, target, third] = await rolesOf(cluster);
     await stopProposer(cluster, target, 600_000);
-    const before = count(cluster, '"event":"leader-hand-over-failed"');
+    const failed = '"event":"leader-hand-over-failed"';
+    const before = count(cluster, failed);
     t.match(await kvctl(cluster, third, 'member', 'move-leader', String(target)), {
       code: 4,
       stderr: new RegExp(`KVD_MEMBERS_REFUSED.*replica ${target} was asked 2 times`),
     });
-    const failures = count(cluster, '"event":"leader-hand-over-failed"') - before;
-    t.ok(failures >= 2 && failures <= 4, `${failures} hand-overs failed`);
+    const failures = (): number => count(cluster, failed) - before;
+    await until(() => failures() >= 2, 'both failures in the logs');
+    t.ok(failures() <= 4, `${failures()} hand-overs failed`);
   });
 });
 

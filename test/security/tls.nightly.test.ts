@@ -183,9 +183,7 @@ test('an invalid certificate is rejected with the reason, and renewed certificat
   const tls = { ca: authority.ca, ...authority.issue({ name: 'ada' }) };
   for (const id of cluster.ids) await untilJoined(cluster, id, tls);
   const said = async (id: number, words: RegExp): Promise<void> => {
-    await cluster.waitFor(`replica ${id} to say ${String(words)}`, () =>
-      words.test(cluster.log(id)) ? true : undefined,
-    );
+    await cluster.waitLogged(id, words);
     t.match(cluster.log(id), words);
   };
   // A client certificate is not valid for a replica.

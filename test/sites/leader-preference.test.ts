@@ -59,10 +59,10 @@ test('the leader is at the best available site', async (t) => {
   await t.test('move-leader pins the leader until the preference is set again', async (t) => {
     t.match(await change(2, { change: { type: 'move-leader', id: 1 } }), { leader: 1, leaderPinned: true });
     await until(async () => (await cluster.status(1))?.leaderPinned === true, 'the pin');
-    t.ok(hasLogged(1, 'leader-pinned'));
+    await cluster.waitLogged(1, /"event":"leader-pinned"/);
     await prefer(2, 'boston', 'paris');
     await leads(3);
-    t.match(cluster.log(1), /"event":"leader-unpinned","reason":"the leader preference was set"/);
+    await cluster.waitLogged(1, /"event":"leader-unpinned","reason":"the leader preference was set"/);
   });
 
   await t.test('a change that makes a site critical is logged', async (t) => {

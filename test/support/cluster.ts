@@ -235,6 +235,14 @@ export class TestCluster extends ProcessCluster {
   }
 
   /**
+   * Waits until the log of a replica matches. A replica writes its log asynchronously, so a line may appear after the
+   * response or the status that it is about.
+   */
+  async waitLogged(id: number, pattern: RegExp): Promise<void> {
+    await this.waitFor(`replica ${id} to log ${pattern}`, () => pattern.test(this.log(id)) || undefined);
+  }
+
+  /**
    * Polls `probe` until it returns a value other than undefined, and resolves with that value.
    * @throws Error naming `what` on timeout
    */

@@ -60,6 +60,15 @@ export class KvdProcess {
     return this;
   }
 
+  /** Waits until the log on stderr matches. It is written asynchronously. */
+  waitLogged(pattern: RegExp): Promise<void> {
+    return until(
+      () => pattern.test(this.stderr),
+      `${pattern} in the log`,
+      () => this.stderr,
+    );
+  }
+
   async kill(signal: NodeJS.Signals): Promise<number | string> {
     this.child.kill(signal);
     return this.ended;

@@ -130,9 +130,12 @@ test('a standalone replica grows into a cluster of three, and stays leader while
 });
 
 test('a crashed replica is restarted, until it is in a crash loop', async (t) => {
-  const replica = await start(t, { data: path.join(t.testdir({}), 'data'), log: () => undefined });
+  const lines: unknown[] = [];
+  const log = (line: unknown): void => void lines.push(line);
+  const replica = await start(t, { data: path.join(t.testdir({}), 'data'), log });
   const kv = await replica.connect({ timeoutMs: 60_000 });
   await kv.put('a', '1');
+  await until(() => lines.length > 0, 'a line of its log');
   const crash = async (): Promise<void> => {
     const { pid } = replica;
     process.kill(pid, 'SIGKILL');
