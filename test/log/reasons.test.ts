@@ -136,8 +136,11 @@ test('a replica that starts slowly reports no fault', async (t) => {
 
 test("without a leader, a lost log does not cost the machine's own storage too", async (t) => {
   const logs = new Counters(t);
-  const { open, first, third } = await threeReplicas(logs);
+  const { open, first, second, third } = await threeReplicas(logs);
   await Promise.all([first.close(), third.close()]);
+  // If it leads, it steps down only after an election timeout.
+  await untilReason(t, second, /no quorum.*replica 1 cannot be reached.*replica 3 cannot be reached/);
+  await until(async () => (await second.status()).role !== 'leader', 'replica 2 to step down');
   rmSync(logs.path('r1/kvd-log/log'), { recursive: true });
   const machine = Object.assign(new Counter(), { total: -1, durableIndex: () => 3 });
   const log = await open(1, { machine });

@@ -14,6 +14,7 @@ const LONG_HOLD_MS = 3_600_000;
 const BOOKINGS = 150;
 /** The log's time is an estimate of the clock that this test shares with the replicas. */
 const CLOCK_ERROR_MS = 50;
+const REFUSAL = 'the webhook responded with 503';
 
 interface Command {
   type: 'hold' | 'book' | 'expire' | 'sent';
@@ -22,12 +23,14 @@ interface Command {
   forMs: number;
 }
 
-/** Drops repeated keys, as the guide asks of a receiver. It refuses the first request. */
-async function startReceiver(t: Test): Promise<{ url: string; seatsByKey: Map<unknown, string> }> {
+/** Drops repeated keys, as the guide asks of a receiver. It responds with 503 while it is not available. */
+async function startReceiver(
+  t: Test,
+  isAvailable: () => boolean,
+): Promise<{ url: string; seatsByKey: Map<unknown, string> }> {
   const seatsByKey = new Map<unknown, string>();
-  let requests = 0;
   const server = createServer((request, response) => {
-    const isRefused = requests++ === 0;
+    const isRefused = !isAvailable();
     json(request).then(
       (body) => {
         if (!isRefused) seatsByKey.set(request.headers['idempotency-key'], (body as Command).seat);
@@ -43,8 +46,12 @@ async function startReceiver(t: Test): Promise<{ url: string; seatsByKey: Map<un
 
 t.test('reservations survive killed leaders and the loss of two disks', async (t) => {
   const program = path.join(installProject(t), 'reservations.mjs');
-  const receiver = await startReceiver(t);
-  const cluster = await ExampleCluster.start(t, program, ['--snapshotSlots=20', `--webhook=${receiver.url}`]);
+  // A leader may be killed before it reads a refusal, so the receiver refuses until one has been reported.
+  const receiver = await startReceiver(t, () => cluster.stderr.includes(REFUSAL));
+  const cluster: ExampleCluster = await ExampleCluster.start(t, program, [
+    '--snapshotSlots=20',
+    `--webhook=${receiver.url}`,
+  ]);
   const readers = [1, 2, 3].map((id) => new EventReader<Command>(cluster, id));
   const seats = Array.from({ length: BOOKINGS }, (_, i) => `booked-c${i}`);
   for (const seat of seats)
@@ -120,5 +127,5 @@ t.test('reservations survive killed leaders and the loss of two disks', async (t
     return type === 'expire' && (timeMs < dueMs || receivedAtMs < dueMs - CLOCK_ERROR_MS);
   });
   t.strictSame(early, [], 'no hold expires early');
-  t.match(cluster.stderr, 'the webhook responded with 503');
+  t.match(cluster.stderr, REFUSAL);
 });
