@@ -137,8 +137,8 @@ test('erased values are in no file of any replica, the archive or a new backup',
   t.same(missingFrom(backup, [BYSTANDER]), []);
 
   await archiver.until((await kv.put('erased', '')).revision);
-  const isClean = (): true | undefined => findMarkers(archiver.directory, MARKERS).length === 0 || undefined;
-  await cluster.waitFor('the archive to purge', isClean).catch(() => undefined);
+  const isPurged = async () => (await archiver.status())['purgeOutstanding'] === false || undefined;
+  await cluster.waitFor('the archive to be purged', isPurged);
   t.same(findMarkers(archiver.directory, MARKERS), [], 'the archive');
   t.same(missingFrom(archiver.directory, [BYSTANDER]), []);
 

@@ -13,14 +13,26 @@ import {
  * Backups and archives are neither compressed nor split within a value, so their raw bytes are enough.
  */
 export function findMarkers(root: string, markers: readonly string[]): string[] {
-  const names = statSync(root).isDirectory()
-    ? readdirSync(root, { recursive: true, encoding: 'utf8' })
-    : [''];
+  const names = statSync(root).isDirectory() ? namesBelow(root, '') : [''];
   return names.sort().flatMap((name) => {
     const contents = contentsOf(path.join(root, name));
     const found = markers.filter((marker) => contents.some((bytes) => bytes.includes(marker)));
     return found.map((marker) => `${marker} in ${name}`);
   });
+}
+
+/** Unlike a recursive readdirSync(), it does not fail if a running process deletes a directory meanwhile. */
+function namesBelow(root: string, directory: string): string[] {
+  try {
+    return readdirSync(path.join(root, directory)).flatMap((entry) => {
+      const name = path.join(directory, entry);
+      const isDirectory = statSync(path.join(root, name), { throwIfNoEntry: false })?.isDirectory();
+      return isDirectory ? namesBelow(root, name) : [name];
+    });
+  } catch (error) {
+    if (isNoFile(error)) return [];
+    throw error;
+  }
 }
 
 function contentsOf(file: string): Buffer[] {
