@@ -3,8 +3,9 @@
  * archive run`) that copies the Paxos log. The replica retains the log from these positions on.
  */
 import { readFileSync } from 'node:fs';
-import { rename, writeFile } from 'node:fs/promises';
+import { basename, dirname } from 'node:path';
 import { type Clock, every, type Timer } from '@kvd/host';
+import { ArchiveDirectory } from '@kvd/recovery';
 import type { LogReaders, ReaderReport } from './log-readers.js';
 
 const WRITE_INTERVAL_MS = 5_000;
@@ -15,7 +16,7 @@ interface ReadersFile {
   readonly readers: readonly ReaderReport[];
 }
 
-/** Persists the readers across restarts: loads their file, and rewrites it whenever a position changes. */
+/** Persists the readers across restarts and power failures: loads their file, and rewrites it whenever a position changes. */
 export function persistLogReaders(logReaders: LogReaders, path: string, clock: Clock): Timer {
   try {
     const { wallMs, readers } = JSON.parse(readFileSync(path, 'utf8')) as ReadersFile;
@@ -25,6 +26,7 @@ export function persistLogReaders(logReaders: LogReaders, path: string, clock: C
   } catch {
     // The file is missing or truncated. The other replicas will report the readers.
   }
+  const directory = new ArchiveDirectory(dirname(path));
   let isBusy = false;
   const isOutdated = (): boolean => positionsOf(logReaders.report()) !== positionsOf(logReaders.persisted);
   const write = async (): Promise<void> => {
@@ -33,8 +35,8 @@ export function persistLogReaders(logReaders: LogReaders, path: string, clock: C
     try {
       do {
         const readers = logReaders.report();
-        await writeFile(`${path}.new`, JSON.stringify({ wallMs: Date.now(), readers } satisfies ReadersFile));
-        await rename(`${path}.new`, path);
+        const content = JSON.stringify({ wallMs: Date.now(), readers } satisfies ReadersFile);
+        await directory.write(basename(path), [Buffer.from(content)]);
         logReaders.persisted = readers;
       } while (isOutdated());
     } catch {

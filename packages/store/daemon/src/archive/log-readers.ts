@@ -3,7 +3,7 @@
  * the position that the reader has certainly saved, so that the later slots are retained. All replicas share this
  * information, because a returning archiver may connect to any of them.
  *
- * Rule: a reader's progress releases slots only once its new position is in the file `log-readers`.
+ * Rule: a reader's progress releases slots only once its new position is synced to the file `log-readers`.
  * Why it matters: after a restart, a position before the first retained slot would look like that of a reader that has
  *   to start over, and the slots that the reader still needs would be deleted.
  */
