@@ -29,6 +29,7 @@ const RELEASES = {
   '0.5.0': 'b5e8f12',
   '0.6.0': '1f84d7f8',
   '0.7.0': '927e9820',
+  '0.8.0': '0c508014',
 } as const;
 
 /** Paths of kvd and kvctl of a release. @throws Error if the git history does not contain it */

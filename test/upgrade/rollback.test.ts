@@ -11,12 +11,12 @@ import { IS_FULL_RUN } from '../support/scale.js';
 const HOLD = ['--hold-upgrade'];
 const TIMEOUT = ['--timeout', '60000'];
 
-test('a held upgrade from 0.7.0 can be rolled back with all data, until it is finalized', (t) =>
-  upgradeAndRollBack(t, '0.7.0', 9));
+test('a held upgrade from 0.8.0 can be rolled back with all data, until it is finalized', (t) =>
+  upgradeAndRollBack(t, '0.8.0', 10));
 
 if (IS_FULL_RUN) test('so can an upgrade that skips releases', (t) => upgradeAndRollBack(t, '0.4.0', 6));
 
-async function upgradeAndRollBack(t: Test, release: '0.4.0' | '0.7.0', oldVersion: number): Promise<void> {
+async function upgradeAndRollBack(t: Test, release: '0.4.0' | '0.8.0', oldVersion: number): Promise<void> {
   const released = releasedProgram(release);
   /** The flags of each replica that runs the current release. */
   const upgraded = new Map<number, readonly string[]>();

@@ -131,6 +131,10 @@ const CAPABILITIES = {
   'call-records': 10,
   /** The write-ahead log has segments, which older releases would not read. They refuse a directory of this version. */
   'wal-segments': 10,
+
+  // Release 0.9.0
+  /** The write-ahead log seals its segments, and keeps one record for each instead of one for each slot. */
+  'sealed-segments': 11,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;
