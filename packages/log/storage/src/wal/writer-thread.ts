@@ -12,18 +12,19 @@ const OFFSET_HIGH = 3;
 const OFFSET_LOW = 4;
 const FIELDS = 5;
 const OFFSET_BASE = 2 ** 30;
-const BUFFER_BYTES_MIN = 1024 * 1024;
-const KEPT_BYTES_MAX = 16 * BUFFER_BYTES_MIN;
+/**
+ * The size of the one shared buffer, of which only the pages in use take memory. Larger writes are made in parts. It is
+ * never replaced, because the thread allocates too little ever to collect an old one.
+ */
+const BUFFER_BYTES = 16 * 1024 * 1024;
 
 /** A string, so that no bundler has to find a file. Waking up by shared memory is faster than by a message. */
 const PROGRAM = `
-const { parentPort, receiveMessageOnPort, workerData: request } = require('node:worker_threads');
+const { parentPort, workerData: { request, bytes } } = require('node:worker_threads');
 const { writeSync } = require('node:fs');
-let bytes;
 parentPort.postMessage(null);
 for (let count = 0; ; count = (count + 1) | 0) {
   while (Atomics.load(request, ${COUNT}) === count) Atomics.wait(request, ${COUNT}, count);
-  bytes = receiveMessageOnPort(parentPort)?.message ?? bytes;
   const offset = request[${OFFSET_HIGH}] * ${OFFSET_BASE} + request[${OFFSET_LOW}];
   try {
     parentPort.postMessage(writeSync(request[${FD}], bytes, 0, request[${LENGTH}], offset));
@@ -39,7 +40,7 @@ export class WriterThread {
   isReady = false;
   private readonly request = new Int32Array(new SharedArrayBuffer(FIELDS * Int32Array.BYTES_PER_ELEMENT));
   private readonly worker: Worker;
-  private buffer: Buffer = Buffer.of();
+  private readonly buffer = Buffer.from(new SharedArrayBuffer(BUFFER_BYTES));
   private done: Written | null = null;
 
   /** Returns null if this process may not start threads. */
@@ -53,7 +54,8 @@ export class WriterThread {
 
   private constructor() {
     // The application's flags and preloaded modules are not meant for this thread.
-    this.worker = new Worker(PROGRAM, { eval: true, workerData: this.request, execArgv: [], env: {} });
+    const workerData = { request: this.request, bytes: this.buffer };
+    this.worker = new Worker(PROGRAM, { eval: true, workerData, execArgv: [], env: {} });
     this.worker.on('message', (result: number | string | null) => {
       if (result === null) this.isReady = true;
       else if (typeof result === 'number') this.finish(null, result);
@@ -68,12 +70,18 @@ export class WriterThread {
 
   /** Like `fs.write()`. Only one may be in flight. */
   write(fd: number, bytes: Uint8Array, offset: number, done: Written): void {
+    const part = bytes.subarray(0, BUFFER_BYTES);
+    if (part.length === bytes.length) return this.writePart(fd, bytes, offset, done);
+    this.writePart(fd, part, offset, (error, written) => {
+      if (error !== null || written < part.length) return done(error, written);
+      this.write(fd, bytes.subarray(written), offset + written, (failure, rest) =>
+        done(failure, written + rest),
+      );
+    });
+  }
+
+  private writePart(fd: number, bytes: Uint8Array, offset: number, done: Written): void {
     const { request } = this;
-    const { length } = this.buffer;
-    if (bytes.length > length || length > Math.max(KEPT_BYTES_MAX, 2 * bytes.length)) {
-      this.buffer = Buffer.from(new SharedArrayBuffer(Math.max(BUFFER_BYTES_MIN, 2 * bytes.length)));
-      this.worker.postMessage(this.buffer);
-    }
     // set() would copy into shared memory word by word.
     this.buffer.fill(bytes, 0, bytes.length);
     this.done = done;
