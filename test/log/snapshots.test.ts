@@ -49,3 +49,21 @@ for (const [where, failing] of Object.entries({
     await closeAll();
     t.equal(await (await open(new Counter())).submit(1), total + 1);
   });
+
+test('truncation keeps up with thousands of slots per tick', async (t) => {
+  const timing = { electionTimeoutMs: 8_000, heartbeatMs: 2_000, tickMs: 1_000 };
+  const { open } = await logCluster(t, 1, { snapshotSlots: 100, ...timing });
+  const log = await open(new Counter());
+  const firstIndexes = new Set([1]);
+  const indexAtStep: number[] = [];
+  while (firstIndexes.size < 5) {
+    await log.submit(1);
+    const { index, firstIndex } = await log.status();
+    if (!firstIndexes.has(firstIndex)) indexAtStep.push(index);
+    firstIndexes.add(firstIndex);
+  }
+  t.ok(
+    (await log.status()).firstIndex > (indexAtStep[1] as number),
+    'it has passed the end of two ticks ago',
+  );
+});

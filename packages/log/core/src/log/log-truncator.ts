@@ -10,7 +10,10 @@ import type { StateMachine } from '../ports.js';
 import type { LogDriver } from './log-driver.js';
 import { LogWindow } from './log-window.js';
 
-/** The log is truncated in steps of at most this many slots, so that no write takes long. */
+/**
+ * The log is truncated in steps of this many slots, so that no write takes long. A step also takes as many as were applied
+ * since the last one, so truncation gains on any rate of writes.
+ */
 const TRUNCATE_STEP_SLOTS = 256;
 /** With large batches, a smaller step is taken whenever this many bytes have been applied. */
 const TRUNCATE_STEP_BYTES = 16 * 1024 * 1024;
@@ -45,6 +48,7 @@ export class LogTruncator {
   private readonly archiveWindow: LogWindow;
   private requestedThrough: Slot = 0;
   private bytesSinceStep = 0;
+  private slotsSinceStep = 0;
 
   constructor(
     /** How many applied slots stay in the log, so that a lagging replica needs no snapshot. */
@@ -67,6 +71,7 @@ export class LogTruncator {
   onApplied({ slot, value }: ChosenEntry): void {
     const bytes = value.type === 'batch' ? value.bytes.length : 0;
     this.bytesSinceStep += bytes;
+    this.slotsSinceStep += 1;
     this.window.onApplied(slot, bytes);
     this.archiveWindow.onApplied(slot, bytes);
   }
@@ -86,9 +91,15 @@ export class LogTruncator {
     const through = Math.max(earlyThrough, Math.min(safeThrough, this.unwantedThrough()));
     const stepSlots =
       this.bytesSinceStep >= TRUNCATE_STEP_BYTES ? 1 : Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots);
-    if (through - truncatedThrough < stepSlots && earlyThrough <= truncatedThrough) return;
+    if (through - truncatedThrough < stepSlots && earlyThrough <= truncatedThrough) {
+      this.slotsSinceStep = 0;
+      return;
+    }
+    // While the last step is being written, the next one begins where that ends, and has no share of its own.
+    const ownSlots = this.requestedThrough > truncatedThrough ? 0 : TRUNCATE_STEP_SLOTS;
+    this.requestedThrough = Math.min(through, this.truncatedThrough + ownSlots + this.slotsSinceStep);
     this.bytesSinceStep = 0;
-    this.requestedThrough = Math.min(through, truncatedThrough + TRUNCATE_STEP_SLOTS);
+    this.slotsSinceStep = 0;
     this.node.step({ type: 'truncate', through: this.requestedThrough });
   }
 
