@@ -1,9 +1,10 @@
 /** Replicas whose histories or states differ notice it, and those that agree raise no alarm. */
 import { once } from 'node:events';
 import { cpSync, renameSync, rmSync } from 'node:fs';
+import { buffer } from 'node:stream/consumers';
 import type { ApplyContext } from '@kvd/machine';
 import type { Log } from '@kvd/log-library';
-import { test } from 'tap';
+import { type Test, test } from 'tap';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 
 class HashedCounter extends Counter {
@@ -107,6 +108,63 @@ test('two replicas that differ say so, and wait for the third to decide', async 
   t.equal(await second.read(() => machines[1].state.total, PATIENT), 2);
 });
 
+/** Replica 1 is corrupted while replica 3 is down and far behind. Its snapshots then have the state of `when`. */
+async function contest(t: Test, when: 'before' | 'after') {
+  const cluster = await logCluster(t, 3, { snapshotSlots: 10, alpha: 4 });
+  const machines = [new HashedCounter(), new HashedCounter(), new HashedCounter()] as const;
+  const [first, second, third] = await cluster.openThree((id) => machines[id - 1] as Counter);
+  await third.submit(1, PATIENT);
+  await third.close();
+  const isTruncated = async (log: Log<number, number>) => (await log.status()).firstIndex > 10;
+  while (!(await isTruncated(first)) || !(await isTruncated(second))) await first.submit(1, PATIENT);
+  // A backup waits until its snapshot has been compared.
+  for (const log of [first, second]) (await log.backup(PATIENT)).destroy();
+  const total = machines[0].state.total + 1;
+  machines[0].state = { ...machines[0].state, total: 1_000_000 };
+  void first.submit(1).catch(() => undefined);
+  for (const log of [first, second])
+    await until(async () => /states of the replicas differ/.test((await log.status()).reason));
+  if (when === 'after')
+    for (const log of [first, second]) (await log.backup({ ...PATIENT, stale: true })).destroy();
+  return { ...cluster, machines, first, second, total };
+}
+
+test('a copy of a contested state decides nothing, also after a restart', async (t) => {
+  const { open, machines, second, total } = await contest(t, 'after');
+  for (let start = 0; start < 2; start++) {
+    const machine = new HashedCounter();
+    const third = await open(machine, 3);
+    await until(() => machine.hashes > 0);
+    await t.rejects(
+      second.read(() => undefined, { timeoutMs: 2_000 }),
+      { message: /states of the replicas differ/ },
+    );
+    await third.close();
+  }
+  t.equal(machines[1].state.total, total);
+  t.strictSame([machines[0].restores, machines[1].restores], [0, 0]);
+});
+
+test('a copy of a state on which the majority had agreed decides, and the repair is counted', async (t) => {
+  const { open, machines, first, total } = await contest(t, 'before');
+  await open(new HashedCounter(), 3);
+  t.equal(await first.read(() => machines[0].state.total, PATIENT), total);
+  t.match(await first.metrics(), /kvd_damage_repaired{[^}]*part="state"[^}]*} 1/);
+});
+
+test('no backup has a state that is overruled', async (t) => {
+  const { openThree } = await logCluster(t, 3, { electionTimeoutMs: 2_000 });
+  const machines = [new HashedCounter(), new HashedCounter(), new HashedCounter()] as const;
+  const [first] = await openThree((id) => machines[id - 1] as Counter);
+  await first.submit(1, PATIENT);
+  const unread = await first.backup({ ...PATIENT, stale: true });
+  machines[0].state = { total: 500, index: 1 };
+  await first.submit(1, PATIENT);
+  const bytes = await first.backup(PATIENT).then(buffer, (error: Error) => Buffer.from(error.message));
+  t.notOk(bytes.includes('"total":501'));
+  await t.rejects(buffer(unread), { code: 'KVD_STATE_DIVERGED' });
+});
+
 test('without a majority, all replicas stop and say where they parted', async (t) => {
   const { openThree } = await logCluster(t, 3);
   const logs = await openThree(
@@ -122,7 +180,10 @@ test('without a majority, all replicas stop and say where they parted', async (t
   await logs[0].submit(1, PATIENT);
   await logs[0].submit(1, PATIENT);
   for (const [error] of await Promise.all(errors))
-    t.match(error, { code: 'KVD_STATE_DIVERGED', message: /between index [01] and index 2,/ });
+    t.match(error, {
+      code: 'KVD_STATE_DIVERGED',
+      message: /between index [01] and index 2,.*hash\(\).*rename it/,
+    });
 });
 
 test('restarts and a deployment that adds hash() raise no alarm, but a changed database does', async (t) => {

@@ -178,7 +178,19 @@ test('a full disk is the reason until there is space again', {
     return !(await log.status()).ready;
   }, 'the log to fail');
   await untilReason(t, log, /its log failed.*no space left/i);
+  await t.rejects(
+    log.read(() => undefined, { timeoutMs: 200 }),
+    { message: /not ready: its log failed/ },
+  );
   rmSync(filler);
   await untilReason(t, log, /^$/);
   await t.resolves(log.submit(1, PATIENT));
+});
+
+test('a refused change of members does not offer to force it', async (t) => {
+  const [first, , third] = await new Counters(t).openThree();
+  await first.transferLeadership(1, PATIENT);
+  await third.close();
+  await until(async () => (await first.status()).members[2]?.connected === false, 'the disconnection');
+  await t.rejects(first.removeMember(2, PATIENT), { code: 'KVD_MEMBERS_REFUSED', message: /^(?!.*force)/ });
 });

@@ -1,4 +1,5 @@
 /** Every wait ends when its signal fires, without waiting for a tick, a peer or the machine. */
+import dns from 'node:dns';
 import { getEventListeners, once } from 'node:events';
 import { createServer } from 'node:http';
 import { existsSync } from 'node:fs';
@@ -69,4 +70,37 @@ test('openLog() does not wait for a silent peer, and says why it could not join'
     code: 'KVD_CLOSED',
     message: new RegExp(`signal; it could not join through ${down}: [^;]*ECONNREFUSED[^;]*$`),
   });
+});
+
+test('openLog() waits for its own name to resolve, and says so', async (t) => {
+  const { lookup } = dns;
+  let isKnown = false;
+  t.intercept(dns, 'lookup', {
+    value: (name: string, ...rest: unknown[]) => {
+      if (name !== 'pod.test' || isKnown) return Reflect.apply(lookup, dns, ['127.0.0.1', ...rest]);
+      process.nextTick(rest.at(-1) as () => void, Object.assign(new Error(name), { code: 'ENOTFOUND' }));
+    },
+  });
+  const logs = new Counters(t);
+  const listen = (await freeAddress()).replace('127.0.0.1', 'pod.test');
+  const controller = new AbortController();
+  const canceled = logs.open('a', { listen, signal: controller.signal });
+  t.match(
+    (await once(process, 'warning'))[0].message,
+    /waiting to listen on pod\.test:\d+: .* does not resolve yet/,
+  );
+  controller.abort();
+  await t.rejects(canceled, { code: 'KVD_CLOSED', message: /does not resolve yet/ });
+  const opening = logs.open('a', { listen });
+  await once(process, 'warning');
+  isKnown = true;
+  t.equal(await (await opening).submit(1, PATIENT), 1);
+});
+
+test('an open log has let go of the signal of openLog()', async (t) => {
+  const controller = new AbortController();
+  const log = await new Counters(t).open('a', { signal: controller.signal });
+  t.equal(getEventListeners(controller.signal, 'abort').length, 0);
+  controller.abort();
+  t.equal(await log.submit(1), 1);
 });

@@ -18,8 +18,8 @@ import { deposit, HoldingLedger, Ledger, StoredLedger } from './support/ledger.j
 import { say } from './support/say.js';
 import { testRuns } from '../support/random.js';
 
-const SEEDS = testRuns(scaled(25, 250));
-const SEEDS_PER_BUG_MAX = 100;
+const SEEDS = testRuns(scaled(20, 200));
+const SEEDS_PER_BUG_MAX = 400;
 
 const IN_MEMORY: Application = { machine: () => new Ledger(), command: deposit };
 const STORED: Application = {
@@ -48,6 +48,8 @@ function upgrading(application: Application): Application {
 const APPLICATIONS = {
   'a machine in memory': IN_MEMORY,
   'a machine with storage of its own': STORED,
+  'a machine with a hash': HOLDING,
+  'a machine with a hash and storage': HOLDING_STORED,
   'a rolling upgrade in memory': upgrading(HOLDING),
   'a rolling upgrade with storage': upgrading(HOLDING_STORED),
 };
@@ -282,6 +284,28 @@ finds(
   /state whose hash differs/,
   inState((state) => wrap(state, 'hashContents', () => () => null)),
   HOLDING,
+);
+finds(
+  'a copy of a state votes',
+  /^S12: .* has the right state, and is overruled/,
+  inReplica(({ log }) => wrap(log.internals.stateManager.divergence, 'markAsCopy', () => () => undefined)),
+  HOLDING_STORED,
+);
+finds(
+  'every snapshot counts as agreed',
+  /^S12: .* has the right state, and is overruled/,
+  inReplica(({ log }) =>
+    Object.defineProperty(log.internals.stateManager.divergence, 'agreedThrough', {
+      get: () => Number.POSITIVE_INFINITY,
+      set() {},
+    }),
+  ),
+  HOLDING_STORED,
+);
+finds(
+  'a copy never votes again',
+  /still counts as a copy/,
+  inReplica(({ log }) => wrap(log.internals.stateManager.divergence, 'onAgreed', () => () => undefined)),
 );
 finds(
   'a migration is missed',

@@ -17,7 +17,7 @@ import type {
 } from '@kvd/paxos';
 import type { SiteLayout } from '@kvd/protocol/base';
 import type { ApplyFailure } from './state/apply-failure.js';
-import type { LogStore, Random, Recorder, StateMachine, Trace, Transport } from './ports.js';
+import type { CopyMarker, LogStore, Random, Recorder, StateMachine, Trace, Transport } from './ports.js';
 
 /** The roles of a replica that can be killed and rebuilt individually (chaos testing). */
 export type PaxosRole = 'acceptor' | 'learner' | 'proposer';
@@ -100,6 +100,8 @@ export interface LogOptions {
 export interface LogPorts {
   readonly log: LogStore;
   readonly state: StateMachine;
+  /** If absent, a restart forgets that the state is a copy. */
+  readonly copyMarker?: CopyMarker;
   readonly transport: Transport;
   readonly trace: Trace;
   /** Records the replica's protocol steps for live tracing. If absent, they are never recorded. */

@@ -141,6 +141,10 @@ function stateOf({ stateManager, freshness }: HandleDependencies): LogState {
     get distrustReason() {
       return stateManager.trust.reason;
     },
+    get divergences() {
+      return stateManager.divergences;
+    },
+    hasCompared: (slot) => stateManager.divergence.hasCompared(slot),
     get isReceivingSnapshot() {
       return stateManager.copying !== null;
     },

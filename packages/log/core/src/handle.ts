@@ -207,6 +207,10 @@ export interface LogState {
   readonly isTrusted: boolean;
   /** Why the state is not trusted, or '' if it is. */
   readonly distrustReason: string;
+  /** How often this process has found its state to differ from those of other replicas. */
+  readonly divergences: number;
+  /** True once the state after this slot has been compared with those of the other replicas (S12). */
+  hasCompared(slot: Slot): boolean;
   /** True while a peer's snapshot is arriving. */
   readonly isReceivingSnapshot: boolean;
   /** True if the state includes every write that was acknowledged more than `maxStalenessMs` ago. */

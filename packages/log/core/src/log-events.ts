@@ -287,7 +287,7 @@ export type LogEvent =
    */
   | 'own-address-missing'
   /**
-   * The DNS lookup of the listen address failed temporarily. The replica retries for 30 seconds.
+   * The host name of the listen address does not resolve, as is normal while a pod starts. The replica waits for it.
    * @levels warn
    * @fields host, reason
    */
@@ -473,7 +473,8 @@ export type LogEvent =
   | 'state-distrusted'
   /**
    * The states of two replicas differ, and this one serves nothing until a majority of the voters decides between them.
-   * Start every voter, with the same program. If their disks are lost, recover the cluster from the replica that you trust.
+   * Start every voter, with the same program. If their disks are lost, or they have since copied a peer's state,
+   * recover the cluster from the replica that you trust.
    * @levels error
    * @fields slot
    */

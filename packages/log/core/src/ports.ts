@@ -146,9 +146,18 @@ export interface SnapshotInstaller {
   /**
    * Checks the hash of the contents, then replaces the whole state in one synced step. After an error (damaged or
    * incomplete contents) the current state is kept. Otherwise appliedThrough and durableThrough are `slot`.
+   *
+   * A state that takes long to load calls `onStored` after the synced step, so that the log can continue meanwhile.
    */
-  finish(slot: Slot, done: Done<void>): void;
+  finish(slot: Slot, done: Done<void>, onStored?: () => void): void;
   abort(): void;
+}
+
+/** Records on disk that the state is a copy of a peer's, on which no majority has agreed yet (S12). */
+export interface CopyMarker {
+  exists(): boolean;
+  /** Synced. @throws if the disk fails */
+  set(exists: boolean): void;
 }
 
 /** A replica to stay connected with. */

@@ -47,7 +47,7 @@ export function whyNotReady(deps: ReadinessSources, roleReason: string): string 
     return `the leader, replica ${node.leader}, is not responding`;
   const { contestedSlot } = deps.stateManager.divergence;
   if (contestedSlot !== null)
-    return `the states of the replicas differ after slot ${contestedSlot}, and too few voters have compared theirs to decide which is right: start every voter, with the same program`;
+    return `the states of the replicas differ after slot ${contestedSlot}, and too few voters have compared theirs to decide which is right: start every voter, with the same program. One that has since copied its state from a peer cannot decide: then recover the cluster from the replica that you trust`;
   return deps.serving.isConfirmed ? '' : 'it is waiting for the other replicas to confirm its history';
 }
 

@@ -227,6 +227,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       toTicks,
       canLead: () => this.onStopped === null && !this.isDiskFull && this.serving.canLead,
       durableThrough: () => this.stateManager.durableThrough,
+      appliedThrough: () => state.appliedThrough,
       retryRequest: (pending, why) => this.requests.retry(pending, why),
       onFailure: (failure) => this.loop.onFailure(failure),
     });

@@ -63,6 +63,8 @@ export interface OperatorHints {
   readonly readmitCommand: string;
   /** The option that gives a replica its site. */
   readonly siteOption: string;
+  /** True if an operator can force a change of members that endangers the quorum. */
+  readonly mayForce: boolean;
 }
 
 /** Holds requests back, or keeps them from the leader. */

@@ -8,7 +8,7 @@ const TRANSFER_SLOTS = 1_000;
 
 /** Ten slots are written in each tick. Returns how many were written until the receiver caught up or was given up. */
 function catchUp(load: { bytesDuring: number; bytesAfter: number; fetchedPerTick: number }) {
-  const state = { appliedThrough: 0 };
+  const state = { appliedThrough: 0, durableThrough: 0 };
   const retention = new CatchUpRetention(state, 5);
   const write = (slots: number, bytes: number): void => {
     const value = { type: 'batch', bytes: new Uint8Array(bytes) };

@@ -217,6 +217,7 @@ function receiverOfNothing(): { receiver: SnapshotReceiver; asked: ReplicaId[]; 
       isConnected: () => true,
       whyUnwanted: () => '',
       beforeInstall: () => '',
+      onStored: () => undefined,
       onInstalled: () => undefined,
       onRefused: () => undefined,
       onAborted: () => void (aborted += 1),

@@ -1,17 +1,11 @@
 /** Which state counts as the right one, given the voters' digests (S12). */
 import { test } from 'tap';
-import {
-  decodeDigest,
-  decodeVerdict,
-  encodeVerdict,
-  tally,
-  type Verdict,
-} from '../src/state/digest-voting.js';
+import { decodeVote, decodeVerdict, encodeVerdict, tally, type Verdict } from '../src/state/digest-voting.js';
 
 /** The verdict for digests in their wire format. */
 function verdictOf(voters: number, ...digests: string[]): string {
   const result = tally(
-    digests.flatMap((text) => decodeDigest(text) ?? []),
+    digests.flatMap((text) => decodeVote(text) ?? []),
     voters,
   );
   return result.type === 'majority' ? encodeVerdict(result) : result.type;
@@ -37,6 +31,16 @@ test('a replica without a hash of its contents votes only on the history', async
   t.equal(verdictOf(3, 'a:x', 'a', 'a'), 'a');
   t.equal(verdictOf(3, 'a:x', 'a:x', 'a'), 'a:x');
   t.equal(verdictOf(3, 'a:x', 'a:y', 'a'), 'contested');
+});
+
+test('a copy overrules nothing, and counts only if all voters agree', async (t) => {
+  t.equal(verdictOf(3, 'a:x', 'a:y', '=a:x'), 'contested');
+  t.equal(verdictOf(3, 'a', '=a', '=b'), 'contested');
+  t.equal(verdictOf(3, 'a', 'a', '=b'), 'a');
+  t.equal(verdictOf(3, 'a', '=a'), 'undecided');
+  t.equal(verdictOf(5, 'a', '=a', '=a', '=a'), 'undecided');
+  t.equal(verdictOf(3, 'a:x', '=a:x', '=a'), 'undecided');
+  t.equal(verdictOf(3, 'a:x', '=a:x', '=a:x'), 'a:x');
 });
 
 test('verdicts survive the wire, and that of an older leader is a majority', async (t) => {

@@ -138,10 +138,16 @@ class Stage {
         transport: {},
       },
       service: {
-        hints: { howToStart: () => 'start it', readmitCommand: 'a readmission', siteOption: 'a site' },
+        hints: {
+          howToStart: () => 'start it',
+          readmitCommand: 'a readmission',
+          siteOption: 'a site',
+          mayForce: true,
+        },
       },
       logDriver: live({ marker: () => this.marker }, { isWritable: true, truncatedThrough: 0 }),
       durableThrough: chosenThrough,
+      appliedThrough: chosenThrough,
       traffic: { send: (to: ReplicaId, message: PeerMessage) => this.sent.push({ to, message }) },
       retryRequest: (pending: PendingRequest, why: string) => {
         this.retried.push(pending);

@@ -20,6 +20,7 @@ export type StorePart = 'log' | 'state';
  *     identity.json      the replica that the directory belongs to (identity-file.ts)
  *     formatting         exists while the directory is being formatted
  *     state-condemned    why the next startup must drop the state
+ *     state-copied       exists while the state is a copy of a peer's, on which no majority has agreed
  *     log-condemned      why the next startup must quarantine everything
  *     removed            records that the replica was removed from the cluster
  *     set-aside          the quarantine for damaged parts
@@ -36,6 +37,7 @@ export type DataDirectoryPart =
   | 'set-aside'
   | 'formatting'
   | 'state-condemned'
+  | 'state-copied'
   | 'log-condemned'
   | 'removed'
   | 'state-dropped'

@@ -16,7 +16,7 @@
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
 import { initialIdsAndRoles, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol/base';
-import type { Done } from '@kvd/log-core';
+import type { CopyMarker, Done } from '@kvd/log-core';
 import {
   closeStore,
   type CompactableStore,
@@ -66,6 +66,7 @@ export interface LogDirectory {
   /** The directory's name in messages: its path, on a real disk. */
   readonly name: string;
   readonly log: OrderedLogStore;
+  readonly copyMarker: CopyMarker;
   /** True if the replica votes, but keeps no state. */
   readonly isWitness: boolean;
   readonly identity: Identity;
@@ -82,12 +83,12 @@ export interface LogDirectory {
   readonly isNew: boolean;
   /** Human-readable messages: what was quarantined or dropped at this startup, and why. */
   readonly repairNotices: readonly string[];
-  /** What was quarantined or dropped at this and earlier startups, oldest first. */
-  readonly repairs: readonly Repair[];
+  /** What was quarantined, dropped or repaired, by this process and earlier ones, oldest first. */
+  readonly repairs: () => readonly Repair[];
   /** The cluster version that a release must support to open the directory. */
   requiredClusterVersion(): number;
-  /** Records that the state was rebuilt while the replica was running. Returns all repairs. Synced. */
-  recordStateRebuild(reason: string): readonly Repair[];
+  /** Records a repair that the running replica has made. Synced. */
+  recordRepair(part: Repair['part'], reason: string): void;
   /**
    * Writes the cluster id. Synced.
    * @throws DirectoryError foreign: the directory has a different cluster id
@@ -399,7 +400,7 @@ async function formatDirectory<State>(context: OpenContext<State>): Promise<Dire
   };
   disk.writeText('formatting', '');
   // Remove these files, because they referred to the old log and state.
-  disk.remove(['state-condemned', 'log-condemned', 'purged']);
+  disk.remove(['state-condemned', 'state-copied', 'log-condemned', 'purged']);
   const logStore = await openDatabase(disk, () => disk.openLog(true));
   const loadedLog = emptyLog({ replicaId, incarnation });
   try {
@@ -475,6 +476,7 @@ function assemble(
       (error: unknown) => done(error instanceof Error ? error : damaged(String(error)), undefined),
     );
   };
+  let repairs = readRepairs(disk);
   let storedIdentity = identity;
   const updateIdentity = (changes: Partial<DirectoryIdentity>): void => {
     const updated = { ...storedIdentity, ...changes };
@@ -501,6 +503,10 @@ function assemble(
   return {
     name: disk.name,
     log,
+    copyMarker: {
+      exists: () => disk.exists('state-copied'),
+      set: (exists) => (exists ? disk.writeText('state-copied', '') : disk.remove(['state-copied'])),
+    },
     isWitness: isWitness(context),
     identity: stores.loaded.recovered.identity,
     clusterId: identity.clusterId,
@@ -508,9 +514,12 @@ function assemble(
     mayBootstrap: identity.mayFound && !disk.exists('set-aside'),
     isNew,
     repairNotices,
-    repairs: readRepairs(disk),
+    // An operator acknowledges the repairs by deleting their file.
+    repairs: () => (repairs.length > 0 && disk.exists('repairs') ? repairs : []),
     requiredClusterVersion: () => storedIdentity.level,
-    recordStateRebuild: (reason) => recordRepair(disk, 'state', reason),
+    recordRepair(part, reason) {
+      repairs = recordRepair(disk, part, reason);
+    },
     setClusterId(clusterId) {
       if (storedIdentity.clusterId === clusterId) return;
       if (storedIdentity.clusterId !== NO_CLUSTER) {

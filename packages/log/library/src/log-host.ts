@@ -20,7 +20,7 @@ import {
 import { type ReplicaFailure, type TransportHandler, WitnessState } from '@kvd/log-core';
 import { type Machine, type MachinePorts, MachineReplica, untilAborted } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol/base';
-import { exactSteadyMs, performance, setImmediate, sleep } from '@kvd/socket';
+import { clearTimeout, exactSteadyMs, performance, setImmediate, setTimeout, sleep } from '@kvd/socket';
 import { asStoreError, DURABILITY } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';
 import { asKvdError, hostError } from './errors.js';
@@ -35,6 +35,8 @@ import type { LibraryOptions } from './read-options.js';
 const SOLE_ELECTION_MS = 30_000;
 const LEADERSHIP_POLL_MS = 5;
 const REPLAY_MS_MAX = 3_600_000;
+/** How long a shutdown waits for a snapshot() or restore() that is running. */
+const MACHINE_WAIT_MS = 3_000;
 
 /** What is open before the host is created. The host closes it. */
 export interface HostContext {
@@ -64,6 +66,7 @@ export class LogHost<Command, Result> {
   /** The first reason for which the replica stopped by itself. */
   #stopReason: KvdError | null = null;
   #isRemoved = false;
+  #hasStateFailedOnFullDisk = false;
   /** The cluster that this replica really belongs to, if it has bootstrapped another by mistake. */
   #rival: DiscoveredCluster | null = null;
   #isClosing = false;
@@ -119,10 +122,10 @@ export class LogHost<Command, Result> {
     return !this.#isClosing && this.replica.isLeader;
   }
 
-  /** If this rejects, everything is closed. */
-  async start(machine: Machine<Command, Result>): Promise<void> {
+  /** If this rejects, everything is closed. `onPortWait` is called if the address cannot be bound yet. */
+  async start(machine: Machine<Command, Result>, onPortWait: (reason: string) => void): Promise<void> {
     try {
-      await untilAborted(this.#listen(), this.#context.asker.signal);
+      await untilAborted(this.#listen(onPortWait), this.#context.asker.signal);
       await this.#recover(machine);
       this.#throwIfInterrupted();
       this.#ticker = new Ticker(this.#context.options.tickMs, this.replica.log, [this.#slowness, this.#lag]);
@@ -149,10 +152,10 @@ export class LogHost<Command, Result> {
     this.onChange();
   }
 
-  async #listen(): Promise<void> {
+  async #listen(onWait: (reason: string) => void): Promise<void> {
     const { options, asker, trace } = this.#context;
     if (this.address === null) return;
-    await this.#port.listen(options.listen ?? parseAddress(this.address));
+    await this.#port.listen(options.listen ?? parseAddress(this.address), { signal: asker.signal, onWait });
     this.#throwIfInterrupted();
     asker.certificates?.startWatching(options.id, this.address, trace, (pems) =>
       this.#port.renewCertificates(pems),
@@ -255,6 +258,7 @@ export class LogHost<Command, Result> {
     return {
       log,
       files: opened.files,
+      copyMarker: opened.copyMarker,
       ...(opened.isWitness && { witnessState: new WitnessState(opened.log) }),
       transport: this.#mesh,
       trace,
@@ -272,6 +276,10 @@ export class LogHost<Command, Result> {
           this.onChange();
         },
         onStateWork: stateListener(this.#metrics.log),
+        // The rebuild counts as a repair of corruption, unless a full disk caused it.
+        onStateRebuilt: (reason) => {
+          if (!this.#hasStateFailedOnFullDisk) this.#markers.recordRepair('state', reason);
+        },
         onHostMessage: (...message) => this.#lag.onHostMessage(...message),
         onCluster: (clusterId) => this.#markers.recordClusterId(clusterId),
         onFailure: (failure) => this.#onFailure(failure),
@@ -297,7 +305,11 @@ export class LogHost<Command, Result> {
   }
 
   #onFailure(failure: ReplicaFailure): void {
-    if (failure.kind === 'state') this.#guard?.onStoreError(asStoreError(failure.error));
+    if (failure.kind === 'state') {
+      const error = asStoreError(failure.error);
+      this.#hasStateFailedOnFullDisk = error.kind === 'no-space';
+      this.#guard?.onStoreError(error);
+    }
     if (failure.kind !== 'removed') return this.#guard?.onFailure(failure);
     this.#isRemoved ||= this.#stopReason === null;
     this.#markers.onRemoved(failure.slot);
@@ -314,10 +326,12 @@ export class LogHost<Command, Result> {
     const { directory, asker, trace } = this.#context;
     this.#guard?.stop();
     asker.certificates?.stop();
+    const impatience = setTimeout(() => this.#replica?.state?.abandon(), MACHINE_WAIT_MS);
     // Whatever fails here, the directory and the port must be released, and the application must be told.
     await this.#replica
       ?.stop(this.#stopReason ?? undefined)
       .catch((error) => this.#stopBecause(asKvdError(error)));
+    clearTimeout(impatience);
     // Only now is it certain whether a command was applied here.
     if (this.#rival !== null) this.#markers.yieldToCluster(this.#rival);
     this.#ticker?.stop();

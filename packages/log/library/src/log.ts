@@ -193,7 +193,7 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    * Adds the replica `id`, which was opened with `join`. Call it at a member. Resolves once `id` has caught up and votes.
    * If `id` is a learner, this promotes it.
    *
-   * With `learner`, it resolves once `id` is a member and, unless it is down, has caught up. A voter is never demoted.
+   * With `learner`, it resolves once `id` is a member and, unless it is down, has applied the cluster's commands. A voter is never demoted.
    *
    * @throws KvdError KVD_MEMBERS_REFUSED: the change is not possible now, or a running member has that id. The message
    *   says why
@@ -224,6 +224,9 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
   /**
    * Stops this replica, which remains a member. A leader first hands over its leadership. Resolves once the directory
    * and the port are released, after which the machine is not called. It never rejects, and may be called again.
+   *
+   * A running `snapshot()` or `restore()` is ended at its next chunk. One that takes more than three seconds for that is
+   * left running, except for the `restore()` of a machine with its own storage, which is always awaited.
    */
   close(): Promise<void> {
     this.#host.close();

@@ -66,7 +66,7 @@ async function openLocked(disk: LogFileDisk, options: LogDirectoryOptions): Prom
 export function hasLostLog({ repairs, log, identity }: LogDirectory): boolean {
   const members = log.recovered.configurations.at(-1)?.configuration.members ?? [];
   return (
-    repairs.some(({ part }) => part === 'log') &&
+    repairs().some(({ part }) => part === 'log') &&
     members.every(({ incarnation }) => incarnation !== identity.incarnation)
   );
 }

@@ -49,7 +49,7 @@ export class MachineMetrics {
     mesh: PeerMesh,
     private readonly replica: () => MeasuredReplica,
   ) {
-    this.#diskSpace = new DiskSpaceMonitor(directory.name, () => directory.hasReserve(), directory.repairs);
+    this.#diskSpace = new DiskSpaceMonitor(directory);
     this.log = new LogMetrics({
       peers: () => mesh.stats(),
       slowMs: () => replica().log.slowMs,

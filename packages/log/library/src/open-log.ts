@@ -1,4 +1,5 @@
 /** The entry point of `kvd/log`. */
+import { addAbortListener } from 'node:events';
 import { existsSync } from 'node:fs';
 import { isGeneratorFunction } from 'node:util/types';
 import {
@@ -54,25 +55,38 @@ const directoryByMachine = new WeakMap<object, string>();
 export async function openLog<Command = unknown, Result = unknown>(
   options: OpenLogOptions<Command, Result>,
 ): Promise<Log<Command, Result>> {
-  /** The last problem with each address of `join`. */
-  const joinProblems = new Map<string, string>();
+  /** What the start is waiting for: each address of `join`, or the replica's own. */
+  const waits = new Map<string, string>();
+  // The replica keeps the signal that it is given. This one never fires once the log is open.
+  const startup = new AbortController();
+  const given: unknown = options?.signal;
+  const link =
+    given instanceof AbortSignal ? addAbortListener(given, () => startup.abort(given.reason)) : null;
   try {
-    const context = await openContext(options, (address, reason) => joinProblems.set(address, reason));
-    joinProblems.clear();
+    const context = await openContext(options, startup.signal, (address, reason) =>
+      waits.set(address, `; it could not join through ${address}: ${reason}`),
+    );
+    waits.clear();
     const host = new LogHost<Command, Result>(context);
-    await host.start(options.machine);
+    await host.start(options.machine, (reason) => {
+      waits.set('', `; it was ${reason}`);
+      process.emitWarning(`openLog() is ${reason}`, { code: 'KVD_UNAVAILABLE' });
+    });
     warnOfMistakes(options.machine, context.options.dataDirectory);
     return new Log(host);
   } catch (error) {
     // JavaScript callers may pass no options at all.
     if (options?.signal?.aborted !== true) throw asKvdError(error);
-    const waits = [...joinProblems].map(
-      ([address, reason]) => `; it could not join through ${address}: ${reason}`,
-    );
     throw withCause(
-      new KvdError('KVD_CLOSED', `openLog() was canceled by its signal${waits.join('')}`, 'not-done'),
+      new KvdError(
+        'KVD_CLOSED',
+        `openLog() was canceled by its signal${[...waits.values()].join('')}`,
+        'not-done',
+      ),
       options.signal.reason,
     );
+  } finally {
+    link?.[Symbol.dispose]();
   }
 }
 
@@ -94,6 +108,7 @@ function warnOfMistakes(machine: Machine<never>, directory: string): void {
 
 async function openContext<Command, Result>(
   given: OpenLogOptions<Command, Result>,
+  signal: AbortSignal,
   onJoinWait: JoinWaitListener,
 ): Promise<HostContext> {
   requireReplicaPlatform();
@@ -104,7 +119,6 @@ async function openContext<Command, Result>(
       `${LOG_VERIFIER} is missing; if this program is bundled, mark the package kvd as external`,
     );
   const options = await readOptions(given);
-  const { signal } = given;
   const certificates = options.tls === null ? null : new Certificates(options.tls, options.nameOf);
   await certificates?.loadRevocations();
   const asker: Asker = { service: 'kvd/log', certificates, signal };

@@ -26,7 +26,10 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
    * becomes a member with `addMember()`. It also needs `listen` or `advertise`.
    */
   readonly join?: readonly string[] | string | undefined;
-  /** HOST:PORT to bind. Port 0 selects a free port. Default: the advertised address. If there is none, no port is opened. */
+  /**
+   * HOST:PORT to bind. Port 0 selects a free port. Default: the advertised address. If there is none, no port is opened.
+   * If the host does not resolve to an address of this machine yet, `openLog()` emits a process warning and waits.
+   */
   readonly listen?: string | undefined;
   /** HOST:PORT at which peers reach this replica. Default: its own address in `peers`, or else `listen`. */
   readonly advertise?: string | undefined;

@@ -3,7 +3,8 @@ import { createServer, type IncomingMessage, type Server, STATUS_CODES } from 'n
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import {
-  bindError,
+  type BindOptions,
+  bindPort,
   type Certificates,
   type DiscoveredCluster,
   type HostPort,
@@ -66,13 +67,10 @@ export class PeerPort {
   }
 
   /** @throws StartError */
-  async listen(address: HostPort): Promise<void> {
-    try {
-      // Without `exclusive`, workers of node:cluster would share the port, and each would get some of the peers.
-      await listen(this.#server, { ...address, exclusive: true });
-    } catch (error) {
-      throw bindError(error, (error as NodeJS.ErrnoException).code ?? '', address);
-    }
+  async listen(address: HostPort, options: BindOptions): Promise<void> {
+    // Without `exclusive`, workers of node:cluster would share the port, and each would get some of the peers.
+    const server = { listen: () => listen(this.#server, { ...address, exclusive: true }) };
+    await bindPort(server, address, this.#options.trace, options);
     this.#server.on('error', (error) =>
       this.#options.trace.event('error', 'server-socket-failed', { reason: error.message }),
     );

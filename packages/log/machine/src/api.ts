@@ -37,7 +37,7 @@ export interface LogEntry<Command = unknown> extends ApplyContext {
 /** The work of `log.whileLeader()`. It should end soon after the signal has fired. */
 export type LeaderTask = (signal: AbortSignal) => unknown;
 
-/** The options of `log.backup()`. Its `timeoutMs` is 5,000 by default, and does not include writing the snapshot. */
+/** The options of `log.backup()`. Its `timeoutMs` is 5,000 by default, and does not include writing the snapshot and comparing it with the other replicas' states. */
 export interface BackupOptions extends CallOptions {
   /** Saves what this replica has applied, without asking a quorum. Acknowledged commands may be missing. Default: false. */
   readonly stale?: boolean;
@@ -59,6 +59,8 @@ export interface MemberStatus {
   readonly role: 'voter' | 'learner' | 'witness';
   /** True if this replica is connected to the member, or is that member. */
   readonly connected: boolean;
+  /** The `version` of the member's machine. Null for a witness, at a witness, and for a member that is not connected. */
+  readonly version: number | null;
   /**
    * How many commands the leader has applied and the member has not, by the member's last report. Members report about once
    * per `heartbeatMs`. Null at any replica but the leader, for a witness, and until the member has reported to this leader.
@@ -77,7 +79,7 @@ export interface MachineStatus {
    * that is closed is `stopped`, and so is one that stays open but cannot vote, as while its disk is full.
    */
   readonly role: 'leader' | 'follower' | 'candidate' | 'learner' | 'witness' | 'founding' | 'stopped';
-  /** Why the replica is not ready, or is not an ordinary, up-to-date voter. It is never empty while `ready` is false. */
+  /** Why the replica is not ready, or is not an ordinary, up-to-date voter, or which members a new version waits for. It is never empty while `ready` is false. */
   readonly reason: string;
   /** The leader's id, or 0 if none is known. */
   readonly leader: number;

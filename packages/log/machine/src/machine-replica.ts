@@ -116,7 +116,16 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     this.handle = this.log.handle;
     this.memberChanges = new MemberChanges(this.handle, ports.steadyMs);
     this.clock = new LogClock(this.handle, ports, () => state?.metadata.head.timeMs ?? 0);
-    this.service = state && new MachineService(this.handle, state, options, ports, this.clock);
+    this.service =
+      state &&
+      new MachineService(
+        this.handle,
+        state,
+        options,
+        ports,
+        this.clock,
+        () => this.log.status().whyNotReady ?? '',
+      );
     this.leaderTasks = new LeaderTasks(ports, () => this.service?.leadership.current ?? 0);
     if (state !== null) state.onFailure = (error) => this.fail(error);
   }
@@ -167,6 +176,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         howToStart: () => 'open it with the option join',
         readmitCommand: 'an operator to readmit it',
         siteOption: 'the option site',
+        mayForce: false,
       },
       admission: { mayPropose: () => this.clock.isReady },
       loopHooks: {
@@ -231,10 +241,17 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   private onDiverged({ isSplit, index, agreedIndex }: Divergence): void {
     const where = `between index ${agreedIndex} and index ${index}`;
     if (this.state !== null) this.state.hasDiverged = true;
-    if (!isSplit)
-      return this.service?.entries.onDiverged(`this replica has diverged from the majority ${where}`);
-    const advice =
-      'Make apply() deterministic, and open the replicas again. If they still differ, keep copies of all directories, and continue from the replica that you trust with recoverLog()';
+    if (!isSplit) {
+      const reason = `this replica has diverged from the majority ${where}`;
+      this.service?.entries.onDiverged(reason);
+      this.service?.backups.fail(new KvdError('KVD_STATE_DIVERGED', `${reason}; back up another replica`));
+      return;
+    }
+    const causes =
+      this.state?.driver.hasHash === true
+        ? "Either apply() is not deterministic, or the machine's method hash() returns different values for equal states: rename it if it has another purpose. Correct that"
+        : 'Make apply() deterministic';
+    const advice = `${causes}, and open the replicas again. If they still differ, keep copies of all directories, and continue from the replica that you trust with recoverLog()`;
     this.fail(
       new KvdError(
         'KVD_STATE_DIVERGED',
@@ -336,9 +353,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   status(): MachineStatus {
     const status = this.log.status();
     const { id, clusterId, role, reason, leader, ready, catchingUp = '', members } = status;
-    const upgrading = this.service?.versions.isUpgrading
-      ? 'commands wait until every member has a snapshot for the new version'
-      : '';
+    const upgrading = this.service?.versions.pendingUpgrade ?? '';
     return {
       id,
       clusterId,
@@ -358,6 +373,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         address: member.address,
         role: member.role,
         connected: member.connected,
+        version: member.connected ? (this.service?.versions.newestOf(member) ?? null) : null,
         lagCommands: this.ports.lagOf?.(member.id) ?? null,
       })),
     };

@@ -35,12 +35,13 @@ export class MachineService {
     private readonly options: MachineOptions,
     private readonly ports: MachinePorts,
     clock: LogClock,
+    whyNotReady: () => string,
   ) {
     const leadership = new Leadership(log, state);
     this.leadership = leadership;
     this.finder = new OutcomeFinder(log, state);
-    this.submitter = new Submitter(log, state, ports, this.finder);
-    this.reader = new Reader(log, state, ports.steadyMs);
+    this.submitter = new Submitter(log, state, ports, this.finder, whyNotReady);
+    this.reader = new Reader(log, state, ports.steadyMs, whyNotReady);
     this.entries = new EntryReader(log, state);
     this.backups = new Backups(log, state, this.reader, ports.steadyMs);
     this.versions = new VersionManager(log, state);

@@ -9,3 +9,17 @@ export function untilAborted<T>(work: T | PromiseLike<T>, signal: AbortSignal | 
       .finally(() => signal?.removeEventListener('abort', abort));
   });
 }
+
+/** The same for each step of a generator. One that is abandoned in a step is ended when that step is over. */
+export function iterateUntilAborted<T>(
+  items: AsyncGenerator<T>,
+  signal: AbortSignal,
+): AsyncIterableIterator<T> {
+  return {
+    next: () => untilAborted(items.next(), signal),
+    return: () => untilAborted(items.return(undefined), signal),
+    [Symbol.asyncIterator]() {
+      return this;
+    },
+  };
+}

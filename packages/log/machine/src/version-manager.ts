@@ -1,5 +1,5 @@
 /**
- * Makes a new version of apply() take effect. Every replica reports its version to the leader. When all have a newer
+ * Makes a new version of apply() take effect. Every replica reports its version to the others. When all have a newer
  * one, the leader holds commands back, and proposes `prepare-version`, at which every replica takes a snapshot. When
  * all have stored theirs, it proposes `set-version`.
  *
@@ -9,10 +9,10 @@
  *
  * Commands are held back from when every member is reporting and able to take its snapshot. A member that then falls
  * silent may be dead, or may be blocked by that snapshot. The leader waits for it for a while, and twice as long in each
- * further attempt, so that an upgrade ends however slow the snapshot is.
+ * further attempt, up to 80 seconds. A member that keeps reporting may take as long as it needs.
  */
 import type { LogHandle } from '@kvd/log-core';
-import type { Identity, Incarnation, Slot } from '@kvd/paxos';
+import type { Identity, Incarnation, Member, Slot } from '@kvd/paxos';
 import { isCaughtUp, proposeHere } from './requests.js';
 import type { MachineState } from './state/machine-state.js';
 import type { Entry, Message, VersionReport } from './wire.js';
@@ -26,7 +26,7 @@ const PATIENCE_MS_MAX = 80_000;
 export class VersionManager {
   private readonly reports = new Map<Incarnation, VersionReport & { readonly untilTick: number }>();
   /** True while the leader waits for the members' snapshots. */
-  isUpgrading = false;
+  private isUpgrading = false;
   private hasChecked = false;
   private isProposing = false;
   /** The last tick on which every member was able to take its snapshot, or this replica did not lead. */
@@ -48,6 +48,43 @@ export class VersionManager {
     if (isOnlyMember && version < driver.oldestVersion) return true;
     // A new leader first checks for an upgrade, so that the only member's commands get its version at once.
     return version < driver.version && (this.isUpgrading || !this.hasChecked);
+  }
+
+  /** The newest version that a connected member's program has. One that has nothing newer reports nothing. */
+  newestOf({ incarnation, role }: Pick<Member, 'incarnation' | 'role'>): number | null {
+    if (role === 'witness') return null;
+    if (incarnation === this.log.identity.incarnation) return this.state.driver.version;
+    return this.reports.get(incarnation)?.version ?? this.state.version;
+  }
+
+  /** Which members a new version waits for, or '' if no program has one. */
+  get pendingUpgrade(): string {
+    const { version: current, metadata } = this.state;
+    const members = this.dataMembers.map((member) => ({
+      ...member,
+      report: this.reports.get(member.incarnation),
+    }));
+    const version = Math.max(...members.map(({ report }) => report?.version ?? 0));
+    if (current === 0 || version <= current) return '';
+    const { preparedVersion, preparedSlot } = metadata.head;
+    const waits = members.flatMap(({ replicaId, report }) => {
+      const who = `replica ${replicaId}`;
+      if (report === undefined) {
+        const isConnected =
+          replicaId === this.log.identity.replicaId || this.log.peers.withId(replicaId).length > 0;
+        return `${who}, which ${isConnected ? 'has not reported that version' : 'is not connected'}`;
+      }
+      if (!report.canSnapshot) return `${who}, which has not caught up or cannot write a snapshot`;
+      return preparedVersion > current && report.snapshotSlot < preparedSlot ? `the snapshot of ${who}` : [];
+    });
+    if (waits.length === 0) return `version ${version} is about to take effect`;
+    return `${this.isUpgrading ? 'commands wait, because ' : ''}version ${version} waits for ${waits.join(', and for ')}`;
+  }
+
+  private get dataMembers(): readonly Member[] {
+    return this.log.cluster.members.filter(
+      ({ role, promoteTo }) => role !== 'witness' && promoteTo !== 'witness',
+    );
   }
 
   onReport({ incarnation }: Identity, report: VersionReport): void {
@@ -76,18 +113,19 @@ export class VersionManager {
       snapshotSlot: state.durableThrough,
       canSnapshot: isCaughtUp(log) && !state.schedule.hasFailed,
     };
-    if (!leadership.isLeading)
-      return void log.peers.send<Message>(leadership.leader, { type: 'version-report', ...report });
+    // Only the leader acts on reports. The others need them for their status, once there is a version to replace.
+    for (const {
+      identity: { replicaId },
+    } of log.peers.all)
+      if (replicaId === leadership.leader || state.version > 0)
+        log.peers.send<Message>(replicaId, { type: 'version-report', ...report });
     this.onReport(log.identity, report);
     if (leadership.isEstablished) this.lead();
   }
 
   private lead(): void {
-    const { cluster, peers, identity, requests, toTicks } = this.log;
+    const { peers, identity, requests, toTicks } = this.log;
     const { head } = this.state.metadata;
-    const members = cluster.members.filter(
-      ({ role, promoteTo }) => role !== 'witness' && promoteTo !== 'witness',
-    );
     // The first version does not wait for a member that is down. Later ones wait for all members, but not for a replica
     // that has yet to be added, which knows no leader to report to.
     const connected = peers.all
@@ -99,7 +137,7 @@ export class VersionManager {
             identity,
             ...connected.filter((peer) => peers.reports.isNewLeader || this.reports.has(peer.incarnation)),
           ]
-        : members;
+        : this.dataMembers;
     const reports = replicas.flatMap(({ incarnation }) => this.reports.get(incarnation) ?? []);
     const version = Math.min(...reports.map((report) => report.version));
     const isPrepared = head.preparedVersion > head.version;

@@ -159,6 +159,13 @@ test('a snapshot is refused if the state may be wrong, is missing, or has no con
   t.equal((await call(port, 'HEAD', '/v1/snapshot')).status, 405);
 });
 
+test('a divergence in the middle of a snapshot aborts the response', async (t) => {
+  const { port, replica } = await serve(t, {}, await stateOf(200, 100_000));
+  const response = await asked(port);
+  replica.divergences += 1;
+  await t.rejects(response.toArray(), { code: 'ECONNRESET' });
+});
+
 test('damage found in the middle of a snapshot aborts the response', async (t) => {
   const state = await stateOf(50, 100_000);
   const broken: BackupState = {

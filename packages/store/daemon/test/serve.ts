@@ -108,6 +108,7 @@ export async function serve(
           version: 'test',
           status: () => replica.status(),
           wallMs: () => 7,
+          divergences: () => replica.divergences,
         }),
         log: new LogStreams({
           state: null,

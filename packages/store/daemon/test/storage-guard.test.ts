@@ -147,7 +147,8 @@ test('allocating the reserve is retried when there is no space, and a stopped gu
 
 test('free disk space is reported as the last remaining bytes only while the reserve is in use', (t) => {
   let hasReserve = true;
-  const room = new DiskSpaceMonitor(t.testdir({ file: 'x' }), () => hasReserve);
+  const directory = { name: '/nowhere', hasReserve: () => hasReserve, repairs: () => [] };
+  const room = new DiskSpaceMonitor({ ...directory, name: t.testdir({ file: 'x' }) });
   const { disk, isReserveReleased } = room.read();
   if (disk === null) throw new Error('the file system says how large it is');
   t.ok(disk.totalBytes >= disk.freeBytes && disk.freeBytes > 0);
@@ -156,7 +157,7 @@ test('free disk space is reported as the last remaining bytes only while the res
   hasReserve = false;
   t.equal(room.read().isReserveReleased, true);
   t.ok((room.freeBytesOnReserve ?? 0) > 0);
-  t.equal(new DiskSpaceMonitor('/nowhere', () => true).read().disk, null);
+  t.equal(new DiskSpaceMonitor(directory).read().disk, null);
   t.end();
 });
 

@@ -531,12 +531,13 @@ for (const [name, damage] of Object.entries(LOG_DAMAGES)) {
     const [place] = readdirSync(join(path, 'set-aside'));
     t.ok(existsSync(join(path, 'set-aside', place ?? '', 'REASON')));
     t.ok(existsSync(join(path, 'set-aside', place ?? '', 'state', 'CURRENT')), 'nothing was deleted');
-    const { repairs } = opened;
+    const repairs = opened.repairs();
     t.match(repairs, [{ part: 'log', atMs: Number }]);
     await opened.close();
 
     const again = await openDirectory(path, { replicaId: 1, initialCluster: null });
-    t.match(again, { isNew: false, mayBootstrap: false, repairNotices: [], repairs });
+    t.match(again, { isNew: false, mayBootstrap: false, repairNotices: [] });
+    t.strictSame(again.repairs(), repairs);
     t.equal(again.identity.incarnation, opened.identity.incarnation);
     await again.close();
   });
@@ -612,7 +613,7 @@ for (const [name, damage] of Object.entries(STATE_DAMAGES)) {
     const opened = await openDirectory(path, REQUEST);
     t.match(opened, { isNew: false, mayBootstrap: true });
     t.match(opened.repairNotices, [/the state was dropped/]);
-    t.match(opened.repairs, [{ part: 'state', atMs: Number }]);
+    t.match(opened.repairs(), [{ part: 'state', atMs: Number }]);
     t.equal(opened.identity.incarnation, incarnation);
     t.equal(opened.log.recovered.chosenThrough, 30);
     t.equal(opened.state.appliedThrough, 0);

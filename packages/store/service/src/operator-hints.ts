@@ -6,4 +6,5 @@ export const OPERATOR_HINTS: OperatorHints = {
   howToStart: (replicaId) => `start it with kvd --id ${replicaId} --join`,
   readmitCommand: 'kvctl member readmit',
   siteOption: '--site',
+  mayForce: true,
 };

@@ -178,6 +178,7 @@ export const peerMessage: fc.Arbitrary<PeerMessage> = fc.oneof(
       }),
       record({ type: ofType('manual-transfer') }),
       record({ type: ofType('cannot-lead') }),
+      record({ type: ofType('snapshot-agreed'), snapshotId: uint }),
       record({ type: ofType('catch-up-progress'), slot: uint, snapshotBytes: uint, isBehind: fc.boolean() }),
       record({ type: ofType('freshness-request'), id: uint, isUrgent: fc.boolean() }),
       record({ type: ofType('freshness-proof'), id: uint, slot: uint }),

@@ -27,6 +27,7 @@ export interface MembershipDependencies
   readonly canLead: () => boolean;
   /** The slot through which this replica has every chosen value on its disk. */
   readonly durableThrough: () => Slot;
+  readonly appliedThrough: () => Slot;
   /** Retries a request, here or at the next leader. */
   readonly retryRequest: (pending: PendingRequest, reason: string) => void;
   readonly onFailure: (failure: ReplicaFailure) => void;

@@ -365,7 +365,7 @@ export class MembershipManager {
     const { pending, query } = oldest;
     const { change } = oldest.query;
     const plan = this.plan(change);
-    const refusal = refusalOf(plan, query.force);
+    const refusal = refusalOf(plan, query.force, this.deps.service.hints.mayForce);
     // `later`: the change cannot be decided yet.
     if (plan.type === 'later') {
       this.postpone(oldest, plan.message);
@@ -612,9 +612,15 @@ export class MembershipManager {
   private buildReport(): ProgressReport {
     const { deps, node } = this;
     const { logDriver, neighbors, options } = deps;
+    const latest = node.history.latest?.configuration;
+    // A learner has caught up only when its state has, which may be much slower than its log.
+    const isLearner = latest !== undefined && memberOf(latest, deps.identity)?.role === 'learner';
     return {
       type: 'report',
-      durableThrough: deps.durableThrough(),
+      durableThrough: Math.min(
+        deps.durableThrough(),
+        isLearner ? deps.appliedThrough() : Number.POSITIVE_INFINITY,
+      ),
       heldThrough: node.isEstablished ? this.heldThrough : 0,
       // The slot of the latest configuration whose voters `heldThrough` takes into account.
       heldSlot: node.history.latest?.slot ?? 0,
@@ -647,10 +653,10 @@ export class MembershipManager {
 }
 
 /** Why the request is refused, or '' if it can be executed. */
-function refusalOf(plan: ChangePlan, force: boolean): string {
+function refusalOf(plan: ChangePlan, force: boolean, mayForce: boolean): string {
   if (plan.type === 'refused') return plan.message;
   if (plan.type !== 'steps') return '';
   const step = plan.steps.find(({ refused, forceable }) => refused !== '' && !(force && forceable));
   if (step === undefined) return '';
-  return `${step.what}: ${step.refused}${step.forceable ? ' (it can be forced)' : ''}`;
+  return `${step.what}: ${step.refused}${step.forceable && mayForce ? ' (it can be forced)' : ''}`;
 }

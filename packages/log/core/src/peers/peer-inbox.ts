@@ -51,6 +51,7 @@ export class PeerInbox {
         return;
       case 'snapshot-fetch':
       case 'snapshot-chunk':
+      case 'snapshot-agreed':
       case 'snapshot-gone':
         stateManager.onPeerMessage(from.replicaId, message);
         return;

@@ -24,6 +24,8 @@ export interface ApplierHandler {
   persistChosenThrough(): void;
   /** Runs the task in a later turn of the event loop, after the inputs that have arrived meanwhile. */
   yieldThen(task: () => void): void;
+  /** Called when the state has been captured for a snapshot. */
+  onCaptured?(): void;
   /** Called when the write of a snapshot begins. Returns a function that is called when it ends. */
   onSnapshotWrite?(): ((error: Error | null) => void) | undefined;
 }
@@ -145,6 +147,7 @@ export class Applier {
     this.dirtyTicks = 0;
     const slot = this.state.captureSnapshot();
     if (this.isStopped) return;
+    this.handler.onCaptured?.();
     this.pendingSnapshot = { slot, hasWriteBegun: false };
     this.persistPendingSnapshot();
   }

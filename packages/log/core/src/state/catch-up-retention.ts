@@ -1,10 +1,10 @@
 /**
- * Retains the log for peers that have received a snapshot from this replica, while they fetch the slots that were chosen
- * during the transfer. Otherwise a transfer that outlasts the usual retention would be followed by another, for as long
+ * Retains the log for peers that have received a snapshot from this replica, while they fetch the slots that follow
+ * it. Otherwise a snapshot whose writing and transfer outlast the usual retention would be followed by another, for as long
  * as clients write.
  *
  * The retention is bounded: it ends when the peer stops fetching, when its lag in slots has doubled, or when twice as
- * many bytes have been written as during the transfer (but at least as many as the log usually retains).
+ * many bytes have been written as since the snapshot (but at least as many as the log usually retains).
  */
 import type { ChosenEntry, ReplicaId, Slot } from '@kvd/paxos';
 import { LOG_RETENTION_BYTES } from '../log/log-truncator.js';
@@ -25,10 +25,12 @@ interface Receiver {
 export class CatchUpRetention {
   /** The size of all batches that this process has applied. */
   appliedBytes = 0;
+  /** `appliedBytes` at the snapshot on disk, and at the one that is being written. */
+  private readonly snapshotBytes = new Map<Slot, number>();
   private readonly receivers = new Map<ReplicaId, Receiver>();
 
   constructor(
-    private readonly state: Pick<StateMachine, 'appliedThrough'>,
+    private readonly state: Pick<StateMachine, 'appliedThrough' | 'durableThrough'>,
     private readonly timeoutTicks: number,
   ) {}
 
@@ -43,8 +45,21 @@ export class CatchUpRetention {
     if (value.type === 'batch') this.appliedBytes += value.bytes.length;
   }
 
-  onSnapshotSent(to: ReplicaId, slot: Slot, openedAtBytes: number): void {
-    const lagBytes = this.appliedBytes - openedAtBytes;
+  /** Called when a snapshot of the current state is captured or installed. */
+  onSnapshot(): void {
+    const { appliedThrough, durableThrough } = this.state;
+    for (const slot of this.snapshotBytes.keys())
+      if (slot !== durableThrough) this.snapshotBytes.delete(slot);
+    this.snapshotBytes.set(appliedThrough, this.appliedBytes);
+  }
+
+  /** `appliedBytes` at the slot of a snapshot. It is 0 for the snapshot with which this process has started. */
+  bytesAt(slot: Slot): number {
+    return this.snapshotBytes.get(slot) ?? 0;
+  }
+
+  onSnapshotSent(to: ReplicaId, slot: Slot, capturedAtBytes: number): void {
+    const lagBytes = this.appliedBytes - capturedAtBytes;
     const untilBytes = this.appliedBytes + Math.max(LOG_RETENTION_BYTES, LAG_GROWTH_MAX * lagBytes);
     const lagSlotsMax = LAG_GROWTH_MAX * (this.state.appliedThrough - slot);
     this.receivers.set(to, { nextSlot: slot + 1, lagSlotsMax, untilBytes, idleTicks: 0 });

@@ -12,6 +12,11 @@ export interface StateDigest {
   readonly contents: string | null;
 }
 
+/** A voter's digest. `isCopy`: its state comes from a peer's snapshot, and no majority has agreed on it since. */
+export interface Vote extends StateDigest {
+  readonly isCopy: boolean;
+}
+
 export type Verdict =
   /** Too few voters have responded. */
   | { readonly type: 'undecided' }
@@ -39,14 +44,28 @@ export function conflict(a: StateDigest, b: StateDigest): boolean {
   return a.history !== b.history || (a.contents !== null && b.contents !== null && a.contents !== b.contents);
 }
 
+type Tally = Exclude<Verdict, { type: 'uncontested' }>;
+
 /**
- * Counts the digests of those voters that have one. A replica whose program has no hash of the contents yet, as during a
- * deployment, votes only on the history.
+ * Counts the votes of those voters that have one.
+ *
+ * Rule: a copy helps to form a majority only if every voter has the same state.
+ * Why safe: a copy repeats its source, whether that is right or wrong, so it must not overrule anything. If all voters
+ *   agree, there is nothing to overrule. Without that exception, a cluster with many copies could never decide again.
  */
-export function tally(
-  digests: readonly StateDigest[],
-  voters: number,
-): Exclude<Verdict, { type: 'uncontested' }> {
+export function tally(votes: readonly Vote[], voters: number): Tally {
+  const computed = tallyDigests(
+    votes.filter(({ isCopy }) => !isCopy),
+    voters,
+  );
+  if (computed.type !== 'undecided') return computed;
+  if (votes.some((a) => votes.some((b) => conflict(a, b)))) return { type: 'contested' };
+  const isUnanimous = votes.length === voters && new Set(votes.map(({ contents }) => contents)).size === 1;
+  return isUnanimous ? tallyDigests(votes, voters) : UNDECIDED;
+}
+
+/** A replica whose program has no hash of the contents yet, as during a deployment, votes only on the history. */
+function tallyDigests(digests: readonly StateDigest[], voters: number): Tally {
   const histories = digests.map((digest) => digest.history);
   const history = majorityIn(histories, voters);
   const allContents = digests.flatMap((digest) =>
@@ -69,17 +88,28 @@ function majorityIn(hashes: readonly string[], voters: number): string | null {
 // On the wire, both are the one string that a heartbeat has for a hash (WIRE.md).
 
 const UNCONTESTED_PREFIX = '?';
+const COPY_PREFIX = '=';
 const SEPARATOR = ':';
 
-/** Null means that the replica cannot tell. */
-export function encodeDigest(digest: StateDigest | null): string {
+function encodeDigest(digest: StateDigest | null): string {
   if (digest === null) return '';
   return digest.contents === null ? digest.history : digest.history + SEPARATOR + digest.contents;
 }
 
-export function decodeDigest(text: string): StateDigest | null {
+function decodeDigest(text: string): StateDigest | null {
   const [history = '', contents = null] = text.split(SEPARATOR);
   return history === '' ? null : { history, contents };
+}
+
+/** Null means that the replica abstains. */
+export function encodeVote(vote: Vote | null): string {
+  return (vote?.isCopy === true ? COPY_PREFIX : '') + encodeDigest(vote);
+}
+
+export function decodeVote(text: string): Vote | null {
+  const isCopy = text.startsWith(COPY_PREFIX);
+  const digest = decodeDigest(isCopy ? text.slice(COPY_PREFIX.length) : text);
+  return digest && { ...digest, isCopy };
 }
 
 export function encodeVerdict(verdict: Verdict): string {

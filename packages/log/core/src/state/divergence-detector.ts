@@ -10,22 +10,26 @@
  * Why it matters: directories that were restored from different moments break the assumptions of Paxos, and no later
  *   message reveals that they have different values in the same slot.
  *
+ * Rule: a state that was installed from a peer is a *copy* until a majority has agreed on it. That is recorded on disk.
+ * Why it matters: otherwise a wrong state and its copy would outvote the only right one.
+ *
  * Without capability `confirmed-history`, digests are taken at every 1,024th slot instead, and no replica is unconfirmed.
  */
 import { type Digest, majorityOf, type Message, type ReplicaId, type Slot, votersOf } from '@kvd/paxos';
-import { supports } from '@kvd/protocol/base';
+import { messageOf, supports } from '@kvd/protocol/base';
 import type { ReplicaContext } from '../replica-context.js';
 import {
   conflict,
-  decodeDigest,
   decodeVerdict,
+  decodeVote,
   type Divergence,
-  encodeDigest,
   encodeVerdict,
+  encodeVote,
   type StateDigest,
   tally,
   UNDECIDED,
   type Verdict,
+  type Vote,
 } from './digest-voting.js';
 
 export const DIGEST_SLOTS = 1024;
@@ -54,6 +58,8 @@ export interface DivergenceDetectorDependencies
 interface Comparison {
   own: { readonly digest: StateDigest; readonly index: number } | null;
   verdict: Verdict;
+  /** For how long the leader's uncontested digest has been the verdict. */
+  uncontestedTicks: number;
 }
 
 /** The comparison that this replica runs as the leader. */
@@ -62,7 +68,7 @@ interface Poll {
   /** The counter of the leadership's ballot. */
   readonly leadership: number;
   /** Null for a voter that abstains. */
-  readonly responses: Map<ReplicaId, StateDigest | null>;
+  readonly responses: Map<ReplicaId, Vote | null>;
   announced: string;
   announcedTicks: number;
 }
@@ -70,11 +76,14 @@ interface Poll {
 export class DivergenceDetector {
   /** While the state is unconfirmed because digests differ, the slot at which they do. */
   contestedSlot: Slot | null = null;
+  /** A majority has agreed with this state after this slot, and so with its earlier snapshots. */
+  agreedThrough: Slot = 0;
+  private isCopy: boolean;
   /** While the state is unconfirmed, the slot that a comparison must reach to confirm it. */
   private unconfirmedThrough: Slot | null = null;
   /** By slot, the oldest first. */
   private readonly comparisons = new Map<Slot, Comparison>();
-  private latest = NO_DIGEST;
+  private latest: { readonly slot: Slot; readonly digest: StateDigest } | null = null;
   private agreedIndex = 0;
   private poll: Poll | null = null;
   /** True if a peer may be waiting to be confirmed. */
@@ -86,7 +95,20 @@ export class DivergenceDetector {
   constructor(private readonly deps: DivergenceDetectorDependencies) {
     const { options, toTicks, node } = deps;
     this.pollTicks = toTicks(Math.max(COMPARISON_MS, COMPARISON_HEARTBEATS_MIN * options.heartbeatMs));
+    this.isCopy = deps.ports.copyMarker?.exists() ?? false;
     if (node.chosenThrough > 0) this.requireConfirmation();
+  }
+
+  /**
+   * True once a comparison has covered the slot: a majority has this state, or the voters have had time to contradict the
+   * leader's. Without a comparison after every change, as below cluster version 10, it is always true.
+   */
+  hasCompared(slot: Slot): boolean {
+    if (slot <= this.agreedThrough || !this.isPolling) return true;
+    this.isPollWanted ||= this.poll !== null && this.poll.slot < slot;
+    const isSettled = ([compared, { own, verdict, uncontestedTicks }]: [Slot, Comparison]): boolean =>
+      compared >= slot && own !== null && (verdict.type === 'majority' || uncontestedTicks >= this.pollTicks);
+    return this.isConfirmed && this.deps.hasUsableState() && [...this.comparisons].some(isSettled);
   }
 
   get isConfirmed(): boolean {
@@ -104,11 +126,32 @@ export class DivergenceDetector {
     if (this.isPolling && options.witness !== true) this.unconfirmedThrough = node.chosenThrough;
   }
 
+  /** Called before a peer's snapshot replaces the state. @throws if the disk fails */
+  markAsCopy(): void {
+    if (this.deps.options.witness === true) return;
+    this.deps.ports.copyMarker?.set(true);
+    this.isCopy = true;
+  }
+
+  /** A majority has agreed on the state, or on the snapshot that it comes from. */
+  onAgreed(slot: Slot): void {
+    this.agreedThrough = Math.max(this.agreedThrough, slot);
+    if (!this.isCopy) return;
+    this.isCopy = false;
+    try {
+      this.deps.ports.copyMarker?.set(false);
+    } catch (error) {
+      // The next process merely waits for another comparison.
+      this.deps.tracer.event('warn', 'not-noted', { reason: messageOf(error) });
+    }
+  }
+
   /** Our digests are meaningless now. */
   onStateReplaced(): void {
+    this.agreedThrough = 0;
     this.comparisons.clear();
     this.contestedSlot = null;
-    this.latest = NO_DIGEST;
+    this.latest = null;
     this.poll = null;
     this.deps.node.digest = NO_DIGEST;
     this.deps.node.verdict = NO_DIGEST;
@@ -139,11 +182,19 @@ export class DivergenceDetector {
     const lagSlots = slot - ports.state.appliedThrough;
     const hasMissedSlot = lagSlots < 0 && !this.comparisons.get(slot)?.own;
     const abstains = !hasUsableState() || hasMissedSlot || lagSlots > ABSTAINING_LAG_SLOTS;
-    node.digest = abstains && this.isPolling ? { slot, hash: encodeDigest(null) } : this.latest;
+    node.digest = abstains && this.isPolling ? { slot, hash: encodeVote(null) } : this.latestVote;
+  }
+
+  /** A leader of an earlier release would not recognize a copy, so a copy abstains until all members do. */
+  private get latestVote(): Digest {
+    const { latest, isCopy } = this;
+    if (latest === null) return NO_DIGEST;
+    const abstains = isCopy && !supports(this.deps.versions.current, 'copied-states');
+    return { slot: latest.slot, hash: encodeVote(abstains ? null : { ...latest.digest, isCopy }) };
   }
 
   private comparisonAt(slot: Slot): Comparison {
-    const comparison = this.comparisons.get(slot) ?? { own: null, verdict: UNDECIDED };
+    const comparison = this.comparisons.get(slot) ?? { own: null, verdict: UNDECIDED, uncontestedTicks: 0 };
     this.comparisons.set(slot, comparison);
     for (const oldest of this.comparisons.keys()) {
       if (this.comparisons.size <= COMPARISONS_RETAINED) break;
@@ -169,8 +220,10 @@ export class DivergenceDetector {
       if (verdict.type === 'uncontested') return this.onContested(slot);
       return onDiverged({ isSplit: false, slot, index: own.index, agreedIndex });
     }
-    if (verdict.type === 'majority' && own.digest.contents === verdict.digest.contents)
+    if (verdict.type === 'majority' && own.digest.contents === verdict.digest.contents) {
       this.agreedIndex = Math.max(agreedIndex, own.index);
+      this.onAgreed(slot);
+    }
     if (slot < (this.unconfirmedThrough ?? 0)) return;
     this.unconfirmedThrough = null;
     this.contestedSlot = null;
@@ -188,14 +241,17 @@ export class DivergenceDetector {
       history: state.stateHash,
       contents: this.isPolling ? (state.hashContents?.() ?? null) : null,
     };
-    this.latest = { slot, hash: encodeDigest(digest) };
-    this.deps.node.digest = this.latest;
+    this.latest = { slot, digest };
+    this.deps.node.digest = this.latestVote;
     return { digest, index: state.index ?? 0 };
   }
 
   // As the leader
 
   tick(): void {
+    for (const comparison of this.comparisons.values())
+      comparison.uncontestedTicks =
+        comparison.verdict.type === 'uncontested' ? comparison.uncontestedTicks + 1 : 0;
     const { poll } = this;
     if (poll === null) return;
     poll.announcedTicks += 1;
@@ -270,8 +326,8 @@ export class DivergenceDetector {
     const { poll } = this;
     if (poll?.slot !== slot) return;
     const earlier = poll.responses.get(from);
-    if (earlier !== undefined && encodeDigest(earlier) === hash) return;
-    poll.responses.set(from, decodeDigest(hash));
+    if (earlier !== undefined && encodeVote(earlier) === hash) return;
+    poll.responses.set(from, decodeVote(hash));
     this.count(poll);
   }
 
@@ -298,8 +354,8 @@ export class DivergenceDetector {
     const { node, identity, neighbors } = this.deps;
     const configuration = node.history.at(node.chosenThrough + 1);
     const voters = configuration === null ? [] : votersOf(configuration);
-    const responseOf = (id: ReplicaId): StateDigest | null | undefined =>
-      id === identity.replicaId ? own : responses.get(id);
+    const responseOf = (id: ReplicaId): Vote | null | undefined =>
+      id === identity.replicaId ? { ...own, isCopy: this.isCopy } : responses.get(id);
     const dataVoters = voters.filter(({ role }) => role === 'voter');
     const result = tally(
       dataVoters.flatMap(({ replicaId }) => responseOf(replicaId) ?? []),

@@ -23,6 +23,8 @@ interface IncomingSnapshot {
   busy: boolean;
   /** True once all chunks have arrived. From then on the sender no longer matters. */
   installing: boolean;
+  /** True if the sender has said that a majority has agreed on the snapshot. */
+  isAgreed: boolean;
   /** Ticks spent waiting for the next chunk. */
   silentTicks: number;
   /** Ticks since the snapshot was requested. */
@@ -52,7 +54,9 @@ export interface SnapshotReceiverHandler {
    * returning '', the handler applies no log slots until `onInstalled()` or `onAborted()` is called.
    */
   beforeInstall(slot: Slot): string;
-  onInstalled(slot: Slot, configurations: readonly ConfigurationAt[], from: ReplicaId): void;
+  /** The snapshot is on disk, and a restart would load it. `onInstalled()` or `onAborted()` follows, perhaps much later. */
+  onStored(slot: Slot, configurations: readonly ConfigurationAt[], from: ReplicaId): void;
+  onInstalled(slot: Slot, isAgreed: boolean): void;
   /** The peer has no usable snapshot to offer. */
   onRefused(from: ReplicaId, snapshot?: RefusedSnapshot): void;
   /** `whileInstalling` is true if our own disk failed to store the snapshot, or the snapshot was damaged. */
@@ -92,7 +96,7 @@ export class SnapshotReceiver {
     if (this.receiving) return;
     const installer = this.state.createInstaller();
     const counts = { snapshotId: 0, sequence: 0, slot: 0, silentTicks: 0, ticks: 0, bytes: 0 };
-    this.receiving = { from, installer, ...counts, busy: false, installing: false };
+    this.receiving = { from, installer, ...counts, busy: false, installing: false, isAgreed: false };
     this.retransmitTimer = new RetransmitTimer(this.resendTicks);
     this.requestChunk(this.receiving);
   }
@@ -113,6 +117,11 @@ export class SnapshotReceiver {
     receiving.busy = true;
     if (chunk.last) this.install(receiving, chunk.configurations);
     else this.write(receiving, chunk.records);
+  }
+
+  onAgreed(from: ReplicaId, snapshotId: number): void {
+    if (this.receiving?.from === from && this.receiving.snapshotId === snapshotId)
+      this.receiving.isAgreed = true;
   }
 
   onSenderAborted(from: ReplicaId, snapshotId: number): void {
@@ -186,18 +195,23 @@ export class SnapshotReceiver {
       return;
     }
     receiving.installing = true;
-    receiving.installer.finish(receiving.slot, (error) => {
-      if (this.receiving !== receiving) return;
-      if (error) {
-        this.abort(error.message, true);
-        return;
-      }
-      this.receiving = null;
+    let isStored = false;
+    const onStored = (): void => {
+      if (this.receiving !== receiving || isStored) return;
+      isStored = true;
       // Acknowledges the last chunk, so that the sender may drop the snapshot.
       receiving.sequence += 1;
       this.requestChunk(receiving);
-      this.handler.onInstalled(receiving.slot, configurations, receiving.from);
-    });
+      this.handler.onStored(receiving.slot, configurations, receiving.from);
+    };
+    const onLoaded = (error: Error | null): void => {
+      if (this.receiving !== receiving) return;
+      if (error) return this.abort(error.message, true);
+      onStored();
+      this.receiving = null;
+      this.handler.onInstalled(receiving.slot, receiving.isAgreed);
+    };
+    receiving.installer.finish(receiving.slot, onLoaded, onStored);
   }
 
   private requestChunk(receiving: IncomingSnapshot): void {

@@ -17,8 +17,10 @@ import { SnapshotRefusedError } from './snapshot-receiver.js';
 interface OutgoingSnapshot {
   readonly id: number;
   readonly reader: SnapshotReader;
-  /** The retention's `appliedBytes` when the snapshot was opened. */
-  readonly openedAtBytes: number;
+  /** The retention's `appliedBytes` at the snapshot's slot. */
+  readonly capturedAtBytes: number;
+  /** True if a majority had agreed on the state when the snapshot was opened. */
+  readonly isAgreed: boolean;
   /** The number of the chunk that is being read or sent. -1 before the first chunk. */
   sequence: number;
   /** The chunk numbered `sequence`, kept for retransmission; null while it is being read. */
@@ -42,6 +44,8 @@ export class SnapshotSender {
     private readonly send: (to: ReplicaId, message: PeerMessage) => void,
     private readonly onFailure: (error: Error) => void,
     private readonly retention: CatchUpRetention,
+    /** True if a majority has agreed on the state after this slot, and the receiver supports the message that says so. */
+    private readonly isAgreed: (slot: Slot, to: ReplicaId) => boolean,
   ) {}
 
   /** The first slot of the log that a receiver still needs, or Infinity if no snapshot is being sent. */
@@ -107,7 +111,8 @@ export class SnapshotSender {
       const sending: OutgoingSnapshot = {
         id: this.nextId++,
         reader,
-        openedAtBytes: this.retention.appliedBytes,
+        capturedAtBytes: this.retention.bytesAt(reader.slot),
+        isAgreed: this.isAgreed(reader.slot, to),
         sequence: -1,
         chunk: null,
         idleTicks: 0,
@@ -151,12 +156,13 @@ export class SnapshotSender {
     if (!sending.chunk) return;
     const { id: snapshotId, sequence, reader, chunk } = sending;
     const { slot, configurations } = reader;
+    if (chunk.last && sending.isAgreed) this.send(to, { type: 'snapshot-agreed', snapshotId });
     this.send(to, { type: 'snapshot-chunk', snapshotId, sequence, slot, configurations, ...chunk });
   }
 
   /** Ends a transfer that the receiver has not canceled. Once the last chunk is sent, it may have installed it. */
-  private finish(to: ReplicaId, { chunk, reader, openedAtBytes }: OutgoingSnapshot): void {
-    if (chunk?.last) this.retention.onSnapshotSent(to, reader.slot, openedAtBytes);
+  private finish(to: ReplicaId, { chunk, reader, capturedAtBytes }: OutgoingSnapshot): void {
+    if (chunk?.last) this.retention.onSnapshotSent(to, reader.slot, capturedAtBytes);
     this.close(to);
   }
 

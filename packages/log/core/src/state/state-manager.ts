@@ -11,15 +11,8 @@
  * - S10: a snapshot replaces the state atomically.
  * - S12: replicas that applied the same slots have the same state.
  */
-import {
-  type ChosenEntry,
-  type ConfigurationAt,
-  type PaxosNode,
-  type RecoveredLog,
-  type ReplicaId,
-  type Slot,
-} from '@kvd/paxos';
-import { KvdError } from '@kvd/protocol/base';
+import { type ChosenEntry, type PaxosNode, type RecoveredLog, type ReplicaId, type Slot } from '@kvd/paxos';
+import { KvdError, messageOf } from '@kvd/protocol/base';
 import type { LogOptions, LogPorts, LogStatus } from '../api.js';
 import { LogTruncator } from '../log/log-truncator.js';
 import type { LogDriver } from '../log/log-driver.js';
@@ -87,6 +80,8 @@ export class StateManager {
   readonly divergence: DivergenceDetector;
   readonly sender: SnapshotSender;
   readonly receiver: SnapshotReceiver;
+  /** How often this process has found its state to differ from those of other replicas. */
+  divergences = 0;
   private readonly catchUpRetention: CatchUpRetention;
   private readonly applyFailures: ApplyFailureTracker;
   /** True if the state is distrusted because of a bug in apply, which implies nothing about the disk. */
@@ -141,6 +136,7 @@ export class StateManager {
       },
       onStateFailure: (error) => this.onFailure(error),
       persistChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
+      onCaptured: () => this.catchUpRetention.onSnapshot(),
       onSnapshotWrite: () => ports.listeners?.onStateWork?.('snapshot'),
     };
     this.applier = new Applier(
@@ -159,6 +155,7 @@ export class StateManager {
       send,
       (error) => this.onSnapshotUnreadable(error),
       this.catchUpRetention,
+      (slot, to) => slot <= this.divergence.agreedThrough && deps.neighbors.supports(to, 'copied-states'),
     );
     this.receiver = new SnapshotReceiver(
       { createInstaller: () => snapshots?.createInstaller?.() ?? state.createInstaller() },
@@ -173,7 +170,13 @@ export class StateManager {
         },
         whyUnwanted: (slot) => (slot < this.divergedAt ? 'the snapshot is older than the divergence' : ''),
         beforeInstall: (slot) => this.pauseIfInstallable(slot),
-        onInstalled: (slot, configurations, from) => this.onSnapshotInstalled(slot, configurations, from),
+        // The log continues from the snapshot while the state is being loaded, however long that takes. So no peer has
+        // to retain those slots, and this replica votes meanwhile.
+        onStored: (slot, configurations, from) => {
+          node.step({ type: 'snapshot-installed', slot, configurations, from });
+          handler.yieldThen(() => deps.onProgress());
+        },
+        onInstalled: (slot, isAgreed) => this.onSnapshotInstalled(slot, isAgreed),
         onAborted: (reason, whileInstalling) => this.onSnapshotAborted(reason, whileInstalling),
       },
       options.witness ?? false,
@@ -269,6 +272,8 @@ export class StateManager {
         return;
       case 'snapshot-chunk':
         return this.receiver.onChunk(from, message);
+      case 'snapshot-agreed':
+        return this.receiver.onAgreed(from, message.snapshotId);
       case 'snapshot-gone':
         // We may be the receiver or the sender of the canceled transfer. Each side ignores ids that are not its own.
         this.receiver.onSenderAborted(from, message.snapshotId);
@@ -336,8 +341,14 @@ export class StateManager {
   /** Pauses applying and returns '' if the snapshot may be installed. Otherwise returns the reason why not. */
   private pauseIfInstallable(slot: Slot): string {
     const refusal = this.whyNotInstallable(slot);
-    if (refusal === '') this.applier.pause();
-    return refusal;
+    if (refusal !== '') return refusal;
+    try {
+      this.divergence.markAsCopy();
+    } catch (error) {
+      return messageOf(error);
+    }
+    this.applier.pause();
+    return '';
   }
 
   /**
@@ -354,14 +365,11 @@ export class StateManager {
     return slot < this.truncator.truncatedThrough ? 'the log is already truncated beyond the snapshot' : '';
   }
 
-  private onSnapshotInstalled(
-    slot: Slot,
-    configurations: readonly ConfigurationAt[],
-    from?: ReplicaId,
-  ): void {
+  private onSnapshotInstalled(slot: Slot, isAgreed: boolean): void {
     this.tracer.event('info', 'snapshot-installed', { slot, stateHash: this.ports.state.stateHash });
     this.divergence.onStateReplaced();
-    this.node.step({ type: 'snapshot-installed', slot, configurations, from });
+    if (isAgreed) this.divergence.onAgreed(slot);
+    this.catchUpRetention.onSnapshot();
     // The log above the snapshot is still this replica's own.
     if (this.divergedAt > 0) this.divergence.requireConfirmation();
     this.divergedAt = 0;
@@ -454,6 +462,7 @@ export class StateManager {
     this.tracer.event('error', 'state-diverged', { slot, what });
     const reason = `${what} about the state after slot ${slot}`;
     this.divergedAt = slot;
+    this.divergences += 1;
     this.deps.service.stateHooks?.onDiverged?.(divergence);
     this.trust.onDiverged(reason, from);
     this.onDistrusted(new Error(reason));
@@ -509,9 +518,10 @@ export class StateManager {
       if (error) this.tracer.event('error', 'state-reload-failed', { error: error.message });
       // A state ahead of the log means that the last write of a snapshot installation reached the disk, although it
       // reported a failure. Complete that installation. (S10)
-      else if (isTrustworthy && appliedThrough > this.node.chosenThrough)
-        this.onSnapshotInstalled(appliedThrough, configurations);
-      else if (isTrustworthy) this.resumeTrusted('reload');
+      else if (isTrustworthy && appliedThrough > this.node.chosenThrough) {
+        this.node.step({ type: 'snapshot-installed', slot: appliedThrough, configurations });
+        this.onSnapshotInstalled(appliedThrough, false);
+      } else if (isTrustworthy) this.resumeTrusted('reload');
       this.deps.onProgress();
     });
   }

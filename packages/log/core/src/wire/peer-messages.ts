@@ -97,7 +97,7 @@ export const DIALED_HEADER = 'kvd-dialled';
  */
 export interface ProgressReport {
   readonly type: 'report';
-  /** The sender has every chosen value through this slot on disk, either in its log or applied to its state. */
+  /** The sender has every chosen value through this slot on disk, either in its log or applied to its state. A learner has also applied them. */
   readonly durableThrough: Slot;
   /**
    * The log truncation limit: all voters other than witnesses have everything through this slot on disk. In a cluster
@@ -320,6 +320,8 @@ export const REPLICA_MESSAGES = {
   'catch-up-progress': [34, { slot, snapshotBytes: uint('snapshot bytes'), isBehind: bool('behind') }],
   /** The sender is a voter that could not serve as the leader now (leader-eligibility.ts). Requires cluster version 8. */
   'cannot-lead': [35, {}],
+  /** Precedes the last chunk of a snapshot on which a majority has agreed (rule S12). Requires cluster version 11. */
+  'snapshot-agreed': [36, { snapshotId }],
 } as const;
 
 export type PeerMessage<Request extends LogRequest = LogRequest, Response extends LogResponse = LogResponse> =

@@ -1,47 +1,49 @@
 /** Binds a replica's port, retrying transient errors and reporting why binding failed. */
-import { setTimeout as sleep } from 'node:timers/promises';
-import type { Trace } from '@kvd/log-core';
-import { performance } from '@kvd/socket';
+import { sleep } from '@kvd/socket';
 import { badUsage, StartError } from '../start-error.js';
 import { formatAddress, type HostPort } from '../options/addresses.js';
+import type { HostTrace } from '../warn.js';
 
 const RETRY_DELAY_MS = 500;
-/** How long to keep retrying after each of these transient errors. */
-const RETRY_MS_BY_CODE: ReadonlyMap<string, number> = new Map([
-  ['EAI_AGAIN', 30_000],
-  // The address may be assigned to the machine at any time.
-  ['EADDRNOTAVAIL', Number.POSITIVE_INFINITY],
-]);
+/** The errors that may pass by themselves. */
+const TRANSIENT_CODES = ['EAI_AGAIN', 'ENOTFOUND', 'EADDRNOTAVAIL'];
+
+export interface BindOptions {
+  /** Ends the wait. */
+  readonly signal?: AbortSignal | undefined;
+  /** Called once, when the wait begins. By default, the trace prints the reason. */
+  readonly onWait?: (reason: string) => void;
+}
 
 /**
- * At boot, DNS and the machine's addresses may come up after this replica does, so this waits for them.
+ * A machine's address may come up after its replica does, and so may the name of a pod. This waits for them.
  * @throws StartError if the address cannot be bound
  */
-export async function bindPort(
-  server: { listen(address: HostPort): Promise<HostPort> },
+export async function bindPort<Bound>(
+  server: { listen(address: HostPort): Promise<Bound> },
   listenAddress: HostPort,
-  trace: Trace,
-): Promise<HostPort> {
-  const startMs = performance.now();
-  for (;;) {
+  trace: HostTrace,
+  { signal, onWait = (reason) => trace.printWarning?.(reason) }: BindOptions = {},
+): Promise<Bound> {
+  const { host } = listenAddress;
+  const address = formatAddress(listenAddress);
+  for (let attempt = 0; ; attempt += 1) {
+    signal?.throwIfAborted();
     try {
       return await server.listen(listenAddress);
-    } catch (error) {
-      const code = error instanceof Error && 'code' in error ? String(error.code) : '';
-      if (performance.now() - startMs >= (RETRY_MS_BY_CODE.get(code) ?? 0))
-        throw bindError(error, code, listenAddress);
-      trace.event('warn', code === 'EAI_AGAIN' ? 'own-name-unknown' : 'own-address-missing', {
-        host: listenAddress.host,
-        reason: String(error),
+    } catch (cause) {
+      const code = cause instanceof Error && 'code' in cause ? String(cause.code) : '';
+      if (code === 'EADDRINUSE')
+        throw new StartError('portTaken', `${address} is already in use by another process`);
+      if (!TRANSIENT_CODES.includes(code)) throw badUsage(`cannot listen on ${address}: ${code}`, { cause });
+      const isResolved = code === 'EADDRNOTAVAIL';
+      trace.event('warn', isResolved ? 'own-address-missing' : 'own-name-unknown', {
+        host,
+        reason: String(cause),
       });
+      const problem = isResolved ? 'is not an address of this machine' : 'does not resolve';
+      if (attempt === 0) onWait(`waiting to listen on ${address}: ${host} ${problem} yet (${code})`);
       await sleep(RETRY_DELAY_MS);
     }
   }
-}
-
-export function bindError(cause: unknown, code: string, listenAddress: HostPort): StartError {
-  const address = formatAddress(listenAddress);
-  if (code === 'EADDRINUSE')
-    return new StartError('portTaken', `${address} is already in use by another process`);
-  return badUsage(`cannot listen on ${address}: ${code}`, { cause });
 }

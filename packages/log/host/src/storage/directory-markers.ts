@@ -2,7 +2,7 @@
  * Writes marker files that record in the data directory what the next start must know: the cluster that it belongs to,
  * corruption, and the removal of this replica. After corruption or removal, the replica also stops.
  */
-import type { LogDirectory } from '@kvd/log-directory';
+import type { LogDirectory, Repair } from '@kvd/log-directory';
 import type { LogStatus, Trace } from '@kvd/log-core';
 import { DirectoryError } from '@kvd/storage';
 import type { DiscoveredCluster } from '../network/discovery.js';
@@ -42,6 +42,15 @@ export class DirectoryMarkers {
   /** Makes the next start quarantine the data (move it aside). The caller stops the replica. */
   markLogCorrupt(reason: string): void {
     this.writeMarker(() => this.#directory.markLogCorrupt(reason));
+  }
+
+  /** Leaves a trace of a repair, for the operator and the metrics. */
+  recordRepair(part: Repair['part'], reason: string): void {
+    try {
+      this.#directory.recordRepair(part, reason);
+    } catch (error) {
+      this.#ports.trace.event('warn', 'not-noted', { reason: String(error) });
+    }
   }
 
   /** Records the removal, so that the next start exits immediately without disturbing the cluster. */

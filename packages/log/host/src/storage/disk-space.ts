@@ -3,10 +3,9 @@
  *
  * The reserve is a ballast file. The replica deletes it to free up space when the disk is full (storage-guard.ts).
  */
-import { existsSync, statfsSync } from 'node:fs';
-import { join } from 'node:path';
+import { statfsSync } from 'node:fs';
 import { performance } from 'node:perf_hooks';
-import type { Repair } from '@kvd/log-directory';
+import type { LogDirectory, Repair } from '@kvd/log-directory';
 import { DirectorySize } from './directory-size.js';
 
 export interface DiskSpace {
@@ -22,41 +21,34 @@ export interface DiskSpace {
 
 export class DiskSpaceMonitor {
   readonly #path: string;
-  readonly #hasReserve: () => boolean;
-  #repairs: readonly Repair[];
+  readonly #directory: Pick<LogDirectory, 'hasReserve' | 'repairs'>;
   readonly #size: DirectorySize;
 
-  /** `repairs` are the repairs known at startup. */
-  constructor(path: string, hasReserve: () => boolean, repairs: readonly Repair[] = []) {
-    this.#path = path;
-    this.#repairs = repairs;
-    this.#hasReserve = hasReserve;
-    this.#size = new DirectorySize(path);
+  constructor(directory: Pick<LogDirectory, 'name' | 'hasReserve' | 'repairs'>) {
+    this.#path = directory.name;
+    this.#directory = directory;
+    this.#size = new DirectorySize(directory.name);
   }
 
   /** The free bytes if the replica has released its reserve, or null if it still holds it. */
   get freeBytesOnReserve(): number | null {
-    return this.#hasReserve() ? null : (this.disk?.freeBytes ?? 0);
+    return this.#directory.hasReserve() ? null : (this.disk?.freeBytes ?? 0);
   }
 
   /** `dataBytes` is measured in the background, so it lags, and is 0 at the first call. */
   read(): DiskSpace {
     const dataBytes = this.#size.read(performance.now());
-    return { disk: this.disk, dataBytes, isReserveReleased: !this.#hasReserve(), repairs: this.repairs };
+    return {
+      disk: this.disk,
+      dataBytes,
+      isReserveReleased: !this.#directory.hasReserve(),
+      repairs: this.#directory.repairs(),
+    };
   }
 
   /** Brings `dataBytes` up to date. */
   measure(): Promise<void> {
     return this.#size.measure(performance.now());
-  }
-
-  /** Repairs are reported until the operator deletes the file that records them. */
-  get repairs(): readonly Repair[] {
-    return this.#repairs.length > 0 && existsSync(join(this.#path, 'repairs')) ? this.#repairs : [];
-  }
-
-  set repairs(repairs: readonly Repair[]) {
-    this.#repairs = repairs;
   }
 
   get disk(): DiskSpace['disk'] {

@@ -23,6 +23,15 @@ export function checkCallOptions<Options extends CallOptions>(
     throw withCause(new KvdError('KVD_CLOSED', 'the call was aborted; nothing was done'), signal.reason);
 }
 
+/** Describes what calls wait for: the replica itself if it is not ready, and otherwise `what`. It asks at most once. */
+export function obstacleOf(whyNotReady: () => string, what: string): () => string {
+  let reason: string | undefined;
+  return () => {
+    reason ??= whyNotReady();
+    return reason === '' ? what : `this replica, which is not ready: ${reason}`;
+  };
+}
+
 export class Call<Result> {
   readonly promise: Promise<Result>;
   isSettled = false;
@@ -73,11 +82,15 @@ export class Call<Result> {
 
   /**
    * Gives up if the time is over, and returns true if the call still waits. It also looks at the signal, whose event
-   * an earlier listener may have stopped.
+   * an earlier listener may have stopped. `waitingFor` may be a function if it takes long to find out.
    */
-  check(nowMs: number, timeoutCode: ErrorCode, waitingFor: string): boolean {
+  check(nowMs: number, timeoutCode: ErrorCode, waitingFor: string | (() => string)): boolean {
     if (this.signal?.aborted === true) this.abort(this.signal.reason);
-    else if (nowMs >= this.deadlineMs) this.giveUp(timeoutCode, `timed out waiting for ${waitingFor}`);
+    else if (nowMs >= this.deadlineMs && !this.isSettled)
+      this.giveUp(
+        timeoutCode,
+        `timed out waiting for ${typeof waitingFor === 'string' ? waitingFor : waitingFor()}`,
+      );
     return !this.isSettled;
   }
 }

@@ -13,6 +13,9 @@ const DEFAULT_TIMEOUT_MS = 600_000;
 /** A refusal is final when it has lasted this long. A replica that was just opened may still be connecting. */
 const REFUSED_MS = 3_000;
 
+/** A learner has caught up when it applies all that the leader had within this time, plus that of the reports. */
+const CATCH_UP_MS = 1_000;
+
 type Change = Extract<MemberChange, { type: 'add' | 'remove' | 'move-leader' }>;
 
 interface PendingChange {
@@ -21,6 +24,8 @@ interface PendingChange {
   isRequestInFlight: boolean;
   /** The latest refusal, and since when the change has been refused without interruption. */
   refusal: { readonly message: string; readonly sinceMs: number } | null;
+  /** The slot that a new learner must reach, and when the leader had it. */
+  target: { readonly slot: number; readonly atMs: number } | null;
 }
 
 export class MemberChanges {
@@ -59,7 +64,7 @@ export class MemberChanges {
       throw new KvdError('KVD_BAD_REQUEST', `${name} takes the id of a replica, a positive integer`);
     checkCallOptions(name, options);
     const call = new Call<void>(this.steadyMs() + (options.timeoutMs ?? DEFAULT_TIMEOUT_MS), options.signal);
-    const pending = { change, call, isRequestInFlight: false, refusal: null };
+    const pending = { change, call, isRequestInFlight: false, refusal: null, target: null };
     this.pending.push(pending);
     this.request(pending, null);
     return call.promise;
@@ -111,8 +116,9 @@ export class MemberChanges {
     const progress = progressOf(change, report);
     const problem = change.type === 'add' ? this.whyNotAdded(change.replicaId, report) : '';
     if (problem !== '') this.onRefused(pending, problem);
-    else if (progress === 'done') call.resolve();
-    else if (progress === 'impossible')
+    else if (progress === 'done') {
+      if (!this.isLearnerBehind(pending, report)) call.resolve();
+    } else if (progress === 'impossible')
       call.reject(
         new KvdError(
           'KVD_MEMBERS_REFUSED',
@@ -123,6 +129,22 @@ export class MemberChanges {
       call.mayHaveEffect = true;
       pending.refusal = null;
     } else this.request(pending, change);
+  }
+
+  /** Commands keep arriving, so a learner catches up in rounds, as in Raft. The last one must be short. */
+  private isLearnerBehind(pending: PendingChange, { members, chosenThrough }: MembersReport): boolean {
+    const member = members.find(({ id }) => id === pending.change.replicaId);
+    // The leader knows the cluster version (`level`) of exactly those members that it is connected to.
+    if (pending.change.type !== 'add' || member?.role !== 'learner' || member.level === null) return false;
+    const nowMs = this.steadyMs();
+    const reached = member.durableThrough ?? 0;
+    if (reached >= chosenThrough) return false;
+    const { target } = pending;
+    if (target !== null && reached < target.slot) return true;
+    if (target !== null && nowMs - target.atMs <= CATCH_UP_MS + 2 * this.log.options.electionTimeoutMs)
+      return false;
+    pending.target = { slot: chosenThrough, atMs: nowMs };
+    return true;
   }
 
   private whyNotAdded(id: number, { members, waiting }: MembersReport): string {
@@ -162,9 +184,7 @@ function progressOf(change: Change, report: MembersReport): Progress {
   const member = report.members.find(({ id }) => id === replicaId);
   if (type === 'add' && !change.promote && member !== undefined) {
     if (member.role !== 'learner' || member.promoteTo !== null) return 'impossible';
-    // The leader knows the cluster version (`level`) of exactly those members that it is connected to.
-    const isCatchingUp = member.level !== null && (member.durableThrough ?? 0) < report.slot;
-    return report.done && !isCatchingUp ? 'done' : 'begun';
+    return report.done ? 'done' : 'begun';
   }
   if (type === 'add' && member?.role === 'learner') return member.promoteTo === null ? 'not-begun' : 'begun';
   // It has lost its disk, and the leader is about to readmit it.

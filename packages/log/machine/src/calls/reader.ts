@@ -8,7 +8,7 @@ import { KvdError } from '@kvd/protocol/base';
 import type { CallOptions } from '../api.js';
 import { REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';
-import { Call, checkCallOptions, DEFAULT_TIMEOUT_MS } from './call.js';
+import { Call, checkCallOptions, DEFAULT_TIMEOUT_MS, obstacleOf } from './call.js';
 
 const PENDING_READS_MAX = 100_000;
 
@@ -32,6 +32,7 @@ export class Reader {
     private readonly log: LogHandle,
     private readonly state: MachineState,
     private readonly steadyMs: () => number,
+    private readonly whyNotReady: () => string,
   ) {}
 
   get calls(): readonly Call<unknown>[] {
@@ -69,8 +70,10 @@ export class Reader {
   tick(): void {
     const nowMs = this.steadyMs();
     for (const round of this.rounds) {
-      const waitingFor =
-        typeof round.index === 'number' ? 'this replica to catch up' : 'a quorum to confirm the read';
+      const waitingFor = obstacleOf(
+        this.whyNotReady,
+        typeof round.index === 'number' ? 'this replica to catch up' : 'a quorum to confirm the read',
+      );
       const reads = round.reads.filter(({ call }) => call.check(nowMs, 'KVD_TIMEOUT', waitingFor));
       this.pendingReads -= round.reads.length - reads.length;
       round.reads = reads;

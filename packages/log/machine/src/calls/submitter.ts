@@ -21,7 +21,7 @@ import { newSessionId } from '../state/sessions.js';
 import { type OutcomeListener, outcomeOfRetry } from '../state/slot-applier.js';
 import { encodeValue } from '../values.js';
 import { type EncodedCommand, entryCodec, type Group, GROUP_COMMANDS_MAX } from '../wire.js';
-import { Call, checkCallOptions, DEFAULT_TIMEOUT_MS } from './call.js';
+import { Call, checkCallOptions, DEFAULT_TIMEOUT_MS, obstacleOf } from './call.js';
 import type { OutcomeFinder } from './outcome-finder.js';
 
 const MIB = 1024 * 1024;
@@ -69,6 +69,7 @@ export class Submitter {
     private readonly state: MachineState,
     private readonly ports: MachinePorts,
     private readonly finder: OutcomeFinder,
+    private readonly whyNotReady: () => string,
   ) {
     this.session = newSessionId(ports.random);
     this.seenMs = state.clusterMs;
@@ -125,7 +126,7 @@ export class Submitter {
     while (commands.length < GROUP_COMMANDS_MAX && bytes < GROUP_BYTES) {
       const next = this.queue.shift();
       if (next === undefined) break;
-      if (!this.checkQueued(next, nowMs)) continue;
+      if (!this.checkQueued(next, nowMs, 'this replica to apply earlier commands')) continue;
       next.mayHaveEffect = true;
       bytes += next.bytes.length;
       commands.push(next);
@@ -199,11 +200,13 @@ export class Submitter {
 
   tick(): void {
     const nowMs = this.ports.steadyMs();
-    if (this.queue.length > 0) this.queue.filter((submission) => this.checkQueued(submission, nowMs));
+    if (this.queue.length > 0) {
+      const obstacle = obstacleOf(this.whyNotReady, 'this replica to apply earlier commands');
+      this.queue.filter((submission) => this.checkQueued(submission, nowMs, obstacle));
+    }
+    const obstacle = obstacleOf(this.whyNotReady, 'the outcome of the command');
     for (const [sequence, group] of this.groups) {
-      const waiting = group.commands.filter((command) =>
-        command.check(nowMs, 'KVD_UNAVAILABLE', 'the outcome of the command'),
-      );
+      const waiting = group.commands.filter((command) => command.check(nowMs, 'KVD_UNAVAILABLE', obstacle));
       if (waiting.length === 0) this.forget(sequence, group);
     }
     this.sendGroups(0);
@@ -217,9 +220,7 @@ export class Submitter {
     return [...[...this.groups.values()].flatMap(({ commands }) => commands), ...this.queue];
   }
 
-  private checkQueued(submission: Submission, nowMs: number): boolean {
-    const waitingFor =
-      this.log.leadership.leader === 0 ? 'a leader' : 'this replica to apply earlier commands';
+  private checkQueued(submission: Submission, nowMs: number, waitingFor: string | (() => string)): boolean {
     if (submission.check(nowMs, 'KVD_UNAVAILABLE', waitingFor)) return true;
     this.pendingCommands -= 1;
     this.pendingBytes -= submission.bytes.length;

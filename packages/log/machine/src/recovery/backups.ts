@@ -2,6 +2,9 @@
  * Takes backups. A backup is a snapshot that covers a read index, so it has every command that was acknowledged before
  * the call (S7). It is streamed from the snapshot's file, so a slow consumer holds up neither the machine nor the log.
  *
+ * The snapshot must have been compared with the other replicas' states (S12). A stale backup cannot wait for that, so it
+ * fails if this replica is overruled before the stream has ended.
+ *
  * A backup has no commands to replay. It can therefore be restored by a program that has dropped the rules of its version.
  */
 import { Readable } from 'node:stream';
@@ -11,6 +14,7 @@ import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import type { BackupOptions } from '../api.js';
 import { Call, checkCallOptions, DEFAULT_TIMEOUT_MS } from '../calls/call.js';
 import type { Reader } from '../calls/reader.js';
+import { isCaughtUp } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';
 import { BACKUP_MAGIC } from './backup-format.js';
 
@@ -20,10 +24,12 @@ interface PendingBackup {
   /** The snapshot must cover both. The index is that of a later slot if this was applied only in part. */
   readonly slot: Slot;
   readonly index: number;
-  /** The time in which a snapshot was being written, which does not count toward the timeout. */
-  writingMs: number;
+  readonly isStale: boolean;
+  /** The time in which a snapshot was being written or compared, which does not count toward the timeout. */
+  workingMs: number;
   checkedAtMs: number;
-  isOpening: boolean;
+  /** The open snapshot waits for its comparison. */
+  snapshot: SnapshotReader | 'opening' | null;
   /** Why the last attempt to open the snapshot failed, or ''. */
   openError: string;
 }
@@ -53,9 +59,10 @@ export class Backups {
       call,
       slot,
       index,
-      writingMs: 0,
+      isStale: stale,
+      workingMs: 0,
       checkedAtMs: this.steadyMs(),
-      isOpening: false,
+      snapshot: null,
       openError: '',
     });
     return call.promise;
@@ -64,43 +71,68 @@ export class Backups {
   /** Called before the service checks whether a snapshot is due. */
   tick(): void {
     if (this.pending.length === 0) return;
-    for (const backup of this.pending) if (!backup.isOpening && !backup.call.isSettled) this.advance(backup);
+    for (const backup of this.pending) {
+      if (backup.snapshot === null) this.awaitSnapshot(backup);
+      else if (backup.snapshot !== 'opening') this.awaitComparison(backup, backup.snapshot);
+    }
     this.pending = this.pending.filter(({ call }) => !call.isSettled);
   }
 
   /** Ends the calls and the streams. */
   close(error: KvdError): void {
     this.closeError = error;
-    for (const { call } of this.pending.splice(0)) call.reject(error);
+    this.fail(error);
+  }
+
+  fail(error: KvdError): void {
+    for (const { call, snapshot } of this.pending.splice(0)) {
+      if (snapshot !== null && snapshot !== 'opening') snapshot.close();
+      call.reject(error);
+    }
     for (const stream of this.streams) stream.destroy(error);
   }
 
-  private advance(backup: PendingBackup): void {
+  private awaitSnapshot(backup: PendingBackup): void {
     const { state, log } = this;
     const { isTakingSnapshot, isTrusted, distrustReason } = log.state;
-    const nowMs = this.steadyMs();
     const head = state.stored?.head;
     const isStored = head !== undefined && head.slot >= backup.slot && head.index >= backup.index;
     const mayOpen = isStored && isTrusted;
     const isWriting = isTakingSnapshot && !log.slots.hasFailed;
-    if (isWriting || (mayOpen && backup.openError === '')) backup.writingMs += nowMs - backup.checkedAtMs;
-    backup.checkedAtMs = nowMs;
     const problem = distrustReason || state.snapshotError || backup.openError;
     const waitingFor = `a snapshot of this replica's state${problem === '' ? '' : ` (${problem})`}`;
-    if (!backup.call.check(nowMs - backup.writingMs, 'KVD_TIMEOUT', waitingFor)) return;
+    if (!this.check(backup, isWriting || (mayOpen && backup.openError === ''), waitingFor)) return;
     if (mayOpen) this.open(backup);
     // A snapshot that is being written may cover the slot.
     else if (!isTakingSnapshot) state.schedule.isWanted = true;
   }
 
   private open(backup: PendingBackup): void {
-    backup.isOpening = true;
+    backup.snapshot = 'opening';
     this.state.openSnapshot((error, reader) => {
-      backup.isOpening = false;
+      backup.snapshot = null;
       if (error !== null) backup.openError = error.message;
       else if (backup.call.isSettled) reader.close();
-      else backup.call.resolve(this.streamOf(reader));
+      else backup.snapshot = reader;
     });
+  }
+
+  private awaitComparison(backup: PendingBackup, snapshot: SnapshotReader): void {
+    const { log } = this;
+    const isCompared = backup.isStale || log.state.hasCompared(snapshot.slot);
+    if (
+      !this.check(backup, isCompared || isCaughtUp(log), "the other replicas to confirm this replica's state")
+    )
+      snapshot.close();
+    else if (isCompared) backup.call.resolve(this.streamOf(snapshot));
+  }
+
+  /** Returns true if the call still waits. */
+  private check(backup: PendingBackup, isProgressing: boolean, waitingFor: string): boolean {
+    const nowMs = this.steadyMs();
+    if (isProgressing) backup.workingMs += nowMs - backup.checkedAtMs;
+    backup.checkedAtMs = nowMs;
+    return backup.call.check(nowMs - backup.workingMs, 'KVD_TIMEOUT', waitingFor);
   }
 
   private streamOf(reader: SnapshotReader): Readable {

@@ -62,6 +62,7 @@ export class MachineDriver {
   migratedVersion = 0;
   readonly version: number;
   readonly hasOwnStorage: boolean;
+  readonly hasHash: boolean;
   readonly hasTimers: boolean;
   readonly hasMigrations: boolean;
   readonly oldestVersion: number;
@@ -76,6 +77,7 @@ export class MachineDriver {
     this.oldestVersion = machine.oldestVersion ?? 1;
     this.hasOwnStorage = machine.durableIndex !== undefined;
     // A machine may have data in fields with these names.
+    this.hasHash = typeof machine.hash === 'function';
     this.hasTimers = typeof machine.nextTimer === 'function';
     this.hasMigrations = typeof machine.upgrade === 'function';
   }

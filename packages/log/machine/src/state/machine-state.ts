@@ -18,6 +18,7 @@ import { type ClusterMs, KvdError, messageOf, PAGE_BYTES_MAX } from '@kvd/protoc
 import { StoreError } from '@kvd/storage';
 import type { Machine } from '../machine.js';
 import type { DraftFile, MachineOptions, MachinePorts, ReadableFile } from '../ports.js';
+import { iterateUntilAborted } from '../until-aborted.js';
 import type { Group } from '../wire.js';
 import { type CapturedPages, CommandIndex, type StoredPage } from './command-index.js';
 import type { IdTable } from './id-table.js';
@@ -45,7 +46,7 @@ const APPLY_SLICE_MS = 10;
 interface CapturedSnapshot {
   readonly head: Head;
   readonly blocks: AsyncIterable<Uint8Array>;
-  readonly machineBlocks: AsyncGenerator<Uint8Array>;
+  readonly machineBlocks: AsyncIterableIterator<Uint8Array>;
   /** The outcomes in the journal's files before this one are in the snapshot. */
   readonly journalFile: number;
   readonly pages: CapturedPages;
@@ -83,6 +84,7 @@ export class MachineState implements StateMachine {
   /** Incremented to cancel the writing of a snapshot. */
   private generation = 0;
   private isClosed = false;
+  private readonly snapshotAbandoned = new AbortController();
   private hasHashFailed = false;
 
   constructor(
@@ -113,6 +115,12 @@ export class MachineState implements StateMachine {
     this.isClosed = true;
     this.cancelWork();
     return this.queue;
+  }
+
+  /** Makes close() stop waiting for the machine, unless that is writing to storage which the next start will use. */
+  abandon(): void {
+    this.snapshotAbandoned.abort();
+    if (!this.driver.hasOwnStorage) this.driver.abandoned.abort();
   }
 
   get appliedThrough(): Slot {
@@ -286,9 +294,9 @@ export class MachineState implements StateMachine {
     const { index, version, preparedSlot } = this.metadata.head;
     this.schedule.restart(this.durableThrough < preparedSlot);
     try {
-      const machineBlocks = inBlocks(
-        this.driver.snapshot({ index, version }),
-        this.options.snapshotBlockBytes ?? PAGE_BYTES_MAX,
+      const machineBlocks = iterateUntilAborted(
+        inBlocks(this.driver.snapshot({ index, version }), this.options.snapshotBlockBytes ?? PAGE_BYTES_MAX),
+        this.snapshotAbandoned.signal,
       );
       const blocks = this.untilCanceled(
         encodeSnapshot(captureMetadata(this.metadata), machineBlocks),
@@ -320,7 +328,7 @@ export class MachineState implements StateMachine {
   private async write(captured: CapturedSnapshot, generation: number): Promise<void> {
     try {
       const onStored = await this.commands.write(captured.pages);
-      const { name, bytes } = await this.store.write(captured.blocks);
+      const { name, bytes } = await this.store.write(captured.blocks, () => this.checkWanted(generation));
       onStored();
       this.stored = { name, head: captured.head, wasSent: false };
       this.guard.base = 'snapshot';
@@ -374,17 +382,23 @@ export class MachineState implements StateMachine {
   createInstaller(): SnapshotInstaller {
     return this.store.createInstaller(
       (head) => this.guard.mayInstall(head),
-      (draft) => {
+      (draft, onStored) => {
         this.cancelWork();
-        return this.enqueue(() => this.install(draft));
+        // Only the restore waits for the machine, whose snapshot() may still be running.
+        const storing = this.commit(draft).then(onStored);
+        storing.catch(() => undefined);
+        return this.enqueue(() => storing.then(() => this.install()));
       },
     );
   }
 
-  private async install(draft: DraftFile): Promise<void> {
+  private async commit(draft: DraftFile): Promise<void> {
     // After a crash, the peer's metadata must not seem to confirm a machine that has diverged.
     if (this.hasDiverged) await Promise.all([this.driver.discard(), this.journal.clear()]);
     await this.store.commit(draft);
+  }
+
+  private async install(): Promise<void> {
     await this.load();
     if (this.stored === null) throw new StoreError('damaged', 'the snapshot was damaged on this disk');
     this.hasDiverged = false;
@@ -465,22 +479,28 @@ export class MachineState implements StateMachine {
   /** Fails once the state is closed, or the given generation has ended. */
   private async *untilCanceled<T>(items: AsyncIterable<T>, generation?: number): AsyncGenerator<T> {
     for await (const item of items) {
-      if (this.isClosed || (generation ?? this.generation) !== this.generation)
-        throw new StoreError('closed', 'the snapshot is no longer needed');
+      this.checkWanted(generation);
       yield item;
     }
+  }
+
+  private checkWanted(generation = this.generation): void {
+    if (this.isClosed || generation !== this.generation)
+      throw new StoreError('closed', 'the snapshot is no longer needed');
   }
 
   private readonly complete: Complete = (work, done) => {
     work.then(
       (result) => done(null, result),
       (error: Error) =>
-        error instanceof MachineError ? this.onFailure(error) : done(error, undefined as never),
+        error instanceof MachineError && !this.isClosed
+          ? this.onFailure(error)
+          : done(error, undefined as never),
     );
   };
 }
 
 /** Ends the iteration of a snapshot early. It is begun first, because the `finally` of a generator runs only then. */
 async function release({ machineBlocks }: CapturedSnapshot): Promise<void> {
-  await Promise.allSettled([machineBlocks.next(), machineBlocks.return(undefined)]);
+  await Promise.allSettled([machineBlocks.next(), machineBlocks.return?.()]);
 }

@@ -27,7 +27,11 @@ export class SnapshotStore {
     return latest?.name ?? null;
   }
 
-  async write(blocks: AsyncIterable<Uint8Array>): Promise<{ readonly name: string; readonly bytes: number }> {
+  /** `checkWanted` throws if a later snapshot may have been committed meanwhile. */
+  async write(
+    blocks: AsyncIterable<Uint8Array>,
+    checkWanted: () => void,
+  ): Promise<{ readonly name: string; readonly bytes: number }> {
     const draft = await this.files.createDraft();
     let bytes = 0;
     try {
@@ -35,6 +39,7 @@ export class SnapshotStore {
         await draft.append(block);
         bytes += block.length;
       }
+      checkWanted();
       return { name: await this.commit(draft), bytes };
     } finally {
       await draft.discard();
@@ -77,7 +82,7 @@ export class SnapshotStore {
   /** `install` receives a complete, verified draft. */
   createInstaller(
     mayInstall: (head: Head) => boolean,
-    install: (draft: DraftFile) => Promise<void>,
+    install: (draft: DraftFile, onStored: () => void) => Promise<void>,
   ): SnapshotInstaller {
     const verifier = new SnapshotVerifier();
     let draft: DraftFile | undefined;
@@ -89,9 +94,9 @@ export class SnapshotStore {
       draft ??= await this.files.createDraft();
       await draft.append(block);
     };
-    const finish = async (): Promise<void> => {
+    const finish = async (onStored: () => void): Promise<void> => {
       if (draft === undefined || !verifier.isComplete) throw damaged('the snapshot is incomplete');
-      await install(draft);
+      await install(draft, onStored);
     };
     const run = (step: Promise<void>, done: Done<void>): void => {
       lastStep = step.catch(() => undefined);
@@ -99,7 +104,7 @@ export class SnapshotStore {
     };
     return {
       write: (block, done) => run(write(block), done),
-      finish: (_slot, done) => run(finish(), done),
+      finish: (_slot, done, onStored = () => undefined) => run(finish(onStored), done),
       abort: () => void lastStep.then(() => draft?.discard()),
     };
   }

@@ -69,7 +69,11 @@ function createRouteTargets(
     requiresTls: certificates?.acceptsPlain === false,
     auditLog,
     watches: new WatchStreams(replica),
-    snapshots: new SnapshotStreams({ ...archive.source, wallMs: Date.now }),
+    snapshots: new SnapshotStreams({
+      ...archive.source,
+      wallMs: Date.now,
+      divergences: () => replica.log.handle.state.divergences,
+    }),
     // GET /v1/log streams the Paxos log to archivers. INTERNAL_TOKEN has the replica's own permissions.
     log: new LogStreams({
       ...archive.source,

@@ -91,11 +91,7 @@ export function createMonitors(context: DaemonContext, dependencies: MonitorDepe
     }),
   });
   const requestMeter = new RequestMeter(replica);
-  const diskSpace = new DiskSpaceMonitor(
-    options.dataDirectory,
-    () => directory.opened.hasReserve(),
-    directory.opened.repairs,
-  );
+  const diskSpace = new DiskSpaceMonitor(directory.opened);
   const hourStats = new HourStatsCollector({
     replica,
     clock: systemClock,

@@ -53,6 +53,7 @@ export function createReplica(
   return new Replica(logOptionsOf(options, directory), {
     log: new ObservedLog(slowLog ?? opened.log, observer),
     state: opened.state,
+    copyMarker: opened.copyMarker,
     purger: daemonPurger(opened.purger, () => later().archive.spool),
     transport: mesh,
     trace,
@@ -67,13 +68,9 @@ export function createReplica(
       onCluster: (clusterId) => markers.recordClusterId(clusterId),
       onHostMessage: (from, topic, body) => dispatchMessage(context, later().monitors, from, topic, body),
       onStateWork: stateListener(observer),
-      // Count the rebuild as a repair of corruption, unless a full disk caused it. `not-noted`: recording it failed.
+      // The rebuild counts as a repair of corruption, unless a full disk caused it.
       onStateRebuilt: (reason) => {
-        try {
-          if (!stateFailedOnFullDisk) later().monitors.diskSpace.repairs = opened.recordStateRebuild(reason);
-        } catch (error) {
-          trace.event('warn', 'not-noted', { reason: String(error) });
-        }
+        if (!stateFailedOnFullDisk) markers.recordRepair('state', reason);
       },
       onFailure: (failure) => {
         // `freeBytesOnReserve` is non-null once a full disk has made the replica release its ballast file.

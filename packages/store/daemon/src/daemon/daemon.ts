@@ -273,7 +273,7 @@ class RunningDaemon implements Daemon {
       roomLeftBytes: diskSpace.freeBytesOnReserve,
       // Reports of two processes that run on copies of the same data directory.
       twins: mesh.duplicateReports,
-      repairs: diskSpace.repairs,
+      repairs: this.#context.directory.opened.repairs(),
       dataLevel: directory.opened.requiredClusterVersion(),
       wallMs: Date.now(),
       // The first slot that is kept in spool files for an archiver that is behind.

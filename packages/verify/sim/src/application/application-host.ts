@@ -19,6 +19,7 @@ export interface ApplicationContext extends LogContext {
   readonly plan: ApplicationPlan;
   readonly checks: Checks;
   readonly commands: CommandChecker;
+  readonly corruption: { onOverruled(host: ApplicationHost): void };
   /** Runs `work` to its end before the next event. If it fails, so does the run. */
   betweenEvents(work: () => Promise<void>): void;
 }
@@ -83,13 +84,14 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
     });
   }
 
-  /** Makes the machine's hash wrong until it is restored, if it has one. */
+  /** Corrupts the machine's state, if it has a hash that shows that. */
   override diverge(): void {
     if (this.isUp && this.machine?.hash !== undefined) this.machine.isCorrupt = true;
   }
 
-  protected override onDiverged(): void {
-    const { plan } = this.world;
+  protected override onDiverged(isOverruled: boolean): void {
+    const { plan, corruption } = this.world;
+    if (isOverruled) corruption.onOverruled(this);
     if (plan.faults.some(({ kind }) => kind === 'diverge')) return;
     throw safety(
       'false-alarm',
@@ -100,7 +102,7 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
   isExpected(error: unknown): boolean {
     if (!(error instanceof KvdError)) return false;
     if (error.code === 'KVD_STORAGE') return error.cause instanceof StoreError || this.disk.isTampered;
-    // Two voters have no majority. onDiverged() has judged whether they differ.
+    // The replica restarts. The end of the run shows whether it was right to stop.
     if (error.code === 'KVD_STATE_DIVERGED') return true;
     const {
       checks,

@@ -11,16 +11,20 @@ import { LogWorld, type RunOptions } from '../run/log-world.js';
 import { ApplicationHost } from './application-host.js';
 import type { Checks } from './checked-machine.js';
 import { CommandChecker } from './command-checker.js';
+import { CorruptionChecker, isCopy } from './corruption-checker.js';
 import type { ApplicationPlan } from './plan.js';
 import { Readers } from './readers.js';
 import { TimeChecker } from './time-checker.js';
 import { Workload } from './workload.js';
 
 const RECOVERY_POLL_MS = 200;
+/** A run in which no state has a majority ends this long after its faults. */
+const UNDECIDED_MS = 15_000;
 
 export class ApplicationWorld extends LogWorld<ApplicationHost> {
   declare readonly plan: ApplicationPlan;
   readonly commands: CommandChecker;
+  readonly corruption = new CorruptionChecker(this);
   private readonly workload: Workload;
   private readonly readers: Readers;
   private readonly time: TimeChecker;
@@ -61,11 +65,13 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
       await new Promise((resolve) => nextTick(resolve));
       this.network.flush();
       this.guard(() => this.time.check());
+      this.corruption.observe();
+      if (this.clock.nowMs > this.plan.faultsEndMs + UNDECIDED_MS && this.corruption.lacksMajority) break;
       if (this.pendingWork.length > 0) await this.finishWork();
       if (!this.hasUpgraded && this.commands.appliedVersion === this.checks.application.upgradesTo)
         this.onUpgraded();
     }
-    if (this.whyNotRecovered !== '' && !this.lacksMajorityOfStates)
+    if (this.whyNotRecovered !== '' && !this.corruption.lacksMajority)
       this.violation ??= liveness('recovery', `long after the last fault, ${this.whyNotRecovered}`);
     for (const { machine } of this.convergence.dataMembers) this.guard(() => machine?.checked.checkState());
     for (const { machine } of this.hosts) if (machine !== null) this.betweenEvents(() => machine.dispose());
@@ -127,7 +133,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
       if (
         host.isUp &&
         !workload.hasPendingCalls(host) &&
-        (!responsive.has(host) || this.awaitsUpgrade || this.isCorrupt(host))
+        (!responsive.has(host) || this.awaitsUpgrade || this.statesDiffer)
       )
         workload.probe(host, () => responsive.add(host));
     // A cluster that does not recover is asked less and less often.
@@ -144,24 +150,8 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     return this.checks.application.upgradesTo !== undefined && !this.hasUpgraded && !isPrevented;
   }
 
-  /**
-   * One state is corrupted, and another replica has never got one. That equals a lost disk: the
-   * other two of three cannot decide, and rightly wait for an operator.
-   */
-  private get lacksMajorityOfStates(): boolean {
-    const { dataMembers } = this.convergence;
-    return (
-      dataMembers.length === 3 &&
-      dataMembers.some((host) => this.isCorrupt(host)) &&
-      dataMembers.some(({ machine }) => machine?.checked.index === 0)
-    );
-  }
-
-  /** The hash of the only voter is always that of the majority. */
-  private isCorrupt({ machine }: ApplicationHost): boolean {
-    const voters = this.protocol.chain.members.filter(({ role }) => role === 'voter');
-    if (machine !== null && voters.length === 1) machine.isCorrupt = false;
-    return machine?.isCorrupt === true;
+  private get statesDiffer(): boolean {
+    return new Set(this.convergence.dataMembers.map((host) => this.corruption.isCorrupt(host))).size > 1;
   }
 
   /** Says what the cluster has yet to do, or returns ''. */
@@ -169,8 +159,8 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     const { pendingChange, dataMembers } = this.convergence;
     const { reference } = this.checks;
     if (pendingChange !== '') return pendingChange;
+    if (this.statesDiffer) return 'a replica goes on with a state whose hash differs';
     for (const host of dataMembers) {
-      if (this.isCorrupt(host)) return `${host.name} goes on with a state whose hash differs`;
       if (!this.responsive.has(host) || this.workload.hasPendingCalls(host))
         return `${host.name} does not respond`;
     }
@@ -181,6 +171,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
       const index = host.machine?.checked.index ?? 0;
       if (!reference.isCurrent(index, finalIndex))
         return `${host.name} is at index ${index} of ${finalIndex}`;
+      if (isCopy(host)) return `the state of ${host.name} still counts as a copy`;
       if (host.hasLeaderTask !== host.replica?.isLeader)
         return `the task of ${host.name} does not follow its leadership`;
     }

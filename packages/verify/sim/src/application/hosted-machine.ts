@@ -19,6 +19,8 @@ import { readAll } from './snapshot-bytes.js';
 
 /** The key in a machine's storage that exists from the beginning of a restore to its end. */
 const RESTORING = 'half restored';
+/** The key in a machine's storage that exists while its state is corrupt. */
+const CORRUPT = 'corrupt';
 
 export interface HostingProcess {
   readonly name: string;
@@ -37,8 +39,6 @@ export class HostedMachine implements Machine<NumberedCommand> {
   readonly upgrade?: (position: StatePosition) => void;
   readonly hash?: (position: StatePosition) => string | undefined;
   readonly nextTimer?: () => Timer<NumberedCommand> | undefined;
-  /** True after a fault has changed the state, which only hash() shows. */
-  isCorrupt = false;
   private wasAskedForIndex = false;
   private readonly unreadSnapshots = new Set<() => Promise<Buffer>>();
 
@@ -57,8 +57,10 @@ export class HostedMachine implements Machine<NumberedCommand> {
     if (typeof machine.upgrade === 'function')
       this.upgrade = (position) => process.guard(() => checked.upgrade(position));
     if (typeof machine.hash === 'function')
-      this.hash = (position) =>
-        this.isCorrupt ? process.name : this.call(() => hashOf(machine, position, process.name) ?? undefined);
+      this.hash = (position) => {
+        const hash = this.call(() => hashOf(machine, position, process.name) ?? undefined);
+        return this.isCorrupt ? `corrupt ${hash}` : hash;
+      };
     if (typeof machine.nextTimer === 'function')
       this.nextTimer = () =>
         this.call(() => {
@@ -67,6 +69,16 @@ export class HostedMachine implements Machine<NumberedCommand> {
             ? undefined
             : { atMs: timer.atMs, command: [TIMER, timer.command, timer.atMs] };
         });
+  }
+
+  /** A part of the state beside the application's, which a fault changes. Hashes, snapshots and storage contain it. */
+  get isCorrupt(): boolean {
+    return this.process.storage.has(CORRUPT);
+  }
+
+  set isCorrupt(isCorrupt: boolean) {
+    if (isCorrupt) this.process.storage.set(CORRUPT, true);
+    else this.process.storage.delete(CORRUPT);
   }
 
   private call<T>(method: () => T): T | undefined {
@@ -119,24 +131,29 @@ export class HostedMachine implements Machine<NumberedCommand> {
     this.process.guard(() => {
       const read = this.checked.snapshot(position);
       this.unreadSnapshots.add(read);
-      chunks = this.readLater(this.index, read);
+      chunks = this.readLater(this.index, this.isCorrupt, read);
     });
     return chunks;
   }
 
-  private async *readLater(index: number, read: () => Promise<Buffer>): AsyncGenerator<Uint8Array> {
+  private async *readLater(
+    index: number,
+    isCorrupt: boolean,
+    read: () => Promise<Buffer>,
+  ): AsyncGenerator<Uint8Array> {
     const bytes = await this.process.perform(() => {
       this.unreadSnapshots.delete(read);
       return read();
     });
     this.process.commands.onSnapshot(index, bytes);
-    yield bytes;
+    yield Buffer.concat([Buffer.of(Number(isCorrupt)), bytes]);
   }
 
   async restore(chunks: AsyncIterable<Uint8Array>, context: RestoreContext): Promise<void> {
     const { process, checked } = this;
     process.storage.set(RESTORING, true);
-    const bytes = await readAll(chunks);
+    const snapshot = await readAll(chunks);
+    const bytes = snapshot.subarray(1);
     await process.perform(() => {
       if (this.durableIndex !== undefined && !this.wasAskedForIndex)
         throw safety('start', `${process.name} calls restore() before durableIndex()`);
@@ -146,7 +163,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
       return checked.restore(bytes, context);
     });
     process.storage.delete(RESTORING);
-    this.isCorrupt = false;
+    this.isCorrupt = snapshot[0] === 1;
   }
 
   /** A simulated crash closes no real file. Reading a snapshot to its end does. */

@@ -1,8 +1,9 @@
 /** A simulated computer whose process is the production MachineReplica. A subclass supplies the state machine. */
 import { openMemoryMachineDirectory } from '@kvd/data-directory';
-import { WitnessState } from '@kvd/log-core';
+import { type StateHooks, WitnessState } from '@kvd/log-core';
 import type { LogDirectory } from '@kvd/log-directory';
 import { type Machine, type MachineOptions, MachineReplica } from '@kvd/machine';
+import type { Slot, Value } from '@kvd/paxos';
 import type { KvdError } from '@kvd/protocol/base';
 import { MemoryContent } from '@kvd/storage';
 import { type DirectoryAccess, LogHost } from '../host/log-host.js';
@@ -35,8 +36,10 @@ export abstract class MachineHost<Context extends LogContext, Command> extends L
 
   protected onStarted(_replica: MachineReplica<Command>): void {}
 
-  /** Called when the replica finds that its state differs from the others'. */
-  protected onDiverged(): void {}
+  protected onApplying(_slot: Slot, _value: Value): void {}
+
+  /** Called when the replica finds that its state differs from the others'. `isOverruled`: they have a majority. */
+  protected onDiverged(_isOverruled: boolean): void {}
 
   /** Pauses the process, stops its steady clock, and cuts its network. */
   suspend(forMs: number): void {
@@ -103,12 +106,6 @@ export abstract class MachineHost<Context extends LogContext, Command> extends L
       },
       {
         ...ports,
-        trace: {
-          event: (level, name, fields) => {
-            ports.trace.event(level, name, fields);
-            if (name === 'state-diverged') world.guard(() => this.onDiverged());
-          },
-        },
         files,
         ...(directory.isWitness && { witnessState: new WitnessState(directory.log) }),
         steadyMs: this.createSteadyClock(),
@@ -123,6 +120,17 @@ export abstract class MachineHost<Context extends LogContext, Command> extends L
     const { log } = replica;
     this.state = log.internals.ports.state;
     observeState(this.state, directory.identity, this.world);
+    const apply = this.state.apply.bind(this.state);
+    this.state.apply = (slot, value) => {
+      this.onApplying(slot, value);
+      return apply(slot, value);
+    };
+    const hooks = log.internals.service.stateHooks as Required<StateHooks>;
+    const onDiverged = hooks.onDiverged.bind(hooks);
+    hooks.onDiverged = (divergence) => {
+      this.world.guard(() => this.onDiverged(!divergence.isSplit));
+      onDiverged(divergence);
+    };
     this.world.overrides.machineReplica?.(replica);
     this.afterStartupStep(replica.start(), () => {
       this.replica = replica;

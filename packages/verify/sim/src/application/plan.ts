@@ -11,7 +11,6 @@ const FAULTS_END_MS = 6_000;
 /** A run ends as soon as the cluster has recovered, so a generous limit costs nothing. */
 const RECOVERY_MS_MAX = 90_000;
 const DAY_MS = 86_400_000;
-const DISK_LOSSES: readonly Fault['kind'][] = ['flip-bit', 'lose-tail', 'wipe', 'roll-back', 'swap-disks'];
 const SIZES = [3, 3, 3, 3, 3, 3, 3, 3, 1, 2, 4, 5];
 
 export interface ApplicationPlan extends Plan {
@@ -30,8 +29,9 @@ export function applicationPlan(
 ): ApplicationPlan {
   const random = new Random(seed, 'plan');
   const hasRemovedMember = upgradesTo !== undefined && seed % 5 === 0;
+  const hasContestedState = upgradesTo === undefined && seed % 10 === 9;
   const shape: PlanShape = {
-    ...drawShape(random, hasRemovedMember ? 3 : random.pick(SIZES), random),
+    ...drawShape(random, hasRemovedMember || hasContestedState ? 3 : random.pick(SIZES), random),
     tickMs: 75,
     heartbeatMs: 150,
     electionTimeoutMs: random.pick([450, 600]),
@@ -46,6 +46,7 @@ export function applicationPlan(
   const faultRandom = new FaultRandom(seed, 'faults', shape);
   const base = { ...shape, seed, scenario: 'application', operations: [], ...drawSettings(seed) };
   if (hasRemovedMember) return withRemovedMember(base, faultRandom);
+  if (hasContestedState) return withContestedState(base, faultRandom);
   const plan = withMembershipChanges(random, {
     ...base,
     faults: [...drawFaults(faultRandom), ...drawRestores(faultRandom), ...drawWrongStates(seed, shape)],
@@ -59,14 +60,7 @@ export function applicationPlan(
   const faults = plan.faults.filter(
     (fault) => !(needsSyncedFiles && fault.kind === 'lose-tail' && fault.part === 'state'),
   );
-  const decidable = withMajorityOfStates([...faults, ...restarts]);
-  return { ...base, ...plan, newProgramMs, faults: sortedByTime(decidable) };
-}
-
-/** With one state corrupted and one disk lost, the other two of three cannot decide, and rightly wait for an operator. */
-function withMajorityOfStates(faults: Fault[]): Fault[] {
-  const hasCorruptedState = faults.some(({ kind }) => kind === 'diverge');
-  return hasCorruptedState ? faults.filter(({ kind }) => !DISK_LOSSES.includes(kind)) : faults;
+  return { ...base, ...plan, newProgramMs, faults: sortedByTime([...faults, ...restarts]) };
 }
 
 function drawSettings(
@@ -93,6 +87,27 @@ function drawWrongStates(seed: number, shape: PlanShape): Fault[] {
     atMs: random.between(1000, FAULTS_END_MS),
   };
   return [...random.pick([[], [], [ahead], [ahead, corrected]]), ...(random.chance(0.3) ? [corrupted] : [])];
+}
+
+/** The state of one replica is corrupted while replica 3 is down. That returns when only a snapshot lets it catch up. */
+function withContestedState(
+  base: Omit<ApplicationPlan, 'faults' | 'newProgramMs'>,
+  random: FaultRandom,
+): ApplicationPlan {
+  const downMs = FAULTS_END_MS - 2000;
+  const faults: Fault[] = [
+    random.chance(0.3) ? wipe(3, downMs, 1500) : crash(3, downMs, 'all', null, 1500),
+    { kind: 'diverge', replica: random.pick([1, 2]), atMs: random.between(2000, 4000) },
+    crash(random.initialMember(), 1, random.writes(), null, FAULTS_END_MS + random.between(0, 2000)),
+  ];
+  const faultsEndMs = FAULTS_END_MS + 2000;
+  return {
+    ...base,
+    snapshotSlots: random.pick([2, 8]),
+    faultsEndMs,
+    newProgramMs: [],
+    faults: sortedByTime(faults),
+  };
 }
 
 /**

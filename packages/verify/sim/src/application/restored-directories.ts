@@ -2,14 +2,15 @@
  * A run in which an operator copies the directories one after the other, and later restores all the copies. That breaks
  * the assumptions of Paxos, so its checker is switched off then. What remains is S12: the replicas with the oldest copies
  * form a quorum and go on, and the one with the newest copy must never serve its own history. In the end, all serve again,
- * unless one of the others has learned slots from it. Then there are three logs, and all replicas rightly stop.
+ * unless one of the others has learned slots from it. Then there are three logs, and only then may the replicas stop.
  */
 import { nextTick } from 'node:process';
 import { text } from 'node:stream/consumers';
 import type { LogDirectory } from '@kvd/log-directory';
 import { type Machine, machinePeerCodec } from '@kvd/machine';
-import type { Incarnation, ReplicaId } from '@kvd/paxos';
+import type { Incarnation, ReplicaId, Slot, Value } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol/base';
+import { hashOf } from '../checkers/protocol.js';
 import { liveness, safety, type Violation } from '../checkers/violation.js';
 import type { VirtualDisk } from '../host/disk.js';
 import type { LogContext } from '../host/machine-context.js';
@@ -37,6 +38,8 @@ function historyMachine(history: number[], hasOwnStorage: boolean): Machine<numb
 
 class RestoredHost extends MachineHost<LogContext, number> {
   history: number[] = [];
+  /** The value that it has last applied in each slot. */
+  applied = new Map<Slot, string>();
   hasFoundNoMajority = false;
   private incarnation: Incarnation = '';
 
@@ -47,6 +50,10 @@ class RestoredHost extends MachineHost<LogContext, number> {
     return historyMachine(this.history, hasOwnStorage);
   }
 
+  protected override onApplying(slot: Slot, value: Value): void {
+    this.applied.set(slot, hashOf(value));
+  }
+
   isExpected(error: unknown): boolean {
     this.hasFoundNoMajority = error instanceof KvdError && error.code === 'KVD_STATE_DIVERGED';
     return this.hasFoundNoMajority;
@@ -55,7 +62,10 @@ class RestoredHost extends MachineHost<LogContext, number> {
 
 class RestoredWorld extends LogWorld<RestoredHost> {
   readonly isUnrecoverable = false;
-  private readonly copies = new Map<RestoredHost, { memory: VirtualDisk['memory']; history: number[] }>();
+  private readonly copies = new Map<
+    RestoredHost,
+    Pick<RestoredHost, 'history' | 'applied'> & { memory: VirtualDisk['memory'] }
+  >();
   private isRestored = false;
   private commands = 0;
   /** The longest history that a caller has seen since the copies were restored, and the replicas that have served one. */
@@ -75,7 +85,13 @@ class RestoredWorld extends LogWorld<RestoredHost> {
     while (this.violation === null && this.serving.size < hosts.length && this.step()) {
       await new Promise((resolve) => nextTick(resolve));
       this.network.flush();
-      if (hosts.some((host) => host.hasFoundNoMajority)) return this.violation;
+      if (hosts.some((host) => host.hasFoundNoMajority))
+        return (
+          this.violation ??
+          (this.hasMajorityOfLogs
+            ? liveness('S12', 'the replicas stop, although two have the same log')
+            : null)
+        );
     }
     if (this.serving.size < hosts.length)
       this.violation ??= liveness('recovery', 'a restored replica serves nothing');
@@ -84,22 +100,33 @@ class RestoredWorld extends LogWorld<RestoredHost> {
 
   requestMembers(): void {}
 
+  private get hasMajorityOfLogs(): boolean {
+    const agree = (a: RestoredHost, b: RestoredHost): boolean =>
+      [...a.applied].every(([slot, hash]) => (b.applied.get(slot) ?? hash) === hash);
+    return this.hosts.some((a) => this.hosts.some((b) => a !== b && agree(a, b)));
+  }
+
   protected createHost(id: ReplicaId, number: number): RestoredHost {
     return new RestoredHost(id, this, number);
   }
 
   private copy(host: RestoredHost): void {
     host.crash('all');
-    this.copies.set(host, { memory: host.disk.copy(), history: [...host.history] });
+    this.copies.set(host, {
+      memory: host.disk.copy(),
+      history: [...host.history],
+      applied: new Map(host.applied),
+    });
   }
 
   private restore(newest: RestoredHost): void {
     this.protocol.isSuspended = true;
     this.isRestored = true;
-    for (const [host, { memory, history }] of this.copies) {
+    for (const [host, { memory, history, applied }] of this.copies) {
       host.crash('all');
       host.disk.memory = memory;
       host.history = history;
+      host.applied = applied;
     }
     newest.downFaults += 1;
     const commandsMin = this.random.pick([1, 3, 40]);

@@ -19,6 +19,8 @@ export class DirectoryRecord {
   truncatedThrough: Slot = 0;
   /** The slot through which its state is on disk. */
   stateThrough: Slot = 0;
+  /** The slot of a peer's snapshot that is on its disk, while the state is being loaded from that. */
+  unloadedSnapshot: Slot = 0;
   /**
    * The slot through which it has at some time held every chosen value. Damage to its state does not lower this,
    * because such damage counts as a lost disk.

@@ -123,12 +123,13 @@ export class ProtocolChecker {
   }
 
   /**
-   * Called when a log write has become durable. `durableThrough` is the last slot of the replica's state on disk.
+   * Called when a log write has become durable. `loadedThrough` is the last slot of the state on disk that the replica uses.
    * `batch.truncatedThrough` is the slot through which the write truncates the log.
    */
-  onWritten(identity: Identity, batch: Persist, durableThrough: Slot): void {
+  onWritten(identity: Identity, batch: Persist, loadedThrough: Slot): void {
     if (this.isSuspended) return;
     const directory = this.directories.recordOf(identity);
+    const durableThrough = Math.max(loadedThrough, directory.unloadedSnapshot);
     if ((batch.truncatedThrough ?? 0) > durableThrough) {
       throw safety(
         'S9',
@@ -182,7 +183,9 @@ export class ProtocolChecker {
   /** Called when a state is read from disk, dropped, or installed from a snapshot. */
   onLoaded(identity: Identity, { durableThrough, appliedThrough, configurations }: LoadedStateSummary): void {
     if (this.isSuspended) return;
-    this.directories.recordOf(identity).stateThrough = durableThrough;
+    const directory = this.directories.recordOf(identity);
+    directory.stateThrough = durableThrough;
+    directory.unloadedSnapshot = 0;
     if (configurations === null) return;
     this.assertHoldsConfigurations(
       'state',
@@ -196,7 +199,9 @@ export class ProtocolChecker {
   /** Called when a replica installs a snapshot. The log must still contain every entry after it. */
   onInstalled(identity: Identity, slot: Slot): void {
     if (this.isSuspended) return;
-    const { truncatedThrough } = this.directories.recordOf(identity);
+    const directory = this.directories.recordOf(identity);
+    const { truncatedThrough, stateThrough } = directory;
+    if (slot > stateThrough) directory.unloadedSnapshot = slot;
     if (slot < truncatedThrough)
       throw safety(
         'S9',

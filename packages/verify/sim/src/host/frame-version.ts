@@ -23,6 +23,7 @@ const VERSION_OF_MESSAGE: Partial<Record<PeerMessage['type'], number>> = {
   'freshness-request': versionOf('bounded-reads'),
   'freshness-proof': versionOf('bounded-reads'),
   'cannot-lead': versionOf('follower-status'),
+  'snapshot-agreed': versionOf('copied-states'),
   'catch-up-progress': versionOf('follower-status'),
 };
 

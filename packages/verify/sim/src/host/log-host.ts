@@ -474,6 +474,12 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
     const { overrides } = world;
     return {
       log: opened.log,
+      copyMarker: {
+        exists: () => opened.copyMarker.exists(),
+        set: (exists) => {
+          if (!this.isDying) opened.copyMarker.set(exists);
+        },
+      },
       transport: {
         send: (to, bytes) => this.send(to, bytes, 'normal'),
         sendDelayed: (to, bytes) =>

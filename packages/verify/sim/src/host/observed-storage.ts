@@ -103,7 +103,8 @@ export function observeState(state: StateMachine, identity: Identity, world: Log
     const configurations = state instanceof WitnessState ? null : state.configurations;
     world.guard(() => protocol.onLoaded(identity, { durableThrough, appliedThrough, configurations }));
   });
-  afterInstall(state, (slot) => world.guard(() => protocol.onInstalled(identity, slot)));
+  const onInstalled = (slot: Slot): void => world.guard(() => protocol.onInstalled(identity, slot));
+  afterInstall(state, onInstalled, onInstalled);
 }
 
 export function observeKvState(state: KvStateMachine, identity: Identity, world: CheckerContext): void {
@@ -187,17 +188,28 @@ export function observeReceivedSnapshots(
   };
 }
 
-/** Calls `callback` after a snapshot has replaced the state. */
-export function afterInstall(state: StateMachine, callback: (slot: Slot) => void): void {
+/** Calls `callback` after a snapshot has replaced the state, and `whenStored` if it is on disk before it is loaded. */
+export function afterInstall(
+  state: StateMachine,
+  callback: (slot: Slot) => void,
+  whenStored?: (slot: Slot) => void,
+): void {
   const createInstaller = state.createInstaller.bind(state);
   state.createInstaller = (...conditions) => {
     const installer = createInstaller(...conditions);
     const finish = installer.finish.bind(installer);
-    installer.finish = (slot, done) =>
-      finish(slot, (error) => {
-        if (error === null) callback(slot);
-        done(error, undefined);
-      });
+    installer.finish = (slot, done, onStored) =>
+      finish(
+        slot,
+        (error) => {
+          if (error === null) callback(slot);
+          done(error, undefined);
+        },
+        () => {
+          whenStored?.(slot);
+          onStored?.();
+        },
+      );
     return installer;
   };
 }

@@ -26,6 +26,7 @@ function describeMessage(message: PeerMessage): string {
     case 'catch-up-progress':
       return `${message.isBehind ? 'catching up' : 'caught up'} at slot ${message.slot}`;
     case 'pong':
+    case 'snapshot-agreed':
     case 'cannot-lead':
     case 'manual-transfer':
     case 'freshness-request':

@@ -54,10 +54,15 @@ export interface SnapshotPorts {
   readonly wallMs: () => number;
 }
 
+export interface SnapshotStreamPorts extends SnapshotPorts {
+  /** How often this replica has found its state to differ from those of the others. */
+  readonly divergences: () => number;
+}
+
 export class SnapshotStreams {
   #openStreams = 0;
 
-  constructor(private readonly ports: SnapshotPorts) {}
+  constructor(private readonly ports: SnapshotStreamPorts) {}
 
   /**
    * Streams a snapshot until it is complete or the client disconnects.
@@ -79,11 +84,12 @@ export class SnapshotStreams {
     // The bounds are proven for the state in memory, and the disk lags behind it. A linearizable backup meets them all.
     if (consistency === 'linearizable' || bounds !== undefined)
       await this.#catchUp(state, timeoutMs, requester);
+    const divergences = this.ports.divergences();
     // Like every read, this is rejected while the state may be corrupt.
     expectResponse(await requester.request({ ...MINIMAL_READ, timeoutMs }), 'page');
     const backup = await this.#openBackup(state, forArchive);
     try {
-      await sendBackup(response, backup);
+      await sendBackup(response, backup, () => this.ports.divergences() > divergences);
     } finally {
       backup.close();
     }
@@ -126,7 +132,11 @@ export class SnapshotStreams {
   }
 }
 
-async function sendBackup(response: ServerResponse, backup: BackupWriter): Promise<void> {
+async function sendBackup(
+  response: ServerResponse,
+  backup: BackupWriter,
+  hasDiverged: () => boolean,
+): Promise<void> {
   response.writeHead(200, {
     ...COMMON_HEADERS,
     'Content-Type': 'application/octet-stream',
@@ -136,6 +146,8 @@ async function sendBackup(response: ServerResponse, backup: BackupWriter): Promi
   for (;;) {
     const part = await asPromise<Buffer | null>((done) => backup.next(PART_BYTES, done));
     if (response.destroyed) return;
+    if (hasDiverged())
+      throw new KvdError('KVD_STATE_DIVERGED', 'the state of this replica differs from those of the others');
     if (part === null) break;
     if (!response.write(part)) await drained(response);
     if (response.destroyed) return;

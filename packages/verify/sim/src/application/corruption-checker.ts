@@ -1,0 +1,63 @@
+/**
+ * Knows which machines have the state that a fault has corrupted, and checks the promise of S12: a right state is never
+ * replaced by a wrong one, and replicas go on differing only if no majority of the voters can decide.
+ */
+import { majorityOf, type Member } from '@kvd/paxos';
+import { safety } from '../checkers/violation.js';
+import type { LogCluster } from '../run/cluster.js';
+import type { ApplicationHost } from './application-host.js';
+
+export class CorruptionChecker {
+  /** For each machine that was ever corrupt, whether it was when it last ran. */
+  private readonly isCorruptByHost = new Map<ApplicationHost, boolean>();
+  /** True once every voter has had the corrupt state. Nothing then shows that it is wrong. */
+  private isEstablished = false;
+
+  constructor(private readonly world: LogCluster<ApplicationHost>) {}
+
+  /** Called after each event. */
+  observe(): void {
+    const { isCorruptByHost } = this;
+    for (const host of this.world.hosts)
+      if (host.isUp && (host.machine?.isCorrupt === true || isCorruptByHost.has(host)))
+        isCorruptByHost.set(host, host.machine?.isCorrupt === true);
+    if (isCorruptByHost.size === 0) return;
+    const corrupted = new Set([...isCorruptByHost.keys()].map(({ id }) => id));
+    this.isEstablished ||= this.voters.every(({ replicaId }) => corrupted.has(replicaId));
+  }
+
+  isCorrupt(host: ApplicationHost): boolean {
+    return this.isCorruptByHost.get(host) === true;
+  }
+
+  onOverruled(host: ApplicationHost): void {
+    if (host.machine?.isCorrupt === false && this.isCorruptByHost.size > 0 && !this.isEstablished)
+      throw safety(
+        'S12',
+        `${host.name} has the right state, and is overruled by a corrupt one and its copies`,
+      );
+  }
+
+  /** True if the voters differ, and neither state has a majority without copies and lost disks. */
+  get lacksMajority(): boolean {
+    const { voters } = this;
+    const hosts = this.world.hosts.filter(({ identity }) =>
+      voters.some(({ incarnation }) => incarnation === identity?.incarnation),
+    );
+    const corrupt = hosts.filter((host) => this.isCorrupt(host));
+    const right = hosts.filter((host) => !this.isCorrupt(host));
+    const cannotDecide = (side: readonly ApplicationHost[]): boolean =>
+      side.length > 0 && side.filter((host) => !isCopy(host)).length < majorityOf(voters.length);
+    return cannotDecide(corrupt) && cannotDecide(right);
+  }
+
+  private get voters(): readonly Member[] {
+    const { chain } = this.world.protocol;
+    return (chain.governing(chain.chosenThrough + 1)?.members ?? []).filter(({ role }) => role === 'voter');
+  }
+}
+
+/** The end of a run checks that no replica remains a copy without reason. */
+export function isCopy({ disk }: ApplicationHost): boolean {
+  return disk.memory.texts.has('state-copied');
+}
