@@ -145,6 +145,19 @@ test('a copy of a contested state decides nothing, also after a restart', async 
   t.strictSame([machines[0].restores, machines[1].restores], [0, 0]);
 });
 
+test('a contest goes on without the replica that differs, also after a restart', async (t) => {
+  const { open, first, second } = await contest(t, 'after');
+  const machine = new HashedCounter();
+  const third = await open(machine, 3);
+  await until(async () => /states of the replicas differ/.test((await third.status()).reason));
+  await Promise.all([first, second, third].map((log) => log.close()));
+  const [reopened] = await Promise.all([1, 3].map((id) => open(new HashedCounter(), id)));
+  await until(async () => (await reopened?.status())?.leader !== 0);
+  await t.rejects(async () => reopened?.submit(1, { timeoutMs: 3_000 }), {
+    message: /states of the replicas differ/,
+  });
+});
+
 test('a copy of a state on which the majority had agreed decides, and the repair is counted', async (t) => {
   const { open, machines, first, total } = await contest(t, 'before');
   await open(new HashedCounter(), 3);

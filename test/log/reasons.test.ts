@@ -166,7 +166,10 @@ test('a full disk is the reason until there is space again', {
   mkdirSync(logs.path('a'));
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=90m', 'tmpfs', logs.path('a')]);
   t.teardown(() => spawnSync('umount', ['-l', logs.path('a')]));
-  const log = await logs.open('a');
+  // The signal has no effect once the log is open, although the log is verified again after a failure.
+  const startup = new AbortController();
+  const log = await logs.open('a', { signal: startup.signal });
+  startup.abort();
   const filler = logs.path('a/filler');
   await until(async () => {
     try {

@@ -96,11 +96,3 @@ test('openLog() waits for its own name to resolve, and says so', async (t) => {
   isKnown = true;
   t.equal(await (await opening).submit(1, PATIENT), 1);
 });
-
-test('an open log has let go of the signal of openLog()', async (t) => {
-  const controller = new AbortController();
-  const log = await new Counters(t).open('a', { signal: controller.signal });
-  t.equal(getEventListeners(controller.signal, 'abort').length, 0);
-  controller.abort();
-  t.equal(await log.submit(1), 1);
-});

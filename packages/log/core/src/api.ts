@@ -17,7 +17,7 @@ import type {
 } from '@kvd/paxos';
 import type { SiteLayout } from '@kvd/protocol/base';
 import type { ApplyFailure } from './state/apply-failure.js';
-import type { CopyMarker, LogStore, Random, Recorder, StateMachine, Trace, Transport } from './ports.js';
+import type { LogStore, Random, Recorder, StateFlags, StateMachine, Trace, Transport } from './ports.js';
 
 /** The roles of a replica that can be killed and rebuilt individually (chaos testing). */
 export type PaxosRole = 'acceptor' | 'learner' | 'proposer';
@@ -100,8 +100,8 @@ export interface LogOptions {
 export interface LogPorts {
   readonly log: LogStore;
   readonly state: StateMachine;
-  /** If absent, a restart forgets that the state is a copy. */
-  readonly copyMarker?: CopyMarker;
+  /** If absent, a restart forgets them. */
+  readonly stateFlags?: StateFlags;
   readonly transport: Transport;
   readonly trace: Trace;
   /** Records the replica's protocol steps for live tracing. If absent, they are never recorded. */
@@ -205,8 +205,8 @@ export interface ReplicaListeners {
   readonly onInternalError?: (error: unknown) => void;
   /** Called when the write of a snapshot, or a reload of the state, begins. Returns a function that is called when it ends. */
   readonly onStateWork?: (work: 'snapshot' | 'reload') => (error: Error | null) => void;
-  /** A state that was damaged or had diverged was replaced by a peer's. `reason` describes the problem. */
-  readonly onStateRebuilt?: (reason: string) => void;
+  /** Called when damaged data is replaced. A repair may be reported twice in a row, with the same reason. */
+  readonly onRepair?: (part: 'state' | 'history', reason: string) => void;
   /** Called for a message that a peer's host sent with sendToHost(). `body` is a view on the received frame. */
   readonly onHostMessage?: (from: ReplicaId, topic: string, body: Uint8Array) => void;
 }

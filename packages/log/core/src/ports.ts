@@ -153,11 +153,17 @@ export interface SnapshotInstaller {
   abort(): void;
 }
 
-/** Records on disk that the state is a copy of a peer's, on which no majority has agreed yet (S12). */
-export interface CopyMarker {
-  exists(): boolean;
+/**
+ * What comparisons of states (S12) must remember across a restart:
+ * - `state-copied`: the state is a copy of a peer's, on which no majority has agreed yet.
+ * - `state-contested`: states differ, and no majority has decided yet.
+ */
+export type StateFlag = 'state-copied' | 'state-contested';
+
+export interface StateFlags {
+  has(flag: StateFlag): boolean;
   /** Synced. @throws if the disk fails */
-  set(exists: boolean): void;
+  set(flag: StateFlag, value: boolean): void;
 }
 
 /** A replica to stay connected with. */

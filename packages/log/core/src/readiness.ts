@@ -37,7 +37,12 @@ export function whyNotReady(deps: ReadinessSources, roleReason: string): string 
   const { node, identity, neighbors } = deps;
   const stopped = whyStopped(deps);
   if (stopped !== '') return sentences(stopped, deps.logDriver.failureMessage);
-  if (deps.stateManager.unusableReason !== '') return deps.stateManager.unusableReason;
+  const { unusableReason, isLoadingSnapshot } = deps.stateManager;
+  if (unusableReason !== '' || isLoadingSnapshot)
+    return sentences(
+      unusableReason,
+      isLoadingSnapshot ? 'it has received a snapshot, and is restoring its state' : '',
+    );
   // Slot 1 holds the initial configuration. Until this replica has learned it, only the leader may know it.
   if (node.leader === 0 || !node.history.isBootstrapped) return whyNoLeader(deps, roleReason);
   if (deps.serving.isStateBehindLog) return WAITING_FOR_SNAPSHOT;
@@ -45,9 +50,13 @@ export function whyNotReady(deps: ReadinessSources, roleReason: string): string 
     return 'it was just elected, and is learning what earlier leaders have committed';
   if (node.leader !== identity.replicaId && !neighbors.has(node.leader))
     return `the leader, replica ${node.leader}, is not responding`;
-  const { contestedSlot } = deps.stateManager.divergence;
+  const { contestedSlot, isCopy } = deps.stateManager.divergence;
   if (contestedSlot !== null)
-    return `the states of the replicas differ after slot ${contestedSlot}, and too few voters have compared theirs to decide which is right: start every voter, with the same program. One that has since copied its state from a peer cannot decide: then recover the cluster from the replica that you trust`;
+    return sentences(
+      `the states of the replicas differ after slot ${contestedSlot}, and no majority of the voters has decided which is right`,
+      isCopy ? "this replica's state is a mere copy of a peer's, so it does not count" : '',
+      'if a voter is down, start it with the same program, and otherwise recover the cluster from the replica that you trust',
+    );
   return deps.serving.isConfirmed ? '' : 'it is waiting for the other replicas to confirm its history';
 }
 

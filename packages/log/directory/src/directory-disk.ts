@@ -21,6 +21,7 @@ export type StorePart = 'log' | 'state';
  *     formatting         exists while the directory is being formatted
  *     state-condemned    why the next startup must drop the state
  *     state-copied       exists while the state is a copy of a peer's, on which no majority has agreed
+ *     state-contested    exists while states differ, and no majority has decided
  *     log-condemned      why the next startup must quarantine everything
  *     removed            records that the replica was removed from the cluster
  *     set-aside          the quarantine for damaged parts
@@ -38,6 +39,7 @@ export type DataDirectoryPart =
   | 'formatting'
   | 'state-condemned'
   | 'state-copied'
+  | 'state-contested'
   | 'log-condemned'
   | 'removed'
   | 'state-dropped'

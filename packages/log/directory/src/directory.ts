@@ -16,7 +16,7 @@
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
 import { initialIdsAndRoles, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol/base';
-import type { CopyMarker, Done } from '@kvd/log-core';
+import type { Done, StateFlags } from '@kvd/log-core';
 import {
   closeStore,
   type CompactableStore,
@@ -66,7 +66,7 @@ export interface LogDirectory {
   /** The directory's name in messages: its path, on a real disk. */
   readonly name: string;
   readonly log: OrderedLogStore;
-  readonly copyMarker: CopyMarker;
+  readonly stateFlags: StateFlags;
   /** True if the replica votes, but keeps no state. */
   readonly isWitness: boolean;
   readonly identity: Identity;
@@ -400,7 +400,7 @@ async function formatDirectory<State>(context: OpenContext<State>): Promise<Dire
   };
   disk.writeText('formatting', '');
   // Remove these files, because they referred to the old log and state.
-  disk.remove(['state-condemned', 'state-copied', 'log-condemned', 'purged']);
+  disk.remove(['state-condemned', 'state-copied', 'state-contested', 'log-condemned', 'purged']);
   const logStore = await openDatabase(disk, () => disk.openLog(true));
   const loadedLog = emptyLog({ replicaId, incarnation });
   try {
@@ -503,9 +503,9 @@ function assemble(
   return {
     name: disk.name,
     log,
-    copyMarker: {
-      exists: () => disk.exists('state-copied'),
-      set: (exists) => (exists ? disk.writeText('state-copied', '') : disk.remove(['state-copied'])),
+    stateFlags: {
+      has: (flag) => disk.exists(flag),
+      set: (flag, value) => (value ? disk.writeText(flag, '') : disk.remove([flag])),
     },
     isWitness: isWitness(context),
     identity: stores.loaded.recovered.identity,

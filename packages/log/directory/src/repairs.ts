@@ -10,10 +10,12 @@ export interface Repair {
   readonly atMs: number;
   /**
    * `log`: log and state were quarantined (moved aside), and the replica continued as if it had lost its disk. `state`:
-   * only the state was rebuilt.
+   * only the state or its snapshot was rebuilt. `history`: old slots of the log were copied from a peer, or dropped.
    */
-  readonly part: 'log' | 'state';
+  readonly part: 'log' | 'state' | 'history';
   readonly reason: string;
+  /** How many earlier repairs of this part are no longer listed. */
+  readonly earlier?: number;
 }
 
 /** Only the most recent repairs are kept. */
@@ -38,8 +40,28 @@ export function readRepairs(disk: DirectoryDisk): readonly Repair[] {
 export function recordRepair(disk: DirectoryDisk, part: Repair['part'], reason: string): readonly Repair[] {
   const before = readRepairs(disk);
   const last = before.at(-1);
-  const others = last?.part === part && last.reason === reason ? before.slice(0, -1) : before;
-  const repairs = [...others, { atMs: disk.nowMs(), part, reason }].slice(-REPAIRS_MAX);
+  // The same slots may well be damaged twice.
+  const isRepeated = part !== 'history' && last?.part === part && last.reason === reason;
+  const repairs = withinLimit([
+    ...(isRepeated ? before.slice(0, -1) : before),
+    { ...(isRepeated && last), atMs: disk.nowMs(), part, reason },
+  ]);
   disk.writeText('repairs', `${JSON.stringify(repairs)}\n`);
   return repairs;
+}
+
+/** Drops the oldest repair that a later one of its part can count. */
+function withinLimit(repairs: Repair[]): readonly Repair[] {
+  if (repairs.length <= REPAIRS_MAX) return repairs;
+  const laterOf = ({ part }: Repair, at: number): number =>
+    repairs.findIndex((each, i) => i > at && each.part === part);
+  const at = repairs.findIndex((repair, i) => laterOf(repair, i) >= 0);
+  const dropped = repairs[at] as Repair;
+  const next = laterOf(dropped, at);
+  const counting = repairs[next] as Repair;
+  return repairs.with(next, { ...counting, earlier: countRepairs([dropped, counting]) - 1 }).toSpliced(at, 1);
+}
+
+export function countRepairs(repairs: readonly Repair[]): number {
+  return repairs.reduce((count, { earlier = 0 }) => count + 1 + earlier, 0);
 }

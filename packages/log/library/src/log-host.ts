@@ -258,7 +258,7 @@ export class LogHost<Command, Result> {
     return {
       log,
       files: opened.files,
-      copyMarker: opened.copyMarker,
+      stateFlags: opened.stateFlags,
       ...(opened.isWitness && { witnessState: new WitnessState(opened.log) }),
       transport: this.#mesh,
       trace,
@@ -277,8 +277,8 @@ export class LogHost<Command, Result> {
         },
         onStateWork: stateListener(this.#metrics.log),
         // The rebuild counts as a repair of corruption, unless a full disk caused it.
-        onStateRebuilt: (reason) => {
-          if (!this.#hasStateFailedOnFullDisk) this.#markers.recordRepair('state', reason);
+        onRepair: (part, reason) => {
+          if (part !== 'state' || !this.#hasStateFailedOnFullDisk) this.#markers.recordRepair(part, reason);
         },
         onHostMessage: (...message) => this.#lag.onHostMessage(...message),
         onCluster: (clusterId) => this.#markers.recordClusterId(clusterId),

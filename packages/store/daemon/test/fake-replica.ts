@@ -30,7 +30,7 @@ export class FakeReplica implements ReplicaApi {
   readonly down = new Set<PaxosRole>();
   readonly forgotten: ReplySink[] = [];
   /** If set, the response to every request; the request is then not executed. `silence` means no response. */
-  divergences = 0;
+  readonly comparisons = { divergences: 0, hasCompared: () => true };
   forced: Response | 'silence' | null = null;
   /** The number of entries in a page of a scan. */
   pageEntries = 2;

@@ -162,7 +162,7 @@ test('a snapshot is refused if the state may be wrong, is missing, or has no con
 test('a divergence in the middle of a snapshot aborts the response', async (t) => {
   const { port, replica } = await serve(t, {}, await stateOf(200, 100_000));
   const response = await asked(port);
-  replica.divergences += 1;
+  replica.comparisons.divergences += 1;
   await t.rejects(response.toArray(), { code: 'ECONNRESET' });
 });
 

@@ -108,7 +108,7 @@ export async function serve(
           version: 'test',
           status: () => replica.status(),
           wallMs: () => 7,
-          divergences: () => replica.divergences,
+          comparisons: replica.comparisons,
         }),
         log: new LogStreams({
           state: null,

@@ -6,7 +6,7 @@
  * every replica compares with its own digest.
  *
  * Rule: a replica that starts with a history is *unconfirmed* until a comparison has covered all of that history. So is
- *   every replica while digests differ and no majority has decided.
+ *   every replica from when digests differ until a majority has decided, even if the voter that differs has left.
  * Why it matters: directories that were restored from different moments break the assumptions of Paxos, and no later
  *   message reveals that they have different values in the same slot.
  *
@@ -15,8 +15,17 @@
  *
  * Without capability `confirmed-history`, digests are taken at every 1,024th slot instead, and no replica is unconfirmed.
  */
-import { type Digest, majorityOf, type Message, type ReplicaId, type Slot, votersOf } from '@kvd/paxos';
+import {
+  type Digest,
+  majorityOf,
+  type Member,
+  type Message,
+  type ReplicaId,
+  type Slot,
+  votersOf,
+} from '@kvd/paxos';
 import { messageOf, supports } from '@kvd/protocol/base';
+import type { StateFlag } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
 import {
   conflict,
@@ -78,7 +87,7 @@ export class DivergenceDetector {
   contestedSlot: Slot | null = null;
   /** A majority has agreed with this state after this slot, and so with its earlier snapshots. */
   agreedThrough: Slot = 0;
-  private isCopy: boolean;
+  isCopy: boolean;
   /** While the state is unconfirmed, the slot that a comparison must reach to confirm it. */
   private unconfirmedThrough: Slot | null = null;
   /** By slot, the oldest first. */
@@ -95,24 +104,38 @@ export class DivergenceDetector {
   constructor(private readonly deps: DivergenceDetectorDependencies) {
     const { options, toTicks, node } = deps;
     this.pollTicks = toTicks(Math.max(COMPARISON_MS, COMPARISON_HEARTBEATS_MIN * options.heartbeatMs));
-    this.isCopy = deps.ports.copyMarker?.exists() ?? false;
+    this.isCopy = deps.ports.stateFlags?.has('state-copied') ?? false;
+    if (deps.ports.stateFlags?.has('state-contested') === true) this.contestedSlot = node.chosenThrough;
     if (node.chosenThrough > 0) this.requireConfirmation();
   }
 
   /**
-   * True once a comparison has covered the slot: a majority has this state, or the voters have had time to contradict the
-   * leader's. Without a comparison after every change, as below cluster version 10, it is always true.
+   * True once a comparison has covered the slot: a majority has this state, or a voter is down and the others have had time
+   * to contradict it. Without a comparison after every change, as below cluster version 10, it is always true.
    */
   hasCompared(slot: Slot): boolean {
     if (slot <= this.agreedThrough || !this.isPolling) return true;
     this.isPollWanted ||= this.poll !== null && this.poll.slot < slot;
+    const { identity, neighbors } = this.deps;
+    const isVoterDown = this.voters.some(
+      (voter) =>
+        voter.role === 'voter' && voter.incarnation !== identity.incarnation && !neighbors.find(voter),
+    );
     const isSettled = ([compared, { own, verdict, uncontestedTicks }]: [Slot, Comparison]): boolean =>
-      compared >= slot && own !== null && (verdict.type === 'majority' || uncontestedTicks >= this.pollTicks);
+      compared >= slot &&
+      own !== null &&
+      (verdict.type === 'majority' || (isVoterDown && uncontestedTicks >= PATIENCE * this.pollTicks));
     return this.isConfirmed && this.deps.hasUsableState() && [...this.comparisons].some(isSettled);
   }
 
   get isConfirmed(): boolean {
-    return this.unconfirmedThrough === null;
+    return this.unconfirmedThrough === null && this.contestedSlot === null;
+  }
+
+  private get voters(): readonly Member[] {
+    const { node } = this.deps;
+    const configuration = node.history.at(node.chosenThrough + 1);
+    return configuration === null ? [] : votersOf(configuration);
   }
 
   /** The leader chooses the slots of comparisons. */
@@ -129,7 +152,7 @@ export class DivergenceDetector {
   /** Called before a peer's snapshot replaces the state. @throws if the disk fails */
   markAsCopy(): void {
     if (this.deps.options.witness === true) return;
-    this.deps.ports.copyMarker?.set(true);
+    this.deps.ports.stateFlags?.set('state-copied', true);
     this.isCopy = true;
   }
 
@@ -138,10 +161,14 @@ export class DivergenceDetector {
     this.agreedThrough = Math.max(this.agreedThrough, slot);
     if (!this.isCopy) return;
     this.isCopy = false;
+    this.trySetFlag('state-copied', false);
+  }
+
+  /** This process goes on by what it has in memory. */
+  private trySetFlag(flag: StateFlag, value: boolean): void {
     try {
-      this.deps.ports.copyMarker?.set(false);
+      this.deps.ports.stateFlags?.set(flag, value);
     } catch (error) {
-      // The next process merely waits for another comparison.
       this.deps.tracer.event('warn', 'not-noted', { reason: messageOf(error) });
     }
   }
@@ -150,7 +177,6 @@ export class DivergenceDetector {
   onStateReplaced(): void {
     this.agreedThrough = 0;
     this.comparisons.clear();
-    this.contestedSlot = null;
     this.latest = null;
     this.poll = null;
     this.deps.node.digest = NO_DIGEST;
@@ -212,10 +238,15 @@ export class DivergenceDetector {
       comparison.own = this.takeDigest(slot);
     const { own, verdict } = comparison;
     const { agreedIndex } = this;
+    if (verdict.type === 'contested' || verdict.type === 'split') this.onContested(slot);
     if (verdict.type === 'split')
       return onDiverged({ isSplit: true, slot, index: own?.index ?? ports.state.index ?? 0, agreedIndex });
-    if (verdict.type === 'contested') return this.onContested(slot);
+    if (verdict.type === 'contested') return;
     if (own === null || verdict.type === 'undecided') return;
+    if (verdict.type === 'majority' && slot >= (this.contestedSlot ?? Number.POSITIVE_INFINITY)) {
+      this.contestedSlot = null;
+      this.trySetFlag('state-contested', false);
+    }
     if (conflict(own.digest, verdict.digest)) {
       if (verdict.type === 'uncontested') return this.onContested(slot);
       return onDiverged({ isSplit: false, slot, index: own.index, agreedIndex });
@@ -224,15 +255,14 @@ export class DivergenceDetector {
       this.agreedIndex = Math.max(agreedIndex, own.index);
       this.onAgreed(slot);
     }
-    if (slot < (this.unconfirmedThrough ?? 0)) return;
-    this.unconfirmedThrough = null;
-    this.contestedSlot = null;
+    if (slot >= (this.unconfirmedThrough ?? 0)) this.unconfirmedThrough = null;
   }
 
   private onContested(slot: Slot): void {
-    if (this.contestedSlot === null) this.deps.tracer.event('error', 'state-contested', { slot });
-    this.contestedSlot ??= slot;
-    this.unconfirmedThrough ??= slot;
+    if (this.contestedSlot !== null) return;
+    this.deps.tracer.event('error', 'state-contested', { slot });
+    this.contestedSlot = slot;
+    this.trySetFlag('state-contested', true);
   }
 
   private takeDigest(slot: Slot): Comparison['own'] {
@@ -281,7 +311,8 @@ export class DivergenceDetector {
     const { poll, pollTicks } = this;
     if (poll === null) return true;
     if (poll.slot === this.deps.node.chosenThrough) return false;
-    if (this.isPollWanted || poll.slot < (this.unconfirmedThrough ?? 0)) return true;
+    if (this.isPollWanted || poll.slot < Math.max(this.unconfirmedThrough ?? 0, this.contestedSlot ?? 0))
+      return true;
     if (poll.announcedTicks < pollTicks) return false;
     const isDecided = this.comparisons.get(poll.slot)?.verdict.type === 'majority';
     return isDecided || poll.announcedTicks >= PATIENCE * pollTicks;
@@ -351,9 +382,8 @@ export class DivergenceDetector {
   }
 
   private verdictOf({ responses, announcedTicks }: Poll, own: StateDigest, earlier: Verdict): Verdict {
-    const { node, identity, neighbors } = this.deps;
-    const configuration = node.history.at(node.chosenThrough + 1);
-    const voters = configuration === null ? [] : votersOf(configuration);
+    const { identity, neighbors } = this.deps;
+    const { voters } = this;
     const responseOf = (id: ReplicaId): Vote | null | undefined =>
       id === identity.replicaId ? { ...own, isCopy: this.isCopy } : responses.get(id);
     const dataVoters = voters.filter(({ role }) => role === 'voter');
@@ -365,6 +395,7 @@ export class DivergenceDetector {
     if (!this.isPolling) return earlier;
     if (result.type === 'contested') return result;
     if (earlier.type === 'majority') return earlier;
+    if (this.contestedSlot !== null) return { type: 'contested' };
     // Witnesses and voters without a usable state abstain. Waiting long for more than a majority would cost availability.
     const responded = voters.filter(({ replicaId }) => responseOf(replicaId) !== undefined).length;
     const expectsResponse =

@@ -88,6 +88,8 @@ export class StateManager {
   private isDistrustedForBug = false;
   /** The slot at which the state was found to have diverged, until it is repaired, and otherwise 0. */
   private divergedAt: Slot = 0;
+  /** The slot of a peer's snapshot that is on disk and has not been loaded yet, or else Infinity. */
+  private unloadedSnapshot = Number.POSITIVE_INFINITY;
   /** The number of ticks on which a repair of the distrusted state was possible. */
   private repairTicks = 0;
   /** The last peer that was asked for a snapshot and had none. 0 if there is no such peer. */
@@ -174,6 +176,7 @@ export class StateManager {
         // to retain those slots, and this replica votes meanwhile.
         onStored: (slot, configurations, from) => {
           node.step({ type: 'snapshot-installed', slot, configurations, from });
+          this.unloadedSnapshot = slot;
           handler.yieldThen(() => deps.onProgress());
         },
         onInstalled: (slot, isAgreed) => this.onSnapshotInstalled(slot, isAgreed),
@@ -226,6 +229,11 @@ export class StateManager {
     const { state } = this.ports;
     if (state.needsPeerSnapshot === true) return true;
     return !this.options.witness && state.appliedThrough < this.driver.truncatedThrough;
+  }
+
+  /** True while the state is being loaded from a peer's snapshot that has arrived completely. */
+  get isLoadingSnapshot(): boolean {
+    return this.receiver.active && this.unloadedSnapshot < Number.POSITIVE_INFINITY;
   }
 
   /** Through this slot the replica has every chosen value on its disk. */
@@ -367,6 +375,7 @@ export class StateManager {
 
   private onSnapshotInstalled(slot: Slot, isAgreed: boolean): void {
     this.tracer.event('info', 'snapshot-installed', { slot, stateHash: this.ports.state.stateHash });
+    this.unloadedSnapshot = Number.POSITIVE_INFINITY;
     this.divergence.onStateReplaced();
     if (isAgreed) this.divergence.onAgreed(slot);
     this.catchUpRetention.onSnapshot();
@@ -466,6 +475,8 @@ export class StateManager {
     this.deps.service.stateHooks?.onDiverged?.(divergence);
     this.trust.onDiverged(reason, from);
     this.onDistrusted(new Error(reason));
+    // A restart may interrupt the repair, and would leave no trace of the divergence.
+    if (!isSplit) this.ports.listeners?.onRepair?.('state', reason);
   }
 
   private onDistrusted(cause: Error): void {
@@ -480,7 +491,7 @@ export class StateManager {
   private resumeTrusted(how: 'reload' | 'snapshot'): void {
     const wasTrusted = this.trust.isTrusted;
     if (!wasTrusted && how === 'snapshot' && !this.isDistrustedForBug)
-      this.ports.listeners?.onStateRebuilt?.(this.trust.reason);
+      this.ports.listeners?.onRepair?.('state', this.trust.reason);
     this.trust.onRepaired(how);
     this.applier.resume();
     if (!wasTrusted) this.deps.onTrustChanged(null);
@@ -518,7 +529,10 @@ export class StateManager {
       if (error) this.tracer.event('error', 'state-reload-failed', { error: error.message });
       // A state ahead of the log means that the last write of a snapshot installation reached the disk, although it
       // reported a failure. Complete that installation. (S10)
-      else if (isTrustworthy && appliedThrough > this.node.chosenThrough) {
+      else if (
+        isTrustworthy &&
+        (appliedThrough > this.node.chosenThrough || appliedThrough >= this.unloadedSnapshot)
+      ) {
         this.node.step({ type: 'snapshot-installed', slot: appliedThrough, configurations });
         this.onSnapshotInstalled(appliedThrough, false);
       } else if (isTrustworthy) this.resumeTrusted('reload');

@@ -3,6 +3,7 @@
  *
  * `npm run docs:reference` copies the names, labels and help texts to docs/reference/METRICS.md.
  */
+import { countRepairs } from '@kvd/log-directory';
 import type { LogStatus } from '@kvd/log-core';
 import type { PeerStats } from '@kvd/transport';
 import type { DiskSpace } from '../storage/disk-space.js';
@@ -187,8 +188,13 @@ function scrapedMetrics(sources: LogMetricSources, counts: Counts): Metric<LogSt
     ['kvd_data_bytes', 'Total size of the files in the data directory', () => diskSpace().dataBytes],
     [
       'kvd_damage_repaired part',
-      'Corrupted parts of the data directory that were quarantined or rebuilt; reported until the file `repairs` in that directory is deleted',
-      () => byName(STORES, (name) => diskSpace().repairs.filter(({ part }) => part === name).length),
+      'Corrupted parts of the data directory that were quarantined, rebuilt or repaired; reported until the file `repairs` in that directory is deleted',
+      () =>
+        byName(STORES, (name) =>
+          countRepairs(
+            diskSpace().repairs.filter(({ part }) => (part === 'history' ? 'log' : part) === name),
+          ),
+        ),
     ],
     [
       'kvd_storage_failures_total part',

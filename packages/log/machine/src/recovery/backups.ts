@@ -18,6 +18,9 @@ import { isCaughtUp } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';
 import { BACKUP_MAGIC } from './backup-format.js';
 
+/** The wait for a comparison counts toward the timeout after this long, because voters may lag too far to take part. */
+const COMPARISON_MS_MAX = 60_000;
+
 /** A backup that waits for its snapshot. */
 interface PendingBackup {
   readonly call: Call<Readable>;
@@ -28,6 +31,7 @@ interface PendingBackup {
   /** The time in which a snapshot was being written or compared, which does not count toward the timeout. */
   workingMs: number;
   checkedAtMs: number;
+  openedAtMs: number;
   /** The open snapshot waits for its comparison. */
   snapshot: SnapshotReader | 'opening' | null;
   /** Why the last attempt to open the snapshot failed, or ''. */
@@ -62,6 +66,7 @@ export class Backups {
       isStale: stale,
       workingMs: 0,
       checkedAtMs: this.steadyMs(),
+      openedAtMs: 0,
       snapshot: null,
       openError: '',
     });
@@ -109,6 +114,7 @@ export class Backups {
 
   private open(backup: PendingBackup): void {
     backup.snapshot = 'opening';
+    backup.openedAtMs = this.steadyMs();
     this.state.openSnapshot((error, reader) => {
       backup.snapshot = null;
       if (error !== null) backup.openError = error.message;
@@ -119,10 +125,9 @@ export class Backups {
 
   private awaitComparison(backup: PendingBackup, snapshot: SnapshotReader): void {
     const { log } = this;
+    const isPatient = isCaughtUp(log) && this.steadyMs() - backup.openedAtMs < COMPARISON_MS_MAX;
     const isCompared = backup.isStale || log.state.hasCompared(snapshot.slot);
-    if (
-      !this.check(backup, isCompared || isCaughtUp(log), "the other replicas to confirm this replica's state")
-    )
+    if (!this.check(backup, isCompared || isPatient, "the other replicas to confirm this replica's state"))
       snapshot.close();
     else if (isCompared) backup.call.resolve(this.streamOf(snapshot));
   }

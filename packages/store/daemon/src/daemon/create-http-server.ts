@@ -72,7 +72,7 @@ function createRouteTargets(
     snapshots: new SnapshotStreams({
       ...archive.source,
       wallMs: Date.now,
-      divergences: () => replica.log.handle.state.divergences,
+      comparisons: replica.log.handle.state,
     }),
     // GET /v1/log streams the Paxos log to archivers. INTERNAL_TOKEN has the replica's own permissions.
     log: new LogStreams({

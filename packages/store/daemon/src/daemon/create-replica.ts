@@ -53,7 +53,7 @@ export function createReplica(
   return new Replica(logOptionsOf(options, directory), {
     log: new ObservedLog(slowLog ?? opened.log, observer),
     state: opened.state,
-    copyMarker: opened.copyMarker,
+    stateFlags: opened.stateFlags,
     purger: daemonPurger(opened.purger, () => later().archive.spool),
     transport: mesh,
     trace,
@@ -69,8 +69,8 @@ export function createReplica(
       onHostMessage: (from, topic, body) => dispatchMessage(context, later().monitors, from, topic, body),
       onStateWork: stateListener(observer),
       // The rebuild counts as a repair of corruption, unless a full disk caused it.
-      onStateRebuilt: (reason) => {
-        if (!stateFailedOnFullDisk) markers.recordRepair('state', reason);
+      onRepair: (part, reason) => {
+        if (part !== 'state' || !stateFailedOnFullDisk) markers.recordRepair(part, reason);
       },
       onFailure: (failure) => {
         // `freeBytesOnReserve` is non-null once a full disk has made the replica release its ballast file.

@@ -474,10 +474,10 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
     const { overrides } = world;
     return {
       log: opened.log,
-      copyMarker: {
-        exists: () => opened.copyMarker.exists(),
-        set: (exists) => {
-          if (!this.isDying) opened.copyMarker.set(exists);
+      stateFlags: {
+        has: (flag) => opened.stateFlags.has(flag),
+        set: (flag, value) => {
+          if (!this.isDying) opened.stateFlags.set(flag, value);
         },
       },
       transport: {

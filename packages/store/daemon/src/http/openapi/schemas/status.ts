@@ -91,8 +91,11 @@ const DUPLICATE_REPLICA = component(
 );
 const REPAIR = component(
   'Repair',
-  'Corruption that was found at startup and repaired from other replicas.',
-  object({ atMs: number(), part: enumOf(['log', 'state']), reason: string() }),
+  'Corruption that was found and repaired. `earlier` counts the repairs of that part which are no longer listed.',
+  object(
+    { atMs: number(), part: enumOf(['log', 'state', 'history']), reason: string() },
+    { earlier: integer() },
+  ),
 );
 const TLS_STATUS = component(
   'TlsStatus',

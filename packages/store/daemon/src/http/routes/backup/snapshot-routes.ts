@@ -11,6 +11,7 @@
  */
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { LogState } from '@kvd/log-core';
 import { KvdError, messageOf, type ScanRequest } from '@kvd/protocol';
 import { BackupWriter } from '@kvd/recovery';
 import type { ReplicaStatus } from '@kvd/store-service';
@@ -31,6 +32,8 @@ const PART_BYTES = 128 * 1024;
  * only counters changed.
  */
 const POLL_MS = 10;
+/** While a voter is down, a comparison takes up to ten seconds. */
+const COMPARISON_MS_MAX = 15_000;
 
 /** A trivial read. It is sent only to find out whether it is rejected, as all reads are if the state may be corrupt. */
 export const MINIMAL_READ: ScanRequest = { ...PLAIN_SCAN, limit: 1, keysOnly: true };
@@ -55,8 +58,7 @@ export interface SnapshotPorts {
 }
 
 export interface SnapshotStreamPorts extends SnapshotPorts {
-  /** How often this replica has found its state to differ from those of the others. */
-  readonly divergences: () => number;
+  readonly comparisons: Pick<LogState, 'divergences' | 'hasCompared'>;
 }
 
 export class SnapshotStreams {
@@ -84,12 +86,15 @@ export class SnapshotStreams {
     // The bounds are proven for the state in memory, and the disk lags behind it. A linearizable backup meets them all.
     if (consistency === 'linearizable' || bounds !== undefined)
       await this.#catchUp(state, timeoutMs, requester);
-    const divergences = this.ports.divergences();
+    const { comparisons } = this.ports;
+    const { divergences } = comparisons;
     // Like every read, this is rejected while the state may be corrupt.
     expectResponse(await requester.request({ ...MINIMAL_READ, timeoutMs }), 'page');
     const backup = await this.#openBackup(state, forArchive);
     try {
-      await sendBackup(response, backup, () => this.ports.divergences() > divergences);
+      const hasDiverged = (): boolean => comparisons.divergences > divergences;
+      if (consistency === 'linearizable') await this.#awaitComparison(state.durableThrough, hasDiverged);
+      await sendBackup(response, backup, hasDiverged);
     } finally {
       backup.close();
     }
@@ -111,6 +116,19 @@ export class SnapshotStreams {
         const message = `this replica is at slot ${state.durableThrough}, the cluster at ${report.chosenThrough}; use another replica, or request a stale snapshot`;
         throw new KvdError('KVD_TIMEOUT', message);
       }
+      await sleep(POLL_MS);
+    }
+  }
+
+  /** Waits until the other replicas have had their say on the state after this slot (S12). @throws KvdError */
+  async #awaitComparison(slot: number, hasDiverged: () => boolean): Promise<void> {
+    const deadline = performance.now() + COMPARISON_MS_MAX;
+    while (!hasDiverged() && !this.ports.comparisons.hasCompared(slot)) {
+      if (performance.now() > deadline)
+        throw new KvdError(
+          'KVD_TIMEOUT',
+          'too few replicas have confirmed the state; request a stale snapshot',
+        );
       await sleep(POLL_MS);
     }
   }
