@@ -11,6 +11,7 @@ import {
   runRestoredDirectories,
   wrap,
 } from '@kvd/sim';
+import type { OrderedLogStore } from '@kvd/storage';
 import { test } from 'tap';
 import { scaled } from '../support/scale.js';
 import { firstSeed } from './support/first-seed.js';
@@ -312,4 +313,59 @@ finds(
   /^(upgrade|state|hash)/,
   inState(({ driver }) => wrap(driver, 'upgrade', () => () => undefined)),
   upgrading(HOLDING_STORED),
+);
+
+// History and its repair (WAL.md). Every tenth seed has bit rot.
+
+finds(
+  'votes count as history',
+  /^L9/,
+  inReplica(({ log }) =>
+    wrap(
+      log.internals.stateManager.truncator,
+      'markHistory',
+      () => () => log.internals.ports.log.history?.markHistory(log.heldSlots.chosenThrough),
+    ),
+  ),
+);
+finds('the database refers to an index that is not on disk yet', /^false-alarm/, {
+  log: (log) =>
+    void wrap(
+      (log as OrderedLogStore).dependencies.walFiles,
+      'writeEnd',
+      (writeEnd) => (segment, offset, bytes, done) =>
+        offset === 0
+          ? writeEnd(segment, offset, bytes, done)
+          : (log as OrderedLogStore).defer(() => done(null, undefined)),
+    ),
+});
+finds(
+  'history is given up while a member is down',
+  /^L12/,
+  inReplica(({ log: { internals } }) =>
+    Object.defineProperty(internals.repairer, 'lostSlots', {
+      get: () =>
+        Array.from({ length: internals.logDriver.chosenThrough }, (_, slot) => slot).filter((slot) =>
+          internals.repairer.awaitsRepair(slot),
+        ),
+    }),
+  ),
+);
+finds(
+  'nothing is scrubbed',
+  /is still damaged/,
+  inReplica(({ log }) => wrap(log.internals.scrubber, 'tick', () => () => undefined)),
+);
+finds(
+  'a reader does not wait for a repair',
+  /^entries: .* misses a command/,
+  inReplica(({ log: { internals } }) =>
+    wrap(
+      internals.repairer,
+      'read',
+      () =>
+        (...read) =>
+          internals.ports.log.read(...read),
+    ),
+  ),
 );

@@ -137,6 +137,8 @@ const CAPABILITIES = {
   'copied-states': 11,
   /** The write-ahead log seals its segments, and keeps one record for each instead of one for each slot. */
   'sealed-segments': 11,
+  /** A replica sends copies of old slots to a peer whose own are damaged. */
+  'history-repair': 11,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

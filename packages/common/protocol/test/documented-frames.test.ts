@@ -151,6 +151,8 @@ t.test('the documented type numbers of peer messages match the codec', async (t)
     { type: 'pong', id: 1 },
     { type: 'manual-transfer' },
     { type: 'cannot-lead' },
+    { type: 'repair-request', fromSlot: 1, throughSlot: 2 },
+    { type: 'repair-reply', fromSlot: 1, throughSlot: 2, copies: [] },
     { type: 'snapshot-agreed', snapshotId: 1 },
     { type: 'freshness-request', id: 1, isUrgent: false },
     { type: 'freshness-proof', id: 1, slot: 1 },

@@ -75,6 +75,8 @@ export interface LogOptions {
   readonly batchCommands: number;
   /** How many applied slots stay in the log for replicas that lag. */
   readonly snapshotSlots: number;
+  /** The interval between the beginnings of two scrubs of the log. If absent, there are none. */
+  readonly scrubIntervalMs?: number | undefined;
   /** The most bytes that those slots may have. Defaults to LOG_RETENTION_BYTES. */
   readonly retentionBytes?: number;
   /** The maximum number of entries in one promise (phase 1b) message; more are sent in pages. Defaults to 1,024. */
@@ -207,6 +209,8 @@ export interface ReplicaListeners {
   readonly onStateWork?: (work: 'snapshot' | 'reload') => (error: Error | null) => void;
   /** Called when damaged data is replaced. A repair may be reported twice in a row, with the same reason. */
   readonly onRepair?: (part: 'state' | 'history', reason: string) => void;
+  /** Called when damaged slots have been truncated, because no member had a copy. */
+  readonly onHistoryLost?: (message: string) => void;
   /** Called for a message that a peer's host sent with sendToHost(). `body` is a view on the received frame. */
   readonly onHostMessage?: (from: ReplicaId, topic: string, body: Uint8Array) => void;
 }

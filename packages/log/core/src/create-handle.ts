@@ -87,7 +87,7 @@ function peersOf({ neighbors, versions, traffic, membership, sendToHost }: Handl
   };
 }
 
-function slotsOf({ node, logDriver, ports }: HandleDependencies): LogSlots {
+function slotsOf({ node, logDriver, repairer, scrubber }: HandleDependencies): LogSlots {
   return {
     get chosenThrough() {
       return node.chosenThrough;
@@ -99,7 +99,9 @@ function slotsOf({ node, logDriver, ports }: HandleDependencies): LogSlots {
     get hasFailed() {
       return logDriver.hasFailed;
     },
-    read: (fromSlot, throughSlot, bytesMax, done) => ports.log.read(fromSlot, throughSlot, bytesMax, done),
+    read: (fromSlot, throughSlot, bytesMax, done) => repairer.read(fromSlot, throughSlot, bytesMax, done),
+    awaitsRepair: (slot) => repairer.awaitsRepair(slot),
+    scrubSoon: () => scrubber.scrubSoon(),
   };
 }
 

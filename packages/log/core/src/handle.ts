@@ -180,8 +180,12 @@ export interface LogSlots {
   persistChosenThrough(): void;
   /** True while the log cannot be written. */
   readonly hasFailed: boolean;
-  /** See LogStore.read(). */
+  /** See LogStore.read(). A damaged slot is first repaired, if a connected peer has a copy. */
   read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void;
+  /** True while a damaged slot waits for a peer's copy, or for its truncation if there is none. */
+  awaitsRepair(slot: Slot): boolean;
+  /** Has the whole log checked for damage soon. */
+  scrubSoon(): void;
 }
 
 /** How far the log is truncated, and what holds truncation back. RetentionPolicy (service.ts) influences it. */

@@ -480,6 +480,38 @@ export type LogEvent =
    */
   | 'state-contested'
   /**
+   * Chosen slots of this replica's log fail their checksum, or cannot be read. It goes on voting, and copies them from a
+   * peer. Check the disk.
+   * @levels warn
+   * @fields slot, slots, reason
+   */
+  | 'log-damaged'
+  /**
+   * Damaged slots were replaced by a peer's copies.
+   * @levels info
+   * @fields slot, slots
+   */
+  | 'log-repaired'
+  /**
+   * A peer's copies of damaged slots could not be stored. The replica tries again.
+   * @levels warn
+   * @fields reason
+   */
+  | 'log-repair-failed'
+  /**
+   * In `kvd/log`, a snapshot or a file of the index of commands is damaged. The replica writes it again. Check the disk.
+   * @levels warn
+   * @fields reason
+   */
+  | 'file-damaged'
+  /**
+   * No member had a copy of damaged slots, so the log was truncated through `slot`. The state is intact, but readers and
+   * archives cannot get those commands any more.
+   * @levels error
+   * @fields slot
+   */
+  | 'log-history-lost'
+  /**
    * This replica's state differs from the majority's, or no majority agrees. The replica tries to replace its state
    * with a snapshot. See docs/guide/OPERATIONS.md, "Data corruption".
    * @levels error

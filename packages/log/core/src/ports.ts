@@ -42,12 +42,39 @@ export interface LogStore {
   write(batch: Persist, done: Done<MarkerNumber>): void;
   /**
    * Reads entries from `fromSlot` through `throughSlot`, ascending and without gaps: as many as fit into
-   * `bytesMax`, but at least one, and fewer or none where the log ends. A damaged record is an error.
+   * `bytesMax`, but at least one, and fewer or none where the log ends. It may also stop early, and does so before a
+   * damaged entry. If the first one is damaged, that is an error.
    */
   read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void;
   /** Reads everything from disk again, as a new process would. Waits for a write that is in flight. */
   reload(done: Done<RecoveredLog>): void;
   close(done: Done<void>): void;
+  /** If absent, damage is not repaired. */
+  readonly history?: LogHistory | undefined;
+}
+
+/** Checks and repairs the chosen slots of the log (WAL.md, "History"). */
+export interface LogHistory {
+  /** Like `LogStore.read()`, but it continues after damaged slots. */
+  scan(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<ScannedPage>): void;
+  /** Replaces damaged slots by these copies, which are in ascending order. Those that are truncated are left out. */
+  repair(copies: readonly LogEntry[], done: Done<void>): void;
+  /** Records soon that Paxos no longer needs the slots through this one, so that a start need not verify them. (L9) */
+  markHistory(throughSlot: Slot): void;
+}
+
+export interface ScannedPage {
+  /** The last slot that was looked at. If there was none, the one before the first. */
+  readonly throughSlot: Slot;
+  readonly entries: readonly LogEntry[];
+  readonly damaged: readonly DamagedSlot[];
+}
+
+export interface DamagedSlot {
+  readonly slot: Slot;
+  /** The `checksumOfValue()` that a copy must have, or 0 if that is unknown too. */
+  readonly checksum: number;
+  readonly reason: string;
 }
 
 /**

@@ -27,6 +27,8 @@ import { SlowLeaderMonitor } from './leadership/leader-health.js';
 import { CatchUpServer } from './log/catch-up.js';
 import { CatchUpReporter } from './log/catch-up-reporter.js';
 import { DiskProber } from './log/disk-prober.js';
+import { HistoryRepairer } from './log/history-repairer.js';
+import { Scrubber } from './log/scrubber.js';
 import { LogDriver } from './log/log-driver.js';
 import { ClusterVersionManager } from './membership/cluster-version-manager.js';
 import { MembershipManager } from './membership/membership.js';
@@ -114,6 +116,8 @@ export class ReplicatedLog implements LogApi, TransportHandler {
   private readonly requests: RequestRouter;
   private readonly membership: MembershipManager;
   private readonly stateManager: StateManager;
+  private readonly repairer: HistoryRepairer;
+  private readonly scrubber: Scrubber;
   private readonly catchUp: CatchUpServer;
   private readonly catchUpReporter: CatchUpReporter;
   private readonly diskProber: DiskProber;
@@ -191,7 +195,32 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       (peer, type) => node.mayDelay(peer, type),
     );
     this.clock = new ClusterClock(tickMs, electionTimeoutMs);
-    this.catchUp = new CatchUpServer(log, logDriver, () => node.chosenThrough, {
+    this.repairer = new HistoryRepairer({
+      identity,
+      options,
+      ports,
+      node,
+      logDriver,
+      neighbors,
+      tracer,
+      toTicks,
+      isStopped,
+      traffic: this.traffic,
+      isDisputed: () => this.stateManager.isDisputed,
+      onProgress: () => this.loop.onProgress(),
+    });
+    const { repairer } = this;
+    this.scrubber = new Scrubber({
+      options,
+      ports,
+      service,
+      logDriver,
+      tracer,
+      toTicks,
+      isStopped,
+      repairer,
+    });
+    this.catchUp = new CatchUpServer(repairer, logDriver, () => node.chosenThrough, {
       send: (to, message) => this.loop.respondToFetch(to, message),
       persistChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
       onReadFailure: (error) => tracer.event('error', 'log-read-failed', { error: error.message }),
@@ -254,6 +283,8 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       isStopped,
       toTicks,
       membership,
+      repairer,
+      proposeNoopsAfter: (slot) => this.handle.retention.proposeNoopsAfter(slot),
       onApplied: (entry, results) => this.loop.onApplied(entry, results),
       onSkipped: (slot) => this.loop.onSkipped(slot),
       onTrustChanged: (error) => this.loop.onTrustChanged(error),
@@ -360,6 +391,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       notifier,
       sites,
       freshness,
+      repairer,
       catchUpReporter: this.catchUpReporter,
     });
     this.internals = {
@@ -388,6 +420,8 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       serving,
       requests,
       catchUp,
+      repairer,
+      scrubber: this.scrubber,
       loop: this.loop,
       inbox: this.inbox,
     };
@@ -447,6 +481,8 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.slowLeader.tick();
     this.diskProber.tick();
     this.serving.tick();
+    this.repairer.tick();
+    this.scrubber.tick();
     this.stateManager.tick();
     this.catchUpReporter.tick();
     loopHooks?.onTick?.();

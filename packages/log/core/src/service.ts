@@ -128,8 +128,12 @@ export interface RetentionPolicy {
   truncateThrough?(): Slot;
 }
 
-/** Puts conditions on the snapshots of peers. */
+/** Looks after the service's own snapshots, and puts conditions on those of peers. */
 export interface SnapshotPolicy {
+  /** The log needs a snapshot of the current state, sooner than the service would take one. */
+  onWanted?(): void;
+  /** One step of a scrub, which verifies about a megabyte of the service's files. The step after the last begins anew. */
+  scrub?(done: (isFinished: boolean) => void): void;
   /** False while the service would refuse any peer's snapshot. */
   mayFetch?(): boolean;
   /** Replaces the method of the state machine. */

@@ -79,8 +79,12 @@ export async function createLog(
   const verify = (done: Done<void>): void =>
     done(damaged('cannot verify a log that is still being created'), undefined);
   const store = await disk.openLog(true);
+  // writeIdentity() records it, before any release can open the directory.
+  let clusterVersion = 0;
+  const recordClusterVersion = (version: number): number =>
+    (clusterVersion = Math.max(clusterVersion, version));
   const log = new OrderedLogStore(
-    { store, walFiles: disk.walFiles(), ackFile: disk.openAckFile(), verify },
+    { store, walFiles: disk.walFiles(), ackFile: disk.openAckFile(), verify, recordClusterVersion },
     emptyLog(identity),
   );
   try {

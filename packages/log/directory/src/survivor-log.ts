@@ -2,9 +2,10 @@
  * For disaster recovery after quorum loss: verifies and reads the log of a surviving replica (a survivor). Unlike a
  * start, it never quarantines or formats anything.
  */
-import { ZERO_BALLOT } from '@kvd/paxos';
-import type { InspectedLog } from '@kvd/log-core';
-import { closeStore, type LoadedLog, loadFrom, loadLog, OrderedLogStore } from '@kvd/storage';
+import { type Slot, ZERO_BALLOT } from '@kvd/paxos';
+import type { InspectedLog, ScannedPage } from '@kvd/log-core';
+import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import { asPromise, closeStore, type LoadedLog, loadFrom, loadLog, OrderedLogStore } from '@kvd/storage';
 import type { DirectoryDisk } from './directory-disk.js';
 import type { DirectoryIdentity } from './identity-file.js';
 import { readMarkerFile } from './open-helpers.js';
@@ -33,11 +34,24 @@ export async function inspectLog(
   const damage = readMarkerFile(disk, 'log-condemned') ?? (await disk.verify(['log'])).logDamage;
   if (damage !== null) return { ...emptyLog, logDamage: damage };
   const log = await openSurvivorLog(disk);
-  await closeStore(log);
-  const { identity, promised, chosenThrough, truncatedThrough, configurations, accepted } = log.recovered;
+  // What precedes damaged history is of no use either, because a replay needs every slot.
+  const truncatedThrough = await lastUnreadableSlot(log).finally(() => closeStore(log));
+  const { identity, promised, chosenThrough, configurations, accepted } = log.recovered;
   const isForeign = fileIdentity !== null && fileIdentity.incarnation !== identity.incarnation;
   const logDamage = isForeign ? 'log/ and identity.json were not formatted together' : null;
   return { identity, logDamage, promised, chosenThrough, truncatedThrough, configurations, accepted };
+}
+
+/** The last slot of the history that is damaged or truncated. */
+async function lastUnreadableSlot(log: OrderedLogStore): Promise<Slot> {
+  const { truncatedThrough, historyThrough } = log.wal.database.head;
+  let unreadable = truncatedThrough;
+  for (let slot = truncatedThrough + 1; slot <= historyThrough; ) {
+    const page = await asPromise<ScannedPage>((done) => log.scan(slot, historyThrough, PAGE_BYTES_MAX, done));
+    unreadable = page.damaged.at(-1)?.slot ?? unreadable;
+    slot = page.throughSlot + 1;
+  }
+  return unreadable;
 }
 
 /** Opens the log for reading. It must have been verified, which also replayed its WAL into its database. */

@@ -5,7 +5,7 @@ import { type FileHandle, open, readdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { makeDirectory } from '@kvd/log-directory';
 import type { DraftFile, MachineFiles, ReadableFile } from '@kvd/machine';
-import { syncDirectoryAsync, syncFile, syncFileData } from '@kvd/storage';
+import { damaged, isUnreadable, syncDirectoryAsync, syncFile, syncFileData } from '@kvd/storage';
 
 const DRAFT_PREFIX = '.draft-';
 /** A large file is synced in steps. One sync of all of it would hold up the syncs of the log on the same disk. */
@@ -29,13 +29,14 @@ export class DiskFiles implements MachineFiles {
   }
 
   async open(name: string): Promise<ReadableFile> {
-    const file = await open(join(this.directory, name), 'r');
+    const file = await open(join(this.directory, name), 'r').catch(rethrowAsDamage);
     const close = (): Promise<void> => file.close().catch(() => undefined);
     try {
       const { size } = await file.stat();
       return {
         size,
-        read: (position, length) => readFully(file, position, Math.max(0, Math.min(length, size - position))),
+        read: (position, length) =>
+          readFully(file, position, Math.max(0, Math.min(length, size - position))).catch(rethrowAsDamage),
         close,
       };
     } catch (error) {
@@ -92,6 +93,11 @@ class DiskDraft implements DraftFile {
   async discard(): Promise<void> {
     await Promise.allSettled([this.file.close(), rm(this.path, { force: true })]);
   }
+}
+
+/** Other errors, such as a lack of descriptors, say nothing about the file. */
+function rethrowAsDamage(error: NodeJS.ErrnoException): never {
+  throw error.code === 'ENOENT' || isUnreadable(error) ? damaged(error.message) : error;
 }
 
 async function readFully(file: FileHandle, position: number, length: number): Promise<Buffer> {

@@ -280,6 +280,10 @@ export class LogHost<Command, Result> {
         onRepair: (part, reason) => {
           if (part !== 'state' || !this.#hasStateFailedOnFullDisk) this.#markers.recordRepair(part, reason);
         },
+        onHistoryLost: (message) => {
+          this.#markers.recordRepair('history', message);
+          process.emitWarning(message, { code: 'KVD_STORAGE' });
+        },
         onHostMessage: (...message) => this.#lag.onHostMessage(...message),
         onCluster: (clusterId) => this.#markers.recordClusterId(clusterId),
         onFailure: (failure) => this.#onFailure(failure),

@@ -88,10 +88,15 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
    */
   readonly snapshotSlots?: number | undefined;
   /**
-   * This replica keeps at least this many bytes of the newest commands for `entries()`, whatever its snapshots cover. A
-   * start verifies all of them. Default: 0, which keeps only what lagging replicas may need.
+   * This replica keeps at least this many bytes of the newest commands for `entries()`, whatever its snapshots cover. They
+   * cost only disk space. Default: 0, which keeps only what lagging replicas may need.
    */
   readonly retainBytes?: number | undefined;
+  /**
+   * The interval at which the replica reads its whole log and its snapshot in the background, to find and repair damage, in ms. The first
+   * pass begins soon after the start. Default: a day.
+   */
+  readonly scrubIntervalMs?: number | undefined;
   /**
    * How long the `id` of a command is remembered, in ms. Give all replicas the same value: that of the leader applies.
    * Time without a leader does not count. Default: an hour.

@@ -45,7 +45,7 @@ import { machinePeerCodec, type Message, type Request } from './wire.js';
 
 /** How long stop() waits for pending calls. */
 const STOP_GRACE_MS = 1_000;
-/** The log that is kept for lagging replicas. Every start verifies it. */
+/** The log that is kept for lagging replicas. */
 const RETENTION_BYTES = 64 * 1024 * 1024;
 
 export class MachineReplica<Command = unknown, Result = unknown> {
@@ -216,6 +216,13 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       },
       snapshots: {
         mayFetch: () => this.state?.guard.awaitsReadIndex !== true && !this.mayHoldOnlyCopy,
+        onWanted: () => {
+          if (this.state !== null) this.state.schedule.isWanted = true;
+        },
+        scrub: (done) => {
+          if (this.service === null) done(true);
+          else void this.service.scrubber.step().then(done);
+        },
       },
       onPeerMessage: (from, message: Message) => this.service?.onPeerMessage(from, message),
     };
@@ -270,6 +277,8 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     );
     if (this.failure !== null) throw this.failure;
     if (state !== null) checkRecovered(handle, state);
+    // A reader finds out if that has failed.
+    await state?.commands.settle().catch(() => undefined);
     this.hasStarted = true;
   }
 
@@ -420,6 +429,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     for (const call of [...this.memberChanges.calls, ...(this.service?.calls ?? [])])
       call.giveUp('KVD_CLOSED', this.whyClosed, this.closeReason);
     this.service?.backups.close(new KvdError('KVD_CLOSED', `${this.whyClosed}; the backup is incomplete`));
+    void this.service?.scrubber.close();
     this.service = null;
     this.leaderTasks.close();
     this.handle.state.stopApplying();

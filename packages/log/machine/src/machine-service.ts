@@ -12,6 +12,7 @@ import type { LogClock } from './log-clock.js';
 import type { MachineOptions, MachinePorts } from './ports.js';
 import { Backups } from './recovery/backups.js';
 import { proposeHere, sendRequest } from './requests.js';
+import { FileScrubber } from './state/file-scrubber.js';
 import type { MachineState } from './state/machine-state.js';
 import { TimerScheduler } from './timer-scheduler.js';
 import { VersionManager } from './version-manager.js';
@@ -22,6 +23,7 @@ export class MachineService {
   readonly reader: Reader;
   readonly entries: EntryReader;
   readonly backups: Backups;
+  readonly scrubber: FileScrubber;
   readonly versions: VersionManager;
   readonly leadership: Leadership;
   /** Null unless the machine has nextTimer(). */
@@ -44,6 +46,7 @@ export class MachineService {
     this.reader = new Reader(log, state, ports.steadyMs, whyNotReady);
     this.entries = new EntryReader(log, state);
     this.backups = new Backups(log, state, this.reader, ports.steadyMs);
+    this.scrubber = new FileScrubber(state, ports);
     this.versions = new VersionManager(log, state);
     this.timers = state.driver.hasTimers
       ? new TimerScheduler({ log, state, ports, clock, leadership })

@@ -6,7 +6,7 @@ import type { KvdError } from '@kvd/protocol/base';
 export interface MachineFiles {
   /** The names of the files, without drafts. */
   list(): Promise<readonly string[]>;
-  /** The file stays readable until it is closed, even if it is removed. */
+  /** The file stays readable until it is closed, even if it is removed. One that is missing or unreadable counts as damaged. */
   open(name: string): Promise<ReadableFile>;
   /** Begins a file that has no name yet. A crash discards it. */
   createDraft(): Promise<DraftFile>;

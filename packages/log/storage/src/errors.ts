@@ -63,6 +63,10 @@ export function damaged(message: string): StoreError {
   return new StoreError('damaged', message);
 }
 
+export function isDamage(error: unknown): error is StoreError {
+  return error instanceof StoreError && error.kind === 'damaged';
+}
+
 const NO_SPACE = /ENOSPC|EDQUOT|EMFILE|ENFILE|no space left|quota exceeded|too many open files/i;
 
 /**

@@ -85,6 +85,7 @@ export {
   DirectoryError,
   type DirectoryErrorKind,
   ErrorOfKind,
+  isDamage,
   StoreError,
   type StoreErrorKind,
 } from './errors.js';
@@ -115,12 +116,17 @@ export {
   decodeEntryRecord,
   decodeHeadRecord,
   decodeIdentityRecord,
+  decodeSealedRecord,
+  recordsAfter,
+  sealedKey,
 } from './log/log-records.js';
 export { LogDatabase } from './log/log-database.js';
 export { type DurableProgress, OrderedLogStore } from './log/log-store.js';
 export { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from './log/ack-file.js';
 export { DISK_WAL_LIMITS, DiskWalFiles } from './wal/disk-wal-files.js';
-export { EntryRun, inRuns, readEntriesSync } from './wal/entry-runs.js';
+export { scanLog } from './log/scan.js';
+export { readEntriesSync } from './wal/entry-runs.js';
+export { decodeRows, rangeOfRows } from './wal/sealed-index.js';
 export { decodeAheadFile } from './wal/legacy/ahead-file.js';
 export { MemoryWalFiles } from './wal/memory-wal-files.js';
 export { readFrames, salvageFrames, WalReplay } from './wal/replay.js';
@@ -129,5 +135,13 @@ export { SegmentTable } from './wal/segment-table.js';
 export type { WalFiles, WalLimits } from './wal/wal-files.js';
 export { WalTail } from './wal/wal-tail.js';
 export { WriteAheadLog } from './wal/write-ahead-log.js';
-export { checkReadable, isUnreadable, readFully, readText, withFile, withReadRetries } from './read-retry.js';
+export {
+  checkReadable,
+  isUnreadable,
+  readFully,
+  readText,
+  sleepSync,
+  withFile,
+  withReadRetries,
+} from './read-retry.js';
 export { syncDirectory, syncDirectoryAsync, syncFile, syncFileData, writeSynced } from './synced-files.js';

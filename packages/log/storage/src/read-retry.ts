@@ -13,7 +13,7 @@ import { damaged } from './errors.js';
  */
 const UNREADABLE = /\bEIO\b|\bEBADMSG\b|unknown system error -(74|117)\b|input\/output error/i;
 /** Delays before the second and the third attempt. */
-const RETRY_DELAYS_MS = [100, 900];
+export const RETRY_DELAYS_MS = [100, 900];
 const CHUNK_BYTES = 1024 * 1024;
 
 export function isUnreadable(error: unknown): boolean {
@@ -30,8 +30,7 @@ export function withReadRetries<T>(name: string, read: () => T): T {
       return read();
     } catch (error) {
       if (!isUnreadable(error)) throw error;
-      // A synchronous sleep.
-      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, pauseMs);
+      sleepSync(pauseMs);
     }
   }
   try {
@@ -39,6 +38,10 @@ export function withReadRetries<T>(name: string, read: () => T): T {
   } catch (error) {
     throw isUnreadable(error) ? damaged(`${name} cannot be read: ${(error as Error).message}`) : error;
   }
+}
+
+export function sleepSync(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 }
 
 /** Reads a whole file. @throws StoreError damaged: the disk cannot read it */

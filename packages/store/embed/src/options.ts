@@ -95,6 +95,11 @@ export interface KvdSettings {
    * A leader that has been much slower than the others for this many ms transfers leadership. 0: never. Default: 5,000.
    */
   readonly slowLeaderMs?: number;
+  /**
+   * The interval at which the replica reads its whole log in the background, to find and repair damage, in ms. The first
+   * pass begins soon after the start. Default: a day.
+   */
+  readonly scrubIntervalMs?: number;
   /** How long a voter at a preferred site must be healthy before it gets leadership, in ms. Default: 5,000. */
   readonly leaderHoldDownMs?: number;
   /**

@@ -178,6 +178,13 @@ export const peerMessage: fc.Arbitrary<PeerMessage> = fc.oneof(
       }),
       record({ type: ofType('manual-transfer') }),
       record({ type: ofType('cannot-lead') }),
+      record({ type: ofType('repair-request'), fromSlot: uint, throughSlot: uint }),
+      record({
+        type: ofType('repair-reply'),
+        fromSlot: uint,
+        throughSlot: uint,
+        copies: fc.array(record({ entry: logEntry, checksum: uint }), { maxLength: 3 }),
+      }),
       record({ type: ofType('snapshot-agreed'), snapshotId: uint }),
       record({ type: ofType('catch-up-progress'), slot: uint, snapshotBytes: uint, isBehind: fc.boolean() }),
       record({ type: ofType('freshness-request'), id: uint, isUrgent: fc.boolean() }),

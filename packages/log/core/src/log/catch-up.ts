@@ -29,7 +29,7 @@ export class CatchUpServer {
   private reading = false;
 
   constructor(
-    private readonly log: LogStore,
+    private readonly log: Pick<LogStore, 'read'>,
     private readonly driver: LogDriver,
     /** The commit index in memory, which may be ahead of the one on disk. */
     private readonly chosenThrough: () => Slot,

@@ -2,7 +2,9 @@
  * Log truncation (Raft: log compaction): deletes old slots whose effects are already in the state on disk (safety rule
  * S9 of PROTOCOL.md). Slots are kept longer for lagging replicas, for the receiver of a snapshot, for an archive (a
  * continuous backup that copies the log), and in clusters with a witness (a voter without state). A service may have the
- * log truncated early, but only as far as is safe.
+ * log truncated early, but only as far as is safe, and so may the loss of damaged slots.
+ *
+ * What is safe to truncate, and is kept all the same, is *history* (WAL.md).
  */
 import type { ChosenEntry, PaxosNode, Slot } from '@kvd/paxos';
 import { hasWitness } from '@kvd/paxos';
@@ -10,10 +12,7 @@ import type { StateMachine } from '../ports.js';
 import type { LogDriver } from './log-driver.js';
 import { LogWindow } from './log-window.js';
 
-/**
- * The log is truncated in steps of this many slots, so that no write takes long. A step also takes as many as were applied
- * since the last one, so truncation gains on any rate of writes.
- */
+/** The log is truncated when at least this many slots can go, so that few writes are needed for it. */
 const TRUNCATE_STEP_SLOTS = 256;
 /** With large batches, a smaller step is taken whenever this many bytes have been applied. */
 const TRUNCATE_STEP_BYTES = 16 * 1024 * 1024;
@@ -41,6 +40,9 @@ export interface LogTruncatorHandler {
   heldThrough(): Slot;
   /** The service wants the slots through this one deleted as soon as that is safe. 0 if there are none. */
   serviceTruncatesThrough(): Slot;
+  /** Damaged slots of which no member has a copy. */
+  lostSlots(): readonly Slot[];
+  markHistory(throughSlot: Slot): void;
 }
 
 export class LogTruncator {
@@ -48,7 +50,7 @@ export class LogTruncator {
   private readonly archiveWindow: LogWindow;
   private requestedThrough: Slot = 0;
   private bytesSinceStep = 0;
-  private slotsSinceStep = 0;
+  private historyThrough: Slot = 0;
 
   constructor(
     /** How many applied slots stay in the log, so that a lagging replica needs no snapshot. */
@@ -71,13 +73,12 @@ export class LogTruncator {
   onApplied({ slot, value }: ChosenEntry): void {
     const bytes = value.type === 'batch' ? value.bytes.length : 0;
     this.bytesSinceStep += bytes;
-    this.slotsSinceStep += 1;
     this.window.onApplied(slot, bytes);
     this.archiveWindow.onApplied(slot, bytes);
   }
 
   /**
-   * Truncates one step, if there is enough to truncate. Must not be called while the state is distrusted. Alpha is the
+   * Truncates, if there is enough to truncate. Must not be called while the state is distrusted. Alpha is the
    * number of slots after which a new configuration takes effect, and so the furthest that a leader may propose ahead.
    *
    * Rule: only slots in the durable state are truncated, and the last alpha slots are always kept. (S9)
@@ -87,29 +88,43 @@ export class LogTruncator {
   truncate(): void {
     const { truncatedThrough } = this.driver;
     const safeThrough = this.safeThrough();
-    const earlyThrough = this.earlyBound(safeThrough);
+    const earlyThrough = Math.max(
+      this.earlyBound(safeThrough),
+      ...this.handler.lostSlots().filter((slot) => slot <= safeThrough),
+    );
     const through = Math.max(earlyThrough, Math.min(safeThrough, this.unwantedThrough()));
-    const stepSlots =
-      this.bytesSinceStep >= TRUNCATE_STEP_BYTES ? 1 : Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots);
-    if (through - truncatedThrough < stepSlots && earlyThrough <= truncatedThrough) {
-      this.slotsSinceStep = 0;
-      return;
-    }
-    // While the last step is being written, the next one begins where that ends, and has no share of its own.
-    const ownSlots = this.requestedThrough > truncatedThrough ? 0 : TRUNCATE_STEP_SLOTS;
-    this.requestedThrough = Math.min(through, this.truncatedThrough + ownSlots + this.slotsSinceStep);
+    const stepSlots = Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots);
+    // Damaged slots may be among the writes that a start would replay, until they are marked.
+    this.markHistory(earlyThrough > truncatedThrough ? 1 : stepSlots);
+    const isWorthwhile =
+      through - truncatedThrough >= (this.bytesSinceStep >= TRUNCATE_STEP_BYTES ? 1 : stepSlots);
+    if (!isWorthwhile && earlyThrough <= truncatedThrough) return;
     this.bytesSinceStep = 0;
-    this.slotsSinceStep = 0;
-    this.node.step({ type: 'truncate', through: this.requestedThrough });
+    this.requestedThrough = through;
+    this.node.step({ type: 'truncate', through });
   }
 
-  /** The highest slot whose truncation endangers no value (S9, W1). */
+  /**
+   * Tells the log's store what has become history, if that is at least this many slots.
+   *
+   * Rule: history is exactly what this replica may truncate. (L9)
+   * Why safe: to lose it is then no worse than to have truncated it.
+   */
+  markHistory(slotsMin: number): void {
+    const through = this.historyBound();
+    if (through - this.historyThrough < slotsMin) return;
+    this.historyThrough = through;
+    this.handler.markHistory(through);
+  }
+
+  /** The highest slot whose loss endangers no value (S9, W1). */
+  historyBound(): Slot {
+    return Math.min(this.state.durableThrough - this.node.history.alpha, this.witnessBound());
+  }
+
+  /** The receiver of a snapshot also needs the slots after it. */
   private safeThrough(): Slot {
-    return Math.min(
-      this.state.durableThrough - this.node.history.alpha,
-      this.handler.snapshotNeedsFrom() - 1,
-      this.witnessBound(),
-    );
+    return Math.min(this.historyBound(), this.handler.snapshotNeedsFrom() - 1);
   }
 
   /**

@@ -1,6 +1,6 @@
 /**
  * The log retention window: how many applied slots are kept for lagging replicas, limited both by count and by bytes.
- * Without the byte limit, ten thousand large batches would fill a disk, and every start would have to verify them.
+ * Without the byte limit, ten thousand large batches would fill a disk.
  * Sizes are known only for slots applied by this process; older slots are limited by count only.
  */
 import type { Slot } from '@kvd/paxos';

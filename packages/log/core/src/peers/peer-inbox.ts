@@ -2,6 +2,7 @@
 import type { Identity, MarkerNumber, Message } from '@kvd/paxos';
 import type { ReplicaComponents } from '../components.js';
 import type { MessageOf, PeerMessage } from '../wire/peer-messages.js';
+import type { HistoryRepairer } from '../log/history-repairer.js';
 import type { ChangeNotifier } from '../change-notifier.js';
 import { ForwardDeduplicator } from '../requests/forward-deduplicator.js';
 import type { CatchUpReporter } from '../log/catch-up-reporter.js';
@@ -22,6 +23,7 @@ export interface PeerInboxDependencies
     | 'freshness'
     | 'service'
   > {
+  readonly repairer: HistoryRepairer;
   readonly notifier: Pick<ChangeNotifier, 'updatePeers'>;
   readonly catchUpReporter: Pick<CatchUpReporter, 'onLinkBacklogged'>;
 }
@@ -55,6 +57,10 @@ export class PeerInbox {
       case 'snapshot-gone':
         stateManager.onPeerMessage(from.replicaId, message);
         return;
+      case 'repair-request':
+        return this.deps.repairer.onRequest(from.replicaId, message);
+      case 'repair-reply':
+        return this.deps.repairer.onReply(from.replicaId, message);
       case 'report':
         // The core checks every marker, to detect a peer whose data directory was rolled back to an older copy.
         node.step({ type: 'marker-heard', from, marker });

@@ -9,6 +9,7 @@
 import type { ChosenEntry, LogEntry, Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import type { LogDriver } from '../log/log-driver.js';
+import { UnrepairedError } from '../log/history-repairer.js';
 import type { LogStore, StateMachine } from '../ports.js';
 import { ApplyError } from './apply-failure.js';
 
@@ -48,9 +49,13 @@ const APPLY_RECORDS_PER_TURN = 2000;
 export class Applier {
   queue: ChosenEntry[] = [];
   queuedBytes = 0;
+  /** Why the next slot cannot be replayed, until it is repaired or a peer's snapshot covers it. */
+  damage: UnrepairedError | null = null;
   /** True while waiting for a read (of the next entry's data, or of a page of the log), or for the next turn. */
   private isWaiting = false;
   private paused = false;
+  /** A damaged slot is read once per tick. */
+  private mayRetry = true;
   private isStopped = false;
   /** Incremented on each pause. Completions from an older generation are ignored. */
   private generation = 0;
@@ -65,7 +70,7 @@ export class Applier {
 
   constructor(
     private readonly state: StateMachine,
-    private readonly log: LogStore,
+    private readonly log: Pick<LogStore, 'read'>,
     private readonly driver: LogDriver,
     private readonly tickMs: number,
     private readonly handler: ApplierHandler,
@@ -127,6 +132,7 @@ export class Applier {
   }
 
   tick(): void {
+    this.mayRetry = true;
     if (this.paused || this.state.appliedThrough === this.state.durableThrough) {
       this.dirtyTicks = 0;
       return;
@@ -177,6 +183,7 @@ export class Applier {
   /** Resumes from the state's current position. */
   resume(): void {
     this.paused = this.isStopped;
+    this.damage = null;
     this.queue = [];
     this.queuedBytes = 0;
     this.dirtyTicks = 0;
@@ -255,17 +262,22 @@ export class Applier {
       this.handler.persistChosenThrough();
       return;
     }
+    if (this.damage !== null && !this.mayRetry) return;
     const { generation } = this;
     this.isWaiting = true;
+    this.mayRetry = false;
     this.log.read(fromSlot, through, PAGE_BYTES_MAX, (error, entries) => {
       if (generation !== this.generation) return;
       this.isWaiting = false;
       // The log failed, not the state. Both will be reloaded.
       if (error && this.driver.hasFailed) return;
-      if (error) {
-        this.fail(error);
-        return;
+      this.damage = error instanceof UnrepairedError ? error : null;
+      if (this.damage !== null) {
+        // A snapshot would cost the history before it, so the peers are first asked for the slot.
+        if (this.damage.wasRefused) this.handler.onStateBehindLog();
+        return this.handler.onAppliedAsync();
       }
+      if (error) return this.fail(error);
       this.queue = entries.map(({ slot, value }: LogEntry) => ({ slot, value }));
       this.queuedBytes = 0;
       for (const entry of this.queue) this.queuedBytes += bytesOf(entry);

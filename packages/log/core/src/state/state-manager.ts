@@ -14,6 +14,7 @@
 import { type ChosenEntry, type PaxosNode, type RecoveredLog, type ReplicaId, type Slot } from '@kvd/paxos';
 import { KvdError, messageOf } from '@kvd/protocol/base';
 import type { LogOptions, LogPorts, LogStatus } from '../api.js';
+import type { HistoryRepairer } from '../log/history-repairer.js';
 import { LogTruncator } from '../log/log-truncator.js';
 import type { LogDriver } from '../log/log-driver.js';
 import { logBaseOf } from '../log/log-head.js';
@@ -63,6 +64,9 @@ export interface StateManagerDependencies
   > {
   /** `heldThrough`: all voters other than witnesses have every chosen value through this slot on disk. */
   readonly membership: Pick<MembershipManager, 'heldThrough'>;
+  readonly repairer: Pick<HistoryRepairer, 'read' | 'lostSlots' | 'onTruncating'>;
+  /** See LogRetention. */
+  readonly proposeNoopsAfter: (slot: Slot) => void;
   /** Called after a slot was applied. */
   readonly onApplied: (entry: ChosenEntry, results: readonly unknown[]) => void;
   /** Called when the slots through `slot` were skipped by installing a snapshot. */
@@ -143,7 +147,7 @@ export class StateManager {
     };
     this.applier = new Applier(
       state,
-      log,
+      deps.repairer,
       logDriver,
       options.tickMs,
       handler,
@@ -196,6 +200,8 @@ export class StateManager {
         serviceNeedsFrom: () => retention?.retainFrom?.() ?? Number.POSITIVE_INFINITY,
         heldThrough: () => deps.membership.heldThrough,
         serviceTruncatesThrough: () => retention?.truncateThrough?.() ?? 0,
+        lostSlots: () => deps.repairer.lostSlots,
+        markHistory: (slot) => log.history?.markHistory(slot),
       },
       options.retentionBytes,
     );
@@ -222,12 +228,12 @@ export class StateManager {
   }
 
   /**
-   * True if the slots that the state needs next are truncated or of no use to it, so only a peer's snapshot can help. Never
+   * True if the slots that the state needs next are truncated, damaged or of no use to it, so only a peer's snapshot can help. Never
    * true for a witness, which votes but keeps no state.
    */
   get isBehindLog(): boolean {
     const { state } = this.ports;
-    if (state.needsPeerSnapshot === true) return true;
+    if (state.needsPeerSnapshot === true || this.applier.damage !== null) return true;
     return !this.options.witness && state.appliedThrough < this.driver.truncatedThrough;
   }
 
@@ -236,9 +242,16 @@ export class StateManager {
     return this.receiver.active && this.unloadedSnapshot < Number.POSITIVE_INFINITY;
   }
 
+  /** True while this replica's history may differ from that of the others (S12). */
+  get isDisputed(): boolean {
+    return this.divergedAt > 0 || this.divergence.contestedSlot !== null;
+  }
+
   /** Through this slot the replica has every chosen value on its disk. */
   get durableThrough(): Slot {
-    return durableThrough(this.trust.isTrusted, this.ports.state, this.driver);
+    const { state } = this.ports;
+    const through = durableThrough(this.trust.isTrusted, state, this.driver);
+    return this.applier.damage === null ? through : Math.min(through, state.durableThrough);
   }
 
   // Driven by the replica
@@ -261,10 +274,26 @@ export class StateManager {
     this.catchUpRetention.tick();
     this.receiver.tick();
     this.repair();
-    if (this.trust.isTrusted && !this.driver.hasFailed) this.truncator.truncate();
+    if (!this.trust.isTrusted || this.driver.hasFailed) return;
+    this.truncator.truncate();
+    this.coverLostSlots();
+  }
+
+  /** A lost slot can be truncated only when a snapshot covers it and alpha further slots (S9). */
+  private coverLostSlots(): void {
+    const { lostSlots } = this.deps.repairer;
+    if (lostSlots.length === 0) return;
+    this.deps.repairer.onTruncating(this.truncator.truncatedThrough);
+    const lost = Math.max(...lostSlots);
+    const needed = lost + this.node.history.alpha;
+    const { appliedThrough, durableThrough: snapshotSlot } = this.ports.state;
+    this.deps.proposeNoopsAfter(lost);
+    if (snapshotSlot < needed && appliedThrough >= needed && !this.applier.isTakingSnapshot)
+      this.deps.service.snapshots?.onWanted?.();
   }
 
   close(): void {
+    if (this.trust.isTrusted && !this.driver.hasFailed) this.truncator.markHistory(1);
     this.receiver.abort('stopping');
     this.sender.closeAll();
   }

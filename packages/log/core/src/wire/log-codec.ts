@@ -10,6 +10,7 @@
  *
  * Invalid input is rejected with KVD_BAD_FRAME. Decoded byte arrays are views on the input.
  */
+import { crc32 } from 'node:zlib';
 import type {
   Ballot,
   Configuration,
@@ -161,6 +162,11 @@ export const logEntryCodec: Codec<LogEntry> = record('log entry', {
 /** About how many bytes a message with this value takes. */
 export function valueBytesHint(value: Value): number {
   return (value.type === 'batch' ? value.bytes.length : 0) + ENTRY_OVERHEAD_BYTES;
+}
+
+/** The same on every replica, whatever the ballot at which it has stored the value. */
+export function checksumOfValue(value: Value): number {
+  return crc32(value.type === 'batch' ? value.bytes : encodeAs(valueCodec, value));
 }
 
 export function encodeConfigurations(configurations: readonly ConfigurationAt[]): Uint8Array {

@@ -102,6 +102,8 @@ function bytesHint(message: PeerMessage, protocol: SizeHints): number {
       return entriesBytesHint(message.accepted);
     case 'chosen':
       return entriesBytesHint(message.entries);
+    case 'repair-reply':
+      return entriesBytesHint(message.copies.map(({ entry }) => entry));
     case 'forward':
     case 'forward-asked':
       return OVERHEAD_BYTES + protocol.requestBytesHint(message.request);

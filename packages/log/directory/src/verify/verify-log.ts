@@ -1,6 +1,7 @@
 /**
  * Verifies a replica's Paxos log at startup (ARCHITECTURE, "The log"). One pass over the log's database shows whether
- * it still has every write that the replica acknowledged, or may have lost a promise. It never repairs. On a real disk
+ * it still has every write that the replica acknowledged, or may have lost a promise. It never repairs, and reads no
+ * history (WAL.md, rule L9). On a real disk
  * it runs in a child process (verify-main.ts), because LevelDB may crash on a corrupt table.
  *
  * Each batch of the database stores a numbered marker: a commit record that lists the log entries and other records in that
@@ -13,13 +14,11 @@ import {
   checkedEntry,
   damaged,
   entriesFrom,
-  type EntryRun,
-  inRuns,
-  isPointer,
+  recordsAfter,
   run,
-  type StoredEntry,
+  scanLog,
   type Coroutine,
-  wait,
+  sleepSync,
   forEachPair,
   loadLog,
   lostTailError,
@@ -33,6 +32,8 @@ import {
   type WalFiles,
   WalReplay,
 } from '@kvd/storage';
+
+const PAGE_BYTES = 4 * 1024 * 1024;
 
 /** Count and checksum of the entries of one write: as listed in its marker, and as found. */
 interface Tally {
@@ -77,16 +78,15 @@ export function verifyLog(
 function verifyEntries(
   store: OrderedStore,
   files: WalFiles,
-  { series, recovered }: LoadedLog,
+  loaded: LoadedLog,
   tallies: ReadonlyMap<MarkerNumber, Tally>,
   done: Done<RecoveredLog | null>,
 ): void {
+  const { series, recovered, head } = loaded;
   let entryCount = 0;
-  const pointers: StoredEntry[] = [];
   const onEntry = (pair: Pair): void => {
     // Throws if the entry is damaged.
     const entry = checkedEntry(series, pair);
-    if (isPointer(entry)) pointers.push(entry);
     const tally = tallies.get(series.ownerOf(entry.slot) ?? 0);
     if (tally !== undefined) {
       const [, storedEntry] = pair;
@@ -96,23 +96,29 @@ function verifyEntries(
     }
     entryCount += 1;
   };
-  forEachPair(store.range(entriesFrom(recovered.truncatedThrough + 1)), onEntry, (readError) => {
+  forEachPair(store.range(entriesFrom(recordsAfter(head) + 1)), onEntry, (readError) => {
     const end = (error: Error | null): void => done(error, error === null ? recovered : null);
     const error = readError ?? countError(series.slotCount, entryCount) ?? checksumError(tallies);
-    if (error !== null || pointers.length === 0) end(error);
-    else run(store, verifyPointers(files, pointers), end);
+    if (error !== null || head.wal === null) end(error);
+    else run(store, verifyVotes(store, files, loaded), end);
   });
 }
 
-/** Reads the entries in the write-ahead log asynchronously, so that the process can show that it is alive. */
-function* verifyPointers(files: WalFiles, pointers: readonly StoredEntry[]): Coroutine {
-  for (const entries of inRuns(pointers) as EntryRun[]) {
-    try {
-      entries.decode(yield* wait<Buffer>((done) => files.read(entries.segment, entries, done)));
-    } catch {
-      // This read retries, and tells an unreadable sector from other failures.
-      entries.readSync(files);
+/** Reads the chosen slots that are not history. Loading the log has read the later ones. */
+function* verifyVotes(store: OrderedStore, files: WalFiles, { head, sealed }: LoadedLog): Coroutine {
+  const { chosenThrough } = head;
+  const log = { store, files, sealed, recent: () => undefined, chosenThrough };
+  for (let fromSlot = Math.max(head.truncatedThrough, head.historyThrough) + 1; fromSlot <= chosenThrough; ) {
+    const query = { fromSlot, throughSlot: chosenThrough, bytesMax: PAGE_BYTES };
+    let page = yield* scanLog(log, query);
+    // A read error may pass.
+    for (const pauseMs of files.retryDelaysMs) {
+      if (page.damaged.length === 0) break;
+      sleepSync(pauseMs);
+      page = yield* scanLog(log, query);
     }
+    if (page.damaged[0] !== undefined) throw damaged(page.damaged[0].reason);
+    fromSlot = page.throughSlot + 1;
   }
 }
 

@@ -67,6 +67,7 @@ export function toHostOptions(
     batchBytes: required(values, 'batch-bytes'),
     batchCommands: required(values, 'batch-commands'),
     snapshotSlots: required(values, 'snapshot-slots'),
+    scrubIntervalMs: required(values, 'scrub-interval-ms'),
     logLevel: required(values, 'log-level'),
   };
   checkCombinations(options);

@@ -119,6 +119,10 @@ export const HOST_OPTION_TABLE = {
     'a site name, such as berlin',
     parseSite,
   ),
+  'scrub-interval-ms': integerOption(
+    'check the whole log for damage soon after the start, and then at this interval',
+    { min: 1, max: 366 * 86_400_000, defaultValue: 86_400_000 },
+  ),
   'log-level': parsedOption<(typeof LOG_LEVELS)[number]>(
     `log at this level: ${LOG_LEVELS.join(', ')}`,
     `one of ${LOG_LEVELS.join(', ')}`,

@@ -52,6 +52,7 @@ export interface HostOptions {
   readonly batchCommands: number;
   /** The number of applied slots that the log retains. */
   readonly snapshotSlots: number;
+  readonly scrubIntervalMs: number;
   readonly logLevel: (typeof LOG_LEVELS)[number];
 }
 

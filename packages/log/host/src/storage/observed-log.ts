@@ -24,6 +24,10 @@ export class ObservedLog implements LogStore {
     return this.#log.recovered;
   }
 
+  get history(): LogStore['history'] {
+    return this.#log.history;
+  }
+
   write(batch: Persist, done: Done<number>): void {
     const startMs = performance.now();
     this.#observer.onLogWriteStart();

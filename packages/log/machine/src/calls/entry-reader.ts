@@ -2,7 +2,7 @@
  * Reads the commands that apply() has received, for entries(). The batches come from the log, and the command index says
  * which of their commands were applied. A reader holds at most one page of the log in memory, and retains nothing on disk.
  */
-import { decodeBatch, type LogHandle } from '@kvd/log-core';
+import { decodeBatch, type LogHandle, UnrepairedError } from '@kvd/log-core';
 import type { LogEntry as StoredEntry, Slot } from '@kvd/paxos';
 import {
   checkOptionNames,
@@ -13,7 +13,7 @@ import {
   withCause,
 } from '@kvd/protocol/base';
 import type { EntriesOptions, LogEntry } from '../api.js';
-import type { AppliedSlot } from '../state/command-index.js';
+import type { AppliedSlot } from '../state/index-files.js';
 import type { MachineState } from '../state/machine-state.js';
 import { decodeValue } from '../values.js';
 import { entryCodec } from '../wire.js';
@@ -58,7 +58,7 @@ export class EntryReader {
     for (let next = from ?? commands.firstIndex; next <= lastIndex; ) {
       await this.until(() => next <= commands.lastIndex && (!follow || this.log.serving.isConfirmed), signal);
       check();
-      const batches = await this.readBatches(next, mustBeginAtFirst).finally(check);
+      const batches = await this.readBatches(next, mustBeginAtFirst, signal).finally(check);
       if (mustBeginAtFirst && batches.length === 0) next = commands.firstIndex;
       else mustBeginAtFirst = false;
       for (const [slot, batch] of batches) {
@@ -101,18 +101,20 @@ export class EntryReader {
   }
 
   /**
-   * The batch with this command, and perhaps later ones. None if the state was replaced meanwhile, or if `maySkip` is set
-   * and the command was truncated.
+   * The batch with this command, and perhaps later ones. None if the state was replaced meanwhile, if the batch was damaged
+   * and can be read again now, or if `maySkip` is set and the command was truncated.
    * @throws KvdError
    */
   private async readBatches(
     index: number,
     maySkip: boolean,
+    signal: AbortSignal | undefined,
   ): Promise<readonly (readonly [AppliedSlot, Uint8Array])[]> {
     const { commands } = this.state;
-    if (!this.checkRetained(index, maySkip) || index > commands.lastIndex) return [];
+    if (!(await this.checkRetained(index, maySkip)) || index > commands.lastIndex) return [];
+    let slots: readonly AppliedSlot[] = [];
     try {
-      const slots = await commands.slotsFrom(index);
+      slots = await commands.slotsFrom(index);
       const batches = await this.batchesOf(slots.map(({ slot }) => slot));
       const found = slots
         .slice(0, batches.length)
@@ -120,7 +122,12 @@ export class EntryReader {
       if (found.length === 0) throw new Error('the log lacks its slot');
       return found;
     } catch (cause) {
-      if (!this.checkRetained(index, maySkip)) return [];
+      if (!(await this.checkRetained(index, maySkip))) return [];
+      const slot = slots[0]?.slot ?? 0;
+      if (cause instanceof UnrepairedError) {
+        await this.until(() => !this.log.slots.awaitsRepair(slot), signal);
+        return [];
+      }
       throw withCause(
         new KvdError('KVD_STORAGE', `command ${index} cannot be read: ${messageOf(cause)}`),
         cause,
@@ -128,9 +135,11 @@ export class EntryReader {
     }
   }
 
-  private checkRetained(index: number, maySkip: boolean): boolean {
+  private async checkRetained(index: number, maySkip: boolean): Promise<boolean> {
     const { commands } = this.state;
     commands.trim(this.log.retention.truncatingThrough, this.log.slots.durableChosenThrough);
+    // If that fails, so does the read.
+    await commands.settle().catch(() => undefined);
     if (index < commands.firstIndex && !maySkip)
       throw new KvdError(
         'KVD_COMPACTED',

@@ -3,65 +3,43 @@
  * The log alone does not say that: it also has retries, duplicates and the batches of superseded leaders.
  *
  * The records form pages. Those since the last snapshot are in memory, and a replay creates them again. Each snapshot is
- * preceded by a file with its pages, which is named for the snapshot's slot and names that of the previous one. So the
- * files that count form a chain back from the current snapshot, and any other is left over from a crash.
+ * preceded by a file with its pages (index-files.ts), which is named for the snapshot's slot and names that of the
+ * previous one. So the files that count form a chain back from the current snapshot, and any other is left over from a
+ * crash. Of most files, memory has only a summary.
  *
  * The index is local. A replica that installs a peer's snapshot begins a new chain.
  */
 import type { Slot } from '@kvd/paxos';
-import { type Decoded, decodeAs, encodeAs, list, record, uint } from '@kvd/protocol/base';
-import { damaged, decodeBlock, encodeBlockFrame, StoreError } from '@kvd/storage';
+import { isDamage } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
+import {
+  type AppliedSlot,
+  type Extent,
+  type FileSummary,
+  IndexFiles,
+  PAGE_SLOTS,
+  type StoredPage,
+} from './index-files.js';
 import type { Head } from './metadata.js';
-import { numberedFiles } from './numbered-files.js';
-import { readBlockAt } from './snapshot-file.js';
 
-const PREFIX = 'commands-';
-const KIND = { contents: 1, page: 2 } as const;
-/** A page ends when it has this many slots, or its commands have this many bytes. */
-const PAGE_SLOTS = 256;
+/** A page ends when it has PAGE_SLOTS slots, or its commands have this many bytes. */
 const PAGE_BYTES = 1024 * 1024;
-/** The lengths of lists and blocks are limited only by the size of their file. */
-const UNLIMITED = 2 ** 32 - 1;
+/** The newest files keep their tables of contents in memory, because a short log is truncated among them. */
+const FILES_WITH_CONTENTS = 4;
+/** The summaries are saved when a start would have to read this many files. */
+const UNSAVED_FILES_MAX = 16;
 
-const slotCodec = record('slot', {
-  slot: uint('slot'),
-  /** The indexes of its first and last command. */
-  firstIndex: uint('index'),
-  lastIndex: uint('index'),
-  timeMs: uint('time'),
-  version: uint('version'),
-  /** The commands that were not applied, by their positions among all commands of the batch, in ascending order. */
-  skipped: list('skipped', UNLIMITED, uint('position')),
-});
-const pageCodec = list('slots', PAGE_SLOTS, slotCodec);
-const summaryCodec = record('page', {
-  firstSlot: uint('slot'),
-  firstIndex: uint('index'),
-  lastIndex: uint('index'),
-  commandBytes: uint('bytes'),
-  /** Where its block is, counted from the end of the table of contents. */
-  offset: uint('offset'),
-});
-const contentsCodec = record('contents', {
-  previousSlot: uint('slot'),
-  pages: list('pages', UNLIMITED, summaryCodec),
-});
-
-/** A slot in which at least one command was applied. */
-export type AppliedSlot = Decoded<typeof slotCodec>;
-
-interface Page {
-  readonly firstSlot: Slot;
-  readonly firstIndex: number;
+interface Page extends Extent {
   lastIndex: number;
   commandBytes: number;
-  /** The bytes of the commands in all earlier pages. */
-  readonly bytesBefore: number;
-  slots: AppliedSlot[] | { readonly fileSlot: Slot; readonly position: number };
+  readonly slots: AppliedSlot[];
 }
 
-export type StoredPage = Omit<Page, 'bytesBefore'>;
+export interface IndexedFile {
+  readonly summary: FileSummary;
+  /** Null unless the table of contents is in memory. */
+  pages: readonly StoredPage[] | null;
+}
 
 /** The pages of one snapshot. */
 export interface CapturedPages {
@@ -70,48 +48,77 @@ export interface CapturedPages {
   readonly pages: readonly Page[];
 }
 
+export interface IndexListener {
+  onRepaired(reason: string): void;
+  /** Both copies of a file are damaged. */
+  onLost(message: string): void;
+}
+
 export class CommandIndex {
   /** The batches of the latest slots, until the log on disk has them as chosen. */
   readonly recentBatches = new Map<Slot, Uint8Array>();
   /** The last command of the last slot that was applied completely. */
   lastIndex = 0;
+  private readonly files: IndexFiles;
+  /** The files that have slots of the log, the oldest first, and the total size of their commands. */
+  private chain: IndexedFile[] = [];
+  private chainBytes = 0;
+  private unsavedFiles = 0;
   private pages: Page[] = [];
-  private openPage: (Page & { slots: AppliedSlot[] }) | null = null;
+  private openPage: Page | null = null;
   private snapshotSlot: Slot = 0;
+  private truncatedThrough: Slot = 0;
+  /** Reads the table of contents of the file in which the log begins. */
+  private loading: Promise<void> | null = null;
 
-  constructor(private readonly files: MachineFiles) {}
+  constructor(
+    files: MachineFiles,
+    private readonly listener?: IndexListener,
+  ) {
+    this.files = new IndexFiles(files, (reason) => listener?.onRepaired(reason));
+  }
 
-  /** Reads the pages up to the snapshot of this slot. */
-  async readChain(snapshotSlot: Slot): Promise<readonly StoredPage[]> {
-    const names = new Set(await this.files.list());
-    const files: StoredPage[][] = [];
-    for (let fileSlot = snapshotSlot; names.delete(PREFIX + fileSlot); ) {
-      const contents = await this.readContents(fileSlot);
-      if (contents === null) break;
-      const { pages, start, previousSlot } = contents;
-      files.push(
-        pages.map(({ offset, ...page }) => ({ ...page, slots: { fileSlot, position: start + offset } })),
-      );
-      fileSlot = previousSlot;
+  /** Finds the files up to the snapshot of this slot. */
+  async readChain(snapshotSlot: Slot): Promise<readonly IndexedFile[]> {
+    const existing = await this.files.list();
+    const saved = new Map(
+      (existing.size > UNSAVED_FILES_MAX ? await this.files.readSummaries() : []).map((each) => [
+        each.slot,
+        each,
+      ]),
+    );
+    const chain: IndexedFile[] = [];
+    this.unsavedFiles = 0;
+    for (let slot = snapshotSlot; existing.has(slot); ) {
+      const summary = saved.get(slot);
+      const file =
+        summary === undefined
+          ? await this.unlessLost(slot, () => this.files.readContents(slot))
+          : { summary, pages: null };
+      if (file === null || file.summary.previousSlot >= slot) break;
+      if (summary === undefined) this.unsavedFiles += 1;
+      chain.push({ summary: file.summary, pages: chain.length < FILES_WITH_CONTENTS ? file.pages : null });
+      slot = file.summary.previousSlot;
     }
-    return files.reverse().flat();
+    return chain.reverse();
   }
 
   /** Continues from a snapshot. */
-  reset({ slot, index }: Head, chain: readonly StoredPage[]): void {
+  reset({ slot, index }: Head, chain: readonly IndexedFile[]): void {
+    this.chain = [...chain];
+    this.chainBytes = chain.reduce((bytes, { summary }) => bytes + summary.commandBytes, 0);
     this.pages = [];
-    for (const page of chain) this.pages.push({ ...page, bytesBefore: this.totalBytes });
     this.openPage = null;
     this.recentBatches.clear();
     this.snapshotSlot = slot;
+    this.truncatedThrough = 0;
     this.lastIndex = index;
   }
 
   add(applied: AppliedSlot, commandBytes: number, batch: Uint8Array): void {
     const { slot, firstIndex, lastIndex } = applied;
     if (this.openPage === null) {
-      const bytesBefore = this.totalBytes;
-      this.openPage = { firstSlot: slot, firstIndex, lastIndex, commandBytes: 0, bytesBefore, slots: [] };
+      this.openPage = { firstSlot: slot, firstIndex, lastIndex, commandBytes: 0, slots: [] };
       this.pages.push(this.openPage);
     }
     const page = this.openPage;
@@ -129,27 +136,65 @@ export class CommandIndex {
       if (slot > chosenThrough) break;
       this.recentBatches.delete(slot);
     }
+    if (truncatedThrough <= this.truncatedThrough) return;
+    this.truncatedThrough = truncatedThrough;
+    this.dropFilesThrough(truncatedThrough);
     while (this.pages[0] !== undefined && this.pages[0].firstSlot <= truncatedThrough)
       if (this.pages.shift() === this.openPage) this.openPage = null;
+    void this.settle().catch(() => undefined);
   }
 
-  /** The oldest command that can be read. If there is none, the next one. */
+  /** The oldest command that can be read. If there is none, the next one. It may be too low until settle() has resolved. */
   get firstIndex(): number {
+    for (const { summary, pages } of this.chain) {
+      const first =
+        pages === null ? summary : pages.find(({ firstSlot }) => firstSlot > this.truncatedThrough);
+      if (first !== undefined && first.firstIndex > 0) return first.firstIndex;
+    }
     return this.pages[0]?.firstIndex ?? this.lastIndex + 1;
   }
 
-  /** The slot from which the log has the newest commands with this many bytes, or all that it has. */
-  slotOfLast(bytes: number): Slot {
-    const { totalBytes } = this;
-    const position = this.countPages(({ bytesBefore }) => totalBytes - bytesBefore >= bytes) - 1;
-    return this.pages[Math.max(0, position)]?.firstSlot ?? Number.POSITIVE_INFINITY;
+  /** Finds out where in its oldest file the log begins. @throws if the disk fails */
+  async settle(): Promise<void> {
+    for (
+      let [first] = this.chain;
+      first?.pages === null && first.summary.firstSlot <= this.truncatedThrough;
+      [first] = this.chain
+    ) {
+      const file = first;
+      this.loading ??= this.contentsOf(file)
+        .then((pages) => void (file.pages = pages))
+        .finally(() => (this.loading = null));
+      await this.loading;
+    }
   }
 
-  /** The slot with this command, which must be from firstIndex through lastIndex, and a few later ones. @throws StoreError */
+  /** The slot from which the log has the newest commands with this many bytes, or all that it has. It keeps whole files. */
+  slotOfLast(bytes: number): Slot {
+    let laterBytes = this.pages.reduce((sum, { commandBytes }) => sum + commandBytes, this.chainBytes);
+    for (const { summary } of this.chain) {
+      laterBytes -= summary.commandBytes;
+      if (laterBytes < bytes) return summary.firstSlot;
+    }
+    return this.pages[0]?.firstSlot ?? Number.POSITIVE_INFINITY;
+  }
+
+  /**
+   * The slot with this command, which must be from firstIndex through lastIndex, and a few later ones. None if their file
+   * turns out to be lost. @throws if the disk fails
+   */
   async slotsFrom(index: number): Promise<readonly AppliedSlot[]> {
-    const { slots } = this.pages[this.countPages(({ lastIndex }) => lastIndex < index)] as Page;
-    const all = Array.isArray(slots) ? slots : await this.readPage(slots.fileSlot, slots.position);
-    return all.filter(({ lastIndex }) => lastIndex >= index);
+    const hasCommand = ({ lastIndex }: Pick<Extent, 'lastIndex'>): boolean => lastIndex >= index;
+    const recent =
+      this.pages[0] !== undefined && this.pages[0].firstIndex <= index
+        ? this.pages.find(hasCommand)
+        : undefined;
+    if (recent !== undefined) return recent.slots.filter(hasCommand);
+    const file = this.chain.find(({ summary }) => hasCommand(summary));
+    const page = file && (await this.contentsOf(file))?.find(hasCommand);
+    if (!page) return [];
+    const { slot } = file.summary;
+    return (await this.unlessLost(slot, () => this.files.readPage(slot, page)))?.filter(hasCommand) ?? [];
   }
 
   // Files
@@ -157,89 +202,68 @@ export class CommandIndex {
   /** Called when a snapshot is captured. */
   capture(slot: Slot): CapturedPages {
     this.openPage = null;
-    const pages = this.pages.slice(this.countPages(({ slots }) => !Array.isArray(slots)));
-    return { previousSlot: this.snapshotSlot, slot, pages };
+    return { previousSlot: this.snapshotSlot, slot, pages: [...this.pages] };
   }
 
   /** Writes the file. Returns the function to call once the snapshot is on disk too. */
   async write({ previousSlot, slot, pages }: CapturedPages): Promise<() => void> {
     // A snapshot of the same slot has replaced a damaged one.
     if (slot === previousSlot) return () => undefined;
-    const blocks: Buffer[] = [];
-    let length = 0;
-    const summaries = pages.map((page) => {
-      const offset = length;
-      const block = encodeBlockFrame(KIND.page, encodeAs(pageCodec, page.slots as AppliedSlot[]));
-      blocks.push(block);
-      length += block.length;
-      return { ...page, offset };
-    });
-    const contents = encodeBlockFrame(
-      KIND.contents,
-      encodeAs(contentsCodec, { previousSlot, pages: summaries }),
-    );
-    const draft = await this.files.createDraft();
-    try {
-      await draft.append(Buffer.concat([contents, ...blocks]));
-      await draft.commit(PREFIX + slot);
-    } finally {
-      await draft.discard();
-    }
+    const file = await this.files.write(slot, previousSlot, pages);
     return () => {
       this.snapshotSlot = slot;
-      for (const [at, page] of pages.entries())
-        page.slots = { fileSlot: slot, position: contents.length + (summaries[at]?.offset ?? 0) };
+      this.pages = this.pages.filter(({ firstSlot }) => firstSlot > slot);
+      this.chain.push({ ...file });
+      this.chainBytes += file.summary.commandBytes;
+      this.unsavedFiles += 1;
+      const older = this.chain.at(-1 - FILES_WITH_CONTENTS);
+      if (older !== undefined && older.summary.firstSlot > this.truncatedThrough) older.pages = null;
     };
   }
 
-  /** Removes the files that are before the first page, or after the current snapshot. */
-  async removeUnusedFiles(): Promise<void> {
-    for (const { name, number } of await numberedFiles(this.files, PREFIX)) {
-      const firstSlot = this.pages[0]?.firstSlot ?? Number.POSITIVE_INFINITY;
-      if (number < firstSlot || number > this.snapshotSlot) await this.files.remove(name);
-    }
+  /** Removes the files that are not in the chain, and saves the summaries of the others if that is due. */
+  async tidy(): Promise<void> {
+    await this.files.removeExcept(
+      (slot) =>
+        slot >= (this.chain[0]?.summary.slot ?? Number.POSITIVE_INFINITY) && slot <= this.snapshotSlot,
+    );
+    if (Math.min(this.unsavedFiles, this.chain.length) < UNSAVED_FILES_MAX) return;
+    await this.files.writeSummaries(this.chain.map(({ summary }) => summary));
+    this.unsavedFiles = 0;
   }
 
-  /** Returns null if the file is damaged. The older commands cannot be read then, but the state is intact. */
-  private async readContents(
-    slot: Slot,
-  ): Promise<(Decoded<typeof contentsCodec> & { start: number }) | null> {
+  /** Verifies and repairs the first file after this slot, and returns its slot. Null if there is none. */
+  async scrubAfter(afterSlot: Slot): Promise<Slot | null> {
+    const slot = this.chain.find(({ summary }) => summary.slot > afterSlot)?.summary.slot;
+    if (slot === undefined) return null;
+    await this.unlessLost(slot, () => this.files.scrub(slot));
+    return slot;
+  }
+
+  private async contentsOf({ summary: { slot }, pages }: IndexedFile): Promise<readonly StoredPage[] | null> {
+    return pages ?? (await this.unlessLost(slot, () => this.files.readContents(slot)))?.pages ?? null;
+  }
+
+  /** Null if both copies of the file are damaged. The commands through its slot cannot be read then, but the state is intact. */
+  private async unlessLost<T>(slot: Slot, read: () => Promise<T>): Promise<T | null> {
     try {
-      const { body, bytes } = await this.readBlock(slot, 0);
-      return { ...decodeAs(contentsCodec, body, 'contents'), start: bytes.length };
+      return await read();
     } catch (error) {
-      if (error instanceof StoreError && error.kind === 'damaged') return null;
-      throw error;
+      if (!isDamage(error)) throw error;
+      // A file that was truncated meanwhile is rightly gone.
+      const isKnown = this.chain.some(({ summary }) => summary.slot === slot);
+      if (isKnown || slot > this.truncatedThrough)
+        this.listener?.onLost(
+          `both copies of the index of the commands through slot ${slot} are damaged; the log now begins after them, and the state is intact`,
+        );
+      if (isKnown) this.dropFilesThrough(slot);
+      return null;
     }
   }
 
-  private async readPage(fileSlot: Slot, position: number): Promise<readonly AppliedSlot[]> {
-    return decodeAs(pageCodec, (await this.readBlock(fileSlot, position)).body, 'page');
-  }
-
-  private async readBlock(fileSlot: Slot, position: number): Promise<ReturnType<typeof decodeBlock>> {
-    const file = await this.files.open(PREFIX + fileSlot);
-    try {
-      return decodeBlock(await readBlockAt(file, position, file.size), { damagedError: damaged });
-    } finally {
-      await file.close();
-    }
-  }
-
-  private get totalBytes(): number {
-    const last = this.pages.at(-1);
-    return last === undefined ? 0 : last.bytesBefore + last.commandBytes;
-  }
-
-  /** The number of leading pages that meet a condition which no later page meets. */
-  private countPages(isBefore: (page: Page) => boolean): number {
-    let low = 0;
-    let high = this.pages.length;
-    while (low < high) {
-      const middle = (low + high) >>> 1;
-      if (isBefore(this.pages[middle] as Page)) low = middle + 1;
-      else high = middle;
-    }
-    return low;
+  private dropFilesThrough(slot: Slot): void {
+    const count = this.chain.findIndex(({ summary }) => summary.slot > slot);
+    for (const { summary } of this.chain.splice(0, count < 0 ? this.chain.length : count))
+      this.chainBytes -= summary.commandBytes;
   }
 }

@@ -15,12 +15,12 @@ import {
 } from '@kvd/log-core';
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
 import { type ClusterMs, KvdError, messageOf, PAGE_BYTES_MAX } from '@kvd/protocol/base';
-import { StoreError } from '@kvd/storage';
+import { isDamage, StoreError } from '@kvd/storage';
 import type { Machine } from '../machine.js';
 import type { DraftFile, MachineOptions, MachinePorts, ReadableFile } from '../ports.js';
 import { iterateUntilAborted } from '../until-aborted.js';
 import type { Group } from '../wire.js';
-import { type CapturedPages, CommandIndex, type StoredPage } from './command-index.js';
+import { type CapturedPages, CommandIndex, type IndexedFile } from './command-index.js';
 import type { IdTable } from './id-table.js';
 import { type EncodedTimer, inBlocks, MachineDriver, MachineError } from './machine-driver.js';
 import { EMPTY_HEAD, type Head, Metadata } from './metadata.js';
@@ -52,6 +52,12 @@ interface CapturedSnapshot {
   readonly pages: CapturedPages;
 }
 
+interface StoredSnapshot {
+  readonly name: string;
+  readonly head: Head;
+  wasSent: boolean;
+}
+
 export class MachineState implements StateMachine {
   metadata = new Metadata();
   readonly driver: MachineDriver;
@@ -60,7 +66,9 @@ export class MachineState implements StateMachine {
   readonly guard: ReplayGuard;
   readonly sessionIdleMs: number;
   /** The latest intact snapshot. */
-  stored: { readonly name: string; readonly head: Head; wasSent: boolean } | null = null;
+  stored: StoredSnapshot | null = null;
+  /** What was wrong with the last snapshot, until another has replaced it. */
+  private snapshotDamage = '';
   /** Why the last snapshot could not be written, or ''. */
   snapshotError = '';
   // The replica sets these three.
@@ -94,7 +102,16 @@ export class MachineState implements StateMachine {
   ) {
     this.driver = new MachineDriver(machine, ports.files);
     this.schedule = new SnapshotSchedule(options.snapshotSlots, ports, () => this.rank);
-    this.commands = new CommandIndex(ports.files);
+    this.commands = new CommandIndex(ports.files, {
+      onRepaired: (reason) => {
+        ports.trace.event('warn', 'file-damaged', { reason });
+        ports.listeners?.onRepair?.('history', reason);
+      },
+      onLost: (reason) => {
+        ports.trace.event('warn', 'file-damaged', { reason });
+        ports.listeners?.onHistoryLost?.(reason);
+      },
+    });
     this.guard = new ReplayGuard(ports.log.recovered.identity, this.driver.version);
     this.sessionIdleMs = options.sessionIdleMs ?? SESSION_IDLE_MS;
     this.store = new SnapshotStore(ports.files, this.complete);
@@ -330,10 +347,9 @@ export class MachineState implements StateMachine {
       const onStored = await this.commands.write(captured.pages);
       const { name, bytes } = await this.store.write(captured.blocks, () => this.checkWanted(generation));
       onStored();
-      this.stored = { name, head: captured.head, wasSent: false };
+      this.onSnapshotStored({ name, head: captured.head, wasSent: false }, bytes);
       this.guard.base = 'snapshot';
       this.snapshotError = '';
-      this.schedule.onStored(bytes);
       await this.store.removeOlder();
       if (this.driver.hasOwnStorage) await this.journal.removeBefore(captured.journalFile);
     } catch (error) {
@@ -341,7 +357,7 @@ export class MachineState implements StateMachine {
       if (generation === this.generation) this.onSnapshotFailed(error);
     }
     // The next snapshot tries again.
-    await this.commands.removeUnusedFiles().catch(() => undefined);
+    await this.commands.tidy().catch(() => undefined);
   }
 
   private onSnapshotFailed(error: unknown): void {
@@ -367,9 +383,7 @@ export class MachineState implements StateMachine {
     if (stored === null) throw new KvdError('KVD_UNAVAILABLE', 'the first snapshot is being written');
     stored.wasSent = true;
     const onFailure = (error: unknown): never => {
-      // The state in memory is intact, and replaces the file.
-      if (this.stored === stored) this.stored = null;
-      this.schedule.isWanted = true;
+      this.onSnapshotUnreadable(stored, error);
       throw new KvdError('KVD_UNAVAILABLE', `${stored.name}: ${messageOf(error)}`);
     };
     return this.store.createReader(
@@ -377,6 +391,31 @@ export class MachineState implements StateMachine {
       stored.head,
       onFailure,
     );
+  }
+
+  /** The state in memory is intact, and replaces the file. */
+  onSnapshotUnreadable(stored: StoredSnapshot, error: unknown): void {
+    if (this.stored !== stored) return;
+    this.stored = null;
+    this.schedule.isWanted = true;
+    if (isDamage(error)) this.onSnapshotDamaged(stored.name, error);
+  }
+
+  private onSnapshotDamaged(name: string, { message }: StoreError): void {
+    this.snapshotDamage = `the file ${name} is damaged: ${message}`;
+    this.ports.trace.event('warn', 'file-damaged', { reason: this.snapshotDamage });
+  }
+
+  private onSnapshotStored(stored: StoredSnapshot, bytes: number): void {
+    this.stored = stored;
+    this.schedule.onStored(bytes);
+    if (this.snapshotDamage !== '') this.ports.listeners?.onRepair?.('state', this.snapshotDamage);
+    this.snapshotDamage = '';
+  }
+
+  /** See CommandIndex.scrubAfter(). A repair must not overlap with the removal of files. */
+  async scrubIndexAfter(slot: Slot): Promise<Slot | null> {
+    return this.enqueue(async () => (this.isClosed ? null : this.commands.scrubAfter(slot)));
   }
 
   createInstaller(): SnapshotInstaller {
@@ -404,7 +443,7 @@ export class MachineState implements StateMachine {
     this.hasDiverged = false;
     this.commands.trim(this.appliedThrough, this.appliedThrough);
     await this.store.removeOlder();
-    await this.commands.removeUnusedFiles();
+    await this.commands.tidy();
   }
 
   reload(done: Done<void>): void {
@@ -432,10 +471,10 @@ export class MachineState implements StateMachine {
       if (driver.index < head[required] || (driver.index <= head.index && driver.mayJustHaveMigrated(head)))
         await this.restore(file, end, head);
       this.adopt(metadata, 'snapshot', chain);
-      this.stored = { name, head: { ...head }, wasSent: false };
-      this.schedule.onStored(file.size);
+      this.onSnapshotStored({ name, head: { ...head }, wasSent: false }, file.size);
     } catch (error) {
-      if (!(error instanceof StoreError && error.kind === 'damaged')) throw error;
+      if (!isDamage(error)) throw error;
+      this.onSnapshotDamaged(name, error);
       this.ports.trace.event('error', 'snapshot-read-failed', { error: `${name}: ${error.message}` });
       this.adopt(new Metadata(), 'damaged-snapshot');
     } finally {
@@ -450,7 +489,7 @@ export class MachineState implements StateMachine {
     await this.driver.restore(this.untilCanceled(readMachineBytes(file, from)), { index, version });
   }
 
-  private adopt(metadata: Metadata, base: ReplayBase, chain: readonly StoredPage[] = []): void {
+  private adopt(metadata: Metadata, base: ReplayBase, chain: readonly IndexedFile[] = []): void {
     this.earlierIds.push(this.metadata.ids);
     this.metadata = metadata;
     this.guard.base = base;
@@ -463,9 +502,12 @@ export class MachineState implements StateMachine {
 
   // Asynchronous work
 
-  private enqueue(work: () => Promise<void>): Promise<void> {
+  private enqueue<T>(work: () => Promise<T>): Promise<T> {
     const result = this.queue.then(work);
-    this.queue = result.catch(() => undefined);
+    this.queue = result.then(
+      () => undefined,
+      () => undefined,
+    );
     return result;
   }
 

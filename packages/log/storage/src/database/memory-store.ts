@@ -69,6 +69,11 @@ export class MemoryContent {
 
   get(key: Buffer): Buffer | undefined {
     this.assertReadable();
+    return this.peek(key);
+  }
+
+  /** Like get(), but it never fails. */
+  peek(key: Buffer): Buffer | undefined {
     return this.pairs.get(keyText(key))?.[1];
   }
 

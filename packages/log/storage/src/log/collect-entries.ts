@@ -2,7 +2,7 @@
 import type { Done } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import type { OrderedStore, Pair } from '../database/ordered-store.js';
-import { asStoreError } from '../errors.js';
+import { isDamage } from '../errors.js';
 import { decodeEntryRecord, entryKey, isPointer, keyNumber, type StoredEntry } from './log-records.js';
 
 const PAIRS_PER_READ = 64;
@@ -14,27 +14,23 @@ export interface EntryQuery {
   readonly bytesMax: number;
 }
 
-export interface CollectedEntries {
-  readonly entries: readonly StoredEntry[];
-  /** True if the next entry did not fit. */
-  readonly isFull: boolean;
-}
-
-/** The entries that `recent` returns are newer than those of the database, and take precedence. */
+/**
+ * It stops before a slot whose record is missing or damaged. The entries that `recent` returns are newer than those of
+ * the database, and take precedence.
+ */
 export function collectEntries(
   store: OrderedStore,
   recent: (slot: Slot) => StoredEntry | undefined,
   { fromSlot, throughSlot, bytesMax }: EntryQuery,
-  done: Done<CollectedEntries>,
+  done: Done<readonly StoredEntry[]>,
 ): void {
   const reader = store.range({ gte: entryKey(fromSlot), lt: entryKey(throughSlot + 1) });
   const entries: StoredEntry[] = [];
   let bytes = 0;
-  let isFull = false;
   /** These three functions return false if the result is full, or the next slot is missing. */
   const take = (entry: StoredEntry, recordBytes: number): boolean => {
     const entryBytes = isPointer(entry) ? entry.length : recordBytes;
-    isFull = entries.length > 0 && bytes + entryBytes > bytesMax;
+    const isFull = entries.length > 0 && bytes + entryBytes > bytesMax;
     if (isFull || entry.slot !== fromSlot + entries.length) return false;
     entries.push(entry);
     bytes += entryBytes;
@@ -53,7 +49,7 @@ export function collectEntries(
     (take(decodeEntryRecord(key, record).entry, record.length) && takeRecent());
   const end = (error: Error | null): void => {
     reader.close();
-    done(error, { entries, isFull });
+    done(error, entries);
   };
   const readNextPage = (): void =>
     reader.next(PAIRS_PER_READ, (error, pairs) => {
@@ -62,7 +58,7 @@ export function collectEntries(
       try {
         wantsMore = takeRecent() && pairs.length > 0 && pairs.every(takeStored);
       } catch (thrown) {
-        return end(asStoreError(thrown));
+        return end(isDamage(thrown) ? null : (thrown as Error));
       }
       if (wantsMore) readNextPage();
       else end(null);

@@ -1,7 +1,8 @@
 /**
  * Writes the database of the Paxos log. Each batch is one write of the log, or a checkpoint of its write-ahead log.
  *
- * Besides one entry per slot, the database stores (log-records.ts):
+ * Besides one entry per slot that is not sealed, the database stores (log-records.ts):
+ * - one record per sealed segment;
  * - the head: one record with the promised ballot and how far the log is chosen and truncated;
  * - the replica's identity, and the cluster's configurations (sets of members);
  * - markers: each batch stores a numbered commit record that lists what it wrote, so that lost records are detected.
@@ -18,23 +19,28 @@ import { asStoreError, damaged } from '../errors.js';
 import { checkedEntry, type LoadedLog } from './log-loader.js';
 import {
   CONFIGURATIONS_KEY,
+  type DatabaseUpdate,
   decodeMarkerRecord,
   encodeConfigurationsRecord,
   encodeEntryRecord,
   encodeHeadRecord,
   encodeIdentityRecord,
   encodeMarkerRecord,
+  encodeSealedRecord,
   entryKey,
   HEAD_KEY,
   IDENTITY_KEY,
   lastWriteOf,
   type LogUpdate,
   markerKey,
+  recordsAfter,
+  sealedKey,
   type StoredEntry,
   type StoredLogHead,
   type WalCheckpoint,
 } from './log-records.js';
 import type { MarkerSeries } from './marker-series.js';
+import type { SealedTable } from './sealed-table.js';
 
 /** The identity and configurations are rewritten if they keep the oldest marker alive for more writes than this. */
 const METADATA_AGE_WRITES_MAX = 64;
@@ -44,23 +50,26 @@ const MARKERS_SLACK = 4096;
 export class LogDatabase {
   /** As of the last successful batch. */
   head: StoredLogHead;
-  private readonly series: MarkerSeries;
+  readonly sealed: SealedTable;
+  /** Includes the batch in flight. */
+  readonly series: MarkerSeries;
   private readonly identity: Identity;
   private configurations: readonly ConfigurationAt[];
 
-  /** `onTruncated` is called after a batch that has deleted entries. */
+  /** `onDeleted` is called after a batch that has deleted this many records of entries, through this slot. */
   constructor(
     readonly store: OrderedStore,
-    { head, series, recovered }: LoadedLog,
-    private readonly onTruncated: (through: Slot) => void = () => undefined,
+    { head, series, sealed, recovered }: LoadedLog,
+    private readonly onDeleted: (through: Slot, count: number) => void = () => undefined,
   ) {
     this.head = head;
     this.series = series;
+    this.sealed = sealed;
     this.identity = recovered.identity;
     this.configurations = recovered.configurations;
   }
 
-  /** The number of entries. Like `lastWrite`, it is valid while no batch is in flight. */
+  /** The number of entries that have a record. Like `lastWrite`, it is valid while no batch is in flight. */
   get slotCount(): number {
     return this.series.slotCount;
   }
@@ -70,14 +79,16 @@ export class LogDatabase {
   }
 
   /** Atomic and synced. Only one may be in flight, and none may follow a failed one. */
-  write(update: LogUpdate, checkpoint: WalCheckpoint | null, done: Done<void>): void {
+  write(update: DatabaseUpdate, checkpoint: WalCheckpoint | null, done: Done<void>): void {
     try {
-      const { ops, head } = this.planWrite(update, checkpoint);
+      const { ops, head, deletedCount } = this.planWrite(update, checkpoint);
       this.store.batch(ops, (error) => {
         if (error !== null) return done(error, undefined);
-        const truncates = head.truncatedThrough > this.head.truncatedThrough;
+        const deletes = recordsAfter(head) > recordsAfter(this.head);
         this.head = head;
-        if (truncates) this.onTruncated(head.truncatedThrough);
+        if (update.sealed !== undefined) this.sealed.put(update.sealed);
+        this.sealed.dropThrough(head.truncatedThrough);
+        if (deletes) this.onDeleted(recordsAfter(head), deletedCount);
         done(null, undefined);
       });
     } catch (error) {
@@ -87,11 +98,13 @@ export class LogDatabase {
 
   /** Builds the database operations and the new head for a batch. Also adds the batch's marker to `series`. */
   private planWrite(
-    batch: LogUpdate,
+    batch: DatabaseUpdate,
     wal: WalCheckpoint | null,
-  ): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead } {
+  ): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead; readonly deletedCount: number } {
     const markerNumber = this.series.last + 1;
     const truncatedThrough = Math.max(batch.truncatedThrough ?? 0, this.head.truncatedThrough);
+    const sealedThrough = Math.max(batch.sealed?.lastSlot ?? 0, this.head.sealedThrough);
+    const deletedThrough = Math.max(truncatedThrough, sealedThrough);
     const ops: StoreOp[] = [];
     const writeIdentity = this.shouldRewrite(this.series.identityOwner, markerNumber);
     const writeConfigurations =
@@ -99,7 +112,7 @@ export class LogDatabase {
     this.configurations = batch.configurations ?? this.configurations;
 
     // The records of this write: entries, then the identity and configurations if needed.
-    const records = this.entryRecords(batch, markerNumber, truncatedThrough);
+    const records = this.entryRecords(batch, markerNumber, deletedThrough);
     let checksum = 0;
     let lastSlot = this.head.lastSlot;
     for (const [slot, op] of records) {
@@ -116,8 +129,16 @@ export class LogDatabase {
       });
     }
 
-    // The deletions: truncated entries, then the oldest markers if they no longer own anything.
-    this.truncate(truncatedThrough, ops);
+    if (batch.sealed !== undefined)
+      ops.push({
+        key: sealedKey(batch.sealed.lastSlot),
+        value: encodeSealedRecord(markerNumber, batch.sealed),
+      });
+
+    // The deletions: truncated segments, truncated and sealed entries, then the oldest markers if they own nothing.
+    for (const { lastSlot: slot } of this.sealed.through(truncatedThrough))
+      ops.push({ key: sealedKey(slot), value: null });
+    const deletedCount = this.deleteEntries(deletedThrough, ops);
     const slots = [...records.keys()];
     this.series.add({ slots, identity: writeIdentity, configurations: writeConfigurations });
     for (const dropped of this.series.dropUnusedOldest(markerNumber))
@@ -136,6 +157,9 @@ export class LogDatabase {
       oldestMarker,
       installedThrough,
       wal,
+      historyThrough: Math.max(batch.historyThrough ?? 0, this.head.historyThrough),
+      sealedThrough,
+      salts: batch.salts ?? this.head.salts,
     };
     const marker = {
       promised,
@@ -147,18 +171,18 @@ export class LogDatabase {
     };
     ops.push({ key: HEAD_KEY, value: encodeHeadRecord(markerNumber, head) });
     ops.push({ key: markerKey(markerNumber), value: encodeMarkerRecord(markerNumber, marker) });
-    return { ops, head };
+    return { ops, head, deletedCount };
   }
 
   /** The entries to write, each slot once: those of the batch, and old ones whose marker is to be removed. */
   private entryRecords(
     batch: LogUpdate,
     markerNumber: MarkerNumber,
-    truncatedThrough: Slot,
+    deletedThrough: Slot,
   ): Map<Slot, StoreOp> {
     const records = new Map<Slot, StoreOp>();
     const add = (entry: StoredEntry): void => {
-      if (entry.slot <= truncatedThrough) return;
+      if (entry.slot <= deletedThrough) return;
       const key = entryKey(entry.slot);
       records.set(entry.slot, { key, value: encodeEntryRecord(markerNumber, key, entry) });
     };
@@ -178,14 +202,16 @@ export class LogDatabase {
     return records;
   }
 
-  /** Appends to `ops` the deletions of the stored entries through this slot. */
-  private truncate(truncatedThrough: Slot, ops: StoreOp[]): void {
-    const through = Math.min(truncatedThrough, this.head.lastSlot);
-    for (let slot = this.head.truncatedThrough + 1; slot <= through; slot += 1) {
+  /** Appends to `ops` the deletions of the stored entries through this slot, and returns their number. */
+  private deleteEntries(deletedThrough: Slot, ops: StoreOp[]): number {
+    const { slotCount } = this.series;
+    const through = Math.min(deletedThrough, this.head.lastSlot);
+    for (let slot = recordsAfter(this.head) + 1; slot <= through; slot += 1) {
       if (this.series.ownerOf(slot) === undefined) continue;
       ops.push({ key: entryKey(slot), value: null });
       this.series.truncate(slot);
     }
+    return slotCount - this.series.slotCount;
   }
 
   /**

@@ -2,7 +2,8 @@
  * Loads a replica's Paxos log from its database: at startup, on a reload and for verification. Any inconsistency is
  * reported as corruption, and nothing is repaired.
  *
- * Besides one entry per slot, the database holds (log-records.ts):
+ * Besides one entry per slot that is not sealed, the database holds (log-records.ts):
+ * - one record per sealed segment;
  * - the head: one record with the promised ballot and how far the log is chosen and truncated;
  * - the replica's identity, and the cluster's configurations (sets of members);
  * - markers: each write stores a numbered commit record that lists the records it wrote.
@@ -44,14 +45,19 @@ import {
   decodeHeadRecord,
   decodeIdentityRecord,
   decodeMarkerRecord,
+  decodeSealedRecord,
+  recordsAfter,
+  sealedKey,
 } from './log-records.js';
 import { MarkerSeries } from './marker-series.js';
+import { SealedTable } from './sealed-table.js';
 
 export interface LoadedLog {
   /** What the Paxos core needs to resume. */
   readonly recovered: RecoveredLog;
   readonly head: StoredLogHead;
   readonly series: MarkerSeries;
+  readonly sealed: SealedTable;
 }
 
 const FIRST_MARKER = 1;
@@ -87,7 +93,7 @@ export function emptyLog(identity: Identity): LoadedLog {
     configurations: [],
     accepted: [],
   };
-  return { recovered, head, series };
+  return { recovered, head, series, sealed: new SealedTable() };
 }
 
 /** Loads a log whose WAL has been replayed. `onMarker` receives every marker, in order. Errors: StoreError damaged, or a disk error. */
@@ -121,7 +127,9 @@ export function loadLog(
             configurations,
             accepted,
           };
-          done(null, { recovered, head, series });
+          readSealed(store, head, (problem, sealed) =>
+            done(problem, problem === null ? { recovered, head, series, sealed } : null),
+          );
         });
       } catch (thrown) {
         fail(thrown);
@@ -169,6 +177,9 @@ function emptyHead(): StoredLogHead {
     oldestMarker: FIRST_MARKER,
     installedThrough: 0,
     wal: null,
+    historyThrough: 0,
+    sealedThrough: 0,
+    salts: [],
   };
 }
 
@@ -186,7 +197,7 @@ function readSeries(
     if (number !== series.last + 1)
       throw damaged(`marker ${series.last + 1} is missing: found ${number} instead`);
     last = decodeMarkerRecord(key, record);
-    const slots = last.slots.filter((slot) => slot > head.truncatedThrough);
+    const slots = last.slots.filter((slot) => slot > recordsAfter(head));
     series.add({ slots, identity: last.identity, configurations: last.configurations });
     onMarker(number, last);
   };
@@ -207,7 +218,7 @@ function readSeries(
 function checkSeries(series: MarkerSeries, last: MarkerNumber, head: StoredLogHead): void {
   if (series.last !== last)
     throw damaged(`the head was written by marker ${last}, but the last marker is ${series.last}`);
-  for (let slot = head.truncatedThrough + 1; slot <= head.chosenThrough; slot += 1) {
+  for (let slot = recordsAfter(head) + 1; slot <= head.chosenThrough; slot += 1) {
     if (series.ownerOf(slot) === undefined) throw damaged(`slot ${slot} is chosen, but no marker lists it`);
   }
 }
@@ -239,8 +250,8 @@ function readAccepted(
   done: Done<readonly LogEntry[]>,
 ): void {
   const accepted: StoredEntry[] = [];
-  let expectedCount = 0;
-  for (const [slot] of series.ownedSlots()) if (slot > head.chosenThrough) expectedCount += 1;
+  // checkSeries() has found every chosen slot.
+  const expectedCount = series.slotCount - Math.max(0, head.chosenThrough - recordsAfter(head));
   forEachPair(
     store.range(entriesFrom(head.chosenThrough + 1)),
     (pair) => accepted.push(checkedEntry(series, pair)),
@@ -260,6 +271,24 @@ function readAccepted(
       }
       done(null, entries);
     },
+  );
+}
+
+/** Reads the records of the sealed segments, and checks that they cover their slots without a gap. */
+function readSealed(store: OrderedStore, head: StoredLogHead, done: Done<SealedTable>): void {
+  const table = new SealedTable();
+  let through = head.truncatedThrough;
+  if (through >= head.sealedThrough) return done(null, table);
+  const gap = (): Error => damaged(`no sealed segment has slot ${through + 1}`);
+  const visit = ([key, record]: Pair): void => {
+    const sealed = decodeSealedRecord(key, record);
+    if (sealed.firstSlot > through + 1) throw gap();
+    table.all.push(sealed);
+    through = sealed.lastSlot;
+  };
+  const range = { gte: sealedKey(through + 1), lt: sealedKey(head.sealedThrough + 1) };
+  forEachPair(store.range(range), visit, (error) =>
+    done(error ?? (through < head.sealedThrough ? gap() : null), table),
   );
 }
 

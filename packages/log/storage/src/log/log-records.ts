@@ -7,12 +7,13 @@
  *     h          the head: promised ballot, chosenThrough, truncatedThrough, the WAL's checkpoint; written with every batch
  *     i          identity: the replica's id and its incarnation (the id of its data directory)
  *     m + number marker of the write with this number: a commit record that lists what it wrote
+ *     s + slot   the sealed segment that ends with this slot. Its slots have no records of their own
  *
  * Each `encode…Record` function encodes a record and wraps it in an envelope with a checksum and the number of the
  * write (`marker`) that stores it (record-envelope.ts). Each `decode…Record` function verifies and decodes one. No I/O.
  */
 import type { Ballot, ConfigurationAt, Identity, LogEntry, MarkerNumber, Persist, Slot } from '@kvd/paxos';
-import { bool, encodeAs, list, optional, record, str, uint } from '@kvd/protocol/base';
+import { bin, bool, encodeAs, list, optional, record, str, uint } from '@kvd/protocol/base';
 import {
   ballotCodec,
   decodeConfigurations,
@@ -37,6 +38,7 @@ export const HEAD_KEY = Buffer.from('h');
 export const IDENTITY_KEY = Buffer.from('i');
 const ENTRY_PREFIX = 'e';
 const MARKER_PREFIX = 'm';
+const SEALED_PREFIX = 's';
 
 export const entryKey = (slot: Slot): Buffer => numberKey(ENTRY_PREFIX, slot);
 export const entriesFrom = (slot: Slot): KeyRange => ({
@@ -46,6 +48,7 @@ export const entriesFrom = (slot: Slot): KeyRange => ({
 export const markerKey = (marker: MarkerNumber): Buffer => numberKey(MARKER_PREFIX, marker);
 /** Comes after every marker key. */
 export const MARKERS_END = Buffer.from('n');
+export const sealedKey = (lastSlot: Slot): Buffer => numberKey(SEALED_PREFIX, lastSlot);
 /** The slot or the marker number in a key. */
 export const keyNumber = (key: Buffer): number => readU53(key, 1);
 
@@ -54,8 +57,10 @@ const MARKER_SLOTS_MAX = 1_000_000;
 /** An incarnation is 32 hex digits. */
 const INCARNATION_BYTES = 32;
 
-/** The first byte of an encoded pointer: an array of five. An entry is an array of four. */
+/** The first byte of an encoded pointer: an array of five, or of six with `valueCrc`. An entry is an array of four. */
 const POINTER_FIRST_BYTE = 0x95;
+const LONG_POINTER_FIRST_BYTE = 0x96;
+const SALT_BYTES_MAX = 8;
 
 /** A place in the WAL. */
 export interface WalPosition {
@@ -67,6 +72,16 @@ export interface EntryPointer extends WalPosition {
   readonly slot: Slot;
   readonly length: number;
   readonly crc: number;
+  /** The `checksumOfValue()`, against which a peer's copy is checked. 0 if it is unknown, as before cluster version 11. */
+  readonly valueCrc: number;
+}
+
+/** A segment that has the chosen slots from `firstSlot` through `lastSlot`, and an index of them (sealed-index.ts). */
+export interface SealedSegment {
+  readonly segment: number;
+  readonly firstSlot: Slot;
+  readonly lastSlot: Slot;
+  readonly indexOffset: number;
 }
 
 export type StoredEntry = LogEntry | EntryPointer;
@@ -78,10 +93,16 @@ export interface LogUpdate<Entry extends StoredEntry = StoredEntry> extends Omit
   readonly entries: readonly Entry[];
 }
 
+/** What one batch of the database changes. All but the log's own fields require cluster version 11. */
+export interface DatabaseUpdate extends LogUpdate, Partial<Pick<StoredLogHead, 'historyThrough' | 'salts'>> {
+  /** Follows the last sealed segment, or replaces the one with the same last slot. */
+  readonly sealed?: SealedSegment;
+}
+
 /** The database has the writes through `lastWrite`. The frame of the next one is at this position, or in a later segment. */
 export interface WalCheckpoint extends WalPosition {
   readonly lastWrite: MarkerNumber;
-  /** The segments that must exist, in ascending order, with the highest slot in each. */
+  /** The segments that are not sealed, in ascending order, with the highest slot in each. */
   readonly segments: readonly { readonly segment: number; readonly lastSlot: Slot }[];
 }
 
@@ -99,6 +120,17 @@ export interface StoredLogHead {
   readonly oldestMarker: MarkerNumber;
   /** Null until the log uses the WAL. */
   readonly wal: WalCheckpoint | null;
+  /** Paxos no longer needs the slots through this one. The later ones are votes. (L9) */
+  readonly historyThrough: Slot;
+  /** The slots through this one are in sealed segments, unless they are truncated. */
+  readonly sealedThrough: Slot;
+  /** Those of the segments that a replay reads, which then need no header. None before cluster version 11. */
+  readonly salts: readonly { readonly segment: number; readonly salt: Uint8Array }[];
+}
+
+/** The slots after this one have records of their own. */
+export function recordsAfter({ truncatedThrough, sealedThrough }: StoredLogHead): Slot {
+  return Math.max(truncatedThrough, sealedThrough);
 }
 
 /** The number of the last write that the database has. Before the WAL is used, each write has a marker of its own. */
@@ -124,12 +156,15 @@ export interface LogMarker {
 const segment = uint('segment');
 const offset = uint('offset');
 
-const POINTER = record<EntryPointer>('pointer', {
-  slot: uint('slot'),
+const pointerFields = { slot: uint('slot'), segment, offset, length: uint('length'), crc: uint('checksum') };
+const POINTER = record<Omit<EntryPointer, 'valueCrc'>>('pointer', pointerFields);
+const LONG_POINTER = record<EntryPointer>('pointer', { ...pointerFields, valueCrc: uint('checksum') });
+
+const SEALED = record<SealedSegment>('sealed segment', {
   segment,
-  offset,
-  length: uint('length'),
-  crc: uint('checksum'),
+  firstSlot: uint('first slot'),
+  lastSlot: uint('last slot'),
+  indexOffset: offset,
 });
 
 const CHECKPOINT = record<WalCheckpoint>('checkpoint', {
@@ -160,6 +195,24 @@ const HEAD = extendedRecord(
     added: { wal: optional(CHECKPOINT) },
     defaults: (): Pick<StoredLogHead, 'wal'> => ({ wal: null }),
     omitsFields: ({ wal }) => wal === null,
+  },
+  {
+    added: {
+      historyThrough: uint('history through'),
+      sealedThrough: uint('sealed through'),
+      salts: list(
+        'salts',
+        Number.MAX_SAFE_INTEGER,
+        record('salt', { segment, salt: bin('salt', SALT_BYTES_MAX) }),
+      ),
+    },
+    defaults: (): Pick<StoredLogHead, 'historyThrough' | 'sealedThrough' | 'salts'> => ({
+      historyThrough: 0,
+      sealedThrough: 0,
+      salts: [],
+    }),
+    omitsFields: ({ historyThrough, sealedThrough, salts }) =>
+      historyThrough + sealedThrough + salts.length === 0,
   },
 );
 
@@ -200,7 +253,12 @@ export function decodeMarkerRecord(key: Buffer, record: Buffer): LogMarker {
 }
 
 export function encodeEntryRecord(marker: MarkerNumber, key: Buffer, entry: StoredEntry): Buffer {
-  return addChecksum(key, marker, isPointer(entry) ? encodeAs(POINTER, entry) : encodeLogEntry(entry));
+  if (!isPointer(entry)) return addChecksum(key, marker, encodeLogEntry(entry));
+  return addChecksum(
+    key,
+    marker,
+    entry.valueCrc === 0 ? encodeAs(POINTER, entry) : encodeAs(LONG_POINTER, entry),
+  );
 }
 
 export function decodeEntryRecord(
@@ -208,10 +266,23 @@ export function decodeEntryRecord(
   record: Buffer,
 ): { readonly marker: MarkerNumber; readonly entry: StoredEntry } {
   const { marker, body } = verifyChecksum(key, record);
-  const entry =
-    body[0] === POINTER_FIRST_BYTE ? decodeRecord(key, body, POINTER) : decodeBody(key, body, decodeLogEntry);
+  const entry = decodeStoredEntry(key, body);
   if (entry.slot !== keyNumber(key)) throw damaged(`entry ${formatKey(key)} contains slot ${entry.slot}`);
   return { marker, entry };
+}
+
+function decodeStoredEntry(key: Buffer, body: Buffer): StoredEntry {
+  if (body[0] === LONG_POINTER_FIRST_BYTE) return decodeRecord(key, body, LONG_POINTER);
+  if (body[0] === POINTER_FIRST_BYTE) return { ...decodeRecord(key, body, POINTER), valueCrc: 0 };
+  return decodeBody(key, body, decodeLogEntry);
+}
+
+export function encodeSealedRecord(marker: MarkerNumber, sealed: SealedSegment): Buffer {
+  return addChecksum(sealedKey(sealed.lastSlot), marker, encodeAs(SEALED, sealed));
+}
+
+export function decodeSealedRecord(key: Buffer, record: Buffer): SealedSegment {
+  return decodeRecord(key, verifyChecksum(key, record).body, SEALED);
 }
 
 export function encodeIdentityRecord(marker: MarkerNumber, identity: Identity): Buffer {

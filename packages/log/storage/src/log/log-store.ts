@@ -6,7 +6,7 @@
  * the latter, each write goes to the database. kvd runs both on disk, the simulator in memory.
  *
  * The log must never acknowledge a write before the sync, never write after an error until it has been reloaded from
- * disk, and never repair what it reads.
+ * disk, and never repair a vote by itself. Only a peer's copy replaces a damaged slot, and only one that is chosen.
  */
 import {
   clusterVersionOf,
@@ -16,21 +16,21 @@ import {
   type RecoveredLog,
   type Slot,
 } from '@kvd/paxos';
-import type { Done, LogStore } from '@kvd/log-core';
+import type { Done, LogHistory, LogStore, ScannedPage } from '@kvd/log-core';
 import { supports } from '@kvd/protocol/base';
-import { run } from '../coroutines.js';
+import { type Coroutine, run } from '../coroutines.js';
 import type { CompactableStore } from '../database/ordered-store.js';
 import { Reclaimer } from '../database/reclaimer.js';
 import { asStoreError, damaged, StoreError } from '../errors.js';
-import { readEntries } from '../wal/entry-runs.js';
 import { WalReplay } from '../wal/replay.js';
 import type { WalFiles } from '../wal/wal-files.js';
 import { WriteAheadLog } from '../wal/write-ahead-log.js';
 import type { AckFile } from './ack-file.js';
-import { collectEntries } from './collect-entries.js';
+import type { EntryQuery } from './collect-entries.js';
 import { LogDatabase } from './log-database.js';
 import { type LoadedLog, loadLog, lostTailError } from './log-loader.js';
-import { entriesFrom, entryKey, isPointer } from './log-records.js';
+import { entriesFrom, entryKey } from './log-records.js';
+import { scanLog } from './scan.js';
 
 export interface LogStoreDependencies {
   readonly store: CompactableStore;
@@ -58,8 +58,11 @@ export type DurableProgress = Pick<RecoveredLog, 'chosenThrough' | 'configuratio
 const DEAD_BYTES_MAX = 64 * 1024 * 1024;
 /** Growth of the log, relative to its size after the last compaction, that makes another one worthwhile. */
 const GROWTH_FACTOR = 1.5;
+/** LevelDB is also compacted after this many deletions. Otherwise each start would replay them from its own log file. */
+const DELETIONS_PER_COMPACTION = 32_768;
 
-export class OrderedLogStore implements LogStore {
+export class OrderedLogStore implements LogStore, LogHistory {
+  readonly history: LogHistory = this;
   /** What was loaded from disk at startup or by the last reload. Writes do not update it. */
   recovered: RecoveredLog;
   /** State after the last successful write. */
@@ -82,6 +85,7 @@ export class OrderedLogStore implements LogStore {
   private readonly reclaimer: Reclaimer;
   /** Size of the log after its last compaction; 0 before the first one of this process. */
   private compactedBytes = 0;
+  private deletions = 0;
 
   constructor(dependencies: LogStoreDependencies, loaded: LoadedLog) {
     this.dependencies = dependencies;
@@ -117,6 +121,7 @@ export class OrderedLogStore implements LogStore {
       const clusterVersion = this.dependencies.recordClusterVersion?.(clusterVersionIn(batch)) ?? 0;
       const { wal } = this;
       const usesWal = wal.database.head.wal !== null || supports(clusterVersion, 'wal-segments');
+      wal.maySeal = supports(clusterVersion, 'sealed-segments');
       const marker = wal.lastWrite + 1;
       const onSynced = (error: Error | null): void => {
         if (error !== null) return fail(error);
@@ -140,46 +145,62 @@ export class OrderedLogStore implements LogStore {
     }
   }
 
-  /**
-   * Reads consecutive entries from `fromSlot` on: at most `bytesMax` bytes, unless the first entry alone is larger.
-   * Returns none if `fromSlot` is truncated. A read that arrives during a reload waits for the reload to finish.
-   */
+  /** See LogStore. Returns none if `fromSlot` is truncated. */
   read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void {
-    if (this.reloading) {
-      this.afterReload.push(() => this.read(fromSlot, throughSlot, bytesMax, done));
-      return;
-    }
-    this.reads += 1;
-    this.readNow(fromSlot, throughSlot, bytesMax, (error, entries) => {
-      this.reads -= 1;
-      done(error, entries);
-      if (this.reads === 0) this.onReadsEnd();
+    this.scan(fromSlot, throughSlot, bytesMax, (error, page) => {
+      if (error !== null) return done(error, []);
+      const [first] = page.damaged;
+      if (first?.slot === fromSlot) done(damaged(first.reason), []);
+      else done(null, page.entries.slice(0, first && first.slot - fromSlot));
     });
   }
 
-  private readNow(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void {
-    const { store, walFiles } = this.dependencies;
-    if (fromSlot <= this.truncationFloor || throughSlot < fromSlot) {
-      store.defer(() => done(null, []));
+  /** See LogHistory. A scan that arrives during a reload waits for the reload to finish. */
+  scan(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<ScannedPage>): void {
+    if (this.reloading) {
+      this.afterReload.push(() => this.scan(fromSlot, throughSlot, bytesMax, done));
       return;
     }
-    const mustHaveThrough = Math.min(throughSlot, this.durable.chosenThrough);
-    const { checkpoints } = this.wal;
     const query = { fromSlot, throughSlot, bytesMax };
-    collectEntries(store, this.wal.recentEntries(), query, (error, { entries, isFull }) => {
-      if (error !== null) return done(error, []);
-      const next = fromSlot + entries.length;
-      // LevelDB may end an iteration early at a damaged table, without an error.
-      if (!isFull && next <= mustHaveThrough && next > this.truncationFloor)
-        return done(damaged(`slot ${next} is chosen, but missing from the log`), []);
-      if (!entries.some(isPointer)) return done(null, entries as LogEntry[]);
-      run(store, readEntries(walFiles, entries), (failure, found) => {
-        if (failure === null) done(null, found);
-        // A truncation or a purge may have removed the bytes in the meantime.
-        else if (this.wal.checkpoints !== checkpoints) this.readNow(fromSlot, throughSlot, bytesMax, done);
-        else done(failure, []);
-      });
+    const end: Done<ScannedPage> = (error, page) => {
+      this.reads -= 1;
+      done(error, page);
+      if (this.reads === 0) this.onReadsEnd();
+    };
+    this.reads += 1;
+    run(this.dependencies.store, this.scanNow(query), (error, page) => {
+      // A checkpoint, a sealing or a purge may have moved the entries meanwhile. (L1)
+      if (error === null && page.damaged.length > 0) this.wal.enqueue(this.scanNow(query), end);
+      else end(error, page);
     });
+  }
+
+  private *scanNow(query: EntryQuery): Coroutine<ScannedPage> {
+    const { store, walFiles: files } = this.dependencies;
+    const { fromSlot, throughSlot } = query;
+    if (fromSlot <= this.truncationFloor || throughSlot < fromSlot)
+      return { throughSlot: fromSlot - 1, entries: [], damaged: [] };
+    const { sealed } = this.wal.database;
+    const { chosenThrough } = this.durable;
+    return yield* scanLog({ store, files, sealed, recent: this.wal.recentEntries(), chosenThrough }, query);
+  }
+
+  repair(copies: readonly LogEntry[], done: Done<void>): void {
+    const failure = this.whyUnusable;
+    if (failure === null)
+      this.wal.repair(
+        copies.filter(({ slot }) => slot <= this.durable.chosenThrough),
+        done,
+      );
+    else this.defer(() => done(failure, undefined));
+  }
+
+  markHistory(throughSlot: Slot): void {
+    if (this.whyUnusable === null) this.wal.markHistory(Math.min(throughSlot, this.durable.chosenThrough));
+  }
+
+  private get whyUnusable(): Error | null {
+    return this.failure ?? (this.reloading ? new StoreError('closed', 'the log is being reloaded') : null);
   }
 
   /** Reads the log from disk again, as a new process would. This is the only way to resume after a failed write. */
@@ -204,8 +225,7 @@ export class OrderedLogStore implements LogStore {
   /** Removes the bytes of truncated and overwritten entries from all files. */
   purge(done: Done<void>): void {
     const { store } = this.dependencies;
-    const failure =
-      this.failure ?? (this.reloading ? new StoreError('closed', 'the log is being reloaded') : null);
+    const failure = this.whyUnusable;
     if (failure !== null) return store.defer(() => done(failure, undefined));
     this.wal.purge((error) =>
       error === null ? store.purge({ ranges: [entriesFrom(0)] }, done) : done(error, undefined),
@@ -239,7 +259,7 @@ export class OrderedLogStore implements LogStore {
   private createWal(loaded: LoadedLog): WriteAheadLog {
     const { store, walFiles } = this.dependencies;
     return new WriteAheadLog(
-      new LogDatabase(store, loaded, (through) => this.reclaimSpace(through)),
+      new LogDatabase(store, loaded, (through, count) => this.reclaimSpace(through, count)),
       walFiles,
     );
   }
@@ -278,10 +298,22 @@ export class OrderedLogStore implements LogStore {
   }
 
   /** LevelDB would not reclaim the space by itself: new slots have higher keys, so the old ones are never compacted. */
-  private reclaimSpace(truncatedThrough: Slot): void {
+  private reclaimSpace(deletedThrough: Slot, count: number): void {
+    const range = { gte: entryKey(0), lt: entryKey(deletedThrough + 1) };
+    this.deletions += count;
+    const { head, slotCount } = this.wal.database;
+    // That is cheap if the records are pointers, and few of them are left.
+    if (
+      this.deletions >= DELETIONS_PER_COMPACTION &&
+      head.wal !== null &&
+      slotCount <= DELETIONS_PER_COMPACTION
+    ) {
+      this.deletions = 0;
+      return this.dependencies.store.compact(range, () => undefined);
+    }
     const deadBytesMax = this.dependencies.deadBytesMax ?? DEAD_BYTES_MAX;
     this.reclaimer.reclaim(
-      { gte: entryKey(0), lt: entryKey(truncatedThrough + 1) },
+      range,
       (bytes) => bytes >= deadBytesMax + this.compactedBytes * GROWTH_FACTOR,
       (bytesLeft) => {
         this.compactedBytes = bytesLeft ?? this.compactedBytes;

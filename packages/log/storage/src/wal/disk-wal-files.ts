@@ -4,9 +4,17 @@ import { closeSync, constants, fstatSync, openSync, readdirSync, rmSync, write }
 import { type FileHandle, open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Done } from '@kvd/log-core';
+import { messageOf } from '@kvd/protocol/base';
 import { type Durability, DURABILITY } from '../durability.js';
 import { asStoreError, damaged, StoreError } from '../errors.js';
-import { readBytes, readFully, withFile, withReadRetries } from '../read-retry.js';
+import {
+  isUnreadable,
+  readBytes,
+  readFully,
+  RETRY_DELAYS_MS,
+  withFile,
+  withReadRetries,
+} from '../read-retry.js';
 import { syncDirectory, syncDirectoryAsync, syncFile, syncFileData } from '../synced-files.js';
 import type { ByteRange, SegmentNumber, WalFiles, WalLimits } from './wal-files.js';
 import { WriterThread } from './writer-thread.js';
@@ -15,6 +23,7 @@ const KIB = 1024;
 const MIB = 1024 * KIB;
 export const DISK_WAL_LIMITS: WalLimits = {
   segmentBytes: 16 * MIB,
+  segmentSlots: 8192,
   preallocateBytes: 256 * KIB,
   checkpointBytes: 8 * MIB,
   checkpointWrites: 512,
@@ -25,6 +34,7 @@ export const segmentFileName = (segment: SegmentNumber): string => `${String(seg
 
 export class DiskWalFiles implements WalFiles {
   readonly limits = DISK_WAL_LIMITS;
+  readonly retryDelaysMs = RETRY_DELAYS_MS;
   private writer: { readonly segment: SegmentNumber; readonly fd: number } | null = null;
   /** Undefined until the first write. */
   private thread: WriterThread | null | undefined;
@@ -74,15 +84,15 @@ export class DiskWalFiles implements WalFiles {
     return randomBytes(length);
   }
 
-  create(segment: SegmentNumber, header: Buffer, done: Done<void>): void {
-    const creating = withHandle(this.pathOf(segment), 'w', async (file) => {
-      await file.writeFile(header);
+  writeEnd(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void {
+    const writing = withHandle(this.pathOf(segment), constants.O_WRONLY | constants.O_CREAT, async (file) => {
+      if ((await file.write(bytes, 0, bytes.length, offset)).bytesWritten < bytes.length)
+        throw shortWrite(segment);
+      await file.truncate(offset + bytes.length);
       await syncFile(file);
     });
-    complete(
-      creating.then(() => syncDirectoryAsync(this.directory)),
-      done,
-    );
+    // A file that has earlier bytes is not new.
+    complete(offset > 0 ? writing : writing.then(() => syncDirectoryAsync(this.directory)), done);
   }
 
   /** Waits for the disk in another thread, so that a replica whose disk hangs can still report that and transfer leadership. */
@@ -118,13 +128,16 @@ export class DiskWalFiles implements WalFiles {
       }
       await syncFileData(file);
     });
-    complete(clearing, done);
+    complete(
+      clearing.catch((error: unknown) => (isMissing(error) ? undefined : Promise.reject(error as Error))),
+      done,
+    );
   }
 
   removeExcept(segments: ReadonlySet<SegmentNumber>, done: Done<void>): void {
     const remove = async (): Promise<void> => {
       for (const segment of segmentsAmong(await readdir(this.directory)))
-        if (!segments.has(segment)) await rm(this.pathOf(segment), { force: true });
+        if (!segments.has(segment)) await rm(this.pathOf(segment), { force: true, recursive: true });
       await syncDirectoryAsync(this.directory);
     };
     complete(remove(), done);
@@ -169,7 +182,11 @@ function segmentsAmong(names: readonly string[]): SegmentNumber[] {
     .sort((a, b) => a - b);
 }
 
-async function withHandle<T>(path: string, flags: string, use: (file: FileHandle) => Promise<T>): Promise<T> {
+async function withHandle<T>(
+  path: string,
+  flags: string | number,
+  use: (file: FileHandle) => Promise<T>,
+): Promise<T> {
   const file = await open(path, flags);
   try {
     return await use(file);
@@ -189,7 +206,11 @@ function complete<T>(work: Promise<T>, done: Done<T>): void {
 const isMissing = (error: unknown): boolean => (error as NodeJS.ErrnoException).code === 'ENOENT';
 
 function asReadError(segment: SegmentNumber, error: unknown): StoreError {
-  return isMissing(error) ? damaged(`WAL segment ${segment} is missing`) : asStoreError(error);
+  if (isMissing(error) || (error as NodeJS.ErrnoException).code === 'EISDIR')
+    return damaged(`WAL segment ${segment} is missing`);
+  return isUnreadable(error)
+    ? damaged(`WAL segment ${segment} cannot be read: ${messageOf(error)}`)
+    : asStoreError(error);
 }
 
 const shortWrite = (segment: SegmentNumber): StoreError =>

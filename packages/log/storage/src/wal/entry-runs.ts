@@ -1,7 +1,10 @@
 /** Reads the entries that pointers refer to from the segments of the write-ahead log. */
-import type { LogEntry } from '@kvd/paxos';
+import type { DamagedSlot, ScannedPage } from '@kvd/log-core';
+import type { LogEntry, Slot } from '@kvd/paxos';
 import { type Coroutine, wait } from '../coroutines.js';
-import { type EntryPointer, isPointer, type StoredEntry } from '../log/log-records.js';
+import { isDamage } from '../errors.js';
+import { type EntryPointer, isPointer, type SealedSegment, type StoredEntry } from '../log/log-records.js';
+import { decodeRows, rangeOfRows } from './sealed-index.js';
 import { checkedEntryAt } from './segment-format.js';
 import type { ByteRange, WalFiles } from './wal-files.js';
 
@@ -10,11 +13,11 @@ const GAP_BYTES_MAX = 4096;
 const RUN_BYTES_MAX = 4 * 1024 * 1024;
 
 /** Entries that follow each other in one segment. */
-export class EntryRun implements ByteRange {
+class EntryRun implements ByteRange {
   readonly segment: number;
   readonly start: number;
   end: number;
-  private readonly pointers: EntryPointer[];
+  readonly pointers: EntryPointer[];
 
   constructor(first: EntryPointer) {
     this.segment = first.segment;
@@ -39,22 +42,21 @@ export class EntryRun implements ByteRange {
     return true;
   }
 
-  /** @throws StoreError damaged */
-  decode(bytes: Buffer): LogEntry[] {
-    return this.pointers.map((pointer) => {
-      const start = pointer.offset - this.start;
-      return checkedEntryAt(pointer, bytes.subarray(start, start + pointer.length));
-    });
+  /** `bytes` are those of the whole run. @throws StoreError damaged */
+  entryAt(pointer: EntryPointer, bytes: Buffer): LogEntry {
+    const start = pointer.offset - this.start;
+    return checkedEntryAt(pointer, bytes.subarray(start, start + pointer.length));
   }
 
   /** @throws StoreError */
   readSync(files: WalFiles): LogEntry[] {
-    return this.decode(files.readSync(this.segment, this));
+    const bytes = files.readSync(this.segment, this);
+    return this.pointers.map((pointer) => this.entryAt(pointer, bytes));
   }
 }
 
 /** Replaces consecutive pointers by runs, and keeps the order. */
-export function inRuns(entries: readonly StoredEntry[]): (LogEntry | EntryRun)[] {
+function inRuns(entries: readonly StoredEntry[]): (LogEntry | EntryRun)[] {
   const parts: (LogEntry | EntryRun)[] = [];
   for (const entry of entries) {
     const last = parts.at(-1);
@@ -69,12 +71,57 @@ export function readEntriesSync(files: WalFiles, entries: readonly StoredEntry[]
   return inRuns(entries).flatMap((part) => (part instanceof EntryRun ? part.readSync(files) : part));
 }
 
-export function* readEntries(files: WalFiles, stored: readonly StoredEntry[]): Coroutine<LogEntry[]> {
-  const entries: LogEntry[][] = [];
-  for (const part of inRuns(stored)) {
-    if (part instanceof EntryRun)
-      entries.push(part.decode(yield* wait<Buffer>((done) => files.read(part.segment, part, done))));
-    else entries.push([part]);
+/** Reads and verifies the entries. Errors: those of the disk that are no damage. */
+export function* readEntries(
+  files: WalFiles,
+  stored: readonly StoredEntry[],
+): Coroutine<Omit<ScannedPage, 'throughSlot'>> {
+  const entries: LogEntry[] = [];
+  const damaged: DamagedSlot[] = [];
+  const onDamage = ({ slot, valueCrc }: EntryPointer, error: unknown): void => {
+    if (!isDamage(error)) throw error;
+    damaged.push({ slot, checksum: valueCrc, reason: error.message });
+  };
+  function* readRun(run: EntryRun): Coroutine {
+    let bytes: Buffer;
+    try {
+      bytes = yield* wait<Buffer>((done) => files.read(run.segment, run, done));
+    } catch (error) {
+      // One unreadable sector fails the whole read.
+      if (run.pointers.length === 1 || !isDamage(error))
+        return onDamage(run.pointers[0] as EntryPointer, error);
+      for (const pointer of run.pointers) yield* readRun(new EntryRun(pointer));
+      return;
+    }
+    for (const pointer of run.pointers) {
+      try {
+        entries.push(run.entryAt(pointer, bytes));
+      } catch (error) {
+        onDamage(pointer, error);
+      }
+    }
   }
-  return entries.flat();
+  for (const part of inRuns(stored)) {
+    if (part instanceof EntryRun) yield* readRun(part);
+    else entries.push(part);
+  }
+  return { entries, damaged };
+}
+
+/** The pointers to these slots of a sealed segment. Errors: those of the disk that are no damage. */
+export function* readIndex(
+  files: WalFiles,
+  sealed: SealedSegment,
+  fromSlot: Slot,
+  throughSlot: Slot,
+): Coroutine<EntryPointer[]> {
+  let rows: Buffer = Buffer.of();
+  try {
+    rows = yield* wait<Buffer>((done) =>
+      files.read(sealed.segment, rangeOfRows(sealed, fromSlot, throughSlot), done),
+    );
+  } catch (error) {
+    if (!isDamage(error)) throw error;
+  }
+  return decodeRows(rows, sealed, fromSlot, throughSlot);
 }

@@ -1,23 +1,26 @@
 /**
  * The segments of the write-ahead log in memory, for the simulator and for tests. Each sector is one record of a
- * MemoryContent, so the faults of a simulated database apply to them too. The methods are documented in wal-files.ts.
+ * MemoryContent, so the faults of a simulated database apply to them too. An empty record is an unreadable sector.
+ * The methods are documented in wal-files.ts.
  */
 import type { Done } from '@kvd/log-core';
 import { numberKey, readU53, U53_BYTES } from '../bytes/bytes.js';
 import { MemoryContent, MemoryStore } from '../database/memory-store.js';
 import type { Pair, StoreOp } from '../database/ordered-store.js';
+import { SerialQueue } from '../database/serial-queue.js';
 import { asStoreError, damaged } from '../errors.js';
-import { SECTOR_BYTES } from './segment-format.js';
+import { SECTOR_BYTES, wholeSectors } from './segment-format.js';
 import type { ByteRange, SegmentNumber, WalFiles, WalLimits } from './wal-files.js';
 
 /** Kept small, so that simulations exercise many checkpoints and segments. */
 const LIMITS: WalLimits = {
   segmentBytes: 24 * SECTOR_BYTES,
+  segmentSlots: 12,
   preallocateBytes: 8 * SECTOR_BYTES,
   checkpointBytes: 16 * SECTOR_BYTES,
   checkpointWrites: 8,
 };
-/** A torn sector is garbage from this byte on, or from its last used byte if that comes first. */
+/** A torn write is garbage from this byte of one of its sectors on, or from its last used byte if that comes first. */
 const TORN_OFFSET = 32;
 
 interface Sector {
@@ -37,24 +40,31 @@ function mediumOf(content: MemoryContent): MemoryWalMedium {
 }
 
 export class MemoryWalFiles implements WalFiles {
+  readonly retryDelaysMs = [];
   private opened: MemoryStore | null = null;
-  /** The sectors of the write in flight. */
-  private inFlight: readonly Sector[] = [];
+  private readonly changes = new SerialQueue();
+  private inFlight: {
+    readonly segment: SegmentNumber;
+    readonly offset: number;
+    readonly bytes: Buffer;
+  } | null = null;
 
   constructor(
     private readonly medium: MemoryWalMedium = mediumOf(new MemoryContent()),
     readonly limits: WalLimits = LIMITS,
   ) {}
 
-  /** Of a write in flight, all sectors reach the disk, but one is garbled. */
+  /** Of a write in flight, all bytes reach the disk, but those in one sector are garbled. */
   crash(): void {
-    const { inFlight } = this;
+    if (this.inFlight === null) return;
+    const { segment, offset, bytes } = this.inFlight;
     // Garbage in the zeros after a frame would leave it intact.
-    const used = inFlight.filter(({ value }) => value.some((byte) => byte !== 0));
-    if (used[0] === undefined) return;
-    const torn = used[(offsetOf(used[0].key) / SECTOR_BYTES) % used.length];
-    const sectors = inFlight.map((op) => (op === torn ? { key: op.key, value: garbled(op.value) } : op));
-    this.medium.content()?.apply(sectors);
+    const usedBytes = bytes.findLastIndex((byte) => byte !== 0) + 1;
+    const sector = Math.floor(offset / SECTOR_BYTES) % Math.ceil(usedBytes / SECTOR_BYTES);
+    const start = Math.min(sector * SECTOR_BYTES + TORN_OFFSET, usedBytes - 1);
+    const end = (sector + 1) * SECTOR_BYTES;
+    const torn = Buffer.from(bytes.map((byte, i) => (i < start || i >= end ? byte : ~byte)));
+    this.medium.content()?.apply(this.sectorOps(segment, offset, torn));
   }
 
   list(): readonly SegmentNumber[] {
@@ -63,6 +73,12 @@ export class MemoryWalFiles implements WalFiles {
 
   readSync(segment: SegmentNumber, { start, end }: ByteRange): Buffer {
     const sectors = this.sectorsOf(segment);
+    if (
+      sectors.some(
+        ([key, { length }]) => length === 0 && offsetOf(key) < end && start < offsetOf(key) + SECTOR_BYTES,
+      )
+    )
+      throw damaged(`WAL segment ${segment} cannot be read`);
     const last = sectors.at(-1);
     if (last === undefined) throw damaged(`WAL segment ${segment} is missing`);
     const file = Buffer.allocUnsafe(offsetOf(last[0]) + SECTOR_BYTES).fill(0);
@@ -87,27 +103,41 @@ export class MemoryWalFiles implements WalFiles {
     return Buffer.alloc(length, `salt${this.list().at(-1) ?? 0}`.slice(-length));
   }
 
-  create(segment: SegmentNumber, header: Buffer, done: Done<void>): void {
-    this.store.batch([...this.deletions((each) => each === segment), ...sectorOps(segment, 0, header)], done);
+  writeEnd(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void {
+    const deletions = this.deletions((each, at) => each === segment && at >= offset);
+    const padded = Buffer.concat([bytes], wholeSectors(offset + bytes.length) - offset);
+    this.store.batch([...deletions, ...this.sectorOps(segment, offset, padded)], done);
   }
 
   write(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void {
-    const ops = sectorOps(segment, offset, bytes);
-    this.inFlight = ops;
-    this.store.batch(ops, (error) => {
-      this.inFlight = [];
-      done(error, undefined);
-    });
+    this.inFlight = { segment, offset, bytes };
+    this.batch(
+      () => this.sectorOps(segment, offset, bytes),
+      (error) => {
+        this.inFlight = null;
+        done(error, undefined);
+      },
+    );
   }
 
   clear(segment: SegmentNumber, ranges: readonly ByteRange[], done: Done<void>): void {
-    const file = this.readSync(segment, { start: 0, end: Number.POSITIVE_INFINITY });
-    for (const { start, end } of ranges) file.fill(0, start, Math.min(end, file.length));
-    // A write in flight may change the other sectors.
-    const ops = sectorOps(segment, 0, file).filter(({ key }) =>
-      ranges.some(({ start, end }) => offsetOf(key) < end && start < offsetOf(key) + SECTOR_BYTES),
+    const content = this.medium.content();
+    const cleared = (key: Buffer): Sector[] => {
+      const at = offsetOf(key);
+      const hits = ranges.filter(({ start, end }) => at < end && start < at + SECTOR_BYTES);
+      const value = Buffer.concat([content?.peek(key) ?? Buffer.of()], SECTOR_BYTES);
+      for (const { start, end } of hits)
+        value.fill(0, Math.max(0, start - at), Math.min(SECTOR_BYTES, end - at));
+      return hits.length > 0 ? [{ key, value }] : [];
+    };
+    this.batch(
+      () =>
+        content
+          ?.keys()
+          .filter((key) => segmentOf(key) === segment)
+          .flatMap(cleared) ?? [],
+      done,
     );
-    this.store.batch(ops, done);
   }
 
   removeExcept(segments: ReadonlySet<SegmentNumber>, done: Done<void>): void {
@@ -132,32 +162,41 @@ export class MemoryWalFiles implements WalFiles {
     return this.opened;
   }
 
+  /** A frame and a purge may change different bytes of one sector. So each reads it when the other has ended. */
+  private batch(sectors: () => readonly Sector[], done: Done<void>): void {
+    this.changes.run((release) =>
+      this.store.batch(sectors(), (error) => {
+        release();
+        done(error, undefined);
+      }),
+    );
+  }
+
+  /** The sectors with these bytes in them. */
+  private sectorOps(segment: SegmentNumber, offset: number, bytes: Buffer): Sector[] {
+    const sectors: Sector[] = [];
+    for (let at = offset - (offset % SECTOR_BYTES); at < offset + bytes.length; at += SECTOR_BYTES) {
+      const key = keyOf(segment, at);
+      const value = Buffer.concat([this.medium.content()?.peek(key) ?? Buffer.of()], SECTOR_BYTES);
+      bytes.copy(value, Math.max(0, offset - at), Math.max(0, at - offset));
+      sectors.push({ key, value });
+    }
+    return sectors;
+  }
+
   private sectorsOf(segment: SegmentNumber): readonly Pair[] {
     return this.medium.content()?.slice({ gte: keyOf(segment, 0), lt: keyOf(segment + 1, 0) }) ?? [];
   }
 
-  private deletions(isDeleted: (segment: SegmentNumber) => boolean): StoreOp[] {
+  private deletions(isDeleted: (segment: SegmentNumber, offset: number) => boolean): StoreOp[] {
     const keys = this.medium.content()?.keys() ?? [];
-    return keys.filter((key) => isDeleted(segmentOf(key))).map((key) => ({ key, value: null }));
+    return keys
+      .filter((key) => isDeleted(segmentOf(key), offsetOf(key)))
+      .map((key) => ({ key, value: null }));
   }
-}
-
-function garbled(sector: Buffer): Buffer {
-  const start = Math.min(
-    TORN_OFFSET,
-    sector.findLastIndex((byte) => byte !== 0),
-  );
-  return Buffer.from(sector.map((byte, i) => (i < start ? byte : ~byte)));
 }
 
 const keyOf = (segment: SegmentNumber, offset: number): Buffer =>
   Buffer.concat([numberKey('', segment), numberKey('', offset)]);
 const segmentOf = (key: Buffer): SegmentNumber => readU53(key, 0);
 const offsetOf = (key: Buffer): number => readU53(key, U53_BYTES);
-
-function sectorOps(segment: SegmentNumber, offset: number, bytes: Buffer): Sector[] {
-  return Array.from({ length: bytes.length / SECTOR_BYTES }, (_, i) => ({
-    key: keyOf(segment, offset + i * SECTOR_BYTES),
-    value: bytes.subarray(i * SECTOR_BYTES, (i + 1) * SECTOR_BYTES),
-  }));
-}

@@ -1,62 +1,90 @@
 /**
  * For an erasure: overwrites with zeros the bytes of the write-ahead log that are no longer needed (ERASURE.md, "Purging
- * the files").
+ * the files"). No checkpoint may run meanwhile.
  *
- * Rule: only bytes before the last checkpoint are cleared, and none that the database points to. (L7)
+ * Rule: only bytes before the last checkpoint are cleared, and none that the database or an index points to. (L7)
  * Why safe: nothing reads them again, so a power failure may leave them old, cleared or torn. A later checkpoint points to
  *   no further bytes there.
  */
 import { type Coroutine, eachPair, wait } from '../coroutines.js';
-import { damaged } from '../errors.js';
+import { damaged, isDamage } from '../errors.js';
 import type { LogDatabase } from '../log/log-database.js';
-import { decodeEntryRecord, type EntryPointer, entriesFrom, isPointer } from '../log/log-records.js';
+import {
+  decodeEntryRecord,
+  type EntryPointer,
+  entriesFrom,
+  isPointer,
+  recordsAfter,
+} from '../log/log-records.js';
+import { readIndex } from './entry-runs.js';
 import { FIRST_FRAME_OFFSET, framesIn, saltOf } from './segment-format.js';
 import type { ByteRange, SegmentNumber, WalFiles } from './wal-files.js';
 
-export interface SegmentPurge {
-  readonly segment: SegmentNumber;
-  /** The bytes from here on are left alone. */
-  readonly end: number;
-  readonly live: EntryPointer[];
+/** `isAppending` is false until this process has begun a segment. Only a torn frame can follow the checkpoint then. */
+export function* purgeSegment(
+  database: LogDatabase,
+  files: WalFiles,
+  segment: SegmentNumber,
+  isAppending: boolean,
+): Coroutine {
+  const { wal: checkpoint, truncatedThrough } = database.head;
+  const sealed = database.sealed.all.find((each) => each.segment === segment);
+  if (sealed !== undefined) {
+    const { firstSlot, lastSlot } = sealed;
+    const live = yield* readIndex(files, sealed, Math.max(firstSlot, truncatedThrough + 1), lastSlot);
+    // An index that cannot be read now does not show which bytes are unused. A repair replaces the file.
+    const lost = live.find(({ length }) => length === 0);
+    if (lost !== undefined)
+      throw damaged(`slot ${lost.slot} is missing from the index of WAL segment ${segment}`);
+    return yield* clearExcept(files, segment, live, sealed.indexOffset);
+  }
+  if (checkpoint?.segments.some((each) => each.segment === segment) !== true) return;
+  const isOpen = isAppending && segment >= checkpoint.segment;
+  if (isOpen && segment > checkpoint.segment) return;
+  const live = yield* pointersInto(database, segment);
+  yield* clearExcept(files, segment, live, isOpen ? checkpoint.offset : Number.POSITIVE_INFINITY);
 }
 
-/**
- * No checkpoint may run meanwhile. `isAppending` is false until this process has begun a segment. Only a torn frame can
- * follow the checkpoint then.
- */
-export function* planPurge(database: LogDatabase, isAppending: boolean): Coroutine<SegmentPurge[]> {
-  const { wal: checkpoint, truncatedThrough } = database.head;
-  if (checkpoint === null) return [];
-  const purges = new Map<SegmentNumber, SegmentPurge>();
-  for (const { segment } of checkpoint.segments) {
-    const isOpen = isAppending && segment >= checkpoint.segment;
-    if (isOpen && segment > checkpoint.segment) break;
-    purges.set(segment, { segment, end: isOpen ? checkpoint.offset : Number.POSITIVE_INFINITY, live: [] });
-  }
+/** @throws StoreError damaged */
+function* pointersInto(database: LogDatabase, segment: SegmentNumber): Coroutine<EntryPointer[]> {
+  const pointers: EntryPointer[] = [];
   let count = 0;
-  yield* eachPair(database.store.range(entriesFrom(truncatedThrough + 1)), ([key, record]) => {
+  yield* eachPair(database.store.range(entriesFrom(recordsAfter(database.head) + 1)), ([key, record]) => {
     const { entry } = decodeEntryRecord(key, record);
-    if (isPointer(entry)) purges.get(entry.segment)?.live.push(entry);
+    if (isPointer(entry) && entry.segment === segment) pointers.push(entry);
     count += 1;
   });
   // LevelDB may end an iteration early at a damaged table, without an error.
   if (count !== database.slotCount)
     throw damaged(`the log has ${database.slotCount} entries, but ${count} were found`);
-  return [...purges.values()];
+  return pointers;
 }
 
-export function* purgeSegment(files: WalFiles, { segment, end, live }: SegmentPurge): Coroutine {
-  const bytes = yield* wait<Buffer>((done) => files.read(segment, { start: 0, end }, done));
+/** The bytes from `end` on are left alone. */
+function* clearExcept(
+  files: WalFiles,
+  segment: SegmentNumber,
+  live: readonly EntryPointer[],
+  end: number,
+): Coroutine {
   const kept = live.map(({ offset, length }) => ({ start: offset, end: offset + length }));
+  let bytes: Buffer;
+  try {
+    bytes = yield* wait<Buffer>((done) => files.read(segment, { start: 0, end }, done));
+  } catch (error) {
+    if (!isDamage(error)) throw error;
+    return yield* wait((done) => files.clear(segment, gapsBetween(kept, end), done));
+  }
   // A frame with only live entries is not touched, which saves a write for each.
   const liveOffsets = new Set(live.map(({ offset }) => offset));
   const salt = saltOf(segment, bytes);
-  for (const frame of salt === null
-    ? []
-    : framesIn(bytes.subarray(FIRST_FRAME_OFFSET), { segment, offset: FIRST_FRAME_OFFSET }, salt)) {
+  const frames =
+    salt === null
+      ? []
+      : framesIn(bytes.subarray(FIRST_FRAME_OFFSET), { segment, offset: FIRST_FRAME_OFFSET }, salt);
+  for (const frame of frames)
     if (frame.isComplete && frame.update.entries.every(({ offset }) => liveOffsets.has(offset)))
       kept.push({ start: frame.offset, end: frame.end.offset });
-  }
   const dirty = gapsBetween(kept, bytes.length).filter((gap) => !isZero(bytes.subarray(gap.start, gap.end)));
   // Also without ranges: an earlier purge may have cleared them without a sync.
   yield* wait((done) => files.clear(segment, dirty, done));

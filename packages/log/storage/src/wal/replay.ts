@@ -9,10 +9,10 @@
 import type { Done } from '@kvd/log-core';
 import type { MarkerNumber } from '@kvd/paxos';
 import type { OrderedStore } from '../database/ordered-store.js';
-import { asStoreError, damaged } from '../errors.js';
+import { asStoreError, damaged, isDamage } from '../errors.js';
 import { LogDatabase } from '../log/log-database.js';
 import { loadLog, readHead } from '../log/log-loader.js';
-import { type LogUpdate, lastWriteOf, type WalCheckpoint } from '../log/log-records.js';
+import { type LogUpdate, lastWriteOf, type StoredLogHead, type WalCheckpoint } from '../log/log-records.js';
 import { readEntriesSync } from './entry-runs.js';
 import { migrateAheadFile } from './legacy/ahead-file.js';
 import {
@@ -21,7 +21,7 @@ import {
   framesIn,
   SALT_BYTES,
   saltOf,
-  SECTOR_BYTES,
+  wholeSectors,
 } from './segment-format.js';
 import { SegmentTable } from './segment-table.js';
 import type { SegmentNumber, WalFiles } from './wal-files.js';
@@ -62,7 +62,7 @@ export class WalReplay {
    */
   private missingWrites(): { readonly update: LogUpdate; readonly checkpoint: WalCheckpoint } | null {
     const stored = readHead(this.store);
-    const frames = this.completeFrames(stored.head.wal, lastWriteOf(stored));
+    const frames = this.completeFrames(stored.head, lastWriteOf(stored));
     const last = frames.at(-1);
     if (last === undefined) return null;
     const segments = new SegmentTable(stored.head.wal);
@@ -70,23 +70,41 @@ export class WalReplay {
     for (const frame of frames) {
       const { update, end } = frame;
       segments.add(end.segment, update.entries);
-      tail.add(update, frame === last ? readEntriesSync(this.files, update.entries) : update.entries, 0);
+      // Release 0.8.0 cannot read a pointer with that checksum. (L8)
+      const pointers =
+        stored.head.salts.length > 0
+          ? update.entries
+          : update.entries.map((each) => ({ ...each, valueCrc: 0 }));
+      tail.add(update, frame === last ? readEntriesSync(this.files, pointers) : pointers, 0);
     }
-    const checkpoint = { lastWrite: last.number, ...last.end, segments: segments.toRecord() };
+    // Nothing is appended to that segment again (L4), and release 0.8.0 expects a whole sector.
+    const { segment, offset } = last.end;
+    const checkpoint = {
+      lastWrite: last.number,
+      segment,
+      offset: wholeSectors(offset),
+      segments: segments.toRecord(),
+    };
     return { update: tail.toUpdate(), checkpoint };
   }
 
   /** The frames of the writes after `lastWrite`. @throws StoreError damaged */
-  completeFrames(checkpoint: WalCheckpoint | null, lastWrite: MarkerNumber): Frame[] {
+  completeFrames({ wal: checkpoint, salts }: StoredLogHead, lastWrite: MarkerNumber): Frame[] {
     const existing = this.files.list();
     const listed = new Set(checkpoint?.segments.map(({ segment }) => segment));
-    const lost = [...listed].find((segment) => !existing.includes(segment));
+    // An earlier segment is needed only if it has votes, which verification reads.
+    const lost = [...listed].find(
+      (segment) => segment >= (checkpoint?.segment ?? 0) && !existing.includes(segment),
+    );
     if (lost !== undefined) throw damaged(`WAL segment ${lost} is missing`);
     const frames: Frame[] = [];
     // A segment that is not listed has frames only if the database has lost checkpoints.
     for (const segment of existing.filter((each) => each >= (checkpoint?.segment ?? 0))) {
       const offset = segment === checkpoint?.segment ? checkpoint.offset : FIRST_FRAME_OFFSET;
-      const found = readFrames(this.files, segment, offset);
+      const salt = salts.find((each) => each.segment === segment)?.salt;
+      const found = listed.has(segment)
+        ? readFrames(this.files, segment, offset, salt)
+        : this.framesOfUnlisted(segment);
       if (found === null && listed.has(segment))
         throw damaged(`the header of WAL segment ${segment} is corrupt`);
       for (const frame of found ?? []) {
@@ -98,24 +116,41 @@ export class WalReplay {
     }
     return frames;
   }
+
+  /** The file may be a sealed segment that a repair has written. Its damage is no reason to distrust the votes. */
+  private framesOfUnlisted(segment: SegmentNumber): Frame[] | null {
+    try {
+      return readFrames(this.files, segment, FIRST_FRAME_OFFSET);
+    } catch (error) {
+      if (isDamage(error)) return null;
+      throw error;
+    }
+  }
 }
 
-/** The frames of a segment from `offset` on. Null if the segment has no intact header. @throws StoreError */
-export function readFrames(files: WalFiles, segment: SegmentNumber, offset: number): Frame[] | null {
-  const salt = saltOf(segment, files.readSync(segment, { start: 0, end: FIRST_FRAME_OFFSET }));
+/** The frames of a segment from `offset` on. Null if the salt is unknown, and the header is not intact. @throws StoreError */
+export function readFrames(
+  files: WalFiles,
+  segment: SegmentNumber,
+  offset: number,
+  knownSalt?: Uint8Array,
+): Frame[] | null {
+  const salt = knownSalt ?? saltOf(segment, files.readSync(segment, { start: 0, end: FIRST_FRAME_OFFSET }));
   if (salt === null) return null;
   const bytes = files.readSync(segment, { start: offset, end: Number.POSITIVE_INFINITY });
   return [...framesIn(bytes, { segment, offset }, salt)];
 }
 
 /** For salvage. If the segment's header is damaged, it takes the salt from the first frame. @throws StoreError */
-export function salvageFrames(files: WalFiles, segment: SegmentNumber, offset: number): Frame[] {
-  const frames = readFrames(files, segment, offset);
+export function salvageFrames(
+  files: WalFiles,
+  segment: SegmentNumber,
+  offset: number,
+  knownSalt?: Uint8Array,
+): Frame[] {
+  const frames = readFrames(files, segment, offset, knownSalt);
   if (frames !== null) return frames;
   const bytes = files.readSync(segment, { start: offset, end: Number.POSITIVE_INFINITY });
-  for (let at = 0; at < bytes.length; at += SECTOR_BYTES) {
-    const salt = bytes.subarray(at, at + SALT_BYTES);
-    if (salt.some((byte) => byte !== 0)) return [...framesIn(bytes, { segment, offset }, salt)];
-  }
-  return [];
+  const salt = files.readSync(segment, { start: FIRST_FRAME_OFFSET, end: FIRST_FRAME_OFFSET + SALT_BYTES });
+  return salt.some((byte) => byte !== 0) ? [...framesIn(bytes, { segment, offset }, salt)] : [];
 }

@@ -4,21 +4,23 @@
  *     segment    header | frame | frame | … | zeros
  *     header     salt (8) | CRC-32 (4) | segment number (8)                              padded to a sector
  *     frame      salt (8) | CRC-32 (4) | write number (8) | entry count (4) | length of the changes (4)
- *                | length (4) and CRC-32 (4) of each entry | changes | entries           padded to whole sectors
+ *                | length (4) and CRC-32 (4) of each entry | changes | entries
  *     changes    the other fields of the write, such as the promised ballot, as MessagePack
  *     entry      the log entry with an empty batch, as MessagePack | the bytes of its batch
  *
  * A frame is one write of the log. Its CRC covers everything before the entries, so each byte is checksummed once, and an
  * entry can be read and checked alone.
  *
+ * Below cluster version 11, frames are padded to whole sectors. A sealed segment ends with an index (sealed-index.ts).
+ *
  * The salt is random, and different in each segment. So a reader can search for the frames that follow a damaged one: no
  * user's value, and no leftover of a deleted file, looks like a frame.
  */
-import { ballotCodec, configurationsCodec, logEntryCodec } from '@kvd/log-core';
+import { ballotCodec, checksumOfValue, configurationsCodec, logEntryCodec } from '@kvd/log-core';
 import type { LogEntry, MarkerNumber, Persist } from '@kvd/paxos';
 import { decodeAs, encodeAs, MsgpackReader, optional, record, uint } from '@kvd/protocol/base';
 import { readU53, U53_BYTES, writeU32, writeU53 } from '../bytes/bytes.js';
-import { crc32Of } from '../bytes/crc32.js';
+import { combineCrc32, crc32Of } from '../bytes/crc32.js';
 import { damaged } from '../errors.js';
 import type { EntryPointer, LogUpdate, WalPosition } from '../log/log-records.js';
 import type { SegmentNumber } from './wal-files.js';
@@ -63,17 +65,39 @@ export function saltOf(segment: SegmentNumber, header: Buffer): Buffer | null {
 }
 
 export interface EncodedFrame {
-  /** The length of the frame, in whole sectors. */
+  /** The length of the frame, with its padding. */
   readonly length: number;
   /** Where the write's entries will be. */
   readonly pointers: readonly EntryPointer[];
+}
+
+/** The bytes of an entry are `head`, followed by `body`. */
+export interface EncodedEntry extends Pick<EntryPointer, 'crc' | 'valueCrc'> {
+  readonly head: Uint8Array;
+  readonly body: Uint8Array;
+}
+
+export function encodeEntry({ slot, ballot, value, chosen }: LogEntry): EncodedEntry {
+  const valueCrc = checksumOfValue(value);
+  const isBatch = value.type === 'batch';
+  const head = encodeAs(logEntryCodec, { slot, ballot, value: isBatch ? EMPTY_BATCH : value, chosen });
+  const body = isBatch ? value.bytes : EMPTY_BATCH.bytes;
+  const crc = isBatch ? combineCrc32(crc32Of(head), valueCrc, body.length) : crc32Of(head);
+  return { head, body, crc, valueCrc };
 }
 
 /** Encodes each frame into the same buffer, so that a large write allocates nothing. */
 export class FrameEncoder {
   private buffer = Buffer.allocUnsafeSlow(SECTOR_BYTES);
 
-  encode(number: MarkerNumber, batch: Persist, { segment, offset }: WalPosition, salt: Buffer): EncodedFrame {
+  /** `isPadded` is for a log that releases before 0.9.0 must be able to read. */
+  encode(
+    number: MarkerNumber,
+    batch: Persist,
+    { segment, offset }: WalPosition,
+    salt: Buffer,
+    isPadded = false,
+  ): EncodedFrame {
     const changes = encodeAs(CHANGES, {
       promised: batch.promised ?? null,
       configurations: batch.configurations ?? null,
@@ -86,21 +110,23 @@ export class FrameEncoder {
     if (this.buffer.length > REUSED_BUFFER_BYTES_MAX) this.buffer = Buffer.allocUnsafeSlow(SECTOR_BYTES);
     let end = this.put(changes, changesOffset);
     const pointers: EntryPointer[] = [];
-    for (const { slot, ballot, value, chosen } of batch.entries) {
+    for (const entry of batch.entries) {
       const start = end;
-      const isBatch = value.type === 'batch';
-      end = this.put(
-        encodeAs(logEntryCodec, { slot, ballot, value: isBatch ? EMPTY_BATCH : value, chosen }),
-        end,
-      );
-      if (isBatch) end = this.put(value.bytes, end);
-      const crc = crc32Of(this.buffer, start, end);
+      const { head, body, crc, valueCrc } = encodeEntry(entry);
+      end = this.put(body, this.put(head, end));
       const row = TABLE_OFFSET + TABLE_ROW_BYTES * pointers.length;
       writeU32(this.buffer, end - start, row);
       writeU32(this.buffer, crc, row + 4);
-      pointers.push({ slot, segment, offset: offset + start, length: end - start, crc });
+      pointers.push({
+        slot: entry.slot,
+        segment,
+        offset: offset + start,
+        length: end - start,
+        crc,
+        valueCrc: isPadded ? 0 : valueCrc,
+      });
     }
-    const length = wholeSectors(end);
+    const length = isPadded ? wholeSectors(end) : end;
     this.reserve(length);
     const { buffer } = this;
     buffer.fill(0, end, length);
@@ -140,17 +166,16 @@ export interface Frame {
   readonly update: LogUpdate<EntryPointer>;
   readonly isComplete: boolean;
   readonly offset: number;
-  /** Where the next frame begins. */
+  /** Where it ends, without padding. */
   readonly end: WalPosition;
 }
 
-/** The frames in `bytes`, which were read from `start` on. It skips sectors that were never written, or are torn or corrupt. */
-export function* framesIn(bytes: Buffer, start: WalPosition, salt: Buffer): Generator<Frame> {
-  for (let at = 0; at + SECTOR_BYTES <= bytes.length; ) {
-    const hasSalt = salt.compare(bytes, at, at + SALT_BYTES) === 0;
-    const frame = hasSalt ? decodeFrame(bytes.subarray(at), { ...start, offset: start.offset + at }) : null;
+/** The frames in `bytes`, which were read from `start` on. It skips what was never written, or is torn or corrupt. */
+export function* framesIn(bytes: Buffer, start: WalPosition, salt: Uint8Array): Generator<Frame> {
+  for (let at = bytes.indexOf(salt); at >= 0 && at + TABLE_OFFSET <= bytes.length; ) {
+    const frame = decodeFrame(bytes.subarray(at), { ...start, offset: start.offset + at });
     if (frame !== null) yield frame;
-    at = frame === null ? at + SECTOR_BYTES : frame.end.offset - start.offset;
+    at = bytes.indexOf(salt, frame === null ? at + 1 : frame.end.offset - start.offset);
   }
 }
 
@@ -171,21 +196,28 @@ function decodeFrame(bytes: Buffer, { segment, offset }: WalPosition): Frame | n
     const crc = bytes.readUInt32BE(row + 4);
     end += bytes.readUInt32BE(row);
     if (end > bytes.length || crc !== crc32Of(bytes, start, end)) continue;
-    const { slot } = decodeEntry(bytes.subarray(start, end));
-    entries.push({ slot, segment, offset: offset + start, length: end - start, crc });
+    const { slot, value } = decodeEntry(bytes.subarray(start, end));
+    entries.push({
+      slot,
+      segment,
+      offset: offset + start,
+      length: end - start,
+      crc,
+      valueCrc: checksumOfValue(value),
+    });
   }
   return {
     number: readU53(bytes, NUMBER_OFFSET),
     update: { ...slots, ...(promised && { promised }), ...(configurations && { configurations }), entries },
     isComplete: entries.length === count,
     offset,
-    end: { segment, offset: offset + wholeSectors(end) },
+    end: { segment, offset: offset + end },
   };
 }
 
 /** `bytes` were read where `pointer` points. The entry's batch is a view of them. @throws StoreError damaged */
 export function checkedEntryAt({ slot, segment, length, crc }: EntryPointer, bytes: Buffer): LogEntry {
-  const entry = bytes.length === length && crc32Of(bytes) === crc ? decodeEntry(bytes) : null;
+  const entry = length > 0 && bytes.length === length && crc32Of(bytes) === crc ? decodeEntry(bytes) : null;
   if (entry?.slot !== slot) throw damaged(`slot ${slot} in WAL segment ${segment} fails its checksum`);
   return entry;
 }
@@ -198,4 +230,4 @@ function decodeEntry(bytes: Buffer): LogEntry {
   return { ...entry, value: { type: 'batch', bytes: batch } };
 }
 
-const wholeSectors = (bytes: number): number => Math.ceil(bytes / SECTOR_BYTES) * SECTOR_BYTES;
+export const wholeSectors = (bytes: number): number => Math.ceil(bytes / SECTOR_BYTES) * SECTOR_BYTES;

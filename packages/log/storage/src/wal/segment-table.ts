@@ -1,4 +1,4 @@
-/** Which segments the write-ahead log has, and the highest slot in each. It decides when a segment is no longer needed. */
+/** The segments of the write-ahead log that are not sealed, and the highest slot in each. It decides when one is no longer needed. */
 import type { Slot } from '@kvd/paxos';
 import type { EntryPointer, WalCheckpoint } from '../log/log-records.js';
 import type { SegmentNumber } from './wal-files.js';
@@ -15,8 +15,8 @@ export class SegmentTable {
     return new Set(this.lastSlots.keys());
   }
 
-  get next(): SegmentNumber {
-    return ([...this.lastSlots.keys()].at(-1) ?? 0) + 1;
+  get last(): SegmentNumber {
+    return [...this.lastSlots.keys()].at(-1) ?? 0;
   }
 
   /** Adds the segment if it is new, and notes these entries of it. */
@@ -26,11 +26,11 @@ export class SegmentTable {
     this.lastSlots.set(segment, lastSlot);
   }
 
-  /** The segments before `active` that have no slot above `truncatedThrough`. */
-  obsolete(active: SegmentNumber, truncatedThrough: Slot): SegmentNumber[] {
+  /** The segments before `active` that have no slot above `through`, to which the log is truncated or sealed. */
+  obsolete(active: SegmentNumber, through: Slot): SegmentNumber[] {
     const obsolete: SegmentNumber[] = [];
     for (const [segment, lastSlot] of this.lastSlots)
-      if (segment < active && lastSlot <= truncatedThrough) obsolete.push(segment);
+      if (segment < active && lastSlot <= through) obsolete.push(segment);
     return obsolete;
   }
 

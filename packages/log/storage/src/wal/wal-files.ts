@@ -9,9 +9,11 @@ export type SegmentNumber = number;
 export interface WalLimits {
   /** The WAL moves on to the next segment at about this size. */
   readonly segmentBytes: number;
+  /** It also moves on at about this many entries. Segments are sealed while more slots than this have a record. */
+  readonly segmentSlots: number;
   /** A small write that makes its segment grow also appends this many zeros, as room for the next ones. */
   readonly preallocateBytes: number;
-  /** A checkpoint begins when the writes since the last one reach either of these. */
+  /** A checkpoint begins when the writes since the last one reach either of these, or half of `segmentSlots`. */
   readonly checkpointBytes: number;
   readonly checkpointWrites: number;
 }
@@ -25,18 +27,21 @@ export interface ByteRange {
 /** All changes are on disk when `done` is called. A read that reaches the end of the file returns fewer bytes. */
 export interface WalFiles {
   readonly limits: WalLimits;
+  /** The pauses before further attempts at a read that has failed. */
+  readonly retryDelaysMs: readonly number[];
   /** In ascending order. */
   list(): readonly SegmentNumber[];
   /** For startup. @throws StoreError damaged: the file is missing, or the disk cannot read it */
   readSync(segment: SegmentNumber, range: ByteRange): Buffer;
+  /** Fails like readSync(), but does not retry. */
   read(segment: SegmentNumber, range: ByteRange, done: Done<Buffer>): void;
   /** Bytes that no client can guess. */
   randomBytes(length: number): Buffer;
-  /** Replaces a file that exists. */
-  create(segment: SegmentNumber, header: Buffer, done: Done<void>): void;
+  /** Makes the file end with `bytes`, at `offset`. It is created if necessary. */
+  writeEnd(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void;
   /** Only one may be in flight, and `bytes` must not change meanwhile. */
   write(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void;
-  /** Overwrites the ranges with zeros. The file keeps its size. */
+  /** Overwrites the ranges with zeros. The file keeps its size, and may be missing. */
   clear(segment: SegmentNumber, ranges: readonly ByteRange[], done: Done<void>): void;
   removeExcept(segments: ReadonlySet<SegmentNumber>, done: Done<void>): void;
   /** The WAL of releases up to 0.7.0 (legacy/ahead-file.ts), or null. @throws StoreError damaged */

@@ -1,20 +1,22 @@
 /**
  * The write-ahead log (WAL), which makes the writes of the Paxos log durable and stores its entries (WAL.md has the
- * design and the rules L1 to L8). Each write is one frame that is appended to a segment file. A *checkpoint* gives the log's
- * database all writes since the last one, with pointers in place of the entries. It runs in the background.
+ * design and the rules L1 to L13). Each write is one frame that is appended to a segment file. A *checkpoint* gives the log's
+ * database all writes since the last one, with pointers in place of the entries. It runs in the background, and so
+ * does the *sealing* of a full segment, which moves those pointers into the file.
  *
  * Rule: the log is the database, followed by the frames after its last checkpoint. (S1)
  * Why safe: a write counts only when its frame is synced, and a checkpoint is one synced batch that names the place where
  *   its writes end.
  */
 import type { Done } from '@kvd/log-core';
-import type { MarkerNumber, Persist, Slot } from '@kvd/paxos';
+import type { LogEntry, MarkerNumber, Persist, Slot } from '@kvd/paxos';
 import { type Coroutine, run, runInSerialQueue, wait } from '../coroutines.js';
 import { SerialQueue } from '../database/serial-queue.js';
 import { asStoreError, StoreError } from '../errors.js';
 import type { LogDatabase } from '../log/log-database.js';
-import type { LogUpdate, StoredEntry, WalPosition } from '../log/log-records.js';
-import { planPurge, purgeSegment, type SegmentPurge } from './purge.js';
+import { type DatabaseUpdate, recordsAfter, type StoredEntry, type WalPosition } from '../log/log-records.js';
+import { purgeSegment } from './purge.js';
+import { rewriteSegment, sealSegment } from './sealing.js';
 import { encodeSegmentHeader, FIRST_FRAME_OFFSET, FrameEncoder, SALT_BYTES } from './segment-format.js';
 import { SegmentTable } from './segment-table.js';
 import type { SegmentNumber, WalFiles } from './wal-files.js';
@@ -32,14 +34,17 @@ interface OpenSegment extends WalPosition {
   readonly salt: Buffer;
   offset: number;
   fileBytes: number;
+  entries: number;
+  /** True if the segment should end although it is not full. */
+  isRetired: boolean;
 }
 
 export class WriteAheadLog {
   lastWrite: MarkerNumber;
   /** The first failure. No write or checkpoint follows it. */
   failure: Error | null = null;
-  /** Counts the checkpoints. After one, a pointer that was read before it may lead to deleted bytes. */
-  checkpoints = 0;
+  /** False while the log must remain readable by release 0.8.0. (L8) */
+  maySeal = false;
   tail = new WalTail();
   /** The writes of the checkpoint in flight. */
   private checkpointed: WalTail | null = null;
@@ -52,6 +57,9 @@ export class WriteAheadLog {
   /** Checkpoints, and everything else that changes the database or the set of files. */
   private readonly queue = new SerialQueue();
   private isCheckpointQueued = false;
+  private isSealQueued = false;
+  private hasRetired = false;
+  private historyThrough: Slot = 0;
   private isStopped = false;
 
   constructor(
@@ -83,6 +91,17 @@ export class WriteAheadLog {
     });
   }
 
+  /** See LogHistory. The slot must be chosen by a write that has completed. */
+  markHistory(throughSlot: Slot): void {
+    this.historyThrough = Math.max(this.historyThrough, throughSlot);
+    if (this.hasUnrecordedHistory) this.queueCheckpoint();
+  }
+
+  /** See LogHistory. */
+  repair(copies: readonly LogEntry[], done: Done<void>): void {
+    this.enqueue(this.storeCopies(copies), done);
+  }
+
   /** Removes the bytes of truncated and overwritten entries from the segments, and their pointers from the database. */
   purge(done: Done<void>): void {
     run(this.database.store, this.purgeInSteps(), done);
@@ -112,26 +131,28 @@ export class WriteAheadLog {
   private *begin(batch: Persist): Coroutine {
     try {
       const first = yield* this.createSegment();
-      yield* this.commit(batch, this.lastWrite + 1, first);
+      yield* this.commit({ ...batch, ...this.saltsOf(first) }, this.lastWrite + 1, first);
       this.lastWrite += 1;
       this.active = first;
     } catch (error) {
       throw this.fail(error);
     }
     this.enqueue(this.removeUnlistedFiles(), () => undefined);
+    this.queueSeal();
+    if (this.hasUnrecordedHistory) this.queueCheckpoint();
   }
 
   private append(batch: Persist, done: Done<void>): void {
     const { files, encoder } = this;
-    const { segmentBytes, preallocateBytes } = files.limits;
+    const { preallocateBytes } = files.limits;
     try {
       if (this.failure !== null) throw this.failure;
-      if (this.spare !== null && (this.active as OpenSegment).offset >= segmentBytes) {
+      if (this.spare !== null && this.fullnessOf(this.active as OpenSegment) >= 1) {
         this.active = this.spare;
         this.spare = null;
       }
       const active = this.active as OpenSegment;
-      const frame = encoder.encode(this.lastWrite + 1, batch, active, active.salt);
+      const frame = encoder.encode(this.lastWrite + 1, batch, active, active.salt, !this.maySeal);
       // When a file grows, its sync also has to write the new size, which doubles the time of a small write.
       const preallocates =
         active.offset + frame.length > active.fileBytes &&
@@ -143,6 +164,7 @@ export class WriteAheadLog {
         if (error !== null || this.failure !== null) return done(this.fail(error), undefined);
         active.fileBytes = Math.max(active.fileBytes, active.offset + bytes.length);
         active.offset += frame.length;
+        active.entries += frame.pointers.length;
         this.lastWrite += 1;
         this.segments.add(active.segment, frame.pointers);
         this.tail.add(batch, frame.pointers, frame.length);
@@ -154,17 +176,32 @@ export class WriteAheadLog {
     }
   }
 
+  /** 1 or more if the segment should end. */
+  private fullnessOf({ offset, entries, isRetired }: OpenSegment): number {
+    const { segmentBytes, segmentSlots } = this.files.limits;
+    return Math.max(offset / segmentBytes, this.maySeal ? entries / segmentSlots : 0, Number(isRetired));
+  }
+
   private isCheckpointDue({ truncatedThrough = 0 }: Persist, active: SegmentNumber): boolean {
-    return (
-      this.isTailAbove(1) ||
-      (truncatedThrough > 0 && this.segments.obsolete(active, truncatedThrough).length > 0)
-    );
+    if (this.isTailAbove(1) || this.tail.entries.size >= this.files.limits.segmentSlots / 2) return true;
+    // A replay would still read the segment that has just been retired.
+    if (this.hasRetired && this.database.head.wal?.segment !== active) return true;
+    return truncatedThrough > 0 && this.freesFiles(active, truncatedThrough);
+  }
+
+  private freesFiles(active: SegmentNumber, truncatedThrough: Slot): boolean {
+    const oldestSealed = this.database.sealed.all[0]?.lastSlot ?? Number.POSITIVE_INFINITY;
+    return oldestSealed <= truncatedThrough || this.segments.obsolete(active, truncatedThrough).length > 0;
   }
 
   private isTailAbove(checkpoints: number): boolean {
     const { checkpointBytes, checkpointWrites } = this.files.limits;
     const { bytes, writes } = this.tail;
     return bytes >= checkpoints * checkpointBytes || writes >= checkpoints * checkpointWrites;
+  }
+
+  private get hasUnrecordedHistory(): boolean {
+    return this.maySeal && this.active !== null && this.historyThrough > this.database.head.historyThrough;
   }
 
   private queueCheckpoint(): void {
@@ -178,67 +215,169 @@ export class WriteAheadLog {
    * Why: a segment that is lost is then noticed, also if the ack file is behind.
    */
   private *checkpoint(): Coroutine {
-    if (this.active === null || this.tail.writes === 0) return;
+    this.isCheckpointQueued = false;
+    if (this.active === null) return;
+    const needsSpare = this.spare === null && this.fullnessOf(this.active) >= 1 / 2;
+    if (this.tail.writes === 0 && !this.hasUnrecordedHistory && !needsSpare) return;
     try {
-      const needsSpare = this.spare === null && this.active.offset >= this.files.limits.segmentBytes / 2;
+      this.isCheckpointQueued = true;
       const spare = needsSpare ? yield* this.createSegment() : null;
-      const { tail } = this;
+      const { tail, active } = this;
       this.isCheckpointQueued = false;
       this.checkpointed = tail;
       this.tail = new WalTail();
-      const dropsSegments = yield* this.commit(tail.toUpdate(), this.lastWrite, this.active);
+      // A replay reads only the frames after this checkpoint, so it needs no byte of history. (L9)
+      const history = this.maySeal && {
+        historyThrough: this.historyThrough,
+        ...this.saltsOf(active, this.spare ?? spare),
+      };
+      yield* this.commit({ ...tail.toUpdate(), ...history }, this.lastWrite, active);
       this.checkpointed = null;
       this.spare ??= spare;
-      // A failure does no harm, and the next deletion tries again.
-      if (dropsSegments) this.enqueue(this.removeUnlistedFiles(), () => undefined);
+    } catch (error) {
+      throw this.fail(error);
+    }
+    this.queueSeal();
+  }
+
+  private saltsOf(...open: readonly (OpenSegment | null)[]): Pick<DatabaseUpdate, 'salts'> {
+    return this.maySeal
+      ? { salts: open.flatMap((each) => (each === null ? [] : [{ segment: each.segment, salt: each.salt }])) }
+      : {};
+  }
+
+  /** Writes a checkpoint, and has the files deleted that it no longer lists. */
+  *commit(update: DatabaseUpdate, lastWrite: MarkerNumber, { segment, offset }: WalPosition): Coroutine {
+    const { database, segments } = this;
+    const { head, sealed } = database;
+    const truncatedThrough = Math.max(head.truncatedThrough, update.truncatedThrough ?? 0);
+    const obsolete = segments.obsolete(
+      segment,
+      Math.max(recordsAfter(head), truncatedThrough, update.sealed?.lastSlot ?? 0),
+    );
+    const freesFiles =
+      obsolete.some((each) => each !== update.sealed?.segment) ||
+      sealed.through(truncatedThrough).length > 0 ||
+      (update.sealed !== undefined && update.sealed.lastSlot <= head.sealedThrough);
+    segments.drop(obsolete);
+    const checkpoint = { lastWrite, segment, offset, segments: segments.toRecord() };
+    yield* wait((done) => database.write(update, checkpoint, done));
+    // A failure does no harm, and the next deletion tries again.
+    if (freesFiles) this.enqueue(this.removeUnlistedFiles(), () => undefined);
+  }
+
+  /** Changes the database, and leaves the checkpoint where it is. */
+  private *amend(update: DatabaseUpdate): Coroutine {
+    const { wal: checkpoint } = this.database.head;
+    // Without a checkpoint, each batch of the database counts as a write of the log.
+    if (checkpoint === null) throw new StoreError('io', 'a log is repaired only from cluster version 10 on');
+    try {
+      yield* this.commit(update, checkpoint.lastWrite, checkpoint);
     } catch (error) {
       throw this.fail(error);
     }
   }
 
-  /** Writes a checkpoint. Returns true if it no longer lists some segments. */
-  *commit(update: LogUpdate, lastWrite: MarkerNumber, { segment, offset }: WalPosition): Coroutine<boolean> {
+  private queueSeal(): void {
+    if (this.isSealQueued || this.nextToSeal === undefined) return;
+    this.isSealQueued = true;
+    // After a failure, the next checkpoint tries again.
+    this.enqueue(this.seal(), (error) => {
+      this.isSealQueued = false;
+      if (error === null) this.queueSeal();
+    });
+  }
+
+  /** The oldest segment that no replay reads, if its slots are all chosen, and the database has many records. */
+  private get nextToSeal(): { readonly segment: SegmentNumber; readonly lastSlot: Slot } | undefined {
+    const { head, slotCount } = this.database;
+    if (!this.maySeal || head.wal === null || slotCount <= this.files.limits.segmentSlots) return undefined;
+    const { segment: active, segments } = head.wal;
+    const oldest = segments.find(
+      ({ segment, lastSlot }) => segment < active && lastSlot > recordsAfter(head),
+    );
+    return oldest !== undefined && oldest.lastSlot <= head.chosenThrough ? oldest : undefined;
+  }
+
+  private *seal(): Coroutine {
+    const { nextToSeal, database, files } = this;
+    if (nextToSeal === undefined) return;
+    yield* this.amend({
+      entries: [],
+      sealed: yield* sealSegment(database, files, nextToSeal, this.unusedNumber),
+    });
+  }
+
+  /**
+   * Rule: a repair stores no slot that is truncated. (L13)
+   * Why safe: a purge follows its truncation in this queue, so it finds any copy that was stored before.
+   */
+  private *storeCopies(copies: readonly LogEntry[]): Coroutine {
+    const { database, files } = this;
+    // The damaged file may be the active one. If it is gone, the frames that follow would be lost with it.
+    if (this.active !== null && copies.some(({ slot }) => slot > database.head.sealedThrough)) {
+      this.active.isRetired = true;
+      this.hasRetired = true;
+    }
+    // No replay may meet the damaged frames, and no later checkpoint may point to them.
+    yield* this.checkpoint();
+    const { truncatedThrough, sealedThrough } = database.head;
+    const wanted = copies
+      .filter(({ slot }) => slot > truncatedThrough)
+      .map((entry) => ({ ...entry, chosen: true }));
+    for (const old of new Set(wanted.flatMap(({ slot }) => database.sealed.find(slot) ?? []))) {
+      const sealed = yield* rewriteSegment(files, old, truncatedThrough, wanted, this.unusedNumber);
+      yield* this.amend({ entries: [], sealed });
+    }
+    const entries = wanted.filter(({ slot }) => slot > sealedThrough);
+    if (entries.length > 0) yield* this.amend({ entries });
+  }
+
+  private get listedNumbers(): ReadonlySet<SegmentNumber> {
+    return new Set([...this.database.sealed.all.map(({ segment }) => segment), ...this.segments.numbers]);
+  }
+
+  private get unusedNumber(): SegmentNumber {
     const { database, segments } = this;
-    const truncatedThrough = Math.max(database.head.truncatedThrough, update.truncatedThrough ?? 0);
-    const obsolete = segments.obsolete(segment, truncatedThrough);
-    segments.drop(obsolete);
-    const checkpoint = { lastWrite, segment, offset, segments: segments.toRecord() };
-    yield* wait((done) => database.write(update, checkpoint, done));
-    this.checkpoints += 1;
-    return obsolete.length > 0;
+    return database.sealed.all.reduce((last, { segment }) => Math.max(last, segment), segments.last) + 1;
   }
 
   private *createSegment(): Coroutine<OpenSegment> {
     const { files, segments } = this;
-    const segment = segments.next;
+    const segment = this.unusedNumber;
     const salt = files.randomBytes(SALT_BYTES);
-    yield* wait((done) => files.create(segment, encodeSegmentHeader(segment, salt), done));
+    yield* wait((done) => files.writeEnd(segment, 0, encodeSegmentHeader(segment, salt), done));
     segments.add(segment);
-    return { segment, salt, offset: FIRST_FRAME_OFFSET, fileBytes: FIRST_FRAME_OFFSET };
+    return {
+      segment,
+      salt,
+      offset: FIRST_FRAME_OFFSET,
+      fileBytes: FIRST_FRAME_OFFSET,
+      entries: 0,
+      isRetired: false,
+    };
   }
 
   /** Rule: a segment is deleted only after a checkpoint that does not list it. (L6) */
   private *removeUnlistedFiles(): Coroutine {
-    yield* wait((done) => this.files.removeExcept(this.segments.numbers, done));
+    yield* wait((done) => this.files.removeExcept(this.listedNumbers, done));
   }
 
   /** Checkpoints can run between the steps, so a long purge delays no write. */
   private *purgeInSteps(): Coroutine {
     yield* wait((done) => this.enqueue(this.checkpoint(), done));
-    const purges = yield* wait<SegmentPurge[]>((done) => this.enqueue(this.planPurge(), done));
-    for (const purge of purges) yield* wait((done) => this.enqueue(this.purgeIfListed(purge), done));
+    // A repair or a sealing may meanwhile copy entries into a new file, but only those that are in use.
+    for (const segment of this.listedNumbers)
+      yield* wait((done) => this.enqueue(this.purgeStep(segment), done));
     yield* wait((done) => this.enqueue(this.removeUnlistedFiles(), done));
   }
 
-  private *planPurge(): Coroutine<SegmentPurge[]> {
-    return yield* planPurge(this.database, this.active !== null);
+  private *purgeStep(segment: SegmentNumber): Coroutine {
+    yield* purgeSegment(this.database, this.files, segment, this.active !== null);
   }
 
-  private *purgeIfListed(purge: SegmentPurge): Coroutine {
-    if (this.segments.numbers.has(purge.segment)) yield* purgeSegment(this.files, purge);
-  }
-
-  private enqueue<T>(steps: Coroutine<T>, done: Done<T>): void {
+  /** Runs the steps when no checkpoint is running. */
+  enqueue<T>(steps: Coroutine<T>, done: Done<T>): void {
     runInSerialQueue(this.queue, this.database.store, this.unlessEnded(steps), done);
   }
 

@@ -352,9 +352,10 @@ test('a chosen entry that is damaged or missing is an error, not the end of the 
     ),
   );
   content.corrupt(entryKey(2), 30);
-  await t.rejects(read(log, 1, 4), { name: 'StoreError', kind: 'damaged' });
+  t.same(slotsOf(await read(log, 1, 4)), [1], 'a read ends before it');
+  await t.rejects(read(log, 2, 4), { name: 'StoreError', kind: 'damaged' });
   content.drop(entryKey(2));
-  await t.rejects(read(log, 1, 4), /slot 2 is chosen, but missing/);
+  await t.rejects(read(log, 2, 4), /slot 2 is chosen, but its record is missing/);
   t.same(slotsOf(await read(log, 3, 4)), [3, 4]);
 });
 

@@ -2,11 +2,12 @@
 import { isDeepStrictEqual } from 'node:util';
 import { test } from 'tap';
 import { MemoryDisk, type OpenedDirectory, openMemoryDirectory } from '@kvd/data-directory';
+import { versionOf } from '@kvd/protocol';
 import { seededRandom, testSeeds } from '../../../../../test/support/random.js';
 import { ALL_KEYS } from '../../src/database/ordered-store.js';
 import { StoreError } from '../../src/errors.js';
 import { call, entry, INCARNATION, persist } from '../../../../store/state/test/helpers.js';
-import { contents, initialMembers, read, REQUEST, write } from './helpers.js';
+import { contents, initialMembers, read, readAll, REQUEST, write } from './helpers.js';
 
 const OPTIONS = { ...REQUEST, newIncarnation: () => INCARNATION };
 
@@ -57,7 +58,7 @@ test('a checkpoint that hangs delays no write, until the replay would become too
 });
 
 test('what was acknowledged can be read, and what was purged is gone, wherever the power fails', async (t) => {
-  const seeds = testSeeds(10);
+  const seeds = testSeeds(20);
   t.comment(`seeds from ${seeds[0]}`);
   let crashes = 0;
   let purges = 0;
@@ -82,7 +83,10 @@ test('what was acknowledged can be read, and what was purged is gone, wherever t
     const open = (): Promise<OpenedDirectory> =>
       finish(openMemoryDirectory(disk, OPTIONS, (task) => tasks.push(task)));
     let opened = await open();
-    await finish(write(opened, initialMembers(opened)));
+    // Half of the runs seal their segments.
+    await finish(
+      write(opened, initialMembers(opened, versionOf(seed % 2 === 0 ? 'wal-segments' : 'sealed-segments'))),
+    );
     const values = ['', 'configuration'];
     const replaced: string[] = [];
     let truncatedThrough = 1;
@@ -92,19 +96,24 @@ test('what was acknowledged can be read, and what was purged is gone, wherever t
       const slot = Math.max(chosenThrough + 1, values.length - below(3));
       const value = `<${step}>${'x'.repeat(random() < 0.05 ? 20_000 : below(700))}`;
       const next = { chosenThrough: Math.max(chosenThrough, values.length - 4), truncatedThrough };
-      if (random() < 0.1) next.truncatedThrough = Math.max(truncatedThrough, chosenThrough - below(10));
+      if (random() < 0.05) next.truncatedThrough = Math.max(truncatedThrough, chosenThrough - below(40));
       const isPurging = random() < 0.1;
       const erased = [...replaced, ...values.slice(2, truncatedThrough + 1)].map(
         (each) => each.split('x')[0] as string,
       );
       const number = opened.log.wal.lastWrite + 1;
       const from = Math.max(truncatedThrough, next.truncatedThrough) + 1;
+      const copied = chosenThrough - below(30);
       let isAcknowledged = false;
       const work = Promise.all([
-        read(opened, from, chosenThrough),
+        readAll(opened, from, chosenThrough),
         write(opened, persist([entry(slot, value)], next)).then(() => (isAcknowledged = true)),
         read(opened, truncatedThrough + 1, chosenThrough),
         isPurging && call((done) => opened.log.purge(done)),
+        // A copy of a slot that may be truncated or sealed by now.
+        random() < 0.2 &&
+          copied > 1 &&
+          call((done) => opened.log.repair([entry(copied, values[copied] as string)], done)),
       ]);
       if (await runUntil(work, random() < 0.15 ? below(12) : undefined)) {
         if (!isDeepStrictEqual(contents((await work)[0]), values.slice(from, chosenThrough + 1)))
@@ -130,7 +139,7 @@ test('what was acknowledged can be read, and what was purged is gone, wherever t
       if (slot < values.length) replaced.push(values[slot] as string);
       values[slot] = value;
       ({ truncatedThrough, chosenThrough } = next);
-      const found = contents(await finish(read(opened, truncatedThrough + 1, values.length)));
+      const found = contents(await finish(readAll(opened, truncatedThrough + 1, values.length)));
       if (!isDeepStrictEqual(found, values.slice(truncatedThrough + 1)))
         return void t.fail(`seed ${seed}, step ${step}`);
     }

@@ -16,6 +16,12 @@ export const read = (
   through: number,
   bytesMax = 1e9,
 ): Promise<LogEntry[]> => call<LogEntry[]>((done) => log.read(from, through, bytesMax, done));
+/** A read may stop early, as at the end of a sealed segment. */
+export async function readAll(opened: OpenedDirectory, from: number, through: number): Promise<LogEntry[]> {
+  const entries = await read(opened, from, through);
+  return entries.length === 0 ? [] : [...entries, ...(await readAll(opened, from + entries.length, through))];
+}
+
 export const contents = (entries: readonly LogEntry[]): string[] =>
   entries.map(({ value }) => (value.type === 'batch' ? text(value.bytes) : value.type));
 

@@ -26,7 +26,7 @@ export function createArchive(
   const readers = new LogReaders(() => performance.now());
   const source: Archive['source'] = {
     state,
-    log: directory.opened.log,
+    log: replica.log.handle.slots,
     storedSlots: () => replica.log.heldSlots,
     status: () => replica.status(),
     version,

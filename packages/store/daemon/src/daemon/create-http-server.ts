@@ -87,7 +87,7 @@ function createRouteTargets(
       status: () => replica.status(),
       times,
       collector: monitors.slotTimes,
-      reader: new SlotReader(directory.opened.log, times),
+      reader: new SlotReader(replica.log.handle.slots, times),
     }),
     // GET /v1/hour: the statistics of the last hour.
     hourStats: monitors.hourStats,

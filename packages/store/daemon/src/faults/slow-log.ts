@@ -46,6 +46,10 @@ export class SlowLog implements LogStore {
     });
   }
 
+  get history(): LogStore['history'] {
+    return this.#log.history;
+  }
+
   read(...args: Parameters<LogStore['read']>): void {
     this.#log.read(...args);
   }

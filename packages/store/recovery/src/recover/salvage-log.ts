@@ -23,6 +23,8 @@ import {
   decodeEntryRecord,
   decodeHeadRecord,
   decodeIdentityRecord,
+  decodeRows,
+  decodeSealedRecord,
   entriesFrom,
   FIRST_FRAME_OFFSET,
   forEachPair,
@@ -31,8 +33,11 @@ import {
   keyBytes,
   keyText,
   type OrderedStore,
+  type Pair,
+  rangeOfRows,
   readEntriesSync,
   salvageFrames,
+  sealedKey,
   type StoredEntry,
   type StoredLogHead,
   verifyChecksum,
@@ -94,15 +99,32 @@ export function salvageLog(
     }
     if (latest !== undefined) onEntry(latest);
   };
+  const emit = (stored: StoredEntry | null): void => {
+    for (const entry of resolve(stored)) emitThrough(entry.slot, entry);
+  };
+  let nextSlot = fromSlot;
+  const onSealed = ([key, record]: Pair): void => {
+    const sealed = orNull(() => decodeSealedRecord(key, record));
+    if (sealed === null) return;
+    const firstSlot = Math.max(nextSlot, sealed.firstSlot);
+    const rows = orNull(() =>
+      files.readSync(sealed.segment, rangeOfRows(sealed, firstSlot, sealed.lastSlot)),
+    );
+    for (const pointer of decodeRows(rows ?? Buffer.of(), sealed, firstSlot, sealed.lastSlot)) emit(pointer);
+    nextSlot = sealed.lastSlot + 1;
+  };
   forEachPair(
-    store.range(entriesFrom(fromSlot)),
-    ([key, record]) => {
-      for (const entry of resolve(entryIn(key, record))) emitThrough(entry.slot, entry);
-    },
-    () => {
-      emitThrough(Number.MAX_SAFE_INTEGER, undefined);
-      done(null, metadata);
-    },
+    store.range({ gte: sealedKey(fromSlot), lt: sealedKey(Number.MAX_SAFE_INTEGER) }),
+    onSealed,
+    () =>
+      forEachPair(
+        store.range(entriesFrom(nextSlot)),
+        ([key, record]) => emit(entryIn(key, record)),
+        () => {
+          emitThrough(Number.MAX_SAFE_INTEGER, undefined);
+          done(null, metadata);
+        },
+      ),
   );
 }
 
@@ -118,7 +140,9 @@ function readableTail(files: WalFiles, head: StoredLogHead | null): WalTail {
   for (const segment of orNull(() => files.list()) ?? []) {
     if (segment < start.segment) continue;
     const offset = segment === start.segment ? start.offset : FIRST_FRAME_OFFSET;
-    for (const { update } of orNull(() => salvageFrames(files, segment, offset)) ?? [])
+    for (const { update } of orNull(() =>
+      salvageFrames(files, segment, offset, head?.salts.find((each) => each.segment === segment)?.salt),
+    ) ?? [])
       tail.add(update, update.entries, 0);
   }
   return tail;

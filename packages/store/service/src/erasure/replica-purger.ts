@@ -199,6 +199,8 @@ export class ReplicaPurger {
         tracer.event('info', 'purged', { erasure: target.erasureId, quarantined: this.status.quarantined });
       } else {
         this.failure = { message: error.message, retryAtTick: this.ticks + log.toTicks(RETRY_MS) };
+        // The cause may be a damaged slot, which a repair removes.
+        log.slots.scrubSoon();
         tracer.event('warn', 'purge-failed', { erasure: target.erasureId, reason: error.message });
       }
     });

@@ -26,6 +26,7 @@ import { type DrillDefinition, DrillUnsupportedError, repeatedly } from '../dril
 import { staleScan } from '../load/drill-client.js';
 import { SHARED_PREFIX } from '../load/workload.js';
 import type { DrillContext } from '../drill-context.js';
+import { BIT_ROT } from './bit-rot.js';
 import { changeMembers, CHANGE_TIMEOUT_MS, membersCondition } from './members.js';
 
 const FLIPPED_BITS = 3;
@@ -100,6 +101,7 @@ export const DISK_DRILLS: readonly DrillDefinition[] = [
       await context.sleepUntilEnd();
     },
   },
+  BIT_ROT,
   {
     name: 'disk-full',
     about: `the disk of one replica (a ${SMALL_DISK_MB} MiB tmpfs) is filled and cleared again: the replica reports it, stops voting, and recovers automatically`,

@@ -176,6 +176,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
         return `the task of ${host.name} does not follow its leadership`;
     }
     if (readers.index < finalIndex) return `a reader is at index ${readers.index} of ${finalIndex}`;
+    if (this.bitRot.whyNotRepaired !== '') return this.bitRot.whyNotRepaired;
     const [host] = dataMembers;
     return this.time.whyNotDone((done) => host?.deliver(() => this.workload.probeCommand(host, done)));
   }

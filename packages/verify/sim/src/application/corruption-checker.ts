@@ -38,7 +38,7 @@ export class CorruptionChecker {
       );
   }
 
-  /** True if the voters differ, and neither state has a majority without copies and lost disks. */
+  /** True if the voters differ, or did until one lost its disk, and neither state has a majority without copies. */
   get lacksMajority(): boolean {
     const { voters } = this;
     const hosts = this.world.hosts.filter(({ identity }) =>
@@ -46,9 +46,15 @@ export class CorruptionChecker {
     );
     const corrupt = hosts.filter((host) => this.isCorrupt(host));
     const right = hosts.filter((host) => !this.isCorrupt(host));
-    const cannotDecide = (side: readonly ApplicationHost[]): boolean =>
-      side.length > 0 && side.filter((host) => !isCopy(host)).length < majorityOf(voters.length);
-    return cannotDecide(corrupt) && cannotDecide(right);
+    const differs =
+      (corrupt.length > 0 && right.length > 0) ||
+      (this.isCorruptByHost.size > 0 && hosts.length < voters.length);
+    return (
+      differs &&
+      [corrupt, right].every(
+        (side) => side.filter((host) => !isCopy(host)).length < majorityOf(voters.length),
+      )
+    );
   }
 
   private get voters(): readonly Member[] {

@@ -1,5 +1,13 @@
 /** The plan of a run with an application's machine. It has the faults of kvd's runs, closer together. */
-import { crash, FaultRandom, isolate, memberChange, sortedByTime, wipe } from '../plan/fault-random.js';
+import {
+  crash,
+  drawBitRot,
+  FaultRandom,
+  isolate,
+  memberChange,
+  sortedByTime,
+  wipe,
+} from '../plan/fault-random.js';
 import { drawShape } from '../plan/generate.js';
 import { drawFaults } from '../plan/generate-faults.js';
 import { withMembershipChanges } from '../plan/generate-members.js';
@@ -11,6 +19,14 @@ const FAULTS_END_MS = 6_000;
 /** A run ends as soon as the cluster has recovered, so a generous limit costs nothing. */
 const RECOVERY_MS_MAX = 90_000;
 const DAY_MS = 86_400_000;
+const DISK_DAMAGE: readonly Fault['kind'][] = [
+  'flip-bit',
+  'lose-tail',
+  'wipe',
+  'roll-back',
+  'swap-disks',
+  'read-error',
+];
 const SIZES = [3, 3, 3, 3, 3, 3, 3, 3, 1, 2, 4, 5];
 
 export interface ApplicationPlan extends Plan {
@@ -47,6 +63,7 @@ export function applicationPlan(
   const base = { ...shape, seed, scenario: 'application', operations: [], ...drawSettings(seed) };
   if (hasRemovedMember) return withRemovedMember(base, faultRandom);
   if (hasContestedState) return withContestedState(base, faultRandom);
+  if (upgradesTo === undefined && seed % 10 === 7) return withBitRot(base, faultRandom);
   const plan = withMembershipChanges(random, {
     ...base,
     faults: [...drawFaults(faultRandom), ...drawRestores(faultRandom), ...drawWrongStates(seed, shape)],
@@ -65,12 +82,13 @@ export function applicationPlan(
 
 function drawSettings(
   seed: number,
-): Pick<ApplicationPlan, 'suspendProbability' | 'sessionIdleMs' | 'retainBytes'> {
+): Pick<ApplicationPlan, 'suspendProbability' | 'sessionIdleMs' | 'retainBytes' | 'scrubIntervalMs'> {
   const random = new Random(seed, 'settings');
   return {
     suspendProbability: random.pick([0, 0, 0.2]),
     sessionIdleMs: random.pick([300, 600, 7_200_000]),
     retainBytes: random.pick([0, 0, 300, 1_000_000]),
+    scrubIntervalMs: random.pick([1000, DAY_MS]),
   };
 }
 
@@ -87,6 +105,22 @@ function drawWrongStates(seed: number, shape: PlanShape): Fault[] {
     atMs: random.between(1000, FAULTS_END_MS),
   };
   return [...random.pick([[], [], [ahead], [ahead, corrected]]), ...(random.chance(0.3) ? [corrupted] : [])];
+}
+
+/** The replicas keep all commands, whose slots are damaged on every disk. Nothing else happens to the disks' contents. */
+function withBitRot(
+  base: Omit<ApplicationPlan, 'faults' | 'newProgramMs'>,
+  random: FaultRandom,
+): ApplicationPlan {
+  const others = drawFaults(random).filter(({ kind }) => !DISK_DAMAGE.includes(kind));
+  return {
+    ...base,
+    snapshotSlots: random.pick([2, 4, 8]),
+    retainBytes: 1_000_000,
+    scrubIntervalMs: random.pick([500, 5000]),
+    newProgramMs: [],
+    faults: sortedByTime([...others, ...drawBitRot(random, FAULTS_END_MS)]),
+  };
 }
 
 /** The state of one replica is corrupted while replica 3 is down. That returns when only a snapshot lets it catch up. */

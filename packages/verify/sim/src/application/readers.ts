@@ -5,6 +5,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { decodeValue, type LogEntry } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol/base';
+import { isDamage, StoreError } from '@kvd/storage';
 import { safety } from '../checkers/violation.js';
 import { Random } from '../run/random.js';
 import type { ApplicationContext, ApplicationHost } from './application-host.js';
@@ -57,6 +58,10 @@ export class Readers {
       !hosts.includes(connection.host);
     if ((isLost || this.random.chance(0.2)) && hosts.length > 0) {
       connection?.end.abort();
+      // Only a reader that goes back meets damaged history.
+      const { bitRot, clock, plan } = this.world;
+      if (bitRot.isPlanned && clock.nowMs < plan.faultsEndMs + CHECK_MS && this.random.chance(0.5))
+        reader.next = 1;
       const host = this.random.pick(hosts);
       const next = { host, processNumber: host.processNumber, end: new AbortController() };
       reader.connection = next;
@@ -92,6 +97,12 @@ export class Readers {
 
   private onError(reader: Reader, host: ApplicationHost, firstIndex: number, error: unknown): void {
     if (!(error instanceof KvdError)) throw error;
+    const isDamageMet =
+      error.code === 'KVD_COMPACTED'
+        ? !host.hasSkippedHistory
+        : error.code === 'KVD_STORAGE' && !(error.cause instanceof StoreError && !isDamage(error.cause));
+    if (this.world.bitRot.isPlanned && isDamageMet)
+      throw safety('entries', `a reader at ${host.name} misses a command: ${error.message}`);
     if (error.code === 'KVD_COMPACTED') {
       if (firstIndex <= reader.next && !host.disk.isTampered && !host.isDiskLost)
         throw safety(

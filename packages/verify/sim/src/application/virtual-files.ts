@@ -20,7 +20,7 @@ export class VirtualFiles implements MachineFiles {
 
   async open(name: string): Promise<ReadableFile> {
     const bytes = await this.read(() => this.content.get(Buffer.from(name)));
-    if (bytes === undefined) throw new StoreError('io', `${name} does not exist`);
+    if (bytes === undefined) throw new StoreError('damaged', `${name} does not exist`);
     return {
       size: bytes.length,
       read: (position, length) => this.read(() => Buffer.from(bytes.subarray(position, position + length))),

@@ -180,6 +180,15 @@ export class ProtocolChecker {
       this.members.onTruncated(directory, batch.installedThrough ?? 0);
   }
 
+  /** Called when a replica stops treating the slots through this one as votes. */
+  onHistory({ replicaId }: Identity, slot: Slot, durableThrough: Slot): void {
+    if (!this.isSuspended && slot > durableThrough - this.chain.alpha)
+      throw safety(
+        'L9',
+        `replica ${replicaId} treats slot ${slot} as history, but its state is on disk only through ${durableThrough}`,
+      );
+  }
+
   /** Called when a state is read from disk, dropped, or installed from a snapshot. */
   onLoaded(identity: Identity, { durableThrough, appliedThrough, configurations }: LoadedStateSummary): void {
     if (this.isSuspended) return;

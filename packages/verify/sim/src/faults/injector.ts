@@ -16,10 +16,12 @@ import type { Fault } from '../plan/plan.js';
 import { type LogCluster, findTarget } from '../run/cluster.js';
 import { EVENT_KIND } from '../run/event-log.js';
 import type { Operator } from '../workload/operator.js';
+import type { BitRot } from './bit-rot.js';
 import type { DiskBudget } from './disk-budget.js';
 
 /** The parts of the simulated world that the fault injector uses. */
 interface InjectorWorld extends LogCluster {
+  readonly bitRot: BitRot;
   readonly budget: DiskBudget;
   readonly operator: Operator;
 }
@@ -112,6 +114,8 @@ export class FaultInjector {
         return this.damage(host, fault);
       case 'roll-back':
         return this.rollBack(host, fault.ageMs, fault.downMs);
+      case 'bit-rot':
+        return world.bitRot.inject(fault.sparesOneCopy);
       case 'diverge':
         return host.diverge();
       case 'swap-disks':

@@ -24,6 +24,8 @@ const VERSION_OF_MESSAGE: Partial<Record<PeerMessage['type'], number>> = {
   'freshness-proof': versionOf('bounded-reads'),
   'cannot-lead': versionOf('follower-status'),
   'snapshot-agreed': versionOf('copied-states'),
+  'repair-request': versionOf('history-repair'),
+  'repair-reply': versionOf('history-repair'),
   'catch-up-progress': versionOf('follower-status'),
 };
 

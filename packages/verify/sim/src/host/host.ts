@@ -130,7 +130,6 @@ export class Host extends LogHost<MachineContext> {
         disk,
         random,
         after: (delayMs, run) => this.after(delayMs, run),
-        restart: (reason) => this.exit(processNumber, reason),
       },
       world,
     );

@@ -84,6 +84,8 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
   isInstalled: boolean;
   /** True if the replica was notified of its removal from the cluster, and has stopped. */
   isRemoved = false;
+  /** True once the replica has installed a snapshot, or has given up damaged slots. */
+  hasSkippedHistory = false;
   /** The error of the machine's wall clock, which clock-jump faults change. */
   wallOffsetMs = 0;
   /** The rate of its clock. At 2, it ticks twice as often. */
@@ -427,6 +429,8 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
     const { world, id } = this;
     for (const notice of opened.repairNotices) {
       world.eventLog.trace(id, () => `quarantined: ${notice}`);
+      if (world.bitRot.isPlanned)
+        throw safety('L9', `replica ${id} has lost its vote because of damaged history: ${notice}`);
       if (!this.disk.isTampered)
         throw safety('false-alarm', `damage was reported on an intact disk: ${notice}`);
     }
@@ -538,6 +542,16 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
 
   private onTrace(level: string, name: string, fields: Readonly<Record<string, unknown>>): void {
     const { world, id } = this;
+    if (name === 'log-damaged' && !this.disk.isTampered)
+      world.guard(() => {
+        throw safety(
+          'false-alarm',
+          `replica ${id} reported damage on an intact disk: ${String(fields['reason'])}`,
+        );
+      });
+    if (name === 'log-history-lost')
+      world.guard(() => world.bitRot.onHistoryLost(this, fields['slot'] as number));
+    if (name === 'log-history-lost' || name === 'snapshot-installed') this.hasSkippedHistory = true;
     if (name === 'leader' && fields['leading'] === true) world.onLeading(id);
     world.eventLog.trace(
       id,

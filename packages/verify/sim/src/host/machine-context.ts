@@ -5,6 +5,7 @@ import type { ErasureChecker } from '../checkers/erasures.js';
 import type { RollbackChecker } from '../checkers/rollbacks.js';
 import type { StateChecker } from '../checkers/state-machines.js';
 import type { ProtocolChecker } from '../checkers/protocol.js';
+import type { BitRot } from '../faults/bit-rot.js';
 import type { Network } from '../network/network.js';
 import type { NetworkNode } from '../network/network-node.js';
 import type { ReplicaOverrides } from '../overrides.js';
@@ -27,6 +28,7 @@ export interface LogContext {
   /** `protocol` and `rollbacks` are the invariant checkers. */
   readonly protocol: ProtocolChecker;
   readonly rollbacks: RollbackChecker;
+  readonly bitRot: BitRot;
   /** The initial members, which bootstrap the cluster. */
   readonly initialMembers: InitialMembers;
   /** The addresses that a joining replica may contact. */

@@ -41,6 +41,13 @@ export function observeLog(log: LogStore, identity: Identity, host: StorageProce
       });
       done(error, entries);
     });
+  const { history } = log;
+  const markHistory = history?.markHistory.bind(history);
+  if (history !== undefined)
+    history.markHistory = (slot) => {
+      world.guard(() => protocol.onHistory(identity, slot, host.durableThrough()));
+      markHistory?.(slot);
+    };
   log.write = (batch, done) => {
     eventLog.trace(id, () => `writes ${describePersist(batch)}`);
     write(batch, (error, marker) => {

@@ -7,7 +7,7 @@ import type { Identity } from '@kvd/paxos';
 import type { ErasureId, Revision } from '@kvd/protocol';
 import type { Done } from '@kvd/log-core';
 import type { Purger, PurgeTarget } from '@kvd/store-service';
-import { type OrderedLogStore, StoreError } from '@kvd/storage';
+import { isDamage, type OrderedLogStore, StoreError } from '@kvd/storage';
 import { safety } from '../checkers/violation.js';
 import type { Random } from '../run/random.js';
 import type { VirtualDisk } from './disk.js';
@@ -25,7 +25,6 @@ export interface PurgingProcess {
   readonly random: Random;
   /** Runs the callback after a delay, unless the process has ended by then. */
   after(delayMs: number, run: () => void): void;
-  restart(reason: string): void;
 }
 
 export class SimPurger implements Purger {
@@ -63,7 +62,7 @@ export class SimPurger implements Purger {
           : `a purge failed: ${error.message}`,
       );
       done(error, undefined);
-      if (logError instanceof StoreError && logError.kind === 'damaged') this.onLogDamaged(logError);
+      if (isDamage(logError)) this.world.guard(() => this.checkDamage(logError));
     };
     // Without segments, the log has nothing but its database.
     this.process.after(random.exponential(PURGE_MEAN_MS), () =>
@@ -71,18 +70,13 @@ export class SimPurger implements Purger {
     );
   }
 
-  /** Only a start repairs a damaged log. Once the faults have ended, the operator restarts the replica, as the manual asks. */
-  private onLogDamaged({ message }: StoreError): void {
+  private checkDamage({ message }: StoreError): void {
     const { identity, disk } = this.process;
-    const { clock, plan } = this.world;
-    this.world.guard(() => {
-      if (!disk.isTampered)
-        throw safety(
-          'false-alarm',
-          `replica ${identity.replicaId} reported damage on an intact disk: ${message}`,
-        );
-    });
-    if (clock.nowMs >= plan.faultsEndMs) this.process.restart('its purge has found the log damaged');
+    if (!disk.isTampered)
+      throw safety(
+        'false-alarm',
+        `replica ${identity.replicaId} reported damage on an intact disk: ${message}`,
+      );
   }
 
   /** Returns the error of a purge that fails. */

@@ -77,6 +77,7 @@ export function replicaOptions(
     batchBytes: 64 * 1024,
     batchCommands: plan.batchCommands,
     snapshotSlots: plan.snapshotSlots,
+    scrubIntervalMs: plan.scrubIntervalMs,
     // The number of log entries in one page of a Paxos promise.
     promiseEntries: plan.promiseEntries,
     // Replicas compare their state hashes once in this many slots.

@@ -109,3 +109,21 @@ export function memberChange(atMs: number, change: PlannedMemberChange): Fault {
 export function sortedByTime<T extends { readonly atMs: number }>(list: readonly T[]): T[] {
   return list.toSorted((a, b) => a.atMs - b.atMs);
 }
+
+/** Damages the history several times, and half of them during a power failure. Some runs spare no copy. */
+export function drawBitRot(random: FaultRandom, faultsEndMs: number): Fault[] {
+  const sparesOneCopy = random.chance(0.75);
+  return [0.4, 0.55, 0.7, 0.85].flatMap((fraction): Fault[] => {
+    const atMs = faultsEndMs * random.between(fraction, fraction + 0.1);
+    const rot: Fault = { kind: 'bit-rot', sparesOneCopy, atMs };
+    const outage: Fault = { kind: 'crash-all', downMs: 100, writes: 'some', atMs: atMs - 1 };
+    const absence = crash(
+      random.initialMember(),
+      random.between(500, 4000),
+      'some',
+      null,
+      atMs + random.between(0, 200),
+    );
+    return [rot, ...(random.chance(0.5) ? [outage] : []), ...(random.chance(0.3) ? [absence] : [])];
+  });
+}

@@ -112,6 +112,8 @@ export type FaultAction =
       readonly ageMs: number;
       readonly downMs: number;
     }
+  /** Damages the history of every member. With `sparesOneCopy`, each slot keeps an intact copy somewhere. */
+  | { readonly kind: 'bit-rot'; readonly sparesOneCopy: boolean }
   /** The state diverges from that of the other replicas. Only in scenarios. */
   | { readonly kind: 'diverge'; readonly replica: FaultTarget }
   /** Two machines start with each other's directory, until the directories are swapped back. */
@@ -339,6 +341,8 @@ export interface Plan {
   readonly batchCommands: number;
   /** The number of applied slots that stay in the log. A replica that lags further needs a snapshot. */
   readonly snapshotSlots: number;
+  /** If absent, logs are not scrubbed. */
+  readonly scrubIntervalMs?: number;
   /** A Paxos promise reports accepted entries in pages. This is the number of entries in one page. */
   readonly promiseEntries: number;
   /** Replicas compare their state hashes once in this many slots. */

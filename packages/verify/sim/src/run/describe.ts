@@ -25,6 +25,9 @@ function describeMessage(message: PeerMessage): string {
       return `freshness-proof slot ${message.slot}`;
     case 'catch-up-progress':
       return `${message.isBehind ? 'catching up' : 'caught up'} at slot ${message.slot}`;
+    case 'repair-request':
+    case 'repair-reply':
+      return `${message.type} slots ${message.fromSlot} to ${message.throughSlot}`;
     case 'pong':
     case 'snapshot-agreed':
     case 'cannot-lead':

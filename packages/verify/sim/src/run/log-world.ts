@@ -6,6 +6,7 @@ import type { PeerCodec } from '@kvd/log-core';
 import type { MembersRequest, Response } from '@kvd/protocol';
 import type { ReplicaId } from '@kvd/paxos';
 import { DirectoryError, StoreError } from '@kvd/storage';
+import { BitRot } from '../faults/bit-rot.js';
 import { DiskBudget } from '../faults/disk-budget.js';
 import { FaultInjector } from '../faults/injector.js';
 import { checkBounds } from '../checkers/bounds.js';
@@ -59,6 +60,7 @@ export abstract class LogWorld<Host extends LogHost> {
   /** The list of initial members, with which they bootstrap the cluster. */
   readonly initialMembers: InitialMembers;
   readonly faults: FaultInjector;
+  readonly bitRot: BitRot;
   /** Keeps faults from destroying more disks than the cluster can survive. */
   readonly budget: DiskBudget = new DiskBudget(this);
   /** Knows the current members, and whether a membership change is still in progress. */
@@ -89,6 +91,12 @@ export abstract class LogWorld<Host extends LogHost> {
     this.hosts = times(plan.replicas + plan.spares, (i) => this.createHost(i + 1, i + 1));
     this.machines = [...this.hosts];
     this.network = this.createNetwork();
+    this.bitRot = new BitRot(
+      plan,
+      this.protocol.directories,
+      () => this.convergence.members,
+      ({ id }, what) => this.eventLog.trace(id, () => what),
+    );
     this.faults = new FaultInjector(this);
     this.operator = new Operator(this, new Random(plan.seed, 'operator'));
   }

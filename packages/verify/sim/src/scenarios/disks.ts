@@ -15,7 +15,7 @@
  * replica from the others.
  */
 import { safety } from '../checkers/violation.js';
-import { isolate, wipe } from '../plan/fault-random.js';
+import { drawBitRot, isolate, wipe } from '../plan/fault-random.js';
 import type { Fault } from '../plan/plan.js';
 import {
   spacedOut,
@@ -55,6 +55,22 @@ export const DISKS: readonly Scenario[] = [
       keepsRunning: random.chance(0.3),
       downMs: random.electionTimeouts(0.1, 3),
     })),
+  },
+  {
+    name: 'bit-rot',
+    title:
+      'the history of all replicas is damaged at once, also while they are down: all keep their votes and repair it',
+    replicasMin: 1,
+    shape: (plan) => ({
+      alpha: Math.min(plan.alpha, 8),
+      inFlightSlots: Math.min(plan.inFlightSlots, 8),
+      snapshotSlots: 40,
+      scrubIntervalMs: 2000,
+    }),
+    faults: (random, plan) => drawBitRot(random, plan.faultsEndMs),
+    expect: ({ bitRot }) => {
+      if (bitRot.whyNotRepaired !== '') throw safety('L12', bitRot.whyNotRepaired);
+    },
   },
   {
     name: 'late-disks',

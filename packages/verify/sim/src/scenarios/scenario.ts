@@ -20,6 +20,7 @@ import type {
   NetworkConditions,
   WritesAtCrash,
 } from '../plan/plan.js';
+import type { BitRot } from '../faults/bit-rot.js';
 import type { SimCluster } from '../run/cluster.js';
 import { times } from '../run/random.js';
 import type { Operator } from '../workload/operator.js';
@@ -27,6 +28,7 @@ import type { Operator } from '../workload/operator.js';
 /** What a scenario can inspect after its run has ended. */
 export interface EndedRun extends SimCluster {
   readonly operator: Operator;
+  readonly bitRot: BitRot;
   readonly staleReads: StaleReadChecker;
   readonly workflows: WorkflowChecker;
   /** The reasons for which processes refused to start. */

@@ -1,0 +1,218 @@
+/**
+ * The files of the command index (command-index.ts), which are made of checksummed blocks:
+ *
+ *     commands-SLOT           contents | page | page | …     the pages that precede the snapshot of that slot
+ *     mirror-commands-SLOT    the same bytes. No peer has these pages in this form, so each is stored twice
+ *     command-files           a summary of each file, so that a start need not read them all. It may be missing or behind
+ */
+import type { Slot } from '@kvd/paxos';
+import { type Decoded, decodeAs, encodeAs, list, record, uint } from '@kvd/protocol/base';
+import { type Block, damaged, decodeBlock, encodeBlockFrame, isDamage } from '@kvd/storage';
+import type { MachineFiles, ReadableFile } from '../ports.js';
+import { numberedFiles } from './numbered-files.js';
+import { readBlockAt } from './snapshot-file.js';
+
+const PREFIX = 'commands-';
+const MIRROR_PREFIX = 'mirror-commands-';
+const SUMMARIES = 'command-files';
+const KIND = { contents: 1, page: 2, summaries: 3 } as const;
+export const PAGE_SLOTS = 256;
+/** The lengths of lists and blocks are limited only by the size of their file. */
+const UNLIMITED = 2 ** 32 - 1;
+
+const slotCodec = record('slot', {
+  slot: uint('slot'),
+  /** The indexes of its first and last command. */
+  firstIndex: uint('index'),
+  lastIndex: uint('index'),
+  timeMs: uint('time'),
+  version: uint('version'),
+  /** The commands that were not applied, by their positions among all commands of the batch, in ascending order. */
+  skipped: list('skipped', UNLIMITED, uint('position')),
+});
+const pageCodec = list('slots', PAGE_SLOTS, slotCodec);
+const extent = {
+  firstSlot: uint('slot'),
+  firstIndex: uint('index'),
+  lastIndex: uint('index'),
+  commandBytes: uint('bytes'),
+};
+const contentsCodec = record('contents', {
+  previousSlot: uint('slot'),
+  /** `offset` is where a page's block is, counted from the end of the table of contents. */
+  pages: list('pages', UNLIMITED, record('page', { ...extent, offset: uint('offset') })),
+});
+const summaryCodec = record('file', { slot: uint('slot'), previousSlot: uint('slot'), ...extent });
+const summariesCodec = list('files', UNLIMITED, summaryCodec);
+
+/** A slot in which at least one command was applied. */
+export type AppliedSlot = Decoded<typeof slotCodec>;
+/** The commands of a page or a file. */
+export type Extent = Decoded<typeof extent>;
+/** `firstIndex` is 0 if the file has no commands. */
+export type FileSummary = Decoded<typeof summaryCodec>;
+
+export interface StoredPage extends Extent {
+  readonly position: number;
+}
+
+export interface FileContents {
+  readonly summary: FileSummary;
+  readonly pages: readonly StoredPage[];
+}
+
+export class IndexFiles {
+  /** `onRepaired` is called when one copy of a file has been restored from the other. */
+  constructor(
+    private readonly files: MachineFiles,
+    private readonly onRepaired: (reason: string) => void,
+  ) {}
+
+  /** The slots that have a file. */
+  async list(): Promise<ReadonlySet<Slot>> {
+    return new Set((await this.listCopies()).map(({ number }) => number));
+  }
+
+  async write(
+    slot: Slot,
+    previousSlot: Slot,
+    pages: readonly (Extent & { readonly slots: readonly AppliedSlot[] })[],
+  ): Promise<FileContents> {
+    const blocks = pages.map(({ slots }) => encodeBlockFrame(KIND.page, encodeAs(pageCodec, slots)));
+    let length = 0;
+    const offsets = pages.map((page, at) => {
+      const offset = length;
+      length += (blocks[at] as Buffer).length;
+      return { ...page, offset };
+    });
+    const contents = encodeBlockFrame(
+      KIND.contents,
+      encodeAs(contentsCodec, { previousSlot, pages: offsets }),
+    );
+    const bytes = Buffer.concat([contents, ...blocks]);
+    for (const name of namesOf(slot)) await this.writeFile(name, bytes);
+    return contentsIn(slot, decodeBlock(contents, { damagedError: damaged }));
+  }
+
+  /** @throws StoreError damaged, if both copies are */
+  async readContents(slot: Slot): Promise<FileContents> {
+    return contentsIn(slot, await this.readEither(slot, 0));
+  }
+
+  /** @throws StoreError damaged, if both copies are */
+  async readPage(slot: Slot, { position }: StoredPage): Promise<readonly AppliedSlot[]> {
+    return decodeAs(pageCodec, (await this.readEither(slot, position)).body, 'page');
+  }
+
+  /** Makes both copies of a file intact. @throws StoreError damaged, if a block is damaged in both */
+  async scrub(slot: Slot): Promise<void> {
+    const copies = await Promise.all(namesOf(slot).map((name) => this.readFile(name)));
+    const blockAt = (position: number): Promise<Block> =>
+      firstIntact(copies.map((bytes) => () => blockIn(asFile(bytes ?? Buffer.of()), position)));
+    const contents = await blockAt(0);
+    const blocks = [contents];
+    for (const { position } of contentsIn(slot, contents).pages) blocks.push(await blockAt(position));
+    const intact = Buffer.concat(blocks.map(({ bytes }) => bytes));
+    for (const [at, name] of namesOf(slot).entries()) {
+      if (copies[at]?.equals(intact) === true) continue;
+      await this.writeFile(name, intact);
+      // Release 0.8.0 writes no mirror.
+      if (at === 0 || copies[at] !== null)
+        this.onRepaired(`the file ${name} was damaged; it was restored from its other copy`);
+    }
+  }
+
+  async readSummaries(): Promise<readonly FileSummary[]> {
+    try {
+      return decodeAs(summariesCodec, (await this.readBlock(SUMMARIES, 0)).body, 'files');
+    } catch (error) {
+      if (isDamage(error)) return [];
+      throw error;
+    }
+  }
+
+  writeSummaries(summaries: readonly FileSummary[]): Promise<void> {
+    return this.writeFile(SUMMARIES, encodeBlockFrame(KIND.summaries, encodeAs(summariesCodec, summaries)));
+  }
+
+  async removeExcept(isNeeded: (slot: Slot) => boolean): Promise<void> {
+    for (const { name, number } of await this.listCopies())
+      if (!isNeeded(number)) await this.files.remove(name);
+  }
+
+  private async listCopies(): Promise<readonly { readonly name: string; readonly number: Slot }[]> {
+    return [
+      ...(await numberedFiles(this.files, PREFIX)),
+      ...(await numberedFiles(this.files, MIRROR_PREFIX)),
+    ];
+  }
+
+  private readEither(slot: Slot, position: number): Promise<Block> {
+    return firstIntact(namesOf(slot).map((name) => () => this.readBlock(name, position)));
+  }
+
+  private async readBlock(name: string, position: number): Promise<Block> {
+    const file = await this.files.open(name);
+    return blockIn(file, position).finally(() => file.close());
+  }
+
+  /** Null if the file is missing or unreadable. */
+  private async readFile(name: string): Promise<Buffer | null> {
+    try {
+      const file = await this.files.open(name);
+      return await file.read(0, file.size).finally(() => file.close());
+    } catch (error) {
+      if (isDamage(error)) return null;
+      throw error;
+    }
+  }
+
+  private async writeFile(name: string, bytes: Buffer): Promise<void> {
+    const draft = await this.files.createDraft();
+    try {
+      await draft.append(bytes);
+      await draft.commit(name);
+    } finally {
+      await draft.discard();
+    }
+  }
+}
+
+const namesOf = (slot: Slot): readonly string[] => [PREFIX + slot, MIRROR_PREFIX + slot];
+
+function asFile(bytes: Buffer): ReadableFile {
+  return {
+    size: bytes.length,
+    read: async (position, length) => bytes.subarray(position, position + length),
+    close: async () => {},
+  };
+}
+
+async function blockIn(file: ReadableFile, position: number): Promise<Block> {
+  return decodeBlock(await readBlockAt(file, position, file.size), { damagedError: damaged });
+}
+
+async function firstIntact([read, ...others]: readonly (() => Promise<Block>)[]): Promise<Block> {
+  try {
+    return await (read as () => Promise<Block>)();
+  } catch (error) {
+    if (others.length === 0 || !isDamage(error)) throw error;
+    return firstIntact(others);
+  }
+}
+
+function contentsIn(slot: Slot, { body, bytes }: Block): FileContents {
+  const { previousSlot, pages } = decodeAs(contentsCodec, body, 'contents');
+  const summary = {
+    slot,
+    previousSlot,
+    firstSlot: pages[0]?.firstSlot ?? slot,
+    firstIndex: pages[0]?.firstIndex ?? 0,
+    lastIndex: pages.at(-1)?.lastIndex ?? 0,
+    commandBytes: pages.reduce((sum, { commandBytes }) => sum + commandBytes, 0),
+  };
+  return {
+    summary,
+    pages: pages.map(({ offset, ...page }) => ({ ...page, position: bytes.length + offset })),
+  };
+}

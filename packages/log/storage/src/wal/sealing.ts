@@ -1,0 +1,145 @@
+/**
+ * Writes sealed segments: files with a range of chosen slots and their index. The caller then commits the result to the
+ * database, which deletes the records of those slots. No checkpoint may run meanwhile.
+ *
+ * Rule: only bytes to which nothing points are written, and they are synced before the database refers to them. (L11)
+ * Why safe: until that batch, the old pointers lead to their old bytes, so a power failure loses only this work.
+ */
+import type { LogEntry, Slot } from '@kvd/paxos';
+import { type Coroutine, nextPairs, wait, withReaders } from '../coroutines.js';
+import type { RangeReader } from '../database/ordered-store.js';
+import { damaged } from '../errors.js';
+import type { LogDatabase } from '../log/log-database.js';
+import { checkedEntry } from '../log/log-loader.js';
+import {
+  type EntryPointer,
+  entryKey,
+  isPointer,
+  recordsAfter,
+  type SealedSegment,
+  type StoredEntry,
+} from '../log/log-records.js';
+import { readEntries, readIndex } from './entry-runs.js';
+import { encodeIndex, pointerToNothing } from './sealed-index.js';
+import { encodeEntry, FIRST_FRAME_OFFSET } from './segment-format.js';
+import type { SegmentNumber, WalFiles } from './wal-files.js';
+
+const PAIRS_PER_READ = 256;
+
+/**
+ * Seals the slots from the first that has a record through `lastSlot`, which are chosen. Most are in `segment` already,
+ * and stay where they are. The others are copied: votes that a later segment has replaced, and entries in the database.
+ * If those would fill a segment, as in a log of an earlier release, only they are sealed, in the file `unused`.
+ *
+ * Errors: StoreError damaged, until the entry is repaired or truncated; or a disk error.
+ */
+export function* sealSegment(
+  database: LogDatabase,
+  files: WalFiles,
+  { segment, lastSlot }: Pick<SealedSegment, 'segment' | 'lastSlot'>,
+  unused: SegmentNumber,
+): Coroutine<SealedSegment> {
+  const firstSlot = recordsAfter(database.head) + 1;
+  const reader = database.store.range({ gte: entryKey(firstSlot), lt: entryKey(lastSlot + 1) });
+  const stored = yield* withReaders([reader], collect(database, reader, files, segment, firstSlot, lastSlot));
+  const isInPlace = firstSlot + stored.length > lastSlot && stored.some((entry) => isIn(segment, entry));
+  const target = isInPlace ? segment : unused;
+  const found = yield* readEntries(
+    files,
+    stored.filter((entry) => !isIn(target, entry)),
+  );
+  if (found.damaged[0] !== undefined) throw damaged(found.damaged[0].reason);
+  const copies = new Map(found.entries.map((entry) => [entry.slot, entry]));
+  return yield* writeSealed(
+    files,
+    target,
+    stored.map((entry) => copies.get(entry.slot) ?? entry),
+  );
+}
+
+/**
+ * Writes the file `unused` with the slots of `sealed` that are not truncated: its intact entries, and `copies` in place of
+ * the others. The old file is not used again, because its sectors may be failing.
+ */
+export function* rewriteSegment(
+  files: WalFiles,
+  sealed: SealedSegment,
+  truncatedThrough: Slot,
+  copies: readonly LogEntry[],
+  unused: SegmentNumber,
+): Coroutine<SealedSegment> {
+  const pointers = yield* readIndex(
+    files,
+    sealed,
+    Math.max(sealed.firstSlot, truncatedThrough + 1),
+    sealed.lastSlot,
+  );
+  const { entries } = yield* readEntries(
+    files,
+    pointers.filter(({ length }) => length > 0),
+  );
+  const bySlot = new Map([...copies, ...entries].map((entry) => [entry.slot, entry]));
+  return yield* writeSealed(
+    files,
+    unused,
+    pointers.map(({ slot, valueCrc }) => bySlot.get(slot) ?? pointerToNothing(slot, unused, valueCrc)),
+  );
+}
+
+const isIn = (segment: SegmentNumber, entry: StoredEntry): boolean =>
+  isPointer(entry) && entry.segment === segment;
+
+/** Stops early once the entries outside `segment` would fill one. @throws StoreError damaged */
+function* collect(
+  database: LogDatabase,
+  reader: RangeReader,
+  { limits }: WalFiles,
+  segment: SegmentNumber,
+  firstSlot: Slot,
+  lastSlot: Slot,
+): Coroutine<StoredEntry[]> {
+  const stored: StoredEntry[] = [];
+  const outside = { slots: 0, bytes: 0 };
+  while (firstSlot + stored.length <= lastSlot) {
+    const pairs = yield* nextPairs(reader, PAIRS_PER_READ);
+    if (pairs.length === 0) throw damaged(`slot ${firstSlot + stored.length} is missing`);
+    for (const pair of pairs) {
+      const entry = checkedEntry(database.series, pair);
+      if (entry.slot !== firstSlot + stored.length)
+        throw damaged(`slot ${firstSlot + stored.length} is missing`);
+      stored.push(entry);
+      if (isIn(segment, entry)) continue;
+      outside.slots += 1;
+      outside.bytes += isPointer(entry) ? entry.length : pair[1].length;
+      if (outside.slots >= limits.segmentSlots || outside.bytes >= limits.segmentBytes) return stored;
+    }
+  }
+  return stored;
+}
+
+/** `slots` are consecutive. Each is a pointer into `segment`, or an entry to write after those. */
+function* writeSealed(
+  files: WalFiles,
+  segment: SegmentNumber,
+  slots: readonly StoredEntry[],
+): Coroutine<SealedSegment> {
+  const start = slots.reduce(
+    (end, each) => (isPointer(each) ? Math.max(end, each.offset + each.length) : end),
+    0,
+  );
+  // A new file has no header, so a replay does not search it for frames.
+  const parts: Uint8Array[] = start === 0 ? [Buffer.alloc(FIRST_FRAME_OFFSET)] : [];
+  let end = start === 0 ? FIRST_FRAME_OFFSET : start;
+  const pointers = slots.map((entry): EntryPointer => {
+    if (isPointer(entry)) return entry;
+    const { head, body, crc, valueCrc } = encodeEntry(entry);
+    const length = head.length + body.length;
+    parts.push(head, body);
+    end += length;
+    return { slot: entry.slot, segment, offset: end - length, length, crc, valueCrc };
+  });
+  const bytes = Buffer.concat([...parts, encodeIndex(pointers)]);
+  yield* wait((done) => files.writeEnd(segment, start, bytes, done));
+  const firstSlot = (slots[0] as StoredEntry).slot;
+  return { segment, firstSlot, lastSlot: firstSlot + slots.length - 1, indexOffset: end };
+}

@@ -1,0 +1,177 @@
+/** Sealed segments and history in real data directories: what a start verifies, and what a scan finds and a repair restores. */
+import { cpSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import t, { type Test, test } from 'tap';
+import { openDirectory, type OpenedDirectory } from '@kvd/data-directory';
+import { checksumOfValue, type ScannedPage } from '@kvd/log-core';
+import { versionOf } from '@kvd/protocol';
+import { DISK_WAL_LIMITS, DiskWalFiles, segmentFileName } from '../../src/wal/disk-wal-files.js';
+import { call, entry, persist, scratch } from '../../../../store/state/test/helpers.js';
+import { useSmallCache, verifyInProcess } from '../../../../store/data-directory/test/disk-stubs.js';
+import { contents, flipBit, initialMembers, readAll, REQUEST, start, write } from './helpers.js';
+
+useSmallCache(t);
+Object.assign(DISK_WAL_LIMITS, { segmentSlots: 20 });
+
+const LAST_SLOT = 100;
+const HISTORY_THROUGH = 50;
+const textOf = (slot: number): string => `<the command of slot ${slot}>`;
+const textsOf = (from: number, through: number): string[] =>
+  Array.from({ length: through - from + 1 }, (_, i) => textOf(from + i));
+
+async function idle({ log }: OpenedDirectory): Promise<void> {
+  // One step may queue the next.
+  for (let step = 0; step < 8; step += 1) await new Promise<void>((resolve) => log.wal.whenIdle(resolve));
+}
+
+async function fill(opened: OpenedDirectory, from: number, through: number): Promise<void> {
+  for (let slot = from; slot <= through; slot += 1) {
+    await write(opened, persist([entry(slot, textOf(slot))], { chosenThrough: slot - 1 }));
+    await idle(opened);
+  }
+  await write(opened, persist([], { chosenThrough: through }));
+}
+
+const readTexts = async (opened: OpenedDirectory, from = 2, through = LAST_SLOT): Promise<string[]> =>
+  contents(await readAll(opened, from, through));
+
+async function damagedSlots({ log }: OpenedDirectory): Promise<ScannedPage['damaged']> {
+  const damaged: ScannedPage['damaged'][number][] = [];
+  for (let slot = 2; slot <= LAST_SLOT; ) {
+    const page = await call<ScannedPage>((done) => log.scan(slot, LAST_SLOT, 1e9, done));
+    damaged.push(...page.damaged);
+    slot = page.throughSlot + 1;
+  }
+  return damaged;
+}
+
+const filesOf = (path: string): string[] =>
+  new DiskWalFiles(join(path, 'log')).list().map((segment) => join(path, 'log', segmentFileName(segment)));
+const fileWith = (path: string, slot: number): string =>
+  filesOf(path).find((file) => readFileSync(file).includes(textOf(slot))) as string;
+const flipIn = (path: string, slot: number): void =>
+  flipBit(fileWith(path, slot), readFileSync(fileWith(path, slot)).indexOf(textOf(slot)));
+
+const template = join(scratch(t), 'data');
+t.before(async () => {
+  const opened = await openDirectory(template, REQUEST);
+  await write(opened, initialMembers(opened, versionOf('sealed-segments')));
+  await fill(opened, 2, LAST_SLOT);
+  opened.log.markHistory(HISTORY_THROUGH);
+  await opened.close();
+});
+
+function used(owner: Test): string {
+  verifyInProcess(owner);
+  const path = join(scratch(owner), 'data');
+  cpSync(template, path, { recursive: true });
+  return path;
+}
+
+test('sealed slots have no records, are read like the others, and go with their segment', async (t) => {
+  const path = used(t);
+  const opened = await openDirectory(path, REQUEST);
+  t.ok(opened.log.wal.database.slotCount <= 40);
+  t.ok(opened.log.wal.database.head.sealedThrough > HISTORY_THROUGH + 10, 'some votes are sealed too');
+  t.same(await readTexts(opened), textsOf(2, LAST_SLOT));
+  await write(opened, persist([], { truncatedThrough: 45 }));
+  await idle(opened);
+  t.equal(fileWith(path, 30), undefined);
+  t.same(await readTexts(opened, 46), textsOf(46, LAST_SLOT));
+  await opened.close();
+});
+
+const DAMAGES: Record<string, (file: string) => void> = {
+  'a flipped bit': (file) => flipBit(file, readFileSync(file).indexOf(textOf(30))),
+  'a zeroed block': (file) => writeFileSync(file, readFileSync(file).fill(0, 0, 1024)),
+  'a flipped bit in the index': (file) => flipBit(file, statSync(file).size - 7),
+  'a shortened file': (file) => truncateSync(file, 1024),
+  'a missing file': (file) => rmSync(file),
+};
+
+for (const [name, inflict] of Object.entries(DAMAGES))
+  test(`${name} in history costs no vote, is found by a read, and is repaired for good`, async (t) => {
+    const path = used(t);
+    const file = fileWith(path, 30);
+    inflict(file);
+    const opened = await openDirectory(path, REQUEST);
+    t.same(opened.repairNotices, []);
+    await t.rejects(readTexts(opened), { kind: 'damaged' });
+    const copies = (await damagedSlots(opened)).map(({ slot }) => entry(slot, textOf(slot)));
+    // One peer may have only some of them.
+    for (const some of [copies.slice(1), copies.slice(0, 1)])
+      await call((done) => opened.log.repair(some, done));
+    await idle(opened);
+    await opened.close();
+    const reopened = await openDirectory(path, REQUEST);
+    t.same(await readTexts(reopened), textsOf(2, LAST_SLOT));
+    t.notOk(filesOf(path).includes(file), 'the damaged file is gone');
+    await reopened.close();
+  });
+
+test('a scan says which checksum a copy must have', async (t) => {
+  const path = used(t);
+  const opened = await openDirectory(path, REQUEST);
+  for (const slot of [30, 99]) flipIn(path, slot);
+  t.match(
+    await damagedSlots(opened),
+    [30, 99].map((slot) => ({ slot, checksum: checksumOfValue(entry(slot, textOf(slot)).value) })),
+  );
+  await opened.close();
+});
+
+test('a lost vote is never taken for lost history, whether it is sealed or not', async (t) => {
+  for (const slot of [HISTORY_THROUGH + 1, LAST_SLOT]) {
+    const path = used(t);
+    flipIn(path, slot);
+    t.match((await start(path)).setAside, `slot ${slot} in WAL segment`);
+  }
+  const path = used(t);
+  flipIn(path, HISTORY_THROUGH);
+  t.equal((await start(path)).setAside, '');
+  rmSync(fileWith(path, HISTORY_THROUGH - 1));
+  t.match((await start(path)).setAside, /quarantined/, 'that file also has votes');
+});
+
+test('a repair stores no truncated slot, and a purge clears a segment that was damaged', async (t) => {
+  const path = used(t);
+  const opened = await openDirectory(path, REQUEST);
+  for (const slot of [30, 35]) flipIn(path, slot);
+  await write(opened, persist([], { truncatedThrough: 32 }));
+  await call((done) => opened.log.purge(done));
+  await call((done) =>
+    opened.log.repair(
+      [30, 35].map((slot) => entry(slot, textOf(slot))),
+      done,
+    ),
+  );
+  await idle(opened);
+  t.same(
+    [29, 30, 32].map((slot) => fileWith(path, slot)),
+    [undefined, undefined, undefined],
+  );
+  t.same(await readTexts(opened, 33), textsOf(33, LAST_SLOT));
+  await opened.close();
+});
+
+test('the logs of earlier releases stay as they are until the cluster version rises, and are then sealed', async (t) => {
+  verifyInProcess(t);
+  const opened = await openDirectory(scratch(t), REQUEST);
+  const raise = async (level: number): Promise<void> => {
+    const { configurations = [] } = initialMembers(opened, level);
+    await write(opened, persist([], { configurations }));
+  };
+  await write(opened, initialMembers(opened, versionOf('wal-segments') - 1));
+  await fill(opened, 2, 50);
+  await raise(versionOf('wal-segments'));
+  await fill(opened, 51, LAST_SLOT);
+  opened.log.markHistory(HISTORY_THROUGH);
+  await idle(opened);
+  t.match(opened.log.wal.database, { slotCount: LAST_SLOT, head: { historyThrough: 0, sealedThrough: 0 } });
+  t.same(opened.log.wal.database.head.salts, []);
+  await raise(versionOf('sealed-segments'));
+  await fill(opened, LAST_SLOT + 1, 130);
+  t.ok(opened.log.wal.database.slotCount <= 40);
+  t.same(await readTexts(opened, 2, 130), textsOf(2, 130));
+  await opened.close();
+});
