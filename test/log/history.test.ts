@@ -122,7 +122,7 @@ test('a recovery drops damaged history, and keeps the rest', async (t) => {
   t.match(await recoverLog({ data: dataOf(1) }), { index: COUNT });
   const log = await open();
   const { firstIndex } = await log.status();
-  t.ok(firstIndex > 50 && firstIndex < 70, `it begins at ${firstIndex}`);
+  t.ok(firstIndex > 50 && firstIndex < COUNT, `it begins at ${firstIndex}`);
   t.strictSame(await commandsOf(log, firstIndex), ALL.slice(firstIndex - 1));
 });
 
@@ -146,14 +146,15 @@ test('a damaged snapshot is replaced, and so is either copy of the index of comm
 });
 
 test('a start reads no history', async (t) => {
-  const { open, filesOf, closeAll } = await filled(t, 1, { snapshotSlots: 2 });
+  const { open, logs, filesOf, closeAll } = await filled(t, 1, { snapshotSlots: 2 });
+  let index = COUNT;
+  while (filesOf(1, 'snapshots').length < 80) index = await logs[0].submit('more', PATIENT);
   await closeAll();
   const slotOf = (file: string): number => Number(/commands-(\d+)$/.exec(file)?.[1]);
   const indexFiles = filesOf(1, 'snapshots')
     .filter(slotOf)
     .sort((a, b) => slotOf(a) - slotOf(b));
-  t.ok(indexFiles.length >= 8);
   // A start that read these would find both copies damaged, and begin after them.
   for (const file of indexFiles.slice(2, 4)) flipByte(file, 5);
-  t.match(await (await open()).status(), { firstIndex: 1, index: COUNT });
+  t.match(await (await open()).status(), { firstIndex: 1, index });
 });

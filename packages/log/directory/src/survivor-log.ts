@@ -34,8 +34,13 @@ export async function inspectLog(
   const damage = readMarkerFile(disk, 'log-condemned') ?? (await disk.verify(['log'])).logDamage;
   if (damage !== null) return { ...emptyLog, logDamage: damage };
   const log = await openSurvivorLog(disk);
-  // What precedes damaged history is of no use either, because a replay needs every slot.
-  const truncatedThrough = await lastUnreadableSlot(log).finally(() => closeStore(log));
+  let truncatedThrough: Slot;
+  try {
+    // What precedes damaged history is of no use either, because a replay needs every slot.
+    truncatedThrough = await lastUnreadableSlot(log);
+  } finally {
+    await closeStore(log);
+  }
   const { identity, promised, chosenThrough, configurations, accepted } = log.recovered;
   const isForeign = fileIdentity !== null && fileIdentity.incarnation !== identity.incarnation;
   const logDamage = isForeign ? 'log/ and identity.json were not formatted together' : null;

@@ -151,16 +151,23 @@ export class IndexFiles {
     return firstIntact(namesOf(slot).map((name) => () => this.readBlock(name, position)));
   }
 
-  private async readBlock(name: string, position: number): Promise<Block> {
+  private readBlock(name: string, position: number): Promise<Block> {
+    return this.withFile(name, (file) => blockIn(file, position));
+  }
+
+  private async withFile<T>(name: string, read: (file: ReadableFile) => Promise<T>): Promise<T> {
     const file = await this.files.open(name);
-    return blockIn(file, position).finally(() => file.close());
+    try {
+      return await read(file);
+    } finally {
+      await file.close();
+    }
   }
 
   /** Null if the file is missing or unreadable. */
   private async readFile(name: string): Promise<Buffer | null> {
     try {
-      const file = await this.files.open(name);
-      return await file.read(0, file.size).finally(() => file.close());
+      return await this.withFile(name, (file) => file.read(0, file.size));
     } catch (error) {
       if (isDamage(error)) return null;
       throw error;

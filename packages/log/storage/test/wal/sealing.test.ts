@@ -96,7 +96,7 @@ for (const [name, inflict] of Object.entries(DAMAGES))
     inflict(file);
     const opened = await openDirectory(path, REQUEST);
     t.same(opened.repairNotices, []);
-    await t.rejects(readTexts(opened), { kind: 'damaged' });
+    await t.rejects(readTexts(opened), { name: 'StoreError', kind: 'damaged' });
     const copies = (await damagedSlots(opened)).map(({ slot }) => entry(slot, textOf(slot)));
     // One peer may have only some of them.
     for (const some of [copies.slice(1), copies.slice(0, 1)])

@@ -28,6 +28,7 @@ const TUNING: readonly OptionName[] = [
   'batch-bytes',
   'batch-commands',
   'snapshot-slots',
+  'scrub-interval-ms',
 ];
 
 /**

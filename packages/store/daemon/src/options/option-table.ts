@@ -98,6 +98,7 @@ export const OPTION_TABLE = {
     'batch-bytes',
     'batch-commands',
     'snapshot-slots',
+    'scrub-interval-ms',
   ),
   'chaos-fail-rate': {
     describe: 'make a Paxos role fail with this probability in each interval',
