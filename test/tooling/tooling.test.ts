@@ -47,7 +47,7 @@ const PACKAGE_IMPORTS: Record<string, readonly string[]> = {
 /** Packages that must behave alike on real and on simulated machines, with the builtins that each may use. */
 const deterministic: Record<string, readonly string[]> = {
   'log/paxos': [],
-  'log/core': [],
+  'log/core': ['node:zlib'],
   'store/service': ['node:assert', 'node:buffer', 'node:crypto', 'node:zlib'],
 };
 

@@ -3,12 +3,12 @@
  * is given up while a member has an intact copy, and in the end no damage is left.
  */
 import type { MemoryDisk } from '@kvd/data-directory';
-import type { Slot } from '@kvd/paxos';
+import type { Identity, ReplicaId, Slot } from '@kvd/paxos';
 import { type MemoryContent, readU53, U53_BYTES } from '@kvd/storage';
 import type { DirectoryRecords } from '../checkers/directory-record.js';
 import { type StoredSlots, storedSlotsOf } from '../checkers/stored-slots.js';
 import { safety } from '../checkers/violation.js';
-import type { LogHost } from '../host/log-host.js';
+import type { VirtualDisk } from '../host/disk.js';
 import type { Plan } from '../plan/plan.js';
 import { Random } from '../run/random.js';
 
@@ -23,14 +23,20 @@ const KINDS = [
   'missing file',
 ] as const;
 
+interface DiskOwner {
+  readonly id: ReplicaId;
+  readonly identity: Identity | null;
+  readonly disk: VirtualDisk;
+}
+
 export class BitRot {
   private readonly random: Random;
 
   constructor(
     private readonly plan: Plan,
     private readonly directories: DirectoryRecords,
-    private readonly members: () => readonly LogHost[],
-    private readonly trace: (host: LogHost, what: string) => void,
+    private readonly members: () => readonly DiskOwner[],
+    private readonly trace: (host: DiskOwner, what: string) => void,
   ) {
     this.random = new Random(plan.seed, 'bit rot');
   }
@@ -44,7 +50,7 @@ export class BitRot {
   inject(sparesOneCopy: boolean): void {
     const hosts = this.members();
     const stored = new Map(hosts.map((host) => [host, this.slotsOf(host)]));
-    const isSpared = (host: LogHost, slot: Slot): boolean =>
+    const isSpared = (host: DiskOwner, slot: Slot): boolean =>
       !sparesOneCopy || hosts.some((other) => other !== host && stored.get(other)?.isIntact(slot) === true);
     for (const host of hosts) {
       this.damageFile(host);
@@ -67,7 +73,7 @@ export class BitRot {
     }
   }
 
-  onHistoryLost(host: LogHost, slot: Slot): void {
+  onHistoryLost(host: DiskOwner, slot: Slot): void {
     const holder = this.members().find(
       (other) => other !== host && this.slotsOf(other)?.isIntact(slot) === true,
     );
@@ -88,7 +94,7 @@ export class BitRot {
     return '';
   }
 
-  private slotsOf({ disk, identity }: LogHost, memory = disk.copy()): StoredSlots | null {
+  private slotsOf({ disk, identity }: DiskOwner, memory = disk.copy()): StoredSlots | null {
     return identity && storedSlotsOf(memory, this.directories.recordOf(identity).truncatedThrough);
   }
 
@@ -127,7 +133,7 @@ export class BitRot {
   }
 
   /** Damages one copy of a file of an application's command index, or the snapshot of one particular replica. */
-  private damageFile(host: LogHost): void {
+  private damageFile(host: DiskOwner): void {
     const { state } = host.disk.memory;
     const mayLoseSnapshot = host.id === 1 && this.plan.replicas >= 3;
     const keys = (state?.keys() ?? []).filter(
