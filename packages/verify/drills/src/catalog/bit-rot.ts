@@ -8,6 +8,7 @@ import type { DrillContext } from '../drill-context.js';
 
 /** A slot is history once a snapshot covers alpha further slots. The log records that in steps of 256. */
 const SLOTS_UNTIL_HISTORY = 600;
+const WRITES_PER_CHECK = 20;
 const REQUEST_TIMEOUT_MS = 30_000;
 
 export const BIT_ROT: DrillDefinition = {
@@ -62,8 +63,12 @@ async function write(context: DrillContext, body: string): Promise<void> {
   await request(context.cluster.address(context.pickOne()), put, REQUEST_TIMEOUT_MS);
 }
 
+/** The slots of the drill's clients count too. */
 async function writeSlots(context: DrillContext, count: number): Promise<void> {
-  for (let written = 0; written < count; written += 1) await write(context, 'x');
+  const chosenThrough = async (): Promise<number> =>
+    Math.max(0, ...(await context.cluster.states()).map((state) => state.chosenThrough));
+  for (const last = (await chosenThrough()) + count; (await chosenThrough()) < last; )
+    for (let written = 0; written < WRITES_PER_CHECK; written += 1) await write(context, 'x');
 }
 
 /** Returns a text for each replica, each of which is in a slot of its own. */
