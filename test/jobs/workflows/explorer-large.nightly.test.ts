@@ -1,0 +1,4 @@
+/** The explorer's larger scope (docs/internals/WORKFLOWS.md, "The explorer"). */
+import { LARGE_SCOPES, testScopes } from './support/explorer/scopes.js';
+
+testScopes(LARGE_SCOPES);

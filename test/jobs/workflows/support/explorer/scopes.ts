@@ -1,0 +1,58 @@
+/** The scopes that the explorer enumerates, and how a test reports them. A smaller program gets more deviations. */
+import t from 'tap';
+import { Deployment } from './deployment.js';
+import { FULL_GRAMMAR, type Grammar, type Program, programsOf, STEP } from './programs.js';
+import { type Bounds, type Scope, type Search, searchAll } from './search.js';
+
+// Jobs fail on purpose. Their warnings are noise, and their stack traces take time.
+process.removeAllListeners('warning');
+Error.stackTraceLimit = 1;
+
+const CHILD: Program = { type: 'child', hasId: true };
+const STEPS: Grammar = { leaves: [STEP], wrappers: [], combinators: ['sequence', 'all'] };
+const WRAPPED_STEPS: Grammar = { ...FULL_GRAMMAR, leaves: [STEP], combinators: [] };
+const STEPS_AND_CHILDREN: Grammar = { ...FULL_GRAMMAR, leaves: [STEP, CHILD] };
+
+function scope(what: string, programs: readonly Program[], bounds: Bounds): Scope {
+  return { name: `${what}, within ${JSON.stringify(bounds)}`, programs, bounds };
+}
+
+function upTo(total: number, limits: Partial<Bounds> = {}): Bounds {
+  return { total, intervention: total, failure: total, order: total, ...limits };
+}
+
+export const SMALL_SCOPES: readonly Scope[] = [
+  scope('one call', programsOf(FULL_GRAMMAR, 1), upTo(2)),
+  scope('a step', [STEP], upTo(3, { failure: 0 })),
+  scope('two steps or children', programsOf(STEPS_AND_CHILDREN, 2), upTo(1)),
+  scope('a step in two sagas or workflows', programsOf(WRAPPED_STEPS, 3), upTo(1, { intervention: 0 })),
+];
+
+export const LARGE_SCOPES: readonly Scope[] = [
+  scope('one call', programsOf(FULL_GRAMMAR, 1), upTo(3)),
+  scope('two calls', programsOf(FULL_GRAMMAR, 2), upTo(1)),
+  scope('two steps or children', programsOf(STEPS_AND_CHILDREN, 2), upTo(2, { intervention: 1, failure: 1 })),
+  scope('a step in two sagas or workflows', programsOf(WRAPPED_STEPS, 3), upTo(1)),
+  scope('four steps', programsOf(STEPS, 4), upTo(2, { intervention: 0, failure: 1, order: 1 })),
+];
+
+/** Prints the first schedule that breaks a promise. */
+export function testSearch(name: string, search: (deployment: Deployment) => Search, replays = false): void {
+  void t.test(`the promises hold for ${name}`, async (t) => {
+    const deployment = new Deployment(replays);
+    t.teardown(() => deployment.close());
+    let trials = 0;
+    for await (const finding of search(deployment)) {
+      trials += 1;
+      if (finding === undefined) continue;
+      const { violation, program, trace } = finding;
+      return void t.fail(`promise ${violation.promise}: ${violation.message}`, { program, trace });
+    }
+    console.log(`${trials} schedules of ${name}`);
+    t.ok(trials > 0);
+  });
+}
+
+export function testScopes(scopes: readonly Scope[]): void {
+  for (const each of scopes) testSearch(each.name, (deployment) => searchAll(deployment, each));
+}

@@ -1,0 +1,304 @@
+/**
+ * Runs one program, one event at a time. Between two events it lists what can happen next, and a chooser decides.
+ * Afterward an operator repairs the job as the manual says.
+ */
+import type { JobHistoryEvent, KvdClient } from '@kvd/client';
+import { type KvdError, op } from '@kvd/protocol';
+import type { Deployment } from './deployment.js';
+import {
+  ATTEMPT_TIMEOUT_MS,
+  type Activity,
+  COUNTERS,
+  type Ending,
+  Interpreter,
+  JOB_OPTIONS,
+  KEEP_MS,
+} from './interpreter.js';
+import { type JobData, Jobs, type ObservedJob, QUEUES, type QueueName } from './jobs.js';
+import { Oracle, type Violation } from './oracle.js';
+import { type Program, ROOT } from './programs.js';
+import type { HeldCommit, SteppedCluster } from './stepped-cluster.js';
+
+/**
+ * By default, the oldest transaction commits, or else a job is dispatched, or else the oldest activity succeeds, or else time passes.
+ * Any other choice is a *deviation*: another order, a call that does not succeed, or an intervention from outside.
+ */
+export type Deviation = 'order' | 'failure' | 'intervention';
+
+export interface Choice {
+  readonly label: string;
+  readonly deviation?: Deviation;
+  /** Undefined for the choice that ends the exploration. */
+  readonly run?: () => unknown;
+}
+
+/** Returns the index of a choice. The first is the default. */
+export type Chooser = (choices: readonly Choice[]) => number;
+
+export interface TrialResult {
+  readonly violation: Violation | undefined;
+  readonly trace: readonly string[];
+}
+
+const EVENTS_MAX = 1_000;
+/** Each failure recommends a retry, and a repaired job can fail again in another child or in an earlier cancellation. */
+const REPAIRS_MAX = 4;
+
+export async function runTrial(
+  deployment: Deployment,
+  program: Program,
+  choose: Chooser,
+): Promise<TrialResult> {
+  await deployment.beginTrial();
+  return new Trial(deployment).run(program, choose);
+}
+
+class Trial {
+  private readonly trace: string[] = [];
+  private readonly jobs = new Jobs();
+  private readonly oracle = new Oracle(this.jobs, this.trace);
+  private readonly interpreter = new Interpreter(this.oracle);
+  private readonly cluster: SteppedCluster<QueueName>;
+  private readonly kv: KvdClient;
+  /** The queues whose waiting jobs could not be dispatched since the last event, because a suspect of a crash has to run alone. */
+  private readonly blocked = new Set<QueueName>();
+  private readonly historyNames = new Map<ObservedJob, string[]>();
+  private hasLostWorker = false;
+
+  constructor(private readonly deployment: Deployment) {
+    const { jobs, oracle, interpreter } = this;
+    const { cluster } = deployment;
+    this.cluster = cluster;
+    this.kv = deployment.operator;
+    deployment.handle = (queue, job) =>
+      interpreter[queue === 'plain' ? 'plain' : 'workflow'](job, jobs.get(queue, job.id) as ObservedJob);
+    cluster.onChange = (key, value) => {
+      if (key.startsWith(COUNTERS)) oracle.onCommitted(key.slice(COUNTERS.length));
+      else jobs.onChange(key, value);
+    };
+    cluster.onSent = (commit) => this.onSent(commit);
+  }
+
+  async run(body: Program, choose: Chooser): Promise<TrialResult> {
+    const { oracle, cluster } = this;
+    const data: JobData = { path: ROOT, input: '', body };
+    await this.deployment.apply(op.enqueue('parents', data, { id: ROOT, ...JOB_OPTIONS }));
+    await this.explore(choose);
+    const root = this.jobs.at(ROOT) as ObservedJob;
+    for (let round = 0; round < REPAIRS_MAX && root.state === 'failed'; round += 1)
+      await this.repair(root, round);
+    if (root.state !== 'done') {
+      const { error = '' } = (await cluster.until(this.kv.queue('parents').get(ROOT))) ?? {};
+      oracle.report(4, `the job is still ${root.state}. ${error.split('\n')[0]}`);
+    }
+    const result = { violation: oracle.violation, trace: [...this.trace] };
+    const deletion = this.deployment.endTrial(this.jobs.all.filter(({ state }) => state !== 'deleted'));
+    for (const activity of this.interpreter.activities) activity.end('fails');
+    await deletion;
+    return result;
+  }
+
+  private async explore(choose?: Chooser): Promise<void> {
+    for (let count = 0; count < EVENTS_MAX && this.oracle.violation === undefined; count += 1) {
+      const [first = { label: 'the end' }, ...others] = this.events();
+      const reorderings = others.map((choice): Choice => ({ ...choice, deviation: 'order' }));
+      const choices = choose && [first, ...reorderings, ...this.failures(), ...(await this.interventions())];
+      const choice = (choices?.[choose?.(choices) ?? 0] ?? first) as Choice;
+      if (choice.run === undefined) return;
+      await this.perform(choice);
+    }
+  }
+
+  private async perform({ label, run, deviation }: Choice): Promise<void> {
+    const { cluster, interpreter, oracle, jobs } = this;
+    this.trace.push(deviation === undefined ? label : `${label} (${deviation})`);
+    if (!label.startsWith('dispatch')) this.blocked.clear();
+    cluster.wallMs += 1;
+    await run?.();
+    await cluster.settle();
+    while (interpreter.timeouts.size > 0) await cluster.until(Promise.all(interpreter.timeouts));
+    const cutOff = [...interpreter.activities].filter(({ run }) => run.job.state !== 'running');
+    for (const activity of cutOff) activity.end('throws');
+    if (cutOff.length > 0) await cluster.settle();
+
+    oracle.propagate((job) => this.isBusy(job));
+    const running = [...interpreter.activities].map(({ path }) => path);
+    // After a crash, a job may have to wait for the code of any other.
+    const mayBeIsolated = this.hasLostWorker && running.length > 0;
+    if (cluster.held.length === 0 && jobs.inState('waiting').length === 0 && !mayBeIsolated)
+      oracle.checkCanceledScopes(running);
+  }
+
+  private isBusy({ state, queue }: ObservedJob): boolean {
+    const isHeldBack = this.hasLostWorker && state === 'running';
+    if (state === 'waiting' || state === 'delayed' || isHeldBack) return true;
+    return this.cluster.held.some(({ owner }) => owner === queue);
+  }
+
+  private onSent({ owner, operations }: HeldCommit<QueueName>): void {
+    const { jobs, oracle } = this;
+    for (const operation of operations) {
+      if (operation.type === 'call-job')
+        oracle.onChildSent(jobs.get(owner, operation.wait.id) as ObservedJob, operation.wait.name);
+      if (operation.type === 'record-step' && operations.some(({ type }) => type === 'add'))
+        oracle.onTransactionSent(
+          jobs.get(owner, operation.id) as ObservedJob,
+          String(JSON.parse(Buffer.from(operation.name).toString())),
+        );
+    }
+  }
+
+  /** What happens if nothing goes wrong, in the default order. */
+  private events(): Choice[] {
+    const { cluster, jobs } = this;
+    const commits = QUEUES.flatMap((queue) => cluster.held.find(({ owner }) => owner === queue) ?? [])
+      .sort((a, b) => cluster.held.indexOf(a) - cluster.held.indexOf(b))
+      .map((commit) => ({
+        label: `the worker of ${commit.owner} commits ${commit.operations.map(({ type }) => type).join(', ')}`,
+        run: () => cluster.commit(commit),
+      }));
+    const dispatches = QUEUES.filter(
+      (queue) => jobs.inState('waiting', queue).length > 0 && !this.blocked.has(queue),
+    ).map((queue) => ({ label: `dispatch in ${queue}`, run: () => this.dispatch(queue) }));
+    const successes = [...this.interpreter.activities].map((activity) => this.ending(activity, 'succeeds'));
+    const timerMs = Math.min(...jobs.timers.values());
+    const timer = { label: 'the next timer fires', run: () => this.advance(timerMs - cluster.wallMs) };
+    return [...commits, ...dispatches, ...successes, ...(jobs.timers.size > 0 ? [timer] : [])];
+  }
+
+  private async dispatch(queue: QueueName): Promise<void> {
+    await this.deployment.dispatch(queue);
+    if (this.jobs.inState('waiting', queue).length > 0) this.blocked.add(queue);
+  }
+
+  private ending(activity: Activity, ending: Ending): Choice {
+    const run = (): void => {
+      if (ending === 'postpones') this.interrupt([activity.run.job]);
+      activity.end(ending);
+    };
+    return { label: `${activity.path} ${ending}`, run };
+  }
+
+  private interrupt(jobs: readonly ObservedJob[]): void {
+    const running = [...this.interpreter.activities].map(({ path }) => path);
+    for (const job of jobs) this.oracle.onInterrupted(job, running);
+  }
+
+  private async advance(ms: number): Promise<void> {
+    const running = this.jobs.inState('running');
+    this.cluster.wallMs += Math.max(0, ms);
+    await this.cluster.fireTimers();
+    this.interrupt(running.filter(({ state }) => state !== 'running'));
+  }
+
+  private failures(): Choice[] {
+    const activities = [...this.interpreter.activities];
+    const choices = activities.flatMap((activity) => {
+      const endings: Ending[] = ['fails', 'throws', 'postpones'];
+      if (activity.signal.aborted) endings.push('stops');
+      return endings.map((ending) => this.ending(activity, ending));
+    });
+    if (activities.some(({ run }) => run.job.queue !== 'parents'))
+      choices.push({ label: 'the running children time out', run: () => this.timeOut() });
+    return choices.map((choice) => ({ ...choice, deviation: 'failure' }));
+  }
+
+  private async timeOut(): Promise<void> {
+    await this.deployment.reportStarts();
+    await this.advance(2 * ATTEMPT_TIMEOUT_MS);
+  }
+
+  private async interventions(): Promise<Choice[]> {
+    const { jobs } = this;
+    const choices: Choice[] = [];
+    for (const job of jobs.all) {
+      if (job.state === 'done' || job.state === 'deleted') continue;
+      if (job.state !== 'failed') {
+        this.historyNames.delete(job);
+        choices.push({ label: `requestCancel(${job.path})`, run: () => this.requestCancel(job) });
+        continue;
+      }
+      choices.push({ label: `retry(${job.path})`, run: () => this.retry(job) });
+      const names = this.historyNames.get(job) ?? (await this.historyOf(job)).map(({ name }) => name);
+      this.historyNames.set(job, names);
+      for (const from of names) {
+        const run = (): Promise<unknown> => {
+          this.oracle.hasArbitraryFrom = true;
+          return this.retry(job, from);
+        };
+        choices.push({ label: `retry(${job.path}, from ${from})`, run });
+      }
+    }
+    for (const queue of QUEUES) {
+      if (jobs.inState('failed', queue).length > 0)
+        choices.push({ label: `retryAll(${queue})`, run: () => this.retryAll(queue) });
+      if (jobs.inState('running', queue).length > 0)
+        for (const how of ['lost', 'closed'] as const)
+          choices.push({
+            label: `the worker of ${queue} is ${how}`,
+            run: () => this.replaceWorker(queue, how),
+          });
+    }
+    if ([...jobs.inState('done'), ...jobs.inState('failed')].some(({ queue }) => queue !== 'parents'))
+      choices.push({ label: 'keepMs passes', run: () => this.advance(KEEP_MS) });
+    const isOver = jobs.at(ROOT)?.state === 'done' && jobs.inState('failed').length === 0;
+    return isOver ? [] : choices.map((choice) => ({ ...choice, deviation: 'intervention' }));
+  }
+
+  private historyOf({ queue, id }: ObservedJob): Promise<readonly JobHistoryEvent[]> {
+    return this.cluster.until(this.kv.queue(queue).history(id));
+  }
+
+  private async requestCancel(job: ObservedJob): Promise<void> {
+    if (await this.cluster.until(this.kv.queue(job.queue).requestCancel(job.id)))
+      this.oracle.onCancelAccepted(job);
+  }
+
+  /** Returns false if it is refused. */
+  private async retry(job: ObservedJob, from?: string): Promise<boolean> {
+    const history = from === undefined ? [] : await this.historyOf(job);
+    const forgotten = history.slice(history.findIndex(({ name }) => name === from));
+    const repeated = forgotten.filter(({ outcome }) => outcome === 'done').map(({ name }) => name);
+    // A child that is still pending would have had its outcome later.
+    const pending = this.jobs.all.filter(
+      (each) => from !== undefined && each.parent === job && each.isAwaited,
+    );
+    try {
+      await this.cluster.until(this.kv.queue(job.queue).retry(job.id, { from }));
+    } catch (error) {
+      if ((error as KvdError).code !== 'KVD_BAD_REQUEST') throw error;
+      this.oracle.onRetryRefused(job, error);
+      return false;
+    }
+    this.interpreter.hasSlowSteps = false;
+    this.oracle.onRetried(job, 'retry', [...repeated, ...pending.map(({ path }) => path)]);
+    return true;
+  }
+
+  private async retryAll(queue: QueueName): Promise<void> {
+    const failed = this.jobs.inState('failed', queue);
+    await this.cluster.until(this.kv.queue(queue).retryAll({ onRefused: () => undefined }));
+    for (const job of failed) if (job.state !== 'failed') this.oracle.onRetried(job, 'retryAll');
+  }
+
+  private async replaceWorker(queue: QueueName, how: 'lost' | 'closed'): Promise<void> {
+    const running = this.jobs.inState('running', queue);
+    this.hasLostWorker ||= how === 'lost';
+    this.interrupt(running);
+    await this.deployment.replaceWorker(queue, how);
+  }
+
+  /** A plain retry, or else one from the first outcome, as its refusal suggests. If that has not helped, the children go first. */
+  private async repair(job: ObservedJob, round: number): Promise<void> {
+    for (const { name, outcome } of round === 0 ? [] : await this.historyOf(job)) {
+      const child = outcome === 'failed' ? this.jobs.at(name) : undefined;
+      for (let each = 0; each < REPAIRS_MAX && child?.state === 'failed'; each += 1)
+        await this.repair(child, each);
+    }
+    if (this.oracle.violation !== undefined) return;
+    const run = async (): Promise<unknown> =>
+      (await this.retry(job)) || this.retry(job, (await this.historyOf(job))[0]?.name);
+    await this.perform({ label: `the operator repairs ${job.path}`, run });
+    await this.explore();
+  }
+}
