@@ -139,6 +139,10 @@ const CAPABILITIES = {
   'sealed-segments': 11,
   /** A replica sends copies of old slots to a peer whose own are damaged. */
   'history-repair': 11,
+  /** A request to cancel a job records who has asked, outlasts an earlier retry, and ends the delays of a canceled child. */
+  'tracked-cancellation': 11,
+  /** A child job that has ended stays linked to its structured parent, for as long as a retry of the parent may need it. */
+  'retained-children': 11,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

@@ -5,6 +5,8 @@
  */
 import {
   attemptEnd,
+  CALL_RECORD_PREFIX,
+  CANCEL_REQUEST,
   type Command,
   NO_ORIGIN,
   op,
@@ -178,6 +180,38 @@ function drawWithFinalRequests(random: Random, lease: number, pair: Pair): Comma
   return txn(...times(random.pick([1, 1, 2]), draw));
 }
 
+/** Two parents, which call, cancel and retry their children. The first is structured. */
+function drawWithChildren(random: Random, lease: number, pair: Pair): Command {
+  if (random.chance(0.1)) return drawWithClockSteps(random, lease, pair);
+  const queue = random.pick(QUEUES);
+  const { prefix } = new QueueKeys(queue);
+  if (random.chance(0.08)) return txn(op.put(`${prefix}worker/w`, '{"room":4,"version":11}', { lease }));
+  if (random.chance(0.1) && pair.expected.some((line) => line.startsWith('kvd/queue/q/running/a ')))
+    return txn(op.put(`kvd/queue/q/wait/a/${CALL_RECORD_PREFIX}0`, '{"withdrawn":{"sinceMs":0}}'));
+  const options = { attempts: 2, backoffMs: 300, keepFailedMs: 0, keepMs: random.pick([0, 900]) };
+  const draw = (): TxnOperation => {
+    const isParent = random.chance(0.5);
+    const job = { queue: isParent ? 'q' : 'ü', id: random.pick(['a', 'a', 'é']), required: false };
+    const attempt = { ...job, claim: 0, byWorker: true };
+    const wait = { queue: 'q', id: job.id, claim: 0, name: 'v' };
+    const child = op.enqueue('ü', random.pick([1, 1, 2]), { ...options, id: job.id, attemptTimeoutMs: 900 });
+    const reopen = { type: 'withdraw-wait', wait, signal: null, reopens: true } as const;
+    const ofParent = [op.enqueue('q', 1, { id: job.id }), op.call(wait, child), op.call(wait, child), reopen];
+    const ofAny: TxnOperation[] = [
+      { type: 'request-cancel', ...job, isFinal: random.chance(0.6) },
+      { ...reopen, wait: { ...wait, queue: job.queue, name: CANCEL_REQUEST } },
+      attemptEnd.fail(attempt, 'why', random.chance(0.7)),
+      attemptEnd.fail(attempt, 'why', random.chance(0.7)),
+      attemptEnd.complete(attempt, random.pick(['', '1'])),
+      attemptEnd.release(attempt, random.pick([0, 300])),
+      op.retry(job.queue, job.id, { required: false }),
+      recordStepOperation(attempt, { name: 'x', result: '1' }, { replaces: true }),
+    ];
+    return random.pick(isParent && random.chance(0.75) ? ofParent : ofAny);
+  };
+  return txn(...times(random.pick([1, 1, 1, 2]), draw));
+}
+
 const DRAWS = [
   ['ordinary operations', drawCommand, 'event-history'],
   ['the event history', drawHistoryCommand, 'event-history'],
@@ -185,6 +219,14 @@ const DRAWS = [
   ['a clock that goes backward', drawWithClockSteps, 'log-ordered-signals'],
   ['the event history and malformed records at cluster version 10', drawWithClockSteps, 'final-cancellation'],
   ['final requests to cancel', drawWithFinalRequests, 'final-cancellation'],
+  [
+    'the event history and malformed records at cluster version 11',
+    drawWithClockSteps,
+    'tracked-cancellation',
+  ],
+  ['final requests to cancel at cluster version 11', drawWithFinalRequests, 'tracked-cancellation'],
+  ['children that are canceled and retried', drawWithChildren, 'retained-children'],
+  ['the same at cluster version 10', drawWithChildren, 'final-cancellation'],
   ['schedules under a clock that is corrected', drawWithCorrectedClocks, 'schedule-rewind'],
   ['ordinary operations at cluster version 7', drawCommand, 'workflows'],
   ['malformed records at cluster version 7', drawMalformed, 'workflows'],

@@ -10,6 +10,7 @@ import type { TxnParts } from '../commands/txn-codec.js';
 import { joinJsonMembers } from '../json/json-scan.js';
 import { SIGNAL_NAME_BYTES_MAX } from '../limits.js';
 import { op, type TxnOperation } from '../operations/operations.js';
+import { hasCanceledAncestor } from './canceled-ancestors.js';
 import {
   type HistoryReader,
   isStepResult,
@@ -78,7 +79,8 @@ function reopenedBy(
 export function applyRetry(job: ReopenedJob, history: StoredHistory, retry: RetryEvent): TxnOperation[][] {
   const record = history.steps.at(-1) as StoredStep;
   const isForgotten = reopenedBy(retry);
-  const steps = history.steps.filter((step) => isForgotten({ step }));
+  const obsolete = obsoleteCutOffsIn(history);
+  const steps = history.steps.filter((step) => isForgotten({ step }) || obsolete.has(step));
   const waits = history.waits.filter((wait) => isForgotten({ wait }));
   // The record stays if the handler may now pass over outcomes that followed the reopened ones, and no earlier one says so.
   const others = orderedEntries(history).filter(({ step }) => step !== record);
@@ -120,8 +122,9 @@ export async function prepareRetry(
     isUnchanged = { key: Buffer.from(key), target: 'mod-revision', comparison: '=', number: modRevision };
   if (isUnchanged === undefined) return false;
   const history = await readHistory(read, keys, id);
-  if (skipsCanceled && wouldUndoCancellation(history)) return false;
   const job = { queue: keys.queue, id, claim: 0 };
+  if (skipsCanceled && (wouldUndoCancellation(history) || (await hasCanceledAncestor(read, job))))
+    return false;
   const operations = from === undefined ? reopenFailure(job, history) : reopenFrom(job, history, from);
   for (const success of inTransactions(operations))
     if (!(await commit({ compares: [isUnchanged], success, failure: [] }))) return false;
@@ -132,7 +135,12 @@ function wouldUndoCancellation(history: StoredHistory): boolean {
   const isCanceled = history.waits.some(
     ({ name, outcome }) => name === CANCEL_REQUEST && outcome !== undefined,
   );
-  return isCanceled || pendingRetryOf(history)?.hasCanceledChild === true;
+  const retry = pendingRetryOf(history);
+  const reopened = new Set(retry?.waits ?? trailingFailuresOf(history).waits.map(({ name }) => name));
+  const revivesChild = history.waits.some(
+    ({ name, canceledBy }) => canceledBy === 'client' && reopened.has(name),
+  );
+  return isCanceled || revivesChild || retry?.hasCanceledChild === true;
 }
 
 /** If the worker has said what to reopen, the next one does it. Otherwise, reopens the failures that nothing has followed. */
@@ -207,9 +215,12 @@ function reopenFrom(job: ReopenedJob, history: StoredHistory, from: string): Txn
       .filter((step) => kept.has(step) && callEventOf(step)?.backoff === undefined)
       .flatMap((step) => [step.name, callEventOf(step)?.call ?? step.name]),
   );
+  const obsolete = obsoleteCutOffsIn(history);
   const steps = history.steps.filter((step) => {
     const [outer = ''] = (callEventOf(step)?.call ?? step.name).split(NESTED_STEP_SEPARATOR);
-    return !kept.has(step) || !(ended.has(outer) || ended.has(callEventOf(step)?.call ?? ''));
+    return (
+      !kept.has(step) || obsolete.has(step) || !(ended.has(outer) || ended.has(callEventOf(step)?.call ?? ''))
+    );
   });
   const waits = history.waits.filter((wait) => !kept.has(wait));
   const replaced = steps.find(({ key }) => key !== null);
@@ -227,8 +238,22 @@ function repetitionsAfter({ steps }: StoredHistory, forgotten: readonly StoredSt
   const counts = repetitionsIn(steps);
   for (const call of forgotten.filter(isStepResult).map((step) => callEventOf(step)?.call ?? step.name))
     counts.set(call, (counts.get(call) ?? 0) + 1);
-  const result = joinJsonMembers([...counts].map(([call, count]) => [call, String(count)]));
+  const result = joinJsonMembers(
+    [...counts].flatMap(([call, count]) => (count > 0 ? [[call, String(count)] as const] : [])),
+  );
   return stepValue({ name: REPETITIONS_STEP, result, event: APPLIED_RETRY });
+}
+
+/** The records of steps that a release had cut off, once all those have an outcome. Without the outcomes, they would count again. */
+function obsoleteCutOffsIn({ steps }: StoredHistory): Set<StoredStep> {
+  const ended = new Set(
+    steps.map(callEventOf).flatMap((event) => (event?.backoff === undefined ? event?.call : [])),
+  );
+  const isObsolete = (step: StoredStep): boolean => {
+    const counts = [...repetitionsIn([step])];
+    return counts.length > 0 && counts.every(([call, count]) => count === 0 && ended.has(call));
+  };
+  return new Set(steps.filter(isObsolete));
 }
 
 /**

@@ -33,7 +33,7 @@ export interface RetryEvent {
   readonly reactions: readonly string[];
   /** True if the reactions may have undone earlier steps, so that a retry must say where to continue. */
   readonly needsFrom: boolean;
-  /** Set if one of those children has failed because somebody other than this job canceled it. */
+  /** Set if one of those children was deleted or has thrown KVD_JOB_CANCELED. Below cluster version 11, a wait has no `canceledBy`. */
   readonly hasCanceledChild?: true;
   /** True once a retry has reopened them. The handler may then pass over earlier outcomes. */
   readonly isApplied: boolean;
@@ -118,6 +118,17 @@ export function repetitionsIn(steps: readonly StepRecord[]): Map<string, number>
     for (const [call, count] of jsonMembers(result))
       counts.set(call, Math.max(Number(count) || 0, counts.get(call) ?? 0));
   return counts;
+}
+
+/** The calls that a release of the job has cut off, and that have had no attempt since. It lists them among the repetitions, with the count 0. */
+export function cutOffCallsIn(steps: readonly StepRecord[]): Set<string> {
+  const calls = new Set<string>();
+  for (const step of steps) {
+    const event = callEventOf(step);
+    if (event !== undefined) calls.delete(event.call);
+    for (const [call, count] of repetitionsIn([step])) if (count === 0) calls.add(call);
+  }
+  return calls;
 }
 
 /** The name without the number that a repeated call has. */

@@ -45,10 +45,18 @@ export interface WaitRecord {
   readonly number?: number;
   /** @internal A failed child's error with its class and fields, as JSON text. */
   readonly cause?: string;
-  /** Set if a retry has reopened this failed call, so that repeating it runs the child again. */
+  /** Set if a retry has reopened this call, so that repeating it runs the child again. */
   readonly reopened?: true;
   /** Set on a request to cancel that comes from a structured parent, and so also ends the job's attempts. */
   readonly final?: true;
+  /** Set on a request to cancel that comes from anybody else, until the job is retried. */
+  readonly direct?: true;
+  /** @internal Set on a request to cancel if no unfinished step of the job can have begun. */
+  readonly idle?: true;
+  /** @internal Set on a request to cancel if the job had already failed. */
+  readonly afterFailure?: true;
+  /** Set if the child has failed after a request to cancel: from its parent, or from a client to it or a descendant. */
+  readonly canceledBy?: 'parent' | 'client';
   /** When the wait began. */
   readonly sinceMs?: number;
   /** When a sleep ends, or a wait for a signal times out. */
@@ -71,6 +79,9 @@ export function deadlineMsOf(wait: { readonly sinceMs?: number; readonly untilMs
 
 /** A request to cancel a job is stored as an ended wait with this name, and so has a place in the job's history. */
 export const CANCEL_REQUEST = 'kvd:cancel';
+
+/** The error of a child that has released its job after a final request to cancel. It is stored, so it never changes. */
+export const CANCELED_BY_PARENT = 'the job was canceled by its parent';
 
 /**
  * The names of a job's *call records* begin with this text. They say which scope each of its calls belongs to (rule H13), and have the

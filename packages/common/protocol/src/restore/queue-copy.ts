@@ -109,7 +109,10 @@ class JobCopy<Item> {
 
   /** Whether an earlier link would hand the parent an outcome that the copy is about to undo. */
   get isLinkedWithState(): boolean {
-    return !this.isStateFirst && (this.has('delete', 'done') || this.has('delete', 'failed'));
+    const hasEnded = this.link.some(
+      (change) => change.type === 'put' && 'outcome' in fieldsOf(change) && change.kind === 'parent',
+    );
+    return !hasEnded && !this.isStateFirst && (this.has('delete', 'done') || this.has('delete', 'failed'));
   }
 
   /** Where the job belongs among the others. A job that is blocked in its group follows all that occupy a slot (J1). */

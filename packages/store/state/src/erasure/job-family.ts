@@ -2,8 +2,8 @@
  * Finds what the erasure of a job covers besides the job: its descendants, and its parent's copy of its result
  * (SYSTEM-KEYS.md). It reads only the current keys and their indexes.
  *
- * Rule K4: a wait leads to a child if both halves of their link name each other (J5). An ended wait has no other half.
- *   It leads to a child that no longer exists, or that has ended and is not newer than the end of the wait.
+ * Rule K4: a wait leads to a child if both halves of their link name each other (J5). An ended wait may have no other half.
+ *   It then leads to a child that no longer exists, or that has ended and is not newer than the end of the wait.
  * Why: neither a reused id nor a wait that a client has written directly may cost an unfinished job its existence.
  */
 import {
@@ -101,7 +101,11 @@ function childrenOf(model: StateModel, { queue, id }: JobRef): readonly JobRef[]
   if (index === undefined) return [];
   return [
     ...index.waits.pendingOf(id).filter((wait) => model.queues.links.childQueueOf(index, wait) !== undefined),
-    ...index.waits.endedOf(id).filter((wait) => leadsToChild(model, wait)),
+    ...index.waits
+      .endedOf(id)
+      .filter(
+        (wait) => model.queues.links.endedLinkOf(index, wait) !== undefined || leadsToChild(model, wait),
+      ),
   ].flatMap(({ child }) => child ?? []);
 }
 

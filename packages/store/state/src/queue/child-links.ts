@@ -5,13 +5,24 @@
  * Rule J5: a link counts only if both halves name each other. A half on its own affects only the job that has it.
  * Why: each half needs write permission on its own queue, so no client can cancel or read a job of another queue by
  *   writing a key.
+ * Rule J15: when the wait of a structured parent ends, the link gets its outcome. It stays until the parent is done or deleted, or
+ *   replaces the wait.
+ * Why: a retry of the parent must continue with the same child, or its effects would be repeated under new idempotency keys.
  */
 import type { QueueIndex } from './queue-index.js';
 import type { QueueKey } from './queue-keys.js';
-import { type JobRef, type ParentLink, parseWaitKey, type PendingWait } from './wait-records.js';
+import {
+  type EndedWait,
+  type JobRef,
+  type ParentLink,
+  parseWaitKey,
+  type PendingWait,
+} from './wait-records.js';
 
 /** The other half that a key names, before or after a change. */
 export type LinkedHalf = { readonly child: JobRef } | { readonly parent: ParentLink };
+
+const NO_HALVES: readonly LinkedHalf[] = [];
 
 export class ChildLinks {
   constructor(private readonly queueNamed: (name: string) => QueueIndex | undefined) {}
@@ -20,28 +31,54 @@ export class ChildLinks {
   childQueueOf(queue: QueueIndex, { id, name, child }: PendingWait): QueueIndex | undefined {
     if (child === null) return undefined;
     const childQueue = this.queueNamed(child.queue);
-    const link = childQueue?.waits.parents.get(child.id);
+    const link = childQueue?.waits.parentOf(child.id);
     return link?.queue === queue.name && link.id === id && link.name === name ? childQueue : undefined;
   }
 
   /** True if a parent waits for this job. */
   isAwaited(queue: QueueIndex, id: string): boolean {
-    const link = queue.waits.parents.get(id);
+    const link = queue.waits.parentOf(id);
     const child = link && this.queueNamed(link.queue)?.waits.getPending(link)?.child;
     return child?.queue === queue.name && child.id === id;
   }
 
-  /** Returns the half in another job that a change of this key may concern. */
-  halfNamedBy(queue: QueueIndex, { kind, rest }: QueueKey): LinkedHalf | null {
-    if (queue.waits.isEmpty) return null;
+  /** The ended link of this wait's child, if it names the wait. */
+  endedLinkOf(queue: QueueIndex, { id, name, child }: EndedWait): ParentLink | undefined {
+    const link = child === null ? undefined : this.queueNamed(child.queue)?.waits.linkOf(child.id);
+    return link?.outcome && link.queue === queue.name && link.id === id && link.name === name
+      ? link
+      : undefined;
+  }
+
+  /** True if the job's link has ended, and still has its other half. */
+  private isRemembered(queue: QueueIndex, id: string): boolean {
+    const link = queue.waits.linkOf(id);
+    const parentQueue = link?.outcome ? this.queueNamed(link.queue) : undefined;
+    const child = link && parentQueue?.waits.getEnded(link)?.child;
+    return (
+      child?.queue === queue.name && child.id === id && parentQueue?.done.get(link?.id ?? '') === undefined
+    );
+  }
+
+  /** Returns the halves in other jobs that a change of this key may concern. */
+  halvesNamedBy(queue: QueueIndex, { kind, rest }: QueueKey): readonly LinkedHalf[] {
+    if (queue.waits.isEmpty) return NO_HALVES;
     if (kind === 'wait') {
       const key = parseWaitKey(rest);
       const child = key && queue.waits.getPending(key)?.child;
-      return child ? { child } : null;
+      const ended = key && queue.waits.getEnded(key);
+      return child ? [{ child }] : this.endedHalvesOf(queue, ended ? [ended] : []);
     }
-    const parent =
-      kind === 'parent' || kind === 'done' || kind === 'failed' ? queue.waits.parents.get(rest) : undefined;
-    return parent === undefined ? null : { parent };
+    if (kind !== 'parent' && kind !== 'done' && kind !== 'failed') return NO_HALVES;
+    const parent = queue.waits.parentOf(rest);
+    const children = kind === 'done' ? this.endedHalvesOf(queue, queue.waits.endedOf(rest)) : NO_HALVES;
+    return parent === undefined ? children : [{ parent }, ...children];
+  }
+
+  private endedHalvesOf(queue: QueueIndex, waits: readonly EndedWait[]): readonly LinkedHalf[] {
+    return waits.flatMap((wait) =>
+      wait.child && this.endedLinkOf(queue, wait) ? { child: wait.child } : [],
+    );
   }
 
   /** Re-evaluates the half that a changed key is, if it is one. */
@@ -58,7 +95,7 @@ export class ChildLinks {
     if (queue === undefined) return undefined;
     if ('child' in half) {
       this.refreshChild(queue, half.child.id);
-      return queue.waits.parents.has(half.child.id) ? queue : undefined;
+      return queue.waits.linkOf(half.child.id) && queue;
     }
     const wait = queue.waits.getPending(half.parent);
     if (wait === undefined) return undefined;
@@ -67,7 +104,8 @@ export class ChildLinks {
   }
 
   private refreshChild(queue: QueueIndex, id: string): void {
-    if (queue.waits.parents.has(id) && !this.isAwaited(queue, id)) queue.waits.orphans.add(id);
+    const isOrphan = queue.waits.linkOf(id) && !this.isAwaited(queue, id) && !this.isRemembered(queue, id);
+    if (isOrphan) queue.waits.orphans.add(id);
     else queue.waits.orphans.delete(id);
   }
 

@@ -115,7 +115,11 @@ export interface DoneJob {
   readonly untilMs: number;
   /** The id can be reused from this wall-clock time on. */
   readonly reusableFromMs: number;
+  /** Set while its parent retains it (rule J15): the job as its record has it. Both times above are then NEVER_MS. */
+  readonly unretained?: DoneJob;
 }
+
+export const NEVER_MS = Number.MAX_SAFE_INTEGER;
 
 export type PendingJob = WaitingJob | DelayedJob;
 export type IndexedJob =

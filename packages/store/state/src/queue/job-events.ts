@@ -15,6 +15,7 @@ import {
 } from '@kvd/protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import { modRevisionOf, valueOf } from '../kv/kv-record.js';
+import { cancelRequestAfter } from './cancel-request.js';
 import { freePosition } from './free-position.js';
 import type { IndexedJob, RunningJob, SuspendedJob } from './indexed-job.js';
 import {
@@ -39,7 +40,7 @@ import { parseJobOptions } from './job-record.js';
 import { mayBeByReleasedWorker, transitionOfMove } from './legacy/released-clients.js';
 import { type JobFacts, transitionOf } from './life-cycle.js';
 import type { QueueIndex } from './queue-index.js';
-import { cancelRequestValue, type EndedWait } from './wait-records.js';
+import { type CancelEvent, cancelRequestValue } from './wait-records.js';
 
 /** An attempt that the branch has ended. */
 export interface EndedAttempt {
@@ -70,6 +71,13 @@ const CANCELS_NEW_SUSPENSION = errorResult(
 
 function isError(applied: Applied): applied is ErrorResult {
   return typeof applied === 'object' && applied !== null;
+}
+
+/** False if an attempt is running, or has ended without reaching a suspension. */
+function isIdle(queue: QueueIndex, { id, state }: IndexedJob): boolean {
+  if (state === 'running') return false;
+  const { tries, crashes } = queue.extras.get(id);
+  return state === 'suspended' || queue.suspensionOf(id) !== undefined || (!tries && crashes === null);
 }
 
 export class JobEvents {
@@ -135,7 +143,9 @@ export class JobEvents {
       wallMs: this.context.wallMs,
       attempt: this.jobs.inBranch(target).hasResetAttempts ? 1 : queue.extras.countedAttempt(id),
       options: () => parseJobOptions(this.storedValueOf(jobKey)),
-      hasNoFurtherAttempt: () => queue.hasNoFurtherAttempt(id),
+      rules: queue.rules,
+      finalRequest: () => queue.finalRequestOf(id),
+      hasNewStep: this.jobs.inBranch(target).steps.length > 0,
       maySuspend: () => job.state === 'running' && this.maySuspend(target, queue, job),
       waits: {
         lastSequence: () =>
@@ -169,27 +179,24 @@ export class JobEvents {
       }
       default: {
         const state = this.writeMove(target, queue, job, transition, operation);
-        return (operation.type === 'retry-job' && !isError(state) && this.revive(target, queue)) || state;
+        const isRetry = queue.rules.tracksCancelRequests
+          ? job.state === 'failed'
+          : operation.type === 'retry-job';
+        return (isRetry && !isError(state) && this.changeRequest(target, queue, { type: 'retry' })) || state;
       }
     }
   }
 
-  /**
-   * Rule J12: a job that is retried has all its attempts again. If it has a history, the place of the request in it may matter, so
-   * only a retry that reopens the request forgets it.
-   */
-  private revive(target: Target, queue: QueueIndex): ErrorResult | null {
-    const request = this.unchangedRequest(target, queue);
-    if (request === undefined || !this.context.queues.rules.hasFinalCancellation) return null;
-    const key = waitKey(target.id, CANCEL_REQUEST);
-    if (queue.hasOnlyCancelRequest(target.id)) return this.jobs.write(target, [[key, null]]);
-    return request.isFinal ? this.jobs.write(target, [[key, cancelRequestValue(request, false)]]) : null;
-  }
-
-  /** The job's stored request to cancel, unless this branch has changed it. */
-  private unchangedRequest({ id, prefix }: Target, queue: QueueIndex): EndedWait | undefined {
-    const key = prefix + waitKey(id, CANCEL_REQUEST);
-    return this.branch.exists(key) && !this.branch.hasChanged(key) ? queue.cancelRequestOf(id) : undefined;
+  /** Applies the event to the job's stored request to cancel, unless this branch has changed that. It keeps its place in the history. */
+  private changeRequest(target: Target, queue: QueueIndex, event: CancelEvent): ErrorResult | null {
+    const { id, prefix } = target;
+    const key = waitKey(id, CANCEL_REQUEST);
+    const wait = queue.cancelRequestOf(id);
+    if (wait === undefined || !this.branch.exists(prefix + key) || this.branch.hasChanged(prefix + key))
+      return null;
+    const request = cancelRequestAfter(event, wait.request, queue.hasHistory(id), queue.rules);
+    if (request === wait.request) return null;
+    return this.jobs.write(target, [[key, request && cancelRequestValue(wait, request)]]);
   }
 
   private storedValueOf(key: string): Uint8Array | null {
@@ -223,10 +230,10 @@ export class JobEvents {
     // The reset and the new count are one change of the key.
     if (hasResetAttempts && move.to === 'delayed') this.branch.undo(triesKey);
     const isLinked =
-      queue.waits.parents.has(id) ||
+      queue.waits.linkOf(id) !== undefined ||
       this.hasPendingWaits(target, queue) ||
       (rules.keepsUnreadSignals && this.jobs.signalCount(target) > 0);
-    const changes = changesOfMove(move, {
+    const moved: MovedJob = {
       job,
       position,
       tries,
@@ -235,7 +242,17 @@ export class JobEvents {
       member: queue.groups.memberOf(id),
       isLinked,
       suspicion: rules.suspensionClearsSuspicion && !hasResetAttempts ? extras.crashes : null,
-    });
+    };
+    const changes = [...changesOfMove(move, moved)];
+    // Rule J12: a parent deletes a child that it takes for unstarted, and a retry would then add one with another id.
+    const marksStart =
+      operation.type === 'release-job' &&
+      move.to === 'waiting' &&
+      rules.tracksCancelRequests &&
+      queue.waits.parentOf(id) !== undefined &&
+      !this.branch.exists(triesKey) &&
+      !this.branch.hasChanged(triesKey);
+    if (marksStart) changes.push([`tries/${id}`, Buffer.from('0')]);
     if (rules.limitsOutcomeSize && changes.some(([, value]) => (value?.length ?? 0) > VALUE_BYTES_MAX))
       return VALUE_TOO_LARGE;
     jobInBranch.isMoved = true;
@@ -303,22 +320,22 @@ export class JobEvents {
     return this.jobs.write(target, [...before, ...changes]) ?? (delayMs === 0 ? 'waiting' : 'delayed');
   }
 
-  /** A repeated request changes nothing, except that it can become final while nothing depends on it. */
-  private requestCancel(target: Target, queue: QueueIndex, { state }: IndexedJob, isFinal: boolean): Applied {
+  private requestCancel(target: Target, queue: QueueIndex, job: IndexedJob, isFinal: boolean): Applied {
     const { id, prefix } = target;
+    const { state } = job;
     if (!this.jobs.isUnfinished(target)) return null;
     const listed = state === 'blocked' || state === 'admitted' ? 'waiting' : state;
     const key = waitKey(id, CANCEL_REQUEST);
-    const earlier = this.unchangedRequest(target, queue);
-    if (isFinal && earlier?.isFinal === false && queue.hasOnlyCancelRequest(id))
-      return this.jobs.write(target, [[key, cancelRequestValue(earlier, true)]]) ?? listed;
-    if (this.branch.exists(prefix + key)) return listed;
+    const hasFailed = state === 'failed' && !this.jobs.inBranch(target).isMoved;
+    const event = { type: 'request', isFinal, isIdle: isIdle(queue, job), hasFailed } as const;
+    if (this.branch.exists(prefix + key)) return this.changeRequest(target, queue, event) ?? listed;
     // Rule J4: the request would not end a suspension that is not indexed yet.
     if (state === 'running' && this.branch.hasChanged(`${prefix}suspended/${id}`))
       return CANCELS_NEW_SUSPENSION;
     if (queue.waits.countTowardLimit(id) >= JOB_WAITS_MAX) return TOO_MANY_WAITS;
     const end = { endMs: this.jobs.eventMs(target), sequence: this.jobs.takeSequence(target) };
-    const request: KeyChange = [key, cancelRequestValue(end, isFinal)];
+    const first = cancelRequestAfter(event, null, queue.hasHistory(id), queue.rules);
+    const request: KeyChange = [key, first && cancelRequestValue(end, first)];
     if (state === 'suspended') return this.resume(target, queue, 0, [request]);
     return this.jobs.write(target, [request]) ?? listed;
   }

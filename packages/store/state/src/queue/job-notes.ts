@@ -60,7 +60,7 @@ export function notesForWorker(
   for (const name of COMPUTED_FIELDS) fields.delete(name);
   if (crashes !== null) fields.set('crashes', JSON.stringify(crashes));
   if (queue.cancelRequestOf(id) !== undefined) fields.set('cancelRequested', 'true');
-  const parent = queue.waits.parents.get(id);
+  const parent = queue.waits.parentOf(id);
   if (parent !== undefined)
     fields.set(
       'parent',

@@ -111,15 +111,21 @@ export class JobOperations {
   }
 
   /** Adds a job. If its id is taken, nothing is written and the result has `added: false`. */
-  enqueue(operation: Omit<Enqueue, 'type'>): Extract<Outcome, { type: 'enqueued' | 'error' }> {
+  enqueue(
+    operation: Omit<Enqueue, 'type'>,
+    replacesEndedJob = false,
+  ): Extract<Outcome, { type: 'enqueued' | 'error' }> {
     const { wallMs, clusterVersion, queues } = this.context;
     const id = operation.id === '' ? this.generateJobId(operation.queue) : operation.id;
     const target = this.jobs.targetOf(operation.queue, id);
     const { jobKey, prefix } = target;
     // The queue's in-memory index knows whether a finished job still reserves the id.
     const queue = supports(clusterVersion, 'jobs') ? target.queue : undefined;
+    const isReplaced =
+      replacesEndedJob && queue?.endOf(target.id) !== undefined && !this.jobs.inBranch(target).isMoved;
     const isIdReusable =
-      queue?.isIdReusable(target.id, wallMs) === true && !queues.links.isAwaited(queue, target.id);
+      queue !== undefined &&
+      (isReplaced || (queue.isIdReusable(target.id, wallMs) && !queues.links.isAwaited(queue, target.id)));
     const stateInBranch = this.jobs.stateInBranch(target);
     const added =
       stateInBranch === 'unchanged'

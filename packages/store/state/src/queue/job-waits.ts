@@ -41,13 +41,13 @@ interface Reception {
 export class JobWaits {
   /** The waits that can end now or have a timeout, earliest first. */
   readonly due = new SortedSet<DueWait>((a, b) => a.dueMs - b.dueMs || byName(a.wait, b.wait));
-  /** The ids of child jobs whose parent no longer waits for them. Maintained by child-links.ts. */
+  /** The ids of child jobs whose link has lost its other half. Maintained by child-links.ts. */
   readonly orphans = new SortedSet<string>(compareText);
   /** The ids of done jobs that still have pending waits. */
   readonly abandoned = new SortedSet<string>(compareText);
-  /** By the child's id. */
-  readonly parents = new Map<string, ParentLink>();
 
+  /** By the child's id. */
+  private readonly links = new Map<string, ParentLink>();
   private readonly pending = new SortedSet<PendingWait, JobItem>(byName);
   private readonly ended = new SortedSet<EndedWait, JobItem>(byName);
   private readonly endedInOrder = new SortedSet<EndedWait>(bySequence);
@@ -84,7 +84,7 @@ export class JobWaits {
   ) {}
 
   get isEmpty(): boolean {
-    return this.waitCounts.size + this.signalCounts.size + this.parents.size + this.withdrawn.size === 0;
+    return this.waitCounts.size + this.signalCounts.size + this.links.size + this.withdrawn.size === 0;
   }
 
   /** True if there is work that needs no timer. */
@@ -102,6 +102,28 @@ export class JobWaits {
     return this.table.rules.hasJobClocks ? deadlineMsOf(wait) : (wait.untilMs ?? Number.POSITIVE_INFINITY);
   }
 
+  /** The job's key `parent/ID`. Below cluster version 11, a link has no outcome. */
+  linkOf(id: string): ParentLink | undefined {
+    const link = this.links.get(id);
+    return link?.outcome && !this.table.rules.retainsChildren ? { ...link, outcome: null } : link;
+  }
+
+  /** The job's link, unless the parent's wait has ended. */
+  parentOf(id: string): ParentLink | undefined {
+    const link = this.linkOf(id);
+    return link?.outcome === null ? link : undefined;
+  }
+
+  /** The jobs whose links have an outcome in their record. */
+  get endedLinkIds(): string[] {
+    return [...this.links].flatMap(([id, { outcome }]) => (outcome === null ? [] : id));
+  }
+
+  setLink(id: string, link: ParentLink | null): void {
+    if (link === null) this.links.delete(id);
+    else this.links.set(id, link);
+  }
+
   waitCount(id: string): number {
     return (this.waitCounts.get(id) ?? 0) + this.withdrawnCount(id);
   }
@@ -109,6 +131,11 @@ export class JobWaits {
   /** How many of the job's waits count toward JOB_WAITS_MAX. */
   countTowardLimit(id: string): number {
     return this.waitCount(id) - this.exemptCount(id);
+  }
+
+  /** A structured workflow stores one no later than with its first child. */
+  hasCallRecord(id: string): boolean {
+    return this.callRecordCounts.has(id);
   }
 
   private exemptCount(id: string): number {
@@ -133,7 +160,7 @@ export class JobWaits {
   }
 
   hasKeysOf(id: string): boolean {
-    return !this.isEmpty && (this.waitCount(id) > 0 || this.signalCounts.has(id) || this.parents.has(id));
+    return !this.isEmpty && (this.waitCount(id) > 0 || this.signalCounts.has(id) || this.links.has(id));
   }
 
   has(wait: JobItem): boolean {
@@ -234,7 +261,7 @@ export class JobWaits {
     const withdrawn =
       this.withdrawnCount(id) > 0 ? itemsOf(this.withdrawn, id, JOB_WAITS_MAX + this.exemptCount(id)) : [];
     return [
-      ...(this.parents.has(id) ? [`parent/${id}`] : []),
+      ...(this.links.has(id) ? [`parent/${id}`] : []),
       ...this.signalKeysOf(id),
       ...[...this.pendingOf(id), ...this.endedOf(id), ...withdrawn].map(({ name }) => waitKey(id, name)),
     ];

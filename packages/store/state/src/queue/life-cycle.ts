@@ -8,6 +8,7 @@
  */
 import {
   attemptTimeoutMessage,
+  CANCELED_BY_PARENT,
   type CancelJob,
   type JobEventOperation,
   LAST_WORKER_GONE,
@@ -15,9 +16,10 @@ import {
   type RequestCancel,
 } from '@kvd/protocol';
 import { crc32Of } from '@kvd/storage';
-import type { FailureCause, IndexedJob } from './indexed-job.js';
+import type { FailureCause, IndexedJob, RunningJob } from './indexed-job.js';
 import type { Move } from './job-changes.js';
 import type { StoredOptions } from './job-record.js';
+import type { QueueRules } from './queue-rules.js';
 
 /** A client's operation, or something that the dispatcher has noticed. */
 export type JobEvent =
@@ -42,6 +44,13 @@ export type Transition =
   | { readonly to: 'reported' }
   | { readonly to: 'removed' };
 
+/** A structured parent has canceled the job. */
+export interface FinalRequest {
+  readonly revision: number;
+  /** False if the job has nothing to undo. */
+  readonly hasHistory: boolean;
+}
+
 /** What a transition depends on, besides the event. The functions read keys, so they are called only when needed. */
 export interface JobFacts<Job extends IndexedJob = IndexedJob> {
   readonly job: Job;
@@ -49,8 +58,10 @@ export interface JobFacts<Job extends IndexedJob = IndexedJob> {
   /** The number of the current attempt, without the excused ones. */
   readonly attempt: number;
   readonly options: () => StoredOptions;
-  /** Rule J12: a final request to cancel makes this attempt the last, unless the job has something to undo. */
-  readonly hasNoFurtherAttempt: () => boolean;
+  readonly rules: QueueRules;
+  readonly finalRequest: () => FinalRequest | null;
+  /** True if the transaction has stored a step of the job, which `finalRequest` does not reflect. */
+  readonly hasNewStep: boolean;
   /** Rule J4. */
   readonly maySuspend: () => boolean;
   /** The job's waits and signals. Only the operations of a worker need them. */
@@ -112,7 +123,10 @@ const TRANSITIONS: Table = {
       facts.attempt > facts.options().attempts
         ? finalFailure(facts, asJson(LAST_WORKER_GONE), 'crash')
         : WAITING,
-    'release-job': ({ delayMs }) => ({ to: 'waiting', delayMs }),
+    'release-job': ({ delayMs }, facts) =>
+      facts.rules.tracksCancelRequests && hasNoFurtherAttempt(facts) && !facts.hasNewStep
+        ? finalFailure(facts, asJson(CANCELED_BY_PARENT), null)
+        : { to: 'waiting', delayMs: skipsDelay(facts) ? 0 : delayMs },
     'suspend-job': ({ cached }, { maySuspend, waits }) => {
       if (cached === null) return maySuspend() ? { to: 'suspended' } : RESUMING;
       if ((waits?.lastSequence() ?? 0) > cached.seenSequence) return { to: 'running' };
@@ -131,6 +145,9 @@ const TRANSITIONS: Table = {
     'retry-job': () => WAITING,
     'fail-job': ({ claim }, { job }) => (mayReport(job, claim) ? { to: 'reported' } : null),
     'cancel-job': () => REMOVED,
+    // A child that has failed in a canceled branch counts as canceled, so that `retryAll()` leaves it alone.
+    'request-cancel': ({ isFinal }, { rules }) =>
+      isFinal && rules.tracksCancelRequests ? { to: 'cancel-requested', isFinal } : null,
     'remove-job': removedIf('failed', 'ended'),
   },
   done: { 'remove-job': removedIf('done', 'ended') },
@@ -159,11 +176,25 @@ export function mayReport(job: Extract<IndexedJob, { state: 'failed' }>, claim: 
   return job.unreported !== null && claim >= job.revision;
 }
 
-function failedAttempt(facts: JobFacts, error: Uint8Array, unreported: FailureCause | null): Move {
+/** Rule J12: a final request to cancel makes this attempt the last, unless the job has something to undo. */
+function hasNoFurtherAttempt({ finalRequest }: JobFacts): boolean {
+  return finalRequest()?.hasHistory === false;
+}
+
+/** Rule J12: the parent is waiting, so the first attempt after its request begins at once. A later delay is that of a compensation. */
+function skipsDelay({ job, rules, finalRequest }: JobFacts<RunningJob>): boolean {
+  return rules.tracksCancelRequests && (finalRequest()?.revision ?? 0) > job.claim;
+}
+
+function failedAttempt(
+  facts: JobFacts<RunningJob>,
+  error: Uint8Array,
+  unreported: FailureCause | null,
+): Move {
   const options = facts.options();
-  if (facts.attempt >= options.attempts || facts.hasNoFurtherAttempt())
+  if (facts.attempt >= options.attempts || hasNoFurtherAttempt(facts))
     return finalFailure(facts, error, unreported);
-  return { to: 'delayed', error, delayMs: backoffMsOf(options, facts) };
+  return { to: 'delayed', error, delayMs: skipsDelay(facts) ? 0 : backoffMsOf(options, facts) };
 }
 
 function finalFailure({ options }: JobFacts, error: Uint8Array, unreported: FailureCause | null): Move {

@@ -197,7 +197,9 @@ function decide(
     wallMs,
     attempt: queue.extras.countedAttempt(job.id),
     options: () => optionsOf(draft, queue, job.id),
-    hasNoFurtherAttempt: () => queue.hasNoFurtherAttempt(job.id),
+    rules: queue.rules,
+    finalRequest: () => queue.finalRequestOf(job.id),
+    hasNewStep: false,
     maySuspend: () => false,
   }) as Move;
 }

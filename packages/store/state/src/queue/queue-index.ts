@@ -18,6 +18,7 @@ import {
   DEFAULT_QUEUE_CONCURRENCY,
   type QueueConcurrency,
   type QueueLimit,
+  type WaitRecord,
   WORKER_CONCURRENCY_MAX,
 } from '@kvd/protocol';
 import { compareText, crc32Of, keyText } from '@kvd/storage';
@@ -25,6 +26,7 @@ import { type KvRecord, leaseOf, modRevisionOf, valueOf } from '../kv/kv-record.
 import {
   type BlockedJob,
   type DoneJob,
+  NEVER_MS,
   type FailedJob,
   type IndexedJob,
   type RunningJob,
@@ -37,6 +39,7 @@ import { JobGroups } from './job-groups.js';
 import { byExpiry, byPosition, JobList, PendingJobs, type ReadyJob, ReadyJobs } from './job-lists.js';
 import { JobWaits } from './job-waits.js';
 import { type QueueKey, parseStepKey } from './queue-keys.js';
+import type { FinalRequest } from './life-cycle.js';
 import type { QueuePosition } from './queue-position.js';
 import type { QueueRules, RulesHolder } from './queue-rules.js';
 import type { JobStartMarks } from './rate-limit.js';
@@ -298,20 +301,24 @@ export class QueueIndex {
     return this.waits.isEmpty ? undefined : this.waits.getEnded({ id, name: CANCEL_REQUEST });
   }
 
-  /** True if the job has a request to cancel, and neither a step nor another wait. It then has nothing to undo. */
-  hasOnlyCancelRequest(id: string): boolean {
-    return (
-      this.cancelRequestOf(id) !== undefined && this.extras.stepCount(id) + this.waits.waitCount(id) === 1
-    );
+  /** True if the job has a step, or a wait other than a request to cancel. Otherwise it has nothing to undo. */
+  hasHistory(id: string): boolean {
+    const requests = this.cancelRequestOf(id) === undefined ? 0 : 1;
+    return this.extras.stepCount(id) + this.waits.waitCount(id) > requests;
+  }
+
+  /** Who has canceled this job, or a child for which it has waited. A client counts before a parent. */
+  cancelerOf(id: string): WaitRecord['canceledBy'] {
+    const { request } = this.cancelRequestOf(id) ?? {};
+    if (request && (request.isDirect || !request.isFinal)) return 'client';
+    if (this.waits.endedOf(id).some(({ isCanceledByClient }) => isCanceledByClient)) return 'client';
+    return request ? 'parent' : undefined;
   }
 
   /** Rule J12. */
-  hasNoFurtherAttempt(id: string): boolean {
-    return (
-      this.rules.hasFinalCancellation &&
-      this.cancelRequestOf(id)?.isFinal === true &&
-      this.hasOnlyCancelRequest(id)
-    );
+  finalRequestOf(id: string): FinalRequest | null {
+    const wait = this.rules.hasFinalCancellation ? this.cancelRequestOf(id) : undefined;
+    return wait?.request?.isFinal ? { revision: wait.revision, hasHistory: this.hasHistory(id) } : null;
   }
 
   /** True if `keysOf()` would return any key. */
@@ -371,6 +378,7 @@ export class QueueIndex {
         return this.updateFailed(rest, record && parseFailed(rest, valueOf(record), modRevisionOf(record)));
       case 'done':
         this.done.set(rest, record && parseDone(rest, valueOf(record)));
+        this.refreshRetention(rest);
         this.groups.onStateChanged(rest);
         this.waits.onDoneChanged(rest);
         return this.extras.update(rest, { hasDone: record !== null });
@@ -380,12 +388,9 @@ export class QueueIndex {
           record && parseGroupMember(rest, valueOf(record)),
           record === null ? 0 : modRevisionOf(record),
         );
-      case 'parent': {
-        const link = parseValue(record, parseParent);
-        if (link === null) this.waits.parents.delete(rest);
-        else this.waits.parents.set(rest, link);
-        return;
-      }
+      case 'parent':
+        this.waits.setLink(rest, record && parseParent(valueOf(record), modRevisionOf(record)));
+        return this.refreshRetention(rest);
       case 'error':
         return this.extras.update(rest, { hasError: record !== null });
       // The job's progress, as reported by its worker.
@@ -458,6 +463,22 @@ export class QueueIndex {
     }
   }
 
+  /** Rule J15: a job neither expires nor frees its id while its parent has its failure, because a retry continues with it. */
+  refreshRetention(id: string): void {
+    const isRetained = this.waits.linkOf(id)?.outcome === 'failed';
+    const failed = this.failed.get(id);
+    if (failed !== undefined && failed.untilMs !== null) {
+      this.expiringFailures.delete(failed);
+      if (!isRetained) this.expiringFailures.add(failed);
+    }
+    const done = this.done.get(id);
+    if (done === undefined || isRetained === (done.unretained !== undefined)) return;
+    this.done.set(
+      id,
+      done.unretained ?? { ...done, untilMs: NEVER_MS, reusableFromMs: NEVER_MS, unretained: done },
+    );
+  }
+
   private updateRunning(id: string, job: RunningJob | null): void {
     const previous = this.running.get(id);
     if (previous !== undefined) this.workers.unassign(previous);
@@ -479,7 +500,7 @@ export class QueueIndex {
     if (previous !== undefined && previous.untilMs !== null) this.expiringFailures.delete(previous);
     if (previous?.unreported) this.unreported.delete(previous);
     this.failed.set(id, job);
-    if (job !== null && job.untilMs !== null) this.expiringFailures.add(job);
+    this.refreshRetention(id);
     if (job?.unreported) this.unreported.add(job);
   }
 

@@ -47,6 +47,8 @@ export const CURRENT_RULES = {
   limitsOutcomeSize: true,
   /** Rule J12: a request to cancel can be final. */
   hasFinalCancellation: true,
+  /** Rule J14: a request to cancel records who has asked. A final one also applies to a release, and to a job that has failed. */
+  tracksCancelRequests: true,
 
   // Schedules
   /** Each run of a schedule is its own revision. */
@@ -83,6 +85,8 @@ export const CURRENT_RULES = {
   hasJobClocks: true,
   /** The call records of a structured workflow do not count toward the limit on its waits. */
   hasCallRecords: true,
+  /** Rule J15: a child that has ended stays linked to its parent. */
+  retainsChildren: true,
 } as const;
 
 export type QueueRules = { readonly [Rule in keyof typeof CURRENT_RULES]: boolean };

@@ -24,7 +24,7 @@ import { fromKeyString, containsQueueKeys, prefixOf, type QueueKey, parseQueueKe
 import type { QueueRules } from './queue-rules.js';
 import { QueueTimers } from './queue-timers.js';
 import { SortedSet } from './sorted-set.js';
-import { parseSentMs, parseSignalKey, parseWaitKey } from './wait-records.js';
+import { type ParentLink, parseSentMs, parseSignalKey, parseWaitKey } from './wait-records.js';
 
 /** A change to a key of one of these kinds can end a job. */
 const JOB_END_KINDS: ReadonlySet<string> = new Set(['job', 'failed', 'done']);
@@ -95,6 +95,7 @@ export class QueueTable {
   setClusterVersion(clusterVersion: number, keys: { lookup(key: string): KvRecord | null }): void {
     const lowestVersion = this.versionDependentKeys === null ? versionOf('strict-queues') : 0;
     const rules = queueRulesAt(Math.max(clusterVersion, lowestVersion));
+    const linksChange = rules.retainsChildren !== this.rules.retainsChildren;
     if (rules.enforcesDeadlines !== this.rules.enforcesDeadlines)
       for (const queue of this.queues.values()) this.timers.onChanged(queue);
     if (this.versionDependentKeys !== null && rules.validatesKeys !== this.rules.validatesKeys) {
@@ -109,6 +110,16 @@ export class QueueTable {
     }
     this.rules = rules;
     if (rules.validatesKeys) this.versionDependentKeys = null;
+    if (linksChange) for (const queue of this.queues.values()) this.refreshEndedLinks(queue);
+  }
+
+  /** Whether a link can have ended depends on the cluster version, which is not known while the keys are loaded. */
+  private refreshEndedLinks(queue: QueueIndex): void {
+    for (const id of queue.waits.endedLinkIds) {
+      queue.refreshRetention(id);
+      const parent = queue.waits.linkOf(id) as ParentLink;
+      this.refreshLinked([{ child: { queue: queue.name, id } }, { parent }]);
+    }
   }
 
   /**
@@ -131,7 +142,7 @@ export class QueueTable {
     const isIgnored = validatesKeys ? isAlias(queueKey) : isNewerKind;
     const recordToIndex = validatesKeys && isMalformedKey ? null : newRecord;
     const queue = this.queues.get(name) ?? this.add(name);
-    const linkedBefore = this.links.halfNamedBy(queue, queueKey);
+    const linkedBefore = this.links.halvesNamedBy(queue, queueKey);
     if (!isIgnored) queue.update(queueKey, recordToIndex);
     if (kind === 'ready' || kind === 'running') {
       const isRejected =
@@ -150,7 +161,7 @@ export class QueueTable {
     affected?.add(queue);
     this.links.refreshOwnHalf(queue, queueKey);
     this.refreshLinked(linkedBefore, affected);
-    this.refreshLinked(this.links.halfNamedBy(queue, queueKey), affected);
+    this.refreshLinked(this.links.halvesNamedBy(queue, queueKey), affected);
     this.timers.onChanged(queue);
   }
 
@@ -166,11 +177,13 @@ export class QueueTable {
     this.inOrder.delete(queue);
   }
 
-  private refreshLinked(half: LinkedHalf | null, affected: Set<QueueIndex> | undefined): void {
-    const queue = half === null ? undefined : this.links.refresh(half);
-    if (queue === undefined) return;
-    affected?.add(queue);
-    this.timers.onChanged(queue);
+  private refreshLinked(halves: readonly LinkedHalf[], affected?: Set<QueueIndex>): void {
+    for (const half of halves) {
+      const queue = this.links.refresh(half);
+      if (queue === undefined) continue;
+      affected?.add(queue);
+      this.timers.onChanged(queue);
+    }
   }
 
   /**

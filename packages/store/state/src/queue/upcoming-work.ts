@@ -1,5 +1,5 @@
 /** What the queues will do next without any new request. A manual clock uses this to decide when and how far to move. */
-import { dueMsOf } from './indexed-job.js';
+import { dueMsOf, NEVER_MS } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';
 import { windowEndsMs } from './rate-limit.js';
 
@@ -38,5 +38,5 @@ export function timersOf(queue: QueueIndex): number[] {
     waits.due.first?.dueMs,
     ...queue.deadlinesMs,
     ...limitTimes,
-  ].filter((ms) => ms !== undefined);
+  ].filter((ms): ms is number => ms !== undefined && ms !== NEVER_MS);
 }

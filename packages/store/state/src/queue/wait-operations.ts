@@ -27,13 +27,16 @@ import {
   type Target,
   TOO_MANY_WAITS,
 } from './job-branch.js';
+import { cancelRequestAfter } from './cancel-request.js';
 import type { KeyChange } from './job-changes.js';
 import type { JobEvents } from './job-events.js';
 import { surround } from './job-record.js';
+import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, toKeyString } from './queue-keys.js';
 import { asNonNegativeInteger } from './records.js';
 import {
   type JobRef,
+  type ParentLink,
   parseWithdrawnWait,
   pendingWaitValue,
   reopenedWaitValue,
@@ -47,7 +50,10 @@ import { nextSequence } from './wait-sequence.js';
 /** What these operations need from those that add jobs. */
 export interface JobAdder {
   readonly events: JobEvents;
-  enqueue(operation: Omit<Enqueue, 'type'>): Extract<Outcome, { type: 'enqueued' | 'error' }>;
+  enqueue(
+    operation: Omit<Enqueue, 'type'>,
+    replacesEndedJob?: boolean,
+  ): Extract<Outcome, { type: 'enqueued' | 'error' }>;
   /** If the branch has reused the job's id, marks the key as one of the new job. */
   keepForNewJob(target: Target, key: string): void;
 }
@@ -140,7 +146,15 @@ export class WaitOperations {
     if (refusal !== null) return refusal;
     if (this.context.queues.rules.refusesGroupDeadlocks && this.wouldDeadlock(operation))
       return GROUP_DEADLOCK;
-    const enqueued = this.adoptChild(parent, operation) ?? this.adder.enqueue(operation);
+    const former = parent.queue?.waits.getEnded({ id: parent.id, name: toKeyString(name) });
+    const endedLink = former && this.context.queues.links.endedLinkOf(parent.queue as QueueIndex, former);
+    // Rule J15: the id is no obstacle if this very call has added the job that holds it.
+    const holdsId =
+      endedLink !== undefined &&
+      former?.child?.queue === toKeyString(operation.queue) &&
+      former.child.id === toKeyString(operation.id);
+    const enqueued =
+      this.adoptChild(parent, operation, former?.child, endedLink) ?? this.adder.enqueue(operation, holdsId);
     if (enqueued.type === 'error') return enqueued;
 
     const child = this.jobs.targetOf(operation.queue, enqueued.id);
@@ -169,10 +183,14 @@ export class WaitOperations {
    * If a retry has reopened this call, and its child still exists with the same data, the call continues with that child.
    * A child that has failed is retried, and keeps its steps. Returns null if a new child is needed.
    */
-  private adoptChild(parent: Target, operation: CallJob): ReturnType<JobAdder['enqueue']> | null {
-    const { child } =
-      parent.queue?.waits.getEnded({ id: parent.id, name: toKeyString(operation.wait.name) }) ?? {};
-    if (child?.queue !== toKeyString(operation.queue)) return null;
+  private adoptChild(
+    parent: Target,
+    operation: CallJob,
+    child: JobRef | null | undefined,
+    endedLink: ParentLink | undefined,
+  ): ReturnType<JobAdder['enqueue']> | null {
+    // The success of a call is reopened only in order to repeat it.
+    if (child?.queue !== toKeyString(operation.queue) || endedLink?.outcome === 'done') return null;
     const id = fromKeyString(child.id);
     const target = this.jobs.targetOf(operation.queue, id);
     const head = surround('{"data":', operation.data, ',"');
@@ -182,15 +200,19 @@ export class WaitOperations {
       !this.branch.hasChanged(target.jobKey) &&
       !this.branch.isDeletedByRange(target.jobKey) &&
       this.storedValueOf(target.jobKey)?.subarray(0, head.length).equals(head) === true;
-    if (!isSame || target.queue?.findJob(child.id) === undefined || target.queue.waits.parents.has(child.id))
-      return null;
+    const job = target.queue?.findJob(child.id);
+    if (!isSame || job === undefined || target.queue?.waits.linkOf(child.id) !== endedLink) return null;
+    const adopted = { type: 'enqueued', id, added: true } as const;
+    // The parent may have been retried before this cancellation, so it has to see that first.
+    const hasFailedAgain = job.state === 'failed' && job.revision > (endedLink?.revision ?? Infinity);
+    if (hasFailedAgain && target.queue?.cancelerOf(child.id) === 'client') return adopted;
     const retried = this.adder.events.apply({
       type: 'retry-job',
       queue: operation.queue,
       id,
       required: false,
     });
-    return retried.type === 'error' ? retried : { type: 'enqueued', id, added: true };
+    return retried.type === 'error' ? retried : adopted;
   }
 
   /** True if the child's ancestors occupy all slots of its group. */
@@ -204,7 +226,7 @@ export class WaitOperations {
       const isMember =
         job.queue === queue.name && queue.groups.memberOf(job.id)?.group === toKeyString(group);
       if (isMember && queue.endOf(job.id) === undefined) freeSlots -= 1;
-      job = queues.get(job.queue)?.waits.parents.get(job.id);
+      job = queues.get(job.queue)?.waits.parentOf(job.id);
     }
     return freeSlots <= 0;
   }
@@ -243,12 +265,18 @@ export class WaitOperations {
     const fields = waitWithoutValue(record);
     const isChild =
       indexed.child !== null || Boolean(ended?.childOutcome) || fields['outcome'] === 'duplicate';
-    if (isChild && !reopens) return { type: 'wait-withdrawn', withdrawn: false };
+    const { links, rules } = this.context.queues;
+    const request = isFailed ? null : (ended?.request ?? null);
+    const isRequestInForce = cancelRequestAfter({ type: 'reopen' }, request, true, rules) !== null;
+    if ((isChild && !reopens) || isRequestInForce) return { type: 'wait-withdrawn', withdrawn: false };
 
     if (ended === undefined) this.jobs.inBranch(target).withdrawnWaits += 1;
     const times = reopens ? null : timesIn(fields);
     let change: KeyChange = [key, times && withdrawnWaitValue(times)];
-    if (ended?.childOutcome === 'failed' && ended.child !== null)
+    if (
+      ended?.child &&
+      (ended.childOutcome === 'failed' || links.endedLinkOf(target.queue as QueueIndex, ended))
+    )
       change = [key, reopenedWaitValue(ended.child, this.jobs.eventMs(target))];
     const hasSignal = signal !== null && ended !== undefined && fields['outcome'] === 'signal';
     return (

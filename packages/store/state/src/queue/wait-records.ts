@@ -3,6 +3,7 @@
  * ids are key strings. A client can store any bytes under these keys, so each parser returns null for a malformed one.
  */
 import {
+  CANCEL_REQUEST,
   endRevisionOf,
   jsonDepth,
   QUEUE_RECORD_BYTES_MAX,
@@ -10,6 +11,7 @@ import {
   VALUE_BYTES_MAX,
   WAIT_NAME_BYTES_MAX,
   type WaitOutcome,
+  type WaitRecord,
   waitWithoutValue,
 } from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
@@ -58,13 +60,38 @@ export interface EndedWait extends JobItem {
   readonly sequence: number;
   /** True for a failed call that a retry has reopened. */
   readonly isReopened: boolean;
-  /** True for a final request to cancel. */
-  readonly isFinal: boolean;
+  /** Null unless it is a request to cancel. */
+  readonly request: CancelRequest | null;
+  /** True if its child has failed after a direct request to cancel, to itself or to a descendant. */
+  readonly isCanceledByClient: boolean;
   /** Null unless the job had added a child. */
   readonly childOutcome: (typeof CHILD_OUTCOMES)[number] | null;
   /** That child, if the record names it. */
   readonly child: JobRef | null;
 }
+
+/** A request that is neither final nor direct has been lifted, or was stored below cluster version 11. */
+export interface CancelRequest {
+  /** A structured parent has canceled the job (rule J12). */
+  readonly isFinal: boolean;
+  /** Somebody else has asked. Only a retry of this job or of an ancestor by its id undoes that. */
+  readonly isDirect: boolean;
+  /** No attempt was running or had been cut off, so none of the job's unfinished steps has begun. */
+  readonly wasIdle: boolean;
+  /** The job had already failed, so no run has received the request. */
+  readonly hadFailed: boolean;
+}
+
+export type CancelEvent =
+  | {
+      readonly type: 'request';
+      readonly isFinal: boolean;
+      readonly isIdle: boolean;
+      readonly hasFailed: boolean;
+    }
+  | { readonly type: 'retry' }
+  /** The job's worker carries out a retry that forgets the request. */
+  | { readonly type: 'reopen' };
 
 export interface Signal extends JobItem {
   readonly number: number;
@@ -74,11 +101,16 @@ export interface Signal extends JobItem {
 /** The parent job, and the name of its wait for the child. */
 export interface ParentLink extends JobRef {
   readonly name: string;
+  /** How that wait has ended, or null while it is pending (rule J15). */
+  readonly outcome: 'done' | 'failed' | null;
+  /** The revision that wrote the link. */
+  readonly revision: number;
 }
 
 /** The first field of a wait or a signal, with its time, fits in this many bytes. */
 const HEAD_BYTES = 40;
 const CHILD_OUTCOMES = ['done', 'failed', 'canceled'] as const;
+const LINK_OUTCOMES = ['done', 'failed'] as const;
 export const TIME_DIGITS_MAX = 15;
 /** Leaves room to count on from any stored sequence. */
 const SEQUENCE_MAX = 2 ** 52;
@@ -114,7 +146,8 @@ export function parseWait(
       endMs: asNonNegativeInteger(ended['endMs']) ?? 0,
       sequence: Math.min(asNonNegativeInteger(ended['sequence']) ?? 0, SEQUENCE_MAX),
       isReopened: ended['reopened'] === true,
-      isFinal: ended['final'] === true,
+      request: name === CANCEL_REQUEST ? cancelRequestIn(ended) : null,
+      isCanceledByClient: ended['canceledBy'] === 'client',
       childOutcome,
       child: childOutcome && jobRefIn(ended['child']),
     };
@@ -127,6 +160,20 @@ export function parseWait(
   const child = jobRefIn(fields['child']);
   const signal = child === null ? labelIn(fields['signal'], SIGNAL_NAME_BYTES_MAX) : null;
   return { state: 'pending', id, name, revision, sinceMs, untilMs, signal, child };
+}
+
+function cancelRequestIn({
+  final,
+  direct,
+  idle,
+  afterFailure,
+}: Readonly<Record<string, unknown>>): CancelRequest {
+  return {
+    isFinal: final === true,
+    isDirect: direct === true,
+    wasIdle: idle === true,
+    hadFailed: afterFailure === true,
+  };
 }
 
 export function pendingWaitValue(condition: WaitCondition): Buffer {
@@ -158,6 +205,7 @@ export interface WaitEnd {
   /** What is needed to give the signal back. */
   readonly signal?: Pick<Signal, 'sentMs' | 'number'> | undefined;
   readonly cause?: string | undefined;
+  readonly canceledBy?: WaitRecord['canceledBy'] | undefined;
 }
 
 /**
@@ -166,12 +214,12 @@ export interface WaitEnd {
  */
 export function endedWaitValue(
   condition: WaitCondition,
-  { outcome, endMs, value, sequence, signal, cause }: WaitEnd,
+  { outcome, endMs, value, sequence, signal, cause, canceledBy }: WaitEnd,
 ): Buffer {
   // JSON omits the fields that are undefined.
   const minimal = { endMs, outcome, sequence };
   const received = { ...minimal, sentMs: signal?.sentMs, number: signal?.number };
-  const complete = { ...received, ...fieldsOf(condition), cause };
+  const complete = { ...received, ...fieldsOf(condition), canceledBy, cause };
   if (value !== undefined && jsonDepth(asBuffer(value).toString()) !== null) {
     for (const fields of [complete, received, minimal]) {
       const head = Buffer.from(`${JSON.stringify(fields).slice(0, -1)},"value":`);
@@ -213,13 +261,16 @@ export function movedWaitValue(
 /** The record of a request to cancel. */
 export function cancelRequestValue(
   { endMs, sequence }: Pick<EndedWait, 'endMs' | 'sequence'>,
-  isFinal: boolean,
+  { isFinal, isDirect, wasIdle, hadFailed }: CancelRequest,
 ): Buffer {
   const record = { endMs, outcome: 'canceled', sequence, sinceMs: endMs };
-  return Buffer.from(JSON.stringify(isFinal ? { ...record, final: true } : record));
+  const flags = Object.entries({ final: isFinal, direct: isDirect, idle: wasIdle, afterFailure: hadFailed });
+  return Buffer.from(
+    JSON.stringify({ ...record, ...Object.fromEntries(flags.filter(([, isSet]) => isSet)) }),
+  );
 }
 
-/** The record of a failed call that a retry has reopened. It keeps only what leads to the child. */
+/** The record of a call that a retry has reopened. It keeps only what leads to the child. */
 export function reopenedWaitValue(child: JobRef, endMs: number): Buffer {
   const fields = fieldsOf({ sinceMs: endMs, untilMs: null, signal: null, child });
   return Buffer.from(JSON.stringify({ endMs, outcome: 'failed', reopened: true, ...fields }));
@@ -259,11 +310,22 @@ export function signalDataOf(value: Uint8Array): Uint8Array {
   return value.subarray(asBuffer(value).indexOf(DATA_FIELD) + DATA_FIELD.length, -1);
 }
 
-export function parseParent(value: Uint8Array): ParentLink | null {
+export function parseParent(value: Uint8Array, revision: number): ParentLink | null {
   const fields = parseJsonFields(value);
   const job = jobRefIn(fields);
   const name = labelIn(fields['name'], WAIT_NAME_BYTES_MAX);
-  return job === null || name === null ? null : { ...job, name };
+  const outcome = LINK_OUTCOMES.find((each) => each === fields['outcome']) ?? null;
+  return job === null || name === null ? null : { ...job, name, outcome, revision };
+}
+
+/** The value of `parent/ID` once the parent's wait has ended. */
+export function endedLinkValue({ queue, id, name }: JobRef & JobItem, outcome: 'done' | 'failed'): string {
+  return JSON.stringify({
+    queue: fromKeyString(queue),
+    id: fromKeyString(id),
+    name: fromKeyString(name),
+    outcome,
+  });
 }
 
 function headOf(value: Uint8Array): FieldScanner {

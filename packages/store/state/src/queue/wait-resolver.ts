@@ -2,7 +2,7 @@
  * The part of the job dispatcher that ends waits, resumes suspended jobs, and cancels children whose parent is gone
  * (WORKFLOWS.md). It does the work that job-waits.ts has found, one item at a time, in a draft of the revision.
  *
- * Rule J3: a wait ends once. The revision that records its outcome also deletes the signal or the link that caused it.
+ * Rule J3: a wait ends once. The revision that records its outcome also deletes the signal, or ends the link, that caused it.
  * Why safe: an ended wait is no longer in the index of pending waits, so nothing else can end it.
  */
 import {
@@ -21,7 +21,13 @@ import { keyIn } from './queue-keys.js';
 import type { QueueRules } from './queue-rules.js';
 import { resultErrorOfDone, resultOfDone } from './records.js';
 import type { RevisionDraft } from './revision-draft.js';
-import { endedWaitValue, type PendingWait, signalDataOf, type WaitEnd } from './wait-records.js';
+import {
+  endedLinkValue,
+  endedWaitValue,
+  type PendingWait,
+  signalDataOf,
+  type WaitEnd,
+} from './wait-records.js';
 import { nextSequence } from './wait-sequence.js';
 
 /** Copying this many bytes of a signal or a result costs as much as one job move. */
@@ -80,10 +86,11 @@ export class WaitResolver {
     return 1;
   }
 
-  /** A child that has already ended is kept, like any finished job. */
+  /** A child that has ended is kept, like any finished job. So is one that was retried after its parent had stopped waiting. */
   cancelOrphan(draft: RevisionDraft, queue: QueueIndex, id: string): number {
     const sizeBefore = draft.size;
-    if (queue.endOf(id) === undefined) this.mover.deleteJob(draft, queue, id);
+    if (queue.endOf(id) === undefined && queue.waits.parentOf(id) !== undefined)
+      this.mover.deleteJob(draft, queue, id);
     else draft.delete(keyIn(queue, `parent/${id}`));
     return Math.max(1, draft.size - sizeBefore);
   }
@@ -92,7 +99,7 @@ export class WaitResolver {
     const ending =
       wait.child === null
         ? this.takeSignal(draft, queue, wait)
-        : this.takeChildOutcome(draft, queue, wait, wait.child.id);
+        : this.takeChildOutcome(draft, queue, wait, wait.child.id, endMs);
     const { outcome, value } = ending;
     const end: WaitEnd = queue.rules.ordersEvents
       ? { ...ending, endMs, sequence: nextSequence(queue, wait.id, draft.revision) }
@@ -118,18 +125,23 @@ export class WaitResolver {
     queue: QueueIndex,
     wait: PendingWait,
     childId: string,
+    endMs: number,
   ): Ending {
     const childQueue = this.links.childQueueOf(queue, wait);
     if (childQueue === undefined) return { outcome: 'canceled' };
     const end = childQueue.endOf(childId);
-    this.unlinkChild(draft, queue, wait);
+    const record = end && (draft.valueOf(keyIn(childQueue, stateKeyOf(end)), VALUE_BYTES_MAX) ?? EMPTY);
     // Only a wait that a client wrote directly can have both a child and a timeout.
-    if (end === undefined) return { outcome: 'timeout' };
-    return endingOf(
-      end,
-      draft.valueOf(keyIn(childQueue, stateKeyOf(end)), VALUE_BYTES_MAX) ?? EMPTY,
-      queue.rules,
-    );
+    const ending: Ending = end && record ? endingOf(end, record, queue.rules) : { outcome: 'timeout' };
+    const { outcome } = ending;
+    // Rule J15. A retry repeats a child that is done, and needs to know it only in order to take over its id.
+    const isNeeded = outcome === 'failed' || (outcome === 'done' && !childQueue.isIdReusable(childId, endMs));
+    const linkKey = keyIn(childQueue, `parent/${childId}`);
+    if (isNeeded && queue.rules.retainsChildren && queue.waits.hasCallRecord(wait.id))
+      draft.put(linkKey, endedLinkValue({ ...wait, queue: queue.name }, outcome));
+    else draft.delete(linkKey);
+    if (end?.state !== 'failed' || !queue.rules.tracksCancelRequests) return ending;
+    return { ...ending, canceledBy: childQueue.cancelerOf(childId) };
   }
 
   /** If the wait is for a child, that child continues without a parent. */

@@ -1,4 +1,4 @@
-/** A final request to cancel ends the attempts of a job that has nothing to undo (JOBS.md, J12). */
+/** A final request to cancel ends the attempts of a job that has nothing to undo, and a retry lifts a request (JOBS.md, J12 and J14). */
 import {
   attemptEnd,
   CANCEL_REQUEST,
@@ -67,4 +67,34 @@ test('a listing says which jobs were asked to cancel', async (t) => {
     page({ of: 'failed' }).jobs.map(({ notes }) => text(notes)),
     ['{"cancelRequested":true}'],
   );
+});
+
+const TRACKED = versionOf('tracked-cancellation');
+
+test('from cluster version 11 on, a release fails a job without a history, and one with a history skips its delay once', async (t) => {
+  const release = attemptEnd.release(attempt, 60_000);
+  t.equal((await after([finalRequest, release])).state(), 'delayed');
+  t.equal((await after([finalRequest, release], TRACKED)).state(), 'failed');
+  t.equal((await after([request, release], TRACKED)).state(), 'delayed');
+  t.equal((await after([step, finalRequest, release], TRACKED)).state(), 'running');
+  t.equal((await after([step, finalRequest, release, release], TRACKED)).state(), 'delayed');
+});
+
+test('a worker can remove a request only between a retry and the next request', async (t) => {
+  const wait = { queue: 'q', id: 'p', claim: 0, name: CANCEL_REQUEST };
+  const reopen: TxnOperation = { type: 'withdraw-wait', wait, signal: null, reopens: true };
+  const revival = [step, request, attemptEnd.fail(attempt, 'canceled', true), op.retry('q', 'p')];
+  const isCanceledAfter = async (...operations: TxnOperation[]): Promise<boolean> =>
+    (await after([...operations, reopen], TRACKED)).wait('p', CANCEL_REQUEST) !== null;
+  t.equal(await isCanceledAfter(step, request), true);
+  t.equal(await isCanceledAfter(...revival), false);
+  t.equal(await isCanceledAfter(...revival, request), true);
+  t.equal(await isCanceledAfter(...revival, finalRequest), true);
+});
+
+test('a final request marks a job that has failed, until its retry', async (t) => {
+  const { commit, wait } = await after([step, attemptEnd.fail(attempt, 'down', true), finalRequest], TRACKED);
+  t.match(wait('p', CANCEL_REQUEST), { final: true });
+  await commit(op.retry('q', 'p'));
+  t.equal(wait('p', CANCEL_REQUEST), null);
 });

@@ -1,5 +1,13 @@
 /** Rule K3: wherever the transactions of a copy end, the state machine leaves the copied queues as they were. */
-import { attemptEnd, type CopiedKey, NO_ORIGIN, op, QueueCopy, type TxnOperation } from '@kvd/protocol';
+import {
+  attemptEnd,
+  type CopiedKey,
+  NO_ORIGIN,
+  op,
+  QueueCopy,
+  type TxnOperation,
+  waitKey,
+} from '@kvd/protocol';
 import fc from 'fast-check';
 import { test } from 'tap';
 import type { KvState } from '../../src/kv-state.js';
@@ -54,7 +62,13 @@ async function perform(state: KvState, actions: readonly Action[]): Promise<void
     }
     const move = { type: 'move-job', ...job, delayMs: 0, keepMs: 0, value: bytes('"x"') } as const;
     const suspend = { ...move, to: 'suspended', value: bytes('') } as const;
-    if (type === 'call') await commit(state, op.call({ ...job, name }, enqueue), suspend);
+    // The parent of a child that has failed keeps its link if it has a call record.
+    const record = op.put(
+      `kvd/queue/${job.queue}/${waitKey(job.id, 'kvd:calls/0')}`,
+      '{"withdrawn":{"sinceMs":0}}',
+    );
+    if (type === 'call')
+      await commit(state, ...(choice < 7 ? [record] : []), op.call({ ...job, name }, enqueue), suspend);
     else if (type === 'wait') await commit(state, op.wait({ ...job, name }, { signal: 's' }), suspend);
     else if (type === 'signal') await commit(state, op.signal(job.queue, job.id, 's', 1));
     else if (type === 'withdraw') {

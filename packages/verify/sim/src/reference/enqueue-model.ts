@@ -12,7 +12,9 @@ import {
 import { digits, putEntry, text, utf8 } from './entries.js';
 import {
   groupValueOf,
+  endOf,
   isAwaited,
+  isRetained,
   isBlocked,
   membersOf,
   placeOf,
@@ -36,7 +38,11 @@ import { parseDoneRecord } from './versions.js';
 type Enqueue = Omit<EnqueueOperation, 'type'>;
 
 /** Adds a job, unless a job with this id exists. If the id is empty, one is generated. */
-export function enqueue(branch: TxnBranchState, operation: Enqueue): EnqueueDone | ErrorCode {
+export function enqueue(
+  branch: TxnBranchState,
+  operation: Enqueue,
+  replacesEndedJob = false,
+): EnqueueDone | ErrorCode {
   const { versions, changed, context } = branch;
   const prefix = `kvd/queue/${utf8(operation.queue)}/`;
   const id = operation.id === '' ? generateJobId(branch, prefix) : operation.id;
@@ -46,9 +52,12 @@ export function enqueue(branch: TxnBranchState, operation: Enqueue): EnqueueDone
   const doneKey = `${prefix}done/${encodedId}`;
   const hasFinishedInBranch = (changed.get(doneKey) ?? null) !== null;
   // A job keeps its id until its parent has seen its end, unless it adds its own successor.
+  const stored = storedView(branch);
+  const isNeeded = isAwaited(stored, prefix, encodedId) || isRetained(stored, prefix, encodedId);
   const replacesFinishedJob =
-    (isRetentionExpired(branch, doneKey) || branch.mayHaveSuccessor.has(jobKey)) &&
-    (hasFinishedInBranch || !hasStrictQueues(context) || !isAwaited(storedView(branch), prefix, encodedId));
+    (replacesEndedJob && endOf(stored, prefix, encodedId) !== null && !branch.moved.has(jobKey)) ||
+    ((isRetentionExpired(branch, doneKey) || branch.mayHaveSuccessor.has(jobKey)) &&
+      (hasFinishedInBranch || !hasStrictQueues(context) || !isNeeded));
   if (currentEntry(branch, jobKey) !== null && !replacesFinishedJob)
     return { type: 'enqueued', id, added: false };
 

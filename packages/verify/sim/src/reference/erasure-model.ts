@@ -6,6 +6,7 @@ import type { CommandResult, ErasureTarget, JobErasureTarget, TxnCommand } from 
 import { digits, text, utf8 } from './entries.js';
 import {
   endOf,
+  formerChildAt,
   isCount,
   isLabel,
   isPending,
@@ -78,7 +79,7 @@ export function familyOf(keys: KeyView, root: JobErasureTarget): JobErasureTarge
         (record.modRevision <= (endRevision ?? wait.revision) && endOf(keys, queue, id) !== null);
       const isChild =
         wait.condition === null
-          ? outcome !== null && isOver
+          ? (outcome !== null && isOver) || formerChildAt(keys, wait.key) !== null
           : parentWaitOf(keys, queue, id)?.key === wait.key;
       if (isChild) family.push(child);
     }

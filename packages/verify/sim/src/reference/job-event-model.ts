@@ -1,6 +1,7 @@
 /** The reference model of the operations that state an intent. It finds the move that each stands for (move-model.ts). */
 import {
   CANCEL_REQUEST,
+  CANCELED_BY_PARENT,
   type ErrorCode,
   type JobChanged,
   type JobEventOperation,
@@ -16,13 +17,20 @@ import {
   type JobState,
   lastSequenceOf,
   memberOf,
+  parentOf,
   queuePrefixOf,
   signalsOf,
   stateOf,
   subkeyPrefix,
   waitFieldsOf,
 } from './job-records.js';
-import { cancelRequestOf, hasNoFurtherAttempt, jobOptionsOf, retryDelayOf } from './life-cycle-model.js';
+import {
+  cancelRequestOf,
+  hasNoFurtherAttempt,
+  jobOptionsOf,
+  retryDelayOf,
+  skipsDelay,
+} from './life-cycle-model.js';
 import { endSuspension, type MoveDetails, moveJob } from './move-model.js';
 import {
   currentEntry,
@@ -38,6 +46,24 @@ import { nonNegativeInteger } from './versions.js';
 
 type Outcome = TxnOperationResult | ErrorCode;
 type NewState = JobChanged['state'];
+
+/** The fields that a request to cancel can have, in their order. */
+const FLAGS = ['final', 'direct', 'idle', 'afterFailure'] as const;
+type Flag = (typeof FLAGS)[number];
+
+/** From cluster version 11 on, the move with which a released client retries a job lifts its request to cancel too. */
+export function applyMove(branch: TxnBranchState, operation: MoveJob): Outcome {
+  const [queue, id] = [queuePrefixOf(utf8(operation.queue)), utf8(operation.id)];
+  const outcome = moveJob(branch, operation);
+  const isRetry =
+    supports(branch.context.clusterVersion, 'tracked-cancellation') &&
+    operation.to === 'waiting' &&
+    typeof outcome !== 'string' &&
+    outcome.type === 'job-moved' &&
+    outcome.moved &&
+    stateOf(storedView(branch), queue, id)?.name === 'failed';
+  return (isRetry && liftRequest(branch, queue, id)) || outcome;
+}
 
 export function applyJobEvent(branch: TxnBranchState, operation: JobEventOperation): Outcome {
   const changedBefore = branch.changed.size;
@@ -92,6 +118,9 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
     if (to === 'suspended' && !branch.changed.has(`${queue}suspended/${id}`)) return 'waiting';
     return to === 'waiting' && fields.delayMs ? 'delayed' : to;
   };
+  const { clusterVersion } = branch.context;
+  const isTracked = supports(clusterVersion, 'tracked-cancellation');
+  const isUrgent = skipsDelay(stored, queue, id, clusterVersion);
   switch (operation.type) {
     case 'complete-job': {
       if (operation.ifSignalsRead && unreadSignalsOf(branch, operation) > 0) return null;
@@ -107,10 +136,26 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
       const delayMs = isFinal ? null : retryDelayOf(counters, queue, id, branch.context.wallMs);
       return delayMs === null
         ? move('failed', { value: operation.error }, { cause: operation.cause })
-        : move('delayed', { value: operation.error, delayMs });
+        : move('delayed', { value: operation.error, delayMs: isUrgent ? 0 : delayMs });
     }
-    case 'release-job':
-      return before === 'running' ? move('waiting', { delayMs: operation.delayMs }) : null;
+    case 'release-job': {
+      if (before !== 'running') return null;
+      const hasNewStep = [...branch.changed].some(
+        ([key, entry]) => entry !== null && key.startsWith(subkeyPrefix(queue, 'step', id)),
+      );
+      if (isTracked && !hasNewStep && hasNoFurtherAttempt(stored, queue, id, clusterVersion))
+        return move('failed', { value: Buffer.from(JSON.stringify(CANCELED_BY_PARENT)) });
+      const state = move('waiting', { delayMs: isUrgent ? 0 : operation.delayMs });
+      // Rule J12: the key shows the parent that its child has started.
+      const triesKey = `${queue}tries/${id}`;
+      const link = parentOf(stored, queue, id);
+      const isUnmarked = currentEntry(branch, triesKey) === null && !branch.changed.has(triesKey);
+      const isMarked = isTracked && link !== null && link.outcome === undefined && isUnmarked;
+      return (
+        ((state === 'waiting' || state === 'delayed') && isMarked && writeOnce(branch, triesKey, '0')) ||
+        state
+      );
+    }
     case 'suspend-job': {
       const { cached, claim } = operation;
       if (before !== 'running' || ![0, storedState?.entry.modRevision].includes(claim)) return null;
@@ -128,16 +173,11 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
         return null;
       return endSuspension(branch, { queue, id, state: storedState }) ?? 'waiting';
     case 'request-cancel':
-      if (before === 'failed' || before === 'done') return null;
+      if ((before === 'failed' && !(isTracked && operation.isFinal)) || before === 'done') return null;
       return requestCancel(branch, queue, id, storedState, operation.isFinal === true);
     case 'retry-job': {
       const state = before === 'failed' ? move('waiting') : null;
-      const request = cancelRequestOf(stored, queue, id);
-      if (state !== 'waiting' || request === null || branch.changed.has(request.key)) return state;
-      // Rule J12.
-      if (!supports(branch.context.clusterVersion, 'final-cancellation')) return state;
-      if (request.isAlone) return writeOnce(branch, request.key, null) ?? state;
-      return (request.isFinal ? rewriteRequest(branch, request.key, false) : null) ?? state;
+      return (state === 'waiting' && liftRequest(branch, queue, id)) || state;
     }
     case 'run-job-now':
       return before === 'running' || before === 'failed' ? null : move('waiting');
@@ -167,25 +207,54 @@ function requestCancel(
   const key = subkeyPrefix(queue, 'wait', id) + CANCEL_REQUEST;
   const unchanged = state?.name ?? 'waiting';
   const earlier = changed.has(key) ? null : cancelRequestOf(storedView(branch), queue, id);
-  if (isFinal && earlier?.isAlone && !earlier.isFinal) return rewriteRequest(branch, key, true) ?? unchanged;
+  const isTracked = supports(branch.context.clusterVersion, 'tracked-cancellation');
+  const asker = isFinal ? 'final' : 'direct';
+  if (earlier !== null && (isTracked || (isFinal && earlier.isAlone))) {
+    const fields = waitFieldsOf(storedView(branch), key);
+    const kept = isTracked ? FLAGS.filter((flag) => fields[flag] === true) : [];
+    if (fields[asker] !== true) return rewriteRequest(branch, key, [...kept, asker]) ?? unchanged;
+  }
   if (currentEntry(branch, key) !== null) return unchanged;
   if (state?.name === 'running' && changed.has(`${queue}suspended/${id}`)) return 'KVD_BAD_REQUEST';
   const endMs = eventMsOf(branch, { queue, id });
-  const failure = writeOnce(branch, key, requestValueOf(endMs, nextSequenceOf(branch, queue, id), isFinal));
+  const stored = storedView(branch);
+  const wasCutOff =
+    Number(stored.get(`${queue}tries/${id}`)?.value) > 0 || stored.get(`${queue}crashes/${id}`) !== null;
+  const hasSuspended = state?.name === 'suspended' || cachedAt(stored, `${queue}resume/${id}`) !== null;
+  const flags: Flag[] = isTracked || isFinal ? [asker] : [];
+  if (isTracked && state?.name !== 'running' && (hasSuspended || !wasCutOff)) flags.push('idle');
+  if (state?.name === 'failed' && !branch.moved.has(`${queue}job/${id}`)) flags.push('afterFailure');
+  const failure = writeOnce(branch, key, requestValueOf(endMs, nextSequenceOf(branch, queue, id), flags));
   if (failure !== null || state?.name !== 'suspended') return failure ?? unchanged;
   return endSuspension(branch, { queue, id, state }) ?? 'waiting';
 }
 
-function requestValueOf(endMs: number, sequence: number | undefined, isFinal: boolean): string {
+/** Rules J12 and J14: what the retry of a job does to its request to cancel. */
+function liftRequest(branch: TxnBranchState, queue: string, id: string): ErrorCode | null {
+  const { clusterVersion } = branch.context;
+  const request = cancelRequestOf(storedView(branch), queue, id);
+  if (request === null || branch.changed.has(request.key) || !supports(clusterVersion, 'final-cancellation'))
+    return null;
+  if (request.isAlone) return writeOnce(branch, request.key, null);
+  if (!supports(clusterVersion, 'tracked-cancellation'))
+    return request.isFinal ? rewriteRequest(branch, request.key, []) : null;
+  const { afterFailure } = waitFieldsOf(storedView(branch), request.key);
+  return afterFailure === true
+    ? writeOnce(branch, request.key, null)
+    : rewriteRequest(branch, request.key, ['idle']);
+}
+
+function requestValueOf(endMs: number, sequence: number | undefined, flags: readonly Flag[]): string {
   const value = endedWaitValueOf({ sinceMs: endMs }, { outcome: 'canceled', endMs, sequence });
-  return isFinal ? value.replace(/\}$/, ',"final":true}') : value;
+  const fields = FLAGS.filter((flag) => flags.includes(flag)).map((flag) => `,"${flag}":true`);
+  return `${value.slice(0, -1)}${fields.join('')}}`;
 }
 
 /** The request keeps its time and its place. */
-function rewriteRequest(branch: TxnBranchState, key: string, isFinal: boolean): ErrorCode | null {
+function rewriteRequest(branch: TxnBranchState, key: string, flags: readonly Flag[]): ErrorCode | null {
   const { endMs, sequence } = waitFieldsOf(storedView(branch), key);
   const place = Math.min(nonNegativeInteger(sequence), 2 ** 52);
-  return writeOnce(branch, key, requestValueOf(nonNegativeInteger(endMs), place, isFinal));
+  return writeOnce(branch, key, requestValueOf(nonNegativeInteger(endMs), place, flags));
 }
 
 export function recordStep(branch: TxnBranchState, operation: RecordStep): Outcome {

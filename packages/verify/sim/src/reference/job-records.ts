@@ -69,6 +69,8 @@ export interface ParentLink {
   readonly queue: string;
   readonly id: string;
   readonly name: string;
+  /** How that wait has ended. The simulator writes no such record below cluster version 11. */
+  readonly outcome: 'done' | 'failed' | undefined;
 }
 
 const ORDER = /^([+:]\d{6}-)?\d{16}$/;
@@ -332,15 +334,25 @@ export interface WaitEnd {
   readonly sequence?: number | undefined;
   readonly signal?: Signal | undefined;
   readonly cause?: string | undefined;
+  readonly canceledBy?: string | undefined;
 }
 
 /** The record of a wait that has ended. `value` is left out unless it is JSON. */
 export function endedWaitValueOf(
   condition: WaitCondition,
-  { outcome, endMs, value = '', sequence, signal, cause }: WaitEnd,
+  { outcome, endMs, value = '', sequence, signal, cause, canceledBy }: WaitEnd,
 ): string {
   const { sentMs, number } = signal ?? {};
-  const record = JSON.stringify({ endMs, outcome, sequence, sentMs, number, ...condition, cause });
+  const record = JSON.stringify({
+    endMs,
+    outcome,
+    sequence,
+    sentMs,
+    number,
+    ...condition,
+    canceledBy,
+    cause,
+  });
   try {
     JSON.parse(value);
   } catch {
@@ -366,13 +378,14 @@ export function parentOf(keys: KeyView, queue: string, id: string): ParentLink |
   const fields = controlFields(keys, `${queue}parent/${id}`);
   const { name } = fields;
   const parent = jobIn(fields);
-  return parent !== null && isLabel(name) && isLabel(id) ? { ...parent, name } : null;
+  const outcome = (['done', 'failed'] as const).find((each) => each === fields['outcome']);
+  return parent !== null && isLabel(name) && isLabel(id) ? { ...parent, name, outcome } : null;
 }
 
 /** The wait that the link names, if it is pending. */
 export function waitNamedBy(keys: KeyView, link: ParentLink | null): PendingWait | null {
-  const wait = link && waitAt(keys, subkeyPrefix(queuePrefixOf(link.queue), 'wait', link.id) + link.name);
-  return isPending(wait) ? wait : null;
+  const wait = link && waitAt(keys, waitKeyOf(link));
+  return isPending(wait) && link?.outcome === undefined ? wait : null;
 }
 
 /** Rule J5: the parent's wait for this job, if the two halves of the link name each other. */
@@ -380,6 +393,41 @@ export function parentWaitOf(keys: KeyView, queue: string, id: string): PendingW
   const wait = waitNamedBy(keys, parentOf(keys, queue, id));
   const child = wait?.condition.child;
   return child?.id === id && queuePrefixOf(child.queue) === queue ? wait : null;
+}
+
+/** Rule J15: the child that this ended wait names, if that child's link has ended too, and names the wait. */
+export function formerChildAt(
+  keys: KeyView,
+  key: string,
+): { readonly queue: string; readonly id: string; readonly link: ParentLink } | null {
+  const { outcome, child: field } = waitFieldsOf(keys, key);
+  const isCall =
+    waitAt(keys, key)?.condition === null && ['done', 'failed', 'canceled'].includes(String(outcome));
+  const child = isCall ? jobIn(field) : null;
+  const link = child && parentOf(keys, queuePrefixOf(child.queue), child.id);
+  if (child === null || link?.outcome === undefined || waitKeyOf(link) !== key) return null;
+  return { queue: queuePrefixOf(child.queue), id: child.id, link };
+}
+
+function waitKeyOf({ queue, id, name }: ParentLink): string {
+  return subkeyPrefix(queuePrefixOf(queue), 'wait', id) + name;
+}
+
+/** Rule J15: true if the job's link has ended, and its parent still has the wait and is not done. */
+export function isRemembered(keys: KeyView, queue: string, id: string): boolean {
+  const link = parentOf(keys, queue, id);
+  const child = link && formerChildAt(keys, waitKeyOf(link));
+  return (
+    link !== null &&
+    child?.queue === queue &&
+    child.id === id &&
+    !isDone(keys, queuePrefixOf(link.queue), link.id)
+  );
+}
+
+/** Rule J15: such a job neither expires nor frees its id. */
+export function isRetained(keys: KeyView, queue: string, id: string): boolean {
+  return parentOf(keys, queue, id)?.outcome === 'failed';
 }
 
 export function isAwaited(keys: KeyView, queue: string, id: string): boolean {

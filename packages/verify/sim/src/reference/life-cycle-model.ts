@@ -94,6 +94,24 @@ export function hasNoFurtherAttempt(
   );
 }
 
+/** Rule J12: true if a final request has arrived during the running attempt. */
+export function skipsDelay(keys: KeyView, queue: string, id: string, clusterVersion: number): boolean {
+  const request = cancelRequestOf(keys, queue, id);
+  if (!request?.isFinal || !supports(clusterVersion, 'tracked-cancellation')) return false;
+  return (keys.get(request.key)?.modRevision ?? 0) > (keys.get(`${queue}running/${id}`)?.modRevision ?? 0);
+}
+
+/** Who has canceled a job that has failed, or one of its descendants. */
+export function cancelerOf(keys: KeyView, queue: string, id: string): 'client' | 'parent' | undefined {
+  const request = cancelRequestOf(keys, queue, id);
+  const isByParentAlone = request?.isFinal && waitFieldsOf(keys, request.key)['direct'] !== true;
+  const hasCanceledChild = waitsOf(keys, queue, id).some(
+    ({ key, condition }) => condition === null && waitFieldsOf(keys, key)['canceledBy'] === 'client',
+  );
+  if (hasCanceledChild || (request !== null && !isByParentAlone)) return 'client';
+  return isByParentAlone ? 'parent' : undefined;
+}
+
 /** The fields with which the key `failed/ID` ends. */
 export function failureSuffixOf(
   keys: KeyView,

@@ -1,6 +1,7 @@
 /** The changes of one revision, while the reference model of the queues (queue-model.ts) adds to them. */
 import { putEntry } from './entries.js';
 import {
+  formerChildAt,
   type KeyView,
   parentOf,
   queuePrefixOf,
@@ -10,6 +11,7 @@ import {
   viewOf,
   waitAt,
   waitNamedBy,
+  waitsOf,
 } from './job-records.js';
 import type { ModelEntry, ModelEvent, MvccModel } from './versions.js';
 
@@ -103,11 +105,19 @@ export class QueueDraft implements KeyView {
   }
 
   private change(key: string, apply: () => void): void {
-    const linkedBefore = this.linkedQueueOf(key);
+    const linkedBefore = this.linkedQueuesOf(key);
     apply();
     const [ownQueue] = /^kvd\/queue\/[^/]+\//.exec(key) ?? [];
-    for (const queue of [ownQueue, linkedBefore, this.linkedQueueOf(key)])
+    for (const queue of [ownQueue, ...linkedBefore, ...this.linkedQueuesOf(key)])
       if (queue !== undefined) this.affectedQueues.add(queue);
+  }
+
+  /** Also the queues of the children that an ended wait, or a job that is done, has called. */
+  private linkedQueuesOf(key: string): readonly (string | undefined)[] {
+    const [, queue, id] = /^(kvd\/queue\/[^/]+\/)done\/(.+)$/s.exec(key) ?? [];
+    const waitKeys = queue === undefined ? [key] : waitsOf(this, queue, id).map((wait) => wait.key);
+    const calls = key.startsWith('kvd/queue/') ? waitKeys.filter((each) => each.includes('/wait/')) : [];
+    return [this.linkedQueueOf(key), ...calls.map((each) => formerChildAt(this, each)?.queue)];
   }
 
   /** The queue of the other half, if the key is one half of a link or the end of a child, and that half exists. */

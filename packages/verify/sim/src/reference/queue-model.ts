@@ -29,6 +29,7 @@ import {
   orderFieldsOf,
   stateOf,
   subkeyPrefix,
+  isRetained,
   suspendedOrderOf,
   timedSuspensionsOf,
   withdrawnKeysOf,
@@ -40,6 +41,7 @@ import {
   hasNoFurtherAttempt,
   jobOptionsOf,
   retryDelayOf,
+  skipsDelay,
 } from './life-cycle-model.js';
 import { QueueDraft } from './queue-draft.js';
 import type { ModelTxnResult } from './txn-model.js';
@@ -228,7 +230,10 @@ export class QueueModel {
       const parse = kind === 'done' ? parseDoneRecord : parseJsonRecord;
       const expired = this.keysUnder(`${queue}${kind}/`)
         .map((key) => ({ key, untilMs: Number(parse(this.get(key)?.value)['untilMs']) }))
-        .filter(({ untilMs }) => untilMs <= wallMs)
+        .filter(
+          ({ key, untilMs }) =>
+            untilMs <= wallMs && !isRetained(this.draft, queue, key.slice(`${queue}${kind}/`.length)),
+        )
         .sort((a, b) => a.untilMs - b.untilMs || (a.key < b.key ? -1 : 1));
       for (const { key } of expired) this.deleteJob(key.replace(`/${kind}/`, '/job/'));
     }
@@ -244,7 +249,8 @@ export class QueueModel {
     for (const job of timedOut) {
       const { id, worker, order } = job;
       const error = `"the attempt took longer than ${jobOptionsOf(draft, queue, id).attemptTimeoutMs} ms"`;
-      const delayMs = retryDelayOf(draft, queue, id, wallMs);
+      const backoffMs = retryDelayOf(draft, queue, id, wallMs);
+      const delayMs = backoffMs && skipsDelay(draft, queue, id, this.time.clusterVersion) ? 0 : backoffMs;
       this.delete(`${queue}running/${id}`);
       if (delayMs === null || hasNoFurtherAttempt(draft, queue, id, this.time.clusterVersion)) {
         this.fail(queue, job, error, this.get(`${queue}started/${worker}`) === null ? undefined : 'timeout');

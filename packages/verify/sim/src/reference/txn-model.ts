@@ -19,8 +19,7 @@ import {
 } from '@kvd/protocol';
 import { enqueue } from './enqueue-model.js';
 import { digits, putEntry, text, utf8 } from './entries.js';
-import { applyJobEvent, recordStep } from './job-event-model.js';
-import { moveJob } from './move-model.js';
+import { applyJobEvent, applyMove, recordStep } from './job-event-model.js';
 import { currentEntry, type ModelTxnContext, nextNumber, type TxnBranchState } from './txn-branch.js';
 import type { ModelEntry, ModelEvent, ModelRange, MvccModel } from './versions.js';
 import {
@@ -177,7 +176,7 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
     case 'move-wait':
       return moveWait(branch, operation);
     case 'move-job':
-      return moveJob(branch, operation);
+      return applyMove(branch, operation);
     case 'complete-job':
     case 'fail-job':
     case 'release-job':

@@ -2,7 +2,7 @@
  * The reference model of how the state machine ends waits, resumes suspended jobs and cancels children (WORKFLOWS.md,
  * rules J3 and J5). It has no budget: a simulated revision never reaches the limit on moves.
  */
-import { supports } from '@kvd/protocol';
+import { CALL_RECORD_PREFIX, supports } from '@kvd/protocol';
 import {
   endedWaitValueOf,
   endOf,
@@ -10,7 +10,9 @@ import {
   isAwaited,
   isDone,
   isPending,
+  isRemembered,
   jobClockOf,
+  type JobState,
   lastSequenceOf,
   numbersBefore,
   parentOf,
@@ -21,9 +23,11 @@ import {
   signalsOf,
   type WaitEnd,
   waitsOf,
+  withdrawnTimesAt,
 } from './job-records.js';
+import { cancelerOf } from './life-cycle-model.js';
 import type { QueueDraft } from './queue-draft.js';
-import { parseJsonRecord } from './versions.js';
+import { parseDoneRecord, parseJsonRecord } from './versions.js';
 
 type Ending = Omit<WaitEnd, 'endMs' | 'sequence'>;
 
@@ -31,6 +35,7 @@ type Ending = Omit<WaitEnd, 'endMs' | 'sequence'>;
 export class WaitModel {
   private readonly hasHistory: boolean;
   private readonly hasJobClocks: boolean;
+  private readonly retainsChildren: boolean;
 
   constructor(
     private readonly draft: QueueDraft,
@@ -40,6 +45,7 @@ export class WaitModel {
   ) {
     this.hasHistory = supports(clusterVersion, 'event-history');
     this.hasJobClocks = supports(clusterVersion, 'log-ordered-signals');
+    this.retainsChildren = supports(clusterVersion, 'retained-children');
   }
 
   /** Works until nothing is left to do. Waits time out only in `dueQueues`. */
@@ -72,10 +78,14 @@ export class WaitModel {
     }
 
     const orphan = idsOf(draft, queue, 'parent').find(
-      (id) => parentOf(draft, queue, id) !== null && !isAwaited(draft, queue, id),
+      (id) =>
+        parentOf(draft, queue, id) !== null &&
+        !isAwaited(draft, queue, id) &&
+        !isRemembered(draft, queue, id),
     );
     if (orphan !== undefined) {
-      if (endOf(draft, queue, orphan) === null) this.deleteJob(`${queue}job/${orphan}`);
+      const hasLostParent = parentOf(draft, queue, orphan)?.outcome === undefined;
+      if (hasLostParent && endOf(draft, queue, orphan) === null) this.deleteJob(`${queue}job/${orphan}`);
       else draft.delete(`${queue}parent/${orphan}`);
       return true;
     }
@@ -129,7 +139,8 @@ export class WaitModel {
     const { draft } = this;
     const { key, id, condition } = wait;
     const endMs = this.eventMsOf(queue, id);
-    const ending = condition.child === undefined ? this.takeSignal(queue, wait) : this.takeChildOutcome(wait);
+    const ending =
+      condition.child === undefined ? this.takeSignal(queue, wait) : this.takeChildOutcome(wait, endMs);
     const sequence = Math.max(lastSequenceOf(draft, queue, id), numbersBefore(draft.revision)) + 1;
     const end = this.hasHistory ? { ...ending, sequence } : { outcome: ending.outcome, value: ending.value };
     draft.put(key, endedWaitValueOf(condition, { ...end, endMs }));
@@ -155,11 +166,29 @@ export class WaitModel {
     return { outcome: 'signal', value: signal.data, signal };
   }
 
-  private takeChildOutcome(wait: PendingWait): Ending {
+  /** Rule J15: a structured parent's link stays if the child has failed, or still reserves its id. */
+  private takeChildOutcome(wait: PendingWait, nowMs: number): Ending {
+    const { draft } = this;
     const child = this.linkedChildOf(wait);
     if (child === null) return { outcome: 'canceled' };
-    const end = endOf(this.draft, child.queue, child.id);
-    this.unlinkChild(wait);
+    const end = endOf(draft, child.queue, child.id);
+    const ending = this.endingOf(end);
+    const { outcome } = ending;
+    const { keepMs, endMs } = parseDoneRecord(end?.entry.value);
+    const reservesId = outcome === 'done' && keepMs !== 0 && Number(endMs) + Number(keepMs) > nowMs;
+    const prefix = wait.key.slice(0, -wait.name.length) + CALL_RECORD_PREFIX;
+    const isStructured = draft.keysUnder(prefix).some((key) => withdrawnTimesAt(draft, key) !== null);
+    if (this.retainsChildren && isStructured && (outcome === 'failed' || reservesId))
+      draft.put(
+        `${child.queue}parent/${child.id}`,
+        JSON.stringify({ ...parentOf(draft, child.queue, child.id), outcome }),
+      );
+    else this.unlinkChild(wait);
+    if (!this.retainsChildren || end?.name !== 'failed') return ending;
+    return { ...ending, canceledBy: cancelerOf(draft, child.queue, child.id) };
+  }
+
+  private endingOf(end: JobState | null): Ending {
     if (end === null) return { outcome: 'timeout' };
     const [, resultError] = /^\{"untilMs":[\w":,]*,"resultError":(".*")\}$/.exec(end.entry.value) ?? [];
     if (resultError !== undefined) return { outcome: 'failed', value: resultError };

@@ -3,18 +3,21 @@
  * (WORKFLOWS.md). They only write keys. wait-model.ts adds what follows from them. The limits on the number and the size of
  * waits and signals are not modeled.
  */
-import type {
-  AddWait,
-  CallJob,
-  CancelJob,
-  ErrorCode,
-  MoveWait,
-  SignalJob,
-  TxnOperationResult,
-  WaitTarget,
-  WithdrawWait,
-  EnqueueDone,
+import {
+  CANCEL_REQUEST,
+  supports,
+  type AddWait,
+  type CallJob,
+  type CancelJob,
+  type ErrorCode,
+  type MoveWait,
+  type SignalJob,
+  type TxnOperationResult,
+  type WaitTarget,
+  type WithdrawWait,
+  type EnqueueDone,
 } from '@kvd/protocol';
+import { cancelerOf } from './life-cycle-model.js';
 import { callAt } from './erasure-model.js';
 import { enqueue } from './enqueue-model.js';
 import { digits, text, utf8 } from './entries.js';
@@ -23,6 +26,7 @@ import {
   concurrencyLimitsOf,
   endedWaitValueOf,
   endOf,
+  formerChildAt,
   isCount,
   jobIn,
   memberOf,
@@ -117,7 +121,9 @@ export function callJob(branch: TxnBranchState, operation: CallJob): Outcome {
   const key = newWaitKeyOf(branch, operation.wait);
   if (key === null) return WAIT_NOT_ADDED;
   if (hasLifeCycle(branch.context) && isBlockedByAncestors(branch, operation)) return 'KVD_BAD_REQUEST';
-  const enqueued = formerChildOf(branch, key, operation) ?? enqueue(branch, operation);
+  const former = formerChildAt(storedView(branch), key);
+  const holdsId = former?.queue === queuePrefixOf(utf8(operation.queue)) && former.id === utf8(operation.id);
+  const enqueued = formerChildOf(branch, key, operation) ?? enqueue(branch, operation, holdsId);
   if (typeof enqueued === 'string') return enqueued;
   const parent = jobKeysOf(operation.wait);
   const eventMs = eventMsOf(branch, parent);
@@ -149,10 +155,13 @@ function isBlockedByAncestors(branch: TxnBranchState, { wait, queue: childQueue,
   if (group === null) return false;
   const stored = storedView(branch);
   const queue = queuePrefixOf(utf8(childQueue));
-  const ancestors = [{ queue: utf8(wait.queue), id: utf8(wait.id) }];
+  const ancestors: { readonly queue: string; readonly id: string }[] = [
+    { queue: utf8(wait.queue), id: utf8(wait.id) },
+  ];
   for (const job of ancestors) {
     const parent = parentOf(stored, queuePrefixOf(job.queue), job.id);
-    if (parent !== null && ancestors.length < ANCESTORS_MAX) ancestors.push(parent);
+    if (parent !== null && parent.outcome === undefined && ancestors.length < ANCESTORS_MAX)
+      ancestors.push(parent);
   }
   const occupants = ancestors.filter(
     (job) =>
@@ -183,8 +192,14 @@ function formerChildOf(
     ['', child.id].includes(operation.id) &&
     !branch.changed.has(jobKey) &&
     stored.get(jobKey)?.value.startsWith(`{"data":${text(operation.data)},"`);
-  const isFree = jobKey !== jobKeysOf(operation.wait).jobKey && parentOf(stored, queue, id) === null;
+  const isOwn = formerChildAt(stored, waitKey)?.link.outcome === 'failed';
+  const isFree =
+    jobKey !== jobKeysOf(operation.wait).jobKey && (isOwn || parentOf(stored, queue, id) === null);
   if (!isSame || !isFree || (stateOf(stored, queue, id) ?? memberOf(stored, queue, id)) === null) return null;
+  // A cancellation that the parent has not seen is not undone.
+  const revisionOf = (kind: string): number => stored.get(`${queue}${kind}/${id}`)?.modRevision ?? 0;
+  if (isOwn && revisionOf('failed') > revisionOf('parent') && cancelerOf(stored, queue, id) === 'client')
+    return { type: 'enqueued', id: child.id, added: true };
   const retried = applyJobEvent(branch, { type: 'retry-job', ...child, required: false });
   return typeof retried === 'string' ? retried : { type: 'enqueued', id: child.id, added: true };
 }
@@ -208,11 +223,16 @@ export function withdrawWait(
   const outcome = wait.condition === null ? fields['outcome'] : undefined;
   const isCall = wait.condition?.child !== undefined || [...CHILD_OUTCOMES, 'duplicate'].includes(outcome);
   if (isCall && !reopens) return NOT_WITHDRAWN;
+  // Rule J14.
+  const isInForce =
+    key.endsWith(`/${CANCEL_REQUEST}`) && (fields['final'] === true || fields['direct'] === true);
+  if (isInForce && !isFailed && supports(branch.context.clusterVersion, 'tracked-cancellation'))
+    return NOT_WITHDRAWN;
 
   const eventMs = eventMsOf(branch, job);
-  const child = outcome === 'failed' ? jobIn(fields['child']) : null;
+  const child = outcome === 'failed' || formerChildAt(stored, key) !== null ? jobIn(fields['child']) : null;
   let rest: object | null = null;
-  if (child !== null) rest = { endMs: eventMs, outcome, reopened: true, sinceMs: eventMs, child };
+  if (child !== null) rest = { endMs: eventMs, outcome: 'failed', reopened: true, sinceMs: eventMs, child };
   else if (!reopens && isCount(sinceMs))
     rest = { withdrawn: { sinceMs, ...(isCount(untilMs) && { untilMs }) } };
   return (

@@ -66,6 +66,8 @@ export const JOB_WAIT = component(
       sequence: integer('Orders the ended waits of the job.'),
       before: integer('Set if the wait has been moved ahead of the one with this `sequence`.'),
       final: boolean('Set on a request to cancel that comes from a structured parent.'),
+      direct: boolean('Set on a request to cancel that comes from anybody else, until the job is retried.'),
+      canceledBy: enumOf(['parent', 'client'], 'Set if the child has failed after a request to cancel.'),
       sentMs: integer('When the signal was sent, in ms since 1970.'),
       value: anyJson('The data of the signal, or the result or the error of the child.'),
     },

@@ -1,0 +1,34 @@
+/**
+ * A job is canceled if it has a request to cancel. This file decides what each event does to that request, and nothing else changes it
+ * (JOBS.md, "Requests to cancel"). No I/O.
+ *
+ * Rule J14: a worker can remove only a request that a retry has lifted, and a later request puts it back in force.
+ * Why: a retry takes effect when the next worker reopens the history, which may be long after the operator's next request.
+ */
+import { legacyCancelRequestAfter } from './legacy/cancel-request.js';
+import type { QueueRules } from './queue-rules.js';
+import type { CancelEvent, CancelRequest } from './wait-records.js';
+
+/** Returns `request` itself if nothing changes, and null if the job has no request afterward. */
+export function cancelRequestAfter(
+  event: CancelEvent,
+  request: CancelRequest | null,
+  hasHistory: boolean,
+  rules: QueueRules,
+): CancelRequest | null {
+  if (!rules.tracksCancelRequests) return legacyCancelRequestAfter(event, request, hasHistory, rules);
+  switch (event.type) {
+    case 'request': {
+      const { isFinal, isIdle, hasFailed } = event;
+      if (request === null) return { isFinal, isDirect: !isFinal, wasIdle: isIdle, hadFailed: hasFailed };
+      if (isFinal) return request.isFinal ? request : { ...request, isFinal };
+      return request.isDirect ? request : { ...request, isDirect: true };
+    }
+    case 'retry':
+      // The place of the request in a history may matter, as when a compensation is repeated.
+      if (request === null || !hasHistory || request.hadFailed) return null;
+      return { isFinal: false, isDirect: false, wasIdle: true, hadFailed: false };
+    case 'reopen':
+      return request?.isFinal || request?.isDirect ? request : null;
+  }
+}
