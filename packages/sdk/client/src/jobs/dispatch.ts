@@ -101,6 +101,10 @@ export class Dispatch {
   isEnded = false;
   /** The hold has ended with a suspension, so the handler may continue under a later dispatch. */
   isSuspended = false;
+  /** The hold has ended with a release. */
+  isReleased = false;
+  /** The cluster has failed the job instead, because its parent had canceled it (rule J12). */
+  hasFailedOnRelease = false;
   /** The transaction that ends the hold is in flight. */
   isTransitioning = false;
   /** Names this attempt in operations. */
@@ -365,6 +369,8 @@ export class Dispatch {
     if (state !== 'running') {
       this.isEnded = true;
       this.isSuspended = end.type === 'suspend-job';
+      this.isReleased = end.type === 'release-job';
+      this.hasFailedOnRelease = this.isReleased && state === 'failed';
     }
     return { results, changed: changed?.type === 'job-changed' ? changed : { state } };
   }

@@ -278,6 +278,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   async endItself<T>(
     isCompletion: boolean,
     end: (dispatch: Dispatch, reopen: readonly TxnOperation[]) => Promise<T>,
+    scope?: JobScope,
   ): Promise<T> {
     const execution = this.current;
     const action = async (): Promise<T> => {
@@ -291,7 +292,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
         this.dispatch,
         isCompletion
           ? []
-          : [...this.releaseOperations(), ...(execution?.retryOperations(undefined, false) ?? [])],
+          : [...this.releaseOperations(), ...(execution?.retryOperations(undefined, false, scope) ?? [])],
       );
       // The handler's pending waits will never end, so it must not keep its place.
       if (execution?.isWaiting || execution?.flow.hasDeferredEnd)

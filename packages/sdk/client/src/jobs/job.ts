@@ -142,6 +142,8 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     const checked = checkStepOptions(options, isWorkflow && !run.execution.isInsideStep);
     // A released program may pass a function with optional parameters of its own.
     const call = isWorkflow || options !== undefined ? task : () => (task as () => T)();
+    // A release rejects the steps of all branches. Their compensations must not run, because the job goes on.
+    if (run.options.structured && run.dispatch.isReleased) return run.refuseCall(false);
     if (run.hasEndedItself) return handled(this.#runUnrecorded(call));
     // An async stack trace ends at a promise with two listeners. Run the step with the runner again, so that a
     // worker.close() inside the step still finds that name in its stack trace.
@@ -167,7 +169,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    *
    * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. KVD_BAD_REQUEST, KVD_TOO_LARGE, KVD_FORBIDDEN:
    *   the transaction was refused, and the job fails without further attempts. KVD_LEVEL_TOO_LOW: it requires cluster
-   *   version 7. Other errors are those of `kv.txn().commit()`.
+   *   version 7. KVD_JOB_CANCELED: see `queue.requestCancel()`. Other errors are those of `kv.txn().commit()`.
    */
   transact(name: string, ...operations: readonly TxnOperation[]): Promise<void> {
     const run = this.#run;
@@ -463,7 +465,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /**
    * Returns the job to the queue. This attempt does not count, and completed steps stay completed. The job restarts
-   * immediately, or after `delayMs`.
+   * immediately, or after `delayMs`. A child that its structured parent has canceled fails instead, unless it has a step or a wait.
    *
    * @throws KvdError KVD_LEVEL_TOO_LOW: `delayMs` requires cluster version 7. KVD_JOB_CANCELED: as in `finish()`.
    *   This worker still holds the job.
@@ -476,8 +478,10 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     );
     if (run.hasEndedItself || run.abandonment?.isStopped === false) return;
     run.checkMayEnd(this.#scope);
-    await run.endItself(false, (dispatch, reopen) =>
-      dispatch.release(attemptEnd.release(dispatch.reference, delayMs), reopen),
+    await run.endItself(
+      false,
+      (dispatch, reopen) => dispatch.release(attemptEnd.release(dispatch.reference, delayMs), reopen),
+      this.#scope,
     );
   }
 

@@ -149,7 +149,7 @@ export interface RetryOptions extends MutationOptions {
    * The name of an outcome in `queue.history()`. The job forgets it and all later ones, and continues from there. Default:
    * only what has failed runs again.
    *
-   * - A step that had succeeded runs again with a new `idempotencyKey`.
+   * - A step that had succeeded runs again with a new `idempotencyKey`. A transaction commits again, and a child that was done is added again.
    * - Later signals are received again. If the outcome is that of a `waitFor()`, the job waits for a new signal there.
    * - A canceled job stays canceled, unless the outcome is `kvd:cancel` or an earlier one.
    * - A child that has compensated needs a `from` of its own.
@@ -672,7 +672,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /**
    * Like retry(), for all jobs that have failed so far, oldest first. Resolves with their number. A job that was asked to
-   * cancel stays failed. So does one that has failed because its child was canceled, and a workflow that needs `from`.
+   * cancel stays failed. So do its children, a job that has failed because its child was canceled, and a workflow that needs `from`.
    */
   async retryAll(retryOptions: RetryAllOptions = {}): Promise<number> {
     const { onRefused, ...options } = checkObject('options', retryOptions);

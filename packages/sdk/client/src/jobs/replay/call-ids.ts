@@ -51,13 +51,18 @@ export class CallIds {
   /** The calls that were made before the history was loaded. Null afterward. */
   private early: Identified[] | null = [];
   private lastRecord = { number: 0, entries: [] as Entry[] };
+  private hasRecord = false;
   /** The records that have changed, by number. */
   private readonly unsaved = new Map<number, Entry[]>();
+  /** The entries that have never been sent, each with the record that has it, and those that are withheld. */
+  private readonly unsent = new Map<Call, readonly [entry: Entry, record: Entry[]]>();
+  private readonly withheld = new Map<Call, Entry>();
 
   /** Takes every withdrawn wait of the history, and keeps the call records. A client can store any bytes there. */
   addRecord(name: string, record: string): void {
     const number = Number(name.slice(CALL_RECORD_PREFIX.length));
     if (!name.startsWith(CALL_RECORD_PREFIX) || !Number.isSafeInteger(number)) return;
+    this.hasRecord = true;
     const calls: unknown = JSON.parse(jsonMembers(record).get('calls') ?? '[]');
     const entries = (Array.isArray(calls) ? calls : []).filter(isEntry);
     for (const [identity, numberInId, id] of entries) {
@@ -83,16 +88,19 @@ export class CallIds {
   assign(identified: Identified): void {
     if (this.early !== null) return void this.early.push(identified);
     const { call, scopeId, numberInScope, needsEntry } = identified;
+    // Rule J15: the cluster keeps the children of a job that has a call record.
+    if (call.type === 'child' && !this.hasRecord) this.touch();
     const kind = kindOf(call);
     const proposed = kind === 'step' ? call.id : call.storedId;
     if (!needsEntry && this.owned.size === 0) return void this.given.add(`${kind} ${proposed}`);
     const identity = hashOf(JSON.stringify([scopeId, kind, call.name, numberInScope]));
     let number = this.numbers.get(identity);
     if (number === undefined) {
+      call.hasNewId = needsEntry;
       const isFree = !this.isTaken(`${kind} ${proposed}`);
       number = isFree ? Number(proposed.slice(call.name.length + 1) || 1) : this.unusedNumber(call.name);
       if (needsEntry || !isFree)
-        this.addEntry([identity, number, hashOf(`${kind} ${idOf(call.name, number)}`)]);
+        this.addEntry(call, [identity, number, hashOf(`${kind} ${idOf(call.name, number)}`)]);
     }
     const id = idOf(call.name, number);
     this.given.add(`${kind} ${id}`);
@@ -113,16 +121,32 @@ export class CallIds {
     return number;
   }
 
-  private addEntry(entry: Entry): void {
+  /** Keeps back the entry of a step that is canceled before it begins. After a crash, the entry would suggest that it may have run. */
+  withhold(call: Call): void {
+    const [entry, record] = this.unsent.get(call) ?? [];
+    if (entry === undefined) return;
+    record?.splice(record.indexOf(entry), 1);
+    this.withheld.set(call, entry);
+  }
+
+  /** The outcome of the call is about to be stored. */
+  restore(call: Call): void {
+    const entry = this.withheld.get(call);
+    if (entry !== undefined) this.addEntry(call, entry);
+  }
+
+  private addEntry(call: Call, entry: Entry): void {
     if (this.lastRecord.entries.length >= ENTRIES_PER_RECORD)
       this.lastRecord = { number: this.lastRecord.number + 1, entries: [] };
     this.lastRecord.entries.push(entry);
+    this.unsent.set(call, [entry, this.lastRecord.entries]);
     this.owned.add(entry[2]);
     this.touch();
   }
 
   /** Has the last record stored, even if it is empty. */
   touch(): void {
+    this.hasRecord = true;
     this.unsaved.set(this.lastRecord.number, this.lastRecord.entries);
   }
 
@@ -132,6 +156,7 @@ export class CallIds {
 
   /** Returns up to `max` changed records, and what to call when they are stored. A call may change one of them meanwhile. */
   changes(max: number): { readonly records: readonly [name: string, value: string][]; onSaved(): void } {
+    this.unsent.clear();
     const taken = [...this.unsaved]
       .slice(0, max)
       .map(([number, calls]) => ({ number, calls, length: calls.length }));

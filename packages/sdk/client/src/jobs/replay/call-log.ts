@@ -1,8 +1,8 @@
 /** The calls of a handler in the order in which it has made them, and what a retry of the job has to know about them. No I/O. */
 import { RETRY_STEP, type TxnOperation } from '@kvd/protocol';
-import { type Call, SKIPPED_STEP } from './call.js';
+import { type Call, type JobScope, SKIPPED_STEP } from './call.js';
 import type { CallContext } from './context.js';
-import { retryEventOf } from './failed-attempt.js';
+import { type FailedAttempt, retryEventOf } from './failed-attempt.js';
 
 export class CallLog {
   /** True from a failure until the next sleep or signal of any branch. */
@@ -59,16 +59,25 @@ export class CallLog {
     return this.calls.find((call) => call.failure?.error === error && call.settledAt === this.context.clock);
   }
 
-  retryOperations(thrown: unknown, isFinal: boolean, hasSkippedStep: boolean): TxnOperation[] {
+  /** Rule H5: a release in the middle of a compensation must not reopen the failure that has led to it. */
+  isCompensating(scope: JobScope | undefined): boolean {
+    const isOwn = (call: Call): boolean => scope === undefined || call.scope?.isBeside?.(scope) !== true;
+    for (let outer = scope; outer !== undefined; outer = outer.parent) if (outer.isNonCancelable) return true;
+    return this.calls.some((call) => call.isProtected && !call.isSettled && isOwn(call));
+  }
+
+  retryOperations(
+    end: Pick<FailedAttempt, 'thrown' | 'isFinal' | 'isRequested' | 'scope'>,
+    hasSkippedStep: boolean,
+  ): TxnOperation[] {
     const { calls, sharedNames, isHandlingFailure } = this;
     const { cancelRequest } = this.context.flow;
     const { store, options } = this.context;
     const { isWorkflow } = options;
     try {
       const event = retryEventOf({
+        ...end,
         calls,
-        thrown,
-        isFinal,
         isWorkflow,
         sharedNames,
         cancelRequest,

@@ -19,6 +19,8 @@ export interface JobScope {
   readonly isNonCancelable: boolean;
   /** True if `other` is in another branch of a race, whose end would cancel this scope. */
   canLoseTo?(other: JobScope | undefined): boolean;
+  /** True if `other` is in another branch of a `race` or an `all`, so that neither sees the other's outcomes. */
+  isBeside?(other: JobScope): boolean;
 }
 
 /**
@@ -40,7 +42,8 @@ export interface CallOwner {
 export interface BranchLoss {
   /** How many outcomes the handler had received. */
   readonly clock: number;
-  /** Set if the deciding branch has failed. */
+  /** The deciding branch, and its error if it has failed. */
+  readonly scope: JobScope;
   readonly failure: Failure | undefined;
 }
 
@@ -72,6 +75,8 @@ export abstract class Call {
   failure: Failure | undefined;
   /** True if an earlier run has stored anything for it. */
   isReplayed = false;
+  /** True if its id was to be stored before it has any effect, and no earlier run has done so (rule H13). */
+  hasNewId = false;
   /** That of the job object on which it was made. */
   scope: JobScope | undefined;
   /** Set if its branch was canceled before it settled. */

@@ -43,33 +43,31 @@ export async function cancelChildren(
     session.signal,
   );
   const finality = isFinal && supports(context.clusterVersion, 'final-cancellation') && { isFinal };
+  const marksFailed = finality && supports(context.clusterVersion, 'tracked-cancellation');
   const requests = waits.flatMap(({ name, child, outcome, revision }) => {
-    if (child === undefined || outcome !== undefined || !names.has(name)) return [];
+    if (child === undefined || !names.has(name) || (outcome !== undefined && !marksFailed)) return [];
     // Rule J5: any client that may write this queue can name any job as a child, so the child has to confirm the link.
-    const isLinked = compare.value(
-      `${queuePrefix(child.queue)}parent/${child.id}`,
-      '=',
-      JSON.stringify({ queue, id, name }),
-    );
-    return {
-      ...child,
-      revision,
-      isLinked,
-      operation: { ...op.requestCancel(child.queue, child.id, { required: false }), ...finality },
-    };
+    const keyOf = (kind: string): string => `${queuePrefix(child.queue)}${kind}/${child.id}`;
+    const hasLink = (end?: 'failed'): Compare =>
+      compare.value(keyOf('parent'), '=', JSON.stringify({ queue, id, name, outcome: end }));
+    const operation = { ...op.requestCancel(child.queue, child.id, { required: false }), ...finality };
+    // An operator may have retried the child since it has failed.
+    const hasFailed = [hasLink('failed'), compare.exists(keyOf('failed'))];
+    return { ...child, revision, isLinked: hasLink(), hasFailed, operation };
   });
-  const commit = async (batch: typeof requests): Promise<void> => {
-    const { succeeded } = await retryTransient(
-      () =>
-        kv
-          .txn()
-          .if(...batch.map(({ isLinked }) => isLinked))
-          .then(...batch.map(({ operation }) => operation))
-          .commit(),
-      session.signal,
-    );
+  const commit = async (
+    batch: typeof requests,
+    conditions = batch.map(({ isLinked }) => isLinked),
+  ): Promise<void> => {
+    const txn = kv
+      .txn()
+      .if(...conditions)
+      .then(...batch.map(({ operation }) => operation));
+    if ((await retryTransient(() => txn.commit(), session.signal)).succeeded) return;
+    const [first] = batch;
     // One child that has just ended must not keep the others from being asked.
-    if (!succeeded && batch.length > 1) await Promise.all(batch.map((request) => commit([request])));
+    if (batch.length > 1) await Promise.all(batch.map((request) => commit([request])));
+    else if (marksFailed && conditions !== first?.hasFailed) await commit(batch, first?.hasFailed);
   };
   while (requests.length > 0) {
     const batch = requests.splice(0, BATCH_REQUESTS_MAX);

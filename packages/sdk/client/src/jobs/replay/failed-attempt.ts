@@ -1,11 +1,11 @@
 /**
  * Works out what a retry must reopen after a handler has thrown or released its job. No I/O.
  *
- * A *reaction* to a failure is a step or a child that began after the handler had received it. It may be a compensation, so
- * the failure is no longer simply repeated (rule H5).
+ * A *reaction* to a failure is a step or a child that began after the handler had received it, unless a parallel branch has just gone
+ * on. It may be a compensation, so the failure is no longer simply repeated (rule H5).
  */
 import { CANCEL_REQUEST, isError, type RetryEvent } from '@kvd/protocol';
-import type { Call } from './call.js';
+import type { Call, JobScope } from './call.js';
 import type { CancelRequest } from './control-flow.js';
 import { withCauses } from './error-causes.js';
 import { StepCall } from './steps.js';
@@ -17,15 +17,19 @@ export interface FailedAttempt {
   readonly thrown: unknown;
   /** True if only an operator retries the job. */
   readonly isFinal: boolean;
+  /** The branch that has released the job. The failures of parallel branches are not its business. */
+  readonly scope: JobScope | undefined;
   readonly isWorkflow: boolean;
   /** The names that concurrent calls have shared, as the calls of a pool do. */
   readonly sharedNames: ReadonlySet<string>;
   readonly cancelRequest: CancelRequest;
+  /** True if a structured workflow was asked to cancel, even if its handler has ended before receiving that. */
+  readonly isRequested: boolean;
   readonly isHandlingFailure: boolean;
 }
 
 /** A failed call, a failed branch, or the request to cancel. */
-type Failure = Pick<Call, 'name' | 'settledAt' | 'failure'> & { readonly call?: Call };
+type Failure = Pick<Call, 'name' | 'settledAt' | 'failure'> & Partial<Pick<Call, 'scope'> & { call: Call }>;
 
 const REACTIONS_MAX = 20;
 const PROGRAMMING_ERRORS: ReadonlySet<string> = new Set([
@@ -41,7 +45,7 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
   const failures: Failure[] = calls
     .filter((call) => call.failure !== undefined && call.loss === undefined && !(call as WaitCall).isCanceled)
     .map((call) => ({ name: call.name, settledAt: call.settledAt, failure: call.failure, call }));
-  if (cancelRequest.error !== undefined && isFinal)
+  if ((cancelRequest.error !== undefined || attempt.isRequested) && isFinal)
     failures.push({
       name: CANCEL_REQUEST,
       settledAt: cancelRequest.raisedAt,
@@ -61,31 +65,30 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
     )
     .toReversed();
   /** Newest first. Another try with the same name is no reaction, and neither is the next task of a pool. */
-  function* reactionsTo({ name, settledAt }: Failure): Generator<Call> {
+  function* reactionsTo(failure: Failure): Generator<Call> {
+    const { name, settledAt } = failure;
     for (const call of effects) {
       if (call.begunAt < settledAt) return;
-      if (call.name !== name || (call.failure === undefined && !attempt.sharedNames.has(name))) yield call;
+      const isOther = call.name !== name || (call.failure === undefined && !attempt.sharedNames.has(name));
+      if (isOther && (call.isProtected || !isBeside(failure, call))) yield call;
     }
   }
   const hasNoReaction = (failure: Failure): boolean => reactionsTo(failure).next().done === true;
   const causes = causesOf(attempt, failures);
   const needsFrom = isWorkflow && isFinal && !causes.every(hasNoReaction);
   const unanswered = isFinal ? failures.filter(hasNoReaction) : [];
-  const reopened = new Set([
-    ...unanswered,
-    ...(isWorkflow && isFinal ? [] : [...causes, ...notYetHandled(calls, failures)]),
-  ]);
+  const unhandled = isWorkflow && isFinal ? [] : [...causes, ...notYetHandled(calls, failures)];
+  const reopened = new Set([...unanswered, ...unhandled.filter((failure) => !isBeside(failure, attempt))]);
 
-  const firstAt = unanswered.reduce((at, { settledAt }) => Math.min(at, settledAt), Number.POSITIVE_INFINITY);
-  const laterWaits = calls.filter(
-    (call) => (call.type === 'sleep' || call.type === 'signal') && call.begunAt >= firstAt,
-  );
+  const isUndone = (clock: number, place: Pick<Failure, 'scope'>): boolean =>
+    unanswered.some((failure) => clock >= failure.settledAt && !isBeside(failure, place));
+  const laterWaits = calls.filter((call) => call.isSleepOrSignal && isUndone(call.begunAt, call));
   const reactions = (needsFrom ? causes : [...reopened])
     .slice(0, REACTIONS_MAX)
     .flatMap((failure) => [...reactionsTo(failure)].reverse());
   // The calls of a canceled branch are repeated if the retry goes back to before its loss.
   const losers = calls.filter(
-    ({ loss, failure }) => loss !== undefined && loss.clock >= firstAt && failure !== undefined,
+    ({ loss, failure }) => loss !== undefined && failure !== undefined && isUndone(loss.clock, loss),
   );
   const reopenedCalls = [
     ...[...reopened]
@@ -112,12 +115,16 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
   };
 }
 
+function isBeside({ call, scope = call?.scope }: Failure, other: Pick<Failure, 'scope'>): boolean {
+  return scope !== undefined && other.scope?.isBeside?.(scope) === true;
+}
+
 /** The branches that have canceled others with the thrown error, which need not be that of a call. */
 function failedBranchesOf({ calls, thrown }: FailedAttempt): Failure[] {
   const chain = withCauses(thrown);
   return [...new Set(calls.flatMap(({ loss }) => loss ?? []))]
     .filter(({ failure }) => failure !== undefined && chain.has(failure.error))
-    .map(({ clock, failure }) => ({ name: '', settledAt: clock, failure }));
+    .map(({ clock, failure, scope }) => ({ name: '', settledAt: clock, failure, scope }));
 }
 
 /** The child was deleted, or has thrown the error of its cancellation. */

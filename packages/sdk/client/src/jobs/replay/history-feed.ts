@@ -2,6 +2,7 @@
 import {
   backoffWaitsOf,
   CANCEL_REQUEST,
+  cutOffCallsIn,
   type HistoryEntry,
   orderedEntries,
   repetitionsIn,
@@ -18,10 +19,8 @@ import type { Steps } from './steps.js';
 import type { Waits } from './waits.js';
 
 export class HistoryFeed {
-  /** When the job was asked to cancel. */
-  requestMs = 0;
-  /** A request is reported again when it becomes final. */
-  private hasRequest = false;
+  /** The request to cancel the job, whether or not the handler has received it. It is reported again when it changes. */
+  request: StoredWait | undefined;
 
   constructor(
     private readonly context: CallContext,
@@ -39,6 +38,7 @@ export class HistoryFeed {
       else if (wait.outcome === undefined) this.steps.pendingBackoffs.add(wait.name);
     }
     this.steps.repetitions = repetitionsIn(history.steps);
+    this.steps.cutOff = cutOffCallsIn(history.steps);
     const entries = orderedEntries(history);
     const lastRetry = entries.findLastIndex(
       ({ step }) => step?.name === RETRY_STEP && step.event?.type === 'retry' && step.event.isApplied,
@@ -83,11 +83,10 @@ export class HistoryFeed {
       this.waits.load(wait, order.append(wait.name, 'wait', isRequired && wait.sequence !== undefined));
   }
 
-  private onCancelRequest({ endMs = 0 }: StoredWait): void {
+  private onCancelRequest(request: StoredWait): void {
     const { order } = this.context;
-    if (this.hasRequest) return;
-    this.hasRequest = true;
-    this.requestMs = endMs;
+    if (this.request !== undefined) return;
+    this.request = request;
     const receive = (): void => this.context.flow.onCancelRequest();
     order.offer(order.append(CANCEL_REQUEST, 'step', true), { isWanted: () => true, receive });
   }

@@ -67,10 +67,7 @@ export class StepCall extends Call {
   cancellation: KvdError | undefined;
   /** What a retry names in order to reopen it. Undefined if that is impossible, or it has no outcome yet. */
   recordId: string | undefined;
-  /**
-   * True if a lost or closed worker may have run it, or a retry has forgotten its success. A cancellation then lets it run again, so that its
-   * outcome is known.
-   */
+  /** True if an interrupted attempt of the job may have run it. A cancellation then lets it run again, so that its outcome is known. */
   mayHaveRun = false;
   /** True if a released worker stored its error. */
   isOfReleasedWorker = false;
@@ -88,7 +85,7 @@ export class StepCall extends Call {
     return this.isInScope || (this.request.type === 'step' && this.request.options.cancelable === false);
   }
 
-  /** A transaction records what has happened, or releases something, so it is never interrupted. */
+  /** A transaction is never interrupted once it has been sent. */
   get isCancelable(): boolean {
     return this.type === 'step' && !this.isProtected;
   }
@@ -138,6 +135,10 @@ export class Steps {
   private readonly nestedWaiters = new Set<(reason: unknown) => void>();
   /** How often a retry has forgotten the success of each call. */
   repetitions: ReadonlyMap<string, number> = new Map();
+  /** The calls that were running when the job was released. */
+  cutOff: ReadonlySet<string> = new Set();
+  /** True once the handler has got further than any interrupted attempt. */
+  private isPastInterruption = false;
   private closeReason: unknown;
   private runningAtClose: ReadonlySet<StepCall | undefined> | undefined;
 
@@ -220,12 +221,22 @@ export class Steps {
     call.isReplayed = attempt > 0;
     call.attempt = attempt + 1;
     call.backoff = backoff;
-    call.mayHaveRun =
-      !this.pendingBackoffs.has(backoff) &&
-      ((context.options.isWorkflow && context.wasInterrupted) || this.repetitions.has(call.id));
+    call.mayHaveRun = !this.pendingBackoffs.has(backoff) && this.mayHaveRun(call);
     if (call.request.type === 'transaction') this.transact(call, call.request.operations);
     else if (this.pendingBackoffs.has(backoff)) this.backingOff.set(backoff, call);
     else this.due.push(call);
+  }
+
+  private mayHaveRun({ id, hasNewId }: StepCall): boolean {
+    const { options, wasInterrupted } = this.context;
+    if (!options.structured) return (options.isWorkflow && wasInterrupted) || this.repetitions.has(id);
+    return this.cutOff.has(id) || (wasInterrupted && !this.isPastInterruption && !hasNewId);
+  }
+
+  /** The attempts that were interrupted are known to have left no step unfinished. */
+  forgetInterruption(): void {
+    this.isPastInterruption = true;
+    for (const call of this.due) call.mayHaveRun &&= this.mayHaveRun(call);
   }
 
   private replay(call: StepCall): boolean {
@@ -294,8 +305,12 @@ export class Steps {
 
   /** The calls that have no history, and have not started. */
   get unstarted(): StepCall[] {
-    const transactions = this.context.writes.newCalls.filter((call) => call instanceof StepCall);
-    return [...this.due, ...transactions].filter(({ attempt }) => attempt === 1);
+    return [...this.due, ...this.unsent].filter(({ attempt }) => attempt === 1);
+  }
+
+  /** The transactions that have not been sent. */
+  get unsent(): StepCall[] {
+    return this.context.writes.newCalls.filter((call) => call instanceof StepCall);
   }
 
   /** These calls, which must be `unstarted`, will not start. */
@@ -412,6 +427,7 @@ export class Steps {
   /** A workflow that makes progress has recovered from the loss of its earlier workers. */
   private operationsFor(records: readonly StepRecord[]): TxnOperation[] {
     const { store, options, attempt } = this.context;
+    this.isPastInterruption = true;
     return store.operationsFor(records, options.isWorkflow && attempt > 1);
   }
 
@@ -592,7 +608,7 @@ export class Steps {
   releaseOperations(): TxnOperation[] {
     const { store, options } = this.context;
     const ids = [...(this.runningAtClose ?? this.running.values())].flatMap((call) => call?.id ?? []);
-    if (!options.structured || store.isFull || ids.every((id) => this.repetitions.has(id))) return [];
+    if (!options.structured || store.isFull || ids.every((id) => this.cutOff.has(id))) return [];
     const result = JSON.stringify(Object.fromEntries(ids.map((id) => [id, 0])));
     return store.operationsFor([{ name: REPETITIONS_STEP, result, event: APPLIED_RETRY }]);
   }

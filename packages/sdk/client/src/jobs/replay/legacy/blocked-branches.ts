@@ -95,7 +95,10 @@ export class BlockedBranches {
     const { turns } = this;
     const { order, waits, check } = this.context;
     const matters = ({ isRequired, type }: Outcome): boolean => isRequired || type === 'wait';
-    if (order.firstMissing(index, matters) === undefined && !waits.hasUnclaimed(turns.feed.requestMs))
+    if (
+      order.firstMissing(index, matters) === undefined &&
+      !waits.hasUnclaimed(turns.feed.request?.endMs ?? 0)
+    )
       return false;
     if (this.isHandlerBlocked) return true;
     const isUnchanged = check.isStrict && !check.hasRetried && turns.missingBeforeNewCall() === undefined;

@@ -5,7 +5,7 @@
  *   settles when every branch that has started is over.
  * Why no record is needed: a branch ends in reaction to an outcome, and a replay receives the outcomes in the same order (H2).
  */
-import type { Failure } from '../call.js';
+import type { BranchLoss, Failure } from '../call.js';
 import type { ScopeTask } from '../control-flow.js';
 import { type Fork, Scope } from './scope.js';
 
@@ -23,7 +23,7 @@ export interface BranchRunner {
     onEnded: (how: Settlement) => void,
     onOver: (how: Settlement) => void,
   ): void;
-  cancelBranches(scopes: readonly Scope[], reason: string, failure: Failure | undefined): void;
+  cancelBranches(scopes: readonly Scope[], reason: string, cause: Omit<BranchLoss, 'clock'>): void;
   /** Returns the outcome that applies after a further failure. */
   combine(outcome: Settlement, later: Failure | undefined): Settlement;
 }
@@ -94,7 +94,7 @@ export class BranchGroup {
     this.runner.cancelBranches(
       [...this.open].filter((each) => each !== scope),
       reason,
-      how.failure,
+      { scope, failure: how.failure },
     );
   }
 }

@@ -73,6 +73,18 @@ export class Cancellations {
     return calls;
   }
 
+  /**
+   * After a request, no transaction is sent, unlike those of a branch that has only lost. If the job was idle, no step can have begun
+   * either. Must be called while no write is in flight.
+   */
+  preventUnbegun(wasIdle: boolean): void {
+    const { steps } = this.context;
+    const calls = steps.unsent.filter((call) => !scopeOf(call).path.some((scope) => scope.isNonCancelable));
+    this.context.writes.dropCalls(new Set(calls));
+    for (const call of calls) steps.interrupted.set(call, (this.byCall.get(call) as Cancellation).error);
+    if (wasIdle) steps.forgetInterruption();
+  }
+
   /** Returns true if this new call does not begin, because its scope is canceled. */
   holds(call: Call): boolean {
     const cancellation = call.isProtected ? undefined : this.of(scopeOf(call));
@@ -116,16 +128,19 @@ export class Cancellations {
    * the names of the waits whose children have to be asked.
    */
   interrupt(): Set<string> {
-    const { steps, waits } = this.context;
+    const { steps, waits, ids } = this.context;
     const children = new Set<string>();
     for (const call of this.uninterrupted.splice(0)) {
       const { error } = this.byCall.get(call) as Cancellation;
-      if (call instanceof StepCall && call.isCancelable) steps.cancel(call, error);
+      if (call instanceof StepCall && call.isCancelable) {
+        steps.cancel(call, error);
+        if (!call.isReplayed && !call.mayHaveRun) ids.withhold(call);
+      }
       if (!(call instanceof WaitCall)) continue;
       if (!call.isAddedChild) {
         this.hold(call);
         waits.onDemandChange(call, false);
-      } else if (call.end === undefined) children.add(call.storedId);
+      } else if (mayRunAgain(call)) children.add(call.storedId);
     }
     return children;
   }
@@ -136,7 +151,9 @@ export class Cancellations {
     if (steps.interrupted.size === 0) return;
     for (const cancellation of new Set([...steps.interrupted.keys()].map((call) => this.byCall.get(call)))) {
       const calls = [...(cancellation?.steps ?? [])];
-      if (calls.every((call) => steps.interrupted.has(call))) steps.recordInterrupted(calls);
+      if (!calls.every((call) => steps.interrupted.has(call))) continue;
+      for (const call of calls) this.context.ids.restore(call);
+      steps.recordInterrupted(calls);
     }
   }
 
@@ -174,4 +191,9 @@ export class Cancellations {
     for (const [call, { steps }] of this.byCall)
       if (call instanceof StepCall && !steps.has(call)) call.reject(ignoreIfUnhandled(reason));
   }
+}
+
+/** A child that has failed by itself is asked too, so that `retryAll()` leaves it alone. */
+function mayRunAgain({ end }: WaitCall): boolean {
+  return end === undefined || (end.record.outcome === 'failed' && end.record.canceledBy === undefined);
 }

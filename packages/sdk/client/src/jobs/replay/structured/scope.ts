@@ -58,6 +58,10 @@ export class Scope implements JobScope {
     return !this.isNonCancelable && this.parent?.canLoseTo(other) === true;
   }
 
+  isBeside(other: Scope): boolean {
+    return this.path.some((own) => other.path.some((each) => each.fork === own.fork && each !== own));
+  }
+
   add(call: Call | Fork): void {
     this.own.add(call);
     if (!(call instanceof Call)) return;

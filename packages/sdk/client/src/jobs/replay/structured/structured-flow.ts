@@ -201,16 +201,17 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     return outcome;
   }
 
-  cancelBranches(scopes: readonly Scope[], reason: string, failure: Failure | undefined): void {
+  cancelBranches(scopes: readonly Scope[], reason: string, cause: Omit<BranchLoss, 'clock'>): void {
     if (scopes.length === 0 || this.context.isClosed) return;
     const error = canceledError(`the branch was canceled, because ${reason}`);
-    const loss = { clock: this.context.clock, failure };
+    const loss = { ...cause, clock: this.context.clock };
     for (const scope of scopes) this.cancel(scope, error, loss);
   }
 
   onCancelRequest(): void {
     this.cancelRequest.error = cancelRequestError(this.context.target.id);
     this.cancel(this.root, this.cancelRequest.error);
+    this.cancellations.preventUnbegun(this.turns.feed.request?.idle === true);
   }
 
   private cancel(scope: Scope, error: KvdError, loss?: BranchLoss): void {
