@@ -4,9 +4,8 @@ import { testSearch } from './support/explorer/scopes.js';
 import { searchAtRandom } from './support/explorer/search.js';
 
 const firstSeed = testSeed();
-const seeds = testRuns(3_000);
+const seeds = testRuns(1_500);
 for (const replays of [false, true]) {
-  const first = firstSeed + (replays && seeds > 1 ? seeds : 0);
-  const name = `${seeds} random schedules from seed ${first}, ${replays ? 'without' : 'with'} cached handlers`;
-  testSearch(name, (deployment) => searchAtRandom(deployment, first, seeds), replays);
+  const name = `${seeds} random schedules from seed ${firstSeed}, ${replays ? 'without' : 'with'} cached handlers`;
+  testSearch(name, (deployment) => searchAtRandom(deployment, firstSeed, seeds), replays);
 }

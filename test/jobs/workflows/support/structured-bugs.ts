@@ -15,7 +15,7 @@ const skipCanceling = (method: string) => (): (() => void) =>
   wrap(
     StructuredFlow.prototype,
     'cancelBranches',
-    (cancel) => (scopes, reason, failure) => cancel(reason.includes(method) ? [] : scopes, reason, failure),
+    (cancel) => (scopes, reason, cause) => cancel(reason.includes(method) ? [] : scopes, reason, cause),
   );
 
 const admitNewCalls = (afterRequest: boolean) => (): (() => void) =>
@@ -106,7 +106,7 @@ export const STRUCTURED_BUGS: readonly PlantedBug[] = [
       wrap(StructuredFlow.prototype, 'onSettled', (onSettled, flow) => (call) => {
         onSettled(call);
         if (call.failure && scopeOf(call).own.size > 0)
-          flow.cancelBranches([scopeOf(call)], 'of a bug', undefined);
+          flow.cancelBranches([scopeOf(call)], 'of a bug', { scope: scopeOf(call), failure: undefined });
       }),
   },
   {

@@ -53,7 +53,11 @@ export class Interpreter {
       case 'step':
         return input + (await this.step(job, run, path, program.timesOut && this.hasSlowSteps));
       case 'transaction':
-        await oracle.observeCall(run, path, job.transact(path, op.add(COUNTERS + path, 1)));
+        await oracle.observeCall(
+          run,
+          path,
+          job.transact(path, op.add(`${COUNTERS}${path}.${oracle.inputOf(run.job)}`, 1)),
+        );
         return input;
       case 'sleep':
         await job.sleep(path, SLEEP_MS);
@@ -113,7 +117,7 @@ export class Interpreter {
   private step(job: Job, run: Run, path: string, timesOut = false, undoes?: string): Promise<string> {
     const task = async ({ idempotencyKey, signal }: StepContext): Promise<string> => {
       if (timesOut) await this.timeOut(run, path, idempotencyKey, signal);
-      await this.perform(job, run, path, idempotencyKey, signal);
+      await this.perform(job, run, path, idempotencyKey, signal, undoes);
       if (undoes !== undefined) this.oracle.onUndone(undoes);
       return idempotencyKey;
     };
@@ -131,7 +135,14 @@ export class Interpreter {
     throw signal.reason;
   }
 
-  private async perform(job: Job, run: Run, path: string, key: string, signal: AbortSignal): Promise<void> {
+  private async perform(
+    job: Job,
+    run: Run,
+    path: string,
+    key: string,
+    signal: AbortSignal,
+    undoes?: string,
+  ): Promise<void> {
     this.oracle.onEffectBegun(run, path);
     const ending = await new Promise<Ending>((resolve) => {
       const end = (how: Ending): void => {
@@ -143,7 +154,7 @@ export class Interpreter {
     });
     // Only a request that was turned away is known to have had no effect.
     if (ending === 'postpones') return job.release({ delayMs: DELAY_MS });
-    this.oracle.onEffect(run, path, key);
+    this.oracle.onEffect(run, path, key, undoes);
     if (ending === 'fails') throw new PermanentError(`${path} has failed`);
     if (ending === 'throws') throw new Error(`${path} has thrown`);
     if (ending === 'stops') throw signal.reason;

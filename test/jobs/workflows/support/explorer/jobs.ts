@@ -1,5 +1,5 @@
 /** What an operator can see of the jobs of a trial: their states, their timers, and which children they are waiting for. */
-import type { JobState, WaitRecord } from '@kvd/protocol';
+import { CANCEL_REQUEST, type JobState, type WaitRecord } from '@kvd/protocol';
 import type { Program } from './programs.js';
 
 export const QUEUES = ['parents', 'workflows', 'plain'] as const;
@@ -19,8 +19,11 @@ export interface ObservedJob extends JobData {
   /** Tells apart the jobs that have had the same id. */
   readonly number: number;
   state: JobState | 'deleted';
+  hasCompleted: boolean;
   /** How often it has been dispatched. */
   dispatches: number;
+  /** How often that was when its parent asked it to cancel, or infinity. */
+  dispatchesAtFinalRequest: number;
   /** The job that has called it, and whether that call is pending. */
   parent: ObservedJob | undefined;
   isAwaited: boolean;
@@ -69,6 +72,7 @@ export class Jobs {
     if (kind === 'wait') return this.onWaitChanged(job, key, name ?? '', value);
     if (value === undefined) return;
     job.state = STATES[kind] ?? job.state;
+    job.hasCompleted ||= kind === 'done';
     if (kind === 'running') job.dispatches += 1;
     if (kind === 'later') this.timers.set(key, Number.parseInt(id, 10));
   }
@@ -77,11 +81,25 @@ export class Jobs {
     const { data } = JSON.parse(record) as { readonly data: JobData };
     const number = this.all.length;
     const links = { parent: undefined, isAwaited: false };
-    this.all.push({ ...data, ...links, queue, id, number, state: 'waiting', dispatches: 0 });
+    this.all.push({
+      ...data,
+      ...links,
+      queue,
+      id,
+      number,
+      state: 'waiting',
+      dispatches: 0,
+      dispatchesAtFinalRequest: Infinity,
+      hasCompleted: false,
+    });
   }
 
   private onWaitChanged(parent: ObservedJob, key: string, name: string, value: string | undefined): void {
-    const { sinceMs, endMs, untilMs, child } = JSON.parse(value ?? '{}') as WaitRecord;
+    const { sinceMs, endMs, untilMs, child, final } = JSON.parse(value ?? '{}') as WaitRecord;
+    if (name === CANCEL_REQUEST)
+      parent.dispatchesAtFinalRequest = final
+        ? Math.min(parent.dispatchesAtFinalRequest, parent.dispatches)
+        : Infinity;
     const isPending = sinceMs !== undefined && endMs === undefined;
     if (isPending && untilMs !== undefined) this.timers.set(key, untilMs);
     for (const job of this.all) if (job.parent === parent && job.path === name) job.isAwaited = false;

@@ -23,6 +23,8 @@ export interface Run {
   /** The calls and forks that have not settled, and the compensations among them. */
   readonly pending: Set<string>;
   readonly compensations: Set<string>;
+  /** The effects that it has begun. */
+  readonly begun: Set<string>;
   /** The branches that each fork has canceled, and the calls that were pending in those. */
   readonly losers: Map<string, readonly string[]>;
   readonly lostCalls: Set<string>;
@@ -53,6 +55,7 @@ export class Oracle {
   /** By path, and then by input. */
   private readonly keys = new Map<string, Map<string, string>>();
   private readonly committed = new Set<string>();
+  private readonly superseded = new Set<ObservedJob>();
   private readonly undoneKeys = new Set<string>();
 
   constructor(
@@ -89,6 +92,7 @@ export class Oracle {
     const sets = {
       pending: new Set<string>(),
       compensations: new Set<string>(),
+      begun: new Set<string>(),
       lostCalls: new Set<string>(),
     };
     const run: Run = { job, isAbandoned, ...sets, losers: new Map() };
@@ -101,10 +105,7 @@ export class Oracle {
     try {
       return await call;
     } finally {
-      if (this.isLive(run)) {
-        run.pending.delete(path);
-        this.of(run.job).interrupted.delete(path);
-      }
+      if (this.isLive(run)) run.pending.delete(path);
     }
   }
 
@@ -129,8 +130,10 @@ export class Oracle {
   onEffectBegun(run: Run, path: string): void {
     const facts = this.of(run.job);
     this.trace.push(`  ${path} begins`);
+    run.begun.add(path);
+    const wasInterrupted = facts.interrupted.delete(path);
     if (path.endsWith('.undo')) facts.hasCompensated = true;
-    else if ((facts.isCanceled || isInLoser(run, path)) && !facts.interrupted.has(path))
+    else if ((facts.isCanceled || isInLoser(run, path)) && !wasInterrupted)
       this.report(1, `${path} begins after its cancellation`);
   }
 
@@ -145,17 +148,22 @@ export class Oracle {
       this.report(1, `transaction ${path} begins after its cancellation`);
   }
 
-  onEffect({ job }: Run, path: string, key: string): void {
-    const keys = this.keys.get(path) ?? new Map<string, string>();
-    if ((keys.get(job.input) ?? key) !== key)
-      this.report(2, `${path} happens under a second idempotency key`);
-    this.keys.set(path, keys.set(job.input, key));
+  /** A `from` has asked to repeat all that a superseded job does, so its effects do not count as those of its successor. */
+  inputOf(job: ObservedJob): string {
+    return this.superseded.has(job) ? `superseded ${job.number}` : job.input;
   }
 
-  onCommitted(path: string): void {
-    const job = this.jobs.all.findLast((each) => isWithin(path, each.path));
-    const effect = `${path}. ${job?.input}`;
-    if (this.committed.has(effect)) this.report(2, `transaction ${path} commits twice`);
+  /** A compensation for another key is another effect. */
+  onEffect({ job }: Run, path: string, key: string, undoes = ''): void {
+    const input = this.inputOf(job) + undoes;
+    const keys = this.keys.get(path) ?? new Map<string, string>();
+    if ((keys.get(input) ?? key) !== key) this.report(2, `${path} happens under a second idempotency key`);
+    this.keys.set(path, keys.set(input, key));
+  }
+
+  /** `effect` is the path of the transaction, followed by the input of its job. */
+  onCommitted(effect: string): void {
+    if (this.committed.has(effect)) this.report(2, `transaction ${effect} commits twice`);
     this.committed.add(effect);
   }
 
@@ -170,12 +178,13 @@ export class Oracle {
 
   // What happens to the jobs
 
-  /** The job's attempt has ended without its handler. `running` are the paths of its activities. */
-  onInterrupted(job: ObservedJob, running: readonly string[]): void {
+  /** The job's attempt has ended without its handler. */
+  onInterrupted(job: ObservedJob): void {
     const { run, interrupted, isCanceled, dispatchesBefore } = this.of(job);
     if (job.queue === 'plain') return;
     const wasCanceledEarlier = isCanceled && dispatchesBefore < job.dispatches;
-    for (const path of wasCanceledEarlier ? running : (run?.pending ?? [])) interrupted.add(path);
+    for (const path of run?.pending ?? [])
+      if (!wasCanceledEarlier || run?.begun.has(path)) interrupted.add(path);
   }
 
   onCancelAccepted(job: ObservedJob): void {
@@ -187,6 +196,7 @@ export class Oracle {
   onRetried(job: ObservedJob, method: 'retry' | 'retryAll', repeated: readonly string[] = []): void {
     const isRepeated = (path: string): boolean => repeated.some((call) => isWithin(path, call));
     for (const path of this.keys.keys()) if (isRepeated(path)) this.keys.delete(path);
+    for (const each of this.jobs.all) if (isRepeated(each.path)) this.superseded.add(each);
     for (const effect of this.committed) if (isRepeated(effect)) this.committed.delete(effect);
     this.of(job).isDetached = true;
     if (method === 'retryAll') return;
@@ -196,6 +206,10 @@ export class Oracle {
       facts.isRequested = false;
       facts.isCanceled = facts.isCanceledByParent;
     }
+  }
+
+  wasRetriedAlone(job: ObservedJob): boolean {
+    return this.of(job).isDetached;
   }
 
   /** The manual asks for `from` only after a compensation. */
@@ -222,6 +236,7 @@ export class Oracle {
     for (const job of this.jobs.all) {
       const { parent, path, state } = job;
       const facts = this.of(job);
+      if (state === 'suspended') facts.interrupted.clear();
       if (parent !== undefined && !facts.isDetached) {
         const { isCanceled, run } = this.of(parent);
         const hasLost = run?.lostCalls.has(path) === true && (job.isAwaited || state === 'failed');
@@ -237,11 +252,11 @@ export class Oracle {
     const active = [...running];
     const scopes: string[] = [];
     for (const job of this.jobs.all) {
-      const { run, isCanceled, isCanceledByParent, dispatchesBefore } = this.of(job);
+      const { run, isCanceled, isCanceledByParent } = this.of(job);
       if (job.state === 'failed' || job.state === 'done' || job.state === 'deleted') continue;
       active.push(...(run?.compensations ?? []));
       // The manual says that only a parent ends the delay of a job, and not one that the job has begun after its cancellation.
-      const mayWait = !isCanceledByParent || dispatchesBefore < job.dispatches;
+      const mayWait = !isCanceledByParent || job.dispatchesAtFinalRequest < job.dispatches;
       if (job.state === 'delayed' && mayWait) active.push(job.path);
       else if (isCanceled) scopes.push(job.path);
       else if (run !== undefined)

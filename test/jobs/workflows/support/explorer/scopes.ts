@@ -8,7 +8,7 @@ import { type Bounds, type Scope, type Search, searchAll } from './search.js';
 process.removeAllListeners('warning');
 Error.stackTraceLimit = 1;
 
-const CHILD: Program = { type: 'child', hasId: true };
+const CHILD = { type: 'child', hasId: true } as const;
 const STEPS: Grammar = { leaves: [STEP], wrappers: [], combinators: ['sequence', 'all'] };
 const WRAPPED_STEPS: Grammar = { ...FULL_GRAMMAR, leaves: [STEP], combinators: [] };
 const STEPS_AND_CHILDREN: Grammar = { ...FULL_GRAMMAR, leaves: [STEP, CHILD] };
@@ -21,17 +21,37 @@ function upTo(total: number, limits: Partial<Bounds> = {}): Bounds {
   return { total, intervention: total, failure: total, order: total, ...limits };
 }
 
+const fork = (type: 'sequence' | 'all' | 'race', ...parts: Program[]): Program => ({ type, parts });
+const SAGA: Program = { type: 'saga', body: STEP };
+const NESTED_POOLS = fork('all', fork('all', STEP, STEP), fork('sequence', STEP, STEP));
+
 export const SMALL_SCOPES: readonly Scope[] = [
+  scope('a step and then a child', [fork('sequence', STEP, CHILD)], upTo(2, { intervention: 1, order: 0 })),
   scope('one call', programsOf(FULL_GRAMMAR, 1), upTo(2)),
   scope('a step', [STEP], upTo(3, { failure: 0 })),
+  scope('a saga', [SAGA], upTo(2, { intervention: 0 })),
   scope('two steps or children', programsOf(STEPS_AND_CHILDREN, 2), upTo(1)),
   scope('a step in two sagas or workflows', programsOf(WRAPPED_STEPS, 3), upTo(1, { intervention: 0 })),
+  scope('nested pools', [NESTED_POOLS], upTo(2, { intervention: 0, failure: 1, order: 1 })),
 ];
 
-export const LARGE_SCOPES: readonly Scope[] = [
-  scope('one call', programsOf(FULL_GRAMMAR, 1), upTo(3)),
+/** The large scopes have two test files, which can run in parallel. */
+export const DEEP_SCOPES: readonly Scope[] = [
+  scope(
+    'a step, a transaction or a child',
+    [STEP, { type: 'transaction' }, CHILD],
+    upTo(3, { failure: 1, order: 0 }),
+  ),
+  scope('a child workflow', [{ ...CHILD, body: STEP }], upTo(3, { intervention: 2, failure: 1, order: 0 })),
+];
+
+export const WIDE_SCOPES: readonly Scope[] = [
   scope('two calls', programsOf(FULL_GRAMMAR, 2), upTo(1)),
-  scope('two steps or children', programsOf(STEPS_AND_CHILDREN, 2), upTo(2, { intervention: 1, failure: 1 })),
+  scope(
+    'two steps or children',
+    programsOf(STEPS_AND_CHILDREN, 2),
+    upTo(2, { intervention: 1, failure: 1, order: 0 }),
+  ),
   scope('a step in two sagas or workflows', programsOf(WRAPPED_STEPS, 3), upTo(1)),
   scope('four steps', programsOf(STEPS, 4), upTo(2, { intervention: 0, failure: 1, order: 1 })),
 ];

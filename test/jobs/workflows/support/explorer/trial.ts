@@ -3,7 +3,7 @@
  * Afterward an operator repairs the job as the manual says.
  */
 import type { JobHistoryEvent, KvdClient } from '@kvd/client';
-import { type KvdError, op } from '@kvd/protocol';
+import { baseNameOf, type KvdError, op } from '@kvd/protocol';
 import type { Deployment } from './deployment.js';
 import {
   ATTEMPT_TIMEOUT_MS,
@@ -87,7 +87,7 @@ class Trial {
     const root = this.jobs.at(ROOT) as ObservedJob;
     for (let round = 0; round < REPAIRS_MAX && root.state === 'failed'; round += 1)
       await this.repair(root, round);
-    if (root.state !== 'done') {
+    if (!root.hasCompleted) {
       const { error = '' } = (await cluster.until(this.kv.queue('parents').get(ROOT))) ?? {};
       oracle.report(4, `the job is still ${root.state}. ${error.split('\n')[0]}`);
     }
@@ -173,22 +173,17 @@ class Trial {
 
   private ending(activity: Activity, ending: Ending): Choice {
     const run = (): void => {
-      if (ending === 'postpones') this.interrupt([activity.run.job]);
+      if (ending === 'postpones') this.oracle.onInterrupted(activity.run.job);
       activity.end(ending);
     };
     return { label: `${activity.path} ${ending}`, run };
-  }
-
-  private interrupt(jobs: readonly ObservedJob[]): void {
-    const running = [...this.interpreter.activities].map(({ path }) => path);
-    for (const job of jobs) this.oracle.onInterrupted(job, running);
   }
 
   private async advance(ms: number): Promise<void> {
     const running = this.jobs.inState('running');
     this.cluster.wallMs += Math.max(0, ms);
     await this.cluster.fireTimers();
-    this.interrupt(running.filter(({ state }) => state !== 'running'));
+    for (const job of running) if (job.state !== 'running') this.oracle.onInterrupted(job);
   }
 
   private failures(): Choice[] {
@@ -206,6 +201,8 @@ class Trial {
   private async timeOut(): Promise<void> {
     await this.deployment.reportStarts();
     await this.advance(2 * ATTEMPT_TIMEOUT_MS);
+    // Even without a backoff, the next attempt is due only in the next ms.
+    await this.advance(1);
   }
 
   private async interventions(): Promise<Choice[]> {
@@ -258,7 +255,9 @@ class Trial {
   private async retry(job: ObservedJob, from?: string): Promise<boolean> {
     const history = from === undefined ? [] : await this.historyOf(job);
     const forgotten = history.slice(history.findIndex(({ name }) => name === from));
-    const repeated = forgotten.filter(({ outcome }) => outcome === 'done').map(({ name }) => name);
+    const repeated = forgotten
+      .filter(({ outcome }) => outcome === 'done')
+      .map(({ name }) => baseNameOf(name));
     // A child that is still pending would have had its outcome later.
     const pending = this.jobs.all.filter(
       (each) => from !== undefined && each.parent === job && each.isAwaited,
@@ -282,15 +281,32 @@ class Trial {
   }
 
   private async replaceWorker(queue: QueueName, how: 'lost' | 'closed'): Promise<void> {
-    const running = this.jobs.inState('running', queue);
     this.hasLostWorker ||= how === 'lost';
-    this.interrupt(running);
+    for (const job of this.jobs.inState('running', queue)) this.oracle.onInterrupted(job);
     await this.deployment.replaceWorker(queue, how);
+  }
+
+  /**
+   * An error says to drop the job that has the id of a child. Returns false if no job at or below this one has that error. A child
+   * that the same call has added, and that has only ended, must not need it.
+   */
+  private async freeIds(job: ObservedJob): Promise<boolean> {
+    let hasFreed = false;
+    for (const { name, outcome } of await this.historyOf(job)) {
+      const child = this.jobs.at(name);
+      if (child?.state !== 'done' && child?.state !== 'failed') continue;
+      if (outcome === 'failed') hasFreed = (await this.freeIds(child)) || hasFreed;
+      if (outcome !== 'duplicate' || (child.parent === job && !this.oracle.wasRetriedAlone(child))) continue;
+      await this.cluster.until(this.kv.queue(child.queue).drop(child.id));
+      hasFreed = true;
+    }
+    return hasFreed;
   }
 
   /** A plain retry, or else one from the first outcome, as its refusal suggests. If that has not helped, the children go first. */
   private async repair(job: ObservedJob, round: number): Promise<void> {
-    for (const { name, outcome } of round === 0 ? [] : await this.historyOf(job)) {
+    const beginsWithChildren = !(await this.freeIds(job)) && round > 0;
+    for (const { name, outcome } of beginsWithChildren ? await this.historyOf(job) : []) {
       const child = outcome === 'failed' ? this.jobs.at(name) : undefined;
       for (let each = 0; each < REPAIRS_MAX && child?.state === 'failed'; each += 1)
         await this.repair(child, each);

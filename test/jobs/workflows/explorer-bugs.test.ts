@@ -1,0 +1,21 @@
+/** The explorer's small scope finds a planted bug for each of its promises (docs/internals/WORKFLOWS.md, "The explorer"). */
+import t from 'tap';
+import { EXPLORER_BUGS } from './support/explorer/bugs.js';
+import { Deployment } from './support/explorer/deployment.js';
+import { SMALL_SCOPES } from './support/explorer/scopes.js';
+import { type Finding, searchAll } from './support/explorer/search.js';
+
+async function firstFinding(deployment: Deployment): Promise<Finding | undefined> {
+  for (const scope of SMALL_SCOPES)
+    for await (const finding of searchAll(deployment, scope)) if (finding !== undefined) return finding;
+  return undefined;
+}
+
+for (const { name, promise, plant } of EXPLORER_BUGS)
+  t.test(`finds the planted bug against promise ${promise}: ${name}`, async (t) => {
+    const deployment = new Deployment(false);
+    t.teardown(plant());
+    t.teardown(() => deployment.close());
+    const finding = await firstFinding(deployment);
+    t.equal(finding?.violation.promise, promise, `${finding?.program}: ${finding?.violation.message}`);
+  });

@@ -1,0 +1,47 @@
+/** A planted bug for each promise that the explorer checks. */
+import { Cancellations } from '../../../../../packages/sdk/client/src/jobs/replay/structured/cancellations.js';
+import { QueueIndex } from '../../../../../packages/store/state/src/queue/queue-index.js';
+import { JobOperations } from '../../../../../packages/store/state/src/queue/job-operations.js';
+import { wrap } from '../../../../../packages/verify/sim/src/bugs/patch.js';
+import type { Violation } from './oracle.js';
+
+export interface ExplorerBug {
+  readonly name: string;
+  readonly promise: Violation['promise'];
+  /** Returns the function that removes it. */
+  readonly plant: () => () => void;
+}
+
+export const EXPLORER_BUGS: readonly ExplorerBug[] = [
+  {
+    name: 'a transaction is sent after a request to cancel',
+    promise: 1,
+    plant: () => wrap(Cancellations.prototype, 'preventUnbegun', () => () => undefined),
+  },
+  {
+    name: 'a failed child expires while its parent can be retried',
+    promise: 2,
+    plant: () =>
+      wrap(QueueIndex.prototype, 'refreshRetention', (refresh, queue) => (id) => {
+        const restore = wrap(queue.waits, 'linkOf', () => () => undefined);
+        refresh(id);
+        restore();
+      }),
+  },
+  {
+    name: 'a canceled child keeps its backoff',
+    promise: 3,
+    plant: () =>
+      wrap(
+        JobOperations.prototype,
+        'run',
+        (run) => (operation) =>
+          run(operation.type === 'run-job-now' ? { ...operation, id: 'another job' } : operation),
+      ),
+  },
+  {
+    name: 'a retry does not take over the id of its own child',
+    promise: 4,
+    plant: () => wrap(JobOperations.prototype, 'enqueue', (enqueue) => (operation) => enqueue(operation)),
+  },
+];
