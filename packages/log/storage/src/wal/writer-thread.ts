@@ -2,6 +2,7 @@
  * A thread that makes the synced writes of one write-ahead log. In Node.js's thread pool they would wait behind the
  * application's own work, such as password hashes.
  */
+import { setImmediate } from 'node:timers';
 import { Worker } from 'node:worker_threads';
 
 /** The fields of a request, in shared memory. */
@@ -16,7 +17,7 @@ const OFFSET_BASE = 2 ** 30;
  * The size of the one shared buffer, of which only the pages in use take memory. Larger writes are made in parts. It is
  * never replaced, because the thread allocates too little ever to collect an old one.
  */
-const BUFFER_BYTES = 16 * 1024 * 1024;
+const BUFFER_BYTES = 4 * 1024 * 1024;
 
 /** A string, so that no bundler has to find a file. Waking up by shared memory is faster than by a message. */
 const PROGRAM = `
@@ -58,7 +59,8 @@ export class WriterThread {
     this.worker = new Worker(PROGRAM, { eval: true, workerData, execArgv: [], env: {} });
     this.worker.on('message', (result: number | string | null) => {
       if (result === null) this.isReady = true;
-      else if (typeof result === 'number') this.finish(null, result);
+      // Node.js delivers up to 1,000 messages in a row. If each began the next write, timers and other I/O would starve.
+      else if (typeof result === 'number') setImmediate(() => this.finish(null, result));
       else this.finish(new Error(result), 0);
     });
     this.worker.on('error', (error) => {
