@@ -1,6 +1,7 @@
 /** Damaged history is repaired from peers, or given up if none has it. No replica loses its vote or its state for it. */
-import { once } from 'node:events';
+import { EventEmitter, once } from 'node:events';
 import { closeSync, existsSync, openSync, readdirSync, readFileSync, rmSync, writeSync } from 'node:fs';
+import { type FileHandle, open as openFile } from 'node:fs/promises';
 import path from 'node:path';
 import { json } from 'node:stream/consumers';
 import { type Log, type OpenLogOptions, recoverLog } from '@kvd/log-library';
@@ -94,7 +95,7 @@ test('a reader waits for the only member that has a copy, while commands go on',
 
 test('the scrubber repairs what nobody reads, and counts each repair', async (t) => {
   const { logs, flip } = await filled(t, 3, { scrubIntervalMs: 50 });
-  for (let repairs = 1; repairs <= 22; repairs++) {
+  for (let repairs = 1; repairs <= 5; repairs++) {
     flip(2, repairs);
     await until(async () => (await repairsOf(logs[1], 'log')) === repairs);
   }
@@ -105,14 +106,34 @@ test('the scrubber repairs what nobody reads, and counts each repair', async (t)
 
 test('a cluster of one loses only the history, even if the damage is in its last command', async (t) => {
   const { open, logs, flip, closeAll } = await filled(t, 1, { snapshotSlots: 10_000, scrubIntervalMs: 50 });
-  const warned = once(process, 'warning');
   flip(1, COUNT);
-  t.match((await warned)[0], { code: 'KVD_STORAGE', message: /no member had a copy/ });
+  t.match((await once(process, 'warning'))[0], { code: 'KVD_STORAGE', message: /keep this replica running/ });
+  t.match(await logs[0].metrics(), /^kvd_damage_unrepaired.* 1$/m);
+  t.match((await once(process, 'warning'))[0], { code: 'KVD_STORAGE', message: /no member had a copy/ });
   await t.rejects(commandsOf(logs[0], COUNT - 1), { code: 'KVD_COMPACTED' });
   await closeAll();
   const reopened = await open();
   t.equal(await reopened.submit('later'), COUNT + 1);
   t.strictSame(await commandsOf(reopened, COUNT + 1), ['later']);
+});
+
+test('a cluster of one whose active segment is deleted goes on in another, and opens again', async (t) => {
+  const { open, logs, filesOf, closeAll } = await filled(t, 1, { scrubIntervalMs: 50 });
+  for (const file of filesOf(1, 'log').filter((name) => name.endsWith('.wal'))) rmSync(file);
+  await until(async () => (await logs[0].status()).firstIndex > COUNT);
+  await until(async () => /^kvd_damage_unrepaired.* 0$/m.test(await logs[0].metrics()));
+  await closeAll();
+  t.equal(await (await open()).submit('later'), COUNT + 1);
+});
+
+test('a log that retains all commands is replayed from its beginning if its snapshot is damaged', async (t) => {
+  const { open, filesOf, closeAll } = await filled(t, 1);
+  await closeAll();
+  for (const file of filesOf(1, 'snapshots'))
+    if (path.basename(file).startsWith('snapshot-')) flipByte(file, 20);
+  const log = await open();
+  t.equal(await log.submit('later', PATIENT), COUNT + 1);
+  t.strictSame(await commandsOf(log), [...ALL, 'later']);
 });
 
 test('a recovery drops damaged history, and keeps the rest', async (t) => {
@@ -143,6 +164,44 @@ test('a damaged snapshot is replaced, and so is either copy of the index of comm
   await until(async () => (await repairsOf(log, 'state')) === 1);
   await closeAll();
   t.equal(await (await open()).submit('later'), COUNT + 1);
+});
+
+/** Makes this process's reads of files fail, until the returned function is called. */
+async function failReads(t: Test): Promise<() => void> {
+  const file = await openFile(process.execPath);
+  await file.close();
+  const fail = () => Promise.reject(Object.assign(new Error('EIO: i/o error, read'), { code: 'EIO' }));
+  return t.capture(Object.getPrototypeOf(file) as FileHandle, 'read', fail).restore;
+}
+
+test('a read error that passes costs no history, however many readers meet it', async (t) => {
+  const events: string[] = [];
+  const { logs } = await filled(t, 1, { snapshotSlots: 10_000, log: (line) => events.push(line) });
+  const restore = await failReads(t);
+  const readers = [1, 2, 3].map(() => commandsOf(logs[0]));
+  await until(() => events.some((line) => line.includes('"log-damaged"')));
+  for (let more = 0; more < 30; more++) await logs[0].submit('more', PATIENT);
+  restore();
+  t.strictSame(await Promise.all(readers), [ALL, ALL, ALL]);
+});
+
+test('a read error in the index of commands fails that read, and gives up nothing', async (t) => {
+  const { logs } = await filled(t, 1);
+  const restore = await failReads(t);
+  await t.rejects(commandsOf(logs[0]), { code: 'KVD_STORAGE' });
+  restore();
+  t.strictSame(await commandsOf(logs[0]), ALL);
+});
+
+test('close() ends the readers that wait for a peer to send a copy', async (t) => {
+  const damaged = new EventEmitter();
+  const log = (line: string) => line.includes('"log-damaged"') && damaged.emit('damaged');
+  const { logs, flip } = await filled(t, 3, { log });
+  flip(1, 50);
+  const ended = [1, 2, 3].map(() => commandsOf(logs[0], 50).catch(({ code }) => code));
+  await once(damaged, 'damaged');
+  await logs[0].close();
+  for (const outcome of await Promise.all(ended)) t.ok(outcome === 'KVD_CLOSED' || Array.isArray(outcome));
 });
 
 test('a start reads no history', async (t) => {

@@ -209,6 +209,8 @@ export interface ReplicaListeners {
   readonly onStateWork?: (work: 'snapshot' | 'reload') => (error: Error | null) => void;
   /** Called when damaged data is replaced. A repair may be reported twice in a row, with the same reason. */
   readonly onRepair?: (part: 'state' | 'history', reason: string) => void;
+  /** Called when damaged slots begin to wait for a copy, and with null when none does any more. */
+  readonly onUnrepairedDamage?: (message: string | null) => void;
   /** Called when damaged slots have been truncated, because no member had a copy. */
   readonly onHistoryLost?: (message: string) => void;
   /** Called for a message that a peer's host sent with sendToHost(). `body` is a view on the received frame. */

@@ -27,6 +27,6 @@ export { DIGEST_SLOTS } from './state/divergence-detector.js';
 export * from './wire/batch.js';
 export * from './wire/log-codec.js';
 export * from './wire/peer-codec.js';
-export { HistoryRepairer, UnrepairedError } from './log/history-repairer.js';
+export { UnrepairedError } from './log/history-repairer.js';
 export { SLOW_WRITE_MS } from './log/disk-prober.js';
 export { LEADER_HOLD_DOWN_MS } from './sites/hold-down.js';

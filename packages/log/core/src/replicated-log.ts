@@ -202,6 +202,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       node,
       logDriver,
       neighbors,
+      versions,
       tracer,
       toTicks,
       isStopped,
@@ -609,6 +610,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.stopped = true;
     this.requests.failAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message);
     this.stateManager.close();
+    this.repairer.close();
     this.onStopped();
   }
 }

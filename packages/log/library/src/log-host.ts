@@ -280,6 +280,10 @@ export class LogHost<Command, Result> {
         onRepair: (part, reason) => {
           if (part !== 'state' || !this.#hasStateFailedOnFullDisk) this.#markers.recordRepair(part, reason);
         },
+        onUnrepairedDamage: (message) => {
+          this.#metrics.log.counts.hasUnrepairedDamage = message !== null;
+          if (message !== null) process.emitWarning(message, { code: 'KVD_STORAGE' });
+        },
         onHistoryLost: (message) => {
           this.#markers.recordRepair('history', message);
           process.emitWarning(message, { code: 'KVD_STORAGE' });

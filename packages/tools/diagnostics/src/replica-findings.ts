@@ -177,7 +177,7 @@ function* checkDisk(replica: ReplicaHealth, { availableVoters }: ClusterHealthCo
     const date = new Date(numberIn(repair, 'atMs')).toISOString().slice(0, 10);
     yield warning(
       id,
-      `Replica ${id} found its ${stringIn(repair, 'part')} corrupted on ${date}, and repaired it: ${stringIn(repair, 'reason')}. Its disk may fail soon, so check it. To clear this warning, delete the file repairs in its data directory.`,
+      `Replica ${id} found its ${stringIn(repair, 'part').replace('history', 'log')} corrupted on ${date}, and has recovered: ${stringIn(repair, 'reason')}. Its disk may fail soon, so check it. To clear this warning, delete the file repairs in its data directory.`,
     );
   }
   // `load` has the disk measurements, if the caller fetched them. Free space 0 means unknown.

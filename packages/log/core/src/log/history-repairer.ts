@@ -3,12 +3,12 @@
  * slots goes through here, and waits for one *round* if it meets damage: a scan of one page, and a request to each
  * connected peer in turn. What a round leaves is tried again every second.
  *
- * Rule: slots are lost only if every member has said twice in a row that it has no copy. (L12)
+ * Rule: slots are lost only if every member has said for five seconds on end that it has no copy. (L12)
  * Why: a member that is down may have the only one, and a read error may pass. Lost slots are then truncated, which
  *   waits until Paxos allows it (S9).
  */
 import { type LogEntry, type ReplicaId, RetransmitTimer, type Slot } from '@kvd/paxos';
-import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX } from '@kvd/protocol/base';
+import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, supports } from '@kvd/protocol/base';
 import type { DamagedSlot, Done, LogHistory } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
 import { checksumOfValue } from '../wire/log-codec.js';
@@ -16,7 +16,7 @@ import type { MessageOf } from '../wire/peer-messages.js';
 
 const RETRY_MS = 1_000;
 const PEER_TIMEOUT_MS = 10_000;
-const REFUSALS_UNTIL_LOST = 2;
+const REFUSED_UNTIL_LOST_MS = 5_000;
 /** Further damage waits for the next read or scrub. */
 const UNREPAIRED_PAGES_MAX = 1024;
 
@@ -36,8 +36,9 @@ interface Unrepaired {
   readonly fromSlot: Slot;
   readonly throughSlot: Slot;
   readonly error: UnrepairedError;
-  /** The number of consecutive rounds in which every member has answered. */
-  readonly refusals: number;
+  /** The tick since which every member has answered in every round. */
+  readonly refusedSince: number | null;
+  readonly isLost: boolean;
 }
 
 interface Round {
@@ -64,6 +65,7 @@ export interface HistoryRepairerDependencies
     | 'node'
     | 'logDriver'
     | 'neighbors'
+    | 'versions'
     | 'traffic'
     | 'tracer'
     | 'toTicks'
@@ -80,8 +82,10 @@ export class HistoryRepairer {
   private readonly queue: { readonly fromSlot: Slot; readonly done: () => void }[] = [];
   private isBusy = false;
   private round: Round | null = null;
+  private ticks = 0;
   private idleTicks = 0;
   private reportedThrough: Slot = 0;
+  private hasReportedUnrepaired = false;
   /** The peers for which a page is being read. */
   private readonly serving = new Set<ReplicaId>();
 
@@ -89,9 +93,7 @@ export class HistoryRepairer {
 
   /** The last slot of each page of which no member has a copy. */
   get lostSlots(): readonly Slot[] {
-    return this.unrepaired.flatMap(({ refusals, throughSlot }) =>
-      refusals >= REFUSALS_UNTIL_LOST ? throughSlot : [],
-    );
+    return this.unrepaired.flatMap(({ isLost, throughSlot }) => (isLost ? throughSlot : []));
   }
 
   /** True if a read of this slot would fail with an UnrepairedError. */
@@ -106,7 +108,9 @@ export class HistoryRepairer {
       ports.log.read(fromSlot, throughSlot, bytesMax, (error, entries) =>
         error === null ? done(null, entries) : onError(error),
       );
-    const fail = (error: Error): void => done(this.unrepairedAt(fromSlot)?.error ?? error, []);
+    // A member of an earlier release never answers, so a reader would wait until that one is upgraded.
+    const mayWait = (): boolean => supports(this.deps.versions.current, 'history-repair');
+    const fail = (error: Error): void => done((mayWait() && this.unrepairedAt(fromSlot)?.error) || error, []);
     read((error) => {
       if (ports.log.history === undefined || logDriver.hasFailed || this.awaitsRepair(fromSlot)) fail(error);
       else this.repair(fromSlot, () => read(fail));
@@ -121,8 +125,13 @@ export class HistoryRepairer {
 
   tick(): void {
     const { logDriver, neighbors, toTicks } = this.deps;
+    this.ticks += 1;
     if (this.unrepaired.length > 0)
-      this.unrepaired = this.unrepaired.filter(({ throughSlot }) => throughSlot > logDriver.truncatedThrough);
+      this.unrepaired = this.unrepaired
+        .filter(({ throughSlot }) => throughSlot > logDriver.truncatedThrough)
+        // What a failed disk has answered proves nothing.
+        .map((each) => (logDriver.hasFailed ? { ...each, refusedSince: null, isLost: false } : each));
+    this.reportUnrepaired();
     const { round } = this;
     if (round?.request) {
       const { request } = round;
@@ -133,6 +142,11 @@ export class HistoryRepairer {
     this.idleTicks = this.isBusy || this.unrepaired.length === 0 ? 0 : this.idleTicks + 1;
     if (this.idleTicks >= toTicks(RETRY_MS))
       for (const { fromSlot } of this.unrepaired) this.repair(fromSlot);
+  }
+
+  /** Ends the reads that wait for a peer or for their turn. The replica has stopped. */
+  close(): void {
+    if (this.round?.request) this.round.done();
   }
 
   /** Called when the truncation through this slot has been decided. */
@@ -178,6 +192,7 @@ export class HistoryRepairer {
     );
     round.request = null;
     const proceed = (): void => {
+      if (this.deps.isStopped()) return round.done();
       const next = round.missing.find(({ slot }) => slot > Math.max(throughSlot, fromSlot));
       if (next !== undefined) return this.ask(round, from, next.slot);
       round.answered.push(from);
@@ -194,6 +209,17 @@ export class HistoryRepairer {
       round.missing = round.missing.filter(({ slot }) => !slots.has(slot));
       proceed();
     });
+  }
+
+  private reportUnrepaired(): void {
+    const [first] = this.unrepaired;
+    if (this.hasReportedUnrepaired === (first !== undefined)) return;
+    this.hasReportedUnrepaired = first !== undefined;
+    this.deps.ports.listeners?.onUnrepairedDamage?.(
+      first === undefined
+        ? null
+        : `${first.error.message}; keep this replica running until it has repaired that or given it up, and start any member that is down`,
+    );
   }
 
   private get history(): LogHistory {
@@ -216,19 +242,19 @@ export class HistoryRepairer {
   private beginNext(): void {
     const next = this.isBusy ? undefined : this.queue.shift();
     if (next === undefined) return;
-    const { logDriver, neighbors, tracer } = this.deps;
+    const { logDriver, neighbors, tracer, isStopped } = this.deps;
     const fromSlot = Math.max(next.fromSlot, logDriver.truncatedThrough + 1);
     const end = (): void => {
       this.isBusy = false;
       this.round = null;
       next.done();
-      if (this.deps.isStopped()) return;
       this.beginNext();
-      this.deps.onProgress();
+      if (!isStopped()) this.deps.onProgress();
     };
+    if (isStopped()) return end();
     this.isBusy = true;
     this.history.scan(fromSlot, this.endOfPage(fromSlot), PAGE_BYTES_MAX, (error, page) => {
-      if (error !== null || this.deps.isStopped()) return end();
+      if (error !== null || isStopped()) return end();
       const [first] = page.damaged;
       if (first !== undefined && !this.awaitsRepair(first.slot))
         tracer.event('warn', 'log-damaged', {
@@ -286,7 +312,7 @@ export class HistoryRepairer {
     throughSlot: Slot,
     reason: string,
   ): void {
-    const { identity, node, ports, tracer } = this.deps;
+    const { identity, node, ports, tracer, toTicks } = this.deps;
     if (repaired.length > 0) {
       tracer.event('info', 'log-repaired', { slot: Math.min(...repaired), slots: repaired.length });
       ports.listeners?.onRepair?.('history', `${reason}; it was copied from a peer`);
@@ -306,11 +332,13 @@ export class HistoryRepairer {
     const isRefused = members.every(
       ({ replicaId }) => replicaId === identity.replicaId || answered.includes(replicaId),
     );
+    const refusedSince = isRefused ? (earlier?.refusedSince ?? this.ticks) : null;
     this.unrepaired.push({
       fromSlot: first.slot,
       throughSlot: last.slot,
       error: new UnrepairedError(first.reason, answered.length > 0),
-      refusals: isRefused ? (earlier?.refusals ?? 0) + 1 : 0,
+      refusedSince,
+      isLost: refusedSince !== null && this.ticks - refusedSince >= toTicks(REFUSED_UNTIL_LOST_MS),
     });
   }
 }

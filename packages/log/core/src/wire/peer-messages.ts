@@ -322,7 +322,7 @@ export const REPLICA_MESSAGES = {
   'cannot-lead': [35, {}],
   /** Precedes the last chunk of a snapshot on which a majority has agreed (rule S12). Requires cluster version 11. */
   'snapshot-agreed': [36, { snapshotId }],
-  /** Asks for copies of chosen slots that are damaged in the sender's log. Requires cluster version 11, as does the reply. */
+  /** Asks for copies of chosen slots that are damaged in the sender's log. Only for a peer that supports cluster version 11. */
   'repair-request': [37, { fromSlot: slot, throughSlot: slot }],
   /** `copies` are all that the sender has intact of these slots, which may be fewer than were requested. */
   'repair-reply': [

@@ -1,8 +1,8 @@
 /**
  * Verifies a replica's Paxos log at startup (ARCHITECTURE, "The log"). One pass over the log's database shows whether
  * it still has every write that the replica acknowledged, or may have lost a promise. It never repairs, and reads no
- * history (WAL.md, rule L9). On a real disk
- * it runs in a child process (verify-main.ts), because LevelDB may crash on a corrupt table.
+ * history (WAL.md, rule L9). On a real disk it runs in a child process (verify-main.ts), because LevelDB may crash on a
+ * corrupt table.
  *
  * Each batch of the database stores a numbered marker: a commit record that lists the log entries and other records in that
  * batch. A marker owns a record until a later batch replaces or deletes the record (marker-series.ts). `acknowledged`

@@ -29,6 +29,7 @@ interface Counts {
   entries: number;
   bytes: number;
   readonly failures: Record<StorePart, number>;
+  hasUnrepairedDamage: boolean;
 }
 
 /** The values of the label of `kvd_role`. `founding` means that the replica is bootstrapping a new cluster. */
@@ -46,6 +47,7 @@ export class LogMetrics implements Omit<StorageObserver, 'onLogWriteStart'> {
     entries: 0,
     bytes: 0,
     failures: { log: 0, state: 0 },
+    hasUnrepairedDamage: false,
   };
   readonly logWrites = new Histogram(
     'kvd_log_write_seconds',
@@ -195,6 +197,11 @@ function scrapedMetrics(sources: LogMetricSources, counts: Counts): Metric<LogSt
             diskSpace().repairs.filter(({ part }) => (part === 'history' ? 'log' : part) === name),
           ),
         ),
+    ],
+    [
+      'kvd_damage_unrepaired',
+      '1 while damaged slots of the log wait for a copy from another replica',
+      () => counts.hasUnrepairedDamage,
     ],
     [
       'kvd_storage_failures_total part',

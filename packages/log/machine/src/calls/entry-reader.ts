@@ -53,12 +53,16 @@ export class EntryReader {
       if (epoch.failure !== null) throw epoch.failure;
       if (signal?.aborted === true) checkCallOptions('entries()', { signal });
     };
+    const waitFor = (isDone: () => boolean): Promise<void> => {
+      check();
+      return this.until(isDone, signal);
+    };
     check();
     let mustBeginAtFirst = from === undefined;
     for (let next = from ?? commands.firstIndex; next <= lastIndex; ) {
-      await this.until(() => next <= commands.lastIndex && (!follow || this.log.serving.isConfirmed), signal);
+      await waitFor(() => next <= commands.lastIndex && (!follow || this.log.serving.isConfirmed));
       check();
-      const batches = await this.readBatches(next, mustBeginAtFirst, signal).finally(check);
+      const batches = await this.readBatches(next, mustBeginAtFirst, waitFor).finally(check);
       if (mustBeginAtFirst && batches.length === 0) next = commands.firstIndex;
       else mustBeginAtFirst = false;
       for (const [slot, batch] of batches) {
@@ -108,7 +112,7 @@ export class EntryReader {
   private async readBatches(
     index: number,
     maySkip: boolean,
-    signal: AbortSignal | undefined,
+    waitFor: (isDone: () => boolean) => Promise<void>,
   ): Promise<readonly (readonly [AppliedSlot, Uint8Array])[]> {
     const { commands } = this.state;
     if (!(await this.checkRetained(index, maySkip)) || index > commands.lastIndex) return [];
@@ -125,7 +129,7 @@ export class EntryReader {
       if (!(await this.checkRetained(index, maySkip))) return [];
       const slot = slots[0]?.slot ?? 0;
       if (cause instanceof UnrepairedError) {
-        await this.until(() => !this.log.slots.awaitsRepair(slot), signal);
+        await waitFor(() => !this.log.slots.awaitsRepair(slot));
         return [];
       }
       throw withCause(

@@ -10,7 +10,7 @@
  * The index is local. A replica that installs a peer's snapshot begins a new chain.
  */
 import type { Slot } from '@kvd/paxos';
-import { isDamage } from '@kvd/storage';
+import { isDamage, isUnreadable } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
 import {
   type AppliedSlot,
@@ -172,6 +172,7 @@ export class CommandIndex {
   /** The slot from which the log has the newest commands with this many bytes, or all that it has. It keeps whole files. */
   slotOfLast(bytes: number): Slot {
     let laterBytes = this.pages.reduce((sum, { commandBytes }) => sum + commandBytes, this.chainBytes);
+    if (laterBytes < bytes && this.firstIndex === 1 && this.lastIndex > 0) return 1;
     for (const { summary } of this.chain) {
       laterBytes -= summary.commandBytes;
       if (laterBytes < bytes) return summary.firstSlot;
@@ -244,12 +245,15 @@ export class CommandIndex {
     return pages ?? (await this.unlessLost(slot, () => this.files.readContents(slot)))?.pages ?? null;
   }
 
-  /** Null if both copies of the file are damaged. The commands through its slot cannot be read then, but the state is intact. */
+  /**
+   * Null if both copies of the file are missing or wrong. The commands through its slot cannot be read then, but the state
+   * is intact. A read error may pass, and so gives up nothing.
+   */
   private async unlessLost<T>(slot: Slot, read: () => Promise<T>): Promise<T | null> {
     try {
       return await read();
     } catch (error) {
-      if (!isDamage(error)) throw error;
+      if (!isDamage(error) || isUnreadable(error)) throw error;
       // A file that was truncated meanwhile is rightly gone.
       const isKnown = this.chain.some(({ summary }) => summary.slot === slot);
       if (isKnown || slot > this.truncatedThrough)

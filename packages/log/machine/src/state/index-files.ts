@@ -7,7 +7,7 @@
  */
 import type { Slot } from '@kvd/paxos';
 import { type Decoded, decodeAs, encodeAs, list, record, uint } from '@kvd/protocol/base';
-import { type Block, damaged, decodeBlock, encodeBlockFrame, isDamage } from '@kvd/storage';
+import { type Block, damaged, decodeBlock, encodeBlockFrame, isDamage, isUnreadable } from '@kvd/storage';
 import type { MachineFiles, ReadableFile } from '../ports.js';
 import { numberedFiles } from './numbered-files.js';
 import { readBlockAt } from './snapshot-file.js';
@@ -108,7 +108,8 @@ export class IndexFiles {
   async scrub(slot: Slot): Promise<void> {
     const copies = await Promise.all(namesOf(slot).map((name) => this.readFile(name)));
     const blockAt = (position: number): Promise<Block> =>
-      firstIntact(copies.map((bytes) => () => blockIn(asFile(bytes ?? Buffer.of()), position)));
+      // A file with one unreadable sector still has its other blocks.
+      blockIn(asFile(copies[0] ?? Buffer.of()), position).catch(() => this.readEither(slot, position));
     const contents = await blockAt(0);
     const blocks = [contents];
     for (const { position } of contentsIn(slot, contents).pages) blocks.push(await blockAt(position));
@@ -204,7 +205,10 @@ async function firstIntact([read, ...others]: readonly (() => Promise<Block>)[])
     return await (read as () => Promise<Block>)();
   } catch (error) {
     if (others.length === 0 || !isDamage(error)) throw error;
-    return firstIntact(others);
+    // A copy that cannot be read now may be intact, which is worth more than the damage of the other.
+    return firstIntact(others).catch((later: unknown) => {
+      throw isUnreadable(error) ? error : later;
+    });
   }
 }
 

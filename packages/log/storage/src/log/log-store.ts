@@ -164,6 +164,8 @@ export class OrderedLogStore implements LogStore, LogHistory {
     const query = { fromSlot, throughSlot, bytesMax };
     const end: Done<ScannedPage> = (error, page) => {
       this.reads -= 1;
+      const last = error === null ? page.damaged.at(-1) : undefined;
+      if (last !== undefined) this.wal.onDamage(last.slot);
       done(error, page);
       if (this.reads === 0) this.onReadsEnd();
     };

@@ -4,7 +4,7 @@ import type { LogEntry, Slot } from '@kvd/paxos';
 import { type Coroutine, wait } from '../coroutines.js';
 import { isDamage } from '../errors.js';
 import { type EntryPointer, isPointer, type SealedSegment, type StoredEntry } from '../log/log-records.js';
-import { decodeRows, rangeOfRows } from './sealed-index.js';
+import { decodeRows, pointerToNothing, rangeOfRows } from './sealed-index.js';
 import { checkedEntryAt } from './segment-format.js';
 import type { ByteRange, WalFiles } from './wal-files.js';
 
@@ -115,13 +115,16 @@ export function* readIndex(
   fromSlot: Slot,
   throughSlot: Slot,
 ): Coroutine<EntryPointer[]> {
-  let rows: Buffer = Buffer.of();
   try {
-    rows = yield* wait<Buffer>((done) =>
-      files.read(sealed.segment, rangeOfRows(sealed, fromSlot, throughSlot), done),
-    );
+    const range = rangeOfRows(sealed, fromSlot, throughSlot);
+    const rows = yield* wait<Buffer>((done) => files.read(sealed.segment, range, done));
+    return decodeRows(rows, sealed, fromSlot, throughSlot);
   } catch (error) {
     if (!isDamage(error)) throw error;
   }
-  return decodeRows(rows, sealed, fromSlot, throughSlot);
+  if (fromSlot === throughSlot) return [pointerToNothing(fromSlot, sealed.segment)];
+  // One unreadable sector fails the whole read.
+  const middle = Math.floor((fromSlot + throughSlot) / 2);
+  const first = yield* readIndex(files, sealed, fromSlot, middle);
+  return first.concat(yield* readIndex(files, sealed, middle + 1, throughSlot));
 }

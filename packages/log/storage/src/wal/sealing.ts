@@ -8,7 +8,7 @@
 import type { LogEntry, Slot } from '@kvd/paxos';
 import { type Coroutine, nextPairs, wait, withReaders } from '../coroutines.js';
 import type { RangeReader } from '../database/ordered-store.js';
-import { damaged } from '../errors.js';
+import { damaged, StoreError } from '../errors.js';
 import type { LogDatabase } from '../log/log-database.js';
 import { checkedEntry } from '../log/log-loader.js';
 import {
@@ -24,7 +24,8 @@ import { encodeIndex, pointerToNothing } from './sealed-index.js';
 import { encodeEntry, FIRST_FRAME_OFFSET } from './segment-format.js';
 import type { SegmentNumber, WalFiles } from './wal-files.js';
 
-const PAIRS_PER_READ = 256;
+/** Each read takes a turn of the event loop. It must take more slots than a turn adds, or sealing falls behind. */
+const PAIRS_PER_READ = 4096;
 
 /**
  * Seals the slots from the first that has a record through `lastSlot`, which are chosen. Most are in `segment` already,
@@ -60,6 +61,9 @@ export function* sealSegment(
 /**
  * Writes the file `unused` with the slots of `sealed` that are not truncated: its intact entries, and `copies` in place of
  * the others. The old file is not used again, because its sectors may be failing.
+ *
+ * Rule: a slot is left out only if it cannot be read both before and after the new file is synced. (L12)
+ * Why: a disk that is away for a moment fails every read, but also that write.
  */
 export function* rewriteSegment(
   files: WalFiles,
@@ -68,22 +72,25 @@ export function* rewriteSegment(
   copies: readonly LogEntry[],
   unused: SegmentNumber,
 ): Coroutine<SealedSegment> {
-  const pointers = yield* readIndex(
-    files,
-    sealed,
-    Math.max(sealed.firstSlot, truncatedThrough + 1),
-    sealed.lastSlot,
-  );
-  const { entries } = yield* readEntries(
-    files,
-    pointers.filter(({ length }) => length > 0),
-  );
-  const bySlot = new Map([...copies, ...entries].map((entry) => [entry.slot, entry]));
-  return yield* writeSealed(
+  const fromSlot = Math.max(sealed.firstSlot, truncatedThrough + 1);
+  const pointers = yield* readIndex(files, sealed, fromSlot, sealed.lastSlot);
+  const intact = yield* readIntact(files, pointers);
+  const bySlot = new Map([...copies, ...intact].map((entry) => [entry.slot, entry]));
+  const rewritten = yield* writeSealed(
     files,
     unused,
     pointers.map(({ slot, valueCrc }) => bySlot.get(slot) ?? pointerToNothing(slot, unused, valueCrc)),
   );
+  const isLeftOut = ({ slot }: EntryPointer): boolean => !bySlot.has(slot);
+  if (!pointers.some(isLeftOut)) return rewritten;
+  const again = yield* readIndex(files, sealed, fromSlot, sealed.lastSlot);
+  if ((yield* readIntact(files, again.filter(isLeftOut))).length === 0) return rewritten;
+  throw new StoreError('io', `reads of segment ${sealed.segment} fail intermittently`);
+}
+
+function* readIntact(files: WalFiles, pointers: readonly EntryPointer[]): Coroutine<readonly LogEntry[]> {
+  const present = pointers.filter(({ length }) => length > 0);
+  return (yield* readEntries(files, present)).entries;
 }
 
 const isIn = (segment: SegmentNumber, entry: StoredEntry): boolean =>

@@ -14,7 +14,13 @@ import { type Coroutine, run, runInSerialQueue, wait } from '../coroutines.js';
 import { SerialQueue } from '../database/serial-queue.js';
 import { asStoreError, StoreError } from '../errors.js';
 import type { LogDatabase } from '../log/log-database.js';
-import { type DatabaseUpdate, recordsAfter, type StoredEntry, type WalPosition } from '../log/log-records.js';
+import {
+  type DatabaseUpdate,
+  recordsAfter,
+  type SealedSegment,
+  type StoredEntry,
+  type WalPosition,
+} from '../log/log-records.js';
 import { purgeSegment } from './purge.js';
 import { rewriteSegment, sealSegment } from './sealing.js';
 import { encodeSegmentHeader, FIRST_FRAME_OFFSET, FrameEncoder, SALT_BYTES } from './segment-format.js';
@@ -35,15 +41,15 @@ interface OpenSegment extends WalPosition {
   offset: number;
   fileBytes: number;
   entries: number;
-  /** True if the segment should end although it is not full. */
-  isRetired: boolean;
+  /** The lowest slot that it has. */
+  firstSlot: Slot;
 }
 
 export class WriteAheadLog {
   lastWrite: MarkerNumber;
   /** The first failure. No write or checkpoint follows it. */
   failure: Error | null = null;
-  /** False while the log must remain readable by release 0.8.0. (L8) */
+  /** False while the log must remain readable by release 0.8.0: frames are padded, and nothing is history. (L8) */
   maySeal = false;
   tail = new WalTail();
   /** The writes of the checkpoint in flight. */
@@ -58,7 +64,8 @@ export class WriteAheadLog {
   private readonly queue = new SerialQueue();
   private isCheckpointQueued = false;
   private isSealQueued = false;
-  private hasRetired = false;
+  /** The last segment that was ended before it was full, because it may be damaged. */
+  private retired: SegmentNumber | null = null;
   private historyThrough: Slot = 0;
   private isStopped = false;
 
@@ -100,6 +107,13 @@ export class WriteAheadLog {
   /** See LogHistory. */
   repair(copies: readonly LogEntry[], done: Done<void>): void {
     this.enqueue(this.storeCopies(copies), done);
+  }
+
+  /** Ends the active segment if it may have this slot. If its file is gone, the frames that follow would be lost with it. */
+  onDamage(slot: Slot): void {
+    if (this.active === null || slot < this.active.firstSlot) return;
+    this.retired = this.active.segment;
+    this.queueCheckpoint();
   }
 
   /** Removes the bytes of truncated and overwritten entries from the segments, and their pointers from the database. */
@@ -165,6 +179,7 @@ export class WriteAheadLog {
         active.fileBytes = Math.max(active.fileBytes, active.offset + bytes.length);
         active.offset += frame.length;
         active.entries += frame.pointers.length;
+        for (const { slot } of frame.pointers) active.firstSlot = Math.min(active.firstSlot, slot);
         this.lastWrite += 1;
         this.segments.add(active.segment, frame.pointers);
         this.tail.add(batch, frame.pointers, frame.length);
@@ -177,15 +192,19 @@ export class WriteAheadLog {
   }
 
   /** 1 or more if the segment should end. */
-  private fullnessOf({ offset, entries, isRetired }: OpenSegment): number {
+  private fullnessOf({ segment, offset, entries }: OpenSegment): number {
     const { segmentBytes, segmentSlots } = this.files.limits;
-    return Math.max(offset / segmentBytes, this.maySeal ? entries / segmentSlots : 0, Number(isRetired));
+    return Math.max(
+      offset / segmentBytes,
+      this.maySeal ? entries / segmentSlots : 0,
+      Number(segment === this.retired),
+    );
   }
 
   private isCheckpointDue({ truncatedThrough = 0 }: Persist, active: SegmentNumber): boolean {
     if (this.isTailAbove(1) || this.tail.entries.size >= this.files.limits.segmentSlots / 2) return true;
     // A replay would still read the segment that has just been retired.
-    if (this.hasRetired && this.database.head.wal?.segment !== active) return true;
+    if (this.retired !== active && this.retired === this.database.head.wal?.segment) return true;
     return truncatedThrough > 0 && this.freesFiles(active, truncatedThrough);
   }
 
@@ -220,6 +239,7 @@ export class WriteAheadLog {
     const needsSpare = this.spare === null && this.fullnessOf(this.active) >= 1 / 2;
     if (this.tail.writes === 0 && !this.hasUnrecordedHistory && !needsSpare) return;
     try {
+      // The writes that complete while the segment is created are part of this checkpoint, and need no other.
       this.isCheckpointQueued = true;
       const spare = needsSpare ? yield* this.createSegment() : null;
       const { tail, active } = this;
@@ -302,10 +322,17 @@ export class WriteAheadLog {
   private *seal(): Coroutine {
     const { nextToSeal, database, files } = this;
     if (nextToSeal === undefined) return;
-    yield* this.amend({
-      entries: [],
-      sealed: yield* sealSegment(database, files, nextToSeal, this.unusedNumber),
-    });
+    yield* this.storeSealed(sealSegment(database, files, nextToSeal, this.unusedNumber));
+  }
+
+  private *storeSealed(write: Coroutine<SealedSegment>): Coroutine {
+    try {
+      yield* this.amend({ entries: [], sealed: yield* write });
+    } catch (error) {
+      // An unfinished file may have taken the space that votes need.
+      this.enqueue(this.removeUnlistedFiles(), () => undefined);
+      throw error;
+    }
   }
 
   /**
@@ -314,21 +341,14 @@ export class WriteAheadLog {
    */
   private *storeCopies(copies: readonly LogEntry[]): Coroutine {
     const { database, files } = this;
-    // The damaged file may be the active one. If it is gone, the frames that follow would be lost with it.
-    if (this.active !== null && copies.some(({ slot }) => slot > database.head.sealedThrough)) {
-      this.active.isRetired = true;
-      this.hasRetired = true;
-    }
     // No replay may meet the damaged frames, and no later checkpoint may point to them.
     yield* this.checkpoint();
     const { truncatedThrough, sealedThrough } = database.head;
     const wanted = copies
       .filter(({ slot }) => slot > truncatedThrough)
       .map((entry) => ({ ...entry, chosen: true }));
-    for (const old of new Set(wanted.flatMap(({ slot }) => database.sealed.find(slot) ?? []))) {
-      const sealed = yield* rewriteSegment(files, old, truncatedThrough, wanted, this.unusedNumber);
-      yield* this.amend({ entries: [], sealed });
-    }
+    for (const old of new Set(wanted.flatMap(({ slot }) => database.sealed.find(slot) ?? [])))
+      yield* this.storeSealed(rewriteSegment(files, old, truncatedThrough, wanted, this.unusedNumber));
     const entries = wanted.filter(({ slot }) => slot > sealedThrough);
     if (entries.length > 0) yield* this.amend({ entries });
   }
@@ -354,7 +374,7 @@ export class WriteAheadLog {
       offset: FIRST_FRAME_OFFSET,
       fileBytes: FIRST_FRAME_OFFSET,
       entries: 0,
-      isRetired: false,
+      firstSlot: Number.POSITIVE_INFINITY,
     };
   }
 

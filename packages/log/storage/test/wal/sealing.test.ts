@@ -5,6 +5,9 @@ import t, { type Test, test } from 'tap';
 import { openDirectory, type OpenedDirectory } from '@kvd/data-directory';
 import { checksumOfValue, type ScannedPage } from '@kvd/log-core';
 import { versionOf } from '@kvd/protocol';
+import { damaged as damage } from '../../src/errors.js';
+import type { SealedSegment } from '../../src/log/log-records.js';
+import { ROW_BYTES } from '../../src/wal/sealed-index.js';
 import { DISK_WAL_LIMITS, DiskWalFiles, segmentFileName } from '../../src/wal/disk-wal-files.js';
 import { call, entry, persist, scratch } from '../../../../store/state/test/helpers.js';
 import { useSmallCache, verifyInProcess } from '../../../../store/data-directory/test/disk-stubs.js';
@@ -175,3 +178,31 @@ test('the logs of earlier releases stay as they are until the cluster version ri
   t.same(await readTexts(opened, 2, 130), textsOf(2, 130));
   await opened.close();
 });
+
+const UNREADABLE: Record<string, (isIndex: boolean, attempt: number) => boolean> = {
+  'a disk that is away while it is read': (_isIndex, attempt) => attempt === 1,
+  'a read of the whole index that fails': (isIndex) => isIndex,
+};
+for (const [name, fails] of Object.entries(UNREADABLE))
+  test(`${name} costs a repair no intact slot`, async (t) => {
+    const path = used(t);
+    flipIn(path, 30);
+    const opened = await openDirectory(path, REQUEST);
+    const { files, database } = opened.log.wal;
+    const sealed = database.sealed.find(30) as SealedSegment;
+    const [read, writeEnd] = [files.read.bind(files), files.writeEnd.bind(files)];
+    let attempt = 1;
+    files.writeEnd = (...write) => {
+      attempt += 1;
+      writeEnd(...write);
+    };
+    files.read = (segment, range, done) =>
+      fails(range.start >= sealed.indexOffset && range.end - range.start > 5 * ROW_BYTES, attempt)
+        ? done(damage('EIO'), Buffer.of())
+        : read(segment, range, done);
+    const repair = () => call((done) => opened.log.repair([entry(30, textOf(30))], done));
+    await repair().catch(repair);
+    files.read = read;
+    t.same(await damagedSlots(opened), []);
+    await opened.close();
+  });

@@ -18,10 +18,7 @@ export interface Archive {
 }
 
 /** Also makes the replica retain the part of its log that the archivers still need. */
-export function createArchive(
-  { options, directory, state, version, log }: DaemonContext,
-  replica: Replica,
-): Archive {
+export function createArchive({ options, state, version, log }: DaemonContext, replica: Replica): Archive {
   const { dataDirectory, snapshotSlots } = options;
   const readers = new LogReaders(() => performance.now());
   const source: Archive['source'] = {

@@ -52,7 +52,7 @@ export function createHttpServer(context: DaemonContext, dependencies: HttpDepen
 
 /** Collects the objects that the route handlers call. */
 function createRouteTargets(
-  { options, directory, state, certificates, lifecycle }: DaemonContext,
+  { options, state, certificates, lifecycle }: DaemonContext,
   { meters, replica, archive, monitors, access, chaos, metrics, localRoutes }: HttpDependencies,
 ): HttpServerPorts['targets'] {
   const { requesters, authorizer, auditLog } = access;

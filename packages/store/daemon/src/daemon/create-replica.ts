@@ -72,6 +72,7 @@ export function createReplica(
       onRepair: (part, reason) => {
         if (part !== 'state' || !stateFailedOnFullDisk) markers.recordRepair(part, reason);
       },
+      onUnrepairedDamage: (message) => later().metrics.onUnrepairedDamage(message !== null),
       onHistoryLost: (message) => markers.recordRepair('history', message),
       onFailure: (failure) => {
         // `freeBytesOnReserve` is non-null once a full disk has made the replica release its ballast file.

@@ -275,6 +275,10 @@ export class Metrics {
     );
   }
 
+  onUnrepairedDamage(exists: boolean): void {
+    this.#log.counts.hasUnrepairedDamage = exists;
+  }
+
   /** `hasWonElection` means that this replica is now the leader, and not through a leadership transfer. */
   onLeader(leader: number, hasWonElection: boolean): void {
     this.#log.onLeader(leader, hasWonElection);
