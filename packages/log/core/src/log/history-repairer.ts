@@ -140,8 +140,9 @@ export class HistoryRepairer {
       else if (request.timer.tick()) this.send(round);
     }
     this.idleTicks = this.isBusy || this.unrepaired.length === 0 ? 0 : this.idleTicks + 1;
-    if (this.idleTicks >= toTicks(RETRY_MS))
-      for (const { fromSlot } of this.unrepaired) this.repair(fromSlot);
+    if (this.idleTicks < toTicks(RETRY_MS)) return;
+    this.idleTicks = 0;
+    for (const { fromSlot } of this.unrepaired) this.repair(fromSlot);
   }
 
   /** Ends the reads that wait for a peer or for their turn. The replica has stopped. */

@@ -67,7 +67,8 @@ export const DISKS: readonly Scenario[] = [
       snapshotSlots: 40,
       scrubIntervalMs: 2000,
     }),
-    faults: (random, plan) => drawBitRot(random, plan.faultsEndMs),
+    // Slots that no member has are given up only after five seconds, which the calm phase alone does not leave.
+    faults: (random, plan) => drawBitRot(random, plan.faultsEndMs - 7000),
     expect: ({ bitRot }) => {
       if (bitRot.whyNotRepaired !== '') throw safety('L12', bitRot.whyNotRepaired);
     },
