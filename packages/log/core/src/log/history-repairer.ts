@@ -79,7 +79,7 @@ export interface HistoryRepairerDependencies
 export class HistoryRepairer {
   private unrepaired: Unrepaired[] = [];
   /** The first slots of the pages that wait for a round. */
-  private readonly queue: { readonly fromSlot: Slot; readonly done: () => void }[] = [];
+  private readonly queue: { readonly fromSlot: Slot; readonly done: (hasStored: boolean) => void }[] = [];
   private isBusy = false;
   private round: Round | null = null;
   private ticks = 0;
@@ -111,14 +111,16 @@ export class HistoryRepairer {
     // A member of an earlier release never answers, so a reader would wait until that one is upgraded.
     const mayWait = (): boolean => supports(this.deps.versions.current, 'history-repair');
     const fail = (error: Error): void => done((mayWait() && this.unrepairedAt(fromSlot)?.error) || error, []);
-    read((error) => {
+    const repair = (error: Error): void => {
       if (ports.log.history === undefined || logDriver.hasFailed || this.awaitsRepair(fromSlot)) fail(error);
-      else this.repair(fromSlot, () => read(fail));
-    });
+      // A failing disk may damage the copy too.
+      else this.repair(fromSlot, (hasStored) => read(hasStored ? repair : fail));
+    };
+    read(repair);
   }
 
   /** Repairs what is damaged in the page that begins with this slot, as far as that is possible now. */
-  repair(fromSlot: Slot, done: () => void = () => undefined): void {
+  repair(fromSlot: Slot, done: (hasStored: boolean) => void = () => undefined): void {
     this.queue.push({ fromSlot, done });
     this.beginNext();
   }
@@ -245,10 +247,10 @@ export class HistoryRepairer {
     if (next === undefined) return;
     const { logDriver, neighbors, tracer, isStopped } = this.deps;
     const fromSlot = Math.max(next.fromSlot, logDriver.truncatedThrough + 1);
-    const end = (): void => {
+    const end = (hasStored = false): void => {
       this.isBusy = false;
       this.round = null;
-      next.done();
+      next.done(hasStored);
       this.beginNext();
       if (!isStopped()) this.deps.onProgress();
     };
@@ -273,7 +275,7 @@ export class HistoryRepairer {
           this.conclude(round, fromSlot, page.throughSlot, first?.reason ?? '');
           // The damage may well continue, as when a segment is missing.
           if (page.damaged.at(-1)?.slot === page.throughSlot) this.onDamageFound(page.throughSlot + 1);
-          end();
+          end(round.repaired.length > 0);
         },
       };
       this.round = round;

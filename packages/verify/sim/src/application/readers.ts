@@ -97,9 +97,10 @@ export class Readers {
 
   private onError(reader: Reader, host: ApplicationHost, firstIndex: number, error: unknown): void {
     if (!(error instanceof KvdError)) throw error;
+    // A replica that has installed a snapshot begins there.
     const isDamageMet =
       error.code === 'KVD_COMPACTED'
-        ? !host.hasSkippedHistory
+        ? !host.hasLostHistory && host.log?.internals.logDriver.installedThrough === 0
         : error.code === 'KVD_STORAGE' && !(error.cause instanceof StoreError && !isDamage(error.cause));
     if (this.world.bitRot.isPlanned && isDamageMet)
       throw safety('entries', `a reader at ${host.name} misses a command: ${error.message}`);

@@ -84,8 +84,8 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
   isInstalled: boolean;
   /** True if the replica was notified of its removal from the cluster, and has stopped. */
   isRemoved = false;
-  /** True once the replica has installed a snapshot, or has given up damaged slots. */
-  hasSkippedHistory = false;
+  /** True once the replica has given up damaged slots. */
+  hasLostHistory = false;
   /** The error of the machine's wall clock, which clock-jump faults change. */
   wallOffsetMs = 0;
   /** The rate of its clock. At 2, it ticks twice as often. */
@@ -551,7 +551,7 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
       });
     if (name === 'log-history-lost')
       world.guard(() => world.bitRot.onHistoryLost(this, fields['slot'] as number));
-    if (name === 'log-history-lost' || name === 'snapshot-installed') this.hasSkippedHistory = true;
+    if (name === 'log-history-lost') this.hasLostHistory = true;
     if (name === 'leader' && fields['leading'] === true) world.onLeading(id);
     world.eventLog.trace(
       id,
