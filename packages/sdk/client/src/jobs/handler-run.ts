@@ -281,6 +281,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     scope?: JobScope,
   ): Promise<T> {
     const execution = this.current;
+    const caller = execution?.scope.current();
     const action = async (): Promise<T> => {
       const mismatch =
         isCompletion && this.abandonment === undefined ? execution?.check.omittedCall() : undefined;
@@ -292,7 +293,10 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
         this.dispatch,
         isCompletion
           ? []
-          : [...this.releaseOperations(), ...(execution?.retryOperations(undefined, false, scope) ?? [])],
+          : [
+              ...(execution?.steps.releaseOperations(caller) ?? []),
+              ...(execution?.retryOperations(undefined, false, scope) ?? []),
+            ],
       );
       // The handler's pending waits will never end, so it must not keep its place.
       if (execution?.isWaiting || execution?.flow.hasDeferredEnd)

@@ -45,6 +45,8 @@ interface Facts {
   hasCompensated: boolean;
   /** The steps that an interrupted run has begun, or was about to. The manual says that they run again despite a cancellation. */
   readonly interrupted: Set<string>;
+  /** Any of its runs has been interrupted. */
+  wasInterrupted: boolean;
 }
 
 export class Oracle {
@@ -81,6 +83,7 @@ export class Oracle {
       isDetached: false,
       hasCompensated: false,
       interrupted: new Set<string>(),
+      wasInterrupted: false,
     };
     this.facts.set(job, facts);
     return facts;
@@ -185,6 +188,14 @@ export class Oracle {
     const wasCanceledEarlier = isCanceled && dispatchesBefore < job.dispatches;
     for (const path of run?.pending ?? [])
       if (!wasCanceledEarlier || run?.begun.has(path)) interrupted.add(path);
+    this.of(job).wasInterrupted = true;
+  }
+
+  /** A step that postpones its job cuts off the others. It has had no effect itself, unless an earlier run was interrupted. */
+  onPostponed(job: ObservedJob, path: string): void {
+    const { interrupted, wasInterrupted } = this.of(job);
+    this.onInterrupted(job);
+    if (!wasInterrupted) interrupted.delete(path);
   }
 
   onCancelAccepted(job: ObservedJob): void {

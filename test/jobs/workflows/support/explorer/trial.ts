@@ -173,7 +173,7 @@ class Trial {
 
   private ending(activity: Activity, ending: Ending): Choice {
     const run = (): void => {
-      if (ending === 'postpones') this.oracle.onInterrupted(activity.run.job);
+      if (ending === 'postpones') this.oracle.onPostponed(activity.run.job, activity.path);
       activity.end(ending);
     };
     return { label: `${activity.path} ${ending}`, run };

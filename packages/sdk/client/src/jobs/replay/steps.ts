@@ -603,11 +603,12 @@ export class Steps {
 
   /**
    * Rule H4. A release counts no attempt, so it has to record which steps it cuts off. An entry among the repetitions says that a
-   * step may have run, and the count 0 keeps its idempotency key.
+   * step may have run, and the count 0 keeps its idempotency key. A step that postpones itself, from `caller`, is not cut off.
    */
-  releaseOperations(): TxnOperation[] {
+  releaseOperations(caller?: StepScope): TxnOperation[] {
     const { store, options } = this.context;
-    const ids = [...(this.runningAtClose ?? this.running.values())].flatMap((call) => call?.id ?? []);
+    const running = [...(this.runningAtClose ?? this.running.values())];
+    const ids = running.flatMap((call) => call?.id ?? []).filter((id) => !caller?.isInside(id));
     if (!options.structured || store.isFull || ids.every((id) => this.cutOff.has(id))) return [];
     const result = JSON.stringify(Object.fromEntries(ids.map((id) => [id, 0])));
     return store.operationsFor([{ name: REPETITIONS_STEP, result, event: APPLIED_RETRY }]);
