@@ -1,6 +1,6 @@
 /** The calls of a handler in the order in which it has made them, and what a retry of the job has to know about them. No I/O. */
 import { RETRY_STEP, type TxnOperation } from '@kvd/protocol';
-import { type Call, type JobScope, SKIPPED_STEP } from './call.js';
+import { type Call, SKIPPED_STEP } from './call.js';
 import type { CallContext } from './context.js';
 import { type FailedAttempt, retryEventOf } from './failed-attempt.js';
 
@@ -59,13 +59,7 @@ export class CallLog {
     return this.calls.find((call) => call.failure?.error === error && call.settledAt === this.context.clock);
   }
 
-  /** Rule H5: a release in the middle of a compensation must not reopen the failure that has led to it. */
-  isCompensating(scope: JobScope | undefined): boolean {
-    const isOwn = (call: Call): boolean => scope === undefined || call.scope?.isBeside?.(scope) !== true;
-    for (let outer = scope; outer !== undefined; outer = outer.parent) if (outer.isNonCancelable) return true;
-    return this.calls.some((call) => call.isProtected && !call.isSettled && isOwn(call));
-  }
-
+  /** The operations that tell the next attempt what to reopen. They belong in the transaction that ends this one. */
   retryOperations(
     end: Pick<FailedAttempt, 'thrown' | 'isFinal' | 'isRequested' | 'scope'>,
     hasSkippedStep: boolean,
@@ -73,16 +67,8 @@ export class CallLog {
     const { calls, sharedNames, isHandlingFailure } = this;
     const { cancelRequest } = this.context.flow;
     const { store, options } = this.context;
-    const { isWorkflow } = options;
     try {
-      const event = retryEventOf({
-        ...end,
-        calls,
-        isWorkflow,
-        sharedNames,
-        cancelRequest,
-        isHandlingFailure,
-      });
+      const event = retryEventOf({ ...end, calls, options, sharedNames, cancelRequest, isHandlingFailure });
       if (event === undefined || store.isInline) return [];
       const waits = this.context.hasEventHistory ? event.waits : [];
       const steps = hasSkippedStep ? [...event.steps, SKIPPED_STEP] : event.steps;

@@ -23,6 +23,13 @@ export interface JobScope {
   isBeside?(other: JobScope): boolean;
 }
 
+/** The functions of `job.nonCancelable()` that enclose this scope, or that it is. The innermost comes first. */
+export function protectorsOf(scope: JobScope | undefined): JobScope[] {
+  return scope === undefined
+    ? []
+    : [...(scope.isNonCancelable ? [scope] : []), ...protectorsOf(scope.parent)];
+}
+
 /**
  * What the handler needs of a call. In a structured workflow, it is one of the first two.
  * - `awaited`: it receives its outcome, and the job may be suspended for it.
@@ -115,6 +122,11 @@ export abstract class Call {
   /** True if the handler has exempted it from a cancellation. */
   get isProtected(): boolean {
     return this.isInScope;
+  }
+
+  /** True if no cancellation of the job reaches it, although a `race` or an `all` inside `job.nonCancelable()` may cancel it. */
+  get mayCompensate(): boolean {
+    return this.isProtected || protectorsOf(this.scope).length > 0;
   }
 
   get isSleepOrSignal(): boolean {

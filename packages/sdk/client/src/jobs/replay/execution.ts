@@ -276,11 +276,9 @@ export class Execution implements TurnContext {
     return this.flow.cancelRequest.error !== undefined && !this.isCanceled;
   }
 
-  /** The operations that tell the next attempt what to reopen. They belong in the transaction that ends this one. `scope` has released the job. */
+  /** `scope` has released the job. */
   retryOperations(thrown: unknown, isFinal: boolean, scope?: JobScope): TxnOperation[] {
-    const { structured } = this.options;
-    if (structured && !isFinal && this.calls.isCompensating(scope)) return [];
-    const isRequested = structured && this.turns.feed.request !== undefined;
+    const isRequested = this.options.structured && this.turns.feed.request !== undefined;
     return this.calls.retryOperations(
       { thrown, isFinal, isRequested, scope },
       this.skippedCalls.stored !== undefined,

@@ -1,11 +1,12 @@
 /**
  * Works out what a retry must reopen after a handler has thrown or released its job. No I/O.
  *
- * A *reaction* to a failure is a step or a child that began after the handler had received it, unless a parallel branch has just gone
- * on. It may be a compensation, so the failure is no longer simply repeated (rule H5).
+ * A *reaction* to a failure is a step or a child that began after the handler had received it, unless the failure has ended the job
+ * and a parallel branch has just gone on. It may be a compensation, so the failure is no longer simply repeated (rule H5).
  */
 import { CANCEL_REQUEST, isError, type RetryEvent } from '@kvd/protocol';
-import type { Call, JobScope } from './call.js';
+import { type Call, type JobScope, protectorsOf } from './call.js';
+import type { ReplayOptions } from './context.js';
 import type { CancelRequest } from './control-flow.js';
 import { withCauses } from './error-causes.js';
 import { StepCall } from './steps.js';
@@ -17,9 +18,9 @@ export interface FailedAttempt {
   readonly thrown: unknown;
   /** True if only an operator retries the job. */
   readonly isFinal: boolean;
-  /** The branch that has released the job. The failures of parallel branches are not its business. */
+  /** The scope that has released the job. */
   readonly scope: JobScope | undefined;
-  readonly isWorkflow: boolean;
+  readonly options: ReplayOptions;
   /** The names that concurrent calls have shared, as the calls of a pool do. */
   readonly sharedNames: ReadonlySet<string>;
   readonly cancelRequest: CancelRequest;
@@ -41,7 +42,9 @@ const PROGRAMMING_ERRORS: ReadonlySet<string> = new Set([
 
 /** Returns undefined if no call has failed. */
 export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
-  const { calls, isFinal, isWorkflow, cancelRequest } = attempt;
+  const { calls, isFinal, cancelRequest } = attempt;
+  const { isWorkflow } = attempt.options;
+  const chain = withCauses(attempt.thrown);
   const failures: Failure[] = calls
     .filter((call) => call.failure !== undefined && call.loss === undefined && !(call as WaitCall).isCanceled)
     .map((call) => ({ name: call.name, settledAt: call.settledAt, failure: call.failure, call }));
@@ -51,7 +54,7 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
       settledAt: cancelRequest.raisedAt,
       failure: { error: cancelRequest.error },
     });
-  failures.push(...failedBranchesOf(attempt));
+  failures.push(...failedBranchesOf(calls, chain));
   const hasFailedLoser = calls.some((call) => call.loss !== undefined && isCanceledAndFailed(call));
   // Without a record, a retry would take the child of a loser for the cause, and run it again.
   if (failures.length === 0 && !hasFailedLoser) return undefined;
@@ -70,7 +73,8 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
     for (const call of effects) {
       if (call.begunAt < settledAt) return;
       const isOther = call.name !== name || (call.failure === undefined && !attempt.sharedNames.has(name));
-      if (isOther && (call.isProtected || !isBeside(failure, call))) yield call;
+      const hasGoneOn = chain.has(failure.failure?.error) && !call.mayCompensate && isBeside(failure, call);
+      if (isOther && !hasGoneOn) yield call;
     }
   }
   const hasNoReaction = (failure: Failure): boolean => reactionsTo(failure).next().done === true;
@@ -78,7 +82,7 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
   const needsFrom = isWorkflow && isFinal && !causes.every(hasNoReaction);
   const unanswered = isFinal ? failures.filter(hasNoReaction) : [];
   const unhandled = isWorkflow && isFinal ? [] : [...causes, ...notYetHandled(calls, failures)];
-  const reopened = new Set([...unanswered, ...unhandled.filter((failure) => !isBeside(failure, attempt))]);
+  const reopened = new Set([...unanswered, ...unhandled.filter((failure) => !isSpared(failure, attempt))]);
 
   const isUndone = (clock: number, place: Pick<Failure, 'scope'>): boolean =>
     unanswered.some((failure) => clock >= failure.settledAt && !isBeside(failure, place));
@@ -115,13 +119,27 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
   };
 }
 
+/** Rule H5: a release reopens neither the failure of a parallel branch, nor one that has led to the compensation which it interrupts. */
+function isSpared(failure: Failure, { calls, scope, options }: FailedAttempt): boolean {
+  const [protector] = protectorsOf(scope);
+  const isInside = (call?: Call): boolean => protectorsOf(call?.scope).some((each) => each === protector);
+  const compensates = (call: Call): boolean =>
+    isInside(call)
+      ? !isInside(failure.call)
+      : call.mayCompensate && !call.isSettled && !isBeside(failure, call);
+  if (!options.structured) return false;
+  return (
+    isBeside(failure, { scope }) ||
+    calls.some((call) => call.begunAt >= failure.settledAt && compensates(call))
+  );
+}
+
 function isBeside({ call, scope = call?.scope }: Failure, other: Pick<Failure, 'scope'>): boolean {
   return scope !== undefined && other.scope?.isBeside?.(scope) === true;
 }
 
 /** The branches that have canceled others with the thrown error, which need not be that of a call. */
-function failedBranchesOf({ calls, thrown }: FailedAttempt): Failure[] {
-  const chain = withCauses(thrown);
+function failedBranchesOf(calls: readonly Call[], chain: ReadonlySet<unknown>): Failure[] {
   return [...new Set(calls.flatMap(({ loss }) => loss ?? []))]
     .filter(({ failure }) => failure !== undefined && chain.has(failure.error))
     .map(({ clock, failure, scope }) => ({ name: '', settledAt: clock, failure, scope }));
@@ -144,7 +162,7 @@ function isCanceledAndFailed(call: Call): boolean {
  * a failure is taken to mean that one, unless the error is a bug, which new code and a plain retry repair.
  */
 function causesOf(
-  { calls, thrown, isWorkflow, cancelRequest, isHandlingFailure }: FailedAttempt,
+  { calls, thrown, options, cancelRequest, isHandlingFailure }: FailedAttempt,
   failures: readonly Failure[],
 ): Failure[] {
   const chain = new Set(withCauses(thrown));
@@ -154,7 +172,7 @@ function causesOf(
   const received = failures.filter(({ settledAt }) => settledAt !== Number.POSITIVE_INFINITY);
   const causes = received.filter(({ failure }) => chain.has(failure?.error));
   const isBug = isError(thrown) && PROGRAMMING_ERRORS.has(thrown.name);
-  if (causes.length > 0 || !isWorkflow || isBug || !isHandlingFailure) return causes;
+  if (causes.length > 0 || !options.isWorkflow || isBug || !isHandlingFailure) return causes;
   return received.toSorted((a, b) => a.settledAt - b.settledAt).slice(-1);
 }
 

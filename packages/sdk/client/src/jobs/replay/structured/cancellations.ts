@@ -79,7 +79,7 @@ export class Cancellations {
    */
   preventUnbegun(wasIdle: boolean): void {
     const { steps } = this.context;
-    const calls = steps.unsent.filter((call) => !scopeOf(call).path.some((scope) => scope.isNonCancelable));
+    const calls = steps.unsent.filter((call) => !call.mayCompensate);
     this.context.writes.dropCalls(new Set(calls));
     for (const call of calls) steps.interrupted.set(call, (this.byCall.get(call) as Cancellation).error);
     if (wasIdle) steps.forgetInterruption();
