@@ -71,7 +71,9 @@ export class ChildLinks {
     }
     if (kind !== 'parent' && kind !== 'done' && kind !== 'failed') return NO_HALVES;
     const parent = queue.waits.parentOf(rest);
-    const children = kind === 'done' ? this.endedHalvesOf(queue, queue.waits.endedOf(rest)) : NO_HALVES;
+    // A reload finds every orphan, so this must too, even among waits that a client has written beyond the limit.
+    const children =
+      kind === 'done' ? this.endedHalvesOf(queue, queue.waits.endedOf(rest, Infinity)) : NO_HALVES;
     return parent === undefined ? children : [{ parent }, ...children];
   }
 

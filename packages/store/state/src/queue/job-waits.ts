@@ -194,8 +194,8 @@ export class JobWaits {
     return this.waitCounts.has(id) ? itemsOf(this.pending, id, JOB_WAITS_MAX) : [];
   }
 
-  endedOf(id: string): readonly EndedWait[] {
-    return this.waitCounts.has(id) ? itemsOf(this.ended, id, JOB_WAITS_MAX) : [];
+  endedOf(id: string, max = JOB_WAITS_MAX): readonly EndedWait[] {
+    return this.waitCounts.has(id) ? itemsOf(this.ended, id, max) : [];
   }
 
   /** The highest sequence among the job's ended waits, or 0. */

@@ -1,5 +1,5 @@
 /** A child that has ended stays linked to its parent while a retry may need it (WORKFLOWS.md, J15). */
-import { attemptEnd, op, type TxnOperation, versionOf } from '@kvd/protocol';
+import { attemptEnd, JOB_WAITS_MAX, op, type TxnOperation, versionOf } from '@kvd/protocol';
 import { test } from 'tap';
 import { text } from '../helpers.js';
 import { startQueues, waitOf } from './workflow-fixture.js';
@@ -13,6 +13,7 @@ const callWith = (data: number): TxnOperation =>
 const reopen: TxnOperation = { type: 'withdraw-wait', wait: waitOf('p', 'w'), signal: null, reopens: true };
 const fails = attemptEnd.fail(child, 'down', true);
 const completes = attemptEnd.complete(child, '"booked"');
+const completion = attemptEnd.complete(parent, '1');
 const retry = op.retry('children', 'c');
 
 async function after(operations: readonly TxnOperation[], version = versionOf('retained-children')) {
@@ -32,7 +33,7 @@ for (const [state, operations] of [
   ['done', [fails, retry, completes]],
 ] as const)
   for (const [how, end] of [
-    ['completes', attemptEnd.complete(parent, '1')],
+    ['completes', completion],
     ['is deleted', op.cancel('q', 'p')],
   ] as const)
     test(`a child that has failed and is now ${state} is kept through a restart, until its parent ${how}`, async (t) => {
@@ -45,6 +46,17 @@ for (const [state, operations] of [
       await advance(0);
       t.equal(child(), undefined);
     });
+
+test('a parent with more waits than the limit lets go of its child without a restart', async (t) => {
+  const { commit, advance, child } = await after([fails]);
+  const ended = (number: number): TxnOperation =>
+    op.put(`kvd/queue/q/wait/p/a${number}`, '{"endMs":1,"outcome":"timeout","sinceMs":1}');
+  for (let first = 0; first < JOB_WAITS_MAX; first += 500)
+    await commit(...Array.from({ length: 500 }, (_, index) => ended(first + index)));
+  await commit(completion);
+  await advance(2_000);
+  t.equal(child(), undefined);
+});
 
 test('the child of a parent that is not structured expires', async (t) => {
   const { advance, child } = await after([op.delete(CALL_RECORD), fails]);
