@@ -80,9 +80,6 @@ export function deadlineMsOf(wait: { readonly sinceMs?: number; readonly untilMs
 /** A request to cancel a job is stored as an ended wait with this name, and so has a place in the job's history. */
 export const CANCEL_REQUEST = 'kvd:cancel';
 
-/** The error of a child that has released its job after a final request to cancel. It is stored, so it never changes. */
-export const CANCELED_BY_PARENT = 'the job was canceled by its parent';
-
 /**
  * The names of a job's *call records* begin with this text. They say which scope each of its calls belongs to (rule H13), and have the
  * form of a withdrawn wait, which every release ignores, and deletes with the job.

@@ -103,8 +103,6 @@ export class Dispatch {
   isSuspended = false;
   /** The hold has ended with a release. */
   isReleased = false;
-  /** The cluster has failed the job instead, because its parent had canceled it (rule J12). */
-  hasFailedOnRelease = false;
   /** The transaction that ends the hold is in flight. */
   isTransitioning = false;
   /** Names this attempt in operations. */
@@ -370,7 +368,6 @@ export class Dispatch {
       this.isEnded = true;
       this.isSuspended = end.type === 'suspend-job';
       this.isReleased = end.type === 'release-job';
-      this.hasFailedOnRelease = this.isReleased && state === 'failed';
     }
     return { results, changed: changed?.type === 'job-changed' ? changed : { state } };
   }

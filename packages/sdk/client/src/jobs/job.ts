@@ -465,7 +465,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /**
    * Returns the job to the queue. This attempt does not count, and completed steps stay completed. The job restarts
-   * immediately, or after `delayMs`. A child that its structured parent has canceled fails instead, unless it has a step or a wait.
+   * immediately, or after `delayMs`. A child skips the delay if its structured parent has canceled it during this attempt.
    *
    * @throws KvdError KVD_LEVEL_TOO_LOW: `delayMs` requires cluster version 7. KVD_JOB_CANCELED: as in `finish()`.
    *   This worker still holds the job.

@@ -612,17 +612,6 @@ export class Worker<Data = unknown> {
 
   /** Completes, fails or releases the job according to how its handler has ended, or keeps a waiting handler. */
   private async endDispatch(dispatch: Dispatch, task: JobTask<Data>, end: RunEnd): Promise<void> {
-    await this.storeEnd(dispatch, task, end);
-    // Rule J12.
-    if (dispatch.hasFailedOnRelease)
-      await this.reportFailure(
-        (task.handler as RunningHandler<Data>).job,
-        cancelRequestError(dispatch.reference.id),
-        task,
-      );
-  }
-
-  private async storeEnd(dispatch: Dispatch, task: JobTask<Data>, end: RunEnd): Promise<void> {
     const handler = task.handler as RunningHandler<Data>;
     if (end.type === 'returned') return dispatch.complete(end.value, this.options.structured);
     if (end.type === 'suspended') {

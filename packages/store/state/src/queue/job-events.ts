@@ -145,7 +145,6 @@ export class JobEvents {
       options: () => parseJobOptions(this.storedValueOf(jobKey)),
       rules: queue.rules,
       finalRequest: () => queue.finalRequestOf(id),
-      hasNewStep: this.jobs.inBranch(target).steps.length > 0,
       maySuspend: () => job.state === 'running' && this.maySuspend(target, queue, job),
       waits: {
         lastSequence: () =>

@@ -8,7 +8,6 @@
  */
 import {
   attemptTimeoutMessage,
-  CANCELED_BY_PARENT,
   type CancelJob,
   type JobEventOperation,
   LAST_WORKER_GONE,
@@ -60,8 +59,6 @@ export interface JobFacts<Job extends IndexedJob = IndexedJob> {
   readonly options: () => StoredOptions;
   readonly rules: QueueRules;
   readonly finalRequest: () => FinalRequest | null;
-  /** True if the transaction has stored a step of the job, which `finalRequest` does not reflect. */
-  readonly hasNewStep: boolean;
   /** Rule J4. */
   readonly maySuspend: () => boolean;
   /** The job's waits and signals. Only the operations of a worker need them. */
@@ -123,10 +120,7 @@ const TRANSITIONS: Table = {
       facts.attempt > facts.options().attempts
         ? finalFailure(facts, asJson(LAST_WORKER_GONE), 'crash')
         : WAITING,
-    'release-job': ({ delayMs }, facts) =>
-      facts.rules.tracksCancelRequests && hasNoFurtherAttempt(facts) && !facts.hasNewStep
-        ? finalFailure(facts, asJson(CANCELED_BY_PARENT), null)
-        : { to: 'waiting', delayMs: skipsDelay(facts) ? 0 : delayMs },
+    'release-job': ({ delayMs }, facts) => ({ to: 'waiting', delayMs: skipsDelay(facts) ? 0 : delayMs }),
     'suspend-job': ({ cached }, { maySuspend, waits }) => {
       if (cached === null) return maySuspend() ? { to: 'suspended' } : RESUMING;
       if ((waits?.lastSequence() ?? 0) > cached.seenSequence) return { to: 'running' };

@@ -199,7 +199,6 @@ function decide(
     options: () => optionsOf(draft, queue, job.id),
     rules: queue.rules,
     finalRequest: () => queue.finalRequestOf(job.id),
-    hasNewStep: false,
     maySuspend: () => false,
   }) as Move;
 }

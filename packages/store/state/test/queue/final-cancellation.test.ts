@@ -71,10 +71,10 @@ test('a listing says which jobs were asked to cancel', async (t) => {
 
 const TRACKED = versionOf('tracked-cancellation');
 
-test('from cluster version 11 on, a release fails a job without a history, and one with a history skips its delay once', async (t) => {
+test('from cluster version 11 on, a release after a final request skips its delay once', async (t) => {
   const release = attemptEnd.release(attempt, 60_000);
   t.equal((await after([finalRequest, release])).state(), 'delayed');
-  t.equal((await after([finalRequest, release], TRACKED)).state(), 'failed');
+  t.equal((await after([finalRequest, release], TRACKED)).state(), 'running');
   t.equal((await after([request, release], TRACKED)).state(), 'delayed');
   t.equal((await after([step, finalRequest, release], TRACKED)).state(), 'running');
   t.equal((await after([step, finalRequest, release, release], TRACKED)).state(), 'delayed');

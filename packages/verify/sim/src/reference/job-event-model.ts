@@ -1,7 +1,6 @@
 /** The reference model of the operations that state an intent. It finds the move that each stands for (move-model.ts). */
 import {
   CANCEL_REQUEST,
-  CANCELED_BY_PARENT,
   type ErrorCode,
   type JobChanged,
   type JobEventOperation,
@@ -140,11 +139,6 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
     }
     case 'release-job': {
       if (before !== 'running') return null;
-      const hasNewStep = [...branch.changed].some(
-        ([key, entry]) => entry !== null && key.startsWith(subkeyPrefix(queue, 'step', id)),
-      );
-      if (isTracked && !hasNewStep && hasNoFurtherAttempt(stored, queue, id, clusterVersion))
-        return move('failed', { value: Buffer.from(JSON.stringify(CANCELED_BY_PARENT)) });
       const state = move('waiting', { delayMs: isUrgent ? 0 : operation.delayMs });
       // Rule J12: the key shows the parent that its child has started.
       const triesKey = `${queue}tries/${id}`;
