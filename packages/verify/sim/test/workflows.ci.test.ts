@@ -5,11 +5,11 @@
  */
 import {
   attemptEnd,
-  CALL_RECORD_PREFIX,
   CANCEL_REQUEST,
   type Command,
   NO_ORIGIN,
   op,
+  PARENT_RECORD,
   QueueKeys,
   recordStepOperation,
   type TxnOperation,
@@ -187,7 +187,7 @@ function drawWithChildren(random: Random, lease: number, pair: Pair): Command {
   const { prefix } = new QueueKeys(queue);
   if (random.chance(0.08)) return txn(op.put(`${prefix}worker/w`, '{"room":4,"version":11}', { lease }));
   if (random.chance(0.1) && pair.expected.some((line) => line.startsWith('kvd/queue/q/running/a ')))
-    return txn(op.put(`kvd/queue/q/wait/a/${CALL_RECORD_PREFIX}0`, '{"withdrawn":{"sinceMs":0}}'));
+    return txn(op.put(`kvd/queue/q/wait/a/${PARENT_RECORD}`, '{"withdrawn":{"sinceMs":0}}'));
   const options = { attempts: 2, backoffMs: 300, keepFailedMs: 0, keepMs: random.pick([0, 900]) };
   const draw = (): TxnOperation => {
     const isParent = random.chance(0.5);

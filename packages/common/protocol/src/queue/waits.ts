@@ -85,6 +85,9 @@ export const CANCEL_REQUEST = 'kvd:cancel';
  * form of a withdrawn wait, which every release ignores, and deletes with the job.
  */
 export const CALL_RECORD_PREFIX = 'kvd:calls/';
+
+/** The empty call record with which a structured workflow asks the cluster to keep its failed children (rule J15). */
+export const PARENT_RECORD = `${CALL_RECORD_PREFIX}children`;
 /** This many call records do not count as waits. That is enough for three times the steps and waits that a job can have. */
 export const CALL_RECORDS_MAX = 1_000;
 

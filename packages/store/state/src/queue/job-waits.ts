@@ -13,6 +13,7 @@ import {
   deadlineMsOf,
   JOB_SIGNALS_MAX,
   JOB_WAITS_MAX,
+  PARENT_RECORD,
   signalKey,
   waitKey,
 } from '@kvd/protocol';
@@ -133,9 +134,9 @@ export class JobWaits {
     return this.waitCount(id) - this.exemptCount(id);
   }
 
-  /** A structured workflow stores one no later than with its first child. */
-  hasCallRecord(id: string): boolean {
-    return this.callRecordCounts.has(id);
+  /** Rule J15. */
+  isStructuredParent(id: string): boolean {
+    return this.withdrawn.get({ id, name: PARENT_RECORD }) !== undefined;
   }
 
   private exemptCount(id: string): number {

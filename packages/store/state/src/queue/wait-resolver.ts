@@ -137,7 +137,7 @@ export class WaitResolver {
     // Rule J15. A retry repeats a child that is done, and needs to know it only in order to take over its id.
     const isNeeded = outcome === 'failed' || (outcome === 'done' && !childQueue.isIdReusable(childId, endMs));
     const linkKey = keyIn(childQueue, `parent/${childId}`);
-    if (isNeeded && queue.rules.retainsChildren && queue.waits.hasCallRecord(wait.id))
+    if (isNeeded && queue.rules.retainsChildren && queue.waits.isStructuredParent(wait.id))
       draft.put(linkKey, endedLinkValue({ ...wait, queue: queue.name }, outcome));
     else draft.delete(linkKey);
     if (end?.state !== 'failed' || !queue.rules.tracksCancelRequests) return ending;

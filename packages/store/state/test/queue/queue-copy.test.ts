@@ -64,7 +64,7 @@ async function perform(state: KvState, actions: readonly Action[]): Promise<void
     const suspend = { ...move, to: 'suspended', value: bytes('') } as const;
     // The parent of a child that has failed keeps its link if it has a call record.
     const record = op.put(
-      `kvd/queue/${job.queue}/${waitKey(job.id, 'kvd:calls/0')}`,
+      `kvd/queue/${job.queue}/${waitKey(job.id, 'kvd:calls/children')}`,
       '{"withdrawn":{"sinceMs":0}}',
     );
     if (type === 'call')

@@ -5,7 +5,7 @@ import { text } from '../helpers.js';
 import { startQueues, waitOf } from './workflow-fixture.js';
 
 const HOUR_MS = 3_600_000;
-const CALL_RECORD = 'kvd/queue/q/wait/p/kvd:calls/0';
+const CALL_RECORD = 'kvd/queue/q/wait/p/kvd:calls/children';
 const attemptOf = (queue: string, id: string) => ({ queue, id, claim: 0, required: true, byWorker: true });
 const [parent, child] = [attemptOf('q', 'p'), attemptOf('children', 'c')];
 const callWith = (data: number): TxnOperation =>
@@ -59,7 +59,8 @@ test('a parent with more waits than the limit lets go of its child without a res
 });
 
 test('the child of a parent that is not structured expires', async (t) => {
-  const { advance, child } = await after([op.delete(CALL_RECORD), fails]);
+  const timeoutRecord = op.put('kvd/queue/q/wait/p/kvd:calls/0', '{"withdrawn":{"sinceMs":0}}');
+  const { advance, child } = await after([op.delete(CALL_RECORD), timeoutRecord, fails]);
   await advance(HOUR_MS);
   t.equal(child(), undefined);
 });

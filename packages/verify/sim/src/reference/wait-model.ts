@@ -2,7 +2,7 @@
  * The reference model of how the state machine ends waits, resumes suspended jobs and cancels children (WORKFLOWS.md,
  * rules J3 and J5). It has no budget: a simulated revision never reaches the limit on moves.
  */
-import { CALL_RECORD_PREFIX, supports } from '@kvd/protocol';
+import { PARENT_RECORD, supports } from '@kvd/protocol';
 import {
   endedWaitValueOf,
   endOf,
@@ -176,8 +176,8 @@ export class WaitModel {
     const { outcome } = ending;
     const { keepMs, endMs } = parseDoneRecord(end?.entry.value);
     const reservesId = outcome === 'done' && keepMs !== 0 && Number(endMs) + Number(keepMs) > nowMs;
-    const prefix = wait.key.slice(0, -wait.name.length) + CALL_RECORD_PREFIX;
-    const isStructured = draft.keysUnder(prefix).some((key) => withdrawnTimesAt(draft, key) !== null);
+    const isStructured =
+      withdrawnTimesAt(draft, wait.key.slice(0, -wait.name.length) + PARENT_RECORD) !== null;
     if (this.retainsChildren && isStructured && (outcome === 'failed' || reservesId))
       draft.put(
         `${child.queue}parent/${child.id}`,

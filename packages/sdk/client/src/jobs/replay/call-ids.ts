@@ -13,6 +13,7 @@ import { createHash } from 'node:crypto';
 import {
   backoffWaitsOf,
   CALL_RECORD_PREFIX,
+  PARENT_RECORD,
   CANCEL_REQUEST,
   callEventOf,
   jsonMembers,
@@ -51,18 +52,18 @@ export class CallIds {
   /** The calls that were made before the history was loaded. Null afterward. */
   private early: Identified[] | null = [];
   private lastRecord = { number: 0, entries: [] as Entry[] };
-  private hasRecord = false;
-  /** The records that have changed, by number. */
-  private readonly unsaved = new Map<number, Entry[]>();
+  private hasParentRecord = false;
+  /** The records that have changed, by name. */
+  private readonly unsaved = new Map<string, Entry[]>();
   /** The entries that have never been sent, each with the record that has it, and those that are withheld. */
   private readonly unsent = new Map<Call, readonly [entry: Entry, record: Entry[]]>();
   private readonly withheld = new Map<Call, Entry>();
 
   /** Takes every withdrawn wait of the history, and keeps the call records. A client can store any bytes there. */
   addRecord(name: string, record: string): void {
+    this.hasParentRecord ||= name === PARENT_RECORD;
     const number = Number(name.slice(CALL_RECORD_PREFIX.length));
     if (!name.startsWith(CALL_RECORD_PREFIX) || !Number.isSafeInteger(number)) return;
-    this.hasRecord = true;
     const calls: unknown = JSON.parse(jsonMembers(record).get('calls') ?? '[]');
     const entries = (Array.isArray(calls) ? calls : []).filter(isEntry);
     for (const [identity, numberInId, id] of entries) {
@@ -88,8 +89,8 @@ export class CallIds {
   assign(identified: Identified): void {
     if (this.early !== null) return void this.early.push(identified);
     const { call, scopeId, numberInScope, needsEntry } = identified;
-    // Rule J15: the cluster keeps the children of a job that has a call record.
-    if (call.type === 'child' && !this.hasRecord) this.touch();
+    if (call.type === 'child' && !this.hasParentRecord) this.unsaved.set(PARENT_RECORD, []);
+    this.hasParentRecord ||= call.type === 'child';
     const kind = kindOf(call);
     const proposed = kind === 'step' ? call.id : call.storedId;
     if (!needsEntry && this.owned.size === 0) return void this.given.add(`${kind} ${proposed}`);
@@ -146,8 +147,7 @@ export class CallIds {
 
   /** Has the last record stored, even if it is empty. */
   touch(): void {
-    this.hasRecord = true;
-    this.unsaved.set(this.lastRecord.number, this.lastRecord.entries);
+    this.unsaved.set(CALL_RECORD_PREFIX + this.lastRecord.number, this.lastRecord.entries);
   }
 
   get unsavedCount(): number {
@@ -159,15 +159,11 @@ export class CallIds {
     this.unsent.clear();
     const taken = [...this.unsaved]
       .slice(0, max)
-      .map(([number, calls]) => ({ number, calls, length: calls.length }));
+      .map(([name, calls]) => ({ name, calls, length: calls.length }));
     return {
-      records: taken.map(({ number, calls }) => [
-        CALL_RECORD_PREFIX + number,
-        JSON.stringify({ withdrawn: { sinceMs: 0 }, calls }),
-      ]),
+      records: taken.map(({ name, calls }) => [name, JSON.stringify({ withdrawn: { sinceMs: 0 }, calls })]),
       onSaved: () => {
-        for (const { number, calls, length } of taken)
-          if (calls.length === length) this.unsaved.delete(number);
+        for (const { name, calls, length } of taken) if (calls.length === length) this.unsaved.delete(name);
       },
     };
   }
