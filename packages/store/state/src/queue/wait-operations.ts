@@ -154,7 +154,8 @@ export class WaitOperations {
       former?.child?.queue === toKeyString(operation.queue) &&
       former.child.id === toKeyString(operation.id);
     const enqueued =
-      this.adoptChild(parent, operation, former?.child, endedLink) ?? this.adder.enqueue(operation, holdsId);
+      this.adoptChild(parent, operation, former?.child, endedLink) ??
+      this.adder.enqueue(operation, holdsId || this.isIdOnlyRetained(operation));
     if (enqueued.type === 'error') return enqueued;
 
     const child = this.jobs.targetOf(operation.queue, enqueued.id);
@@ -213,6 +214,21 @@ export class WaitOperations {
       required: false,
     });
     return retried.type === 'error' ? retried : adopted;
+  }
+
+  /** Rule J15: true if the job with the child's id would have expired, had this parent not kept it for an earlier call. */
+  private isIdOnlyRetained({ wait, queue: childQueue, id }: CallJob): boolean {
+    const queue = this.context.queues.get(toKeyString(childQueue));
+    const link = queue?.waits.linkOf(toKeyString(id));
+    if (
+      link?.outcome !== 'failed' ||
+      link.queue !== toKeyString(wait.queue) ||
+      link.id !== toKeyString(wait.id)
+    )
+      return false;
+    const end = queue?.endOf(toKeyString(id));
+    const untilMs = end?.state === 'done' ? end.unretained?.untilMs : end?.untilMs;
+    return (untilMs ?? Infinity) <= this.context.wallMs;
   }
 
   /** True if the child's ancestors occupy all slots of its group. */

@@ -92,6 +92,16 @@ test('a repeated call replaces its own child once that has ended, but no other j
   t.equal(await dataAfter(fails, ...stranger, reopen, callWith(2)), 'duplicate');
 });
 
+test('a later call of the parent takes the id of its failed child once keepFailedMs has passed', async (t) => {
+  const { commit, advance, wait, child } = await after([fails]);
+  const callAs = (name: string) => commit(op.call(waitOf('p', name), op.enqueue('children', 2, { id: 'c' })));
+  await callAs('early');
+  t.equal(wait('p', 'early')?.outcome, 'duplicate');
+  await advance(2_000);
+  await callAs('late');
+  t.equal(child()?.state, 'running');
+});
+
 test('a call does not revive a child that was canceled after the parent had seen it fail', async (t) => {
   const { commit, wait, child } = await after([fails, retry, op.requestCancel('children', 'c'), fails]);
   for (const operation of [reopen, callWith(1)]) await commit(operation);

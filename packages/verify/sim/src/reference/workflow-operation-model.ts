@@ -51,7 +51,7 @@ import {
   writeOnce,
   eventMsOf,
 } from './txn-branch.js';
-import { nonNegativeInteger } from './versions.js';
+import { nonNegativeInteger, parseDoneRecord, parseJsonRecord } from './versions.js';
 
 type Outcome = TxnOperationResult | ErrorCode;
 
@@ -123,7 +123,9 @@ export function callJob(branch: TxnBranchState, operation: CallJob): Outcome {
   if (hasLifeCycle(branch.context) && isBlockedByAncestors(branch, operation)) return 'KVD_BAD_REQUEST';
   const former = formerChildAt(storedView(branch), key);
   const holdsId = former?.queue === queuePrefixOf(utf8(operation.queue)) && former.id === utf8(operation.id);
-  const enqueued = formerChildOf(branch, key, operation) ?? enqueue(branch, operation, holdsId);
+  const enqueued =
+    formerChildOf(branch, key, operation) ??
+    enqueue(branch, operation, holdsId || hasOwnChildExpired(branch, operation));
   if (typeof enqueued === 'string') return enqueued;
   const parent = jobKeysOf(operation.wait);
   const eventMs = eventMsOf(branch, parent);
@@ -310,4 +312,15 @@ function jobKeysOf(job: { readonly queue: string; readonly id: string }): JobKey
   const queue = queuePrefixOf(utf8(job.queue));
   const id = utf8(job.id);
   return { queue, id, jobKey: `${queue}job/${id}` };
+}
+
+/** Rule J15: a parent keeps the id of its failed child from others, but from itself only for as long as the child's options say. */
+function hasOwnChildExpired(branch: TxnBranchState, { wait, ...child }: CallJob): boolean {
+  const stored = storedView(branch);
+  const [queue, id] = [queuePrefixOf(utf8(child.queue)), utf8(child.id)];
+  const link = parentOf(stored, queue, id);
+  const end = endOf(stored, queue, id);
+  const isOwn = link?.outcome === 'failed' && link.queue === utf8(wait.queue) && link.id === utf8(wait.id);
+  const parse = end?.name === 'done' ? parseDoneRecord : parseJsonRecord;
+  return isOwn && Number(parse(end?.entry.value)['untilMs']) <= branch.context.wallMs;
 }

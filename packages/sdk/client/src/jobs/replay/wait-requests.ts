@@ -121,7 +121,7 @@ export function errorOfWait(
     outcome === 'canceled'
       ? 'was canceled'
       : outcome === 'duplicate'
-        ? 'was not added, because its id is taken. Drop the job that has it before a retry'
+        ? 'was not added, because its id is taken. If the job that has it is no longer needed, drop it before a retry'
         : `has failed: ${typeof text === 'string' ? text : json}`;
   const job = child ? `child job '${child.id}' of queue '${child.queue}'` : 'the child job';
   const error = markPermanent(new KvdError('KVD_JOB_FAILED', `call '${name}': ${job} ${what}`, 'not-done'));
