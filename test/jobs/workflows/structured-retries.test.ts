@@ -1,8 +1,8 @@
 /** Which failures a retry or a release of a structured workflow repeats (docs/internals/WORKFLOWS.md, H5). */
-import { type Job, PermanentError } from '@kvd/client';
-import t from 'tap';
+import { type Job, PermanentError, type Queue } from '@kvd/client';
+import t, { type Test } from 'tap';
 import { resultOf } from './support/signal-races.js';
-import { raise, reaches, start } from './support/workflow-cluster.js';
+import { newQueue, QUIET, raise, reaches, start } from './support/workflow-cluster.js';
 
 type Task = (job: Job) => Promise<unknown>;
 
@@ -17,6 +17,18 @@ function flaky(name: string, effects: string[]): Task {
       if (isFirst) raise(new PermanentError(`${name} is down`));
     });
 }
+
+function serve(t: Test, handler: Task): Queue {
+  const queue = newQueue();
+  const worker = queue.workflow(handler, { ...QUIET, ...STRUCTURED });
+  t.teardown(() => worker.close({ timeoutMs: 0 }));
+  return queue;
+}
+
+const calling =
+  (children: Queue): Task =>
+  (job) =>
+    job.call('child', children, null, { id: 'a' });
 
 t.test('a compensation in a pool inside nonCancelable() makes a retry need from', async (t) => {
   const pay = flaky('pay', []);
@@ -58,3 +70,45 @@ t.test('a protected release repeats the failure if nothing has been compensated'
   await resultOf(await start(t, ship, STRUCTURED));
   t.strictSame(effects, ['ship', 'ship']);
 });
+
+for (const isHandled of [true, false])
+  t.test(
+    `retryAll() ${isHandled ? 'retries' : 'skips'} the parent of a child that has ${isHandled ? 'handled' : 'thrown'} the cancellation of its own child`,
+    async (t) => {
+      const leaves = serve(t, (job) => job.waitFor('never'));
+      const ship = flaky('ship', []);
+      const children = serve(t, async (job) => {
+        await calling(leaves)(job).catch((error: unknown) => isHandled || raise(error));
+        await ship(job);
+      });
+      const parents = await start(t, calling(children), STRUCTURED);
+      await reaches(leaves, 'suspended');
+      await leaves.requestCancel('a');
+      await reaches(parents, 'failed');
+      t.equal(await parents.retryAll(), isHandled ? 1 : 0);
+    },
+  );
+
+t.test(
+  'the refusal of a retry names a child that has compensated too, and following it completes the job',
+  async (t) => {
+    const saga =
+      (task: Task): Task =>
+      async (job) => {
+        await job.step('do', () => undefined);
+        await task(job).catch(async (error: unknown) => {
+          await job.nonCancelable((job) => job.step('undo', () => undefined));
+          throw error;
+        });
+      };
+    const children = serve(t, saga(flaky('ship', [])));
+    const parents = await start(t, saga(calling(children)), STRUCTURED);
+    await reaches(parents, 'failed');
+    await t.rejects(parents.retry('a'), {
+      message: `Child job 'a' of queue '${children.name}' has compensated too`,
+    });
+    await children.retry('a', { from: 'do' });
+    await parents.retry('a', { from: 'do' });
+    await t.resolves(resultOf(parents));
+  },
+);

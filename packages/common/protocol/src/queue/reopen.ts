@@ -10,7 +10,6 @@ import type { TxnParts } from '../commands/txn-codec.js';
 import { joinJsonMembers } from '../json/json-scan.js';
 import { SIGNAL_NAME_BYTES_MAX } from '../limits.js';
 import { op, type TxnOperation } from '../operations/operations.js';
-import { hasCanceledAncestor } from './canceled-ancestors.js';
 import {
   type HistoryReader,
   isStepResult,
@@ -23,6 +22,7 @@ import {
   typeOfWait,
 } from './event-history.js';
 import type { QueueKeys } from './queue-changes.js';
+import { type ChildReader, isHeldByAncestor, newChildReader } from './relatives.js';
 import {
   APPLIED_RETRY,
   baseNameOf,
@@ -123,31 +123,63 @@ export async function prepareRetry(
   if (isUnchanged === undefined) return false;
   const history = await readHistory(read, keys, id);
   const job = { queue: keys.queue, id, claim: 0 };
-  if (skipsCanceled && (wouldUndoCancellation(history) || (await hasCanceledAncestor(read, job))))
+  if (
+    skipsCanceled &&
+    ((await wouldUndoCancellation(history, newChildReader(read))) || (await isHeldByAncestor(read, job)))
+  )
     return false;
+  const retry = pendingRetryOf(history);
+  if (from === undefined && retry?.needsFrom === true)
+    throw fromRequired(id, retry, await compensatedChildIn(history.waits, newChildReader(read)));
   const operations = from === undefined ? reopenFailure(job, history) : reopenFrom(job, history, from);
   for (const success of inTransactions(operations))
     if (!(await commit({ compares: [isUnchanged], success, failure: [] }))) return false;
   return true;
 }
 
-function wouldUndoCancellation(history: StoredHistory): boolean {
+async function wouldUndoCancellation(history: StoredHistory, readChild: ChildReader): Promise<boolean> {
   const isCanceled = history.waits.some(
     ({ name, outcome }) => name === CANCEL_REQUEST && outcome !== undefined,
   );
+  if (isCanceled || pendingRetryOf(history)?.hasCanceledChild === true) return true;
+  for (const wait of reopenedWaitsOf(history).filter(({ canceledBy }) => canceledBy === 'client')) {
+    // The child may have handled the cancellation of a descendant, and failed later for another reason.
+    const child = await readChild(wait);
+    if (
+      child === undefined ||
+      pendingRetryOf(child)?.needsFrom ||
+      (await wouldUndoCancellation(child, readChild))
+    )
+      return true;
+  }
+  return false;
+}
+
+/** The waits that a retry without `from` reopens. */
+function reopenedWaitsOf(history: StoredHistory): readonly StoredWait[] {
   const retry = pendingRetryOf(history);
-  const reopened = new Set(retry?.waits ?? trailingFailuresOf(history).waits.map(({ name }) => name));
-  const revivesChild = history.waits.some(
-    ({ name, canceledBy }) => canceledBy === 'client' && reopened.has(name),
-  );
-  return isCanceled || revivesChild || retry?.hasCanceledChild === true;
+  if (retry === undefined) return trailingFailuresOf(history).waits;
+  const names = new Set(retry.waits);
+  return history.waits.filter(({ name }) => names.has(name));
+}
+
+/** A failed child of these waits, or a descendant, that needs a `from` of its own. The deepest comes first. */
+async function compensatedChildIn(
+  waits: readonly StoredWait[],
+  readChild: ChildReader,
+): Promise<StoredWait['child']> {
+  for (const wait of waits.filter(({ outcome }) => outcome === 'failed')) {
+    const child = await readChild(wait);
+    if (child === undefined) continue;
+    const descendant = await compensatedChildIn(child.waits, readChild);
+    if (descendant !== undefined || pendingRetryOf(child)?.needsFrom) return descendant ?? wait.child;
+  }
+  return undefined;
 }
 
 /** If the worker has said what to reopen, the next one does it. Otherwise, reopens the failures that nothing has followed. */
 function reopenFailure(job: ReopenedJob, history: StoredHistory): TxnOperation[] {
-  const retry = pendingRetryOf(history);
-  if (retry?.needsFrom === true) throw fromRequired(job, history, retry);
-  if (retry !== undefined) return [];
+  if (pendingRetryOf(history) !== undefined) return [];
   const { steps, waits } = trailingFailuresOf(history);
   return forget(job, history, steps, waits);
 }
@@ -173,20 +205,18 @@ export function trailingFailuresOf(history: StoredHistory): StoredHistory {
   return { steps: isChildLater ? [] : steps, waits };
 }
 
-function fromRequired({ id }: ReopenedJob, history: StoredHistory, { reactions }: RetryEvent): KvdError {
-  const quoted = (names: readonly string[]): string =>
-    names
-      .slice(0, NAMES_SHOWN_MAX)
-      .map((name) => `'${name}'`)
-      .join(', ');
+/** It names no step, because only the author of the handler knows what a compensation has undone. */
+function fromRequired(id: string, { reactions }: RetryEvent, child: StoredWait['child']): KvdError {
+  const names = reactions.slice(0, NAMES_SHOWN_MAX).map((name) => `'${name}'`);
+  const adviceOnChild =
+    child === undefined
+      ? ''
+      : `. Child job '${child.id}' of queue '${child.queue}' has compensated too. Unless this job will call it with other data or ` +
+        "not at all, first retry it with a 'from' of its own, or it will fail again";
   return new KvdError(
     'KVD_BAD_REQUEST',
-    `job '${id}' ran ${quoted(reactions)} after its failure, which may have undone earlier steps. Nothing was done. Retry it ` +
-      `with 'from' set to the first step that must run again, such as ${quoted(
-        listEvents(history)
-          .slice(0, 1)
-          .map(({ name }) => name),
-      )}`,
+    `job '${id}' ran ${names.join(', ')} after its failure, which may have undone earlier steps. Nothing was done. Retry it ` +
+      `with 'from' set to the first step of its history that must run again${adviceOnChild}`,
   );
 }
 
