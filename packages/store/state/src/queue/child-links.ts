@@ -60,6 +60,24 @@ export class ChildLinks {
     );
   }
 
+  /** Rule J16: true if the parent of this orphan has given up its failure, instead of completing with it. */
+  isGivenUp(queue: QueueIndex, id: string): boolean {
+    const link = queue.waits.linkOf(id);
+    if (link?.outcome !== 'failed' || queue.failed.get(id) === undefined) return false;
+    const parentQueue = this.queueNamed(link.queue);
+    const wait = parentQueue?.waits.getEnded(link);
+    const hasOutcome = wait?.child?.queue === queue.name && wait.child.id === id && !wait.isReopened;
+    return !hasOutcome || parentQueue?.cancelRequestOf(link.id) !== undefined;
+  }
+
+  /** Rule J16: true if a child that has failed is still linked to this job. */
+  hasFailedChild(queue: QueueIndex, id: string): boolean {
+    return (
+      queue.waits.isStructuredParent(id) &&
+      queue.waits.endedOf(id).some((wait) => this.endedLinkOf(queue, wait)?.outcome === 'failed')
+    );
+  }
+
   /** Returns the halves in other jobs that a change of this key may concern. */
   halvesNamedBy(queue: QueueIndex, { kind, rest }: QueueKey): readonly LinkedHalf[] {
     if (queue.waits.isEmpty) return NO_HALVES;

@@ -90,7 +90,7 @@ export interface MovedJob {
   readonly rules: QueueRules;
   /** The job's key `group/ID`, if it has a group. */
   readonly member: GroupMember | undefined;
-  /** True if the job has a parent, pending waits or unread signals. */
+  /** True if the job has a parent, a failed child, pending waits or unread signals. */
   readonly isLinked: boolean;
   /** The job's crash record, if a suspension is to clear it of the suspicion that it crashes workers. */
   readonly suspicion: CrashRecord | null;

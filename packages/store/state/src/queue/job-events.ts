@@ -231,6 +231,7 @@ export class JobEvents {
     const isLinked =
       queue.waits.linkOf(id) !== undefined ||
       this.hasPendingWaits(target, queue) ||
+      (move.to === 'done' && this.context.queues.links.hasFailedChild(queue, id)) ||
       (rules.keepsUnreadSignals && this.jobs.signalCount(target) > 0);
     const moved: MovedJob = {
       job,

@@ -6,7 +6,9 @@
  * Why safe: an ended wait is no longer in the index of pending waits, so nothing else can end it.
  */
 import {
+  CANCEL_REQUEST,
   ERROR_CAUSE_BYTES_MAX,
+  JOB_WAITS_MAX,
   jsonMembers,
   parseRecordJson,
   signalKey,
@@ -14,6 +16,7 @@ import {
   waitKey,
 } from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
+import { cancelRequestAfter } from './cancel-request.js';
 import type { ChildLinks } from './child-links.js';
 import { type DoneJob, type FailedJob, stateKeyOf, type SuspendedJob } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';
@@ -22,6 +25,7 @@ import type { QueueRules } from './queue-rules.js';
 import { resultErrorOfDone, resultOfDone } from './records.js';
 import type { RevisionDraft } from './revision-draft.js';
 import {
+  cancelRequestValue,
   endedLinkValue,
   endedWaitValue,
   type PendingWait,
@@ -61,7 +65,7 @@ export class WaitResolver {
   step(draft: RevisionDraft, queue: QueueIndex, dueMs: number, wallMs: number): number {
     const { abandoned, orphans, due } = queue.waits;
     if (abandoned.first !== undefined) return this.discardWait(draft, queue, abandoned.first);
-    if (orphans.first !== undefined) return this.cancelOrphan(draft, queue, orphans.first);
+    if (orphans.first !== undefined) return this.cancelOrphan(draft, queue, orphans.first, wallMs);
     const next = due.first;
     if (next === undefined || next.dueMs > dueMs) return 0;
     const eventMs = queue.waits.eventMs(next.wait.id, wallMs);
@@ -87,12 +91,24 @@ export class WaitResolver {
   }
 
   /** A child that has ended is kept, like any finished job. So is one that was retried after its parent had stopped waiting. */
-  cancelOrphan(draft: RevisionDraft, queue: QueueIndex, id: string): number {
+  cancelOrphan(draft: RevisionDraft, queue: QueueIndex, id: string, wallMs: number): number {
     const sizeBefore = draft.size;
+    if (this.links.isGivenUp(queue, id)) this.markAsCanceled(draft, queue, id, wallMs);
     if (queue.endOf(id) === undefined && queue.waits.parentOf(id) !== undefined)
       this.mover.deleteJob(draft, queue, id);
     else draft.delete(keyIn(queue, `parent/${id}`));
     return Math.max(1, draft.size - sizeBefore);
+  }
+
+  /** Rule J16: the request keeps `retryAll()` from running a child that nobody wants any longer. */
+  private markAsCanceled(draft: RevisionDraft, queue: QueueIndex, id: string, wallMs: number): void {
+    if (queue.waits.has({ id, name: CANCEL_REQUEST }) || queue.waits.countTowardLimit(id) >= JOB_WAITS_MAX)
+      return;
+    const event = { type: 'request', isFinal: true, isIdle: false, hasFailed: true } as const;
+    const request = cancelRequestAfter(event, null, queue.hasHistory(id), queue.rules);
+    const end = { endMs: queue.waits.eventMs(id, wallMs), sequence: nextSequence(queue, id, draft.revision) };
+    if (request !== null)
+      draft.put(keyIn(queue, waitKey(id, CANCEL_REQUEST)), cancelRequestValue(end, request));
   }
 
   endWait(draft: RevisionDraft, queue: QueueIndex, wait: PendingWait, endMs: number): number {

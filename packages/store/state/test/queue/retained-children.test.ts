@@ -1,5 +1,5 @@
 /** A child that has ended stays linked to its parent while a retry may need it (WORKFLOWS.md, J15). */
-import { attemptEnd, JOB_WAITS_MAX, op, type TxnOperation, versionOf } from '@kvd/protocol';
+import { attemptEnd, CANCEL_REQUEST, JOB_WAITS_MAX, op, type TxnOperation, versionOf } from '@kvd/protocol';
 import { test } from 'tap';
 import { text } from '../helpers.js';
 import { startQueues, waitOf } from './workflow-fixture.js';
@@ -57,6 +57,21 @@ test('a parent with more waits than the limit lets go of its child without a res
   await advance(2_000);
   t.equal(child(), undefined);
 });
+
+const callOther = op.call(waitOf('p', 'w'), op.enqueue('children', 2, { id: 'other' }));
+for (const [how, isCanceled, ends] of [
+  ['is deleted', true, [op.cancel('q', 'p')]],
+  ['is canceled and completes', true, [op.requestCancel('q', 'p'), completion]],
+  ['replaces it', true, [reopen, callOther]],
+  ['completes without repeating the call', true, [reopen, completion]],
+  ['completes', false, [completion]],
+  ['completes without a result', false, [attemptEnd.complete(parent, '')]],
+] as const)
+  test(`a failed child ${isCanceled ? 'counts' : 'does not count'} as canceled if its parent ${how}`, async (t) => {
+    const { jobKeys, child } = await after([fails, ...ends]);
+    t.equal(child()?.state, 'failed');
+    t.equal((await jobKeys()).includes(`children/wait/c/${CANCEL_REQUEST}`), isCanceled);
+  });
 
 test('the child of a parent that is not structured expires', async (t) => {
   const timeoutRecord = op.put('kvd/queue/q/wait/p/kvd:calls/0', '{"withdrawn":{"sinceMs":0}}');

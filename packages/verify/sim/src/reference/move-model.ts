@@ -2,10 +2,17 @@
  * The reference model of the operation `move-job`. queue-model.ts describes the keys of a job, and WORKFLOWS.md the moves
  * of suspended and blocked jobs. In this file, `queue` is the key prefix `kvd/queue/NAME/`.
  */
-import type { CachedHandler, ErrorCode, MoveJob, TxnOperationResult } from '@kvd/protocol';
+import {
+  type CachedHandler,
+  type ErrorCode,
+  type MoveJob,
+  type TxnOperationResult,
+  PARENT_RECORD,
+} from '@kvd/protocol';
 import { digits, putEntry, text, utf8 } from './entries.js';
 import {
   endedWaitValueOf,
+  formerChildAt,
   type GroupMember,
   groupValueOf,
   isPending,
@@ -19,7 +26,9 @@ import {
   resumeValueOf,
   signalsOf,
   stateOf,
+  subkeyPrefix,
   waitsOf,
+  withdrawnTimesAt,
 } from './job-records.js';
 import { failureSuffixOf } from './life-cycle-model.js';
 import {
@@ -161,7 +170,11 @@ function leaveState(branch: TxnBranchState, job: MovedJob, operation: Move): Out
   const isWaiting = waits.some(isPending);
   const hasParent = hasStrictQueues(context) && parentOf(keys, queue, id) !== null;
   const hasSignals = hasLifeCycle(context) && signalsOf(keys, queue, id).length > 0;
-  const isLinked = isWaiting || hasParent || hasSignals;
+  const before = storedView(branch);
+  const hasFailedChild =
+    withdrawnTimesAt(before, subkeyPrefix(queue, 'wait', id) + PARENT_RECORD) !== null &&
+    waitsOf(before, queue, id).some(({ key }) => formerChildAt(before, key)?.link.outcome === 'failed');
+  const isLinked = isWaiting || hasParent || hasSignals || hasFailedChild;
   // A job that finishes without a result, `keepMs`, links or unread signals is deleted entirely.
   const deletesJob = to === 'done' && value.length === 0 && resultError === '' && keepMs === 0 && !isLinked;
   if (changed.has(state.entry.key) || (deletesJob && changed.has(jobKey))) return 'KVD_BAD_REQUEST';

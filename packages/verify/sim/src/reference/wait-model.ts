@@ -2,10 +2,11 @@
  * The reference model of how the state machine ends waits, resumes suspended jobs and cancels children (WORKFLOWS.md,
  * rules J3 and J5). It has no budget: a simulated revision never reaches the limit on moves.
  */
-import { PARENT_RECORD, supports } from '@kvd/protocol';
+import { CANCEL_REQUEST, PARENT_RECORD, supports } from '@kvd/protocol';
 import {
   endedWaitValueOf,
   endOf,
+  formerChildAt,
   idsOf,
   isAwaited,
   isDone,
@@ -21,11 +22,14 @@ import {
   queuePrefixOf,
   type Signal,
   signalsOf,
+  subkeyPrefix,
+  waitAt,
   type WaitEnd,
+  waitFieldsOf,
   waitsOf,
   withdrawnTimesAt,
 } from './job-records.js';
-import { cancelerOf } from './life-cycle-model.js';
+import { cancelerOf, cancelRequestOf } from './life-cycle-model.js';
 import type { QueueDraft } from './queue-draft.js';
 import { parseDoneRecord, parseJsonRecord } from './versions.js';
 
@@ -65,6 +69,38 @@ export class WaitModel {
     for (const wait of waitsOf(this.draft, queue, id).filter(isPending)) this.unlinkChild(wait);
   }
 
+  /** Rule J16: a failed child counts as canceled, unless its parent has completed with that failure, and without a request to cancel. */
+  private markIfGivenUp(queue: string, id: string): void {
+    const { draft } = this;
+    const link = parentOf(draft, queue, id);
+    const key = subkeyPrefix(queue, 'wait', id) + CANCEL_REQUEST;
+    if (
+      link?.outcome !== 'failed' ||
+      endOf(draft, queue, id)?.name !== 'failed' ||
+      waitAt(draft, key) !== null
+    )
+      return;
+    const parentQueue = queuePrefixOf(link.queue);
+    const callKey = subkeyPrefix(parentQueue, 'wait', link.id) + link.name;
+    const child = formerChildAt(draft, callKey);
+    const hasOutcome =
+      child?.queue === queue && child.id === id && waitFieldsOf(draft, callKey)['reopened'] !== true;
+    if (hasOutcome && cancelRequestOf(draft, parentQueue, link.id) === null) return;
+    const endMs = this.eventMsOf(queue, id);
+    const sequence = Math.max(lastSequenceOf(draft, queue, id), numbersBefore(draft.revision)) + 1;
+    draft.put(
+      key,
+      JSON.stringify({
+        endMs,
+        outcome: 'canceled',
+        sequence,
+        sinceMs: endMs,
+        final: true,
+        afterFailure: true,
+      }),
+    );
+  }
+
   /** Does one thing. Returns false if there is nothing to do. */
   private step(queue: string, firesTimers: boolean): boolean {
     const { draft } = this;
@@ -84,6 +120,7 @@ export class WaitModel {
         !isRemembered(draft, queue, id),
     );
     if (orphan !== undefined) {
+      this.markIfGivenUp(queue, orphan);
       const hasLostParent = parentOf(draft, queue, orphan)?.outcome === undefined;
       if (hasLostParent && endOf(draft, queue, orphan) === null) this.deleteJob(`${queue}job/${orphan}`);
       else draft.delete(`${queue}parent/${orphan}`);
