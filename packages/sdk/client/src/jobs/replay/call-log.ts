@@ -1,8 +1,8 @@
 /** The calls of a handler in the order in which it has made them, and what a retry of the job has to know about them. No I/O. */
 import { RETRY_STEP, type TxnOperation } from '@kvd/protocol';
 import { type Call, SKIPPED_STEP } from './call.js';
-import type { CallContext } from './context.js';
 import { type FailedAttempt, retryEventOf } from './failed-attempt.js';
+import type { TurnContext } from './turns.js';
 
 export class CallLog {
   /** True from a failure until the next sleep or signal of any branch. */
@@ -14,7 +14,7 @@ export class CallLog {
   private readonly sharedNames = new Set<string>();
   private readonly outstandingByName = new Map<string, number>();
 
-  constructor(private readonly context: CallContext) {}
+  constructor(private readonly context: TurnContext) {}
 
   get length(): number {
     return this.calls.length;
@@ -60,18 +60,15 @@ export class CallLog {
   }
 
   /** The operations that tell the next attempt what to reopen. They belong in the transaction that ends this one. */
-  retryOperations(
-    end: Pick<FailedAttempt, 'thrown' | 'isFinal' | 'isRequested' | 'scope'>,
-    hasSkippedStep: boolean,
-  ): TxnOperation[] {
+  retryOperations(end: Pick<FailedAttempt, 'thrown' | 'isFinal' | 'isRequested' | 'scope'>): TxnOperation[] {
     const { calls, sharedNames, isHandlingFailure } = this;
     const { cancelRequest } = this.context.flow;
-    const { store, options } = this.context;
+    const { store, options, skippedCalls } = this.context;
     try {
       const event = retryEventOf({ ...end, calls, options, sharedNames, cancelRequest, isHandlingFailure });
       if (event === undefined || store.isInline) return [];
       const waits = this.context.hasEventHistory ? event.waits : [];
-      const steps = hasSkippedStep ? [...event.steps, SKIPPED_STEP] : event.steps;
+      const steps = skippedCalls.stored === undefined ? event.steps : [...event.steps, SKIPPED_STEP];
       return store.operationsFor([{ name: RETRY_STEP, result: 'null', event: { ...event, steps, waits } }]);
     } catch {
       // There is no room for the record, or a getter of the error has thrown. The next attempt replays the failure.

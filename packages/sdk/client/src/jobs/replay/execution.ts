@@ -279,9 +279,6 @@ export class Execution implements TurnContext {
   /** `scope` has released the job. */
   retryOperations(thrown: unknown, isFinal: boolean, scope?: JobScope): TxnOperation[] {
     const isRequested = this.options.structured && this.turns.feed.request !== undefined;
-    return this.calls.retryOperations(
-      { thrown, isFinal, isRequested, scope },
-      this.skippedCalls.stored !== undefined,
-    );
+    return this.calls.retryOperations({ thrown, isFinal, isRequested, scope });
   }
 }

@@ -42,18 +42,15 @@ const PROGRAMMING_ERRORS: ReadonlySet<string> = new Set([
 
 /** Returns undefined if no call has failed. */
 export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
-  const { calls, isFinal, cancelRequest } = attempt;
+  const { calls, isFinal } = attempt;
   const { isWorkflow } = attempt.options;
   const chain = withCauses(attempt.thrown);
   const failures: Failure[] = calls
     .filter((call) => call.failure !== undefined && call.loss === undefined && !(call as WaitCall).isCanceled)
     .map((call) => ({ name: call.name, settledAt: call.settledAt, failure: call.failure, call }));
-  if ((cancelRequest.error !== undefined || attempt.isRequested) && isFinal)
-    failures.push({
-      name: CANCEL_REQUEST,
-      settledAt: cancelRequest.raisedAt,
-      failure: { error: cancelRequest.error },
-    });
+  const { error, raisedAt } = attempt.cancelRequest;
+  if ((error !== undefined || attempt.isRequested) && isFinal)
+    failures.push({ name: CANCEL_REQUEST, settledAt: raisedAt, failure: { error } });
   failures.push(...failedBranchesOf(calls, chain));
   const hasFailedLoser = calls.some((call) => call.loss !== undefined && isCanceledAndFailed(call));
   // Without a record, a retry would take the child of a loser for the cause, and run it again.
@@ -123,15 +120,10 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
 function isSpared(failure: Failure, { calls, scope, options }: FailedAttempt): boolean {
   const [protector] = protectorsOf(scope);
   const isInside = (call?: Call): boolean => protectorsOf(call?.scope).some((each) => each === protector);
-  const compensates = (call: Call): boolean =>
-    isInside(call)
-      ? !isInside(failure.call)
-      : call.mayCompensate && !call.isSettled && !isBeside(failure, call);
-  if (!options.structured) return false;
-  return (
-    isBeside(failure, { scope }) ||
-    calls.some((call) => call.begunAt >= failure.settledAt && compensates(call))
-  );
+  const isActive = (call: Call): boolean => call.mayCompensate && !call.isSettled && !isBeside(failure, call);
+  const compensates = (call: Call): boolean => (isInside(call) ? !isInside(failure.call) : isActive(call));
+  const later = calls.filter(({ begunAt }) => begunAt >= failure.settledAt);
+  return options.structured && (isBeside(failure, { scope }) || later.some(compensates));
 }
 
 function isBeside({ call, scope = call?.scope }: Failure, other: Pick<Failure, 'scope'>): boolean {
