@@ -1,5 +1,8 @@
 /** @kvd/host: what the daemon and kvd/log both need to run a log on a real machine. It knows nothing about keys. */
 export * from './start-error.js';
+export * from './http/health.js';
+export * from './http/respond.js';
+export * from './http/web-pages.js';
 export * from './metrics/log-metrics.js';
 export * from './metrics/prometheus.js';
 export * from './network/bind-port.js';
@@ -7,6 +10,7 @@ export * from './network/discovery.js';
 export * from './network/http-get.js';
 export * from './network/isolated-mesh.js';
 export * from './network/listen.js';
+export * from './network/loopback.js';
 export * from './network/rival-cluster-detector.js';
 export * from './network/services.js';
 export * from './options/addresses.js';

@@ -2,10 +2,11 @@
 import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { type AddressInfo, connect } from 'node:net';
+import { jsonResponse, sendResponse } from '@kvd/host';
 import { test } from 'tap';
 import { readBody } from '../src/http/body.js';
 import { ConcurrencyGate } from '../src/flow-control/concurrency-gate.js';
-import { exceptionResponse, jsonResponse, sendResponse } from '../src/http/respond.js';
+import { exceptionResponse } from '../src/http/respond.js';
 import { call } from './http-call.js';
 
 const KIB = 1024;

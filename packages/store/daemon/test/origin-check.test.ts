@@ -5,9 +5,9 @@
 import { once } from 'node:events';
 import { request as httpRequest } from 'node:http';
 import { hostname } from 'node:os';
+import { isLoopback } from '@kvd/host';
 import { test } from 'tap';
 import { createOriginRules, checkOrigin, type RequestOrigin } from '../src/http/origin-check.js';
-import { isLoopback } from '../src/network/loopback.js';
 import { call } from './http-call.js';
 import { serve } from './serve.js';
 

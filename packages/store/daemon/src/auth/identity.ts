@@ -6,8 +6,7 @@ import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { bearerOf, datedCertificateIdOf, isForServers, NO_TOKEN, type TokenId } from '@kvd/protocol';
-import { clientNameOf } from '@kvd/host';
-import { isLoopback } from '../network/loopback.js';
+import { clientNameOf, isLoopback } from '@kvd/host';
 
 /** The identity established by the certificate of a connection. */
 interface ConnectionIdentity {

@@ -4,8 +4,14 @@
  */
 import { isIP } from 'node:net';
 import { errorMessage } from '@kvd/protocol';
-import { httpGet, parseAddress, type PeerAddress, TLS_REQUIRED_MESSAGE } from '@kvd/host';
-import { isLocalhost, isLoopback } from '../network/loopback.js';
+import {
+  httpGet,
+  isLocalhost,
+  isLoopback,
+  parseAddress,
+  type PeerAddress,
+  TLS_REQUIRED_MESSAGE,
+} from '@kvd/host';
 
 const RESPONSE_TIMEOUT_MS = 2_000;
 

@@ -4,13 +4,12 @@
  */
 import type { Replica } from '@kvd/store-service';
 import type { PeerMesh } from '@kvd/transport';
-import { systemClock } from '@kvd/host';
+import { isLoopback, systemClock } from '@kvd/host';
 import { Chaos, seededRandom } from '../faults/chaos.js';
 import { LinkFaults } from '../faults/link-faults.js';
 import { LocalCluster } from '../faults/local-cluster.js';
 import { SlowLog } from '../faults/slow-log.js';
 import { LocalRoutes } from '../http/routes/console/local-routes.js';
-import { isLoopback } from '../network/loopback.js';
 import type { DaemonContext } from './context.js';
 
 /** Wraps the Paxos log so that a slow disk can be simulated. Returns null outside a local development cluster. */

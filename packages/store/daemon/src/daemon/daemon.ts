@@ -14,17 +14,18 @@ import type { ReplicaStatus, Trace } from '@kvd/store-service';
 import { KvState } from '@kvd/state';
 import { DURABILITY } from '@kvd/storage';
 import {
-  warnAndPrint,
+  badUsage,
   bindPort,
+  Certificates,
   type HostPort,
+  isLoopback,
   NO_ADDRESS,
   parseAddress,
-  badUsage,
+  startupPeersOf,
   systemClock,
   type Timer,
+  warnAndPrint,
   withTimeout,
-  Certificates,
-  startupPeersOf,
 } from '@kvd/host';
 import { EXIT, type ExitCode } from '../process/exit-codes.js';
 import { persistLogReaders } from '../archive/log-readers-file.js';
@@ -38,7 +39,6 @@ import type { Fields } from '../logging/fields.js';
 import { traceTo } from '../logging/log.js';
 import { exposureWarningOf, worldAccessWarning } from '../network/exposure.js';
 import { loopbackOnlyWarning } from '../network/loopback-only.js';
-import { isLoopback } from '../network/loopback.js';
 import { welcomeOf } from '../network/welcome.js';
 import type { KvdOptions } from '../options/kvd-options.js';
 import { scheduleGarbageCollection } from '../process/gc-scheduler.js';

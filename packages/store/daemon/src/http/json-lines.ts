@@ -6,9 +6,9 @@
  * after the last item, so a truncated response is not valid JSON, whatever a proxy makes of the aborted connection.
  */
 import type { ServerResponse } from 'node:http';
+import { COMMON_HEADERS, type HttpResponse, STALLED_RESPONSE_MS } from '@kvd/host';
 import type { Revision } from '@kvd/protocol';
 import type { HttpCall } from './call.js';
-import { type HttpResponse, COMMON_HEADERS, STALLED_RESPONSE_MS } from './respond.js';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
 
 const WRITE_BYTES = 64 * 1024;

@@ -8,6 +8,7 @@
  *
  * A stored response must contain no values of users, because an erasure would not find them.
  */
+import { type HttpResponse, OK } from '@kvd/host';
 import { encodeCommand, ERRORS, KvdError, supports, type TxnParts } from '@kvd/protocol';
 import type { HttpCall } from './call.js';
 import {
@@ -18,7 +19,6 @@ import {
   type SuccessResult,
   type TxnResult,
 } from './mutations.js';
-import { type HttpResponse, OK } from './respond.js';
 
 export class KeyedRequest {
   isConcluded = false;

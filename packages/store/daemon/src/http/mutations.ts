@@ -8,6 +8,7 @@
  */
 import { createHash } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   type Command,
   type CommandResult,
@@ -24,7 +25,7 @@ import {
 } from '@kvd/protocol';
 import { expectResponse, type HttpCall } from './call.js';
 import { badRequest } from './query.js';
-import { type HttpResponse, httpErrorResponse, jsonResponse } from './respond.js';
+import { httpErrorResponse } from './respond.js';
 import { submitTraced } from './trace-headers.js';
 
 /** Converts a successful result to a response. */

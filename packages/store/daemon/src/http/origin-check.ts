@@ -1,23 +1,24 @@
 /**
- * The origin check, which runs before routing: CORS, and protection against CSRF and DNS rebinding. A browser sends
- * requests on behalf of any open page, so any page could otherwise use every replica that its user can reach. Headers
- * that a page cannot forge show where a request comes from:
- *
- * - `Origin` and `Sec-Fetch-Site` identify the page that sent it. Non-browser clients send neither.
- * - `Host` reveals a page whose own name was made to resolve to 127.0.0.1 (DNS rebinding). The browser treats the
- *   replica as that page's server, and may omit the other two headers.
+ * The origin check, which runs before routing: CORS, and protection against CSRF and DNS rebinding. web-pages.ts in
+ * @kvd/host explains the headers that it uses.
  *
  * checkOrigin() makes the decision, and enforceOriginCheck() applies it.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { isIPv4 } from 'node:net';
-import { hostname } from 'node:os';
 import { KvdError } from '@kvd/protocol';
-import { parseAddress } from '@kvd/host';
-import { isLoopback } from '../network/loopback.js';
-import { hostIn, originIn } from '../options/host-names.js';
+import {
+  COMMON_HEADERS,
+  hostIn,
+  hostRefusalOf,
+  isFromBrowser,
+  isLoopback,
+  ownHostNames,
+  parseAddress,
+  type RequestSource,
+  requestSourceOf,
+} from '@kvd/host';
+import { originIn } from '../options/host-names.js';
 import type { KvdOptions } from '../options/kvd-options.js';
-import { COMMON_HEADERS } from './respond.js';
 
 export interface OriginRules {
   /** This replica's own host names and those given with --allow-host, normalized by hostIn(). */
@@ -32,15 +33,9 @@ export interface OriginRules {
 }
 
 /** The properties of a request that the origin check uses. A header that was not sent is undefined. */
-export interface RequestOrigin {
+export interface RequestOrigin extends RequestSource {
   readonly method: string;
   readonly path: string;
-  /** Whether the connection comes from this machine. Only then is `Host` checked. */
-  readonly overLoopback: boolean;
-  readonly host: string | undefined;
-  readonly origin: string | undefined;
-  /** The header `Sec-Fetch-Site`. */
-  readonly site: string | undefined;
   /** The method named in a CORS preflight request. */
   readonly preflightMethod: string | undefined;
 }
@@ -95,8 +90,7 @@ export function createOriginRules(
   members: () => readonly string[] = () => [],
   scheme: 'http' | 'https' = 'http',
 ): OriginRules {
-  const ownHosts = [parseAddress(address).host, listen?.host ?? '', hostname()].map(hostIn);
-  const hosts = [...ownHosts, ...allowHosts].filter((host) => host !== null);
+  const hosts = [...ownHostNames(address, listen), ...allowHosts];
   const isMemberOrigin = (origin: string): boolean =>
     members().some((member) => originsOf(scheme, member).includes(origin));
   return { hosts: new Set(hosts), origins: new Set(allowOrigins), isMemberOrigin };
@@ -110,10 +104,14 @@ function originsOf(scheme: string, address: string): readonly (string | null)[] 
 }
 
 export function checkOrigin(request: RequestOrigin, rules: OriginRules): OriginDecision {
-  const { method, host, origin, site, preflightMethod } = request;
-  const isFromPage = origin !== undefined || site !== undefined;
+  const { method, host, origin, preflightMethod } = request;
+  const isFromPage = isFromBrowser(request);
   if (request.overLoopback && (isFromPage || !ANY_HOST_PATHS.has(request.path))) {
-    const message = hostRefusalOf(host, rules);
+    const message = hostRefusalOf(
+      host,
+      rules.hosts,
+      (name) => `to use it, start kvd with --allow-host ${name}`,
+    );
     if (message !== null) return { type: 'refused', message };
   }
   if (!isFromPage) return { type: 'taken' };
@@ -127,19 +125,6 @@ export function checkOrigin(request: RequestOrigin, rules: OriginRules): OriginD
   const isLinkToConsole = request.path === CONSOLE_PATH && method === 'GET' && origin === undefined;
   if (isLinkToConsole || isSameOrigin(request)) return { type: 'taken' };
   return { type: 'refused', message: crossOriginMessage(origin) };
-}
-
-/** Returns why a request for this host is rejected, or null. HTTP/1.0 clients may omit `Host`; browsers never do. */
-function hostRefusalOf(host: string | undefined, { hosts }: OriginRules): string | null {
-  if (host === undefined || host === '') return null;
-  // Fast path: most requests name an IPv4 address, and parsing a URL is slower.
-  if (isIPv4(host.slice(0, host.indexOf(':')))) return null;
-  const name = hostIn(host);
-  if (name === null) return `${JSON.stringify(host)} is not a valid host`;
-  const isAddress = name.startsWith('[') || isIPv4(name);
-  // DNS rebinding needs a domain name that the attacker controls, so IP addresses and names without a dot pass.
-  if (isAddress || !name.includes('.') || hosts.has(name)) return null;
-  return `${name} is not a name of this replica: to use it, start kvd with --allow-host ${name}`;
 }
 
 /** Whether this replica served the page, or the user typed the address. */
@@ -214,15 +199,8 @@ export function webSocketOriginRefusalOf(
   return decision.type === 'refused' ? decision.message : null;
 }
 
-function requestOriginOf({ method = '', headers, socket }: IncomingMessage, path: string): RequestOrigin {
-  const header = (name: string): string | undefined => headers[name]?.toString();
-  return {
-    method,
-    path,
-    overLoopback: isLoopback(socket.remoteAddress ?? ''),
-    host: headers.host,
-    origin: headers.origin,
-    site: header('sec-fetch-site'),
-    preflightMethod: header('access-control-request-method'),
-  };
+function requestOriginOf(request: IncomingMessage, path: string): RequestOrigin {
+  const { method = '', headers } = request;
+  const preflightMethod = headers['access-control-request-method'];
+  return { method, path, preflightMethod, ...requestSourceOf(request) };
 }

@@ -8,6 +8,7 @@
  * The "replica" is the part of this process that runs Paxos and serves reads and writes. The "daemon" is the rest.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { HttpResponse } from '@kvd/host';
 import type { RequiredPermission, TokenId } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/store-service';
 import type { Authorizer } from '../auth/authorizer.js';
@@ -20,7 +21,6 @@ import type { Success } from './openapi/content.js';
 import type { Properties, Schema } from './openapi/json-schema.js';
 import type { Tag } from './openapi/overview.js';
 import type { RequestBody } from './request-body.js';
-import type { HttpResponse } from './respond.js';
 import type { DaemonInfo } from './routes/admin-routes.js';
 import type { LogStreams } from './routes/backup/log-routes.js';
 import type { SnapshotStreams } from './routes/backup/snapshot-routes.js';

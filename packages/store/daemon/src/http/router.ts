@@ -1,5 +1,6 @@
 /** route() finds the declaration of a request's route, authorizes the request, parses it and calls its handler. */
 import type { IncomingMessage, ServerResponse } from 'node:http';
+import { type HttpResponse, sendResponse } from '@kvd/host';
 import {
   ADMIN,
   ANY_TOKEN,
@@ -14,7 +15,7 @@ import { readBody } from './body.js';
 import { HttpCall, type RequestInput } from './call.js';
 import { Query, splitKey } from './query.js';
 import { parseHeaders } from './request-headers.js';
-import { type HttpResponse, httpErrorResponse, sendResponse } from './respond.js';
+import { httpErrorResponse } from './respond.js';
 import type { Route, RouteTargets, TableRoute } from './route.js';
 import { matchRoute, type Resource } from './route-table.js';
 import { pageResponse } from './routes/console/page-routes.js';

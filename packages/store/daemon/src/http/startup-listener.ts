@@ -6,10 +6,19 @@
 import { createServer } from 'node:http';
 import type { DiskWaitListener } from '@kvd/data-directory';
 import type { Trace } from '@kvd/store-service';
-import { type HostPort, NO_ADDRESS, parseAddress, type Certificates, TlsPort } from '@kvd/host';
+import {
+  type Certificates,
+  type HostPort,
+  type HttpResponse,
+  jsonResponse,
+  NO_ADDRESS,
+  OK,
+  parseAddress,
+  sendResponse,
+  TlsPort,
+} from '@kvd/host';
 import type { KvdOptions } from '../options/kvd-options.js';
 import { sendRawError, refusePlaintext } from './refuse.js';
-import { type HttpResponse, jsonResponse, OK, sendResponse } from './respond.js';
 
 /** The port is bound only after this delay. Most starts finish sooner, and never need this server. */
 const BIND_DELAY_MS = 2_000;

@@ -1,7 +1,6 @@
 /** Security warnings: determines whether unauthenticated clients can use a replica or read its data. */
 import { statSync } from 'node:fs';
-import type { HostPort, TlsSettings } from '@kvd/host';
-import { isLoopback } from './loopback.js';
+import { type HostPort, isLoopback, type TlsSettings } from '@kvd/host';
 
 /**
  * Returns a warning about the address that a replica is bound to, or an empty string. "It" in the warning is the

@@ -4,8 +4,14 @@
  */
 import { lookup } from 'node:dns/promises';
 import { isIP, isIPv6 } from 'node:net';
-import { formatAddress, type HostPort, parseAddress, type PeerAddress } from '@kvd/host';
-import { isLocalhost, isLoopback } from './loopback.js';
+import {
+  formatAddress,
+  type HostPort,
+  isLocalhost,
+  isLoopback,
+  parseAddress,
+  type PeerAddress,
+} from '@kvd/host';
 
 /**
  * Returns the warning, or null. `requested` is the address to bind, `bound` the IP address that it resolved to.

@@ -2,16 +2,9 @@
  * Parses host names and page origins in the form that browsers use, for the `Host` and `Origin` headers and the options
  * --allow-host and --allow-origin. No I/O.
  */
-const HOST_NAME = /^[a-z0-9_]([a-z0-9_.-]*[a-z0-9_])?$/;
+import { hostIn } from '@kvd/host';
 
-/**
- * Returns the host of `HOST` or `HOST:PORT` in lowercase, without the port and the trailing dot. IPv6 addresses are in
- * brackets. Returns null if it is not a valid URL host.
- */
-export function hostIn(text: string): string | null {
-  if (/[\s/?#@\\]/.test(text) || !URL.canParse(`http://${text}/`)) return null;
-  return new URL(`http://${text}/`).hostname.replace(/\.$/, '');
-}
+const HOST_NAME = /^[a-z0-9_]([a-z0-9_.-]*[a-z0-9_])?$/;
 
 /** Returns SCHEME://HOST:PORT of a URL, omitting a default port, or null if no page can have such an origin. */
 export function originIn(text: string): string | null {

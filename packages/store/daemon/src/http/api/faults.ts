@@ -24,7 +24,7 @@ import {
 } from '../openapi/json-schema.js';
 import { OK, PAXOS_ROLE, STATUS_OK } from '../openapi/schemas/common.js';
 import { jsonBody } from '../request-body.js';
-import { OK as OK_RESPONSE } from '../respond.js';
+import { OK as OK_RESPONSE } from '@kvd/host';
 import { type Route, type Routes, withBody } from '../route.js';
 import { chaosResponse, setChaos } from '../routes/admin-routes.js';
 import { ACTIONS, PARTITION_SECONDS_MAX } from '../routes/console/local-routes.js';

@@ -1,17 +1,14 @@
 /** Declares the routes that report on one replica. */
+import { jsonResponse, livenessResponse, metricsResponse, readinessResponse } from '@kvd/host';
 import { ADMIN, ANY_TOKEN, NO_PERMISSIONS, NO_TOKEN } from '@kvd/protocol';
 import { mayJoin } from '../../auth/identity.js';
 import { json } from '../openapi/content.js';
 import { OK } from '../openapi/schemas/common.js';
 import { REPLICA_STATUS } from '../openapi/schemas/status.js';
-import { jsonResponse } from '../respond.js';
 import type { Routes } from '../route.js';
 import {
   anonymousMetrics,
   anonymousStatus,
-  livenessResponse,
-  metricsResponse,
-  readinessResponse,
   statusJson,
   withoutAdminDetails,
 } from '../routes/admin-routes.js';
@@ -26,7 +23,8 @@ export const REPLICA_ROUTES: Routes = {
     requiredPermissions: NO_PERMISSIONS,
     isHealthCheck: true,
     ignoresQuery: true,
-    handler: (_, { replica, daemonInfo }) => livenessResponse(replica.status(), daemonInfo()),
+    handler: (_, { replica, daemonInfo }) =>
+      livenessResponse(daemonInfo(), replica.status().needsToken === true),
   },
   'GET /readyz': {
     operationId: 'checkReadiness',
@@ -39,7 +37,10 @@ export const REPLICA_ROUTES: Routes = {
     requiredPermissions: NO_PERMISSIONS,
     isHealthCheck: true,
     ignoresQuery: true,
-    handler: (_, { replica, daemonInfo }) => readinessResponse(replica.status(), daemonInfo()),
+    handler: (_, { replica, daemonInfo }) => {
+      const status = replica.status();
+      return readinessResponse(status, daemonInfo(), status.needsToken === true);
+    },
   },
   'GET /v1/status': {
     operationId: 'getStatus',

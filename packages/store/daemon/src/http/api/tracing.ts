@@ -1,4 +1,5 @@
 /** Declares the routes that the console's charts and diagrams use (LIVE.md). */
+import { jsonResponse } from '@kvd/host';
 import { ADMIN, ANY_TOKEN } from '@kvd/protocol';
 import { eventStream, json, jsonLines } from '../openapi/content.js';
 import {
@@ -13,7 +14,6 @@ import {
 } from '../openapi/json-schema.js';
 import { TIMEOUT_HEADER } from '../openapi/parameters.js';
 import { SLOT } from '../openapi/schemas/slot.js';
-import { jsonResponse } from '../respond.js';
 import type { Routes } from '../route.js';
 
 const STATS_ROW = component(

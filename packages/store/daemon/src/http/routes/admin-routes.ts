@@ -1,5 +1,5 @@
 /**
- * Builds the responses of the endpoints that describe or control this one replica: /v1/status, /livez, /readyz,
+ * Builds the responses of the endpoints that describe or control this one replica: /v1/status,
  * /metrics and /v1/chaos (fault injection). None of them goes through the Paxos log.
  *
  * A ReplicaStatus is the replica's view of itself and the cluster. Its `needsToken` means that authentication is
@@ -8,18 +8,14 @@
 import type { Repair } from '@kvd/data-directory';
 import type { ReplicaStatus } from '@kvd/store-service';
 import type { DuplicateIncarnationReport } from '@kvd/transport';
-import type { TlsStatus } from '@kvd/host';
+import { type HostHealth, type HttpResponse, jsonResponse, metricsResponse, type TlsStatus } from '@kvd/host';
 import type { Chaos } from '../../faults/chaos.js';
 import type { Fields } from '../../logging/fields.js';
-import { httpErrorResponse, type HttpResponse, jsonResponse, OK } from '../respond.js';
 
 /** The daemon's information about itself. Most fields appear in GET /v1/status under these names. */
-export interface DaemonInfo {
+export interface DaemonInfo extends HostHealth {
   readonly version: string;
   readonly uptimeMs: number;
-  /** Why the process should be restarted, or empty. */
-  readonly failure: string;
-  readonly stopping: boolean;
   /** Why unauthenticated clients can use this replica, or an empty string. */
   readonly exposure: string;
   /**
@@ -136,32 +132,6 @@ export function anonymousMetrics({ id, ready }: ReplicaStatus): HttpResponse {
 kvd_ready{replica="${id}"} ${ready ? 1 : 0}
 `,
   );
-}
-
-export function metricsResponse(body: string): HttpResponse {
-  return { status: 200, headers: { 'Content-Type': 'text/plain; version=0.0.4; charset=utf-8' }, body };
-}
-
-/**
- * The liveness check: the process responds and its disk has not failed permanently. Supervisors have no token, so the
- * reason is withheld when authentication is enabled.
- */
-export function livenessResponse({ needsToken }: ReplicaStatus, { failure }: DaemonInfo): HttpResponse {
-  if (failure !== '') return httpErrorResponse('KVD_STORAGE', needsToken ? 'not alive' : failure);
-  return OK;
-}
-
-/** The readiness check: linearizable requests can be served, here or by the leader, and the replica is caught up. */
-export function readinessResponse(status: ReplicaStatus, info: DaemonInfo): HttpResponse {
-  if (info.stopping) return httpErrorResponse('KVD_UNAVAILABLE', 'this replica is stopping');
-  // `catchingUp` is a message, present only while the replica lags behind.
-  const { catchingUp } = status;
-  if (status.ready && catchingUp === undefined) return OK;
-  if (status.needsToken) return httpErrorResponse('KVD_UNAVAILABLE', 'not ready');
-  if (status.ready) return httpErrorResponse('KVD_UNAVAILABLE', catchingUp ?? '');
-  const cause =
-    status.leader === 0 ? 'no leader is known' : `the leader, replica ${status.leader}, is not responding`;
-  return httpErrorResponse('KVD_UNAVAILABLE', status.reason === '' ? cause : status.reason);
 }
 
 export function chaosResponse(chaos: Chaos, status: ReplicaStatus): HttpResponse {

@@ -27,6 +27,7 @@
  *
  * For a limit or expiration time, 0 means none, and null in an update means unchanged.
  */
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   type AuthReport,
   bytesField,
@@ -50,7 +51,6 @@ import type { HttpCall } from '../call.js';
 import { type BytesField, bytesOf } from '../check-json.js';
 import { type Mutation, prepareMutation } from '../mutations.js';
 import { badRequest } from '../query.js';
-import { type HttpResponse, jsonResponse } from '../respond.js';
 
 interface TokenSecret {
   readonly name: string;

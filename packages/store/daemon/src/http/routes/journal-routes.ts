@@ -6,6 +6,7 @@
  * Entries are numbered by an `index`, and each is stored as a key: the journal's prefix followed by the index in
  * sortable digits. A page of entries has `more` if further entries exist, and `last`, the journal's latest index.
  */
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   checkJournalName,
   JOURNAL_END,
@@ -22,7 +23,6 @@ import type { HttpCall } from '../call.js';
 import { type LineSource, sendJsonLines } from '../json-lines.js';
 import { prepareMutation } from '../mutations.js';
 import { continuedAt, badRequest, percentDecode } from '../query.js';
-import { type HttpResponse, jsonResponse } from '../respond.js';
 import type { WatchStreams } from './kv/watch-routes.js';
 
 const PAGE_ENTRIES = 512;

@@ -1,10 +1,10 @@
 /** Serves /v1/leases: grants, renews, shows, lists and revokes leases. */
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import { KvdError, type LeaseId, leaseJson, type LeasesPage } from '@kvd/protocol';
 import type { HttpCall } from '../call.js';
 import { sendJsonLines } from '../json-lines.js';
 import { prepareMutation, sendIdempotent } from '../mutations.js';
 import { leaseOf } from '../query.js';
-import { type HttpResponse, jsonResponse } from '../respond.js';
 
 /** The values of the second argument of `leaseJson()`. */
 const WITH_KEYS = true;

@@ -3,11 +3,11 @@
  * (members-json.ts). The leader serves both. A change states the desired membership, so a client that got no response
  * may safely retry it.
  */
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import type { MembersQuery } from '@kvd/protocol';
 import { type HttpCall, expectResponse } from '../call.js';
 import { once } from '../keyed-request.js';
 import { writeErrorResponse } from '../mutations.js';
-import { type HttpResponse, jsonResponse } from '../respond.js';
 
 /** Only lists the members. (`plan` would make a change a dry run; `force` would allow it to lose the quorum.) */
 export const LIST_MEMBERS: MembersQuery = { change: null, plan: false, force: false };

@@ -23,7 +23,7 @@ import type { Slot } from '@kvd/paxos';
 import { KvdError, type Refusal, type Request, type Response, type TokenId } from '@kvd/protocol';
 import { encodeLogItem, LOG_MAGIC } from '@kvd/recovery';
 import type { KvState } from '@kvd/state';
-import { every, systemClock } from '@kvd/host';
+import { COMMON_HEADERS, every, type HttpResponse, OK, systemClock } from '@kvd/host';
 import type { ArchiveSpool } from '../../../archive/archive-spool.js';
 import type { LogReaders } from '../../../archive/log-readers.js';
 import { type LogSource, encodeOriginBlock } from '../../../archive/log-source.js';
@@ -32,7 +32,6 @@ import { yieldToOtherStreams } from '../../../flow-control/stream-scheduler.js';
 import { readLog } from '../../../storage/read-log.js';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { drained, writeChunk } from '../../json-lines.js';
-import { COMMON_HEADERS, type HttpResponse, OK } from '../../respond.js';
 import { LIST_MEMBERS } from '../member-routes.js';
 import { MINIMAL_READ, requireState } from './snapshot-routes.js';
 

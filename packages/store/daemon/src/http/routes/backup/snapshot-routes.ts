@@ -11,6 +11,7 @@
  */
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { COMMON_HEADERS } from '@kvd/host';
 import type { LogState } from '@kvd/log-core';
 import { KvdError, messageOf, type ScanRequest } from '@kvd/protocol';
 import { BackupWriter } from '@kvd/recovery';
@@ -20,7 +21,6 @@ import { asPromise } from '@kvd/storage';
 import type { Requester } from '../../../requests/requester.js';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { drained } from '../../json-lines.js';
-import { COMMON_HEADERS } from '../../respond.js';
 import { LIST_MEMBERS } from '../member-routes.js';
 
 /** Each open snapshot keeps LevelDB from discarding older data, and takes time on the only thread. */

@@ -8,6 +8,7 @@
  */
 import type { ServerResponse } from 'node:http';
 import { createInterface } from 'node:readline';
+import { COMMON_HEADERS, type HttpResponse, jsonResponse, OK } from '@kvd/host';
 import { KvdError, rejectField } from '@kvd/protocol';
 import type { PeerMesh } from '@kvd/transport';
 import type { Chaos } from '../../../faults/chaos.js';
@@ -17,7 +18,6 @@ import type { SlowLog } from '../../../faults/slow-log.js';
 import type { Fields } from '../../../logging/fields.js';
 import type { HttpCall } from '../../call.js';
 import { isThirdPartyRequest } from '../../origin-check.js';
-import { COMMON_HEADERS, type HttpResponse, jsonResponse, OK } from '../../respond.js';
 
 /** How long a drill (a scripted failure scenario, `kvctl drill run`) injects its faults by default. */
 const DRILL_SECONDS = 10;

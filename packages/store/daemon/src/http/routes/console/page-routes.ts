@@ -9,7 +9,7 @@ import { extname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
-import type { HttpResponse } from '../../respond.js';
+import type { HttpResponse } from '@kvd/host';
 
 const PAGE_DIRECTORY = fileURLToPath(new URL('../../../../../../tools/console/page', import.meta.url));
 const FILES_PREFIX = '/console/';

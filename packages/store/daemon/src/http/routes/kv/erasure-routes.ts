@@ -2,6 +2,7 @@
  * POST /v1/erase erases keys, a job or a journal entry, with all their past values. GET /v1/erasures lists the
  * erasures as JSON lines, each with the members that have purged it from their files. See docs/guide/PERSONAL-DATA.md.
  */
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   erasePermissions,
   type ErasuresPage,
@@ -36,7 +37,7 @@ import {
   revisionOfFirstAttempt,
   type SuccessResult,
 } from '../../mutations.js';
-import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
+import { httpErrorResponse } from '../../respond.js';
 import { scanOf } from './scan-routes.js';
 
 const FIRST_POSITION: HistoryPosition = { revision: 0, index: 0 };

@@ -5,6 +5,7 @@
  * The replica returns the history in pages. A position in it is a revision and the index of an event (a put or delete)
  * within that revision. A page's `next` is the position at which to continue, or null at the end.
  */
+import type { HttpResponse } from '@kvd/host';
 import {
   type HistoryBackRequest,
   type HistoryPage,
@@ -20,7 +21,6 @@ import { sendJsonLines } from '../../json-lines.js';
 import { once } from '../../keyed-request.js';
 import { continuedAt } from '../../query.js';
 import { prepareMutation, sendIdempotent } from '../../mutations.js';
-import type { HttpResponse } from '../../respond.js';
 
 interface HistorySelection {
   readonly request: HistoryRequest | HistoryBackRequest;

@@ -3,6 +3,7 @@
  * or a TTL is submitted as a transaction with one operation. As in etcd, lease 0 means no lease, revision 0 means the
  * current revision, and an absent key has mod revision 0.
  */
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   type Compare,
   type Entry,
@@ -18,7 +19,7 @@ import {
 import { type HttpCall, expectResponse } from '../../call.js';
 import { type Mutation, prepareMutation, type SuccessResult } from '../../mutations.js';
 import { badRequest, percentDecode, type Query } from '../../query.js';
-import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
+import { httpErrorResponse } from '../../respond.js';
 import { scanOf } from './scan-routes.js';
 
 function decodeKey(rawKey: string): Uint8Array {

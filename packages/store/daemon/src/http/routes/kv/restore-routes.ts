@@ -7,6 +7,7 @@
  * deletes. A transaction fails if one of its keys has changed after the base revision. There is a single transaction,
  * unless the request sets `parts`, which allows several.
  */
+import { type HttpResponse, jsonResponse, OK } from '@kvd/host';
 import {
   changedKeysMessage,
   checkKey,
@@ -43,7 +44,7 @@ import {
 } from '../../mutations.js';
 import { revisionAt } from './point-in-time.js';
 import { badRequest, type KeyRange } from '../../query.js';
-import { type HttpResponse, httpErrorResponse, jsonResponse, OK } from '../../respond.js';
+import { httpErrorResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from './scan-routes.js';
 
 interface RestoreRequest extends BytesField<'key' | 'prefix'>, Partial<Omit<RestoreParams, 'range'>> {

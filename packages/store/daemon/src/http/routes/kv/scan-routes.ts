@@ -6,12 +6,12 @@
  * Other routes reuse the paging helpers. In a scan request, a `limit` of 0 means no limit. In a page, `next` is the key
  * at which the scan continues, or null at the end.
  */
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import { entryJson, type ScanPage, type ScanRequest, withoutExpired } from '@kvd/protocol';
 import { PLAIN_SCAN } from '@kvd/state';
 import type { HttpCall } from '../../call.js';
 import { ListSummary, sendJsonLines } from '../../json-lines.js';
 import { continuedAt, type Query } from '../../query.js';
-import { type HttpResponse, jsonResponse } from '../../respond.js';
 
 /** With dozens of clients scanning, larger pages would create more garbage than a leader can collect. */
 const PAGE_ENTRIES = 1024;

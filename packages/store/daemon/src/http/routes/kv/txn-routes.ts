@@ -2,11 +2,11 @@
  * POST /v1/txn runs a transaction written in JSON. POST /v1/outcome reports whether an earlier write, identified by its
  * operation id or idempotency key, was executed. See docs/guide/KEYS.md and docs/reference/ERRORS.md.
  */
+import type { HttpResponse } from '@kvd/host';
 import { parseOperationId, rejectField, type TxnParts } from '@kvd/protocol';
 import type { HttpCall } from '../../call.js';
 import { type BytesField, bytesOf } from '../../check-json.js';
 import { prepareMutation, sendIdempotent } from '../../mutations.js';
-import type { HttpResponse } from '../../respond.js';
 
 interface OutcomeRequest extends BytesField<'idempotencyKey'> {
   /** The write's client session and sequence number, SESSION.NUMBER. */

@@ -12,6 +12,7 @@
  * an event of type `ended` is sent.
  */
 import type { ServerResponse } from 'node:http';
+import { disconnectIfStalled, jsonResponse } from '@kvd/host';
 import {
   eventJson,
   KEY_BYTES_MAX,
@@ -26,7 +27,7 @@ import type { ReplicaApi, WatchSink } from '@kvd/store-service';
 import type { ReadAuditLog } from '../../../auth/read-audit-log.js';
 import { CapacityLimiter } from '../../../flow-control/capacity-limiter.js';
 import type { HttpCall } from '../../call.js';
-import { disconnectIfStalled, EVENT_STREAM_HEADERS, httpErrorResponse, jsonResponse } from '../../respond.js';
+import { EVENT_STREAM_HEADERS, httpErrorResponse } from '../../respond.js';
 
 /** Each watch also counts against the server's limit on in-flight requests, so this leaves room for other requests. */
 const STREAMS_MAX = 512;

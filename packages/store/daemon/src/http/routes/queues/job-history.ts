@@ -1,4 +1,5 @@
 /** Reads the event history of a job (WORKFLOWS.md, "The event history"): for operators, and for the worker that takes it. */
+import type { HttpResponse } from '@kvd/host';
 import {
   applyRetry,
   type AttemptReference,
@@ -26,7 +27,6 @@ import {
 import { MIB } from '../../../options/units.js';
 import { sendJsonLines } from '../../json-lines.js';
 import { continuedAt } from '../../query.js';
-import type { HttpResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
 import type { QueueCall } from './queue-call.js';
 

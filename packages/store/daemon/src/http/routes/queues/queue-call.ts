@@ -3,6 +3,7 @@
  * ordinary keys, so a route changes it by committing a transaction (TxnParts: compares, success and failure
  * operations).
  */
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   type Capability,
   hasChangedJob,
@@ -28,7 +29,7 @@ import {
   type TxnResult,
 } from '../../mutations.js';
 import { badRequest, percentDecode, type Query } from '../../query.js';
-import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
+import { httpErrorResponse } from '../../respond.js';
 import type { RouteHandler } from '../../route.js';
 
 /** How and how long to read. */

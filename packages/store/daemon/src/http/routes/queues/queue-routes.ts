@@ -10,6 +10,7 @@
  * its path names. `queue.commitAndRespond(transaction, json, resourceName)` commits and responds with `json`. If a
  * resource name such as 'job' is given and the transaction's conditions fail, it responds 404 "there is no job …".
  */
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   cancellationReason,
   clearJobs,
@@ -36,7 +37,7 @@ import type { JobValue } from '../../request-body.js';
 import { ENQUEUE_PARAMETERS, SCHEDULE_PARAMETERS, readJobOptions } from './job-options.js';
 import { jobJsonWithWaits } from './job-waits.js';
 import { isVersionTooLow, type QueueCall, rawJsonResponse, type ReadOptions } from './queue-call.js';
-import { type HttpResponse, httpErrorResponse, jsonResponse } from '../../respond.js';
+import { httpErrorResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
 import { readClockMs } from './worker-routes.js';
 

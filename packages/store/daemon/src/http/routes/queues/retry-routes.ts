@@ -1,4 +1,5 @@
 /** The HTTP routes that retry failed jobs. reopen.ts in @kvd/protocol decides which outcomes a retry forgets. */
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   errorMessage,
   hasChangedJob,
@@ -10,7 +11,6 @@ import {
   type TxnParts,
 } from '@kvd/protocol';
 import { prepareMutation, revisionOfFirstAttempt } from '../../mutations.js';
-import { type HttpResponse, jsonResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
 import { historyReader } from './job-history.js';
 import type { QueueCall } from './queue-call.js';

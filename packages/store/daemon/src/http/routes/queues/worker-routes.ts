@@ -14,6 +14,7 @@
  * Rule: a worker's concurrency is above zero only while its request is waiting.
  * Why: a job dispatched to it later would never be delivered, which would cost the job an attempt.
  */
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   attemptEnd,
   type AttemptEnd,
@@ -47,7 +48,6 @@ import { isCancelRequested, jobJsonWithWaits } from './job-waits.js';
 import { sendIdempotent, type SuccessResult, type TxnResult } from '../../mutations.js';
 import { badRequest, type Query } from '../../query.js';
 import { type QueueCall, rawJsonResponse } from './queue-call.js';
-import { type HttpResponse, jsonResponse } from '../../respond.js';
 
 const NO_JOB: HttpResponse = { status: 204, headers: {}, body: '' };
 const DEFAULT_TTL_MS = 30_000;

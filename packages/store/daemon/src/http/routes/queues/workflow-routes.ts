@@ -5,6 +5,7 @@
  * Rule: repeating a request adds no second wait, child or step.
  * Why: a handler runs again from its beginning after each suspension, and a worker retries when a response is lost.
  */
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   type AddWait,
   attemptEnd,
@@ -27,7 +28,6 @@ import {
 import type { TxnResult } from '../../mutations.js';
 import { badRequest, type Query } from '../../query.js';
 import type { JobValue } from '../../request-body.js';
-import { type HttpResponse, jsonResponse } from '../../respond.js';
 import { storeStep } from './job-notes.js';
 import { CHILD_PARAMETERS, readJobOptions } from './job-options.js';
 import { deliveredWaitsOf, readWait } from './job-waits.js';
