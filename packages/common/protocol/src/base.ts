@@ -19,7 +19,14 @@ export { MsgpackReader, type ReaderPurpose } from './msgpack/msgpack-reader.js';
 export { MsgpackWriter } from './msgpack/msgpack-writer.js';
 export * from './msgpack/packed.js';
 export * from './json/json-object.js';
-export { membersQueryJson, parseMembersReport, readMembersQuery } from './json/members-json.js';
+export {
+  changesMembers,
+  LIST_MEMBERS,
+  membersQueryJson,
+  parseMembersQuery,
+  parseMembersReport,
+  readMembersQuery,
+} from './json/members-json.js';
 export * from './text/certificates.js';
 export * from './text/error-text.js';
 export * from './text/option-names.js';

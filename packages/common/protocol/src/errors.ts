@@ -277,3 +277,8 @@ export function outcomeOf(code: ErrorCode, mayBeApplied: boolean): Outcome {
   const { outcome } = ERRORS[code];
   return outcome === 'not-done' && mayBeApplied && !FINAL_FOR_ALL_ATTEMPTS.has(code) ? 'unknown' : outcome;
 }
+
+/** The code with which HTTP reports the error of a write. A caller must not take an unknown outcome for a refusal. */
+export function writeErrorCodeOf({ code, outcome }: Pick<KvdError, 'code' | 'outcome'>): ErrorCode {
+  return outcome === 'unknown' && ERRORS[code].httpStatus === 503 ? 'KVD_OUTCOME_UNKNOWN' : code;
+}

@@ -1,5 +1,6 @@
 /** @kvd/host: what the daemon and kvd/log both need to run a log on a real machine. It knows nothing about keys. */
 export * from './start-error.js';
+export * from './build-version.js';
 export * from './http/health.js';
 export * from './http/respond.js';
 export * from './http/web-pages.js';

@@ -2,6 +2,8 @@
 import { randomInt } from 'node:crypto';
 import {
   type Asker,
+  badUsage,
+  buildVersion,
   createIsolatedMesh,
   DirectoryMarkers,
   type DiscoveredCluster,
@@ -9,6 +11,7 @@ import {
   logOptionsOf,
   NO_ADDRESS,
   ObservedLog,
+  ownHostNames,
   parseAddress,
   type ReplicaDirectory,
   SlownessMeter,
@@ -23,6 +26,7 @@ import { KvdError } from '@kvd/protocol/base';
 import { clearTimeout, exactSteadyMs, performance, setImmediate, setTimeout, sleep } from '@kvd/socket';
 import { asStoreError, DURABILITY } from '@kvd/storage';
 import type { PeerMesh } from '@kvd/transport';
+import type { AdminPorts } from './admin/admin-api.js';
 import { asKvdError, hostError } from './errors.js';
 import type { EventOutput } from './event-output.js';
 import { LagTracker } from './lag-tracker.js';
@@ -99,6 +103,7 @@ export class LogHost<Command, Result> {
       mesh: this.#mesh,
       certificates: asker.certificates,
       trace,
+      admin: options.admin ? this.#adminPorts() : null,
       cluster: () => this.#cluster(),
     });
     this.#metrics = new MachineMetrics(directory.opened, asker.certificates, this.#mesh, () => this.replica);
@@ -154,6 +159,7 @@ export class LogHost<Command, Result> {
 
   async #listen(onWait: (reason: string) => void): Promise<void> {
     const { options, asker, trace } = this.#context;
+    if (this.address === null && options.admin) throw badUsage('admin needs a port: set listen too');
     if (this.address === null) return;
     await this.#port.listen(options.listen ?? parseAddress(this.address), { signal: asker.signal, onWait });
     this.#throwIfInterrupted();
@@ -299,6 +305,27 @@ export class LogHost<Command, Result> {
       onPeerDisconnected: (from) => this.replica.log.onPeerDisconnected(from),
       isLeading: () => this.replica.log.isLeading(),
       onDuplicateGone: (from) => this.replica.log.onDuplicateGone(from),
+    };
+  }
+
+  #adminPorts(): AdminPorts {
+    const { options, directory, asker } = this.#context;
+    const { certificates } = asker;
+    const { opened } = directory;
+    const release = buildVersion();
+    return {
+      certificates,
+      ownHostNames: new Set(ownHostNames(directory.address, options.listen)),
+      replica: () => (this.#mesh.isIsolated ? null : (this.replica as MachineReplica)),
+      health: () => ({ failure: this.#stopReason?.message ?? '', stopping: this.#isClosing }),
+      metrics: () => this.metrics(),
+      hostStatus: async () => ({
+        release,
+        roomLeftBytes: opened.hasReserve() ? null : await freeBytes(options.dataDirectory),
+        twins: this.#mesh.duplicateReports,
+        repairs: opened.repairs(),
+        tls: certificates?.report() ?? null,
+      }),
     };
   }
 

@@ -33,6 +33,12 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
   readonly listen?: string | undefined;
   /** HOST:PORT at which peers reach this replica. Default: its own address in `peers`, or else `listen`. */
   readonly advertise?: string | undefined;
+  /**
+   * Whether the port also serves `/healthz`, `/readyz`, `/metrics`, and the commands `kvctl status`, `kvctl member` and
+   * `kvctl snapshot save`. With TLS, those commands need a certificate that would be accepted from a replica. Without TLS,
+   * anyone who can reach the port can use them. It needs a port. Default: false.
+   */
+  readonly admin?: boolean | undefined;
   /** Overrides the addresses of other replicas, for example to go through a proxy or a tunnel. */
   readonly dial?: Readonly<Record<number, string>> | string | undefined;
   /**
@@ -48,7 +54,7 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
   readonly tlsCrl?: Pem | undefined;
   /** `accept` also allows connections without TLS, for migrating a cluster. Default: `require`, with a certificate. */
   readonly tls?: 'require' | 'accept' | undefined;
-  /** Whether reading the list of members from the port needs a certificate. Peers always need one. Default: `required`. */
+  /** Whether reading the list of members or `/metrics` from the port needs a certificate. Peers and `kvctl` always need one. Default: `required`. */
   readonly tlsClients?: 'optional' | 'required' | undefined;
   /**
    * Run as a witness, which votes, but never calls its machine and never leads. Takes effect only when the directory is

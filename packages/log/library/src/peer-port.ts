@@ -1,5 +1,14 @@
-/** The port of a log. It accepts the WebSockets of peers, and tells a joining replica the cluster and its members. */
-import { createServer, type IncomingMessage, type Server, STATUS_CODES } from 'node:http';
+/**
+ * The port of a log. It accepts the WebSockets of peers, and tells a joining replica the cluster and its members. With
+ * `admin: true`, it also serves the routes of admin/admin-api.ts.
+ */
+import {
+  createServer,
+  type IncomingMessage,
+  type Server,
+  type ServerResponse,
+  STATUS_CODES,
+} from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import {
@@ -17,6 +26,7 @@ import {
 import type { Trace } from '@kvd/log-core';
 import { setTimeout } from '@kvd/socket';
 import type { PeerMesh } from '@kvd/transport';
+import { type AdminPorts, isAdminRequest, serveAdminRequest } from './admin/admin-api.js';
 
 const PATHS = SERVICE_PATHS['kvd/log'];
 const HANDSHAKE_MS = 5_000;
@@ -25,10 +35,24 @@ const CONNECTIONS_MAX = 512;
 /** How long the other end has to close its connection. */
 const CLOSE_MS = 500;
 
+// A joining replica takes an error code for the sign of the store (discovery.ts), so no response that it may get has one.
+const NOT_THE_STORE = {
+  code: 'KVD_WRONG_CLUSTER',
+  message: 'this is a kvd/log cluster, not the key-value store: it has no keys',
+};
+/** kvctl tries the next member after this code. */
+const WITHOUT_ADMIN = {
+  code: 'KVD_UNAVAILABLE',
+  message:
+    'this port serves only the replicas of a kvd/log cluster; for kvctl, open the log with admin: true',
+};
+
 interface PeerPortOptions {
   readonly mesh: PeerMesh;
   readonly certificates: Certificates | null;
   readonly trace: Trace;
+  /** Null without `admin: true`. */
+  readonly admin: AdminPorts | null;
   /** Null until the replica has started. */
   cluster(): DiscoveredCluster | null;
 }
@@ -48,7 +72,7 @@ export class PeerPort {
       connectionsCheckingInterval: HANDSHAKE_MS,
     });
     this.#server.maxConnections = CONNECTIONS_MAX;
-    this.#server.on('request', (request) => this.#onRequest(request));
+    this.#server.on('request', (request, response) => this.#onRequest(request, response));
     this.#server.on('upgrade', (request, socket, head) => this.#onUpgrade(request, socket, head));
     this.#tls =
       certificates === null
@@ -85,10 +109,15 @@ export class PeerPort {
     for (const socket of this.#sockets) socket.destroy();
   }
 
-  #onRequest({ method, url, socket }: IncomingMessage): void {
+  #onRequest(request: IncomingMessage, response: ServerResponse): void {
+    const { admin } = this.#options;
+    if (admin !== null && isAdminRequest(request))
+      return void serveAdminRequest(admin, this.#tls, request, response);
+    const { method, url, socket } = request;
     const refusal = this.#tls?.certificateRefusalOf(socket);
     if (refusal) return respond(socket, 401, { message: refusal.message });
-    if (method !== 'GET' || url !== PATHS.status) return refuseStranger(socket);
+    if (isAdminRequest(request)) return respond(socket, 404, WITHOUT_ADMIN);
+    if (method !== 'GET' || url !== PATHS.status) return respond(socket, 404, NOT_THE_STORE);
     const cluster = this.#options.cluster();
     if (cluster === null) respond(socket, 503, { message: 'the replica is starting' });
     else respond(socket, 200, cluster);
@@ -96,13 +125,10 @@ export class PeerPort {
 
   #onUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     // Only browsers send an origin. A web page must not reach a replica on the visitor's machine or network.
-    if (request.url !== PATHS.peer || request.headers.origin !== undefined) refuseStranger(socket);
+    if (request.url !== PATHS.peer || request.headers.origin !== undefined)
+      respond(socket, 404, NOT_THE_STORE);
     else this.#options.mesh.handleUpgrade(request, socket, head);
   }
-}
-
-function refuseStranger(socket: Duplex): void {
-  respond(socket, 404, { message: 'this port serves only the replicas of a kvd/log cluster' });
 }
 
 /** Sends the only response of a connection. */

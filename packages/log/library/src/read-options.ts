@@ -16,12 +16,12 @@ import { checkMachine, untilAborted } from '@kvd/machine';
 import { LOG_SUBDIRECTORY } from './machine-directory.js';
 import type { OpenLogOptions } from './options.js';
 
-export type LibraryOptions = HostOptions & Pick<OpenLogOptions, 'retainBytes' | 'idRetentionMs'>;
+export type LibraryOptions = HostOptions & Pick<OpenLogOptions, 'admin' | 'retainBytes' | 'idRetentionMs'>;
 
 const OPEN_LOG: OptionTaker = {
   name: 'openLog',
   table: HOST_OPTION_TABLE,
-  otherNames: ['machine', 'log', 'signal', 'retainBytes', 'idRetentionMs'],
+  otherNames: ['machine', 'log', 'signal', 'admin', 'retainBytes', 'idRetentionMs'],
   subdirectory: LOG_SUBDIRECTORY,
 };
 
@@ -31,7 +31,8 @@ export async function readOptions<Command, Result>(
 ): Promise<LibraryOptions> {
   if (typeof given !== 'object' || given === null)
     throw badUsage('openLog takes an object with the options data and machine');
-  const { machine, log, signal, retainBytes, idRetentionMs, ...flags } = given;
+  const { machine, log, signal, admin, retainBytes, idRetentionMs, ...flags } = given;
+  if (admin !== undefined && typeof admin !== 'boolean') throw badUsage('admin must be true or false');
   checkInteger('retainBytes', retainBytes, 0);
   checkInteger('idRetentionMs', idRetentionMs, 1);
   if (log !== undefined && typeof log !== 'function' && (typeof log !== 'string' || isPemText(log)))
@@ -39,7 +40,7 @@ export async function readOptions<Command, Result>(
   if (signal !== undefined && !(signal instanceof AbortSignal))
     throw badUsage('signal must be an AbortSignal');
   signal?.throwIfAborted();
-  // The port serves only replicas, and all of them have a certificate.
+  // The port has no clients of the application, and every replica has a certificate.
   if (flags.tlsCert !== undefined) flags.tlsClients ??= 'required';
   const sourceOf = await programOptionSources(OPEN_LOG, flags, { signal });
   checkMachine(machine);
@@ -48,7 +49,7 @@ export async function readOptions<Command, Result>(
   const isLaterStart = belongsToCluster(join(values.data ?? '', LOG_SUBDIRECTORY));
   const options = toHostOptions(values, sourceOf, isLaterStart ? 'addresses' : 'members', asProperty);
   // The application may change its working directory later.
-  return { ...options, retainBytes, idRetentionMs, dataDirectory: resolve(options.dataDirectory) };
+  return { ...options, admin, retainBytes, idRetentionMs, dataDirectory: resolve(options.dataDirectory) };
 }
 
 function checkInteger(name: string, value: number | undefined, min: number): void {

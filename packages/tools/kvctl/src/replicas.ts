@@ -216,7 +216,7 @@ async function fetchReport(
 /** @throws Error if the response is not a status, with kvd's error or a message that the server is not kvd */
 function statusIn(response: HttpCallResponse): JsonFields & { readonly id: number } {
   const fields = fieldsIn(response.body);
-  const { id, code, message } = fields;
+  const { id, code = readErrorJson(fields)?.code, message } = fields;
   if (response.status === 200 && typeof id === 'number') return { ...fields, id };
   throw new Error(typeof code === 'string' ? `${code}: ${String(message)}` : notKvdMessage(response));
 }
@@ -256,6 +256,11 @@ function membersOf({ status }: ReplicaReport): { id: number; address: string }[]
   return objectsIn(status['members']).flatMap(({ id, address }) =>
     typeof id === 'number' && typeof address === 'string' ? { id, address } : [],
   );
+}
+
+/** True if the reports are those of a kvd/log cluster, and not of the key-value store. */
+export function isLogCluster(reports: readonly ReplicaReport[]): boolean {
+  return reports.some((report) => textOf(report, 'service') === 'kvd/log');
 }
 
 /** The id of the leader, or 0 when none responds. */

@@ -24,6 +24,13 @@ import { whyInvalidSite } from '../membership/sites.js';
 const CHANGES =
   'add, remove, promote, demote, readmit, move-leader, accept-quorum, prefer-leader, finalize-upgrade';
 
+/** Only lists the members. (`plan` would make a change a dry run; `force` would allow it to lose the quorum.) */
+export const LIST_MEMBERS: MembersQuery = { change: null, plan: false, force: false };
+
+export function changesMembers({ change, plan }: MembersQuery): boolean {
+  return change !== null && !plan;
+}
+
 /** @throws KvdError KVD_BAD_REQUEST */
 export function readMembersQuery(json: unknown): MembersQuery {
   const query = new JsonObject(json, 'request', '');

@@ -37,6 +37,11 @@ export function matchesHost(certificate: X509Certificate, host: string): boolean
   return named !== undefined;
 }
 
+/** Whether matchesHost() is true for some host. Node.js escapes the commas inside a name. */
+export function namesHost({ subjectAltName = '' }: X509Certificate): boolean {
+  return /(^|, )(DNS|IP Address):/.test(subjectAltName);
+}
+
 export function isForServers(certificate: X509Certificate): boolean {
   return isFor(certificate, SERVER_AUTH);
 }

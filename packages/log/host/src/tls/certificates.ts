@@ -170,15 +170,18 @@ export class Certificates implements PeerTls {
     return { secureContext: this.#secureContext, rejectUnauthorized: true };
   }
 
-  /** Returns why the peer's certificate does not prove that it is the replica at `address`, or null if it does. */
-  whyNotReplica(socket: TLSSocket, address: string): string | null {
+  /**
+   * Returns why the peer's certificate does not prove that it is the replica at `address`, or null if it does. If
+   * `address` is null, a replica at any address will do.
+   */
+  whyNotReplica(socket: TLSSocket, address: string | null): string | null {
     const certificate = socket.getPeerX509Certificate();
     if (certificate === undefined) return 'it presented no certificate';
     if (!socket.authorized) return describeCertificateError(String(socket.authorizationError));
     this.trackConnection(socket);
     return (
       this.revocationReasonOf(certificate) ??
-      replicaCertificateProblemOf(certificate, parseAddress(address).host)
+      replicaCertificateProblemOf(certificate, address === null ? null : parseAddress(address).host)
     );
   }
 

@@ -8,6 +8,7 @@ import {
   isForClients,
   isForServers,
   matchesHost,
+  namesHost,
   parseAltNames,
 } from '@kvd/protocol/base';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
@@ -109,9 +110,14 @@ export function certificateProblemsOf(
 
 /**
  * Returns why a certificate issued by the CA does not prove that its holder is a replica at `host`, or null if it does.
+ * If `host` is null, any host will do.
  */
-export function replicaCertificateProblemOf(certificate: X509Certificate, host: string): string | null {
+export function replicaCertificateProblemOf(
+  certificate: X509Certificate,
+  host: string | null,
+): string | null {
   if (!isForServers(certificate)) return 'its certificate is for clients only';
+  if (host === null) return namesHost(certificate) ? null : 'its certificate names no host';
   // The message is about a peer, so "the certificate" becomes "its certificate".
   return matchesHost(certificate, host) ? null : hostMismatchMessage(certificate, host).replace('the', 'its');
 }

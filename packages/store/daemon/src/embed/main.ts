@@ -8,17 +8,12 @@ import { createHash } from 'node:crypto';
 import type { DiskWaitListener } from '@kvd/data-directory';
 import { messageOf } from '@kvd/protocol';
 import { DirectoryError } from '@kvd/storage';
-import { NO_ADDRESS, StartError, requireReplicaPlatform } from '@kvd/host';
+import { buildVersion, NO_ADDRESS, StartError, requireReplicaPlatform } from '@kvd/host';
 import { EXIT, type ExitCode, exitCodeOf } from '../process/exit-codes.js';
 import type { Daemon } from '../daemon/daemon-types.js';
 import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
 import { createLog } from '../logging/log.js';
-import {
-  buildVersion,
-  exitOnUncaughtError,
-  configureHeapGrowth,
-  STOP_DEADLINE_MS,
-} from '../process/process-setup.js';
+import { exitOnUncaughtError, configureHeapGrowth, STOP_DEADLINE_MS } from '../process/process-setup.js';
 import { EphemeralData } from '../storage/ephemeral-data.js';
 import { AttachedHosts } from './attached-hosts.js';
 import { flagsToCamelCase, readEmbeddedOptions } from './embedded-options.js';

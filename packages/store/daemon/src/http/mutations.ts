@@ -13,8 +13,6 @@ import {
   type Command,
   type CommandResult,
   encodeCommand,
-  type ErrorCode,
-  ERRORS,
   KvdError,
   type MutateRequest,
   NO_ORIGIN,
@@ -22,6 +20,7 @@ import {
   type Response,
   resultJson,
   type Revision,
+  writeErrorCodeOf,
 } from '@kvd/protocol';
 import { expectResponse, type HttpCall } from './call.js';
 import { badRequest } from './query.js';
@@ -149,10 +148,6 @@ export async function sendIdempotent(
 /** Converts the error of a write to a response, which indicates if the outcome is unknown. */
 export function writeErrorResponse(error: Extract<Response, { type: 'error' }>): HttpResponse {
   return httpErrorResponse(writeErrorCodeOf(error), error.message);
-}
-
-function writeErrorCodeOf({ code, outcome }: Extract<Response, { type: 'error' }>): ErrorCode {
-  return outcome === 'unknown' && ERRORS[code].httpStatus === 503 ? 'KVD_OUTCOME_UNKNOWN' : code;
 }
 
 function renderOutcome(response: Response, render: ResultRenderer): HttpResponse {

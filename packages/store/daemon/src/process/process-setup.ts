@@ -1,5 +1,4 @@
 /** Setup shared by every process that runs a replica, whether standalone or embedded. */
-import { readFileSync } from 'node:fs';
 import { setFlagsFromString } from 'node:v8';
 import { EXIT } from './exit-codes.js';
 import type { DaemonLog } from '../logging/log.js';
@@ -13,11 +12,6 @@ export const STOP_DEADLINE_MS = 4_800;
  * when values are large.
  */
 const HEAP_GROWING_PERCENT = 400;
-
-/** The version and commit, as written by the build. */
-export function buildVersion(): string {
-  return readFileSync(new URL('../../../../../bin/dist/version', import.meta.url), 'utf8').trim();
-}
 
 export function configureHeapGrowth(): void {
   setFlagsFromString(`--heap-growing-percent=${HEAP_GROWING_PERCENT}`);

@@ -5,7 +5,7 @@
  */
 import { constants } from 'node:os';
 import { messageOf } from '@kvd/protocol';
-import { requireReplicaPlatform } from '@kvd/host';
+import { buildVersion, requireReplicaPlatform } from '@kvd/host';
 import { EXIT, type ExitCode, exitCodeOf } from './exit-codes.js';
 import type { Daemon, ManualClockPort } from '../daemon/daemon-types.js';
 import { startDaemon } from '../daemon/daemon.js';
@@ -13,7 +13,7 @@ import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
 import { createLog, type DaemonLog } from '../logging/log.js';
 import type { KvdOptions } from '../options/kvd-options.js';
 import { parseCommandLine } from '../options/options.js';
-import { buildVersion, exitOnUncaughtError, configureHeapGrowth, STOP_DEADLINE_MS } from './process-setup.js';
+import { exitOnUncaughtError, configureHeapGrowth, STOP_DEADLINE_MS } from './process-setup.js';
 import { EphemeralData } from '../storage/ephemeral-data.js';
 
 /** Prints one line on stderr and exits. */

@@ -50,7 +50,8 @@ export const COMMANDS: CommandRows = {
   status: command({
     summary: 'show the status of every replica',
     globalOptions: CONNECTION_OPTIONS,
-    epilogue: 'Exits with 3 when no leader can be reached.',
+    epilogue:
+      'Exits with 3 when no leader can be reached. For a kvd/log cluster, it also shows the index of each replica, and the newest version of its machine.',
     run: async (context) => (await import('../commands/status.js')).status(context),
   }),
   ...MEMBER_COMMANDS,

@@ -13,6 +13,7 @@ import { fetchProcessStates, type ProcessStates, UNKNOWN_PROCESSES } from '../cl
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode } from '../errors.js';
 import { fittedTable, tableOf, widthOf } from '../io/fitted-table.js';
+import { objectsIn } from '../http.js';
 import { MembersClient } from '../members/members-client.js';
 import { lagText } from '../members/members-text.js';
 import { layoutLines, leaderPlacementLines } from '../members/sites-text.js';
@@ -20,6 +21,7 @@ import { asTyped, clusterCommand } from '../paths.js';
 import {
   fetchReplicaReports,
   clustersIn,
+  isLogCluster,
   numberOf,
   type ReplicaReport,
   multipleClustersError,
@@ -67,6 +69,19 @@ const REQUIRED_FIELDS = [
   'level',
   'version',
   'exposure',
+] as const;
+
+/**
+ * The fields that the JSON output has in addition for a kvd/log cluster. They are null for a witness and for an unreachable
+ * replica. `machineVersion` is the newest version that the replica's machine has, and `activeMachineVersion` is in effect.
+ */
+const MACHINE_FIELDS = [
+  'index',
+  'firstIndex',
+  'snapshotIndex',
+  'snapshotError',
+  'machineVersion',
+  'activeMachineVersion',
 ] as const;
 
 /** What the leader reports about a member. */
@@ -180,12 +195,28 @@ export function statusLine(
   fields.note = notes.get(id)?.note ?? '';
   for (const field of OPTIONAL_FIELDS)
     if (report.status[field] !== undefined) fields[field] = report.status[field];
+  if (isLogCluster(allReports)) {
+    fields.service = 'kvd/log';
+    for (const field of MACHINE_FIELDS) fields[field] = report.status[field] ?? null;
+    fields.lagCommands = lagCommandsOf(report, allReports);
+  }
   if (hasSites(allReports)) {
     const { preferredSites, leaderPinned, layout } = siteFieldsOf(report);
     Object.assign(fields, { site: siteOf(report, allReports), preferredSites, leaderPinned, layout });
   }
   if (reachable) return { ...fields, lag: lagOf(report, allReports) };
   return { ...fields, role: 'unreachable', lag: notes.get(id)?.lag ?? null, error: report.error };
+}
+
+/** How many commands a replica of kvd/log has yet to apply. If it is unreachable, the leader has its last report. */
+function lagCommandsOf(
+  { id, status: { index } }: ReplicaReport,
+  allReports: readonly ReplicaReport[],
+): unknown {
+  if (typeof index === 'number')
+    return Math.max(...allReports.map((other) => numberOf(other, 'index'))) - index;
+  const members = objectsIn(allReports.find(isLeader)?.status['members']);
+  return members.find((member) => member['id'] === id)?.['lagCommands'] ?? null;
 }
 
 interface SiteFields {
@@ -287,22 +318,25 @@ export function statusText(reports: readonly ReplicaReport[], notes: LeaderNotes
   if (widthOf(singleTable) <= width) return singleTable;
   const rows = reports.map((report) => cellsOf(report, reports, notes));
   const head = columnNamesOf(reports);
+  const numericCount = Object.keys(numericColumnsOf(reports)).length;
+  const leadingColumns = (row: readonly string[]): string[] => row.slice(0, -numericCount);
+  const idAndNumericColumns = (row: readonly string[]): string[] => [
+    row[0] ?? '',
+    ...row.slice(-numericCount),
+  ];
   const firstTable = fittedTable(leadingColumns(head), rows.map(leadingColumns), width);
   if (!reports.some((report) => report.reachable)) return firstTable;
   const secondTable = tableOf(idAndNumericColumns(head), rows.map(idAndNumericColumns)).toString();
   return `${firstTable}\n${secondTable}`;
 }
 
-function leadingColumns(row: readonly string[]): string[] {
-  return row.slice(0, -NUMERIC_COLUMN_NAMES.length);
+/** The last columns, which can go into a second table: the status field of each, by its heading. */
+function numericColumnsOf(reports: readonly ReplicaReport[]): Readonly<Record<string, string>> {
+  const slots = { chosen: 'chosenThrough', applied: 'appliedThrough' };
+  return isLogCluster(reports)
+    ? { index: 'index', 'machine version': 'machineVersion', ...slots, ballot: 'ballot' }
+    : { ...slots, revision: 'revision', ballot: 'ballot', 'state hash': 'stateHash' };
 }
-
-function idAndNumericColumns(row: readonly string[]): string[] {
-  return [row[0] ?? '', ...row.slice(-NUMERIC_COLUMN_NAMES.length)];
-}
-
-/** The last columns, which can go into a second table. */
-const NUMERIC_COLUMN_NAMES = ['chosen', 'applied', 'revision', 'ballot', 'state hash'];
 
 function columnNamesOf(reports: readonly ReplicaReport[]): string[] {
   return [
@@ -312,7 +346,7 @@ function columnNamesOf(reports: readonly ReplicaReport[]): string[] {
     ...(hasSites(reports) ? ['site'] : []),
     'lag',
     'note',
-    ...NUMERIC_COLUMN_NAMES,
+    ...Object.keys(numericColumnsOf(reports)),
   ];
 }
 
@@ -331,7 +365,7 @@ function cellsOf(report: ReplicaReport, reports: readonly ReplicaReport[], notes
   const id = report.id === 0 ? '?' : String(report.id);
   const lag = report.reachable ? lagOf(report, reports) : (notes.get(report.id)?.lag ?? null);
   // Empty for a replica that cannot be reached.
-  const numericFields = ['chosenThrough', 'appliedThrough', 'revision', 'ballot', 'stateHash'];
+  const numericFields = Object.values(numericColumnsOf(reports));
   return [
     id,
     report.address,

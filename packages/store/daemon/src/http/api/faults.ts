@@ -6,6 +6,7 @@
  * The schema builders are `object(required, optional)`, `closedObject(required, optional)`, which forbids other
  * properties, and `integer(description, minimum)`. `component(name, description, schema)` defines a named schema.
  */
+import { OK as OK_RESPONSE } from '@kvd/host';
 import { ADMIN } from '@kvd/protocol';
 import { CHAOS_MS_MAX, PAXOS_ROLES } from '../../options/option-table.js';
 import { either, json, jsonLines } from '../openapi/content.js';
@@ -24,7 +25,6 @@ import {
 } from '../openapi/json-schema.js';
 import { OK, PAXOS_ROLE, STATUS_OK } from '../openapi/schemas/common.js';
 import { jsonBody } from '../request-body.js';
-import { OK as OK_RESPONSE } from '@kvd/host';
 import { type Route, type Routes, withBody } from '../route.js';
 import { chaosResponse, setChaos } from '../routes/admin-routes.js';
 import { ACTIONS, PARTITION_SECONDS_MAX } from '../routes/console/local-routes.js';

@@ -4,13 +4,10 @@
  * may safely retry it.
  */
 import { type HttpResponse, jsonResponse } from '@kvd/host';
-import type { MembersQuery } from '@kvd/protocol';
+import { changesMembers, LIST_MEMBERS, type MembersQuery } from '@kvd/protocol';
 import { type HttpCall, expectResponse } from '../call.js';
 import { once } from '../keyed-request.js';
 import { writeErrorResponse } from '../mutations.js';
-
-/** Only lists the members. (`plan` would make a change a dry run; `force` would allow it to lose the quorum.) */
-export const LIST_MEMBERS: MembersQuery = { change: null, plan: false, force: false };
 
 export function listMembers(call: HttpCall): Promise<HttpResponse> {
   return askLeader(call, LIST_MEMBERS);
@@ -18,14 +15,12 @@ export function listMembers(call: HttpCall): Promise<HttpResponse> {
 
 export function changeMembers(call: HttpCall<MembersQuery>): Promise<HttpResponse> {
   const ask = (): Promise<HttpResponse> => askLeader(call, call.body);
-  return isChange(call.body) ? once(call, ask) : ask();
+  return changesMembers(call.body) ? once(call, ask) : ask();
 }
-
-const isChange = ({ change, plan }: MembersQuery): boolean => change !== null && !plan;
 
 async function askLeader({ timeoutMs, requester }: HttpCall, query: MembersQuery): Promise<HttpResponse> {
   const response = await requester.request({ type: 'members', timeoutMs, ...query });
   // Unlike a read, a failed change must tell the client if its outcome is unknown.
-  if (isChange(query) && response.type === 'error') return writeErrorResponse(response);
+  if (changesMembers(query) && response.type === 'error') return writeErrorResponse(response);
   return jsonResponse(200, expectResponse(response, 'members').report);
 }

@@ -20,7 +20,14 @@
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Slot } from '@kvd/paxos';
-import { KvdError, type Refusal, type Request, type Response, type TokenId } from '@kvd/protocol';
+import {
+  KvdError,
+  LIST_MEMBERS,
+  type Refusal,
+  type Request,
+  type Response,
+  type TokenId,
+} from '@kvd/protocol';
 import { encodeLogItem, LOG_MAGIC } from '@kvd/recovery';
 import type { KvState } from '@kvd/state';
 import { COMMON_HEADERS, every, type HttpResponse, OK, systemClock } from '@kvd/host';
@@ -32,7 +39,6 @@ import { yieldToOtherStreams } from '../../../flow-control/stream-scheduler.js';
 import { readLog } from '../../../storage/read-log.js';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { drained, writeChunk } from '../../json-lines.js';
-import { LIST_MEMBERS } from '../member-routes.js';
 import { MINIMAL_READ, requireState } from './snapshot-routes.js';
 
 /** Each reader costs this process CPU time and disk reads. */

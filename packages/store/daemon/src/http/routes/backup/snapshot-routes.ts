@@ -13,7 +13,7 @@ import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { COMMON_HEADERS } from '@kvd/host';
 import type { LogState } from '@kvd/log-core';
-import { KvdError, messageOf, type ScanRequest } from '@kvd/protocol';
+import { KvdError, LIST_MEMBERS, messageOf, type ScanRequest } from '@kvd/protocol';
 import { BackupWriter } from '@kvd/recovery';
 import type { ReplicaStatus } from '@kvd/store-service';
 import { type KvState, PLAIN_SCAN, type StateSnapshot } from '@kvd/state';
@@ -21,7 +21,6 @@ import { asPromise } from '@kvd/storage';
 import type { Requester } from '../../../requests/requester.js';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { drained } from '../../json-lines.js';
-import { LIST_MEMBERS } from '../member-routes.js';
 
 /** Each open snapshot keeps LevelDB from discarding older data, and takes time on the only thread. */
 const SNAPSHOTS_MAX = 2;

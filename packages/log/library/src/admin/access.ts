@@ -1,0 +1,59 @@
+/**
+ * Decides who may call the routes of `admin: true`. The log has no users and no tokens, so a caller of a command proves
+ * what a peer does. That gives nobody a new right, because a peer can already read the log and change the members.
+ */
+import type { IncomingMessage } from 'node:http';
+import { TLSSocket } from 'node:tls';
+import { type Certificates, hostRefusalOf, isFromBrowser, requestSourceOf, type TlsPort } from '@kvd/host';
+import { KvdError } from '@kvd/protocol/base';
+
+/**
+ * - `anyone`: supervisors, which have no certificate.
+ * - `client`: with TLS, any certificate of the cluster's CA, or none with `tlsClients: 'optional'`.
+ * - `peer`: with TLS, a certificate that would be accepted from a replica.
+ */
+export type Caller = 'anyone' | 'client' | 'peer';
+
+export interface AccessRules {
+  readonly ownHostNames: ReadonlySet<string>;
+  readonly certificates: Certificates | null;
+}
+
+/** @throws KvdError KVD_FORBIDDEN, KVD_UNAUTHENTICATED */
+export function checkAccess(
+  request: IncomingMessage,
+  caller: Caller,
+  rules: AccessRules,
+  tlsPort: TlsPort | null,
+): void {
+  refuseWebPage(request, caller, rules);
+  const { socket } = request;
+  // The port has already refused a connection without TLS, unless peers may make one too.
+  if (caller === 'anyone' || !(socket instanceof TLSSocket)) return;
+  const refusal = tlsPort?.certificateRefusalOf(socket);
+  if (refusal) throw refusal;
+  const problem = caller === 'peer' ? rules.certificates?.whyNotReplica(socket, null) : null;
+  if (problem)
+    throw new KvdError(
+      'KVD_UNAUTHENTICATED',
+      `a caller of a kvd/log cluster needs the certificate of a replica, but ${problem}`,
+    );
+}
+
+function refuseWebPage(request: IncomingMessage, caller: Caller, { ownHostNames }: AccessRules): void {
+  const source = requestSourceOf(request);
+  // The port serves no page. `none` means that the user has typed the address, which is enough for monitoring.
+  const isTypedByUser = source.site === 'none' && source.origin === undefined;
+  if (isFromBrowser(source) && (caller === 'peer' || !isTypedByUser))
+    throw new KvdError('KVD_FORBIDDEN', 'web pages may not use a replica of kvd/log');
+  // With TLS, the browser itself defeats DNS rebinding, because the certificate does not have the page's name.
+  if (caller === 'anyone' || request.socket instanceof TLSSocket) return;
+  // As at the daemon, a monitoring system on another machine may use any name.
+  if (caller === 'client' && !source.overLoopback) return;
+  const refusal = hostRefusalOf(
+    source.host,
+    ownHostNames,
+    () => 'without TLS, call kvd/log by its advertised host or its IP address',
+  );
+  if (refusal !== null) throw new KvdError('KVD_FORBIDDEN', refusal);
+}
