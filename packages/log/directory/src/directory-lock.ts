@@ -24,22 +24,25 @@ export interface DirectoryLock {
   release(): void;
 }
 
-/** The flag of macOS and the BSDs, which Node.js does not name. */
-const O_EXLOCK = 0x20;
+/** Readers share a lock, which excludes a replica. */
+export type LockMode = 'exclusive' | 'shared';
+
+/** O_EXLOCK and O_SHLOCK of macOS and the BSDs, which Node.js does not name. */
+const OPEN_FLAGS = { exclusive: 0x20, shared: 0x10 } as const;
 /** Where util-linux, BusyBox and NixOS have flock(1). All processes of a machine must agree, whatever their PATH is. */
 const FLOCK_PATH = '/usr/bin:/bin:/run/current-system/sw/bin';
 /** The size of `sun_path`. Some versions of Node.js pad a shorter name, and others do not. */
 const SOCKET_NAME_BYTES = 108;
 
 /** Writes nothing. @throws DirectoryError locked; StoreError away: no process can be started now */
-export async function lockDirectory(directory: string): Promise<DirectoryLock> {
-  const descriptor = process.platform === 'linux' ? openSync(directory, 'r') : openLocked(directory);
+export async function lockDirectory(directory: string, mode: LockMode = 'exclusive'): Promise<DirectoryLock> {
+  const descriptor = process.platform === 'linux' ? openSync(directory, 'r') : openLocked(directory, mode);
   const releases = [(): void => closeSync(descriptor)];
   const release = (): void => {
     for (const each of releases.splice(0)) each();
   };
   try {
-    if (process.platform === 'linux' && !(await flock(directory, descriptor)))
+    if (process.platform === 'linux' && !(await flock(directory, descriptor, mode)))
       releases.unshift(await bindAbstractSocket(directory, descriptor));
     return { release };
   } catch (error) {
@@ -48,9 +51,9 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
   }
 }
 
-function openLocked(directory: string): number {
+function openLocked(directory: string, mode: LockMode): number {
   try {
-    return openSync(directory, constants.O_RDONLY | constants.O_NONBLOCK | O_EXLOCK);
+    return openSync(directory, constants.O_RDONLY | constants.O_NONBLOCK | OPEN_FLAGS[mode]);
   } catch (error) {
     if (codeOf(error) === 'ENOTSUP') return openSync(directory, 'r');
     throw codeOf(error) === 'EAGAIN' ? inUse(directory) : error;
@@ -58,11 +61,11 @@ function openLocked(directory: string): number {
 }
 
 /** Returns false if the program is not installed, or the file system has no such locks. */
-async function flock(directory: string, descriptor: number): Promise<boolean> {
+async function flock(directory: string, descriptor: number, mode: LockMode): Promise<boolean> {
   let complaint = '';
   let exitCode: unknown;
   try {
-    const child = spawn('flock', ['-n', '3'], {
+    const child = spawn('flock', [mode === 'shared' ? '-s' : '-x', '-n', '3'], {
       env: { PATH: FLOCK_PATH },
       stdio: ['ignore', 'ignore', 'pipe', descriptor],
     });
@@ -80,7 +83,7 @@ async function flock(directory: string, descriptor: number): Promise<boolean> {
 
 /**
  * The substitute for flock(2), as in a distroless image. It has the same properties, but only within one network
- * namespace. While `descriptor` is open, no other directory can get the inode that the name is made of.
+ * namespace, and is never shared. While `descriptor` is open, no other directory can get the inode that the name is made of.
  */
 async function bindAbstractSocket(directory: string, descriptor: number): Promise<() => void> {
   const { dev, ino } = fstatSync(descriptor, { bigint: true });

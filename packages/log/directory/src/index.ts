@@ -4,6 +4,7 @@ export * from './directory-lock.js';
 export * from './directory.js';
 export * from './file-disk.js';
 export * from './identity-file.js';
+export * from './log-copy.js';
 export * from './new-cluster.js';
 export * from './open-helpers.js';
 export * from './repairs.js';

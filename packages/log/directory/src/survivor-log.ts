@@ -2,7 +2,7 @@
  * For disaster recovery after quorum loss: verifies and reads the log of a surviving replica (a survivor). Unlike a
  * start, it never quarantines or formats anything.
  */
-import { type Slot, ZERO_BALLOT } from '@kvd/paxos';
+import { type Identity, type Slot, ZERO_BALLOT } from '@kvd/paxos';
 import type { InspectedLog, ScannedPage } from '@kvd/log-core';
 import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import { asPromise, closeStore, type LoadedLog, loadFrom, loadLog, OrderedLogStore } from '@kvd/storage';
@@ -11,7 +11,7 @@ import type { DirectoryIdentity } from './identity-file.js';
 import { readMarkerFile } from './open-helpers.js';
 
 /** @throws DirectoryError locked; StoreError */
-export async function inspectLog(
+export async function inspectSurvivorLog(
   disk: DirectoryDisk,
   identityFile: DirectoryIdentity | null,
 ): Promise<InspectedLog> {
@@ -27,11 +27,7 @@ export async function inspectLog(
     configurations: [],
     accepted: [],
   };
-  if (disk.exists('formatting'))
-    return { ...emptyLog, logDamage: 'the formatting of the directory was interrupted' };
-  if (!disk.exists('log')) return { ...emptyLog, logDamage: 'log/ is missing' };
-  // A replica that finds its log corrupt writes the reason to `log-condemned`.
-  const damage = readMarkerFile(disk, 'log-condemned') ?? (await disk.verify(['log'])).logDamage;
+  const damage = await verifySurvivorLog(disk);
   if (damage !== null) return { ...emptyLog, logDamage: damage };
   const log = await openSurvivorLog(disk);
   let truncatedThrough: Slot;
@@ -42,9 +38,22 @@ export async function inspectLog(
     await closeStore(log);
   }
   const { identity, promised, chosenThrough, configurations, accepted } = log.recovered;
-  const isForeign = fileIdentity !== null && fileIdentity.incarnation !== identity.incarnation;
-  const logDamage = isForeign ? 'log/ and identity.json were not formatted together' : null;
+  const logDamage = mismatchOf(identityFile, identity);
   return { identity, logDamage, promised, chosenThrough, truncatedThrough, configurations, accepted };
+}
+
+/** Returns why the log may have lost a vote, or null. @throws DirectoryError locked; StoreError */
+export async function verifySurvivorLog(disk: DirectoryDisk): Promise<string | null> {
+  if (disk.exists('formatting')) return 'the formatting of the directory was interrupted';
+  if (!disk.exists('log')) return 'log/ is missing';
+  // A replica that finds its log corrupt writes the reason to `log-condemned`.
+  return readMarkerFile(disk, 'log-condemned') ?? (await disk.verify(['log'])).logDamage;
+}
+
+/** Null unless the identity file is that of another log. */
+export function mismatchOf(identityFile: Identity | null, logIdentity: Identity): string | null {
+  const isForeign = identityFile !== null && identityFile.incarnation !== logIdentity.incarnation;
+  return isForeign ? 'log/ and identity.json were not formatted together' : null;
 }
 
 /** The last slot of the history that is damaged or truncated. */

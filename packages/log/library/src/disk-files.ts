@@ -1,6 +1,6 @@
 /** Implements MachineFiles, the store of a machine's snapshots, in a directory of the file system. */
 import { randomUUID } from 'node:crypto';
-import { appendFileSync } from 'node:fs';
+import { appendFileSync, existsSync } from 'node:fs';
 import { type FileHandle, open, readdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import { makeDirectory } from '@kvd/log-directory';
@@ -22,6 +22,12 @@ export class DiskFiles implements MachineFiles {
     // A killed process may have named a file without syncing that. The log is about to rely on it.
     await syncDirectoryAsync(directory);
     return new DiskFiles(directory);
+  }
+
+  /** Changes nothing. The directory may be missing. */
+  static forReading(directory: string): MachineFiles {
+    const files = new DiskFiles(directory);
+    return existsSync(directory) ? files : Object.assign(files, { list: () => Promise.resolve([]) });
   }
 
   async list(): Promise<readonly string[]> {

@@ -7,10 +7,12 @@ export {
   type EntriesOptions,
   type LeaderTask,
   type LogEntry,
+  type LogInspection,
   type Machine,
   type MachineStatus,
   type MemberStatus,
   Rejection,
+  type Replay,
   type RestoreContext,
   type SnapshotChunks,
   type StatePosition,
@@ -18,6 +20,9 @@ export {
   type Timer,
 } from '@kvd/machine';
 export { KvdError } from '@kvd/protocol/base';
+export { inspectLog, storedEntries } from './inspection/inspect-log.js';
+export type { InspectLogOptions, ReplayLogOptions, StoredEntriesOptions } from './inspection/options.js';
+export { replayLog } from './inspection/replay-log.js';
 export type { Log, LogEvents } from './log.js';
 export { openLog } from './open-log.js';
 export type { OpenLogOptions, Pem } from './options.js';

@@ -123,13 +123,13 @@ export {
 export { LogDatabase } from './log/log-database.js';
 export { type DurableProgress, OrderedLogStore } from './log/log-store.js';
 export { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from './log/ack-file.js';
-export { DISK_WAL_LIMITS, DiskWalFiles } from './wal/disk-wal-files.js';
+export { DISK_WAL_LIMITS, DiskWalFiles, segmentFileName } from './wal/disk-wal-files.js';
 export { scanLog } from './log/scan.js';
 export { readEntriesSync } from './wal/entry-runs.js';
 export { decodeRows, rangeOfRows } from './wal/sealed-index.js';
 export { decodeAheadFile } from './wal/legacy/ahead-file.js';
 export { MemoryWalFiles } from './wal/memory-wal-files.js';
-export { readFrames, salvageFrames, WalReplay } from './wal/replay.js';
+export { PartialWalReplay, readFrames, salvageFrames, WalReplay } from './wal/replay.js';
 export { FIRST_FRAME_OFFSET } from './wal/segment-format.js';
 export { SegmentTable } from './wal/segment-table.js';
 export type { WalFiles, WalLimits } from './wal/wal-files.js';

@@ -10,7 +10,7 @@ export {
   firstConfiguration,
   FORMAT_OF_CLUSTER_VERSION_0,
   FORMAT_VERSION,
-  inspectLog,
+  inspectSurvivorLog,
   makeDirectory,
   markAsUsed,
   newClusterId,

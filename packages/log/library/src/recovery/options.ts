@@ -6,6 +6,8 @@ export interface RestoreLogOptions {
   readonly from: AsyncIterable<Uint8Array> | Iterable<Uint8Array>;
   /** The data directory, which is created if necessary. It may contain the machine's own files, but no log. */
   readonly data: string;
+  /** The replica id of the new cluster's only member. Default: 1. */
+  readonly id?: number | undefined;
 }
 
 /** The options of {@link recoverLog}. */

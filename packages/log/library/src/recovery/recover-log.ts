@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import {
   identityOf,
   checkOwner,
-  inspectLog,
+  inspectSurvivorLog,
   lockDirectory,
   LogFileDisk,
   openSurvivorLog,
@@ -61,7 +61,7 @@ async function stage(disk: LogFileDisk): Promise<number> {
   if (identity.witness) throw refusal('it is a witness, which keeps no state');
   const removal = readMarkerFile(disk, 'removed');
   if (removal !== null) throw refusal(removal);
-  const inspected = await inspectLog(disk, identity);
+  const inspected = await inspectSurvivorLog(disk, identity);
   if (inspected.logDamage !== null) throw refusal(`its log is damaged (${inspected.logDamage})`);
   const files = await DiskFiles.open(join(disk.name, 'snapshots'));
   const log = await openSurvivorLog(disk);

@@ -29,6 +29,11 @@ export class Replacement {
     return this.hasBegun && !this.disk.exists('identity.json');
   }
 
+  /** True from the commit until all parts are in place. */
+  get isCommitted(): boolean {
+    return this.staged.exists('identity.json');
+  }
+
   private get hasBegun(): boolean {
     return existsSync(this.staged.name);
   }
@@ -45,9 +50,9 @@ export class Replacement {
 
   /** Completes a committed replacement, and discards any other. @throws DirectoryError for an interrupted restore */
   settle(): void {
-    const { disk, staged } = this;
+    const { disk } = this;
     if (!this.hasBegun) return;
-    if (staged.exists('identity.json')) this.moveParts();
+    if (this.isCommitted) this.moveParts();
     if (this.isUnfinishedRestore)
       throw new DirectoryError('io', `restoreLog() was interrupted in ${disk.name}; call it again`);
     this.removeStaged();
@@ -55,7 +60,7 @@ export class Replacement {
 
   /** Undoes a replacement that has failed before its commit. */
   abort(): void {
-    if (!this.staged.exists('identity.json')) this.removeStaged();
+    if (!this.isCommitted) this.removeStaged();
   }
 
   private moveParts(): void {

@@ -1,23 +1,21 @@
 /** Creates a log's directory from a backup. */
 import { existsSync, readdirSync, rmdirSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { Readable } from 'node:stream';
-import { isUint8Array } from 'node:util/types';
 import { lockDirectory, LogFileDisk, makeDirectory } from '@kvd/log-directory';
 import { createFromBackup } from '@kvd/machine';
-import { checkOptionNames, KvdError } from '@kvd/protocol/base';
+import { checkOptionNames, KvdError, REPLICA_ID_MAX } from '@kvd/protocol/base';
 import { LOG_SUBDIRECTORY, refuseReplicaDirectory } from '../machine-directory.js';
+import { checkChunks, withBackupStream } from './backup-stream.js';
 import { dataDirectoryOf, failureOf, stageClusterOfOne } from './cluster-of-one.js';
 import type { RestoredLog, RestoreLogOptions } from './options.js';
 import { Replacement } from './replacement.js';
 
-const REPLICA_ID = 1;
 /** The directory may be the root of a file system. */
 const LOST_AND_FOUND = 'lost+found';
 
 /**
  * Creates a new cluster from a backup, which it streams. `openLog({ data, machine })` then opens it as a cluster of one,
- * with the replica id 1. Indexes, the version and the ids of commands continue, and former members are refused. A machine
+ * with the replica id `id`. Indexes, the version and the ids of commands continue, and former members are refused. A machine
  * with `durableIndex()` is restored from the backup at that start, whatever its storage holds.
  *
  * If the process dies meanwhile, call it again. Until then, `openLog()` refuses an incomplete directory.
@@ -30,29 +28,18 @@ const LOST_AND_FOUND = 'lost+found';
  */
 export async function restoreLog(options: RestoreLogOptions): Promise<RestoredLog> {
   // JavaScript callers may pass no options at all.
-  const stream = options?.from instanceof Readable ? options.from : null;
-  // A stream may fail before it is read, which would end the process. Its iterator reports the error later.
-  stream?.on('error', () => undefined);
-  try {
-    const { from, data } = checkOptionNames('restoreLog()', options, ['from', 'data']);
-    if (!isChunks(from))
-      throw new KvdError(
-        'KVD_BAD_REQUEST',
-        'from must be a stream or an iterable of bytes, such as fs.createReadStream(file)',
-      );
-    return { index: await restore(from, dataDirectoryOf(data)) };
-  } catch (error) {
-    stream?.destroy();
+  return withBackupStream(options?.from, async () => {
+    const { from, data, id = 1 } = checkOptionNames('restoreLog()', options, ['from', 'data', 'id']);
+    checkChunks('from', from);
+    if (!Number.isInteger(id) || id < 1 || id > REPLICA_ID_MAX)
+      throw new KvdError('KVD_BAD_REQUEST', `id must be an integer from 1 to ${REPLICA_ID_MAX}`);
+    return { index: await restore(from, dataDirectoryOf(data), id) };
+  }).catch((error: unknown) => {
     throw failureOf('the backup cannot be restored', error);
-  }
+  });
 }
 
-function isChunks(from: unknown): boolean {
-  if (typeof from !== 'object' || from === null || isUint8Array(from)) return false;
-  return Symbol.asyncIterator in from || Symbol.iterator in from;
-}
-
-async function restore(from: RestoreLogOptions['from'], data: string): Promise<number> {
+async function restore(from: RestoreLogOptions['from'], data: string, id: number): Promise<number> {
   const disk = new LogFileDisk(join(data, LOG_SUBDIRECTORY));
   const created = missingDirectories(disk.name);
   makeDirectory(data);
@@ -62,7 +49,7 @@ async function restore(from: RestoreLogOptions['from'], data: string): Promise<n
   try {
     refuseLog(disk);
     try {
-      const index = await stageClusterOfOne(disk, REPLICA_ID, (replica) => createFromBackup(from, replica));
+      const index = await stageClusterOfOne(disk, id, (replica) => createFromBackup(from, replica));
       new Replacement(disk).settle();
       return index;
     } catch (error) {

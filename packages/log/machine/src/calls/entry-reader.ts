@@ -178,7 +178,7 @@ function checkOptions(options: EntriesOptions): EntriesOptions {
 }
 
 /** @throws KvdError KVD_STORAGE */
-function appliedCommandsOf(
+export function appliedCommandsOf(
   { slot, firstIndex, lastIndex, skipped }: AppliedSlot,
   batch: Uint8Array,
 ): readonly Uint8Array[] {

@@ -1,15 +1,23 @@
 /** The format of a backup: a line that names it, and then a snapshot (snapshot-file.ts). */
 import { isUint8Array } from 'node:util/types';
 import { KvdError } from '@kvd/protocol/base';
-import { type Block, type BlockFile, BlockReader, damaged } from '@kvd/storage';
+import { type Block, type BlockFile, BlockReader, damaged, StoreError } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import { SnapshotVerifier } from '../state/snapshot-file.js';
 
 export const BACKUP_MAGIC = Buffer.from('kvd/log backup 1\n');
 
+/** The bytes do not begin like a backup. */
+export class NotBackupError extends StoreError {
+  constructor(message: string) {
+    super('damaged', message);
+  }
+}
+
 const FORMAT: BlockFile = {
   magic: BACKUP_MAGIC,
-  wrongFormatError: () => damaged('it is not a backup of kvd/log, or a later release has written it'),
+  wrongFormatError: () =>
+    new NotBackupError('it is not a backup of kvd/log, or a later release has written it'),
   damagedError: damaged,
 };
 
@@ -19,10 +27,14 @@ export async function* readBackup(chunks: SnapshotChunks): AsyncGenerator<Block>
   const verifier = new SnapshotVerifier();
   for await (const chunk of chunks) {
     if (!isUint8Array(chunk))
-      throw new KvdError('KVD_BAD_REQUEST', `from must yield bytes, but a chunk is of type ${typeof chunk}`);
+      throw new KvdError(
+        'KVD_BAD_REQUEST',
+        `the stream must yield bytes, but a chunk is of type ${typeof chunk}`,
+      );
     // The reader keeps the chunk, whose source may reuse it.
     for (const { bytes } of reader.push(Buffer.from(chunk))) yield verifier.verify(bytes);
   }
+  if (!reader.hasMagic) throw new NotBackupError('it ends early, or is not a backup of kvd/log');
   if (!verifier.isComplete) throw damaged('it ends early');
   if (reader.pendingBytes > 0) throw damaged('other bytes follow its end');
 }

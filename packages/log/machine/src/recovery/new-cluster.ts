@@ -17,18 +17,15 @@ import {
 import type { Configuration, ConfigurationAt, Identity, LogEntry, Persist, Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import { asPromise, type Block, damaged } from '@kvd/storage';
-import type { Machine, SnapshotChunks } from '../machine.js';
+import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles, ReadableFile } from '../ports.js';
-import { CommandIndex } from '../state/command-index.js';
-import { MachineDriver, RESTORING } from '../state/machine-driver.js';
+import { RESTORING } from '../state/machine-driver.js';
 import { EMPTY_HEAD, type Head, Metadata } from '../state/metadata.js';
 import { numberedFiles } from '../state/numbered-files.js';
-import { OutcomeJournal } from '../state/outcome-journal.js';
-import { SESSION_IDLE_MS } from '../state/sessions.js';
-import { SlotApplier } from '../state/slot-applier.js';
 import { readBlocks, readMetadata, withHead } from '../state/snapshot-file.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../state/snapshot-store.js';
 import { readBackup } from './backup-format.js';
+import { createNumberer } from './offline-applier.js';
 
 /** The empty directory of the new cluster's only member. */
 export interface NewReplica {
@@ -53,14 +50,6 @@ export interface Survivor {
   readonly files: MachineFiles;
 }
 
-/** Has every version, and is never called. */
-const ABSENT_MACHINE: Machine = {
-  version: Number.MAX_SAFE_INTEGER,
-  apply: () => undefined,
-  snapshot: () => [],
-  restore: () => undefined,
-};
-
 /** @throws StoreError damaged */
 export async function createFromBackup(backup: SnapshotChunks, replica: NewReplica): Promise<NewCluster> {
   const { slot, index, leader, configurations } = await writeSnapshot(readBackup(backup), replica);
@@ -79,10 +68,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   const { head } = metadata;
   if (head.slot < inspected.truncatedThrough)
     throw damaged('its snapshot is missing, or older than the beginning of its log');
-  // A value that the survivor has only accepted may have been chosen and acknowledged without its knowing.
-  const state = { appliedThrough: head.slot, configurations: head.configurations };
-  const { slots, keepThrough } = analyzeLogs([evidenceOf({ ...inspected, state })]);
-  const accepted = slots.flatMap(({ slot, entry }) => (entry !== null && slot <= keepThrough ? [entry] : []));
+  const { accepted } = tailOf(inspected, head);
   // After a crash between installing a snapshot and truncating the log, the log is of no use below the snapshot.
   const isLogBehind = head.slot > inspected.chosenThrough;
   let configurations = isLogBehind ? head.configurations : inspected.configurations;
@@ -96,7 +82,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   const truncatedThrough = isLogBehind
     ? head.slot
     : Math.max(inspected.truncatedThrough, Math.min(head.slot, 1));
-  const applyToMetadata = createApplier(metadata, replica.files);
+  const applyToMetadata = createNumberer(metadata, replica.files);
 
   async function* writes(): AsyncGenerator<Persist> {
     yield { entries: [], chosenThrough: truncatedThrough, truncatedThrough, configurations };
@@ -109,6 +95,21 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   }
   await replica.createLog(writes());
   return { index: head.index, configuration };
+}
+
+export interface LogTail {
+  /** The last slot that the log and the snapshot prove to be chosen. */
+  readonly provenThrough: Slot;
+  /** The entries after the log's chosen slots and the snapshot, up to the first gap. */
+  readonly accepted: readonly LogEntry[];
+}
+
+/** A recovery keeps a value that the survivor has only accepted, because it may have been chosen and acknowledged. */
+export function tailOf(inspected: InspectedLog, snapshot: Head): LogTail {
+  const state = { appliedThrough: snapshot.slot, configurations: snapshot.configurations };
+  const { slots, keepThrough, provenThrough } = analyzeLogs([evidenceOf({ ...inspected, state })]);
+  const accepted = slots.flatMap(({ slot, entry }) => (entry !== null && slot <= keepThrough ? [entry] : []));
+  return { provenThrough, accepted };
 }
 
 function latestOf(configurations: readonly ConfigurationAt[]): Configuration {
@@ -138,28 +139,6 @@ function asChosen(entry: LogEntry, replica: NewReplica): LogEntry {
 /** The new cluster's ballots continue, because a batch with a lower ballot than an earlier one has no effect (S6). */
 function promiseAbove({ counter }: LeaderBallot, { identity }: NewReplica): Persist {
   return { entries: [], promised: { ...identity, counter: counter + 1 } };
-}
-
-/** Numbers the commands without executing them, as for a machine that has them all. */
-function createApplier(metadata: Metadata, files: MachineFiles): (entry: LogEntry) => void {
-  const driver = new MachineDriver(ABSENT_MACHINE, files);
-  driver.index = Number.POSITIVE_INFINITY;
-  const commands = new CommandIndex(files);
-  const applier = new SlotApplier({
-    metadata,
-    driver,
-    commands,
-    sessionIdleMs: SESSION_IDLE_MS,
-    journal: new OutcomeJournal(files),
-    earlierIds: [],
-    listenerOf: () => null,
-    shouldYield: () => false,
-  });
-  return ({ slot, value }) => {
-    // It never pauses, so one step applies the whole slot.
-    applier.apply(slot, value).next();
-    commands.trim(slot, slot);
-  };
 }
 
 /** The survivor's chosen entries from `fromSlot` on, and then the accepted ones. No page is empty. */
@@ -203,7 +182,7 @@ async function writeSnapshot(blocks: AsyncIterable<Block>, replica: NewReplica):
   return head;
 }
 
-async function writeFile(files: MachineFiles, name: string, chunks: SnapshotChunks): Promise<void> {
+export async function writeFile(files: MachineFiles, name: string, chunks: SnapshotChunks): Promise<void> {
   const draft = await files.createDraft();
   try {
     for await (const chunk of chunks) await draft.append(chunk);
@@ -213,7 +192,7 @@ async function writeFile(files: MachineFiles, name: string, chunks: SnapshotChun
   }
 }
 
-async function withFile<T>(
+export async function withFile<T>(
   files: MachineFiles,
   name: string,
   use: (file: ReadableFile) => Promise<T>,

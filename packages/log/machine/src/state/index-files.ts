@@ -122,6 +122,21 @@ export class IndexFiles {
     }
   }
 
+  /** Reads every block of every copy, and describes the copies that are damaged. */
+  async verify(): Promise<readonly string[]> {
+    const damage: string[] = [];
+    for (const { name, number: slot } of await this.listCopies()) {
+      try {
+        const { pages } = contentsIn(slot, await this.readBlock(name, 0));
+        for (const { position } of pages) await this.readBlock(name, position);
+      } catch (error) {
+        if (!isDamage(error)) throw error;
+        damage.push(`the file ${name} is damaged: ${error.message}`);
+      }
+    }
+    return damage;
+  }
+
   async readSummaries(): Promise<readonly FileSummary[]> {
     try {
       return decodeAs(summariesCodec, (await this.readBlock(SUMMARIES, 0)).body, 'files');

@@ -20,10 +20,10 @@ export type OutcomeListener = (position: number, outcome: Outcome) => void;
 export interface SlotApplierDependencies {
   readonly metadata: Metadata;
   readonly driver: MachineDriver;
-  readonly commands: CommandIndex;
+  readonly commands: Pick<CommandIndex, 'add'>;
   readonly sessionIdleMs: number;
   /** Where the outcomes are of commands that the machine has, but the metadata does not. */
-  readonly journal: OutcomeJournal;
+  readonly journal: Pick<OutcomeJournal, 'append' | 'recovered'>;
   readonly earlierIds: IdTable[];
   /** Returns null unless this process waits for the group. */
   readonly listenerOf: (group: Group) => OutcomeListener | null;

@@ -128,13 +128,32 @@ export async function readBlockAt(
   return file.read(position, length);
 }
 
-/** Reads no further than the metadata goes. `end` is where the machine's bytes begin. */
-export async function readMetadata(
-  file: ReadableFile,
-): Promise<{ readonly metadata: Metadata; readonly end: BlockPosition }> {
+interface StoredMetadata {
+  readonly metadata: Metadata;
+  /** Where the machine's bytes begin. */
+  readonly end: BlockPosition;
+}
+
+/** Reads the metadata, and the block after it. @throws StoreError damaged */
+export function readMetadata(file: ReadableFile): Promise<StoredMetadata> {
+  return metadataIn(readBlocks(file));
+}
+
+/** Like readMetadata(), but if the snapshot has an extension, no damage to the machine's bytes affects it. */
+export async function salvageMetadata(file: ReadableFile): Promise<Metadata> {
+  async function* throughExtension(): AsyncGenerator<Block & BlockPosition> {
+    for await (const block of readBlocks(file)) {
+      yield block;
+      if (block.kind === KIND.extension) return;
+    }
+  }
+  return (await metadataIn(throughExtension())).metadata;
+}
+
+async function metadataIn(blocks: AsyncIterable<Block & BlockPosition>): Promise<StoredMetadata> {
   let metadata = new Metadata();
   let end: BlockPosition = { offset: 0, checksum: 0 };
-  for await (const { kind, body, offset, checksum } of readBlocks(file)) {
+  for await (const { kind, body, offset, checksum } of blocks) {
     end = { offset, checksum };
     if (kind === KIND.head) metadata = new Metadata(decodeAs(headCodec, body, 'head'));
     else if (kind === KIND.ids) metadata.ids.load(body);
@@ -155,7 +174,10 @@ export function headIn({ kind, body }: Block): Head | null {
   return kind === KIND.head ? decodeAs(headCodec, body, 'head') : null;
 }
 
-export async function* readMachineBytes(file: ReadableFile, from: BlockPosition): AsyncGenerator<Uint8Array> {
+export async function* readMachineBytes(
+  file: ReadableFile,
+  from?: BlockPosition,
+): AsyncGenerator<Uint8Array> {
   for await (const { kind, body } of readBlocks(file, from)) if (kind === KIND.machine) yield body;
 }
 

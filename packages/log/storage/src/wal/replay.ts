@@ -89,7 +89,14 @@ export class WalReplay {
   }
 
   /** The frames of the writes after `lastWrite`. @throws StoreError damaged */
-  completeFrames({ wal: checkpoint, salts }: StoredLogHead, lastWrite: MarkerNumber): Frame[] {
+  completeFrames(head: StoredLogHead, lastWrite: MarkerNumber): Frame[] {
+    return [...this.framesAfter(head, lastWrite)];
+  }
+
+  protected *framesAfter(
+    { wal: checkpoint, salts }: StoredLogHead,
+    lastWrite: MarkerNumber,
+  ): Generator<Frame> {
     const existing = this.files.list();
     const listed = new Set(checkpoint?.segments.map(({ segment }) => segment));
     // An earlier segment is needed only if it has votes, which verification reads.
@@ -97,7 +104,7 @@ export class WalReplay {
       (segment) => segment >= (checkpoint?.segment ?? 0) && !existing.includes(segment),
     );
     if (lost !== undefined) throw damaged(`WAL segment ${lost} is missing`);
-    const frames: Frame[] = [];
+    let expected = lastWrite + 1;
     // A segment that is not listed has frames only if the database has lost checkpoints.
     for (const segment of existing.filter((each) => each >= (checkpoint?.segment ?? 0))) {
       const offset = segment === checkpoint?.segment ? checkpoint.offset : FIRST_FRAME_OFFSET;
@@ -108,13 +115,13 @@ export class WalReplay {
       if (found === null && listed.has(segment))
         throw damaged(`the header of WAL segment ${segment} is corrupt`);
       for (const frame of found ?? []) {
-        const expected = lastWrite + frames.length + 1;
         if (frame.number !== expected)
           throw damaged(`write ${expected} is missing: the WAL continues with write ${frame.number}`);
-        if (frame.isComplete) frames.push(frame);
+        if (!frame.isComplete) continue;
+        expected += 1;
+        yield frame;
       }
     }
-    return frames;
   }
 
   /** The file may be a sealed segment that a repair has written. Its damage is no reason to distrust the votes. */
@@ -125,6 +132,19 @@ export class WalReplay {
       if (isDamage(error)) return null;
       throw error;
     }
+  }
+}
+
+/** Replays the writes before the first damaged one. The log is then as it once was, so it may be read, but must not vote. */
+export class PartialWalReplay extends WalReplay {
+  override completeFrames(head: StoredLogHead, lastWrite: MarkerNumber): Frame[] {
+    const frames: Frame[] = [];
+    try {
+      for (const frame of this.framesAfter(head, lastWrite)) frames.push(frame);
+    } catch (error) {
+      if (!isDamage(error)) throw error;
+    }
+    return frames;
   }
 }
 

@@ -12,7 +12,7 @@ import {
   type DirectoryIdentity,
   type DiskWaitOptions,
   FileDisk,
-  inspectLog,
+  inspectSurvivorLog,
   serviceOf,
   verifyInChild,
 } from '@kvd/data-directory';
@@ -53,7 +53,7 @@ export async function inspect(
     const identityFile = readIdentity(copy);
     if (identityFile !== null && serviceOf(identityFile) !== 'kvd')
       throw new DirectoryError('foreign', 'it belongs to kvd/log, not to kvd');
-    const logFields = await inspectLog(new FileDisk(copy, 0, waitOptions), identityFile);
+    const logFields = await inspectSurvivorLog(new FileDisk(copy, 0, waitOptions), identityFile);
     const stateFields = await inspectState(copy, waitOptions);
     const clusterId =
       identityFile?.clusterId ||

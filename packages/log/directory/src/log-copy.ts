@@ -1,0 +1,86 @@
+/**
+ * Reads the log of a closed replica without changing it. LevelDB writes whenever it opens a database, so it gets a copy of
+ * its files, which hold little more than pointers. The segments are only read, so the copy has symbolic links to them.
+ */
+import { constants } from 'node:fs';
+import { chmod, copyFile, mkdir, readdir, symlink } from 'node:fs/promises';
+import { join } from 'node:path';
+import {
+  asPromise,
+  asStoreError,
+  checkTables,
+  closeStore,
+  formatAckFile,
+  isUnreadable,
+  type OrderedLogStore,
+  PartialWalReplay,
+  segmentFileName,
+} from '@kvd/storage';
+import { identityOf } from './directory.js';
+import { LogFileDisk } from './file-disk.js';
+import { mismatchOf, openSurvivorLog, verifySurvivorLog } from './survivor-log.js';
+
+/** The files beside log/ that its verification reads. */
+const SMALL_FILES = ['acknowledged', 'formatting', 'log-condemned'];
+
+export interface LogCopy {
+  /** Null if its database is damaged. The caller closes it. */
+  readonly log: OrderedLogStore | null;
+  /** Why the log may lack its latest writes, or null. The history is verified only when it is read. */
+  readonly damage: string | null;
+}
+
+/** The caller holds the lock of `source`, and removes the empty directory `scratch` afterwards. @throws StoreError */
+export async function openLogCopy(source: LogFileDisk, scratch: string): Promise<LogCopy> {
+  for (const name of SMALL_FILES) await copyIfReadable(join(source.name, name), join(scratch, name));
+  if (source.exists('log')) await copyLog(join(source.name, 'log'), join(scratch, 'log'));
+  const copy = new LogFileDisk(scratch);
+  const damage = await verifySurvivorLog(copy);
+  if (damage === null) {
+    const log = await openSurvivorLog(copy);
+    return { log, damage: mismatchOf(identityOf(source), log.recovered.identity) };
+  }
+  try {
+    return { log: await openDamagedLog(copy), damage };
+  } catch (error) {
+    // LevelDB reports a missing file as an `io` error.
+    if (!['damaged', 'io'].includes(asStoreError(error).kind)) throw error;
+    return { log: null, damage };
+  }
+}
+
+async function copyLog(from: string, to: string): Promise<void> {
+  await mkdir(to);
+  for (const name of await readdir(from)) {
+    const isSegment = name === segmentFileName(Number.parseInt(name, 10));
+    if (isSegment) await symlink(join(from, name), join(to, name));
+    // Closing LOCK would release a lock that this process has on it.
+    else if (name !== 'LOCK') await copyIfReadable(join(from, name), join(to, name));
+  }
+}
+
+/** Verification reports the file as missing, if the log needs it. */
+async function copyIfReadable(from: string, to: string): Promise<void> {
+  try {
+    await copyFile(from, to, constants.COPYFILE_FICLONE);
+    // The source may be a read-only copy.
+    await chmod(to, 0o600);
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException;
+    if (code !== 'ENOENT' && code !== 'EISDIR' && !isUnreadable(error)) throw error;
+  }
+}
+
+/**
+ * Rule: a log that has failed its verification is read as it was before its first damaged write.
+ * Why safe: that write may have replaced a vote, so a later one can declare a slot chosen whose readable value has lost.
+ */
+async function openDamagedLog(copy: LogFileDisk): Promise<OrderedLogStore> {
+  // LevelDB may crash this process on a corrupt table.
+  await checkTables(join(copy.name, 'log'));
+  copy.createAckFile(formatAckFile(0));
+  const store = await copy.openLog(false);
+  const replay = new PartialWalReplay(store, copy.walFiles());
+  await asPromise<void>((done) => replay.run(done)).finally(() => closeStore(store));
+  return openSurvivorLog(copy);
+}

@@ -1,0 +1,84 @@
+/** Describes a closed replica or a backup, and lists the commands of a closed replica. */
+import { NO_ADDRESS } from '@kvd/host';
+import {
+  inspectBackup,
+  inspectReplica,
+  type LogEntry,
+  type LogInspection,
+  readStoredEntries,
+} from '@kvd/machine';
+import { checkOptionNames, KvdError } from '@kvd/protocol/base';
+import { checkChunks, withBackupStream } from '../recovery/backup-stream.js';
+import { failureOf } from '../recovery/cluster-of-one.js';
+import type { InspectLogOptions, StoredEntriesOptions } from './options.js';
+import { Sources, withCode } from './sources.js';
+
+/**
+ * Reads and verifies a closed replica's directory or a backup, and describes it. It needs no machine, and changes nothing.
+ * Damage is no error: the result lists it, and describes what is still readable.
+ *
+ * @example
+ * const { index, damage } = await inspectLog({ backup: fs.createReadStream('ledger.backup') });
+ *
+ * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid. KVD_STORAGE: the directory is in use, has no log or
+ *   belongs to a witness, the bytes are not a backup of kvd/log, or the disk failed.
+ */
+export async function inspectLog(options: InspectLogOptions): Promise<LogInspection> {
+  try {
+    // JavaScript callers may pass no options at all.
+    const found = await withBackupStream(options?.backup, () => inspect(options));
+    const members = found.members.map((each) =>
+      each.address === NO_ADDRESS ? { ...each, address: '' } : each,
+    );
+    return { ...found, members };
+  } catch (error) {
+    throw failureOf('the source cannot be inspected', error);
+  }
+}
+
+async function inspect(options: InspectLogOptions): Promise<LogInspection> {
+  const { data, backup, scratch } = checkOptionNames('inspectLog()', options, ['data', 'backup', 'scratch']);
+  if ((data === undefined) === (backup === undefined))
+    throw new KvdError('KVD_BAD_REQUEST', 'inspectLog() takes either data or backup');
+  const sources = new Sources(scratch);
+  if (backup !== undefined) {
+    checkChunks('backup', backup);
+    return inspectBackup(backup);
+  }
+  try {
+    const { replica, id, isIdentityDamaged } = await sources.openDirectory(data);
+    const found = await inspectReplica(replica, id);
+    return isIdentityDamaged
+      ? { ...found, damage: ['identity.json is damaged or missing', ...found.damage] }
+      : found;
+  } finally {
+    await sources.close();
+  }
+}
+
+/**
+ * Reads the commands of a closed replica, like `log.entries()`, and ends with the last one that the replica can prove to
+ * be committed. It changes nothing. The directory cannot be opened until the iteration ends.
+ *
+ * @example
+ * for await (const { index, command } of storedEntries({ data: 'data/ledger', from: 41 })) console.log(index, command);
+ *
+ * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid. KVD_COMPACTED: the log no longer has command `from`.
+ *   KVD_STORAGE: as for inspectLog(), or the next command is damaged.
+ */
+export async function* storedEntries<Command = unknown>(
+  options: StoredEntriesOptions,
+): AsyncGenerator<LogEntry<Command>, void, undefined> {
+  const { data, from, scratch } = checkOptionNames('storedEntries()', options, ['data', 'from', 'scratch']);
+  if (from !== undefined && (!Number.isSafeInteger(from) || from < 1))
+    throw new KvdError('KVD_BAD_REQUEST', 'from must be the index of a command, an integer of at least 1');
+  const sources = new Sources(scratch);
+  try {
+    const { replica } = await sources.openDirectory(data);
+    yield* readStoredEntries(replica, from) as AsyncIterable<LogEntry<Command>>;
+  } catch (error) {
+    throw withCode('the log cannot be read', error);
+  } finally {
+    await sources.close();
+  }
+}

@@ -1,0 +1,34 @@
+/** Declares and documents the options of inspectLog(), storedEntries() and replayLog(). */
+import type { LogEntry, Machine } from '@kvd/machine';
+
+/** The options of {@link inspectLog}. It takes either `data` or `backup`. */
+export interface InspectLogOptions {
+  /** The data directory of a replica, which must be closed. */
+  readonly data?: string | undefined;
+  /** The bytes of `log.backup()`, such as `fs.createReadStream(file)`. A Node.js stream is destroyed if the call fails. */
+  readonly backup?: AsyncIterable<Uint8Array> | Iterable<Uint8Array> | undefined;
+  /** An existing directory for temporary files: a copy of the log's index, and in a replay, of the backup. Default: `os.tmpdir()`. */
+  readonly scratch?: string | undefined;
+}
+
+/** The options of {@link storedEntries}. */
+export interface StoredEntriesOptions {
+  /** The data directory of a replica, which must be closed. */
+  readonly data: string;
+  /** The index of the first command. Default: the oldest command that the directory has. */
+  readonly from?: number | undefined;
+  /** An existing directory for a temporary copy of the log's index. Default: `os.tmpdir()`. */
+  readonly scratch?: string | undefined;
+}
+
+/** The options of {@link replayLog}. It takes `data`, `backup` or both. */
+export interface ReplayLogOptions<Command = unknown, Result = unknown> extends InspectLogOptions {
+  /** A machine in its initial state. If it has `durableIndex()`, that must be 0. */
+  readonly machine: Machine<Command, Result>;
+  /** Stops after this command. Default: the last committed one. */
+  readonly toIndex?: number | undefined;
+  /** In place of `toIndex`, stops after the last command whose `timeMs` is at most this. */
+  readonly toTimeMs?: number | undefined;
+  /** Called after each command that `apply()` has received, also a rejected one. The replay waits for a promise that it returns. */
+  readonly onApplied?: ((entry: LogEntry<Command>) => unknown) | undefined;
+}

@@ -1,0 +1,85 @@
+/** Brings a new machine to an earlier state of a closed replica or a backup. */
+import {
+  checkMachine,
+  type LogEntry,
+  type Machine,
+  type Replay,
+  replay,
+  type ReplayTarget,
+} from '@kvd/machine';
+import { checkOptionNames, KvdError } from '@kvd/protocol/base';
+import { DiskFiles } from '../disk-files.js';
+import { checkChunks, withBackupStream } from '../recovery/backup-stream.js';
+import type { ReplayLogOptions } from './options.js';
+import { Sources, withCode } from './sources.js';
+
+const OPTION_NAMES = ['data', 'backup', 'machine', 'toIndex', 'toTimeMs', 'onApplied', 'scratch'] as const;
+
+/**
+ * Brings a new machine to the state after a command. It starts from the latest of these that is not past the target: the
+ * directory's snapshot, the backup, the initial state. No timer fires, no peer is contacted, and the sources are not changed.
+ * If the target cannot be reached, the machine is not called, and the error names the indexes that can.
+ *
+ * @example
+ * const replay = await replayLog({ data: 'data/ledger', machine: new Ledger(), toIndex: 4711 });
+ * await restoreLog({ from: await replay.backup(), data: 'data/new' });
+ *
+ * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid, `toIndex` follows the last committed command, or the
+ *   machine's storage is not empty. KVD_COMPACTED: commands before the target are gone. KVD_WRONG_CLUSTER: the sources are of
+ *   different histories. KVD_MACHINE_FAILED: the machine threw, or lacks a version. KVD_STORAGE: as for inspectLog(), or the
+ *   backup or something that the target needs is damaged. An exception of `onApplied` is passed on.
+ */
+export async function replayLog<Command, Result>(
+  options: ReplayLogOptions<Command, Result>,
+): Promise<Replay> {
+  // JavaScript callers may pass no options at all.
+  return withBackupStream(options?.backup, () =>
+    replayFromSources(checkOptions(options as ReplayLogOptions)),
+  );
+}
+
+function checkOptions(options: ReplayLogOptions): ReplayLogOptions {
+  const { data, backup, machine, onApplied } = checkOptionNames('replayLog()', options, OPTION_NAMES);
+  if (data === undefined && backup === undefined) throw badRequest('replayLog() needs data, backup or both');
+  if (backup !== undefined) checkChunks('backup', backup);
+  checkMachine(machine as Machine<never>);
+  if (onApplied !== undefined && typeof onApplied !== 'function')
+    throw badRequest('onApplied must be a function');
+  return options;
+}
+
+function targetOf({ toIndex, toTimeMs }: ReplayLogOptions): ReplayTarget {
+  if (toIndex !== undefined && toTimeMs !== undefined) throw badRequest('give toIndex or toTimeMs, not both');
+  if (toIndex !== undefined) {
+    if (Number.isSafeInteger(toIndex) && toIndex >= 0) return { type: 'index', index: toIndex };
+    throw badRequest('toIndex must be an integer of at least 0');
+  }
+  if (toTimeMs === undefined) return { type: 'end' };
+  if (Number.isFinite(toTimeMs) && toTimeMs >= 0) return { type: 'time', timeMs: toTimeMs };
+  throw badRequest('toTimeMs must be a number of ms since 1970');
+}
+
+async function replayFromSources(options: ReplayLogOptions): Promise<Replay> {
+  const { data, backup = null, machine, onApplied } = options;
+  const target = targetOf(options);
+  const sources = new Sources(options.scratch);
+  let isInCallback = false;
+  const report = async (entry: LogEntry): Promise<void> => {
+    isInCallback = true;
+    await onApplied?.(entry);
+    isInCallback = false;
+  };
+  try {
+    const replica = data === undefined ? null : (await sources.openDirectory(data)).replica;
+    const scratch = await DiskFiles.open(sources.createScratch());
+    return await replay({ replica, backup, machine, target, scratch, onApplied: onApplied ? report : null });
+  } catch (error) {
+    throw isInCallback ? error : withCode('the log cannot be replayed', error);
+  } finally {
+    await sources.close();
+  }
+}
+
+function badRequest(problem: string): KvdError {
+  return new KvdError('KVD_BAD_REQUEST', problem);
+}

@@ -1,0 +1,116 @@
+/** Verifies and describes a closed replica or a backup, without a machine. */
+import type { Slot } from '@kvd/paxos';
+import { isDamage } from '@kvd/storage';
+import type { SnapshotChunks } from '../machine.js';
+import { NotBackupError, readBackup } from '../recovery/backup-format.js';
+import { createNumberer } from '../recovery/offline-applier.js';
+import { IndexFiles } from '../state/index-files.js';
+import { EMPTY_HEAD, type Head } from '../state/metadata.js';
+import { headIn } from '../state/snapshot-file.js';
+import { type ClosedReplica, type Gap, isGap } from './closed-replica.js';
+import type { LogInspection } from './results.js';
+
+/** @throws StoreError damaged: the bytes are of another kind */
+export async function inspectBackup(backup: SnapshotChunks): Promise<LogInspection> {
+  let head = EMPTY_HEAD;
+  const damage: string[] = [];
+  try {
+    for await (const block of readBackup(backup)) head = headIn(block) ?? head;
+  } catch (error) {
+    if (!isDamage(error) || error instanceof NotBackupError) throw error;
+    damage.push(`the backup is damaged: ${error.message}`);
+  }
+  const { index } = head;
+  return describe(head, {
+    id: null,
+    snapshotIndex: index,
+    firstIndex: index + 1,
+    committedIndex: index,
+    damage,
+  });
+}
+
+export async function inspectReplica(replica: ClosedReplica, id: number | null): Promise<LogInspection> {
+  const { snapshot, snapshotHead, files } = replica;
+  const damage = [replica.logDamage ?? [], (await snapshot?.verify()) ?? []].flat();
+  if (snapshotHead.slot < replica.truncatedThrough)
+    damage.push('the snapshot is missing, or older than the beginning of the log');
+  damage.push(...(await new IndexFiles(files, () => undefined).verify()));
+  const { firstIndex } = await replica.openCommandIndex();
+  const { head, committedIndex, gaps } = await readLog(replica);
+  // The slots that a damaged log lacks are reported with it.
+  damage.push(...gaps.filter(({ reason }) => reason !== replica.logDamage).map(describeGap));
+  const { configurations } = head.configurations.length > 0 ? head : replica.recovered;
+  return describe(
+    { ...head, configurations },
+    {
+      id,
+      snapshotIndex: snapshotHead.index,
+      firstIndex: replica.initialMetadata() === null ? firstIndex : 1,
+      committedIndex,
+      damage,
+    },
+  );
+}
+
+interface LogContents {
+  /** After the last slot that a recovery would keep, or the last one whose commands can be numbered. */
+  readonly head: Head;
+  readonly committedIndex: number;
+  /** Adjacent ones are merged. */
+  readonly gaps: readonly Gap[];
+}
+
+async function readLog(replica: ClosedReplica): Promise<LogContents> {
+  const { snapshotHead, committedThrough } = replica;
+  const metadata = (await replica.snapshot?.readMetadata()) ?? replica.initialMetadata();
+  const number = metadata && createNumberer(metadata, replica.files);
+  const nextSlot = (): Slot | null => metadata && metadata.head.slot + 1;
+  const gaps: Gap[] = [];
+  let committedIndex = snapshotHead.index;
+  for await (const found of replica.slots(replica.truncatedThrough + 1, replica.keptThrough)) {
+    if (isGap(found)) addGap(gaps, found);
+    else if (found.slot === nextSlot()) {
+      const lastIndex = number?.(found)?.lastIndex ?? 0;
+      if (found.slot <= committedThrough) committedIndex = Math.max(committedIndex, lastIndex);
+    }
+  }
+  const head = metadata !== null && metadata.head.slot >= snapshotHead.slot ? metadata.head : snapshotHead;
+  return { head, committedIndex, gaps };
+}
+
+function addGap(gaps: Gap[], gap: Gap): void {
+  const last = gaps.at(-1);
+  if (last?.throughSlot === gap.slot - 1) gaps[gaps.length - 1] = { ...last, throughSlot: gap.throughSlot };
+  else gaps.push(gap);
+}
+
+function describeGap({ slot, throughSlot, reason }: Gap): string {
+  return slot === throughSlot
+    ? reason
+    : `${reason}, and the slots through ${throughSlot} cannot be read either`;
+}
+
+function describe(
+  { configurations, version, index, leader }: Head,
+  source: Pick<LogInspection, 'id' | 'snapshotIndex' | 'firstIndex' | 'committedIndex' | 'damage'>,
+): LogInspection {
+  const { id, snapshotIndex, firstIndex, committedIndex, damage } = source;
+  const latest = configurations.at(-1)?.configuration;
+  return {
+    clusterId: latest?.clusterId ?? '',
+    id,
+    version,
+    members: (latest?.members ?? []).map(({ replicaId, address, role }) => ({
+      id: replicaId,
+      address,
+      role,
+    })),
+    snapshotIndex,
+    firstIndex,
+    committedIndex,
+    index,
+    ballot: { counter: leader.counter, replicaId: leader.replicaId },
+    damage,
+  };
+}

@@ -1,0 +1,43 @@
+/** The results of inspectLog() and replayLog(). */
+import type { Readable } from 'node:stream';
+import type { MemberStatus } from '../api.js';
+
+/** What a closed replica's directory, or a backup, contains. Of a damaged source, it describes what is still readable. */
+export interface LogInspection {
+  /** Empty if the cluster was never bootstrapped, or nothing readable names it. */
+  readonly clusterId: string;
+  /** The replica id. Null for a backup, and if nothing readable names it. */
+  readonly id: number | null;
+  /** The version of `apply()` that is in effect at `index`. */
+  readonly version: number;
+  /** The members of the cluster at `index`. */
+  readonly members: readonly Pick<MemberStatus, 'id' | 'address' | 'role'>[];
+  /** The index of the last command in the snapshot, or 0. */
+  readonly snapshotIndex: number;
+  /** The oldest command that the directory has. If there is none, as in a backup, it is `committedIndex + 1`. */
+  readonly firstIndex: number;
+  /** The last command that the source proves to be committed. `storedEntries()` and `replayLog()` end there. */
+  readonly committedIndex: number;
+  /** What `recoverLog()` or `restoreLog()` would return. It includes the commands that the replica has only accepted. */
+  readonly index: number;
+  /**
+   * The ballot of the last leader whose commands a recovery would keep. Among the survivors of one cluster, recover the one with
+   * the highest `counter`, then the highest `replicaId`, and only then the highest `index`.
+   */
+  readonly ballot: { readonly counter: number; readonly replicaId: number };
+  /** Describes each damaged part. Empty if the source is intact. */
+  readonly damage: readonly string[];
+}
+
+/** The result of {@link replayLog}. */
+export interface Replay {
+  /** The index of the last command that the machine has. */
+  readonly index: number;
+  /**
+   * Returns a backup of the machine for `restoreLog()`, with the version and the ids of commands at `index`. It calls the machine's
+   * `snapshot()`, so do not change the machine before.
+   *
+   * @throws KvdError KVD_MACHINE_FAILED: `snapshot()` has failed. KVD_STORAGE: the cluster had not begun to accept commands.
+   */
+  backup(): Promise<Readable>;
+}

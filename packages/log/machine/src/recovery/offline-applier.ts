@@ -1,0 +1,48 @@
+/** Applies the slots of a log that is not running: no caller waits for an outcome, and nothing is written. */
+import type { LogEntry } from '@kvd/paxos';
+import type { Machine } from '../machine.js';
+import type { MachineFiles } from '../ports.js';
+import type { AppliedSlot } from '../state/index-files.js';
+import { MachineDriver } from '../state/machine-driver.js';
+import type { Metadata } from '../state/metadata.js';
+import { SESSION_IDLE_MS } from '../state/sessions.js';
+import { SlotApplier, type SlotApplierDependencies } from '../state/slot-applier.js';
+
+/** Has every version, and is never called. */
+const ABSENT_MACHINE: Machine = {
+  version: Number.MAX_SAFE_INTEGER,
+  apply: () => undefined,
+  snapshot: () => [],
+  restore: () => undefined,
+};
+
+export function createOfflineApplier(
+  dependencies: Pick<SlotApplierDependencies, 'metadata' | 'driver'> & Partial<SlotApplierDependencies>,
+): SlotApplier {
+  return new SlotApplier({
+    commands: { add: () => undefined },
+    sessionIdleMs: SESSION_IDLE_MS,
+    journal: { append: () => undefined, recovered: new Map() },
+    earlierIds: [],
+    listenerOf: () => null,
+    shouldYield: () => false,
+    ...dependencies,
+  });
+}
+
+/** Applies the next slot to the metadata, and returns its commands' numbers. Null if it has none. */
+export type Numberer = (entry: LogEntry) => AppliedSlot | null;
+
+/** Numbers the commands without executing them, as for a machine that has them all. */
+export function createNumberer(metadata: Metadata, files: MachineFiles): Numberer {
+  const driver = new MachineDriver(ABSENT_MACHINE, files);
+  driver.index = Number.POSITIVE_INFINITY;
+  let latest: AppliedSlot | null = null;
+  const commands = { add: (applied: AppliedSlot): void => void (latest = applied) };
+  const applier = createOfflineApplier({ metadata, driver, commands });
+  return ({ slot, value }) => {
+    // It never pauses, so one step applies the whole slot.
+    applier.apply(slot, value).next();
+    return latest?.slot === slot ? latest : null;
+  };
+}
