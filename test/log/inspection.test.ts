@@ -123,14 +123,14 @@ test('a former leader has the highest index, but not the highest ballot', async 
 
 test('damaged history leaves the other commands and the snapshot usable', async (t) => {
   const { data } = await closedLog(t, { ...SHORT_LOG, retainBytes: 2 ** 30 });
-  damageCommand(data, 20);
+  for (const index of [20, 21]) damageCommand(data, index);
   const before = fingerprintOf(data);
   t.match(await inspectLog({ data }), { index: 100, firstIndex: 1, damage: [/fails its checksum/] });
   t.match(await readable(data), {
     indexes: range(1, 19),
-    error: { code: 'KVD_STORAGE', message: /command 20 cannot be read.* index 21$/ },
+    error: { code: 'KVD_STORAGE', message: /command 20 cannot be read.* index 22$/, nextIndex: 22 },
   });
-  t.strictSame(await readable(data, 21), { indexes: range(21, 100), error: null });
+  t.strictSame(await readable(data, 22), { indexes: range(22, 100), error: null });
   t.equal((await replayLog({ data, machine: new Digest() })).index, 100);
   await t.rejects(replayLog({ data, machine: new Digest(), toIndex: 20 }), {
     code: 'KVD_STORAGE',
@@ -159,7 +159,7 @@ test('whichever other part is damaged, the rest is reported', async (t) => {
     filesOf(data, part, pattern).forEach((file) => void flipByte(file, offset));
   for (const [name, harm, index, indexes] of [
     ["the machine's bytes", flip('snapshots', /^snapshot-/, -30), 100, all],
-    ['the head of the snapshot', flip('snapshots', /^snapshot-/, 12), 0, []],
+    ['the head of the snapshot', flip('snapshots', /^snapshot-/, 12), 90, all.slice(0, -10)],
     ['one copy of the index', flip('snapshots', /^commands-/, -1), 100, all],
     ['the identity', flip('.', /^identity/, 12), 100, all],
     ['the ack file', remove('acknowledged'), 100, all],

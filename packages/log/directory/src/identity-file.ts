@@ -36,6 +36,9 @@ export const FORMATS = {
   'kvd/log': { initial: 1001, latest: 1001 },
 } as const;
 
+/** kvd/log keeps all its files in this subdirectory of its option `data`. */
+export const LOG_SUBDIRECTORY = 'kvd-log';
+
 export function serviceOf({ format }: DirectoryIdentity): Service {
   return format >= FORMATS['kvd/log'].initial ? 'kvd/log' : 'kvd';
 }

@@ -9,6 +9,7 @@ import {
   identityOf,
   type LogDirectory,
   type LogDirectoryOptions,
+  LOG_SUBDIRECTORY,
   LogFileDisk,
   makeDirectory,
   openLogDirectory,
@@ -20,7 +21,7 @@ import { DirectoryError } from '@kvd/storage';
 import { DiskFiles } from './disk-files.js';
 import { Replacement } from './recovery/replacement.js';
 
-export const LOG_SUBDIRECTORY = 'kvd-log';
+export { LOG_SUBDIRECTORY };
 
 export interface MachineDirectory extends LogDirectory {
   readonly files: DiskFiles;

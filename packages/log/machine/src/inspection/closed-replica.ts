@@ -6,6 +6,7 @@ import { asPromise } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
 import { type LogTail, tailOf } from '../recovery/new-cluster.js';
 import { CommandIndex } from '../state/command-index.js';
+import { IndexFiles } from '../state/index-files.js';
 import { EMPTY_HEAD, type Head, Metadata } from '../state/metadata.js';
 import { numberedFiles } from '../state/numbered-files.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../state/snapshot-store.js';
@@ -88,13 +89,29 @@ export class ClosedReplica {
     return new Metadata({ ...EMPTY_HEAD, slot: 1, configurations });
   }
 
-  /** The index of the commands that precede the snapshot. @param onLost is told of a file that has no intact copy */
-  async openCommandIndex(onLost: (message: string) => void = () => undefined): Promise<CommandIndex> {
-    const commands = new CommandIndex(this.files, { onLost, onRepaired: () => undefined });
-    commands.reset(this.snapshotHead, await commands.readChain(this.snapshotHead.slot));
-    commands.trim(this.truncatedThrough, this.snapshotHead.slot);
+  /** The index of the commands that precede the snapshot. */
+  async openCommandIndex(): Promise<CommandIndex> {
+    const commands = new CommandIndex(this.files);
+    const slot = await this.lastIndexedSlot();
+    const chain = await commands.readChain(slot);
+    const index = chain.reduce(
+      (last, { summary }) => Math.max(last, summary.lastIndex),
+      this.snapshotHead.index,
+    );
+    commands.reset({ ...this.snapshotHead, slot, index }, chain);
+    commands.trim(this.truncatedThrough, slot);
     await commands.settle();
     return commands;
+  }
+
+  /** Where the snapshot is lost, and no replay can take its place, the names of the index's files still have its slot. */
+  private async lastIndexedSlot(): Promise<Slot> {
+    if (this.snapshotHead !== EMPTY_HEAD || this.initialMetadata() !== null) return this.snapshotHead.slot;
+    const slots = [...(await new IndexFiles(this.files, () => undefined).list())];
+    return slots.reduce(
+      (last, slot) => (slot <= this.recovered.chosenThrough ? Math.max(last, slot) : last),
+      0,
+    );
   }
 
   /** Accounts for every slot of the range, in order. `throughSlot` must not exceed `keptThrough`. */

@@ -36,18 +36,18 @@ export async function inspectReplica(replica: ClosedReplica, id: number | null):
   if (snapshotHead.slot < replica.truncatedThrough)
     damage.push('the snapshot is missing, or older than the beginning of the log');
   damage.push(...(await new IndexFiles(files, () => undefined).verify()));
-  const { firstIndex } = await replica.openCommandIndex();
+  const { firstIndex, lastIndex } = await replica.openCommandIndex();
   const { head, committedIndex, gaps } = await readLog(replica);
   // The slots that a damaged log lacks are reported with it.
   damage.push(...gaps.filter(({ reason }) => reason !== replica.logDamage).map(describeGap));
   const { configurations } = head.configurations.length > 0 ? head : replica.recovered;
   return describe(
-    { ...head, configurations },
+    { ...head, configurations, index: Math.max(head.index, lastIndex) },
     {
       id,
       snapshotIndex: snapshotHead.index,
       firstIndex: replica.initialMetadata() === null ? firstIndex : 1,
-      committedIndex,
+      committedIndex: Math.max(committedIndex, lastIndex),
       damage,
     },
   );

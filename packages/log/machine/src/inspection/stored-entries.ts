@@ -11,7 +11,7 @@ import type { CommandIndex } from '../state/command-index.js';
 import type { AppliedSlot } from '../state/index-files.js';
 import type { Metadata } from '../state/metadata.js';
 import { decodeValue } from '../values.js';
-import { type ClosedReplica, isGap } from './closed-replica.js';
+import { type ClosedReplica, type Gap, isGap } from './closed-replica.js';
 
 /** @throws KvdError KVD_COMPACTED; KVD_STORAGE at the first command that is damaged */
 export async function* readStoredEntries(replica: ClosedReplica, from?: number): AsyncGenerator<LogEntry> {
@@ -29,9 +29,10 @@ export async function* readStoredEntries(replica: ClosedReplica, from?: number):
     yield* reader.numbered(initial, snapshotHead.slot);
   yield* reader.indexed();
   const metadata = (await snapshot?.readMetadata()) ?? replica.initialMetadata();
-  if (metadata === null) throw reader.unreadable(replica.logDamage ?? 'the snapshot is damaged or missing');
+  if (metadata === null)
+    throw await reader.unreadable(replica.logDamage ?? 'the snapshot is damaged or missing');
   yield* reader.numbered(metadata, replica.committedThrough);
-  if (replica.logDamage !== null) throw reader.unreadable(replica.logDamage);
+  if (replica.logDamage !== null) throw await reader.unreadable(replica.logDamage);
 }
 
 class StoredEntryReader {
@@ -45,36 +46,67 @@ class StoredEntryReader {
   async *numbered(metadata: Metadata, throughSlot: Slot): AsyncGenerator<LogEntry> {
     const number = createNumberer(metadata, this.replica.files);
     for await (const found of this.replica.slots(metadata.head.slot + 1, throughSlot)) {
-      if (isGap(found)) throw this.unreadable(found.reason);
+      if (isGap(found)) throw await this.unreadable(found.reason);
       const applied = number(found);
       if (applied !== null) yield* this.entriesIn(applied, found);
     }
   }
 
   async *indexed(): AsyncGenerator<LogEntry> {
-    const { replica, commands } = this;
-    while (this.next <= commands.lastIndex) {
-      const page = this.next < commands.firstIndex ? [] : await commands.slotsFrom(this.next);
-      const [first] = page;
-      if (first === undefined)
-        throw this.unreadable(replica.logDamage ?? 'both copies of the index of the commands are damaged');
-      for await (const found of replica.slots(first.slot, (page.at(-1) ?? first).slot)) {
-        const applied = page.find(({ slot }) => slot >= found.slot) as AppliedSlot;
-        if (!isGap(found) && applied.slot === found.slot) yield* this.entriesIn(applied, found);
-        else if (isGap(found) && applied.slot <= found.throughSlot)
-          throw this.unreadable(`${found.reason}; the next batch begins at index ${applied.lastIndex + 1}`);
-      }
+    for await (const { applied, found } of this.indexedSlots(this.next)) {
+      if (applied.firstIndex > this.next) break;
+      if (isGap(found)) throw await this.unreadable(found.reason);
+      yield* this.entriesIn(applied, found);
     }
+    if (this.next <= this.commands.lastIndex)
+      throw await this.unreadable(
+        this.replica.logDamage ?? 'both copies of the index of the commands are damaged',
+      );
   }
 
-  unreadable(reason: string): KvdError {
-    return new KvdError('KVD_STORAGE', `command ${this.next} cannot be read: ${reason}`);
+  /** The error has `nextIndex` if later commands can still be numbered. */
+  async unreadable(reason: string): Promise<KvdError> {
+    const message = `command ${this.next} cannot be read: ${reason}`;
+    if (this.next > this.commands.lastIndex) return new KvdError('KVD_STORAGE', message);
+    const nextIndex = await this.nextReadable();
+    return Object.assign(new KvdError('KVD_STORAGE', `${message}; continue from index ${nextIndex}`), {
+      nextIndex,
+    });
+  }
+
+  private async nextReadable(): Promise<number> {
+    for await (const { applied, found } of this.indexedSlots(this.next + 1))
+      if (!isGap(found)) return Math.max(applied.firstIndex, this.next + 1);
+    return this.commands.lastIndex + 1;
+  }
+
+  /** The slots with the commands from this one on, as far as the index has them, each with what the log has of it. */
+  private async *indexedSlots(
+    fromIndex: number,
+  ): AsyncGenerator<{ readonly applied: AppliedSlot; readonly found: SlotEntry | Gap }> {
+    const { replica, commands } = this;
+    // The index begins later once it has met a file that is lost.
+    for (let index = fromIndex; (index = Math.max(index, commands.firstIndex)) <= commands.lastIndex; ) {
+      const page = [...(await commands.slotsFrom(index))];
+      const [first, last] = [page[0], page.at(-1)];
+      if (first === undefined || last === undefined) {
+        if (commands.firstIndex <= index) return;
+        continue;
+      }
+      for await (const found of replica.slots(first.slot, last.slot)) {
+        const throughSlot = isGap(found) ? found.throughSlot : found.slot;
+        while (page[0] !== undefined && page[0].slot <= throughSlot)
+          yield { applied: page.shift() as AppliedSlot, found };
+      }
+      index = last.lastIndex + 1;
+    }
   }
 
   private *entriesIn(applied: AppliedSlot, { value }: SlotEntry): Generator<LogEntry> {
     const { firstIndex, lastIndex, timeMs, version } = applied;
     if (lastIndex < this.next) return;
-    if (value.type !== 'batch') throw this.unreadable(`slot ${applied.slot} of the log has no commands`);
+    if (value.type !== 'batch')
+      throw new KvdError('KVD_STORAGE', `slot ${applied.slot} of the log has no commands`);
     for (const bytes of appliedCommandsOf(applied, value.bytes).slice(this.next - firstIndex))
       yield { index: this.next++, timeMs, version, command: decodeValue(bytes) };
   }
