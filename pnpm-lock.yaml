@@ -557,6 +557,15 @@ importers:
       '@kvd/load-generator':
         specifier: workspace:*
         version: link:../../verify/load-generator
+      '@kvd/log-directory':
+        specifier: workspace:*
+        version: link:../../log/directory
+      '@kvd/log-library':
+        specifier: workspace:*
+        version: link:../../log/library
+      '@kvd/machine':
+        specifier: workspace:*
+        version: link:../../log/machine
       '@kvd/processes':
         specifier: workspace:*
         version: link:../../common/processes

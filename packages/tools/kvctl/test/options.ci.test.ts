@@ -53,6 +53,7 @@ const BENCH = 'packages/tools/kvctl/test/bench.test.ts';
 const CERT = 'packages/tools/kvctl/test/cert.test.ts';
 const CLUSTER = 'test/kvctl/kvctl-cluster.test.ts';
 const DRILL = 'packages/verify/drills/test/drill.test.ts';
+const LOG_FILES = 'test/log/kvctl-files.test.ts';
 const MEMBERS = 'test/membership/membership.nightly.test.ts';
 const RECOVER = 'test/backup/recover.nightly.test.ts';
 const ROLLBACK = 'test/upgrade/rollback.test.ts';
@@ -248,6 +249,10 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
       RESTORE_ERASURES,
     ]),
   ),
+  'snapshot restore --id': LOG_FILES,
+  'inspect --entries': LOG_FILES,
+  'inspect --from': LOG_FILES,
+  'inspect --scratch': LOG_FILES,
   'recover apply --erasures': RESTORE_ERASURES,
   ...Object.fromEntries(
     ['erase', 'erase-queue', 'erase-journal'].flatMap((name) => [
@@ -635,6 +640,7 @@ const NEEDED: Readonly<Record<string, readonly string[]>> = {
   'drill run': ['none'],
   bench: ['put'],
   check: ['SCRIPT'],
+  inspect: ['SCRIPT'],
   'recover plan': ['DATA'],
   'recover apply': ['DATA', '--data', 'SCRIPT', '--peers', '1=127.0.0.1:1'],
 };

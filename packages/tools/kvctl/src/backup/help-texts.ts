@@ -13,6 +13,7 @@ export const SNAPSHOT_STATUS_HELP = [
     '  kind             why the check failed: damaged, no-backup or newer-format',
     '  missingErasures  how many erasures of --erasures the backup lacks',
   ].join('\n'),
+  'For a backup of kvd/log, it has the fields of kvctl inspect in place of those about keys.',
 ].join('\n\n');
 
 export const SNAPSHOT_RESTORE_HELP = [
@@ -28,6 +29,8 @@ export const SNAPSHOT_RESTORE_HELP = [
   'You can restore a backup of a restored cluster. Each such restore skips a billion slots of the log, ' +
     'so a chain can have at most 68 restores. After that, move the keys with kvctl dump and kvctl load. ' +
     'Restoring the same backup repeatedly does not lengthen the chain.',
+  'A backup of kvd/log becomes a cluster of one in --data, as with restoreLog(). If that is interrupted, ' +
+    'run it again.',
 ].join('\n\n');
 
 export const ARCHIVE_RUN_HELP = [
@@ -75,6 +78,14 @@ export const ARCHIVE_RESTORE_HELP = [
     'to --revision.',
 ].join('\n\n');
 
+export const INSPECT_HELP = [
+  'Reads and verifies everything, and changes nothing. The replica must be stopped. Exits with 1 when ' +
+    'anything is damaged, after showing what is still readable. -o json has the fields of inspectLog().',
+  '--entries prints the index, the time, the version and the command, which is shown as JSON. Bytes ' +
+    'appear as {"base64":"…"}, and numbers that JSON lacks as {"number":"…"}. Damaged commands are left ' +
+    'out, and named on stderr.',
+].join('\n\n');
+
 export const RECOVER_PLAN_HELP = [
   'Exits with 1 when an acknowledged write may be lost. The JSON output has all details. The plan shows ' +
     'keys, but never values. It works on copies in --scratch, which need as much space as the originals, ' +
@@ -82,6 +93,8 @@ export const RECOVER_PLAN_HELP = [
   'Recovery applies the writes that a survivor has, whether or not the old cluster had committed them. ' +
     'A write for which a client got a timeout or an unknown outcome may therefore be present in the new ' +
     'cluster.',
+  'For directories of kvd/log, the plan inspects each, and selects the one with the highest ballot, and ' +
+    'among those the highest index. It exits with 1 unless that replica was the only voter.',
   [
     'Labels:',
     '  chosen             The old cluster had committed the write.',
@@ -114,4 +127,6 @@ export const RECOVER_APPLY_HELP = [
     'the schedules, queues or keys that are involved. Run it again with --delete-key.',
   'Recovery replays erasures like other commands. A survivor that was behind or a salvaged state may ' +
     'lack some, so pass your saved list to --erasures.',
+  'For kvd/log, it copies the selected directory to --data, and makes the copy a cluster of one, as ' +
+    'recoverLog() does. That needs space for two copies.',
 ].join('\n\n');

@@ -14,6 +14,7 @@ import { CHAOS_COMMANDS } from '../commands/chaos.js';
 import { CLUSTER_COMMANDS } from '../commands/cluster.js';
 import { ERASE_COMMANDS, JOURNAL_ERASE_COMMANDS, QUEUE_ERASE_COMMANDS } from '../commands/erase.js';
 import { HISTORY_COMMANDS } from '../commands/history.js';
+import { INSPECT_COMMANDS } from '../commands/inspect.js';
 import { KEY_COMMANDS } from '../commands/kv.js';
 import { LOAD_COMMANDS } from '../commands/load.js';
 import { LEASE_COMMANDS } from '../commands/lease.js';
@@ -62,6 +63,7 @@ export const COMMANDS: CommandRows = {
   ...CHAOS_COMMANDS,
   ...CLUSTER_COMMANDS,
   ...TEST_COMMANDS,
+  ...INSPECT_COMMANDS,
   ...RECOVER_COMMANDS,
   version: command({
     summary: 'show the version',

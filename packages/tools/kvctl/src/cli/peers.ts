@@ -5,7 +5,7 @@
 import { ADDRESS_BYTES_MAX, MEMBERS_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
 import type { BootstrapMember } from '@kvd/recovery';
 import { usage } from '../errors.js';
-import { number, parsedOr, text } from './option-kinds.js';
+import { number, parsedOr, read, text } from './option-kinds.js';
 
 export const REPLICA_ID_MAX = 2 ** 31 - 1;
 const ENTRY = /^(\d{1,10})=([^\s,/=]+):(\d{1,5})$/;
@@ -61,3 +61,21 @@ export const NEW_CLUSTER_OPTIONS = {
     REVISION_STEP_MAX,
   ),
 };
+
+/** For the commands that also take the files of kvd/log, whose new cluster has one member, and gets its address later. */
+export const NEW_CLUSTER_OR_LOG_OPTIONS = {
+  ...NEW_CLUSTER_OPTIONS,
+  data: text(
+    'create replica-1, replica-2, … in this new or empty directory; for kvd/log, the new data directory (required)',
+  ),
+  peers: read(
+    'the members, ID=HOST:PORT,…; a witness ends in /witness (required, except for kvd/log)',
+    parseMembers,
+  ),
+};
+
+/** @throws CliError usage */
+export function requirePeers(peers: BootstrapMember[] | undefined): BootstrapMember[] {
+  if (peers === undefined) throw usage('--peers must be given');
+  return peers;
+}

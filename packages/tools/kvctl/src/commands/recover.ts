@@ -3,6 +3,8 @@
  * the surviving replicas' data directories. `plan` reports what can be recovered and whether acknowledged writes may be
  * lost. `apply` writes the data directories of a new cluster.
  *
+ * The directories of kvd/log are handled by ../log/recovery.ts.
+ *
  * Recovery also helps when a command in the log fails to apply and so stops the replicas: --skip leaves it out.
  */
 import type { Recovery } from '@kvd/recovery';
@@ -17,7 +19,7 @@ import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { parseSkip, skippedJson } from '../backup/skipped-commands.js';
 import { type RecoveryModule, withRecoveryModule } from '../backup/with-recovery.js';
 import { flag, variadic, optionalText, repeatable } from '../cli/option-kinds.js';
-import { NEW_CLUSTER_OPTIONS } from '../cli/peers.js';
+import { NEW_CLUSTER_OR_LOG_OPTIONS, requirePeers } from '../cli/peers.js';
 import { type Args, command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
 import { EXIT, refused } from '../errors.js';
@@ -39,18 +41,23 @@ const survivorOptions = {
 /** Imported lazily: it renders tables, which other commands need not load. */
 const importPlanFormatter = () => import('../backup/recovery-plan.js');
 
+const importLogRecovery = () => import('../log/recovery.js');
+
 export const RECOVER_COMMANDS: CommandRows = {
   'recover plan <directories..>': command({
     summary: 'show what can be recovered and what may be lost',
     globalOptions: [],
     options: survivorOptions,
     epilogue: RECOVER_PLAN_HELP,
-    run: (context, args) =>
-      withRecovery(context, args, async ({ plan }) => {
+    run: async (context, args) => {
+      const { areLogs, printPlan } = await importLogRecovery();
+      if (areLogs(args.directories)) return printPlan(context.out, args);
+      return withRecovery(context, args, async ({ plan }) => {
         const { planJson, planText } = await importPlanFormatter();
         await context.out.result(planJson(plan), planText(plan));
         return plan.nothingLost ? EXIT.done : EXIT.negative;
-      }),
+      });
+    },
   }),
 
   'recover apply <directories..>': command({
@@ -58,7 +65,7 @@ export const RECOVER_COMMANDS: CommandRows = {
     globalOptions: ['hex', 'base64'],
     options: {
       directories: survivorOptions.directories,
-      ...NEW_CLUSTER_OPTIONS,
+      ...NEW_CLUSTER_OR_LOG_OPTIONS,
       'accept-loss': flag('proceed even if acknowledged writes may be lost'),
       skip: survivorOptions.skip,
       'delete-key': repeatable(
@@ -69,6 +76,9 @@ export const RECOVER_COMMANDS: CommandRows = {
     },
     epilogue: RECOVER_APPLY_HELP,
     run: async (context, args) => {
+      const { areLogs, applyPlan } = await importLogRecovery();
+      if (areLogs(args.directories)) return applyPlan(context.out, args);
+      const members = requirePeers(args.peers);
       const erasures = await readErasuresFile(args.erasures);
       return withRecovery(context, args, async (recovery, { DEFAULT_REVISION_STEP }) => {
         const { nothingLost, skipped } = recovery.plan;
@@ -80,7 +90,7 @@ export const RECOVER_COMMANDS: CommandRows = {
           throw refused(`${lossLines.join(' ')} Review the plan; use --accept-loss to proceed anyway.`);
         // The new cluster's revision starts `revisionStep` above the old one's, so that no revision number is used
         // twice.
-        const { data: directory, peers: members, revisionStep = DEFAULT_REVISION_STEP } = args;
+        const { data: directory, revisionStep = DEFAULT_REVISION_STEP } = args;
         const {
           clusterId,
           directories: createdDirectories,

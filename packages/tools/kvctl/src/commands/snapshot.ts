@@ -18,17 +18,19 @@ import { printRestored } from '../backup/print-restored.js';
 import { SNAPSHOT_RESTORE_HELP, SNAPSHOT_SAVE_HELP, SNAPSHOT_STATUS_HELP } from '../backup/help-texts.js';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { READ_OPTIONS } from '../cli/define/globals.js';
-import { flag, optionalText, scratch, text, single } from '../cli/option-kinds.js';
-import { NEW_CLUSTER_OPTIONS } from '../cli/peers.js';
+import { flag, number, optionalText, scratch, text, single } from '../cli/option-kinds.js';
+import { NEW_CLUSTER_OR_LOG_OPTIONS, REPLICA_ID_MAX, requirePeers } from '../cli/peers.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
-import { CliError, EXIT, unavailable } from '../errors.js';
+import { CliError, EXIT, unavailable, usage } from '../errors.js';
 import { timeOf } from '../io/entries.js';
 import { AtomicFileWriter } from '../io/files.js';
-import { openInput } from '../io/input.js';
 import { stopwatch, withProgress } from '../io/progress.js';
 import { requireReplicaPlatform } from '../platform.js';
 import { type StopHandler, stoppable } from '../stop.js';
+
+/** Imported lazily, because it loads LevelDB. */
+const importLogBackups = () => import('../log/backups.js');
 
 const backup = text('the backup; - reads it from stdin');
 
@@ -78,11 +80,12 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
     run: ({ out }, { file, ...args }) =>
       withRecoveryModule(async (recovery) => {
         const listed = await readErasuresFile(args.erasures, file);
+        const { openBackup, printBackupStatus } = await importLogBackups();
+        const { isOfLog, bytes } = await openBackup(file);
+        if (isOfLog) return printBackupStatus(out, file, bytes, args);
         if (listed !== undefined) reportUnknownErasures({ out }, listed);
         try {
-          const checked = await withProgress('checking', 'keys', async (show) =>
-            recovery.checkBackup(await openInput(file), show),
-          );
+          const checked = await withProgress('checking', 'keys', (show) => recovery.checkBackup(bytes, show));
           const point = recovery.restorePointOfBackup(checked);
           const json = {
             file,
@@ -103,20 +106,30 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
   'snapshot restore <file>': command({
     summary: 'create a new cluster from a backup',
     globalOptions: [],
-    options: { file: backup, ...NEW_CLUSTER_OPTIONS, erasures: erasuresOption, scratch },
+    options: {
+      file: backup,
+      ...NEW_CLUSTER_OR_LOG_OPTIONS,
+      id: number('for kvd/log, the replica id of the only member [1]', 1, REPLICA_ID_MAX),
+      erasures: erasuresOption,
+      scratch,
+    },
     epilogue: SNAPSHOT_RESTORE_HELP,
-    run: (context, { file, data, peers: members, revisionStep, ...args }) =>
+    run: (context, { file, data, id, ...args }) =>
       withRecoveryModule(async (recovery) => {
         requireReplicaPlatform();
         const erasures = await readErasuresFile(args.erasures, file);
+        const { openBackup, restoreBackup } = await importLogBackups();
+        const { isOfLog, bytes: input } = await openBackup(file);
+        if (isOfLog) return restoreBackup(context.out, input, { data, id }, args);
+        if (id !== undefined) throw usage('--id is only for a backup of kvd/log; --peers has the ids');
+        const members = requirePeers(args.peers);
         const elapsed = stopwatch();
         const restored = await withProgress('restoring', 'keys', async (onProgress) => {
-          const input = await openInput(file);
           const options = {
             clusterId: randomBytes(16).toString('hex'),
             members,
             // The new cluster's revision starts this far above the backup's, so that no revision number is used twice.
-            revisionStep: revisionStep ?? recovery.DEFAULT_REVISION_STEP,
+            revisionStep: args.revisionStep ?? recovery.DEFAULT_REVISION_STEP,
             onProgress,
           };
           if (erasures === undefined)

@@ -65,6 +65,11 @@ export function escaped(text: string): string {
   });
 }
 
+/** Like escaped(), for JSON on one line, whose value stays the same. */
+export function escapedJson(json: string): string {
+  return json.replace(TERMINAL_UNSAFE, (c) => `\\u${c.charCodeAt(0).toString(16).padStart(4, '0')}`);
+}
+
 /** Percent-encodes bytes for a URL query. */
 export function percentEncode(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('hex').replace(/../g, '%$&');

@@ -28,6 +28,12 @@ function checkDirectory(found: string): void {
   if (!statSync(found).isDirectory()) throw refused(`${found} is a file, not a directory`);
 }
 
+export async function syncDirectory(directory: string): Promise<void> {
+  const handle = await open(directory, 'r');
+  await syncDescriptor(handle.fd);
+  await handle.close();
+}
+
 /** An atomically written file: it is written under a temporary name in the same directory, synced, and renamed. */
 export class AtomicFileWriter {
   private length = 0;
@@ -77,10 +83,7 @@ export class AtomicFileWriter {
     rejectExisting(this.file, this.overwrite);
     await rename(this.partial, this.file);
     // Windows cannot sync a directory (EPERM). After a power failure the file is still either complete or absent.
-    if (process.platform === 'win32') return;
-    const directory = await open(path.dirname(this.file), 'r');
-    await syncDescriptor(directory.fd);
-    await directory.close();
+    if (process.platform !== 'win32') await syncDirectory(path.dirname(this.file));
   }
 
   /** Removes what was written, unless it was committed. */

@@ -1,0 +1,63 @@
+/** Runs `kvctl inspect`. */
+import { statSync } from 'node:fs';
+import { inspectLog, type LogInspection, storedEntries } from '@kvd/log-library';
+import { KvdError } from '@kvd/protocol';
+import { withScratchDirectory } from '../backup/scratch-directory.js';
+import { EXIT, type ExitCode, usage } from '../errors.js';
+import { escaped } from '../io/bytes.js';
+import { openInput } from '../io/input.js';
+import type { Output } from '../io/output.js';
+import { refuse } from './refusals.js';
+import { damageLines, entryText, inspectionText, jsonOf } from './text.js';
+
+interface InspectArgs {
+  readonly path: string;
+  readonly entries: boolean;
+  readonly from: number | undefined;
+  readonly scratch: string | undefined;
+}
+
+export async function inspect(out: Output, { path, entries, from, ...args }: InspectArgs): Promise<ExitCode> {
+  if (from !== undefined && !entries) throw usage('--from needs --entries');
+  if (path === '-' || statSync(path, { throwIfNoEntry: false })?.isDirectory() !== true) {
+    const backup = await openInput(path);
+    if (entries) throw usage('--entries needs a data directory: a backup has a state, but no commands');
+    return printInspection(out, await inspectLog({ backup }).catch(refuse));
+  }
+  return withScratchDirectory(args.scratch, 'inspect', async (scratch) => {
+    const source = { data: path, scratch };
+    if (!entries) return printInspection(out, await inspectLog(source).catch(refuse));
+    const failure = await printEntries(out, source, from);
+    // The commands may be intact while another part is not.
+    const found = await inspectLog(source).catch(refuse);
+    if (failure !== null && found.damage.length === 0) refuse(failure);
+    if (failure !== null) out.log(`kvctl: ${escaped(failure.message)}`);
+    for (const line of damageLines(found)) out.log(line);
+    return exitCodeFor(found);
+  });
+}
+
+async function printInspection(out: Output, found: LogInspection): Promise<ExitCode> {
+  await out.result(found, inspectionText(found));
+  return exitCodeFor(found);
+}
+
+const exitCodeFor = ({ damage }: LogInspection): ExitCode => (damage.length > 0 ? EXIT.negative : EXIT.done);
+
+/** Continues after damaged commands where it can. Returns the KVD_STORAGE error that has ended the list, or null. */
+async function printEntries(
+  out: Output,
+  source: { readonly data: string; readonly scratch: string },
+  from: number | undefined,
+): Promise<KvdError | null> {
+  try {
+    for await (const entry of storedEntries({ ...source, from }))
+      await out.write(`${out.format === 'json' ? jsonOf(entry) : entryText(entry)}\n`);
+    return null;
+  } catch (error) {
+    if (!(error instanceof KvdError) || error.code !== 'KVD_STORAGE') throw error;
+    if (!('nextIndex' in error) || typeof error.nextIndex !== 'number') return error;
+    out.log(`kvctl: ${escaped(error.message)}`);
+    return printEntries(out, source, error.nextIndex);
+  }
+}

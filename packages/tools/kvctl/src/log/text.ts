@@ -1,0 +1,38 @@
+/** Formats what kvctl finds in the files of kvd/log. No I/O. */
+import { isUint8Array } from 'node:util/types';
+import type { LogEntry, LogInspection } from '@kvd/log-library';
+import { escaped, escapedJson, printable } from '../io/bytes.js';
+import { timeOf } from '../io/entries.js';
+import { fieldsTable } from '../io/fitted-table.js';
+
+export const ballotText = ({ ballot }: LogInspection): string => `${ballot.counter}.${ballot.replicaId}`;
+
+export function inspectionText(found: LogInspection): string {
+  const { damage, ...fields } = found;
+  const table = fieldsTable({ ...fields, id: found.id ?? 'none', ballot: ballotText(found) });
+  return escaped([table, ...(damage.length > 0 ? damageLines(found) : ['no damage'])].join('\n'));
+}
+
+export function damageLines({ damage }: LogInspection): string[] {
+  return damage.map((each) => `DAMAGED: ${escaped(each)}`);
+}
+
+export function entryText({ index, timeMs, version, command }: LogEntry): string {
+  return [
+    index,
+    timeOf(timeMs),
+    `v${version}`,
+    isUint8Array(command) ? printable(command) : jsonOf(command),
+  ].join('\t');
+}
+
+/** One line of JSON for any value that a command can have. A terminal interprets none of its characters. */
+export function jsonOf(value: unknown): string {
+  return escapedJson(JSON.stringify(value, (_name, each: unknown) => asJsonValue(each)));
+}
+
+function asJsonValue(value: unknown): unknown {
+  if (isUint8Array(value)) return { base64: Buffer.from(value).toString('base64') };
+  const isLacking = typeof value === 'bigint' || (typeof value === 'number' && !Number.isFinite(value));
+  return isLacking ? { number: String(value) } : value;
+}
