@@ -46,6 +46,6 @@ function isStale(request: IncomingMessage): boolean {
   if (query === 'consistency=stale') return true;
   throw new KvdError(
     'KVD_BAD_REQUEST',
-    'the query must be consistency=linearizable, consistency=stale or max_staleness_ms=N',
+    'this is a kvd/log cluster: the query must be consistency=linearizable, consistency=stale or max_staleness_ms=N',
   );
 }

@@ -3,7 +3,8 @@
 export const SNAPSHOT_SAVE_HELP =
   'The file appears under its name only when it is complete, verified and synced, and only its owner ' +
   'can read it. If the cluster has no majority, add --consistency stale. The backup then contains ' +
-  'whatever one replica has, which may not include the latest writes and erasures.';
+  'whatever one replica has, which may not include the latest writes and erasures. A kvd/log cluster ' +
+  'must have been opened with admin: true.';
 
 export const SNAPSHOT_STATUS_HELP = [
   'Exits with 1 when the backup is damaged. The check detects accidental corruption, but not deliberate ' +

@@ -53,9 +53,8 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
             const saved = await saveFromAny(context, recovery, sink, stop);
             await sink?.commit();
             const [ms, time] = elapsed();
-            const json = { file, ...backupJson(saved), ms };
-            const { head } = saved.header;
-            const summary = `saved ${head.keys} keys at revision ${head.revision}, ${saved.bytes} bytes, content hash ${head.contentHash.toString()}, in ${time}`;
+            const json = { file, ...saved.fields, ms };
+            const summary = `${saved.summary}, in ${time}`;
             // If the backup itself went to stdout, the summary must go to stderr.
             if (sink === null) out.log(out.format === 'json' ? JSON.stringify(json) : summary);
             else await out.result(json, summary);
@@ -152,6 +151,12 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
   }),
 };
 
+/** What `snapshot save` prints. */
+interface SavedBackup {
+  readonly fields: object;
+  readonly summary: string;
+}
+
 /**
  * Saves a backup from the first endpoint that can deliver a complete one.
  * @param sink null for stdout
@@ -161,23 +166,20 @@ async function saveFromAny(
   recovery: RecoveryModule,
   sink: AtomicFileWriter | null,
   stop: StopHandler,
-): Promise<CheckedBackup> {
+): Promise<SavedBackup> {
+  const { identifyBackup, saveBackup } = await importLogBackups();
   const { endpoints, consistencyQuery, timeoutMs, tls, out } = context;
   const options = { timeoutMs, signal: stop.signal, tls };
   for (const [i, address] of endpoints.entries()) {
-    // The bytes are written unchanged. They are decoded only to verify the backup and to show progress.
-    const decoder = new recovery.BackupDecoder();
     let hasReceivedBytes = false;
+    const write = async (bytes: Buffer): Promise<void> => {
+      hasReceivedBytes = true;
+      await (sink ?? out).write(bytes);
+    };
     try {
-      return await withProgress('saving', 'keys', async (show) => {
-        for await (const bytes of fetchBytes(address, `/v1/snapshot?${consistencyQuery}`, options)) {
-          hasReceivedBytes = true;
-          decoder.push(bytes);
-          await (sink ?? out).write(bytes);
-          show(decoder.keys, decoder.header?.head.keys ?? 0);
-        }
-        return decoder.finish();
-      });
+      const response = fetchBytes(address, `/v1/snapshot?${consistencyQuery}`, options);
+      const { isOfLog, bytes } = await identifyBackup(response);
+      return await (isOfLog ? saveBackup(address, bytes, write) : saveStoreBackup(recovery, bytes, write));
     } catch (error) {
       // Try the next endpoint only if the replica caused the error, not Ctrl-C or the local disk. It is also too late
       // once bytes have gone to stdout, which unlike a file cannot be rewound.
@@ -194,6 +196,28 @@ async function saveFromAny(
     }
   }
   throw unavailable('no replica was contacted');
+}
+
+/** The bytes are written unchanged. They are decoded only to verify the backup and to show progress. */
+async function saveStoreBackup(
+  recovery: RecoveryModule,
+  backup: AsyncIterable<Buffer>,
+  write: (bytes: Buffer) => Promise<void>,
+): Promise<SavedBackup> {
+  const decoder = new recovery.BackupDecoder();
+  const saved = await withProgress('saving', 'keys', async (show) => {
+    for await (const bytes of backup) {
+      decoder.push(bytes);
+      await write(bytes);
+      show(decoder.keys, decoder.header?.head.keys ?? 0);
+    }
+    return decoder.finish();
+  });
+  const { keys, revision, contentHash } = saved.header.head;
+  return {
+    fields: backupJson(saved),
+    summary: `saved ${keys} keys at revision ${revision}, ${saved.bytes} bytes, content hash ${contentHash.toString()}`,
+  };
 }
 
 /**

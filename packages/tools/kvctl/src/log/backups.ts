@@ -1,7 +1,7 @@
-/** `kvctl snapshot status` and `kvctl snapshot restore` for a backup of kvd/log. */
+/** `kvctl snapshot` for a backup of kvd/log. */
 import { inspectLog, restoreLog } from '@kvd/log-library';
 import { BACKUP_MAGIC } from '@kvd/machine';
-import { EXIT, type ExitCode } from '../errors.js';
+import { EXIT, type ExitCode, unavailable } from '../errors.js';
 import { openInput } from '../io/input.js';
 import type { Output } from '../io/output.js';
 import { stopwatch } from '../io/progress.js';
@@ -11,12 +11,16 @@ import { inspectionText } from './text.js';
 export interface OpenedBackup {
   /** False for the store's backups, and for anything else. */
   readonly isOfLog: boolean;
-  readonly bytes: AsyncIterable<Uint8Array>;
+  readonly bytes: AsyncIterable<Buffer>;
 }
 
 /** Opens the file only once, because it may be a pipe. @throws CliError usage */
 export async function openBackup(file: string): Promise<OpenedBackup> {
-  const rest: AsyncIterableIterator<Buffer> = (await openInput(file))[Symbol.asyncIterator]();
+  return identifyBackup((await openInput(file))[Symbol.asyncIterator]());
+}
+
+/** Reads as far as is needed to tell the service. The result has all bytes. */
+export async function identifyBackup(rest: AsyncIterableIterator<Buffer>): Promise<OpenedBackup> {
   let start: Buffer = Buffer.of();
   while (start.length < BACKUP_MAGIC.length) {
     const next = await rest.next();
@@ -32,6 +36,36 @@ export async function openBackup(file: string): Promise<OpenedBackup> {
     }
   }
   return { isOfLog: start.subarray(0, BACKUP_MAGIC.length).equals(BACKUP_MAGIC), bytes: bytes() };
+}
+
+/** Verifies a backup while `write` stores it. Returns what `snapshot save` prints. @throws CliError unavailable */
+export async function saveBackup(
+  address: string,
+  backup: AsyncIterable<Buffer>,
+  write: (bytes: Buffer) => Promise<void>,
+): Promise<{ readonly fields: object; readonly summary: string }> {
+  let bytes = 0;
+  // inspectLog() would report a failure of the connection or of the file as one of its own.
+  const failures: unknown[] = [];
+  async function* written(): AsyncGenerator<Uint8Array> {
+    try {
+      for await (const chunk of backup) {
+        await write(chunk);
+        bytes += chunk.length;
+        yield chunk;
+      }
+    } catch (error) {
+      failures.push(error);
+    }
+  }
+  const found = await inspectLog({ backup: written() }).finally(() => {
+    if (failures.length > 0) throw failures[0];
+  });
+  if (found.damage.length > 0) throw unavailable(`${address}: ${found.damage.join('; ')}`);
+  return {
+    fields: { whole: true, bytes, ...found },
+    summary: `saved the state at index ${found.index}, ${bytes} bytes`,
+  };
 }
 
 export async function printBackupStatus(
