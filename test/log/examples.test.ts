@@ -43,9 +43,9 @@ async function drill(
 
   const [replaced = 0, last = 0] = [1, 2, 3].filter((id) => id !== wiped);
   await cluster.start(4);
-  await cluster.call(wiped, '/members/add', { id: 4 });
+  await cluster.addMember(wiped, 4);
   t.match(cluster.events(4), 'snapshot-installed', 'so does a new member');
-  await cluster.call(4, '/members/remove', { id: replaced });
+  await cluster.kvctl(4, 'member', 'remove', String(replaced));
   await cluster.until(() => !cluster.running.includes(replaced), 'the removed replica to exit');
 
   t.comment('the two replicas that were built from snapshots carry on alone');
@@ -140,18 +140,18 @@ t.test(
     await load.untilMore(200);
     const before = [...load.acknowledged.keys()];
     const file = path.join(project, 'sqlite.backup');
-    await cluster.backUp(1 + ((await cluster.untilVoting()) % 3), file);
+    await cluster.kvctl(1 + ((await cluster.untilVoting()) % 3), 'snapshot', 'save', file);
     await load.untilMore(100);
     await load.stop();
     await cluster.kill(1, 2, 3);
 
     t.comment('replica 1 keeps its database, which is ahead of the backup');
-    const index = cluster.restore(1, file);
+    const index = await cluster.restore(1, file);
     await cluster.startWith(1, `--listen=${cluster.addressOf(1)}`);
     for (const id of [2, 3]) {
       cluster.wipe(id);
       await cluster.startWith(id, `--listen=${cluster.addressOf(id)}`, `--join=${cluster.addressOf(1)}`);
-      await cluster.call(1, '/members/add', { id });
+      await cluster.addMember(1, id);
     }
     const expected = [...load.acknowledged].filter(([, at]) => (at ?? 0) <= index).map(([name]) => name);
     t.ok(expected.length < load.acknowledged.size && before.every((name) => expected.includes(name)));

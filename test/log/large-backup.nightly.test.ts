@@ -33,7 +33,7 @@ t.test(
     const reportAt = (id: number) =>
       cluster.call<{ count: number; restoredBytes: number; peakMib: number }>(id, '/report');
     /** Returns the number of commands that were acknowledged meanwhile. */
-    async function beside(what: string, work: () => Promise<void>): Promise<number> {
+    async function beside(what: string, work: () => Promise<unknown>): Promise<number> {
       const startMs = performance.now();
       const before = load.acknowledged.size;
       await work();
@@ -49,7 +49,10 @@ t.test(
     await beside('before', () => load.untilMore(200));
     const acknowledged = load.acknowledged.size;
     const file = path.join(project, 'large.backup');
-    t.ok((await beside('backup', () => cluster.backUp(leader, file))) > 20, 'commands go on');
+    t.ok(
+      (await beside('backup', () => cluster.kvctl(leader, 'snapshot', 'save', file))) > 20,
+      'commands go on',
+    );
     t.ok(statSync(file).size > 2 ** 30);
     await load.stop();
     await cluster.kill(1, 2, 3);
@@ -62,7 +65,7 @@ t.test(
       t.ok(index >= acknowledged && peakMib < PEAK_MIB_MAX, what);
       console.error(`${what}: ${ms} ms, ${peakMib} MiB`);
     }
-    await cluster.startWith(1);
+    await cluster.startWith(1, `--listen=${cluster.addressOf(1)}`);
     t.match(await reportAt(1), { count: restored.index, restoredBytes: 2 ** 30 + 4 });
     t.strictSame(load.unexpectedErrors, []);
     t.equal(cluster.stderr, '');

@@ -20,7 +20,7 @@ t.test('a snapshot of 1 GiB reaches a new member while commands continue', async
     while (((await cluster.status(id))?.snapshotIndex ?? 0) < PADDED_FROM) await load.untilMore(20);
 
   await cluster.start(4);
-  const added = cluster.call(1, '/members/add', { id: 4 });
+  const added = cluster.addMember(1, 4);
   await cluster.until(() => cluster.events(4).includes('snapshot-wanted'), 'the transfer to begin');
   const startMs = performance.now();
   const before = load.acknowledged.size;

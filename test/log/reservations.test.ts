@@ -87,7 +87,7 @@ t.test('reservations survive killed leaders and the loss of two disks', async (t
   await cluster.startWith(survivor, `--listen=${cluster.addressOf(survivor)}`);
   for (const id of lost) {
     await cluster.startWith(id, `--listen=${cluster.addressOf(id)}`, `--join=${cluster.addressOf(survivor)}`);
-    await cluster.call(survivor, '/members/add', { id });
+    await cluster.addMember(survivor, id);
   }
   await bookMore(await cluster.untilVoting());
   await holds.stop();

@@ -1,27 +1,15 @@
 /** Runs replicas of a program that is built like docs/examples, from the packed file and outside the checkout. */
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import {
-  closeSync,
-  cpSync,
-  createWriteStream,
-  openSync,
-  existsSync,
-  mkdtempSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  writeFileSync,
-} from 'node:fs';
-import { get } from 'node:http';
+import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { pipeline } from 'node:stream/promises';
 import type { MachineStatus } from '@kvd/log-library';
 import { freePorts } from '@kvd/processes';
 import type { Test } from 'tap';
-import { root } from '../../support/cluster.js';
+import { jsonLines, root, runProgram } from '../../support/cluster.js';
 import { http, peersOf, until } from '../../support/kvd-process.js';
+import { call } from './admin.js';
 
 /** Returns a project that has kvd and `packages` installed, with the examples and the programs of this folder. */
 export function installProject(t: Test, ...packages: string[]): string {
@@ -43,6 +31,15 @@ export function installProject(t: Test, ...packages: string[]): string {
 const INITIAL_MEMBERS = 3;
 const REPLICAS_MAX = 4;
 
+/** The files that the replicas and kvctl use for TLS. */
+export interface TlsFiles {
+  readonly ca: string;
+  readonly cert: string;
+  readonly key: string;
+}
+
+type ReplicaStatus = Pick<MachineStatus, 'id' | 'role' | 'ready' | 'leader' | 'index' | 'snapshotIndex'>;
+
 /** Replicas 1 to 3 bootstrap the cluster, and replica 4 joins it. */
 export class ExampleCluster {
   /** Everything that the replicas have printed there. */
@@ -54,10 +51,16 @@ export class ExampleCluster {
     private readonly program: string,
     private readonly flags: readonly string[],
     private readonly ports: readonly number[],
+    private readonly tls: TlsFiles | undefined,
   ) {}
 
-  static async start(t: Test, program: string, flags: readonly string[]): Promise<ExampleCluster> {
-    const cluster = new ExampleCluster(program, flags, await freePorts(2 * REPLICAS_MAX));
+  static async start(
+    t: Test,
+    program: string,
+    flags: readonly string[],
+    tls?: TlsFiles,
+  ): Promise<ExampleCluster> {
+    const cluster = new ExampleCluster(program, flags, await freePorts(2 * REPLICAS_MAX), tls);
     t.teardown(() => {
       cluster.isClosed = true;
       return cluster.kill(...cluster.running);
@@ -94,33 +97,48 @@ export class ExampleCluster {
     return `127.0.0.1:${this.ports[id - 1]}`;
   }
 
-  /** Streams a backup of the replica into a file. */
-  async backUp(id: number, file: string): Promise<void> {
-    const [response] = await once(get(this.urlOf(id, '/backup')), 'response');
-    await pipeline(response, createWriteStream(file));
+  /** Runs the installed kvctl against a replica. Returns its JSON lines. @throws Error unless it succeeds */
+  kvctl(id: number, ...args: string[]): Promise<Record<string, unknown>[]> {
+    const tls = Object.entries(this.tls ?? {}).map(([name, file]) => `--tls-${name}=${file}`);
+    return this.kvctlOffline(...args, `--endpoints=${this.addressOf(id)}`, '--timeout=60000', ...tls);
+  }
+
+  /** Runs a command of the installed kvctl that works on files. */
+  async kvctlOffline(...args: string[]): Promise<Record<string, unknown>[]> {
+    const program = path.join(path.dirname(this.program), 'node_modules/kvd/bin/kvctl');
+    const result = await runProgram(program, [...args, '--output=json']);
+    if (result.code !== 0) throw new Error(`kvctl ${args.join(' ')}: ${result.stdout}${result.stderr}`);
+    return jsonLines(result);
+  }
+
+  /** Adds the replica `id` through the member `at`, once it has connected to the leader. */
+  async addMember(at: number, id: number): Promise<void> {
+    await this.until(
+      async () => (await this.kvctl(at, 'member', 'list')).some((each) => each['id'] === id),
+      `replica ${id} to connect`,
+    );
+    await this.kvctl(at, 'member', 'add', String(id));
   }
 
   /** Replaces the replica's log with a backup, and keeps the machine's own files. Returns the index. */
-  restore(id: number, file: string): number {
-    rmSync(path.join(this.#data(id), 'kvd-log'), { recursive: true });
-    const program = path.join(path.dirname(this.program), 'restore.mjs');
-    const input = openSync(file, 'r');
-    const output = execFileSync(process.execPath, [program, this.#data(id)], {
-      stdio: [input],
-      encoding: 'utf8',
-    });
-    closeSync(input);
-    return Number(output.split(' ').at(-1));
+  async restore(id: number, file: string): Promise<number> {
+    rmSync(path.join(this.dataOf(id), 'kvd-log'), { recursive: true });
+    const [restored] = await this.kvctlOffline('snapshot', 'restore', file, `--data=${this.dataOf(id)}`);
+    return Number(restored?.['index']);
   }
 
   /** Makes the replica, which is down, a cluster of one. Returns the index. */
   recover(id: number): number {
     const program = `import { recoverLog } from 'kvd/log';
       console.log((await recoverLog({ data: process.argv[1] })).index);`;
-    const args = ['--input-type=module', '--eval', program, this.#data(id)];
+    const args = ['--input-type=module', '--eval', program, this.dataOf(id)];
     return Number(
       execFileSync(process.execPath, args, { cwd: path.dirname(this.program), encoding: 'utf8' }),
     );
+  }
+
+  dataOf(id: number): string {
+    return `${this.program}.${id}`;
   }
 
   urlOf(id: number, route: string): string {
@@ -135,11 +153,11 @@ export class ExampleCluster {
 
   /** Removes the replica's data and its events. */
   wipe(id: number): void {
-    for (const suffix of ['', '.log']) rmSync(this.#data(id) + suffix, { recursive: true });
+    for (const suffix of ['', '.log']) rmSync(this.dataOf(id) + suffix, { recursive: true });
   }
 
   events(id: number): string {
-    const file = `${this.#data(id)}.log`;
+    const file = `${this.dataOf(id)}.log`;
     return existsSync(file) ? readFileSync(file, 'utf8') : '';
   }
 
@@ -154,8 +172,10 @@ export class ExampleCluster {
     return JSON.parse(text) as T;
   }
 
-  status(id: number): Promise<MachineStatus | null> {
-    return this.call<MachineStatus>(id, '/status').catch(() => null);
+  async status(id: number): Promise<ReplicaStatus | null> {
+    const pems = Object.entries(this.tls ?? {}).map(([name, file]) => [name, readFileSync(file)] as const);
+    const response = await call(this.addressOf(id), '/v1/status', Object.fromEntries(pems)).catch(() => null);
+    return response?.status === 200 ? (JSON.parse(response.text) as ReplicaStatus) : null;
   }
 
   /** Waits until every running replica is an up-to-date voter. Returns the leader. */
@@ -181,8 +201,12 @@ export class ExampleCluster {
     const own = [
       `--id=${id}`,
       `--http=${this.#httpPort(id)}`,
-      `--data=${this.#data(id)}`,
-      `--log=${this.#data(id)}.log`,
+      `--data=${this.dataOf(id)}`,
+      `--log=${this.dataOf(id)}.log`,
+      '--admin',
+      ...(this.tls
+        ? [`--tlsCa=${this.tls.ca}`, `--tlsCert=${this.tls.cert}`, `--tlsKey=${this.tls.key}`]
+        : []),
     ];
     const child = spawn(process.execPath, [this.program, ...own, ...members, ...this.flags]);
     child.stderr.on('data', (chunk) => (this.stderr += chunk));
@@ -191,11 +215,10 @@ export class ExampleCluster {
   }
 
   #untilOpen(id: number): Promise<void> {
-    return this.until(async () => (await this.status(id)) !== null, `replica ${id} to open`);
-  }
-
-  #data(id: number): string {
-    return `${this.program}.${id}`;
+    return this.until(
+      async () => (await http(this.#httpPort(id), 'GET', '/')).status !== 0,
+      `replica ${id} to open`,
+    );
   }
 
   #httpPort(id: number): number {
