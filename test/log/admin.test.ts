@@ -58,6 +58,7 @@ test('status shows every member with its index, its lag and the version of its m
   t.equal(code, 0);
   t.match(stdout, /lag.*index\W+machine version/s);
   t.notMatch(stdout, /revision|alarm/);
+  t.match(await kvctl(second, 'upgrade', 'status'), { code: 0, stdout: /none in progress/ });
 
   await until(async () => (await first.status()).members[2]?.lagCommands === 0, 'the report of replica 3');
   await third.close();

@@ -321,6 +321,7 @@ export class LogHost<Command, Result> {
       metrics: () => this.metrics(),
       hostStatus: async () => ({
         release,
+        dataLevel: opened.requiredClusterVersion(),
         roomLeftBytes: opened.hasReserve() ? null : await freeBytes(options.dataDirectory),
         twins: this.#mesh.duplicateReports,
         repairs: opened.repairs(),

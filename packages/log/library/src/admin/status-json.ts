@@ -8,6 +8,8 @@ import type { DuplicateIncarnationReport } from '@kvd/transport';
 export interface HostStatus {
   /** The version of kvd. */
   readonly release: string;
+  /** The cluster version that a release must support to open the directory. */
+  readonly dataLevel: number;
   /** The free space in bytes if the replica has released its reserve, and otherwise null. */
   readonly roomLeftBytes: number | null;
   /** Replica ids under which two processes are running, on copies of one data directory. */
@@ -26,12 +28,13 @@ export function statusJson(replica: MachineReplica, host: HostStatus): object {
   const { ready, reason, index, firstIndex, snapshotIndex, snapshotError, version, members } =
     replica.status();
   const memberOf = (id: number) => members.find((member) => member.id === id);
-  const { release, roomLeftBytes, twins, repairs, tls } = host;
+  const { release, dataLevel, roomLeftBytes, twins, repairs, tls } = host;
   return {
     service: 'kvd/log',
     ...log,
     reachable: true,
     version: release,
+    dataLevel,
     ready,
     reason,
     // A witness runs no machine.

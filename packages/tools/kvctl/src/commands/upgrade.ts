@@ -7,7 +7,7 @@ import { type MemberChange, versionOf } from '@kvd/protocol';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, unavailable } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';
-import { clustersIn, fetchReplicaReports, multipleClustersError } from '../replicas.js';
+import { clustersIn, fetchReplicaReports, isLogCluster, multipleClustersError } from '../replicas.js';
 import { StopHandler } from '../stop.js';
 import { type UpgradeStatus, upgradeStatusOf } from '../upgrade/upgrade-status.js';
 import { upgradeText } from '../upgrade/upgrade-text.js';
@@ -91,7 +91,9 @@ async function fetchUpgradeStatus(context: Context): Promise<UpgradeStatus> {
   const clusters = clustersIn(reports);
   if (clusters.length > 1) throw multipleClustersError(clusters);
   // A replica that requires a token gives other callers only a reduced status, without `revision` or any version.
-  const status = upgradeStatusOf(reports.filter((report) => report.status['revision'] !== undefined));
+  const status = upgradeStatusOf(
+    reports.filter((report) => report.status['revision'] !== undefined || isLogCluster([report])),
+  );
   if (status !== null) return status;
   if (reports.some((report) => report.status['needsToken'] === true))
     throw new KvdError(
