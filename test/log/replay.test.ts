@@ -10,6 +10,7 @@ import { StoredCounter } from './support/recovery.js';
 
 const SEED = testSeed();
 const SHORT_LOG = { snapshotSlots: 10, alpha: 8 };
+const EAGER_TRUNCATION = { snapshotSlots: 2, alpha: 2 };
 
 test(`a replay to any index gives the state that the live machine had there (KVD_TEST_SEED=${SEED})`, async (t) => {
   const fraction = seededRandom(SEED);
@@ -147,6 +148,29 @@ test('a replay starts from the latest state that is not past the target, and say
     message: /97 to 100/,
   });
   t.strictSame([machine.restoredAt, machine.digests.size], [null, 0], 'the machine was not called');
+});
+
+test('a log that retains every command is replayed from the start, although its first slots are truncated', async (t) => {
+  const { open, dataOf } = await logCluster(t, 1, {
+    ...EAGER_TRUNCATION,
+    retainBytes: 2 ** 30,
+    idRetentionMs: 1,
+  });
+  const live = new Digest(2);
+  const log = await open(live);
+  // The id expires at once, which the replay has to know.
+  while (live.state.index < 30) await log.submit('again', { ...PATIENT, id: 'one' });
+  const backup = await backupOf(log);
+  await log.close();
+  const data = dataOf(1);
+  const machine = new Digest(2);
+  const replay = await replayLog({ data, backup, machine, toIndex: 7 });
+  t.strictSame([machine.restoredAt, machine.state.digest], [null, live.digests.get(7)]);
+  const restored = emptyDirectory(t);
+  await restoreLog({ from: await replay.backup(), data: restored });
+  const continued = await openLog({ data: restored, machine: new Digest(2) });
+  t.equal(await continued.submit('next', PATIENT), 8);
+  await continued.close();
 });
 
 test('toTimeMs selects the last command that is not later', async (t) => {

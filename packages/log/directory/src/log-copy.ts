@@ -35,7 +35,8 @@ export async function openLogCopy(source: LogFileDisk, scratch: string): Promise
   for (const name of SMALL_FILES) await copyIfReadable(join(source.name, name), join(scratch, name));
   if (source.exists('log')) await copyLog(join(source.name, 'log'), join(scratch, 'log'));
   const copy = new LogFileDisk(scratch);
-  const damage = await verifySurvivorLog(copy);
+  // LevelDB's messages have the path of the file.
+  const damage = (await verifySurvivorLog(copy))?.replaceAll(scratch, () => source.name) ?? null;
   if (damage === null) {
     const log = await openSurvivorLog(copy);
     return { log, damage: mismatchOf(identityOf(source), log.recovered.identity) };

@@ -7,7 +7,7 @@ import type { MachineFiles } from '../ports.js';
 import { type LogTail, tailOf } from '../recovery/new-cluster.js';
 import { CommandIndex } from '../state/command-index.js';
 import { IndexFiles } from '../state/index-files.js';
-import { EMPTY_HEAD, type Head, Metadata } from '../state/metadata.js';
+import { EMPTY_HEAD, type Head } from '../state/metadata.js';
 import { numberedFiles } from '../state/numbered-files.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../state/snapshot-store.js';
 import { StoredSnapshot } from './stored-snapshot.js';
@@ -80,13 +80,8 @@ export class ClosedReplica {
     return known?.configuration.clusterId ?? '';
   }
 
-  /** The metadata before the first command. Null if the log no longer begins there. */
-  initialMetadata(): Metadata | null {
-    if (this.closed.log === null || this.truncatedThrough > 1) return null;
-    if (this.truncatedThrough === 0) return new Metadata();
-    // A recovery truncates slot 1, which has only the first configuration. The oldest known one takes its place.
-    const configurations = this.recovered.configurations.slice(0, 1).map((each) => ({ ...each, slot: 1 }));
-    return new Metadata({ ...EMPTY_HEAD, slot: 1, configurations });
+  get isUntruncated(): boolean {
+    return this.closed.log !== null && this.truncatedThrough === 0;
   }
 
   /** The index of the commands that precede the snapshot. */
@@ -106,7 +101,7 @@ export class ClosedReplica {
 
   /** Where the snapshot is lost, and no replay can take its place, the names of the index's files still have its slot. */
   private async lastIndexedSlot(): Promise<Slot> {
-    if (this.snapshotHead !== EMPTY_HEAD || this.initialMetadata() !== null) return this.snapshotHead.slot;
+    if (this.snapshotHead !== EMPTY_HEAD || this.isUntruncated) return this.snapshotHead.slot;
     const slots = [...(await new IndexFiles(this.files, () => undefined).list())];
     return slots.reduce(
       (last, slot) => (slot <= this.recovered.chosenThrough ? Math.max(last, slot) : last),

@@ -8,6 +8,7 @@ import { IndexFiles } from '../state/index-files.js';
 import { EMPTY_HEAD, type Head } from '../state/metadata.js';
 import { headIn } from '../state/snapshot-file.js';
 import { type ClosedReplica, type Gap, isGap } from './closed-replica.js';
+import { findLatestMetadata } from './initial-metadata.js';
 import type { LogInspection } from './results.js';
 
 /** @throws StoreError damaged: the bytes are of another kind */
@@ -46,7 +47,7 @@ export async function inspectReplica(replica: ClosedReplica, id: number | null):
     {
       id,
       snapshotIndex: snapshotHead.index,
-      firstIndex: replica.initialMetadata() === null ? firstIndex : 1,
+      firstIndex: replica.isUntruncated ? 1 : firstIndex,
       committedIndex: Math.max(committedIndex, lastIndex),
       damage,
     },
@@ -63,7 +64,7 @@ interface LogContents {
 
 async function readLog(replica: ClosedReplica): Promise<LogContents> {
   const { snapshotHead, committedThrough } = replica;
-  const metadata = (await replica.snapshot?.readMetadata()) ?? replica.initialMetadata();
+  const metadata = await findLatestMetadata(replica);
   const number = metadata && createNumberer(metadata, replica.files);
   const nextSlot = (): Slot | null => metadata && metadata.head.slot + 1;
   const gaps: Gap[] = [];

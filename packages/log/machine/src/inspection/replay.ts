@@ -9,11 +9,12 @@ import { BACKUP_MAGIC, readBackup } from '../recovery/backup-format.js';
 import { withFile, writeFile } from '../recovery/new-cluster.js';
 import { createOfflineApplier } from '../recovery/offline-applier.js';
 import { inBlocks, MachineDriver } from '../state/machine-driver.js';
-import { Metadata } from '../state/metadata.js';
+import type { Head, Metadata } from '../state/metadata.js';
 import { captureMetadata, encodeSnapshot, readMachineBytes } from '../state/snapshot-file.js';
 import { decodeValue } from '../values.js';
 import type { EncodedCommand } from '../wire.js';
 import { type ClosedReplica, isGap } from './closed-replica.js';
+import { findInitialMetadata } from './initial-metadata.js';
 import { planReplay, type ReplayBase, type ReplayPlan, type ReplayTarget } from './replay-plan.js';
 import type { Replay } from './results.js';
 import { StoredSnapshot } from './stored-snapshot.js';
@@ -44,25 +45,39 @@ export async function replay(request: ReplayRequest): Promise<Replay> {
   return { index: plan.index, backup: async () => backupOf(driver, metadata) };
 }
 
-async function findBases({
-  replica,
-  backup,
-  scratch,
-}: ReplayRequest): Promise<{ readonly bases: readonly ReplayBase[]; readonly problems: readonly string[] }> {
-  const bases: ReplayBase[] = [];
-  const problems = [replica?.logDamage ?? []].flat();
-  const initial = replica?.initialMetadata() ?? null;
-  if (initial !== null) {
-    const readMetadata = async (): Promise<Metadata> => new Metadata(initial.head);
-    bases.push({ type: 'initial', head: initial.head, snapshot: null, readMetadata });
-  }
-  if (replica?.snapshot) {
-    const damage = await replica.snapshot.verify();
-    if (damage === null) bases.push(await baseOf('snapshot', replica.snapshot));
-    else problems.push(damage);
-  } else if (replica !== null && initial === null) problems.push('the snapshot is missing');
-  if (backup !== null) bases.push(await baseOf('backup', await spool(backup, scratch)));
+interface Bases {
+  readonly bases: readonly ReplayBase[];
+  /** The damage that has ruled out a base, or may hide commands. */
+  readonly problems: readonly string[];
+}
+
+async function findBases({ replica, backup, target, scratch }: ReplayRequest): Promise<Bases> {
+  const { bases, problems } = replica === null ? { bases: [], problems: [] } : await basesOf(replica, target);
+  if (backup === null) return { bases, problems };
+  return { bases: [...bases, await baseOf('backup', await spool(backup, scratch))], problems };
+}
+
+async function basesOf(replica: ClosedReplica, target: ReplayTarget): Promise<Bases> {
+  const { snapshot, snapshotHead, logDamage } = replica;
+  const missing = replica.isUntruncated ? null : 'the snapshot is missing';
+  const snapshotDamage = snapshot === null ? missing : await snapshot.verify();
+  const problems = [logDamage ?? [], snapshotDamage ?? []].flat();
+  const bases = snapshot !== null && snapshotDamage === null ? [await baseOf('snapshot', snapshot)] : [];
+  // This spares most replays a pass over the whole history.
+  if (bases.length > 0 && problems.length === 0 && follows(target, snapshotHead)) return { bases, problems };
+  const create = await findInitialMetadata(replica);
+  if (create !== null)
+    bases.unshift({
+      type: 'initial',
+      head: create().head,
+      snapshot: null,
+      readMetadata: async () => create(),
+    });
   return { bases, problems };
+}
+
+function follows(target: ReplayTarget, { index }: Head): boolean {
+  return target.type === 'end' || (target.type === 'index' && target.index > index);
 }
 
 /** A machine gets only a snapshot that was verified to its end, and a stream can be read only once. */
@@ -91,6 +106,8 @@ async function restore(driver: MachineDriver, base: ReplayBase): Promise<Metadat
     await withFile(snapshot.files, snapshot.name, (file) =>
       driver.restore(readMachineBytes(file), { index, version }),
     );
+  // The slot in which the first version took effect may be truncated.
+  else if (version > 0) driver.upgrade({ index, version });
   return base.readMetadata();
 }
 

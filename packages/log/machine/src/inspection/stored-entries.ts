@@ -9,26 +9,25 @@ import { appliedCommandsOf } from '../calls/entry-reader.js';
 import { createNumberer } from '../recovery/offline-applier.js';
 import type { CommandIndex } from '../state/command-index.js';
 import type { AppliedSlot } from '../state/index-files.js';
-import type { Metadata } from '../state/metadata.js';
+import { Metadata } from '../state/metadata.js';
 import { decodeValue } from '../values.js';
 import { type ClosedReplica, type Gap, isGap } from './closed-replica.js';
+import { findLatestMetadata } from './initial-metadata.js';
 
 /** @throws KvdError KVD_COMPACTED; KVD_STORAGE at the first command that is damaged */
 export async function* readStoredEntries(replica: ClosedReplica, from?: number): AsyncGenerator<LogEntry> {
   const commands = await replica.openCommandIndex();
-  const initial = replica.initialMetadata();
-  const firstIndex = initial === null ? commands.firstIndex : 1;
+  const firstIndex = replica.isUntruncated ? 1 : commands.firstIndex;
   const reader = new StoredEntryReader(replica, commands, from ?? firstIndex);
   if (reader.next < firstIndex && replica.logDamage === null)
     throw new KvdError(
       'KVD_COMPACTED',
       `command ${from} is no longer in this replica's log, which begins at index ${firstIndex}; the option retainBytes keeps more`,
     );
-  const { snapshot, snapshotHead } = replica;
-  if (initial !== null && reader.next < commands.firstIndex)
-    yield* reader.numbered(initial, snapshotHead.slot);
+  if (replica.isUntruncated && reader.next < commands.firstIndex)
+    yield* reader.numbered(new Metadata(), replica.snapshotHead.slot);
   yield* reader.indexed();
-  const metadata = (await snapshot?.readMetadata()) ?? replica.initialMetadata();
+  const metadata = await findLatestMetadata(replica);
   if (metadata === null)
     throw await reader.unreadable(replica.logDamage ?? 'the snapshot is damaged or missing');
   yield* reader.numbered(metadata, replica.committedThrough);
