@@ -63,7 +63,11 @@ test('a directory and a backup are described, and nothing is changed or left beh
   t.ok(firstIndex > 1, 'the log is truncated');
   t.hasStrict(await inspectLog({ data, scratch }), {
     ...common,
-    ...{ id: 1, snapshotIndex: 90, firstIndex, committedIndex: 100, index: 100 },
+    id: 1,
+    snapshotIndex: 90,
+    firstIndex,
+    committedIndex: 100,
+    index: 100,
   });
   t.hasStrict(await inspectLog({ backup }), {
     ...common,
@@ -155,8 +159,9 @@ test('whichever other part is damaged, the rest is reported', async (t) => {
   const all = entries.map(({ index }) => index);
   const remove = (part: string) => (data: string) =>
     rmSync(path.join(data, 'kvd-log', part), { recursive: true });
-  const flip = (part: string, pattern: RegExp, offset: number) => (data: string) =>
-    filesOf(data, part, pattern).forEach((file) => void flipByte(file, offset));
+  const flip = (part: string, pattern: RegExp, offset: number) => (data: string) => {
+    for (const file of filesOf(data, part, pattern)) flipByte(file, offset);
+  };
   for (const [name, harm, index, indexes] of [
     ["the machine's bytes", flip('snapshots', /^snapshot-/, -30), 100, all],
     ['the head of the snapshot', flip('snapshots', /^snapshot-/, 12), 90, all.slice(0, -10)],
@@ -214,7 +219,7 @@ test('bad arguments and files of another kind are refused, and leave nothing beh
     () => replayLog({ data: root, machine, onApplied: true as never }),
     () => restoreLog({ from: [], data: missing, id: 0 }),
   ])
-    await t.rejects(call, { code: 'KVD_BAD_REQUEST' }, String(call));
+    await t.rejects(call(), { code: 'KVD_BAD_REQUEST' }, String(call));
   for (const [source, message] of [
     [() => ({ data: root }), /has no log/],
     [() => ({ data: missing }), /does not exist/],

@@ -82,6 +82,10 @@ async function openDamagedLog(copy: LogFileDisk): Promise<OrderedLogStore> {
   copy.createAckFile(formatAckFile(0));
   const store = await copy.openLog(false);
   const replay = new PartialWalReplay(store, copy.walFiles());
-  await asPromise<void>((done) => replay.run(done)).finally(() => closeStore(store));
+  try {
+    await asPromise<void>((done) => replay.run(done));
+  } finally {
+    await closeStore(store);
+  }
   return openSurvivorLog(copy);
 }
