@@ -47,7 +47,8 @@ export const ERRORS = {
   /**
    * Another cluster has replaced the one that the client was connected to, as after a restore from a backup. Call
    * `connect()` again, and discard any data that you have cached. If `connect()` itself fails, the endpoints belong to
-   * different clusters: the list is wrong, or a replica has founded a second cluster.
+   * different clusters: the list is wrong, or a replica has founded a second cluster. In `replayLog()`, the backup and the
+   * directory are of different histories.
    */
   KVD_WRONG_CLUSTER: meaning(400, 4, 'not-done', false),
   /**
@@ -70,7 +71,7 @@ export const ERRORS = {
    * offline for a long time, or the cluster was restored. Read the current state, watch again from there, and consider
    * a longer retention. If this happens sooner than you expect, the range may include keys under `kvd/`, which have a
    * much shorter history. In `kvd/log`, this replica no longer has the command that `entries()` needs: read the state, or
-   * raise `retainBytes`.
+   * raise `retainBytes`. The same holds for `storedEntries()` and `replayLog()`.
    */
   KVD_COMPACTED: meaning(410, 4, 'not-done', false),
   /**

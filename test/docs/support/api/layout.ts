@@ -35,7 +35,7 @@ export const PAGES: readonly Page[] = [
     file: 'log.md',
     title: 'Log API',
     topic: 'the replicated log, and simulation testing of a state machine',
-    guides: ['STATE-MACHINE', 'LOG-IN-PRODUCTION'],
+    guides: ['STATE-MACHINE', 'LOG-IN-PRODUCTION', 'LOG-INSPECTION'],
     sections: [
       {
         title: 'The replicated log',
