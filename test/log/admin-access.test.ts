@@ -48,6 +48,7 @@ for (const tlsClients of ['required', 'optional'] as const)
       none: undefined,
       client,
       revoked,
+      'without a host': authority.issue({ name: 'nowhere', isForServers: true }),
       expired: authority.issue({ name: 'expired', hosts: HOSTS, days: -1 }),
       foreign: new TestAuthority(logs.path('other'), 'other').issue({ name: 'foreign', hosts: HOSTS }),
     };

@@ -141,7 +141,7 @@ test('commands about keys say that this is a kvd/log cluster', async (t) => {
       ['queue', 'list'],
       ['token', 'list'],
     ])
-      t.match(await kvctl(log, ...args), { code: 4, stderr: /this is a kvd\/log cluster/ }, args[0]);
+      t.match(await kvctl(log, ...args), { code: 4, stderr: /this is a kvd\/log cluster/ }, args.join(' '));
   }
 });
 
@@ -159,7 +159,7 @@ test('without the option, the port offers nothing, and kvctl names the option', 
     t.match(await call(log, path), { status: 404 }, path);
   for (const args of [['status'], ['member', 'list'], ['snapshot', 'save', '-']]) {
     const { code, stdout, stderr } = await kvctl(log, ...args, '-o', 'json', '--timeout', '1000');
-    t.match({ code, output: stdout + stderr }, { code: 3, output: /kvd\/log.*admin: true/ }, args[0]);
+    t.match({ code, output: stdout + stderr }, { code: 3, output: /kvd\/log.*admin: true/ }, args.join(' '));
   }
 });
 

@@ -14,6 +14,8 @@ export interface CertificateWish {
   readonly name: string;
   /** The hosts for its subject alternative names. Without any, it is a client certificate. */
   readonly hosts?: readonly string[];
+  /** Whether it may be used by a server. Default: if it has hosts. */
+  readonly isForServers?: boolean;
   /** Validity in days; default 10. A negative value creates an expired certificate. */
   readonly days?: number;
 }
@@ -38,14 +40,14 @@ export class TestAuthority {
   }
 
   /** Issues a certificate, overwriting the files of an earlier one with the same name. */
-  issue({ name, hosts = [], days = 10 }: CertificateWish): CertificateFiles {
+  issue({ name, hosts = [], isForServers = hosts.length > 0, days = 10 }: CertificateWish): CertificateFiles {
     const file = (end: string): string => path.join(this.directory, `${name}.${end}`);
     const [cert, key, request, extensions] = [file('pem'), file('key'), file('csr'), file('ext')];
     newKey(key);
     openssl('req', '-new', '-key', key, '-out', request, '-subj', `/CN=${name}`);
     const names = hosts.map((host) => `${IS_ADDRESS.test(host) ? 'IP' : 'DNS'}:${host}`);
     const lines = [
-      `extendedKeyUsage=clientAuth${hosts.length > 0 ? ',serverAuth' : ''}`,
+      `extendedKeyUsage=clientAuth${isForServers ? ',serverAuth' : ''}`,
       ...(names.length > 0 ? [`subjectAltName=${names.join(',')}`] : []),
     ];
     writeFileSync(extensions, `${lines.join('\n')}\n`);

@@ -319,10 +319,10 @@ export class LogHost<Command, Result> {
       replica: () => (this.#mesh.isIsolated ? null : (this.replica as MachineReplica)),
       health: () => ({ failure: this.#stopReason?.message ?? '', stopping: this.#isClosing }),
       metrics: () => this.metrics(),
-      hostStatus: async () => ({
+      hostStatus: () => ({
         release,
         dataLevel: opened.requiredClusterVersion(),
-        roomLeftBytes: opened.hasReserve() ? null : await freeBytes(options.dataDirectory),
+        roomLeftBytes: opened.hasReserve() ? null : freeBytes(options.dataDirectory),
         twins: this.#mesh.duplicateReports,
         repairs: opened.repairs(),
         tls: certificates?.report() ?? null,

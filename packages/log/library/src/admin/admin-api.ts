@@ -27,7 +27,7 @@ export interface AdminPorts extends AccessRules {
   /** Null until the replica has started. */
   replica(): MachineReplica | null;
   health(): HostHealth;
-  hostStatus(): Promise<HostStatus>;
+  hostStatus(): HostStatus;
   metrics(): Promise<string>;
 }
 
@@ -67,7 +67,7 @@ const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
   '/v1/status': {
     GET: {
       caller: 'peer',
-      respond: async (ports) => jsonResponse(200, statusJson(running(ports), await ports.hostStatus())),
+      respond: (ports) => jsonResponse(200, statusJson(running(ports), ports.hostStatus())),
     },
   },
   '/v1/members': {
