@@ -1,9 +1,10 @@
 /** kvctl on the directories and backups of kvd/log: inspect, snapshot status, snapshot restore and recover. */
 import { execFileSync } from 'node:child_process';
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { inspectLog, openLog } from '@kvd/log-library';
 import { type Test, test } from 'tap';
+import { codeBlocksOf } from '../docs/support/manual.js';
 import { jsonLines, kvctlBin, runProgram, type RunResult } from '../support/cluster.js';
 import {
   backupOf,
@@ -60,6 +61,16 @@ test('inspect describes a directory, lists its commands, and goes on after damag
     jsonLines(listed).map(({ index }) => index),
     Array.from({ length: 50 }, (_, at) => at + 1).filter((index) => index !== 7),
   );
+});
+
+test('the commands of the manual run as written', async (t) => {
+  const { data, root } = await closedLog(t);
+  mkdirSync(path.join(root, 'data'));
+  symlinkSync(data, path.join(root, 'data/ledger'));
+  const block = codeBlocksOf('docs/guide/LOG-INSPECTION.md').find(({ language }) => language === 'sh');
+  const env = { ...process.env, PATH: `${path.dirname(kvctlBin)}${path.delimiter}${process.env.PATH}` };
+  const output = execFileSync('sh', ['-ec', block?.code ?? ''], { cwd: root, env, encoding: 'utf8' });
+  t.match(output, /no damage\n2\t.*<command 50>/s);
 });
 
 test('any command is printed on one line, without terminal control codes', async (t) => {
