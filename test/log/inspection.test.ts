@@ -219,7 +219,7 @@ test('bad arguments and files of another kind are refused, and leave nothing beh
     () => replayLog({ data: root, machine, onApplied: true as never }),
     () => restoreLog({ from: [], data: missing, id: 0 }),
   ])
-    await t.rejects(call(), { code: 'KVD_BAD_REQUEST' }, String(call));
+    await t.rejects<unknown>(call, { code: 'KVD_BAD_REQUEST' }, String(call));
   for (const [source, message] of [
     [() => ({ data: root }), /has no log/],
     [() => ({ data: missing }), /does not exist/],
