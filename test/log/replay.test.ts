@@ -150,7 +150,7 @@ test('a replay starts from the latest state that is not past the target, and say
   t.strictSame([machine.restoredAt, machine.digests.size], [null, 0], 'the machine was not called');
 });
 
-test('a log that retains every command is replayed from the start, although its first slots are truncated', async (t) => {
+test('a log that retains every command is replayed from the start', async (t) => {
   const { open, dataOf } = await logCluster(t, 1, {
     ...EAGER_TRUNCATION,
     retainBytes: 2 ** 30,
@@ -213,7 +213,10 @@ test('a backup of another history is refused, and one of an ancestor is not', as
       code: 'KVD_WRONG_CLUSTER',
     });
   }
-  t.equal((await replayLog({ data: recovered, machine: new Digest(), toIndex: 2 })).index, 2);
+  await t.rejects(replayLog({ data: recovered, machine: new Digest(), toIndex: 2 }), {
+    code: 'KVD_COMPACTED',
+    message: /toIndex can be 6$/,
+  });
 });
 
 test('a machine with its own storage is replayed only if that is empty', async (t) => {

@@ -7,7 +7,7 @@ import type { MachineFiles } from '../ports.js';
 import { type LogTail, tailOf } from '../recovery/new-cluster.js';
 import { CommandIndex } from '../state/command-index.js';
 import { IndexFiles } from '../state/index-files.js';
-import { EMPTY_HEAD, type Head } from '../state/metadata.js';
+import { EMPTY_HEAD, type Head, Metadata } from '../state/metadata.js';
 import { numberedFiles } from '../state/numbered-files.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../state/snapshot-store.js';
 import { StoredSnapshot } from './stored-snapshot.js';
@@ -82,6 +82,11 @@ export class ClosedReplica {
 
   get isUntruncated(): boolean {
     return this.closed.log !== null && this.truncatedThrough === 0;
+  }
+
+  /** The metadata from which the latest commands can be numbered. Null if there is none. */
+  async readLatestMetadata(): Promise<Metadata | null> {
+    return (await this.snapshot?.readMetadata()) ?? (this.isUntruncated ? new Metadata() : null);
   }
 
   /** The index of the commands that precede the snapshot. */

@@ -8,7 +8,6 @@ import { IndexFiles } from '../state/index-files.js';
 import { EMPTY_HEAD, type Head } from '../state/metadata.js';
 import { headIn } from '../state/snapshot-file.js';
 import { type ClosedReplica, type Gap, isGap } from './closed-replica.js';
-import { findLatestMetadata } from './initial-metadata.js';
 import type { LogInspection } from './results.js';
 
 /** @throws StoreError damaged: the bytes are of another kind */
@@ -64,7 +63,7 @@ interface LogContents {
 
 async function readLog(replica: ClosedReplica): Promise<LogContents> {
   const { snapshotHead, committedThrough } = replica;
-  const metadata = await findLatestMetadata(replica);
+  const metadata = await replica.readLatestMetadata();
   const number = metadata && createNumberer(metadata, replica.files);
   const nextSlot = (): Slot | null => metadata && metadata.head.slot + 1;
   const gaps: Gap[] = [];

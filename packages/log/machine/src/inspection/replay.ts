@@ -9,12 +9,11 @@ import { BACKUP_MAGIC, readBackup } from '../recovery/backup-format.js';
 import { withFile, writeFile } from '../recovery/new-cluster.js';
 import { createOfflineApplier } from '../recovery/offline-applier.js';
 import { inBlocks, MachineDriver } from '../state/machine-driver.js';
-import type { Head, Metadata } from '../state/metadata.js';
+import { EMPTY_HEAD, type Head, Metadata } from '../state/metadata.js';
 import { captureMetadata, encodeSnapshot, readMachineBytes } from '../state/snapshot-file.js';
 import { decodeValue } from '../values.js';
 import type { EncodedCommand } from '../wire.js';
 import { type ClosedReplica, isGap } from './closed-replica.js';
-import { findInitialMetadata } from './initial-metadata.js';
 import { planReplay, type ReplayBase, type ReplayPlan, type ReplayTarget } from './replay-plan.js';
 import type { Replay } from './results.js';
 import { StoredSnapshot } from './stored-snapshot.js';
@@ -45,6 +44,13 @@ export async function replay(request: ReplayRequest): Promise<Replay> {
   return { index: plan.index, backup: async () => backupOf(driver, metadata) };
 }
 
+const INITIAL_STATE: ReplayBase = {
+  type: 'initial',
+  head: EMPTY_HEAD,
+  snapshot: null,
+  readMetadata: async () => new Metadata(),
+};
+
 interface Bases {
   readonly bases: readonly ReplayBase[];
   /** The damage that has ruled out a base, or may hide commands. */
@@ -65,15 +71,7 @@ async function basesOf(replica: ClosedReplica, target: ReplayTarget): Promise<Ba
   const bases = snapshot !== null && snapshotDamage === null ? [await baseOf('snapshot', snapshot)] : [];
   // This spares most replays a pass over the whole history.
   if (bases.length > 0 && problems.length === 0 && follows(target, snapshotHead)) return { bases, problems };
-  const create = await findInitialMetadata(replica);
-  if (create !== null)
-    bases.unshift({
-      type: 'initial',
-      head: create().head,
-      snapshot: null,
-      readMetadata: async () => create(),
-    });
-  return { bases, problems };
+  return { bases: replica.isUntruncated ? [INITIAL_STATE, ...bases] : bases, problems };
 }
 
 function follows(target: ReplayTarget, { index }: Head): boolean {
@@ -106,8 +104,6 @@ async function restore(driver: MachineDriver, base: ReplayBase): Promise<Metadat
     await withFile(snapshot.files, snapshot.name, (file) =>
       driver.restore(readMachineBytes(file), { index, version }),
     );
-  // The slot in which the first version took effect may be truncated.
-  else if (version > 0) driver.upgrade({ index, version });
   return base.readMetadata();
 }
 

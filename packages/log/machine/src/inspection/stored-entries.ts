@@ -12,7 +12,6 @@ import type { AppliedSlot } from '../state/index-files.js';
 import { Metadata } from '../state/metadata.js';
 import { decodeValue } from '../values.js';
 import { type ClosedReplica, type Gap, isGap } from './closed-replica.js';
-import { findLatestMetadata } from './initial-metadata.js';
 
 /** @throws KvdError KVD_COMPACTED; KVD_STORAGE at the first command that is damaged */
 export async function* readStoredEntries(replica: ClosedReplica, from?: number): AsyncGenerator<LogEntry> {
@@ -27,7 +26,7 @@ export async function* readStoredEntries(replica: ClosedReplica, from?: number):
   if (replica.isUntruncated && reader.next < commands.firstIndex)
     yield* reader.numbered(new Metadata(), replica.snapshotHead.slot);
   yield* reader.indexed();
-  const metadata = await findLatestMetadata(replica);
+  const metadata = await replica.readLatestMetadata();
   if (metadata === null)
     throw await reader.unreadable(replica.logDamage ?? 'the snapshot is damaged or missing');
   yield* reader.numbered(metadata, replica.committedThrough);

@@ -172,6 +172,7 @@ export class CommandIndex {
   /** The slot from which the log has the newest commands with this many bytes, or all that it has. It keeps whole files. */
   slotOfLast(bytes: number): Slot {
     let laterBytes = this.pages.reduce((sum, { commandBytes }) => sum + commandBytes, this.chainBytes);
+    if (laterBytes < bytes && this.firstIndex === 1 && this.lastIndex > 0) return 1;
     for (const { summary } of this.chain) {
       laterBytes -= summary.commandBytes;
       if (laterBytes < bytes) return summary.firstSlot;
