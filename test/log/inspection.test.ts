@@ -129,7 +129,12 @@ test('damaged history leaves the other commands and the snapshot usable', async 
   const { data } = await closedLog(t, { ...SHORT_LOG, retainBytes: 2 ** 30 });
   for (const index of [20, 21]) damageCommand(data, index);
   const before = fingerprintOf(data);
-  t.match(await inspectLog({ data }), { index: 100, firstIndex: 1, damage: [/fails its checksum/] });
+  t.match(await inspectLog({ data }), {
+    index: 100,
+    firstIndex: 1,
+    recoverable: true,
+    damage: [/fails its checksum/],
+  });
   t.match(await readable(data), {
     indexes: range(1, 19),
     error: { code: 'KVD_STORAGE', message: /command 20 cannot be read.* index 22$/, nextIndex: 22 },
@@ -141,6 +146,7 @@ test('damaged history leaves the other commands and the snapshot usable', async 
     message: /toIndex can be 0 to 19, or 90 to 100$/,
   });
   t.strictSame(fingerprintOf(data), before);
+  t.strictSame(await recoverLog({ data }), { index: 100 });
 });
 
 test('a log with a damaged vote is read up to that vote', async (t) => {
@@ -182,6 +188,7 @@ test('whichever other part is damaged, the rest is reported', async (t) => {
     t.strictSame((await readable(data)).indexes, indexes);
     t.equal((await replayLog({ data, backup, machine: new Digest(), toIndex: 90 })).index, 90);
     t.strictSame(fingerprintOf(data), before);
+    t.equal(found.recoverable, await recoverLog({ data }).then(Boolean, () => false));
   }
 });
 

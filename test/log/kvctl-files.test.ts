@@ -11,6 +11,7 @@ import {
   damageCommand,
   Digest,
   emptyDirectory,
+  filesOf,
   fingerprintOf,
   flipByte,
   submitRange,
@@ -159,4 +160,23 @@ test('recover selects the survivor that has the most, and leaves it unchanged', 
   const log = await openLog({ data, machine: new Digest() });
   t.equal(await log.submit('next', PATIENT), 5);
   await log.close();
+});
+
+test('recover passes over a survivor that has more, but is too damaged to be recovered', async (t) => {
+  const { openThree, closeAll, dataOf } = await logCluster(t, 3);
+  const logs = await openThree(() => new Digest());
+  await submitRange(logs[0], 1, 2);
+  await logs[2].read(() => undefined, PATIENT);
+  await logs[2].close();
+  await submitRange(logs[0], 3, 4);
+  await backupOf(logs[1]);
+  await closeAll();
+  for (const file of filesOf(dataOf(2), 'snapshots', /^snapshot-/)) flipByte(file, -30);
+  const data = path.join(emptyDirectory(t), 'new');
+
+  t.match(await kvctl('recover', 'plan', dataOf(2)), { code: 4, stderr: /DAMAGED.*cannot be recovered/ });
+  t.match(await kvctl('recover', 'apply', dataOf(2), dataOf(3), '--data', data, '--accept-loss'), {
+    code: 0,
+    stdout: /through index 2/,
+  });
 });

@@ -46,11 +46,13 @@ async function inspect(options: InspectLogOptions): Promise<LogInspection> {
     return inspectBackup(backup);
   }
   try {
-    const { replica, id, isIdentityDamaged } = await sources.openDirectory(data);
+    const { replica, id, isIdentityDamaged, isRemoved } = await sources.openDirectory(data);
     const found = await inspectReplica(replica, id);
-    return isIdentityDamaged
-      ? { ...found, damage: ['identity.json is damaged or missing', ...found.damage] }
-      : found;
+    return {
+      ...found,
+      recoverable: found.recoverable && !isIdentityDamaged && !isRemoved,
+      damage: isIdentityDamaged ? ['identity.json is damaged or missing', ...found.damage] : found.damage,
+    };
   } finally {
     await sources.close();
   }

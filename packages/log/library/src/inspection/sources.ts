@@ -2,7 +2,14 @@
 import { existsSync, mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
-import { checkOwner, identityOf, lockDirectory, LogFileDisk, openLogCopy } from '@kvd/log-directory';
+import {
+  checkOwner,
+  identityOf,
+  lockDirectory,
+  LogFileDisk,
+  openLogCopy,
+  readMarkerFile,
+} from '@kvd/log-directory';
 import { ClosedReplica } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol/base';
 import { closeStore, StoreError } from '@kvd/storage';
@@ -16,6 +23,8 @@ export interface ClosedDirectory {
   /** Null if neither the identity file nor the log can be read. */
   readonly id: number | null;
   readonly isIdentityDamaged: boolean;
+  /** True if the replica was removed from its cluster. */
+  readonly isRemoved: boolean;
 }
 
 /** The temporary directories of all calls. They hold the application's data, so `process.exit()` must not leave them behind. */
@@ -69,6 +78,7 @@ export class Sources {
       replica: await ClosedReplica.open(copy, DiskFiles.forReading(join(disk.name, 'snapshots'))),
       id: (identity ?? log?.recovered.identity)?.replicaId ?? null,
       isIdentityDamaged: identity === null,
+      isRemoved: readMarkerFile(disk, 'removed') !== null,
     };
   }
 

@@ -26,6 +26,7 @@ export async function inspectBackup(backup: SnapshotChunks): Promise<LogInspecti
     snapshotIndex: index,
     firstIndex: index + 1,
     committedIndex: index,
+    recoverable: damage.length === 0,
     damage,
   });
 }
@@ -35,6 +36,7 @@ export async function inspectReplica(replica: ClosedReplica, id: number | null):
   const damage = [replica.logDamage ?? [], (await snapshot?.verify()) ?? []].flat();
   if (snapshotHead.slot < replica.truncatedThrough)
     damage.push('the snapshot is missing, or older than the beginning of the log');
+  const isStateIntact = damage.length === 0;
   damage.push(...(await new IndexFiles(files, () => undefined).verify()));
   const { firstIndex, lastIndex } = await replica.openCommandIndex();
   const { head, committedIndex, gaps } = await readLog(replica);
@@ -48,6 +50,10 @@ export async function inspectReplica(replica: ClosedReplica, id: number | null):
       snapshotIndex: snapshotHead.index,
       firstIndex: replica.isUntruncated ? 1 : firstIndex,
       committedIndex: Math.max(committedIndex, lastIndex),
+      recoverable:
+        isStateIntact &&
+        configurations.length > 0 &&
+        gaps.every(({ throughSlot }) => throughSlot <= snapshotHead.slot),
       damage,
     },
   );
@@ -93,9 +99,9 @@ function describeGap({ slot, throughSlot, reason }: Gap): string {
 
 function describe(
   { configurations, version, index, leader }: Head,
-  source: Pick<LogInspection, 'id' | 'snapshotIndex' | 'firstIndex' | 'committedIndex' | 'damage'>,
+  source: Omit<LogInspection, 'clusterId' | 'version' | 'members' | 'index' | 'ballot'>,
 ): LogInspection {
-  const { id, snapshotIndex, firstIndex, committedIndex, damage } = source;
+  const { id, snapshotIndex, firstIndex, committedIndex, recoverable, damage } = source;
   const latest = configurations.at(-1)?.configuration;
   return {
     clusterId: latest?.clusterId ?? '',
@@ -111,6 +117,7 @@ function describe(
     committedIndex,
     index,
     ballot: { counter: leader.counter, replicaId: leader.replicaId },
+    recoverable,
     damage,
   };
 }

@@ -25,6 +25,8 @@ export interface LogInspection {
    * the highest `counter`, then the highest `replicaId`, and only then the highest `index`.
    */
   readonly ballot: { readonly counter: number; readonly replicaId: number };
+  /** False if `recoverLog()` or `restoreLog()` would refuse the source. Damage to commands that the snapshot covers is no reason. */
+  readonly recoverable: boolean;
   /** Describes each damaged part. Empty if the source is intact. */
   readonly damage: readonly string[];
 }

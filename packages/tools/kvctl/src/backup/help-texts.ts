@@ -94,8 +94,8 @@ export const RECOVER_PLAN_HELP = [
   'Recovery applies the writes that a survivor has, whether or not the old cluster had committed them. ' +
     'A write for which a client got a timeout or an unknown outcome may therefore be present in the new ' +
     'cluster.',
-  'For directories of kvd/log, the plan inspects each, and selects the one with the highest ballot, and ' +
-    'among those the highest index. It exits with 1 unless that replica was the only voter.',
+  'For directories of kvd/log, the plan leaves out those that cannot be recovered, and selects the one ' +
+    'with the highest ballot, and among those the highest index. It exits with 1 unless that replica was the only voter.',
   [
     'Labels:',
     '  chosen             The old cluster had committed the write.',

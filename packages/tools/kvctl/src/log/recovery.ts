@@ -42,7 +42,7 @@ export async function printPlan(out: Output, args: PlanArgs): Promise<ExitCode> 
   );
   const lines = [
     tableOf(['directory', 'replica', 'ballot', 'index', 'committed'], rows).toString(),
-    ...survivors.flatMap((each) => damageLines(each).map((line) => `${each.directory}: ${line}`)),
+    ...survivors.flatMap(problemLines),
     `recover ${selected.directory}, which keeps the commands through index ${selected.index}`,
     nothingLost ? 'No acknowledged command is lost.' : POSSIBLE_LOSS,
   ];
@@ -81,10 +81,22 @@ async function makePlan(args: PlanArgs): Promise<Plan> {
   const clusterIds = new Set(survivors.map(({ clusterId }) => clusterId).filter((id) => id !== ''));
   if (clusterIds.size > 1)
     throw refused(`the directories are of different clusters: ${[...clusterIds].join(', ')}`);
-  const selected = survivors.reduce((best, each) => (compareSurvivors(each, best) > 0 ? each : best));
+  const candidates = survivors.filter(({ recoverable }) => recoverable);
+  if (candidates.length === 0)
+    throw refused(`${survivors.flatMap(problemLines).join('; ')}; nothing was changed: restore a backup`);
+  const selected = candidates.reduce((best, each) => (compareSurvivors(each, best) > 0 ? each : best));
   const voters = selected.members.filter(({ role }) => role !== 'learner');
   const wasOnlyVoter = voters.length === 1 && voters[0]?.id === selected.id;
   return { survivors, selected, nothingLost: wasOnlyVoter && selected.damage.length === 0 };
+}
+
+function problemLines(survivor: Survivor): string[] {
+  const lines = damageLines(survivor);
+  if (!survivor.recoverable)
+    lines.push(
+      `cannot be recovered${lines.length > 0 ? '' : ': it was removed from its cluster, or is empty'}`,
+    );
+  return lines.map((line) => `${survivor.directory}: ${line}`);
 }
 
 /**
