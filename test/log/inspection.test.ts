@@ -77,7 +77,7 @@ test('a directory and a backup are described, and nothing is changed or left beh
     index: 90,
   });
   t.strictSame(await collect(storedEntries({ data, scratch })), entries);
-  t.strictSame(await readable(data, 88), { indexes: range(88, 100), error: null });
+  t.strictSame(await readable(data, firstIndex + 1), { indexes: range(firstIndex + 1, 100), error: null });
   t.strictSame(await readable(data, 101), { indexes: [], error: null });
   t.match(await readable(data, 1), { error: { code: 'KVD_COMPACTED' } });
   await replayLog({ data, backup, scratch, machine: new Digest(), toIndex: 95 });
