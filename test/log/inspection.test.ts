@@ -149,6 +149,18 @@ test('damaged history leaves the other commands and the snapshot usable', async 
   t.strictSame(await recoverLog({ data }), { index: 100 });
 });
 
+test('damage to a chosen slot that is not history yet leaves the end of the log known', async (t) => {
+  const { open, data } = await closedLog(t);
+  // A start moves the checkpoint past the damaged write.
+  await (await open(new Digest())).close();
+  damageCommand(data, 50);
+  const found = await inspectLog({ data });
+  t.hasStrict([found.index, found.damage.length, found.recoverable], [100, 1, false]);
+  t.strictSame(await readable(data, 51), { indexes: range(51, 100), error: null });
+  t.equal((await replayLog({ data, machine: new Digest() })).index, 100);
+  await t.rejects(recoverLog({ data }), { code: 'KVD_STORAGE' });
+});
+
 test('a log with a damaged vote is read up to that vote', async (t) => {
   const { data, status } = await closedLog(t);
   damageCommand(data, 96);

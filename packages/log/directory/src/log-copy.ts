@@ -11,14 +11,18 @@ import {
   checkTables,
   closeStore,
   formatAckFile,
+  isDamage,
   isUnreadable,
+  type LoadedLog,
   type OrderedLogStore,
   PartialWalReplay,
   segmentFileName,
+  WalReplay,
 } from '@kvd/storage';
 import { identityOf } from './directory.js';
 import { LogFileDisk } from './file-disk.js';
 import { mismatchOf, openSurvivorLog, verifySurvivorLog } from './survivor-log.js';
+import { verifyWrites } from './verify/verify-log.js';
 
 /** The files beside log/ that its verification reads. */
 const SMALL_FILES = ['acknowledged', 'formatting', 'log-condemned'];
@@ -26,8 +30,10 @@ const SMALL_FILES = ['acknowledged', 'formatting', 'log-condemned'];
 export interface LogCopy {
   /** Null if its database is damaged. The caller closes it. */
   readonly log: OrderedLogStore | null;
-  /** Why the log may lack its latest writes, or null. The history is verified only when it is read. */
+  /** Why the log may lack its latest writes, or null. Damage to a chosen slot shows only when that is read. */
   readonly damage: string | null;
+  /** False if a start or a recovery would refuse the log, which they also do for a chosen slot that is not history yet. */
+  readonly isVerified: boolean;
 }
 
 /** The caller holds the lock of `source`, and removes the empty directory `scratch` afterwards. @throws StoreError */
@@ -37,16 +43,47 @@ export async function openLogCopy(source: LogFileDisk, scratch: string): Promise
   const copy = new LogFileDisk(scratch);
   // LevelDB's messages have the path of the file.
   const damage = (await verifySurvivorLog(copy))?.replaceAll(scratch, () => source.name) ?? null;
-  if (damage === null) {
+  const open = async (): Promise<Omit<LogCopy, 'isVerified'>> => {
     const log = await openSurvivorLog(copy);
     return { log, damage: mismatchOf(identityOf(source), log.recovered.identity) };
-  }
+  };
+  if (damage === null) return { ...(await open()), isVerified: true };
   try {
-    return { log: await openDamagedLog(copy), damage };
+    // LevelDB may crash this process on a corrupt table.
+    await checkTables(join(copy.name, 'log'));
+    if (await hasAllWrites(copy)) return { ...(await open()), isVerified: false };
+    return { log: await openDamagedLog(copy), damage, isVerified: false };
   } catch (error) {
     // LevelDB reports a missing file as an `io` error.
     if (!['damaged', 'io'].includes(asStoreError(error).kind)) throw error;
-    return { log: null, damage };
+    return { log: null, damage, isVerified: false };
+  }
+}
+
+/** True if nothing but the values of chosen slots can be damaged. */
+async function hasAllWrites(copy: LogFileDisk): Promise<boolean> {
+  if (copy.exists('formatting') || copy.exists('log-condemned')) return false;
+  const store = await copy.openLog(false);
+  const files = copy.walFiles();
+  try {
+    const acknowledged = readAcknowledged(copy);
+    await asPromise<void>((done) => new WalReplay(store, files).run(done));
+    await asPromise<LoadedLog | null>((done) => verifyWrites(store, files, acknowledged, done));
+    return true;
+  } catch (error) {
+    if (!isDamage(error)) throw error;
+    return false;
+  } finally {
+    await closeStore(store);
+  }
+}
+
+function readAcknowledged(copy: LogFileDisk): number {
+  const ackFile = copy.openAckFile();
+  try {
+    return ackFile.read();
+  } finally {
+    ackFile.close();
   }
 }
 
@@ -73,12 +110,10 @@ async function copyIfReadable(from: string, to: string): Promise<void> {
 }
 
 /**
- * Rule: a log that has failed its verification is read as it was before its first damaged write.
+ * Rule: a log that has lost a write is read as it was before its first damaged write.
  * Why safe: that write may have replaced a vote, so a later one can declare a slot chosen whose readable value has lost.
  */
 async function openDamagedLog(copy: LogFileDisk): Promise<OrderedLogStore> {
-  // LevelDB may crash this process on a corrupt table.
-  await checkTables(join(copy.name, 'log'));
   copy.createAckFile(formatAckFile(0));
   const store = await copy.openLog(false);
   const replay = new PartialWalReplay(store, copy.walFiles());

@@ -53,6 +53,21 @@ export function verifyLog(
   acknowledged: MarkerNumber,
   done: Done<RecoveredLog | null>,
 ): void {
+  verifyWrites(store, files, acknowledged, (error, loaded) => {
+    if (error !== null || loaded === null) return done(error, null);
+    const end = (failure: Error | null): void => done(failure, failure === null ? loaded.recovered : null);
+    if (loaded.head.wal === null) end(null);
+    else run(store, verifyVotes(store, files, loaded), end);
+  });
+}
+
+/** Like verifyLog(), but does not read the chosen slots in the WAL. It proves where the log ends. */
+export function verifyWrites(
+  store: OrderedStore,
+  files: WalFiles,
+  acknowledged: MarkerNumber,
+  done: Done<LoadedLog | null>,
+): void {
   const tallies = new Map<MarkerNumber, Tally>();
   const onMarker = (number: MarkerNumber, marker: LogMarker): void => {
     tallies.set(number, {
@@ -66,7 +81,7 @@ export function verifyLog(
     if (error !== null || loaded === null) return done(error, null);
     const lostTail = lostTailError(loaded, acknowledged);
     if (lostTail !== null) return done(lostTail, null);
-    verifyEntries(store, files, loaded, tallies, done);
+    verifyEntries(store, loaded, tallies, done);
   };
   loadLog(store, files, onLoaded, onMarker);
 }
@@ -77,12 +92,11 @@ export function verifyLog(
  */
 function verifyEntries(
   store: OrderedStore,
-  files: WalFiles,
   loaded: LoadedLog,
   tallies: ReadonlyMap<MarkerNumber, Tally>,
-  done: Done<RecoveredLog | null>,
+  done: Done<LoadedLog | null>,
 ): void {
-  const { series, recovered, head } = loaded;
+  const { series, head } = loaded;
   let entryCount = 0;
   const onEntry = (pair: Pair): void => {
     // Throws if the entry is damaged.
@@ -97,10 +111,8 @@ function verifyEntries(
     entryCount += 1;
   };
   forEachPair(store.range(entriesFrom(recordsAfter(head) + 1)), onEntry, (readError) => {
-    const end = (error: Error | null): void => done(error, error === null ? recovered : null);
     const error = readError ?? countError(series.slotCount, entryCount) ?? checksumError(tallies);
-    if (error !== null || head.wal === null) end(error);
-    else run(store, verifyVotes(store, files, loaded), end);
+    done(error, error === null ? loaded : null);
   });
 }
 

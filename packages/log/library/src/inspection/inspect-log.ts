@@ -46,11 +46,11 @@ async function inspect(options: InspectLogOptions): Promise<LogInspection> {
     return inspectBackup(backup);
   }
   try {
-    const { replica, id, isIdentityDamaged, isRemoved } = await sources.openDirectory(data);
+    const { replica, id, isIdentityDamaged, isIntactMember } = await sources.openDirectory(data);
     const found = await inspectReplica(replica, id);
     return {
       ...found,
-      recoverable: found.recoverable && !isIdentityDamaged && !isRemoved,
+      recoverable: found.recoverable && isIntactMember,
       damage: isIdentityDamaged ? ['identity.json is damaged or missing', ...found.damage] : found.damage,
     };
   } finally {

@@ -23,8 +23,8 @@ export interface ClosedDirectory {
   /** Null if neither the identity file nor the log can be read. */
   readonly id: number | null;
   readonly isIdentityDamaged: boolean;
-  /** True if the replica was removed from its cluster. */
-  readonly isRemoved: boolean;
+  /** False if its identity or its log fails verification, or the replica was removed from its cluster. */
+  readonly isIntactMember: boolean;
 }
 
 /** The temporary directories of all calls. They hold the application's data, so `process.exit()` must not leave them behind. */
@@ -78,7 +78,7 @@ export class Sources {
       replica: await ClosedReplica.open(copy, DiskFiles.forReading(join(disk.name, 'snapshots'))),
       id: (identity ?? log?.recovered.identity)?.replicaId ?? null,
       isIdentityDamaged: identity === null,
-      isRemoved: readMarkerFile(disk, 'removed') !== null,
+      isIntactMember: identity !== null && copy.isVerified && readMarkerFile(disk, 'removed') === null,
     };
   }
 

@@ -25,7 +25,7 @@ export interface LogInspection {
    * the highest `counter`, then the highest `replicaId`, and only then the highest `index`.
    */
   readonly ballot: { readonly counter: number; readonly replicaId: number };
-  /** False if `recoverLog()` or `restoreLog()` would refuse the source. Damage to commands that the snapshot covers is no reason. */
+  /** False if `recoverLog()` or `restoreLog()` would refuse the source. Not all damage is a reason. */
   readonly recoverable: boolean;
   /** Describes each damaged part. Empty if the source is intact. */
   readonly damage: readonly string[];
@@ -37,7 +37,7 @@ export interface Replay {
   readonly index: number;
   /**
    * Returns a backup of the machine for `restoreLog()`, with the version and the ids of commands at `index`. It calls the machine's
-   * `snapshot()`, so do not change the machine before.
+   * `snapshot()`, so do not change the machine before. Do not give it to `replayLog()` together with the directory: it may end inside a batch.
    *
    * @throws KvdError KVD_MACHINE_FAILED: `snapshot()` has failed. KVD_STORAGE: the cluster had not begun to accept commands.
    */
