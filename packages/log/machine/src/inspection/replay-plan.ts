@@ -54,6 +54,28 @@ export async function planReplay(
   target: ReplayTarget,
   problems: readonly string[],
 ): Promise<ReplayPlan> {
+  // This spares most replays a pass over the whole history. An error needs that pass, to name all that can be reached.
+  const stored = bases.filter(({ type }) => type !== 'initial');
+  const maySkipInitial =
+    stored.length < bases.length &&
+    stored.some(({ type, head }) => type === 'snapshot' && follows(target, head));
+  let found = await search(replica, maySkipInitial ? stored : bases, target, problems);
+  if (found instanceof KvdError && maySkipInitial) found = await search(replica, bases, target, problems);
+  if (found instanceof KvdError) throw found;
+  return found;
+}
+
+function follows(target: ReplayTarget, { index }: Head): boolean {
+  return target.type === 'end' || (target.type === 'index' && target.index > index);
+}
+
+/** Returns an error if the target cannot be reached from these bases. @throws KvdError KVD_WRONG_CLUSTER */
+async function search(
+  replica: ClosedReplica | null,
+  bases: readonly ReplayBase[],
+  target: ReplayTarget,
+  problems: readonly string[],
+): Promise<ReplayPlan | KvdError> {
   const sorted = bases.toSorted((a, b) => a.head.slot - b.head.slot);
   const finder = new TargetFinder(target);
   const ranges: IndexRange[] = [];
@@ -75,9 +97,7 @@ export async function planReplay(
   const backup = bases.find(({ type }) => type === 'backup');
   if (replica !== null && backup !== undefined && !isBackupVerified) checkSameCluster(replica, backup);
   const isEndKnown = replica === null || (replica.logDamage === null && lastSlot >= replica.committedThrough);
-  const plan = finder.result(isEndKnown);
-  if (plan !== null) return plan;
-  throw unreachable(target, ranges, isEndKnown, [...damage]);
+  return finder.result(isEndKnown) ?? unreachable(target, ranges, isEndKnown, [...damage]);
 }
 
 async function follow(

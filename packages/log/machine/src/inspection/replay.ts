@@ -9,7 +9,7 @@ import { BACKUP_MAGIC, readBackup } from '../recovery/backup-format.js';
 import { withFile, writeFile } from '../recovery/new-cluster.js';
 import { createOfflineApplier } from '../recovery/offline-applier.js';
 import { inBlocks, MachineDriver } from '../state/machine-driver.js';
-import { EMPTY_HEAD, type Head, Metadata } from '../state/metadata.js';
+import { EMPTY_HEAD, Metadata } from '../state/metadata.js';
 import { captureMetadata, encodeSnapshot, readMachineBytes } from '../state/snapshot-file.js';
 import { decodeValue } from '../values.js';
 import type { EncodedCommand } from '../wire.js';
@@ -57,25 +57,19 @@ interface Bases {
   readonly problems: readonly string[];
 }
 
-async function findBases({ replica, backup, target, scratch }: ReplayRequest): Promise<Bases> {
-  const { bases, problems } = replica === null ? { bases: [], problems: [] } : await basesOf(replica, target);
+async function findBases({ replica, backup, scratch }: ReplayRequest): Promise<Bases> {
+  const { bases, problems } = replica === null ? { bases: [], problems: [] } : await basesOf(replica);
   if (backup === null) return { bases, problems };
   return { bases: [...bases, await baseOf('backup', await spool(backup, scratch))], problems };
 }
 
-async function basesOf(replica: ClosedReplica, target: ReplayTarget): Promise<Bases> {
-  const { snapshot, snapshotHead, logDamage } = replica;
+async function basesOf(replica: ClosedReplica): Promise<Bases> {
+  const { snapshot, logDamage } = replica;
   const missing = replica.isUntruncated ? null : 'the snapshot is missing';
   const snapshotDamage = snapshot === null ? missing : await snapshot.verify();
   const problems = [logDamage ?? [], snapshotDamage ?? []].flat();
   const bases = snapshot !== null && snapshotDamage === null ? [await baseOf('snapshot', snapshot)] : [];
-  // This spares most replays a pass over the whole history.
-  if (bases.length > 0 && problems.length === 0 && follows(target, snapshotHead)) return { bases, problems };
   return { bases: replica.isUntruncated ? [INITIAL_STATE, ...bases] : bases, problems };
-}
-
-function follows(target: ReplayTarget, { index }: Head): boolean {
-  return target.type === 'end' || (target.type === 'index' && target.index > index);
 }
 
 /** A machine gets only a snapshot that was verified to its end, and a stream can be read only once. */
