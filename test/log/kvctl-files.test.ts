@@ -180,3 +180,21 @@ test('recover passes over a survivor that has more, but is too damaged to be rec
     stdout: /through index 2/,
   });
 });
+
+test('recover passes over a removed member, and makes a writable copy of a write-protected survivor', async (t) => {
+  const { openThree, closeAll, dataOf } = await logCluster(t, 3);
+  const logs = await openThree(() => new Digest());
+  await submitRange(logs[1], 1, 2);
+  const closed = new Promise((resolve) => logs[0].once('close', resolve));
+  await logs[1].removeMember(1, PATIENT);
+  await closed;
+  await closeAll();
+  const data = path.join(emptyDirectory(t), 'new');
+
+  t.match(await kvctl('recover', 'plan', dataOf(1)), { code: 4, stderr: /removed from its cluster/ });
+  execFileSync('chmod', ['-R', 'a-w', dataOf(2)]);
+  const result = await kvctl('recover', 'apply', dataOf(1), dataOf(2), '--data', data, '--accept-loss');
+  execFileSync('chmod', ['-R', 'u+w', dataOf(2)]);
+  t.match(result, { code: 0, stdout: /as replica 2/ });
+  t.equal(execFileSync('find', [data, '!', '-perm', '-200'], { encoding: 'utf8' }), '');
+});

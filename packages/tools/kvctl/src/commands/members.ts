@@ -131,7 +131,7 @@ function remindSoleFounder({ out }: Context, change: MemberChange, { members }: 
   const [founder, ...others] = members.filter(({ id }) => id !== change.replicaId);
   if (founder === undefined || others.length > 0) return;
   out.hint(
-    `kvctl: start replica ${founder.id} with --join from now on. With only itself in --peers, it could found a second cluster if it loses its disk`,
+    `kvctl: start replica ${founder.id} with --join from now on. With only itself in --peers, it could found a second cluster if it loses its disk (in kvd/log, these are the options join and peers)`,
   );
 }
 

@@ -1,7 +1,7 @@
 /** `kvctl recover` for directories of kvd/log: selects one survivor, and makes a copy of it a cluster of one. */
 import { existsSync } from 'node:fs';
-import { cp, rename, rmdir } from 'node:fs/promises';
-import { basename, join } from 'node:path';
+import { chmod, copyFile, mkdir, readdir, rename, rmdir, stat } from 'node:fs/promises';
+import { join } from 'node:path';
 import { lockDirectory, LOG_SUBDIRECTORY } from '@kvd/log-directory';
 import { inspectLog, type LogInspection, recoverLog } from '@kvd/log-library';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
@@ -29,6 +29,8 @@ interface Plan {
 }
 
 const POSSIBLE_LOSS = 'MAY BE LOST: acknowledged commands that never reached the selected replica.';
+const NO_LOSS = 'No acknowledged command is lost, unless this is an old copy of the directory.';
+const WITHOUT_SURVIVOR = 'restore a backup, which replayLog() can make of what is still readable';
 
 /** One is enough, because the inspection refuses those that are not. */
 export function areLogs(directories: readonly string[]): boolean {
@@ -44,7 +46,7 @@ export async function printPlan(out: Output, args: PlanArgs): Promise<ExitCode> 
     tableOf(['directory', 'replica', 'ballot', 'index', 'committed'], rows).toString(),
     ...survivors.flatMap(problemLines),
     `recover ${selected.directory}, which keeps the commands through index ${selected.index}`,
-    nothingLost ? 'No acknowledged command is lost.' : POSSIBLE_LOSS,
+    nothingLost ? NO_LOSS : POSSIBLE_LOSS,
   ];
   const json = {
     cluster: selected.clusterId,
@@ -83,7 +85,7 @@ async function makePlan(args: PlanArgs): Promise<Plan> {
     throw refused(`the directories are of different clusters: ${[...clusterIds].join(', ')}`);
   const candidates = survivors.filter(({ recoverable }) => recoverable);
   if (candidates.length === 0)
-    throw refused(`${survivors.flatMap(problemLines).join('; ')}; nothing was changed: restore a backup`);
+    throw refused(`${survivors.flatMap(problemLines).join('; ')}; nothing was changed: ${WITHOUT_SURVIVOR}`);
   const selected = candidates.reduce((best, each) => (compareSurvivors(each, best) > 0 ? each : best));
   const voters = selected.members.filter(({ role }) => role !== 'learner');
   const wasOnlyVoter = voters.length === 1 && voters[0]?.id === selected.id;
@@ -123,8 +125,7 @@ async function recoverCopy(survivor: string, data: string): Promise<number> {
     const index = await withScratchDirectory(data, 'recover', async (scratch) => {
       const copy = join(scratch, LOG_SUBDIRECTORY);
       const lock = await lockDirectory(source, 'shared');
-      const filter = (path: string): boolean => !['reserve', 'set-aside'].includes(basename(path));
-      await cp(source, copy, { recursive: true, dereference: true, filter }).finally(() => lock.release());
+      await copyAsWritable(source, copy).finally(() => lock.release());
       const recovered = await recoverLog({ data: scratch }).catch(refuse);
       await rename(copy, target);
       return recovered.index;
@@ -135,4 +136,16 @@ async function recoverCopy(survivor: string, data: string): Promise<number> {
     if (isNew) await rmdir(data).catch(() => undefined);
     throw error;
   }
+}
+
+/** The source may be write-protected. */
+async function copyAsWritable(from: string, to: string): Promise<void> {
+  const info = await stat(from);
+  if (!info.isDirectory()) {
+    await copyFile(from, to);
+    return chmod(to, info.mode | 0o600);
+  }
+  await mkdir(to, { mode: info.mode | 0o700 });
+  for (const name of await readdir(from))
+    if (name !== 'reserve' && name !== 'set-aside') await copyAsWritable(join(from, name), join(to, name));
 }
