@@ -185,7 +185,7 @@ test('recover passes over a removed member, and makes a writable copy of a write
   const { openThree, closeAll, dataOf } = await logCluster(t, 3);
   const logs = await openThree(() => new Digest());
   await submitRange(logs[1], 1, 2);
-  const closed = new Promise((resolve) => logs[0].once('close', resolve));
+  const closed = new Promise<void>((resolve) => logs[0].once('close', resolve));
   await logs[1].removeMember(1, PATIENT);
   await closed;
   await closeAll();
