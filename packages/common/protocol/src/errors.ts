@@ -47,7 +47,8 @@ export const ERRORS = {
   /**
    * Another cluster has replaced the one that the client was connected to, as after a restore from a backup. Call
    * `connect()` again, and discard any data that you have cached. If `connect()` itself fails, the endpoints belong to
-   * different clusters: the list is wrong, or a replica has founded a second cluster.
+   * different clusters: the list is wrong, or a replica has founded a second cluster. In `replayLog()`, the backup and the
+   * directory are of different histories.
    */
   KVD_WRONG_CLUSTER: meaning(400, 4, 'not-done', false),
   /**
@@ -70,7 +71,7 @@ export const ERRORS = {
    * offline for a long time, or the cluster was restored. Read the current state, watch again from there, and consider
    * a longer retention. If this happens sooner than you expect, the range may include keys under `kvd/`, which have a
    * much shorter history. In `kvd/log`, this replica no longer has the command that `entries()` needs: read the state, or
-   * raise `retainBytes`.
+   * raise `retainBytes`. The same holds for `storedEntries()` and `replayLog()`.
    */
   KVD_COMPACTED: meaning(410, 4, 'not-done', false),
   /**
@@ -276,4 +277,9 @@ const FINAL_FOR_ALL_ATTEMPTS: ReadonlySet<ErrorCode> = new Set(['KVD_FENCED', 'K
 export function outcomeOf(code: ErrorCode, mayBeApplied: boolean): Outcome {
   const { outcome } = ERRORS[code];
   return outcome === 'not-done' && mayBeApplied && !FINAL_FOR_ALL_ATTEMPTS.has(code) ? 'unknown' : outcome;
+}
+
+/** The code with which HTTP reports the error of a write. A caller must not take an unknown outcome for a refusal. */
+export function writeErrorCodeOf({ code, outcome }: Pick<KvdError, 'code' | 'outcome'>): ErrorCode {
+  return outcome === 'unknown' && ERRORS[code].httpStatus === 503 ? 'KVD_OUTCOME_UNKNOWN' : code;
 }

@@ -8,12 +8,11 @@
  */
 import { createHash } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
+import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   type Command,
   type CommandResult,
   encodeCommand,
-  type ErrorCode,
-  ERRORS,
   KvdError,
   type MutateRequest,
   NO_ORIGIN,
@@ -21,10 +20,11 @@ import {
   type Response,
   resultJson,
   type Revision,
+  writeErrorCodeOf,
 } from '@kvd/protocol';
 import { expectResponse, type HttpCall } from './call.js';
 import { badRequest } from './query.js';
-import { type HttpResponse, httpErrorResponse, jsonResponse } from './respond.js';
+import { httpErrorResponse } from './respond.js';
 import { submitTraced } from './trace-headers.js';
 
 /** Converts a successful result to a response. */
@@ -148,10 +148,6 @@ export async function sendIdempotent(
 /** Converts the error of a write to a response, which indicates if the outcome is unknown. */
 export function writeErrorResponse(error: Extract<Response, { type: 'error' }>): HttpResponse {
   return httpErrorResponse(writeErrorCodeOf(error), error.message);
-}
-
-function writeErrorCodeOf({ code, outcome }: Extract<Response, { type: 'error' }>): ErrorCode {
-  return outcome === 'unknown' && ERRORS[code].httpStatus === 503 ? 'KVD_OUTCOME_UNKNOWN' : code;
 }
 
 function renderOutcome(response: Response, render: ResultRenderer): HttpResponse {

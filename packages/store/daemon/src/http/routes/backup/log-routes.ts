@@ -20,10 +20,17 @@
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Slot } from '@kvd/paxos';
-import { KvdError, type Refusal, type Request, type Response, type TokenId } from '@kvd/protocol';
+import {
+  KvdError,
+  LIST_MEMBERS,
+  type Refusal,
+  type Request,
+  type Response,
+  type TokenId,
+} from '@kvd/protocol';
 import { encodeLogItem, LOG_MAGIC } from '@kvd/recovery';
 import type { KvState } from '@kvd/state';
-import { every, systemClock } from '@kvd/host';
+import { COMMON_HEADERS, every, type HttpResponse, OK, systemClock } from '@kvd/host';
 import type { ArchiveSpool } from '../../../archive/archive-spool.js';
 import type { LogReaders } from '../../../archive/log-readers.js';
 import { type LogSource, encodeOriginBlock } from '../../../archive/log-source.js';
@@ -32,8 +39,6 @@ import { yieldToOtherStreams } from '../../../flow-control/stream-scheduler.js';
 import { readLog } from '../../../storage/read-log.js';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { drained, writeChunk } from '../../json-lines.js';
-import { COMMON_HEADERS, type HttpResponse, OK } from '../../respond.js';
-import { LIST_MEMBERS } from '../member-routes.js';
 import { MINIMAL_READ, requireState } from './snapshot-routes.js';
 
 /** Each reader costs this process CPU time and disk reads. */
