@@ -139,7 +139,7 @@ t.test('error messages quote the arguments as they were typed', async (t) => {
     [['chaos', 'set', '--fail-rate', '0.05'], 2, /needs --replica N/],
     [['chaos', 'set', '--replica', '1', '--interval-ms', '9'], 2, /^--interval-ms: '9' is not .* from 10 to/],
     [['chaos', 'campaign'], 2, /needs --replica N/],
-    [['snapshot', 'restore', 'x'], 2, '--data and --peers must be given'],
+    [['snapshot', 'restore', 'x'], 2, '--data must be given'],
     [['del', '--prefix', ''], 2, /at least one byte; to delete every key: .*kvctl txn -$/],
     [['get', ''], 4, 'a key has at least one byte'],
     [['put', '', 'x'], 4, 'a key has at least one byte'],

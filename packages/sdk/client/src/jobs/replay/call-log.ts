@@ -1,8 +1,9 @@
 /** The calls of a handler in the order in which it has made them, and what a retry of the job has to know about them. No I/O. */
 import { RETRY_STEP, type TxnOperation } from '@kvd/protocol';
 import { type Call, SKIPPED_STEP } from './call.js';
+import type { CallContext } from './context.js';
 import { type FailedAttempt, retryEventOf } from './failed-attempt.js';
-import type { TurnContext } from './turns.js';
+import type { SkippedCalls } from './skipped-calls.js';
 
 export class CallLog {
   /** True from a failure until the next sleep or signal of any branch. */
@@ -14,7 +15,7 @@ export class CallLog {
   private readonly sharedNames = new Set<string>();
   private readonly outstandingByName = new Map<string, number>();
 
-  constructor(private readonly context: TurnContext) {}
+  constructor(private readonly context: CallContext & { readonly skippedCalls: SkippedCalls }) {}
 
   get length(): number {
     return this.calls.length;
