@@ -146,7 +146,7 @@ for (const [release, { kvd, kvctl }] of [
     for (const data of ['log', 'log/kvd-log'])
       t.match(await runProgram(kvd, ['--id', '2', '--peers', peers, '--data', logs.path(data)]), { code: 3 });
     t.match(await runProgram(kvctl, ['recover', 'plan', logs.path('log')]), {
-      stderr: /not the data directory/,
+      stderr: kvctl === kvctlBin ? /cannot be recovered: .* is empty/ : /not the data directory/,
     });
     if (kvctl === kvctlBin)
       t.match(await runProgram(kvctl, ['recover', 'plan', logs.path('log/kvd-log')]), {
