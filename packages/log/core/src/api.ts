@@ -258,11 +258,6 @@ export interface LogApi {
    */
   isDiskFull: boolean;
   /**
-   * Set by the host if external readers, such as archives, copy the log: returns the next slot that the slowest of
-   * them needs, or Infinity if there is none. Log truncation is postponed accordingly.
-   */
-  logNeededFrom: () => Slot;
-  /**
    * Chaos testing: drops the role's in-memory state. The role receives nothing until restoreRole rebuilds it from disk.
    */
   killRole(role: PaxosRole): void;

@@ -139,7 +139,7 @@ export class MainLoop {
   /** The state manager has applied a slot. */
   onApplied(entry: ChosenEntry, results: readonly unknown[]): void {
     const { service, requests, notifier, membership } = this.deps;
-    service.stateHooks?.onApplied?.(entry.slot);
+    service.stateHooks?.onApplied?.(entry);
     requests.onApplied(entry, results);
     if (entry.value.type === 'configuration') notifier.checkConfiguration();
     membership.onApplied(entry.slot);

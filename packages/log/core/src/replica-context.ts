@@ -7,7 +7,7 @@
  *
  *     context < membership < stateManager < serving < requests < notifier < loop < roles, inbox < replica
  */
-import type { Identity, PaxosNode, Slot } from '@kvd/paxos';
+import type { Identity, PaxosNode } from '@kvd/paxos';
 import type { PaxosRole, LogOptions, LogPorts } from './api.js';
 import type { ClusterClock } from './leadership/cluster-clock.js';
 import type { LogDriver } from './log/log-driver.js';
@@ -38,11 +38,9 @@ export interface ReplicaContext {
   readonly clock: ClusterClock;
   /** The roles that were killed by chaos testing. */
   readonly killedRoles: Set<PaxosRole>;
-  /** The latency of a synced write. The host (the daemon or the simulator) sets this and the next two. */
+  /** The latency of a synced write. The host (the daemon or the simulator) sets this and the next. */
   readonly slowMs: () => number;
   readonly isDiskFull: () => boolean;
-  /** The next slot that the slowest archive (a continuous backup) needs, or Infinity if there is none. */
-  readonly logNeededFrom: () => Slot;
   readonly isStopped: () => boolean;
   /** Converts a duration to ticks, never less than one. */
   readonly toTicks: (ms: number) => number;

@@ -122,11 +122,9 @@ export class ReplicatedLog implements LogApi, TransportHandler {
   private readonly catchUpReporter: CatchUpReporter;
   private readonly diskProber: DiskProber;
   private readonly slowLeader: SlowLeaderMonitor;
-  // The host sets these: the latency of a synced write, whether the disk is full, and the next slot that an
-  // archive (a continuous backup) needs.
+  // The host sets these: the latency of a synced write, and whether the disk is full.
   slowMs = 0;
   isDiskFull = false;
-  logNeededFrom = (): Slot => Number.POSITIVE_INFINITY;
   private stopped = false;
   /** The callback passed to stop(). Non-null from the moment that shutdown begins. */
   private onStopped: (() => void) | null = null;
@@ -150,7 +148,6 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     const { killedRoles, toTicks } = this;
     const slowMs = (): number => this.slowMs;
     const isDiskFull = (): boolean => this.isDiskFull;
-    const logNeededFrom = (): Slot => this.logNeededFrom();
     const isStopped = (): boolean => this.stopped;
 
     this.tracer = new Tracer(ports.trace, identity.replicaId);
@@ -280,7 +277,6 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       logDriver,
       neighbors,
       traffic,
-      logNeededFrom,
       isStopped,
       toTicks,
       membership,
@@ -411,7 +407,6 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       killedRoles,
       slowMs,
       isDiskFull,
-      logNeededFrom,
       isStopped,
       toTicks,
       sites,

@@ -6,7 +6,7 @@
  *
  * There are two services: the key-value store (@kvd/store-service), and an application's own state machine (@kvd/machine).
  */
-import type { Identity, ReplicaId, Slot } from '@kvd/paxos';
+import type { ChosenEntry, Identity, ReplicaId, Slot } from '@kvd/paxos';
 import type { ClusterMs, LogRequest } from '@kvd/protocol/base';
 import type { PeerCodec, ServiceMessage } from './wire/peer-codec.js';
 import type { PendingRequest, ResponseSink } from './requests/pending-request.js';
@@ -103,7 +103,7 @@ export interface LoopHooks {
 /** What happens to the state machine. */
 export interface StateHooks {
   /** A slot was applied. Its commands have not been answered yet. */
-  onApplied?(slot: Slot): void;
+  onApplied?(entry: ChosenEntry): void;
   /** A reload or a snapshot has replaced the state. It may be older than before. */
   onReplaced?(): void;
   /** The state has failed or diverged, and must not be read until it is replaced. */

@@ -110,6 +110,11 @@ export interface ReplicaApi extends LogApi {
    */
   chargeRateLimit(token: TokenId): string | null;
   status(): ReplicaStatus;
+  /**
+   * Set by the host if archives copy the log: returns the next slot that the slowest of them needs, or Infinity if there
+   * is none. The log is retained accordingly (archive-retention.ts).
+   */
+  logNeededFrom: () => Slot;
   /** Like `logNeededFrom`, but only for the archives that were active recently. Even a purge waits for those. */
   activeArchiveNeedsFrom: () => Slot;
 }

@@ -28,6 +28,7 @@ import {
   WITNESS_REFUSAL,
   rethrowAsInternalError,
 } from '@kvd/log-core';
+import { ArchiveRetention } from './archive-retention.js';
 import { FairScheduler } from './flow-control/fair-scheduler.js';
 import { logSchedulerOf } from './flow-control/log-scheduler.js';
 import type {
@@ -60,6 +61,8 @@ export class Replica implements ReplicaApi, TransportHandler {
   /** Null on a witness, which only forwards requests and purges its log. */
   readonly store: Store | null;
   private readonly scheduler: FairScheduler;
+  private readonly archiveRetention: ArchiveRetention;
+  logNeededFrom = (): Slot => Number.POSITIVE_INFINITY;
   activeArchiveNeedsFrom = (): Slot => Number.POSITIVE_INFINITY;
   // The arguments of the current tick.
   private agreedMs = 0;
@@ -71,6 +74,7 @@ export class Replica implements ReplicaApi, TransportHandler {
   ) {
     const state = 'revision' in ports.state ? ports.state : null;
     this.scheduler = new FairScheduler(options.tickMs, () => this.handle.steps.nowMs());
+    this.archiveRetention = new ArchiveRetention(options, ports.state, () => this.logNeededFrom());
     this.log = new ReplicatedLog(options, ports, this.createService());
     this.handle = this.log.handle;
     const { handle: log, scheduler } = this;
@@ -115,9 +119,10 @@ export class Replica implements ReplicaApi, TransportHandler {
       },
       loopHooks: this.createLoopHooks(),
       stateHooks: {
-        onApplied: (slot) => {
-          this.recordApplied(slot);
-          this.store?.server.reader.onApplied(slot);
+        onApplied: (entry) => {
+          this.archiveRetention.onApplied(entry);
+          this.recordApplied(entry.slot);
+          this.store?.server.reader.onApplied(entry.slot);
         },
         onReplaced: () => this.store?.watches.onStateReplaced(),
         onDistrusted: (reason) => this.store?.onStateDistrusted(reason),
@@ -126,7 +131,10 @@ export class Replica implements ReplicaApi, TransportHandler {
         isFollowingLog: () => this.store !== null && this.store.watches.size > 0,
         wantsChosenNotice: () => this.requests.staleReads.wantsChosenNotice,
       },
-      retention: { truncateThrough: () => this.purger.truncateThrough },
+      retention: {
+        retainFrom: () => this.archiveRetention.retainFrom,
+        truncateThrough: () => this.purger.truncateThrough,
+      },
       snapshots: {
         createInstaller: () => this.ports.state.createInstaller(this.purger.purgedRevision),
         onRefused: (snapshot) => this.purger.onSnapshotRefused(snapshot),
@@ -303,14 +311,6 @@ export class Replica implements ReplicaApi, TransportHandler {
 
   set isDiskFull(value: boolean) {
     this.log.isDiskFull = value;
-  }
-
-  get logNeededFrom(): () => Slot {
-    return this.log.logNeededFrom;
-  }
-
-  set logNeededFrom(value: () => Slot) {
-    this.log.logNeededFrom = value;
   }
 
   start(): void {

@@ -1,41 +1,25 @@
 /**
  * Log truncation (Raft: log compaction): deletes old slots whose effects are already in the state on disk (safety rule
- * S9 of PROTOCOL.md). Slots are kept longer for lagging replicas, for the receiver of a snapshot, for an archive (a
- * continuous backup that copies the log), and in clusters with a witness (a voter without state). A service may have the
- * log truncated early, but only as far as is safe, and so may the loss of damaged slots.
+ * S9 of PROTOCOL.md). Safety also keeps slots for the receiver of a snapshot, and in clusters with a witness (a voter
+ * without state). Within those bounds, the retention decides (retention.ts). A service may override the retention to have
+ * the log truncated early, and so does the loss of damaged slots.
  *
  * What is safe to truncate, and is kept all the same, is *history* (WAL.md).
  */
-import type { ChosenEntry, PaxosNode, Slot } from '@kvd/paxos';
+import type { PaxosNode, Slot } from '@kvd/paxos';
 import { hasWitness } from '@kvd/paxos';
 import type { StateMachine } from '../ports.js';
 import type { LogDriver } from './log-driver.js';
-import { LogWindow } from './log-window.js';
+import type { Retention } from './retention.js';
 
 /** The log is truncated when at least this many slots can go, so that few writes are needed for it. */
 const TRUNCATE_STEP_SLOTS = 256;
 /** With large batches, a smaller step is taken whenever this many bytes have been applied. */
 const TRUNCATE_STEP_BYTES = 16 * 1024 * 1024;
-/**
- * The log keeps at most this many bytes of applied batches, however few slots that is. With a quarter of this, a
- * replica that missed two seconds of large writes would need a snapshot.
- */
-export const LOG_RETENTION_BYTES = 256 * 1024 * 1024;
-/**
- * While an archive reads the log, this many times as many slots are kept, within the same byte limit. The archive may
- * be offline for a few minutes.
- */
-const ARCHIVE_WINDOW_FACTOR = 10;
 
 export interface LogTruncatorHandler {
   /** The slot of the oldest snapshot that is being sent. Its receiver needs the log from there on. */
   snapshotNeedsFrom(): Slot;
-  /** The next slot that a peer needs after our snapshot has reached it, or Infinity if there is no such peer. */
-  catchUpNeedsFrom(): Slot;
-  /** The next slot that the slowest archive needs, or Infinity if there is no archive. */
-  archiveNeedsFrom(): Slot;
-  /** The first slot that the service wants to keep, or Infinity. */
-  serviceNeedsFrom(): Slot;
   /** Every data voter (a voter that is not a witness) has everything through this slot on disk. */
   heldThrough(): Slot;
   /** The service wants the slots through this one deleted as soon as that is safe. 0 if there are none. */
@@ -46,10 +30,9 @@ export interface LogTruncatorHandler {
 }
 
 export class LogTruncator {
-  private readonly window: LogWindow;
-  private readonly archiveWindow: LogWindow;
   private requestedThrough: Slot = 0;
-  private bytesSinceStep = 0;
+  /** The retention's `appliedBytes` at the last truncation. */
+  private truncatedAtBytes = 0;
   private historyThrough: Slot = 0;
 
   constructor(
@@ -58,23 +41,13 @@ export class LogTruncator {
     private readonly state: StateMachine,
     private readonly node: PaxosNode,
     private readonly driver: LogDriver,
+    private readonly retention: Retention,
     private readonly handler: LogTruncatorHandler,
-    retentionBytes = LOG_RETENTION_BYTES,
-  ) {
-    this.window = new LogWindow(snapshotSlots, retentionBytes);
-    this.archiveWindow = new LogWindow(ARCHIVE_WINDOW_FACTOR * snapshotSlots, retentionBytes);
-  }
+  ) {}
 
   /** The log is truncated through this slot, at the latest when the current write completes. */
   get truncatedThrough(): Slot {
     return Math.max(this.requestedThrough, this.driver.truncatedThrough);
-  }
-
-  onApplied({ slot, value }: ChosenEntry): void {
-    const bytes = value.type === 'batch' ? value.bytes.length : 0;
-    this.bytesSinceStep += bytes;
-    this.window.onApplied(slot, bytes);
-    this.archiveWindow.onApplied(slot, bytes);
   }
 
   /**
@@ -87,19 +60,20 @@ export class LogTruncator {
    */
   truncate(): void {
     const { truncatedThrough } = this.driver;
+    const { retainFrom, appliedBytes } = this.retention;
     const safeThrough = this.safeThrough();
     const earlyThrough = Math.max(
       this.earlyBound(safeThrough),
       ...this.handler.lostSlots().filter((slot) => slot <= safeThrough),
     );
-    const through = Math.max(earlyThrough, Math.min(safeThrough, this.unwantedThrough()));
+    const through = Math.max(earlyThrough, Math.min(safeThrough, retainFrom - 1));
     const stepSlots = Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots);
     // Damaged slots may be among the writes that a start would replay, until they are marked.
     this.markHistory(earlyThrough > truncatedThrough ? 1 : stepSlots);
-    const isWorthwhile =
-      through - truncatedThrough >= (this.bytesSinceStep >= TRUNCATE_STEP_BYTES ? 1 : stepSlots);
+    const hasManyBytes = appliedBytes - this.truncatedAtBytes >= TRUNCATE_STEP_BYTES;
+    const isWorthwhile = through - truncatedThrough >= (hasManyBytes ? 1 : stepSlots);
     if (!isWorthwhile && earlyThrough <= truncatedThrough) return;
-    this.bytesSinceStep = 0;
+    this.truncatedAtBytes = appliedBytes;
     this.requestedThrough = through;
     this.node.step({ type: 'truncate', through });
   }
@@ -134,18 +108,6 @@ export class LogTruncator {
   earlyBound(safeThrough: Slot): Slot {
     const through = this.handler.serviceTruncatesThrough();
     return through <= safeThrough ? through : 0;
-  }
-
-  /** The highest slot that is outside the retention for lagging replicas, the service and archives. */
-  private unwantedThrough(): Slot {
-    const { durableThrough } = this.state;
-    return Math.min(
-      this.window.truncatableThrough(durableThrough),
-      this.handler.catchUpNeedsFrom() - 1,
-      this.handler.serviceNeedsFrom() - 1,
-      // Keep what an archive still needs, but no more than the archive window.
-      Math.max(this.handler.archiveNeedsFrom() - 1, this.archiveWindow.truncatableThrough(durableThrough)),
-    );
   }
 
   /**

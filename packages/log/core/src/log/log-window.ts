@@ -1,10 +1,15 @@
 /**
- * The log retention window: how many applied slots are kept for lagging replicas, limited both by count and by bytes.
+ * The log retention window: how many applied slots are kept for those who lag, limited both by count and by bytes.
  * Without the byte limit, ten thousand large batches would fill a disk.
  * Sizes are known only for slots applied by this process; older slots are limited by count only.
  */
 import type { Slot } from '@kvd/paxos';
 
+/**
+ * The log keeps at most this many bytes of applied batches, however few slots that is. With a quarter of this, a
+ * replica that missed two seconds of large writes would need a snapshot.
+ */
+export const LOG_RETENTION_BYTES = 256 * 1024 * 1024;
 /** The count is checked once per this many slots, not for every slot. */
 const SHRINK_SLOTS = 256;
 
@@ -18,7 +23,7 @@ export class LogWindow {
 
   constructor(
     private readonly slotsMax: number,
-    private readonly bytesMax: number,
+    private readonly bytesMax = LOG_RETENTION_BYTES,
   ) {}
 
   /** Slots come in order. After a gap (a snapshot), counting starts again. */

@@ -4,14 +4,14 @@
  * chunk has no records and only marks the end. A transfer is abandoned when its receiver is silent.
  *
  * While a snapshot is being sent, the log is retained from the snapshot's slot on, because the receiver needs those
- * slots next. (Safety rule S9 of PROTOCOL.md, which limits log truncation.) After the transfer, catch-up-retention.ts
+ * slots next. (Safety rule S9 of PROTOCOL.md, which limits log truncation.) After the transfer, retention.ts
  * retains them.
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import type { MessageOf, PeerMessage } from '../wire/peer-messages.js';
 import type { SnapshotReader, StateMachine } from '../ports.js';
-import type { CatchUpRetention } from './catch-up-retention.js';
+import type { Retention } from '../log/retention.js';
 import { SnapshotRefusedError } from './snapshot-receiver.js';
 
 interface OutgoingSnapshot {
@@ -43,7 +43,7 @@ export class SnapshotSender {
     private readonly timeoutTicks: number,
     private readonly send: (to: ReplicaId, message: PeerMessage) => void,
     private readonly onFailure: (error: Error) => void,
-    private readonly retention: CatchUpRetention,
+    private readonly retention: Retention,
     /** True if a majority has agreed on the state after this slot, and the receiver supports the message that says so. */
     private readonly isAgreed: (slot: Slot, to: ReplicaId) => boolean,
   ) {}

@@ -18,10 +18,11 @@ import type { HistoryRepairer } from '../log/history-repairer.js';
 import { LogTruncator } from '../log/log-truncator.js';
 import type { LogDriver } from '../log/log-driver.js';
 import { logBaseOf } from '../log/log-head.js';
+import { LogWindow } from '../log/log-window.js';
+import { Retention } from '../log/retention.js';
 import type { ReplicaContext } from '../replica-context.js';
 import { Applier, type ApplierHandler } from './applier.js';
 import { ApplyError, type ApplyFailure, ApplyFailureTracker } from './apply-failure.js';
-import { CatchUpRetention } from './catch-up-retention.js';
 import type { Divergence } from './digest-voting.js';
 import { DivergenceDetector } from './divergence-detector.js';
 import { StateTrust } from './state-trust.js';
@@ -58,7 +59,6 @@ export interface StateManagerDependencies
     | 'neighbors'
     | 'versions'
     | 'traffic'
-    | 'logNeededFrom'
     | 'isStopped'
     | 'toTicks'
   > {
@@ -86,7 +86,7 @@ export class StateManager {
   readonly receiver: SnapshotReceiver;
   /** How often this process has found its state to differ from those of other replicas. */
   divergences = 0;
-  private readonly catchUpRetention: CatchUpRetention;
+  private readonly retention: Retention;
   private readonly applyFailures: ApplyFailureTracker;
   /** True if the state is distrusted because of a bug in apply, which implies nothing about the disk. */
   private isDistrustedForBug = false;
@@ -142,7 +142,7 @@ export class StateManager {
       },
       onStateFailure: (error) => this.onFailure(error),
       persistChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
-      onCaptured: () => this.catchUpRetention.onSnapshot(),
+      onCaptured: () => this.retention.onSnapshot(),
       onSnapshotWrite: () => ports.listeners?.onStateWork?.('snapshot'),
     };
     this.applier = new Applier(
@@ -154,13 +154,18 @@ export class StateManager {
       options.snapshotIntervalMs,
       options.applyRecordsPerTurn,
     );
-    this.catchUpRetention = new CatchUpRetention(state, timeoutTicks);
+    this.retention = new Retention(
+      state,
+      new LogWindow(options.snapshotSlots, options.retentionBytes),
+      () => retention?.retainFrom?.() ?? Number.POSITIVE_INFINITY,
+      timeoutTicks,
+    );
     this.sender = new SnapshotSender(
       state,
       timeoutTicks,
       send,
       (error) => this.onSnapshotUnreadable(error),
-      this.catchUpRetention,
+      this.retention,
       (slot, to) => slot <= this.divergence.agreedThrough && deps.neighbors.supports(to, 'copied-states'),
     );
     this.receiver = new SnapshotReceiver(
@@ -188,23 +193,13 @@ export class StateManager {
       },
       options.witness ?? false,
     );
-    this.truncator = new LogTruncator(
-      options.snapshotSlots,
-      state,
-      node,
-      logDriver,
-      {
-        snapshotNeedsFrom: () => this.sender.logNeededFrom,
-        catchUpNeedsFrom: () => this.catchUpRetention.logNeededFrom,
-        archiveNeedsFrom: deps.logNeededFrom,
-        serviceNeedsFrom: () => retention?.retainFrom?.() ?? Number.POSITIVE_INFINITY,
-        heldThrough: () => deps.membership.heldThrough,
-        serviceTruncatesThrough: () => retention?.truncateThrough?.() ?? 0,
-        lostSlots: () => deps.repairer.lostSlots,
-        markHistory: (slot) => log.history?.markHistory(slot),
-      },
-      options.retentionBytes,
-    );
+    this.truncator = new LogTruncator(options.snapshotSlots, state, node, logDriver, this.retention, {
+      snapshotNeedsFrom: () => this.sender.logNeededFrom,
+      heldThrough: () => deps.membership.heldThrough,
+      serviceTruncatesThrough: () => retention?.truncateThrough?.() ?? 0,
+      lostSlots: () => deps.repairer.lostSlots,
+      markHistory: (slot) => log.history?.markHistory(slot),
+    });
   }
 
   /** Why the state serves nothing, or '' if it is healthy. */
@@ -271,7 +266,7 @@ export class StateManager {
     this.applier.tick();
     this.divergence.tick();
     this.sender.tick();
-    this.catchUpRetention.tick();
+    this.retention.tick();
     this.receiver.tick();
     this.repair();
     if (!this.trust.isTrusted || this.driver.hasFailed) return;
@@ -316,7 +311,7 @@ export class StateManager {
         this.receiver.onSenderAborted(from, message.snapshotId);
         return this.sender.onReceiverAborted(from, message.snapshotId);
       case 'fetch':
-        return this.catchUpRetention.onLogFetch(from, message.fromSlot);
+        return this.retention.onLogFetch(from, message.fromSlot);
       // A heartbeat carries the leader's verdict on the digests, and both kinds of heartbeat response carry their sender's.
       case 'heartbeat':
         return this.divergence.onHeartbeat(message.digest);
@@ -407,7 +402,7 @@ export class StateManager {
     this.unloadedSnapshot = Number.POSITIVE_INFINITY;
     this.divergence.onStateReplaced();
     if (isAgreed) this.divergence.onAgreed(slot);
-    this.catchUpRetention.onSnapshot();
+    this.retention.onSnapshot();
     // The log above the snapshot is still this replica's own.
     if (this.divergedAt > 0) this.divergence.requireConfirmation();
     this.divergedAt = 0;
@@ -572,8 +567,7 @@ export class StateManager {
   // Applying
 
   private onApplied(entry: ChosenEntry, results: readonly unknown[]): void {
-    this.truncator.onApplied(entry);
-    this.catchUpRetention.onApplied(entry);
+    this.retention.onApplied(entry);
     this.deps.onApplied(entry, results);
     this.divergence.onApplied(entry.slot);
   }

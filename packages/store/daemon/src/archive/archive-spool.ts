@@ -6,7 +6,7 @@
  * deleted when the archiver is back, when disk space runs low, or after an erasure.
  *
  * Rule: there is no gap between the spool and the log. The log retains the slots after the spool's end
- *   (`logNeededFrom`), within its limit for archives (log-truncator.ts). A spool that falls further behind is deleted.
+ *   (`logNeededFrom`), within its limit for archives (archive-retention.ts). A spool that lags more is deleted.
  */
 import { rm } from 'node:fs/promises';
 import type { Slot } from '@kvd/paxos';

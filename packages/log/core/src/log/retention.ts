@@ -1,14 +1,17 @@
 /**
- * Retains the log for peers that have received a snapshot from this replica, while they fetch the slots that follow
- * it. Otherwise a snapshot whose writing and transfer outlast the usual retention would be followed by another, for as long
- * as clients write.
+ * Log retention: which slots are kept although it would be safe to truncate them (log-truncator.ts). The log is kept from
+ * the first slot that one of these needs:
  *
- * The retention is bounded: it ends when the peer stops fetching, when its lag in slots has doubled, or when twice as
- * many bytes have been written as since the snapshot (but at least as many as the log usually retains).
+ * - Lagging replicas, for which a window of the newest slots is kept.
+ * - Peers that have received a snapshot from this replica, while they fetch the slots that follow it. Otherwise a snapshot
+ *   whose writing and transfer outlast the window would be followed by another, for as long as clients write. A peer is
+ *   given up when it stops fetching, when its lag in slots has doubled, or when twice as many bytes have been written as
+ *   since the snapshot (but at least LOG_RETENTION_BYTES).
+ * - The service, for its readers, such as archives (`LogService.retainFrom()`). It sets its own limit.
  */
 import type { ChosenEntry, ReplicaId, Slot } from '@kvd/paxos';
-import { LOG_RETENTION_BYTES } from '../log/log-truncator.js';
 import type { StateMachine } from '../ports.js';
+import { LOG_RETENTION_BYTES, type LogWindow } from './log-window.js';
 
 /** A peer whose lag has grown by this factor since the transfer is too slow to catch up from the log. */
 const LAG_GROWTH_MAX = 2;
@@ -22,7 +25,7 @@ interface Receiver {
   idleTicks: number;
 }
 
-export class CatchUpRetention {
+export class Retention {
   /** The size of all batches that this process has applied. */
   appliedBytes = 0;
   /** `appliedBytes` at the snapshot on disk, and at the one that is being written. */
@@ -31,18 +34,25 @@ export class CatchUpRetention {
 
   constructor(
     private readonly state: Pick<StateMachine, 'appliedThrough' | 'durableThrough'>,
+    private readonly window: LogWindow,
+    private readonly serviceNeedsFrom: () => Slot,
     private readonly timeoutTicks: number,
   ) {}
 
-  /** The first slot that a peer still needs, or Infinity if there is none. */
-  get logNeededFrom(): Slot {
-    let slot = Number.POSITIVE_INFINITY;
+  /** The first slot that is retained. */
+  get retainFrom(): Slot {
+    let slot = Math.min(
+      this.window.truncatableThrough(this.state.durableThrough) + 1,
+      this.serviceNeedsFrom(),
+    );
     for (const { nextSlot } of this.receivers.values()) slot = Math.min(slot, nextSlot);
     return slot;
   }
 
-  onApplied({ value }: ChosenEntry): void {
-    if (value.type === 'batch') this.appliedBytes += value.bytes.length;
+  onApplied({ slot, value }: ChosenEntry): void {
+    const bytes = value.type === 'batch' ? value.bytes.length : 0;
+    this.appliedBytes += bytes;
+    this.window.onApplied(slot, bytes);
   }
 
   /** Called when a snapshot of the current state is captured or installed. */

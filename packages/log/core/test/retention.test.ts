@@ -1,7 +1,8 @@
 /** The log is retained for the receiver of a snapshot that gains on the writes, and a slower one fills no disk. */
 import type { ChosenEntry } from '@kvd/paxos';
 import { test } from 'tap';
-import { CatchUpRetention } from '../src/state/catch-up-retention.js';
+import { LogWindow } from '../src/log/log-window.js';
+import { Retention } from '../src/log/retention.js';
 
 const MIB = 1024 * 1024;
 const TRANSFER_SLOTS = 1_000;
@@ -9,16 +10,17 @@ const TRANSFER_SLOTS = 1_000;
 /** Ten slots are written in each tick. Returns how many were written until the receiver caught up or was given up. */
 function catchUp(load: { bytesDuring: number; bytesAfter: number; fetchedPerTick: number }) {
   const state = { appliedThrough: 0, durableThrough: 0 };
-  const retention = new CatchUpRetention(state, 5);
+  const retention = new Retention(state, new LogWindow(0), () => Number.POSITIVE_INFINITY, 5);
   const write = (slots: number, bytes: number): void => {
     const value = { type: 'batch', bytes: new Uint8Array(bytes) };
     for (let i = 0; i < slots; i += 1)
       retention.onApplied({ slot: ++state.appliedThrough, value } as ChosenEntry);
+    state.durableThrough = state.appliedThrough;
   };
   write(TRANSFER_SLOTS, load.bytesDuring);
   retention.onSnapshotSent(2, 0, 0);
   let nextSlot = 1;
-  while (retention.logNeededFrom === nextSlot && nextSlot <= state.appliedThrough && nextSlot < 10_000) {
+  while (retention.retainFrom === nextSlot && nextSlot <= state.appliedThrough && nextSlot < 10_000) {
     write(10, load.bytesAfter);
     nextSlot += load.fetchedPerTick;
     retention.onLogFetch(2, nextSlot);
