@@ -306,8 +306,10 @@ test('with authentication enabled, requests forwarded by a removed replica are r
       senderId: INTERNAL_TOKEN,
       request,
     } as const;
-    const marker = cluster.at(removed).replica.log.internals.logDriver.marker;
-    cluster.at(leader).replica.onPeerFrame(cluster.at(removed).identity, encodePeerMessage(marker, asked));
+    const writeNumber = cluster.at(removed).replica.log.internals.logDriver.writeNumber;
+    cluster
+      .at(leader)
+      .replica.onPeerFrame(cluster.at(removed).identity, encodePeerMessage(writeNumber, asked));
     cluster.settle();
   };
   forward();

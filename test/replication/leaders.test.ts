@@ -228,10 +228,10 @@ test('a new leader continues the cluster time of the state, even if a request ar
   cluster.onFrame = (to, frame) => {
     if (to !== first || joined) return frame;
     let forward: Uint8Array | null = null;
-    decodePeerFrame(frame, ({ marker, message }) => {
+    decodePeerFrame(frame, ({ writeNumber, message }) => {
       const request = { type: 'mutate', timeoutMs: 5_000, command: encodeCommand(put('y')) } as const;
       if (message.type === 'promise')
-        forward = encodePeerMessage(marker, { type: 'forward', forwardId: 424_242, request });
+        forward = encodePeerMessage(writeNumber, { type: 'forward', forwardId: 424_242, request });
     });
     if (forward === null) return frame;
     joined = true;

@@ -275,7 +275,7 @@ finds(
   'a task starts as soon as its replica leads',
   /^leader-task/,
   inReplica(({ service, log }) =>
-    Object.defineProperty(service?.leadership ?? {}, 'current', {
+    Object.defineProperty(service?.leaderTerm ?? {}, 'current', {
       get: () => log.internals.node.leadingBallot?.counter ?? 0,
     }),
   ),

@@ -55,10 +55,11 @@ for (const [fault, inject] of Object.entries(FAULTS))
 test('an idle cluster measures only a disk that is slow or preferred, and notices its recovery', async (t) => {
   const { cluster, preferred, third } = await preferFaulty((replica) => replica.killRole('proposer'));
   const writers = (): ReplicaId[] => {
-    const markerOf = (id: ReplicaId): number => cluster.at(id).replica.log.internals.logDriver.marker;
-    const before = cluster.others().map(markerOf);
+    const writeNumberOf = (id: ReplicaId): number =>
+      cluster.at(id).replica.log.internals.logDriver.writeNumber;
+    const before = cluster.others().map(writeNumberOf);
     cluster.advance(3_000);
-    return cluster.others().filter((id, i) => markerOf(id) !== before[i]);
+    return cluster.others().filter((id, i) => writeNumberOf(id) !== before[i]);
   };
   t.same(writers(), [preferred]);
   cluster.at(preferred).replica.restoreRole('proposer');

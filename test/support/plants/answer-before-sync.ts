@@ -11,7 +11,7 @@ const DELAY_MS = 2_000;
 
 /** The writes of one log that were acknowledged but are not on disk yet. */
 interface WriteCache {
-  marker: number;
+  writeNumber: number;
   isBusy: boolean;
   readonly waiting: { readonly dueMs: number; readonly write: (done: () => void) => void }[];
 }
@@ -30,11 +30,11 @@ wrap(KvState.prototype, 'persistSnapshot', (persistSnapshot) => (done) => {
 });
 
 wrap(OrderedLogStore.prototype, 'write', (write, log) => (batch, done) => {
-  const cache = caches.get(log) ?? { marker: log.recovered.marker, isBusy: false, waiting: [] };
+  const cache = caches.get(log) ?? { writeNumber: log.recovered.writeNumber, isBusy: false, waiting: [] };
   caches.set(log, cache);
   cache.waiting.push({ dueMs: performance.now() + DELAY_MS, write: (onWritten) => write(batch, onWritten) });
-  cache.marker += 1;
-  const { marker } = cache;
-  setImmediate(() => done(null, marker));
+  cache.writeNumber += 1;
+  const { writeNumber } = cache;
+  setImmediate(() => done(null, writeNumber));
   if (!cache.isBusy) writeNext(cache);
 });

@@ -125,8 +125,8 @@ export class ChangeNotifier {
   private checkForRollback(): void {
     if (!this.deps.node.rolledBack || this.rollbackReported) return;
     this.rollbackReported = true;
-    // `marker` is the number of the log's latest write.
-    this.deps.tracer.event('error', 'rolled-back', { marker: this.deps.logDriver.marker });
+    // `marker` is the released name of the write number.
+    this.deps.tracer.event('error', 'rolled-back', { marker: this.deps.logDriver.writeNumber });
     this.deps.ports.listeners?.onFailure?.({ kind: 'rolled-back' });
   }
 }

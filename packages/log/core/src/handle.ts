@@ -2,7 +2,7 @@
  * What a service may ask of the log (`ReplicatedLog.handle`). service.ts has the other direction. The log's components
  * are private, and a service knows only this interface.
  */
-import type { Ballot, Configuration, Identity, LogEntry, Member, ReplicaId, Slot } from '@kvd/paxos';
+import type { Ballot, Configuration, Identity, SlotEntry, Member, ReplicaId, Slot } from '@kvd/paxos';
 import type { Capability, ClusterMs, ErrorCode, MembersQuery } from '@kvd/protocol/base';
 import type { LogOptions } from './api.js';
 import type { RequestSummarizer } from './live-trace/step.js';
@@ -181,7 +181,7 @@ export interface LogSlots {
   /** True while the log cannot be written. */
   readonly hasFailed: boolean;
   /** See LogStore.read(). A damaged slot is first repaired, if a connected peer has a copy. */
-  read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void;
+  read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<SlotEntry[]>): void;
   /** True while a damaged slot waits for a peer's copy, or for its truncation if there is none. */
   awaitsRepair(slot: Slot): boolean;
   /** Has the whole log checked for damage soon. */

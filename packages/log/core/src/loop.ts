@@ -9,7 +9,7 @@
 import type {
   ChosenEntry,
   Envelope,
-  MarkerNumber,
+  WriteNumber,
   Message,
   Persist,
   Ready,
@@ -123,13 +123,13 @@ export class MainLoop {
     stateManager.startSnapshot(ready.snapshotFrom);
   }
 
-  /** A log write is on disk, so the messages that waited for it are sent. `marker` is the write's sequence number. */
-  onPersisted(marker: MarkerNumber, deferredMessages: readonly Envelope[], persist: Persist): void {
+  /** A log write is on disk, so the messages that waited for it are sent. */
+  onPersisted(writeNumber: WriteNumber, deferredMessages: readonly Envelope[], persist: Persist): void {
     const { steps, traffic, node, stateManager, isStopped } = this.deps;
     if (isStopped()) return;
     steps.onWritten(persist, deferredMessages);
     traffic.transmit(deferredMessages);
-    node.step({ type: 'persisted', marker });
+    node.step({ type: 'persisted', writeNumber });
     stateManager.applier.onChosenThroughWritten();
     // The transport sends the messages at the end of this turn, and so before that run.
     if (this.isApplyDeferred && this.hasManyBytesToApply) this.drainAtEndOfTurn();
@@ -174,7 +174,7 @@ export class MainLoop {
       traffic.send(to, message);
       return;
     }
-    node.step({ type: 'message', from: identity, marker: logDriver.marker, message });
+    node.step({ type: 'message', from: identity, writeNumber: logDriver.writeNumber, message });
     this.drain();
   }
 

@@ -10,8 +10,8 @@ import type {
   ClusterId,
   ConfigurationAt,
   Identity,
-  LogEntry,
-  MarkerNumber,
+  SlotEntry,
+  WriteNumber,
   Persist,
   RecoveredLog,
   ReplicaId,
@@ -36,16 +36,16 @@ export interface LogStore {
   /** What the last opening or reload found. */
   readonly recovered: RecoveredLog;
   /**
-   * Writes a batch atomically, syncs it, and completes with its marker: the sequence number of the write. It is called
+   * Writes a batch atomically, syncs it, and completes with its write number. It is called
    * again only after `done`. After an error, every write fails with the same error until reload().
    */
-  write(batch: Persist, done: Done<MarkerNumber>): void;
+  write(batch: Persist, done: Done<WriteNumber>): void;
   /**
    * Reads entries from `fromSlot` through `throughSlot`, ascending and without gaps: as many as fit into
    * `bytesMax`, but at least one, and fewer or none where the log ends. It may also stop early, and does so before a
    * damaged entry. If the first one is damaged, that is an error.
    */
-  read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void;
+  read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<SlotEntry[]>): void;
   /** Reads everything from disk again, as a new process would. Waits for a write that is in flight. */
   reload(done: Done<RecoveredLog>): void;
   close(done: Done<void>): void;
@@ -58,7 +58,7 @@ export interface LogHistory {
   /** Like `LogStore.read()`, but it continues after damaged slots. */
   scan(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<ScannedPage>): void;
   /** Replaces damaged slots by these copies, which are in ascending order. Those that are truncated are left out. */
-  repair(copies: readonly LogEntry[], done: Done<void>): void;
+  repair(copies: readonly SlotEntry[], done: Done<void>): void;
   /** Records soon that Paxos no longer needs the slots through this one, so that a start need not verify them. (L9) */
   markHistory(throughSlot: Slot): void;
 }
@@ -66,7 +66,7 @@ export interface LogHistory {
 export interface ScannedPage {
   /** The last slot that was looked at. If there was none, the one before the first. */
   readonly throughSlot: Slot;
-  readonly entries: readonly LogEntry[];
+  readonly entries: readonly SlotEntry[];
   readonly damaged: readonly DamagedSlot[];
 }
 

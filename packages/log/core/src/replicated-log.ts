@@ -179,8 +179,8 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       isQuorumDistant: () => this.sites.isQuorumDistant,
     });
     this.logDriver = new LogDriver(log, {
-      onPersisted: (marker, deferredMessages, persist) =>
-        this.loop.onPersisted(marker, deferredMessages, persist),
+      onPersisted: (writeNumber, deferredMessages, persist) =>
+        this.loop.onPersisted(writeNumber, deferredMessages, persist),
       onLogFailure: (error) => this.loop.onLogFailure(error),
     });
     const { node, logDriver } = this;
@@ -506,11 +506,11 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     if (this.stopped) return 0;
     let messages = 0;
     let hasOnlyAccepts = true;
-    this.service.codec.decodeFrame(bytes, ({ marker, message }) => {
+    this.service.codec.decodeFrame(bytes, ({ writeNumber, message }) => {
       messages += 1;
       hasOnlyAccepts &&= message.type === 'accept';
       if (!ROUTINE_MESSAGES.has(message.type)) this.idleTicks = 0;
-      rethrowAsInternalError(() => this.inbox.dispatch(from, marker, message));
+      rethrowAsInternalError(() => this.inbox.dispatch(from, writeNumber, message));
     });
     this.loop.drain(hasOnlyAccepts ? 'may-defer-apply' : 'apply-now');
     return messages;
@@ -538,9 +538,9 @@ export class ReplicatedLog implements LogApi, TransportHandler {
 
   onDuplicateGone(from: Identity): void {
     // Two processes ran on copies of the peer's data directory, so the survivor's votes must not count. Pretend to have
-    // seen an impossibly high marker (log write number) from it, so that its directory counts as rolled back. The peer
+    // seen an impossibly high write number from it, so that its directory counts as rolled back. The peer
     // is notified in response to its next message.
-    this.node.step({ type: 'marker-heard', from, marker: Number.MAX_SAFE_INTEGER });
+    this.node.step({ type: 'write-number-heard', from, writeNumber: Number.MAX_SAFE_INTEGER });
   }
 
   onPeerDisconnected(from: Identity): void {

@@ -72,11 +72,11 @@ export class RoleManager {
         // Discard all current roles, as the rule above demands, and tell the core the number of the last synced write.
         node.onLogFailure();
         this.deps.killedRoles.clear();
-        node.step({ type: 'persisted', marker: recovered.marker });
+        node.step({ type: 'persisted', writeNumber: recovered.writeNumber });
         for (const role of ['acceptor', 'learner'] as const) node.restoreRole(role, recovered);
         // While the state is distrusted (it failed, or differs from that of a majority), this replica must not lead.
         if (stateManager.trust.isTrusted) node.restoreRole('proposer', recovered);
-        tracer.event('warn', 'log-recovered', { marker: recovered.marker });
+        tracer.event('warn', 'log-recovered', { marker: recovered.writeNumber });
         service.stateHooks?.onReplaced?.();
         done(null);
       };

@@ -63,7 +63,7 @@ test('the retained log of applied slots is limited by slot count and by bytes', 
 
 const RECOVERED: RecoveredLog = {
   identity: { replicaId: 1, incarnation: 'a'.repeat(32) },
-  marker: 7,
+  writeNumber: 7,
   promised: ZERO_BALLOT,
   chosenThrough: 0,
   truncatedThrough: 0,
@@ -79,8 +79,8 @@ function heldLog(): {
   reloads: () => number;
 } {
   const writes: Persist[] = [];
-  let done: ((error: Error | null, marker: number) => void) | null = null;
-  let marker = 7;
+  let done: ((error: Error | null, writeNumber: number) => void) | null = null;
+  let writeNumber = 7;
   let reloads = 0;
   const log: LogStore = {
     recovered: RECOVERED,
@@ -91,15 +91,15 @@ function heldLog(): {
     read: () => undefined,
     reload: (then) => {
       reloads += 1;
-      then(null, { ...RECOVERED, marker });
+      then(null, { ...RECOVERED, writeNumber });
     },
     close: () => undefined,
   };
   const complete = (error: Error | null): void => {
     const then = done;
     done = null;
-    if (!error) marker += 1;
-    then?.(error, marker);
+    if (!error) writeNumber += 1;
+    then?.(error, writeNumber);
   };
   return { log, writes, complete, reloads: () => reloads };
 }
@@ -128,7 +128,7 @@ function driverOf(log: LogStore): { driver: LogDriver; left: string[]; failures:
   const left: string[] = [];
   const failures: string[] = [];
   const driver = new LogDriver(log, {
-    onPersisted: (_marker, after) => left.push(...after.map(({ message }) => message.type)),
+    onPersisted: (_writeNumber, after) => left.push(...after.map(({ message }) => message.type)),
     onLogFailure: (error) => failures.push(error.message),
   });
   return { driver, left, failures };
@@ -141,7 +141,7 @@ test('S1: a message that depends on a write is sent only after the write complet
   t.same(left, []);
   complete(null);
   t.same(left, ['promise']);
-  t.equal(driver.marker, 8);
+  t.equal(driver.writeNumber, 8);
   t.end();
 });
 

@@ -2,7 +2,7 @@
  * Table-driven tests of what the logs of surviving replicas prove: clusters that lost data, and the expected verdict
  * for each slot.
  */
-import type { Ballot, Configuration, ConfigurationAt, LogEntry, Member, Value } from '@kvd/paxos';
+import type { Ballot, Configuration, ConfigurationAt, SlotEntry, Member, Value } from '@kvd/paxos';
 import t from 'tap';
 import { type LogAnalysis, analyzeLogs, type SurvivorLog } from '../src/index.js';
 
@@ -31,7 +31,7 @@ const ballot = (counter: number, replicaId = 1): Ballot => ({
 
 const value = (text: string): Value => ({ type: 'batch', bytes: Buffer.from(text) });
 
-const accepted = (slot: number, at: number, text: string, chosen = false): LogEntry => ({
+const accepted = (slot: number, at: number, text: string, chosen = false): SlotEntry => ({
   slot,
   ballot: ballot(at),
   value: value(text),
@@ -50,7 +50,7 @@ interface LogOf {
   readonly configurations?: readonly ConfigurationAt[];
 }
 
-function log(id: number, entries: readonly LogEntry[], more: LogOf = {}): SurvivorLog {
+function log(id: number, entries: readonly SlotEntry[], more: LogOf = {}): SurvivorLog {
   const highest = Math.max(1, ...entries.map((entry) => entry.ballot.counter));
   return {
     identity: { replicaId: id, incarnation: incarnation(id, more.life) },

@@ -56,7 +56,7 @@ class Stage {
   chosenThrough: Slot = 100;
   latest: ConfigurationAt;
   isEstablished = true;
-  marker = 1;
+  writeNumber = 1;
   isDiskFull = false;
   leader: ReplicaId = 1;
   private rounds = 0;
@@ -145,7 +145,7 @@ class Stage {
           mayForce: true,
         },
       },
-      logDriver: live({ marker: () => this.marker }, { isWritable: true, truncatedThrough: 0 }),
+      logDriver: live({ writeNumber: () => this.writeNumber }, { isWritable: true, truncatedThrough: 0 }),
       durableThrough: chosenThrough,
       appliedThrough: chosenThrough,
       traffic: { send: (to: ReplicaId, message: PeerMessage) => this.sent.push({ to, message }) },
@@ -786,7 +786,7 @@ test('S5: a newly connected replica gets a report immediately, whichever replica
   );
 });
 
-test('S5: a replica periodically reports its write marker to all peers, but only when it has changed', async (t) => {
+test('S5: a replica periodically reports its write number to all peers, but only when it has changed', async (t) => {
   const stage = new Stage(configurationOf([1, 2, 3]));
   stage.leader = 2;
   stage.isEstablished = false;
@@ -797,7 +797,7 @@ test('S5: a replica periodically reports its write marker to all peers, but only
   };
   told();
   t.notOk(told().includes(3), 'nothing is new');
-  stage.marker += 1;
+  stage.writeNumber += 1;
   const toOther = told().filter((id) => id === 3);
   t.equal(toOther.length, 1);
 });

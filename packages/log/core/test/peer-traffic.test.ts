@@ -13,7 +13,7 @@ const codec = new PeerCodec<LogRequest, LogResponse, never>(
   {},
 );
 
-const MARKER = 7;
+const WRITE_NUMBER = 7;
 const ballot = { counter: 3, replicaId: 1, incarnation: 'a'.repeat(32) };
 const heartbeat: Message = {
   type: 'heartbeat',
@@ -29,10 +29,12 @@ const vote: Message = { type: 'accepted', ballot, slots: [6] };
  * queue (`ahead`).
  */
 function startTraffic(isLate: boolean) {
-  const sent: { readonly marker: number; readonly type: string; readonly message: unknown }[] = [];
+  const sent: { readonly writeNumber: number; readonly type: string; readonly message: unknown }[] = [];
   const ahead: typeof sent = [];
   const note = (list: typeof sent, bytes: Uint8Array): boolean => {
-    codec.decodeFrame(bytes, ({ marker, message }) => list.push({ marker, type: message.type, message }));
+    codec.decodeFrame(bytes, ({ writeNumber, message }) =>
+      list.push({ writeNumber, type: message.type, message }),
+    );
     return true;
   };
   const transport: Partial<Transport> = {
@@ -40,7 +42,7 @@ function startTraffic(isLate: boolean) {
     send: (_to, bytes) => note(sent, bytes),
     sendPriority: (_to, bytes) => note(ahead, bytes),
   };
-  const driver = { marker: MARKER } as LogDriver;
+  const driver = { writeNumber: WRITE_NUMBER } as LogDriver;
   return {
     traffic: new PeerTraffic(
       codec,
@@ -61,11 +63,11 @@ t.test(
     traffic.transmit([vote, heartbeat, vote].map((message) => ({ to: [2], message })));
     traffic.send(2, heartbeat);
     t.same(
-      sent.map(({ type, marker }) => [type, marker]),
-      ['accepted', 'heartbeat', 'accepted', 'heartbeat'].map((type) => [type, MARKER]),
+      sent.map(({ type, writeNumber }) => [type, writeNumber]),
+      ['accepted', 'heartbeat', 'accepted', 'heartbeat'].map((type) => [type, WRITE_NUMBER]),
       'all keep their order, and tell of the disk',
     );
-    const signOfLife = { type: 'heartbeat', marker: 0, message: { ballot, chosenThrough: 0 } };
+    const signOfLife = { type: 'heartbeat', writeNumber: 0, message: { ballot, chosenThrough: 0 } };
     t.match(ahead, [signOfLife, signOfLife]);
     t.equal(ahead.length, 2);
   },

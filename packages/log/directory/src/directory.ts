@@ -406,7 +406,7 @@ async function formatDirectory<State>(context: OpenContext<State>): Promise<Dire
   try {
     await writeAll(logStore, initialLogOps(loadedLog.recovered.identity));
     const state = witness ? null : await context.storage.create();
-    disk.createAckFile(formatAckFile(loadedLog.recovered.marker));
+    disk.createAckFile(formatAckFile(loadedLog.recovered.writeNumber));
     if (context.options.reserve !== false) disk.setReserve(true);
     disk.writeText('identity.json', encodeIdentity(identity));
     disk.remove(['formatting']);

@@ -66,7 +66,7 @@ export function firstConfiguration(
  * ever bootstrapped.
  */
 export function markAsUsed(disk: DirectoryDisk, identity: Identity): void {
-  disk.createAckFile(formatAckFile(emptyLog(identity).recovered.marker));
+  disk.createAckFile(formatAckFile(emptyLog(identity).recovered.writeNumber));
 }
 
 /** Creates a member's Paxos log, and makes these writes to it. */

@@ -126,7 +126,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         this.clock,
         () => this.log.status().whyNotReady ?? '',
       );
-    this.leaderTasks = new LeaderTasks(ports, () => this.service?.leadership.current ?? 0);
+    this.leaderTasks = new LeaderTasks(ports, () => this.service?.leaderTerm.current ?? 0);
     if (state !== null) state.onFailure = (error) => this.fail(error);
   }
 

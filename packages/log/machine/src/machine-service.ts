@@ -7,7 +7,7 @@ import { EntryReader } from './calls/entry-reader.js';
 import { OutcomeFinder } from './calls/outcome-finder.js';
 import { Reader } from './calls/reader.js';
 import { Submitter } from './calls/submitter.js';
-import { Leadership } from './leadership.js';
+import { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
 import type { MachineOptions, MachinePorts } from './ports.js';
 import { Backups } from './recovery/backups.js';
@@ -25,7 +25,7 @@ export class MachineService {
   readonly backups: Backups;
   readonly scrubber: FileScrubber;
   readonly versions: VersionManager;
-  readonly leadership: Leadership;
+  readonly leaderTerm: LeaderTerm;
   /** Null unless the machine has nextTimer(). */
   readonly timers: TimerScheduler | null;
   private readonly finder: OutcomeFinder;
@@ -39,8 +39,8 @@ export class MachineService {
     clock: LogClock,
     whyNotReady: () => string,
   ) {
-    const leadership = new Leadership(log, state);
-    this.leadership = leadership;
+    const leaderTerm = new LeaderTerm(log, state);
+    this.leaderTerm = leaderTerm;
     this.finder = new OutcomeFinder(log, state);
     this.submitter = new Submitter(log, state, ports, this.finder, whyNotReady);
     this.reader = new Reader(log, state, ports.steadyMs, whyNotReady);
@@ -49,7 +49,7 @@ export class MachineService {
     this.scrubber = new FileScrubber(state, ports);
     this.versions = new VersionManager(log, state);
     this.timers = state.driver.hasTimers
-      ? new TimerScheduler({ log, state, ports, clock, leadership })
+      ? new TimerScheduler({ log, state, ports, clock, leaderTerm })
       : null;
     state.listenerOf = this.submitter.listenerOf;
   }
@@ -95,7 +95,7 @@ export class MachineService {
   private proposeIdRetention(): void {
     const { idRetentionMs: retentionMs = IDEMPOTENCY_TTL_MS } = this.options;
     if (retentionMs === this.state.metadata.ids.retentionMs || this.isProposingRetention) return;
-    if (this.leadership.current === 0 || !supports(this.log.cluster.version, 'id-retention')) return;
+    if (this.leaderTerm.current === 0 || !supports(this.log.cluster.version, 'id-retention')) return;
     this.isProposingRetention = true;
     proposeHere(this.log, { type: 'set-id-retention', retentionMs }, () => {
       this.isProposingRetention = false;

@@ -8,7 +8,7 @@
  */
 import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
-import type { Leadership } from './leadership.js';
+import type { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
 import type { MachinePorts } from './ports.js';
 import { proposeHere } from './requests.js';
@@ -25,7 +25,7 @@ export interface TimerSchedulerDependencies {
   readonly state: MachineState;
   readonly ports: Pick<MachinePorts, 'steadyMs' | 'random'>;
   readonly clock: LogClock;
-  readonly leadership: Leadership;
+  readonly leaderTerm: LeaderTerm;
 }
 
 export class TimerScheduler {
@@ -50,7 +50,7 @@ export class TimerScheduler {
 
   pump(): void {
     const { state, clock, ports } = this.deps;
-    const leadership = this.deps.leadership.current;
+    const leadership = this.deps.leaderTerm.current;
     if (leadership === 0 || this.isProposing || !state.isAtSlotBoundary) return;
     const slot = state.appliedThrough;
     if (this.next?.slot !== slot || this.next.leadership !== leadership)

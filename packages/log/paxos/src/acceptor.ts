@@ -15,7 +15,7 @@ import { invariant } from './invariant.js';
 import type { Accept, Heartbeat, Prepare, PromiseMessage } from './messages.js';
 import type { Outbox } from './outbox.js';
 import { RULES, type Rules } from './rules.js';
-import type { Ballot, Identity, LogEntry, RecoveredLog, ReplicaId, Slot, Value } from './types.js';
+import type { Ballot, Identity, SlotEntry, RecoveredLog, ReplicaId, Slot, Value } from './types.js';
 
 /** The approximate size limit of one page of a promise. A single entry always fits. */
 const PROMISE_PAGE_BYTES = 1024 * 1024;
@@ -25,7 +25,7 @@ export class Acceptor {
   promised: Ballot;
   /** Every slot through this one is known to be chosen. Nothing is accepted there any more. */
   chosenThrough: Slot;
-  readonly accepted = new Map<Slot, LogEntry>();
+  readonly accepted = new Map<Slot, SlotEntry>();
 
   constructor(
     recovered: RecoveredLog,
@@ -107,7 +107,7 @@ export class Acceptor {
     this.raisePromise({ counter: 0, replicaId, incarnation });
   }
 
-  acceptedAt(slot: Slot): LogEntry | undefined {
+  acceptedAt(slot: Slot): SlotEntry | undefined {
     return this.accepted.get(slot);
   }
 
@@ -139,7 +139,7 @@ export class Acceptor {
       'S2',
       `slot ${slot} accepted at a lower ballot`,
     );
-    const entry: LogEntry = { slot, ballot, value, chosen: false };
+    const entry: SlotEntry = { slot, ballot, value, chosen: false };
     this.accepted.set(slot, entry);
     this.out.persistEntry(entry);
   }
@@ -151,10 +151,10 @@ export class Acceptor {
   private promisePage(prepare: Prepare): PromiseMessage {
     const first = Math.max(prepare.fromSlot, this.chosenThrough + 1);
     const slots = [...this.accepted.keys()].filter((slot) => slot >= first).sort((a, b) => a - b);
-    const page: LogEntry[] = [];
+    const page: SlotEntry[] = [];
     let bytes = 0;
     for (const slot of slots) {
-      const entry = this.accepted.get(slot) as LogEntry;
+      const entry = this.accepted.get(slot) as SlotEntry;
       // 256 is an estimate for a no-op or a configuration.
       bytes += entry.value.type === 'batch' ? entry.value.bytes.length : 256;
       if (page.length > 0 && (bytes > PROMISE_PAGE_BYTES || page.length >= this.pageEntries)) break;
@@ -165,7 +165,7 @@ export class Acceptor {
       ballot: prepare.ballot,
       fromSlot: prepare.fromSlot,
       // Null marks the last page.
-      throughSlot: page.length === slots.length ? null : (page.at(-1) as LogEntry).slot,
+      throughSlot: page.length === slots.length ? null : (page.at(-1) as SlotEntry).slot,
       accepted: page,
       chosenThrough: this.chosenThrough,
     };

@@ -2,27 +2,27 @@
  * The inputs of a Paxos node (node.ts): messages, ticks, I/O completions, hints, and commands from its host, the code
  * that does the node's I/O.
  *
- * A replica numbers its synced log writes 1, 2, 3, and so on. The latest number is its *marker*, which it sends with
- * every message. Peers use it to detect a data directory that was rolled back to an older copy.
+ * A replica numbers its synced log writes 1, 2, 3, and so on. The latest number is its *write number*, which it sends
+ * with every message. Peers use it to detect a data directory that was rolled back to an older copy.
  */
 import type { Message } from './messages.js';
-import type { ConfigurationAt, Identity, MarkerNumber, ReplicaId, Slot } from './types.js';
+import type { ConfigurationAt, Identity, WriteNumber, ReplicaId, Slot } from './types.js';
 
 export type Role = 'acceptor' | 'learner' | 'proposer';
 
 export type PaxosInput =
   | { readonly type: 'tick' }
-  /** `marker` is the number of the sender's last durable write. */
+  /** `writeNumber` is the number of the sender's last durable write. */
   | {
       readonly type: 'message';
       readonly from: Identity;
-      readonly marker: MarkerNumber;
+      readonly writeNumber: WriteNumber;
       readonly message: Message;
     }
-  /** A peer sent a message that is not for the core, together with its marker. */
-  | { readonly type: 'marker-heard'; readonly from: Identity; readonly marker: MarkerNumber }
+  /** A peer sent a message that is not for the core, together with its write number. */
+  | { readonly type: 'write-number-heard'; readonly from: Identity; readonly writeNumber: WriteNumber }
   /** The write that the last Ready (the node's output, ready.ts) requested is on disk. */
-  | { readonly type: 'persisted'; readonly marker: MarkerNumber }
+  | { readonly type: 'persisted'; readonly writeNumber: WriteNumber }
   /**
    * Starts a linearizable read. `token` is the caller's id for the read; a later Ready lists it as confirmed or
    * refused.

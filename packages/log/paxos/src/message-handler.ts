@@ -3,9 +3,9 @@
  * it is down, after a log failure or in chaos testing.
  *
  * Two checks enforce safety rule S5 of PROTOCOL.md, that votes belong to an incarnation (one data directory of a
- * replica). First, every message carries its sender's *marker*, the number of its last synced write. If the marker has
- * gone down, the sender's directory may have been rolled back to an older copy, and its votes are ignored. Second, a
- * prepare or probe (Raft: pre-vote) is answered only if both sender and receiver are voters.
+ * replica). First, every message carries its sender's *write number*, the number of its last synced write. If the write
+ * number has gone down, the sender's directory may have been rolled back to an older copy, and its votes are ignored.
+ * Second, a prepare or probe (Raft: pre-vote) is answered only if both sender and receiver are voters.
  *
  * `chosenThrough` is Raft's commit index. `history` holds the member lists.
  */
@@ -14,11 +14,11 @@ import { chosenThroughOf, type PaxosContext } from './context.js';
 import { RollbackDetector } from './rollback-detector.js';
 import type { Accept, EagerAnswer, Heartbeat, HeartbeatAnswer, Message, Notice, Probe } from './messages.js';
 import type { Proposer } from './proposer.js';
-import type { Ballot, Identity, MarkerNumber, ReplicaId, Slot } from './types.js';
+import type { Ballot, Identity, WriteNumber, ReplicaId, Slot } from './types.js';
 
 export class MessageHandler {
   /**
-   * True if a peer has seen a higher marker (the number of our last synced write) than we now have, so our data
+   * True if a peer has seen a higher write number (the number of our last synced write) than we now have, so our data
    * directory was rolled back. From then on the node sends nothing. (S5)
    */
   rolledBack = false;
@@ -32,9 +32,18 @@ export class MessageHandler {
     private readonly currentProposer: () => Proposer | null,
   ) {}
 
-  /** `senderMarker` came with the message. `ownMarker` is needed only to check a claim that we were rolled back. */
-  onMessage(from: Identity, senderMarker: MarkerNumber, message: Message, ownMarker: MarkerNumber): void {
-    if (from.replicaId !== this.self.replicaId && !this.checkMarker(from, senderMarker, message)) return;
+  /**
+   * `senderWriteNumber` came with the message. `ownWriteNumber` is needed only to check a claim that we were rolled
+   * back.
+   */
+  onMessage(
+    from: Identity,
+    senderWriteNumber: WriteNumber,
+    message: Message,
+    ownWriteNumber: WriteNumber,
+  ): void {
+    if (from.replicaId !== this.self.replicaId && !this.checkWriteNumber(from, senderWriteNumber, message))
+      return;
     const { acceptor, learner } = this.context;
     switch (message.type) {
       case 'probe':
@@ -92,25 +101,26 @@ export class MessageHandler {
         if (acceptor && compareBallots(message.ballot, acceptor.promised) >= 0) this.proposer?.startPrepare();
         return;
       case 'rolled-back':
-        // `heard` is the highest marker that the peer has seen from us. Ignore it while the acceptor is down: a failed
-        // log is being reread, and its last write may be known to others but not yet counted in `ownMarker`.
-        if (acceptor && message.incarnation === this.self.incarnation && message.heard > ownMarker)
+        // `heard` is the highest write number that the peer has seen from us. Ignore it while the acceptor is down: a
+        // failed log is being reread, and its last write may be known to others but not yet counted in
+        // `ownWriteNumber`.
+        if (acceptor && message.incarnation === this.self.incarnation && message.heard > ownWriteNumber)
           this.onRollbackDetected();
         return;
     }
   }
 
   /**
-   * Records the sender's marker. Returns false if the message must be ignored, because it relies on the sender's disk
-   * and the marker is lower than one seen before. The sender is then notified. `message` is null for a message that is
-   * not for the Paxos core. (S5)
+   * Records the sender's write number. Returns false if the message must be ignored, because it relies on the sender's
+   * disk and the write number is lower than one seen before. The sender is then notified. `message` is null for a
+   * message that is not for the Paxos core. (S5)
    */
-  checkMarker(from: Identity, marker: MarkerNumber, message: Message | null): boolean {
-    const higherMarker = this.rollbackDetector.higherThan(from.incarnation, marker, message);
-    if (higherMarker === null) return true;
+  checkWriteNumber(from: Identity, writeNumber: WriteNumber, message: Message | null): boolean {
+    const higherWriteNumber = this.rollbackDetector.higherThan(from.incarnation, writeNumber, message);
+    if (higherWriteNumber === null) return true;
     this.context.out.sendNow([from.replicaId], {
       type: 'rolled-back',
-      heard: higherMarker,
+      heard: higherWriteNumber,
       incarnation: from.incarnation,
     });
     return false;

@@ -15,7 +15,7 @@
  *        |        (synced)         |                            | <------- heartbeat-answer |
  *        | <--------------- promise|
  */
-import type { Ballot, ChosenEntry, Incarnation, LogEntry, Slot, Value } from './types.js';
+import type { Ballot, ChosenEntry, Incarnation, SlotEntry, Slot, Value } from './types.js';
 
 /**
  * "Would you promise `ballot`?" (Raft: pre-vote.) Sent before a ballot is used, so that a rejoining replica does not
@@ -56,7 +56,7 @@ export interface PromiseMessage {
   readonly ballot: Ballot;
   readonly fromSlot: Slot;
   readonly throughSlot: Slot | null;
-  readonly accepted: readonly LogEntry[];
+  readonly accepted: readonly SlotEntry[];
   readonly chosenThrough: Slot;
 }
 
@@ -164,8 +164,8 @@ export interface TakeOver {
 }
 
 /**
- * "I saw marker `heard` from `incarnation`, and now a lower one: its data directory was rolled back." A marker is the
- * number of a replica's last synced write, and accompanies each of its messages. (S5)
+ * "I saw write number `heard` from `incarnation`, and now a lower one: its data directory was rolled back." A write
+ * number is the number of a replica's last synced write, and accompanies each of its messages. (S5)
  *
  * The incarnation is included because the offending message may merely have been delayed, and its sender may have a new
  * data directory by now.

@@ -10,8 +10,9 @@
  * members, and an incarnation is the random id of a replica's data directory. A role is null while it is down, after a
  * log failure or in chaos testing.
  *
- * A replica numbers its synced log writes 1, 2, 3, and so on. The latest number is its *marker*, which it sends with
- * every message. A marker that goes down shows peers that the data directory was rolled back to an older copy.
+ * A replica numbers its synced log writes 1, 2, 3, and so on. The latest number is its *write number*, which it sends
+ * with every message. A write number that goes down shows peers that the data directory was rolled back to an older
+ * copy.
  *
  * S1, S3 and so on are the safety rules of PROTOCOL.md; each follows the sentence that
  * states it.
@@ -34,7 +35,7 @@ import type {
   Ballot,
   ClusterId,
   Identity,
-  MarkerNumber,
+  WriteNumber,
   RecoveredLog,
   ReplicaId,
   Slot,
@@ -70,14 +71,14 @@ export class PaxosNode {
   /** True while the write of a Ready is in flight, or a failed log is being recovered. */
   private isWriteInFlight = false;
   /** The number of our last synced write. */
-  private ownMarker: MarkerNumber;
+  private ownWriteNumber: WriteNumber;
   private leaderlessTicks = 0;
 
   constructor(
     private readonly options: NodeOptions,
     recovered: RecoveredLog,
   ) {
-    this.ownMarker = recovered.marker;
+    this.ownWriteNumber = recovered.writeNumber;
     this.out = new Outbox(options.identity.replicaId);
     this.history = new ConfigurationHistory(recovered.configurations);
     this.election = new Election(
@@ -129,10 +130,10 @@ export class PaxosNode {
     for (;;) {
       const messages = this.out.takeToSelf(!this.isWriteInFlight);
       if (messages.length === 0) return;
-      // We are both the sender and the receiver, so the two markers are the same.
-      const senderMarker = this.ownMarker;
+      // We are both the sender and the receiver, so the two write numbers are the same.
+      const senderWriteNumber = this.ownWriteNumber;
       for (const message of messages)
-        this.messageHandler.onMessage(this.self, senderMarker, message, this.ownMarker);
+        this.messageHandler.onMessage(this.self, senderWriteNumber, message, this.ownWriteNumber);
       this.proposer?.pump();
     }
   }
@@ -374,14 +375,19 @@ export class PaxosNode {
       case 'tick':
         return this.onTick();
       case 'message':
-        return this.messageHandler.onMessage(input.from, input.marker, input.message, this.ownMarker);
-      // A peer sent a message that is not for the core. Only its marker is checked, to detect a rollback.
-      case 'marker-heard':
-        return void this.messageHandler.checkMarker(input.from, input.marker, null);
+        return this.messageHandler.onMessage(
+          input.from,
+          input.writeNumber,
+          input.message,
+          this.ownWriteNumber,
+        );
+      // A peer sent a message that is not for the core. Only its write number is checked, to detect a rollback.
+      case 'write-number-heard':
+        return void this.messageHandler.checkWriteNumber(input.from, input.writeNumber, null);
       // The write that the last Ready requested is on disk.
       case 'persisted':
         this.isWriteInFlight = false;
-        this.ownMarker = input.marker;
+        this.ownWriteNumber = input.writeNumber;
         return this.out.onPersisted();
       // A linearizable read (Raft: ReadIndex). `token` is the caller's id for the read.
       case 'read':

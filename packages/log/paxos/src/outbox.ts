@@ -11,7 +11,7 @@
  */
 import type { Message } from './messages.js';
 import type { ConfirmedRead } from './read-rounds.js';
-import type { Ballot, ChosenEntry, ConfigurationAt, LogEntry, Persist, ReplicaId, Slot } from './types.js';
+import type { Ballot, ChosenEntry, ConfigurationAt, SlotEntry, Persist, ReplicaId, Slot } from './types.js';
 import { sameBallot } from './ballot.js';
 
 export interface Envelope {
@@ -38,7 +38,7 @@ export class Outbox {
   // The parts of the next write; null means unchanged. `chosenThrough` is Raft's commit index. `truncatedThrough` truncates
   // the log through that slot, and `installedThrough` is the slot of an installed snapshot.
   private promised: Ballot | null = null;
-  private entries: LogEntry[] = [];
+  private entries: SlotEntry[] = [];
   private chosenThrough: Slot | null = null;
   private configurations: readonly ConfigurationAt[] | null = null;
   private truncatedThrough: Slot | null = null;
@@ -89,7 +89,7 @@ export class Outbox {
     this.promised = ballot;
   }
 
-  persistEntry(entry: LogEntry): void {
+  persistEntry(entry: SlotEntry): void {
     this.entries.push(entry);
   }
 

@@ -10,7 +10,7 @@
  */
 import { ballotAbove, compareBallots, sameBallot } from './ballot.js';
 import { type ConfigurationHistory, isPhase1Quorum, memberOf, type Votes } from './configuration.js';
-import type { Ballot, Configuration, Identity, LogEntry, Slot } from './types.js';
+import type { Ballot, Configuration, Identity, SlotEntry, Slot } from './types.js';
 
 export interface Rules {
   /**
@@ -33,7 +33,7 @@ export interface Rules {
    *
    * Must hold: a value known to be chosen wins, then the higher ballot. (S3, P2c)
    */
-  outweighs(a: LogEntry, b: LogEntry): boolean;
+  outweighs(a: SlotEntry, b: SlotEntry): boolean;
 
   /**
    * Have the voters of this configuration reported to the leader what they accepted? `promises` lists the replicas
@@ -56,7 +56,7 @@ export interface Rules {
    *
    * Must hold: only if it was accepted at the leader's ballot. An entry of another ballot may have lost. (S4)
    */
-  isWhatWasChosen(accepted: LogEntry, ballot: Ballot): boolean;
+  isWhatWasChosen(accepted: SlotEntry, ballot: Ballot): boolean;
 
   /**
    * May a leader that knows the slots through `chosenThrough` serve reads? `barrier` is the last slot that it had to

@@ -8,7 +8,7 @@
  */
 import type { PromiseMessage } from './messages.js';
 import { RULES, type Rules } from './rules.js';
-import type { Identity, Incarnation, LogEntry, ReplicaId, Slot } from './types.js';
+import type { Identity, Incarnation, SlotEntry, ReplicaId, Slot } from './types.js';
 
 interface PromiseProgress {
   readonly incarnation: Incarnation;
@@ -29,7 +29,7 @@ export class PromiseSet {
   private readonly progressByAcceptor = new Map<ReplicaId, PromiseProgress>();
   private readonly completePromises = new Map<ReplicaId, Incarnation>();
   /** For each slot, the reported entry that wins so far: one known to be chosen, or else the highest ballot. */
-  private readonly winningEntries = new Map<Slot, LogEntry>();
+  private readonly winningEntries = new Map<Slot, SlotEntry>();
 
   constructor(
     private readonly fromSlot: Slot,
@@ -101,7 +101,7 @@ export class PromiseSet {
    *   quorum shares a member with that one, so the value is reported, and no other value has a higher ballot.
    *   (P2c)
    */
-  mustPropose(slot: Slot): LogEntry | undefined {
+  mustPropose(slot: Slot): SlotEntry | undefined {
     return this.winningEntries.get(slot);
   }
 
@@ -111,7 +111,7 @@ export class PromiseSet {
       if (reportedSlot <= slot) this.winningEntries.delete(reportedSlot);
   }
 
-  private recordReportedEntry(entry: LogEntry): void {
+  private recordReportedEntry(entry: SlotEntry): void {
     const winner = this.winningEntries.get(entry.slot);
     if (!winner || this.rules.outweighs(entry, winner)) this.winningEntries.set(entry.slot, entry);
   }

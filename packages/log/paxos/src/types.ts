@@ -26,7 +26,7 @@ export type ClusterId = Flavor<string, 'ClusterId'>;
  * A replica numbers its synced log writes from 1, without gaps. Peers use the number to detect a data directory that
  * was rolled back (ARCHITECTURE, "The log").
  */
-export type MarkerNumber = Flavor<number, 'MarkerNumber'>;
+export type WriteNumber = Flavor<number, 'WriteNumber'>;
 
 /** A replica together with its current data directory. After the directory is wiped, it has a different identity. */
 export interface Identity {
@@ -101,7 +101,7 @@ export type Value =
  * What an acceptor accepted in a slot. An entry with `chosen` was fetched as chosen, and its ballot means
  * nothing.
  */
-export interface LogEntry {
+export interface SlotEntry {
   readonly slot: Slot;
   readonly ballot: Ballot;
   readonly value: Value;
@@ -117,7 +117,7 @@ export interface ChosenEntry {
 export interface RecoveredLog {
   readonly identity: Identity;
   /** Number of the last synced write. */
-  readonly marker: MarkerNumber;
+  readonly writeNumber: WriteNumber;
   /**
    * The highest ballot promised; ZERO_BALLOT before the first. A replica promises its own ballots before it
    * uses them.
@@ -135,14 +135,14 @@ export interface RecoveredLog {
   /** The configurations chosen at or below chosenThrough that are still needed (S9, S11), ascending by slot. */
   readonly configurations: readonly ConfigurationAt[];
   /** Entries above chosenThrough, ascending, at most alpha slots ahead. */
-  readonly accepted: readonly LogEntry[];
+  readonly accepted: readonly SlotEntry[];
 }
 
 /** One atomic, synced write of the log. Absent fields are left unchanged. */
 export interface Persist {
   readonly promised?: Ballot;
   /** The entries to write, in the order in which they were accepted. Each replaces what its slot held. */
-  readonly entries: readonly LogEntry[];
+  readonly entries: readonly SlotEntry[];
   readonly chosenThrough?: Slot;
   /** The whole list, if it changed. */
   readonly configurations?: readonly ConfigurationAt[];

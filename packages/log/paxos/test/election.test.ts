@@ -117,7 +117,7 @@ test('a replica that promised a candidate does not depose it while it learns wha
       cluster.step(other, {
         type: 'message',
         from: cluster.at(candidate).identity,
-        marker: 0,
+        writeNumber: 0,
         message: prepare,
       });
     cluster.tick(other);

@@ -14,7 +14,7 @@ import { votersOf } from '../src/configuration.js';
 import { Learner } from '../src/learner.js';
 import type { Accept, Prepare, PromiseMessage } from '../src/messages.js';
 import { PromiseSet } from '../src/safe-value.js';
-import type { Ballot, Configuration, Identity, LogEntry, ReplicaId, Slot } from '../src/types.js';
+import type { Ballot, Configuration, Identity, SlotEntry, ReplicaId, Slot } from '../src/types.js';
 import { ballot } from './support/literals.js';
 import { search } from './support/search.js';
 import { type Bounds, Model, type Parts, REAL } from './support/small-scope.js';
@@ -63,7 +63,7 @@ class AcceptorThatForgets extends Acceptor {
 }
 
 class PromisesWithoutEntries extends PromiseSet {
-  override mustPropose(): LogEntry | undefined {
+  override mustPropose(): SlotEntry | undefined {
     return undefined;
   }
 }

@@ -40,7 +40,7 @@ test('a leader that learns a different value in a slot it proposed in steps down
 
   const entries = [{ slot: 3, value: batch('won') }];
   const message = { type: 'chosen', entries, chosenThrough: 3 } as const;
-  cluster.step(1, { type: 'message', from: identity(2), marker: 9, message });
+  cluster.step(1, { type: 'message', from: identity(2), writeNumber: 9, message });
   t.notOk(cluster.node(1).isLeading, 'a higher ballot chose there');
   cluster.tick(1, 3);
   settle(cluster, [1, 5]);
@@ -54,7 +54,7 @@ test('a leader that learns its own value from a peer remains the leader', async 
   const entries = [{ slot: 3, value: batch('a') }];
   settle(cluster, [1, 2]);
   const message = { type: 'chosen', entries, chosenThrough: 3 } as const;
-  cluster.step(1, { type: 'message', from: identity(2), marker: 9, message });
+  cluster.step(1, { type: 'message', from: identity(2), writeNumber: 9, message });
   t.ok(cluster.node(1).isLeading);
 });
 
@@ -82,7 +82,7 @@ test('S7: members of a configuration later than that of the read slot do not con
   cluster.drop(() => true);
   const entries = [{ slot: 3, value: moved }];
   const message = { type: 'chosen', entries, chosenThrough: 3 } as const;
-  cluster.step(1, { type: 'message', from: identity(2), marker: 9, message });
+  cluster.step(1, { type: 'message', from: identity(2), writeNumber: 9, message });
   for (let i = 0; i < 3; i++) {
     cluster.tick(1, 3);
     settle(cluster, [1, 4, 5]);
@@ -130,7 +130,7 @@ test('a leader that cannot learn a slot reported as chosen lets another ballot d
     accepted: [],
     chosenThrough: 5,
   } as const;
-  cluster.step(1, { type: 'message', from: identity(3), marker: 1, message });
+  cluster.step(1, { type: 'message', from: identity(3), writeNumber: 1, message });
   t.notOk(cluster.node(1).canPropose, 'it learns before it proposes');
   t.ok(
     cluster.runUntil(() => cluster.leaders.some((id) => cluster.node(id).canPropose), 100),

@@ -114,7 +114,7 @@ test('a replica without a vote in the upcoming slots receives no promise', (t) =
     );
   const answers = (node: PaxosNode, from: ReplicaId): string[] => {
     const message = { type: 'prepare', ballot: ballot(7, from), fromSlot: 2 } as const;
-    node.step({ type: 'message', from: identity(from), marker: 1, message });
+    node.step({ type: 'message', from: identity(from), writeNumber: 1, message });
     const ready = node.takeReady();
     return [...(ready?.send ?? []), ...(ready?.sendAfterPersist ?? [])].map(({ message: { type } }) => type);
   };

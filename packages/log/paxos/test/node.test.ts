@@ -55,8 +55,8 @@ class Alone {
     );
   }
 
-  hear(from: ReplicaId, message: Message, marker = 1, life = 0): void {
-    this.node.step({ type: 'message', from: identity(from, life), marker, message });
+  hear(from: ReplicaId, message: Message, writeNumber = 1, life = 0): void {
+    this.node.step({ type: 'message', from: identity(from, life), writeNumber, message });
   }
 
   accept(slot: number, value: Value, chosenThrough = 1): void {
@@ -87,7 +87,7 @@ class Alone {
   end(): void {
     this.pending();
     this.sent.push(...this.after);
-    this.node.step({ type: 'persisted', marker: this.disk.marker });
+    this.node.step({ type: 'persisted', writeNumber: this.disk.writeNumber });
   }
 
   write(): void {
@@ -239,7 +239,7 @@ test('a configuration that was chosen during a failed write is written again', a
   replica.node.onLogFailure();
   const log = replica.disk.recovered();
   t.equal(log.configurations.length, 1, 'that write was lost');
-  replica.node.step({ type: 'persisted', marker: log.marker });
+  replica.node.step({ type: 'persisted', writeNumber: log.writeNumber });
   for (const role of ['acceptor', 'learner', 'proposer'] as const) replica.node.restoreRole(role, log);
   replica.heartbeat(2);
   replica.write();
@@ -273,7 +273,7 @@ test('an acceptor that is restored before its failed log is recovered does not v
   replica.accept(2, batch('a'));
   t.notOk(replica.begin(), 'nothing is written');
   t.notOk(replica.types().includes('accepted'));
-  replica.node.step({ type: 'persisted', marker: log.marker });
+  replica.node.step({ type: 'persisted', writeNumber: log.writeNumber });
   replica.write();
   t.ok(replica.types().includes('accepted'));
 });
@@ -307,11 +307,11 @@ test('S5: a prepare from a rolled-back directory gets no promise, and the sender
 
 test('S5: a replica that receives only reports also notifies a rolled-back directory', async (t) => {
   const replica = new Alone();
-  replica.node.step({ type: 'marker-heard', from: identity(1), marker: 9 });
-  replica.node.step({ type: 'marker-heard', from: identity(1), marker: 9 });
+  replica.node.step({ type: 'write-number-heard', from: identity(1), writeNumber: 9 });
+  replica.node.step({ type: 'write-number-heard', from: identity(1), writeNumber: 9 });
   replica.write();
   t.same(replica.types(), []);
-  replica.node.step({ type: 'marker-heard', from: identity(1), marker: 5 });
+  replica.node.step({ type: 'write-number-heard', from: identity(1), writeNumber: 5 });
   replica.write();
   t.same(replica.sent, [{ type: 'rolled-back', heard: 9, incarnation: identity(1).incarnation }]);
 });
@@ -322,8 +322,8 @@ test('S5: a last write that failed locally, but reached the disk and was seen by
   replica.node.onLogFailure();
   replica.hear(1, { type: 'rolled-back', heard: 7, incarnation });
   t.notOk(replica.node.rolledBack, 'the log is still to be read');
-  replica.node.step({ type: 'persisted', marker: 7 });
-  replica.node.restoreRole('acceptor', member(2, IDS, { marker: 7 }));
+  replica.node.step({ type: 'persisted', writeNumber: 7 });
+  replica.node.restoreRole('acceptor', member(2, IDS, { writeNumber: 7 }));
   replica.hear(1, { type: 'rolled-back', heard: 7, incarnation });
   t.notOk(replica.node.rolledBack);
   replica.hear(1, { type: 'rolled-back', heard: 8, incarnation });
@@ -344,9 +344,9 @@ test('S5: a rolled-back replica sends nothing and refuses reads', async (t) => {
 });
 
 test('S5: a delayed message from the replica itself does not prove a rollback', async (t) => {
-  const replica = new Alone(member(2, IDS, { marker: 9 }));
+  const replica = new Alone(member(2, IDS, { writeNumber: 9 }));
   replica.hear(1, { type: 'rolled-back', heard: 9, incarnation: identity(2).incarnation });
-  t.notOk(replica.node.rolledBack, 'its marker is higher by now');
+  t.notOk(replica.node.rolledBack, 'its write number is higher by now');
   replica.hear(1, { type: 'rolled-back', heard: 99, incarnation: identity(2, 1).incarnation });
   t.notOk(replica.node.rolledBack, 'that was another directory');
 });

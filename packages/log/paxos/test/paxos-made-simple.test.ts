@@ -72,7 +72,7 @@ test('a promise survives a crash after the sync; a crash before the sync leaves 
   cluster.crash(2);
   cluster.restart(2);
   t.equal(cluster.at(2).disk.promised.counter, 0, 'it never answered');
-  if (prepare) cluster.step(2, { type: 'message', from: identity(1), marker: 2, message: prepare });
+  if (prepare) cluster.step(2, { type: 'message', from: identity(1), writeNumber: 2, message: prepare });
   cluster.sync(2);
   cluster.crash(2);
   cluster.restart(2);

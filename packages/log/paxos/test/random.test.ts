@@ -39,8 +39,8 @@ test('the same seed gives the same run', async (t) => {
   const [first, second] = [runStorm(5), runStorm(5)];
   t.equal(first.calmTicks, second.calmTicks);
   t.same(
-    first.cluster.replicas.map(({ disk, applied }) => [disk.marker, disk.promised, applied]),
-    second.cluster.replicas.map(({ disk, applied }) => [disk.marker, disk.promised, applied]),
+    first.cluster.replicas.map(({ disk, applied }) => [disk.writeNumber, disk.promised, applied]),
+    second.cluster.replicas.map(({ disk, applied }) => [disk.writeNumber, disk.promised, applied]),
   );
 });
 

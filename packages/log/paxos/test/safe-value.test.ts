@@ -2,13 +2,13 @@
 import { test } from 'tap';
 import type { PromiseMessage } from '../src/messages.js';
 import { PromiseSet } from '../src/safe-value.js';
-import type { LogEntry, Slot } from '../src/types.js';
+import type { SlotEntry, Slot } from '../src/types.js';
 import { at, ballot, identity } from './support/literals.js';
 
 function page(
   fromSlot: Slot,
   throughSlot: Slot | null,
-  accepted: readonly LogEntry[],
+  accepted: readonly SlotEntry[],
   chosenThrough: Slot = 0,
 ): PromiseMessage {
   return { type: 'promise', ballot: ballot(9, 1), fromSlot, throughSlot, accepted, chosenThrough };

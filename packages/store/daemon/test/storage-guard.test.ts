@@ -86,10 +86,10 @@ test('any other log failure terminates the process, because only a verification 
 
 test('a log that is found damaged on reopening also terminates the process', (t) => {
   const { guard, replica, clock, happened } = watch();
-  replica.recoveryErrors.push(new StoreError('damaged', 'a marker is missing'));
+  replica.recoveryErrors.push(new StoreError('damaged', 'a commit record is missing'));
   guard.onFailure({ kind: 'log', error: noSpace });
   clock.pass(250);
-  t.equal(happened.at(-1), 'give up: the log failed: a marker is missing');
+  t.equal(happened.at(-1), 'give up: the log failed: a commit record is missing');
   t.end();
 });
 

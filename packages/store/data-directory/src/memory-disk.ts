@@ -176,7 +176,7 @@ export function createMemoryLog(identity: Identity, schedule: Schedule = schedul
   const content = new MemoryContent();
   content.apply(initialLogOps(identity));
   const loaded = emptyLog(identity);
-  const ackFile = new MemoryAckFile(formatAckFile(loaded.recovered.marker));
+  const ackFile = new MemoryAckFile(formatAckFile(loaded.recovered.writeNumber));
   const store = new MemoryStore(content, schedule);
   const walFiles = new MemoryWalFiles();
   const verify = (done: Done<void>): void =>

@@ -1,7 +1,7 @@
 /** Purging a real data directory after an erasure: the log with its WAL, the state, and the file `purged`. */
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { LogEntry, Persist } from '@kvd/paxos';
+import type { SlotEntry, Persist } from '@kvd/paxos';
 import { CLUSTER_VERSION, type Command } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { UnvacuumedSnapshotError } from '@kvd/store-service';
@@ -96,7 +96,7 @@ test('the log and its WAL are purged, also beside writes', async (t) => {
 
   const contentsOf = async (directory: string): Promise<string[]> => {
     const reopened = await openDirectory(directory, REQUEST);
-    const entries = await call<LogEntry[]>((done) => reopened.log.read(10, 20, 1e6, done));
+    const entries = await call<SlotEntry[]>((done) => reopened.log.read(10, 20, 1e6, done));
     await reopened.close();
     return entries.map(({ value }) => (value.type === 'batch' ? text(value.bytes) : value.type));
   };

@@ -157,7 +157,7 @@ test('a nonexistent directory is formatted and may bootstrap a cluster', async (
     initialCluster: INITIAL_CLUSTER,
   });
   t.match(opened.identity.incarnation, /^[0-9a-f]{32}$/);
-  t.match(opened.log.recovered, { chosenThrough: 0, marker: 1, accepted: [] });
+  t.match(opened.log.recovered, { chosenThrough: 0, writeNumber: 1, accepted: [] });
   t.equal(opened.state.appliedThrough, 0);
   opened.setClusterId(CLUSTER);
   t.throws(() => opened.setClusterId('ef'.repeat(16)), { name: 'DirectoryError', kind: 'foreign' });
@@ -526,7 +526,7 @@ for (const [name, damage] of Object.entries(LOG_DAMAGES)) {
     t.equal(opened.repairNotices.length, 1);
     t.match(opened.repairNotices[0], /set-aside/);
     t.not(opened.identity.incarnation, incarnation);
-    t.equal(opened.log.recovered.marker, 1);
+    t.equal(opened.log.recovered.writeNumber, 1);
     t.equal(opened.state.appliedThrough, 0);
     const [place] = readdirSync(join(path, 'set-aside'));
     t.ok(existsSync(join(path, 'set-aside', place ?? '', 'REASON')));
@@ -736,7 +736,7 @@ test('interrupted formatting starts over', async (t) => {
   writeFileSync(join(path, 'formatting'), '');
   const opened = await openDirectory(path, REQUEST);
   t.match(opened, { isNew: true, mayBootstrap: true, repairNotices: [] });
-  t.equal(opened.log.recovered.marker, 1);
+  t.equal(opened.log.recovered.writeNumber, 1);
   t.notOk(existsSync(join(path, 'formatting')));
   await opened.close();
 });
@@ -776,7 +776,7 @@ test('a log is verified by a child process after a failed write, and can be writ
   const log = new OrderedLogStore(parts, loaded);
   const write = (slot: number): Promise<number> =>
     call<number>((done) => log.write(persist([entry(slot, 'x')]), done));
-  const marker = await write(41);
+  const writeNumber = await write(41);
   const batch = store.batch.bind(store);
   const failNext = (): void => {
     store.batch = (_ops, done) => {
@@ -788,12 +788,12 @@ test('a log is verified by a child process after a failed write, and can be writ
   await t.rejects(write(42), { name: 'StoreError', kind: 'no-space' });
   await t.rejects(write(42), { name: 'StoreError', kind: 'no-space' });
   const recovered = await call<RecoveredLog>((done) => log.reload(done));
-  t.equal(recovered.marker, marker);
+  t.equal(recovered.writeNumber, writeNumber);
   t.equal(recovered.accepted.at(-1)?.slot, 41);
-  t.equal(await write(42), marker + 1);
+  t.equal(await write(42), writeNumber + 1);
   failNext();
   await t.rejects(write(43));
-  parts.ackFile.write(marker + 9);
+  parts.ackFile.write(writeNumber + 9);
   await t.rejects(
     call<RecoveredLog>((done) => log.reload(done)),
     /was acknowledged/,

@@ -1,5 +1,5 @@
 /** fast-check generators of everything that replicas send each other and keep in their logs. */
-import type { Ballot, Configuration, ConfigurationAt, LogEntry, Message, Value } from '@kvd/paxos';
+import type { Ballot, Configuration, ConfigurationAt, SlotEntry, Message, Value } from '@kvd/paxos';
 import { NO_LEADER } from '@kvd/log-core';
 import {
   bytes,
@@ -71,7 +71,7 @@ export const logValue: fc.Arbitrary<Value> = fc.oneof(
   record({ type: fc.constant('configuration' as const), configuration }),
 );
 
-export const logEntry: fc.Arbitrary<LogEntry> = record({
+export const logEntry: fc.Arbitrary<SlotEntry> = record({
   slot: uint,
   ballot,
   value: logValue,

@@ -16,7 +16,7 @@ import {
   ballotCodec,
   configurationCodec,
   configurationsCodec,
-  logEntryCodec,
+  slotEntryCodec,
   valueCodec,
   decodePeerHello,
   encodePeerHello,
@@ -59,17 +59,19 @@ t.test("the Paxos core's data types round-trip through encoding and decoding", a
   same(gen.configuration, configurationCodec);
   same(gen.configurations, configurationsCodec);
   same(gen.logValue, valueCodec);
-  same(gen.logEntry, logEntryCodec);
+  same(gen.logEntry, slotEntryCodec);
 });
 
-t.test('peer messages round-trip through encoding and decoding, with their marker', async (t) => {
+t.test('peer messages round-trip through encoding and decoding, with their write number', async (t) => {
   holds(
     t,
     fc.property(fc.array(fc.tuple(uint, gen.peerMessage), { maxLength: 5 }), (pairs) => {
-      const frame = Buffer.concat(pairs.map(([marker, message]) => encodePeerMessage(marker, message)));
+      const frame = Buffer.concat(
+        pairs.map(([writeNumber, message]) => encodePeerMessage(writeNumber, message)),
+      );
       assert.deepStrictEqual(
         peerEnvelopes(frame),
-        pairs.map(([marker, message]) => ({ marker, message })),
+        pairs.map(([writeNumber, message]) => ({ writeNumber, message })),
       );
       assert.equal([...decodeMulti(frame)].length, pairs.length, 'the library sees as many');
     }),
@@ -101,7 +103,7 @@ t.test('a report lists at most 128 reachable replicas, and omits the rest', asyn
     witness: true,
   } as const;
   const [envelope] = peerEnvelopes(encodePeerMessage(5, { ...report, hears }));
-  t.strictSame(envelope, { marker: 5, message: { ...report, hears: hears.slice(0, 128) } });
+  t.strictSame(envelope, { writeNumber: 5, message: { ...report, hears: hears.slice(0, 128) } });
 });
 
 t.test('peer messages encode to the expected bytes', async (t) => {

@@ -1,5 +1,5 @@
 /** Builders and small tools for the tests of this package. */
-import type { Ballot, LogEntry, Persist, Value } from '@kvd/paxos';
+import type { Ballot, SlotEntry, Persist, Value } from '@kvd/paxos';
 import {
   type Command,
   type CommandResult,
@@ -52,11 +52,11 @@ export function randomFrom(seed: number): () => number {
 export const bytes = (text: string): Uint8Array => Buffer.from(text);
 export const text = (value: Uint8Array): string => Buffer.from(value).toString();
 
-export function entry(slot: number, content: string, chosen = false): LogEntry {
+export function entry(slot: number, content: string, chosen = false): SlotEntry {
   return { slot, ballot: BALLOT, value: { type: 'batch', bytes: bytes(content) }, chosen };
 }
 
-export function persist(entries: readonly LogEntry[], more: Partial<Persist> = {}): Persist {
+export function persist(entries: readonly SlotEntry[], more: Partial<Persist> = {}): Persist {
   return { entries, ...more };
 }
 

@@ -1,5 +1,5 @@
 /** Describes the Paxos messages between replicas in plain sentences, for the player of the playground web page. */
-import { formatBallot, type LogEntry } from '@kvd/paxos';
+import { formatBallot, type SlotEntry } from '@kvd/paxos';
 import type { PeerMessage } from '@kvd/store-service';
 import { valueText } from '@kvd/sim';
 
@@ -21,7 +21,7 @@ const VALUE_NAMES: Readonly<Record<string, string>> = { empty: 'a no-op', member
 /** Names a value in a sentence. */
 export const describeValue = (value: string): string => VALUE_NAMES[value] ?? value;
 
-const entryText = ({ slot, ballot, value, chosen }: LogEntry): string =>
+const entryText = ({ slot, ballot, value, chosen }: SlotEntry): string =>
   `${describeValue(valueText(value))} in slot ${slot} ${chosen ? 'as chosen' : `at ${formatBallot(ballot)}`}`;
 
 /**

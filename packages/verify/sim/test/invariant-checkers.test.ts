@@ -1,5 +1,5 @@
 /** Tests that the invariant checkers report violations, and nothing else. */
-import type { Ballot, Configuration, Identity, LogEntry, Persist, Value } from '@kvd/paxos';
+import type { Ballot, Configuration, Identity, SlotEntry, Persist, Value } from '@kvd/paxos';
 import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/log-core';
 import { test } from 'tap';
@@ -15,13 +15,13 @@ const identity = (replicaId: number, life = 'a'): Identity => ({
 const ballot = (counter: number, replicaId = 1): Ballot => ({ counter, ...identity(replicaId) });
 const NOOP: Value = { type: 'noop' };
 const batch = (text: string): Value => ({ type: 'batch', bytes: Buffer.from(text) });
-const entry = (slot: number, at: Ballot, value: Value): LogEntry => ({
+const entry = (slot: number, at: Ballot, value: Value): SlotEntry => ({
   slot,
   ballot: at,
   value,
   chosen: false,
 });
-const write = (...entries: LogEntry[]): Persist => ({ entries });
+const write = (...entries: SlotEntry[]): Persist => ({ entries });
 
 /** Three replicas that bootstrapped a cluster in slot 1. */
 function bootstrappedChecker(): ProtocolChecker {
@@ -82,7 +82,7 @@ test('a promise that was sent is on disk, binds its replica and survives a resta
   objects(t, 'S2', () => votes.onWritten(identity(2), { entries: [], promised: ballot(3) }, 0));
   const reopened = {
     identity: identity(2),
-    marker: 3,
+    writeNumber: 3,
     chosenThrough: 0,
     truncatedThrough: 0,
     configurations: [],

@@ -18,15 +18,15 @@ export interface DiskProberDependencies
 
 export class DiskProber {
   /** The number of the last write, and the ticks since it completed. */
-  private marker = 0;
+  private writeNumber = 0;
   private idleTicks = 0;
 
   constructor(private readonly deps: DiskProberDependencies) {}
 
   tick(): void {
     const { node, logDriver, slowMs, toTicks, isPreferredToLeader } = this.deps;
-    this.idleTicks = logDriver.marker === this.marker ? this.idleTicks + 1 : 0;
-    this.marker = logDriver.marker;
+    this.idleTicks = logDriver.writeNumber === this.writeNumber ? this.idleTicks + 1 : 0;
+    this.writeNumber = logDriver.writeNumber;
     if (this.idleTicks < toTicks(PROBE_INTERVAL_MS) || !logDriver.isWritable) return;
     this.idleTicks = 0;
     if (slowMs() >= SLOW_WRITE_MS || isPreferredToLeader()) node.step({ type: 'try-log' });

@@ -7,7 +7,7 @@
  * Why: a member that is down may have the only one, and a read error may pass. Lost slots are then truncated, which
  *   waits until Paxos allows it (S9).
  */
-import { type LogEntry, type ReplicaId, RetransmitTimer, type Slot } from '@kvd/paxos';
+import { type SlotEntry, type ReplicaId, RetransmitTimer, type Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, supports } from '@kvd/protocol/base';
 import type { DamagedSlot, Done, LogHistory } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
@@ -102,7 +102,7 @@ export class HistoryRepairer {
   }
 
   /** See LogStore.read(). */
-  read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void {
+  read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<SlotEntry[]>): void {
     const { ports, logDriver } = this.deps;
     const read = (onError: (error: Error) => void): void =>
       ports.log.read(fromSlot, throughSlot, bytesMax, (error, entries) =>
@@ -167,7 +167,7 @@ export class HistoryRepairer {
     const { logDriver, traffic, ports, isDisputed } = this.deps;
     const { history } = ports.log;
     if (history === undefined || logDriver.hasFailed || this.serving.has(from) || isDisputed()) return;
-    const reply = (through: Slot, entries: readonly LogEntry[]): void => {
+    const reply = (through: Slot, entries: readonly SlotEntry[]): void => {
       const copies = entries.map((entry) => ({ entry, checksum: checksumOfValue(entry.value) }));
       traffic.send(from, { type: 'repair-reply', fromSlot, throughSlot: through, copies });
     };

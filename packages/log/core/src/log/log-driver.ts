@@ -4,21 +4,21 @@
  * persist before sending). It also tracks what the log on disk holds, and reloads the log after a failure or when a
  * Paxos role that chaos testing killed is restored.
  */
-import type { Envelope, MarkerNumber, Persist, RecoveredLog, ReplicaId, Slot } from '@kvd/paxos';
+import type { Envelope, WriteNumber, Persist, RecoveredLog, ReplicaId, Slot } from '@kvd/paxos';
 import { withoutRole } from '@kvd/paxos';
 import type { PaxosRole } from '../api.js';
 import type { LogStore } from '../ports.js';
 
 export interface LogDriverHandler {
   /** A write is done. `deferredMessages` are the messages that waited for it. */
-  onPersisted(marker: MarkerNumber, deferredMessages: readonly Envelope[], persist: Persist): void;
+  onPersisted(writeNumber: WriteNumber, deferredMessages: readonly Envelope[], persist: Persist): void;
   onLogFailure(error: Error): void;
 }
 
 export class LogDriver {
   readonly replicaId: ReplicaId;
   /** The sequence number of the last synced write. */
-  marker: MarkerNumber = 0;
+  writeNumber: WriteNumber = 0;
   /** The log holds every chosen value through this slot, except those that were truncated. */
   chosenThrough: Slot = 0;
   truncatedThrough: Slot = 0;
@@ -60,7 +60,7 @@ export class LogDriver {
       return;
     }
     this.writing = true;
-    this.log.write(persist, (error, marker) => {
+    this.log.write(persist, (error, writeNumber) => {
       this.writing = false;
       if (error) {
         this.fail(error);
@@ -68,14 +68,14 @@ export class LogDriver {
       }
       this.isWritable = true;
       this.failureMessage = '';
-      this.marker = marker;
+      this.writeNumber = writeNumber;
       this.chosenThrough = Math.max(this.chosenThrough, persist.chosenThrough ?? 0);
       this.truncatedThrough = Math.max(this.truncatedThrough, persist.truncatedThrough ?? 0);
       this.installedThrough = Math.max(this.installedThrough, persist.installedThrough ?? 0);
       const released = this.deferredMessages;
       this.deferredMessages = [];
       this.startReload();
-      this.handler.onPersisted(marker, released, persist);
+      this.handler.onPersisted(writeNumber, released, persist);
     });
   }
 
@@ -110,7 +110,7 @@ export class LogDriver {
 
   private adopt(recovered: RecoveredLog): void {
     this.failed = false;
-    this.marker = recovered.marker;
+    this.writeNumber = recovered.writeNumber;
     this.chosenThrough = recovered.chosenThrough;
     this.truncatedThrough = recovered.truncatedThrough;
     this.installedThrough = recovered.installedThrough ?? 0;

@@ -598,15 +598,15 @@ export class MembershipManager {
     const isLeader = node.leader === deps.identity.replicaId;
     const report = this.buildReport();
     this.reportsSinceBroadcast += 1;
-    // `marker` is the number of our last synced log write.
     const isBroadcastDue =
-      this.reportsSinceBroadcast >= BROADCAST_EVERY && logDriver.marker !== this.writeNumberAtLastBroadcast;
+      this.reportsSinceBroadcast >= BROADCAST_EVERY &&
+      logDriver.writeNumber !== this.writeNumberAtLastBroadcast;
     const isBroadcast =
       isLeader || node.leader === 0 || this.ticks <= this.broadcastUntilTick || isBroadcastDue;
     for (const id of isBroadcast ? neighbors.ids : [node.leader]) deps.traffic.send(id, report);
     if (!isBroadcast) return;
     this.reportsSinceBroadcast = 0;
-    this.writeNumberAtLastBroadcast = logDriver.marker;
+    this.writeNumberAtLastBroadcast = logDriver.writeNumber;
   }
 
   private buildReport(): ProgressReport {

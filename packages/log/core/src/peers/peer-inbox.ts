@@ -1,12 +1,12 @@
 /** Dispatches each peer message to the component of the replica that handles it. */
-import type { Identity, MarkerNumber, Message } from '@kvd/paxos';
+import type { Identity, WriteNumber, Message } from '@kvd/paxos';
 import type { ReplicaComponents } from '../components.js';
 import type { MessageOf, PeerMessage } from '../wire/peer-messages.js';
 import type { HistoryRepairer } from '../log/history-repairer.js';
 import type { ChangeNotifier } from '../change-notifier.js';
 import { ForwardDeduplicator } from '../requests/forward-deduplicator.js';
 import type { CatchUpReporter } from '../log/catch-up-reporter.js';
-import { NO_MARKER } from './peer-traffic.js';
+import { NO_WRITE_NUMBER } from './peer-traffic.js';
 import type { ServiceMessage } from '../wire/peer-codec.js';
 
 export interface PeerInboxDependencies
@@ -33,8 +33,10 @@ export class PeerInbox {
 
   constructor(private readonly deps: PeerInboxDependencies) {}
 
-  /** The messages are described in wire/peer-messages.ts. `marker` is the number of the sender's last synced write. */
-  dispatch(from: Identity, marker: MarkerNumber, message: PeerMessage | ServiceMessage): void {
+  /**
+   * The messages are described in wire/peer-messages.ts. `writeNumber` is the number of the sender's last synced write.
+   */
+  dispatch(from: Identity, writeNumber: WriteNumber, message: PeerMessage | ServiceMessage): void {
     const { requests, stateManager, node, membership, sites, freshness, service, traffic } = this.deps;
     if (!service.codec.isLogMessage(message)) return service.onPeerMessage?.(from, message);
     switch (message.type) {
@@ -49,7 +51,7 @@ export class PeerInbox {
         requests.onForwardReply(from.replicaId, message.forwardId, message.response, 0);
         return;
       case 'forward-answer':
-        this.onForwardResponse(from, marker, message);
+        this.onForwardResponse(from, writeNumber, message);
         return;
       case 'snapshot-fetch':
       case 'snapshot-chunk':
@@ -62,8 +64,8 @@ export class PeerInbox {
       case 'repair-reply':
         return this.deps.repairer.onReply(from.replicaId, message);
       case 'report':
-        // The core checks every marker, to detect a peer whose data directory was rolled back to an older copy.
-        node.step({ type: 'marker-heard', from, marker });
+        // The core checks every write number, to detect a peer whose data directory was rolled back to an older copy.
+        node.step({ type: 'write-number-heard', from, writeNumber });
         membership.onReport(from, message);
         return;
       // A message for the program that hosts this replica, not for the replica itself.
@@ -96,12 +98,12 @@ export class PeerInbox {
         service.onPeerMessage?.(from, message);
         return;
       default:
-        this.stepCore(from, marker, message);
+        this.stepCore(from, writeNumber, message);
     }
   }
 
   /** Handles a message of the Paxos protocol itself. */
-  private stepCore(from: Identity, marker: MarkerNumber, message: Message): void {
+  private stepCore(from: Identity, writeNumber: WriteNumber, message: Message): void {
     const { steps, stateManager, node, membership, notifier, freshness } = this.deps;
     if (message.type === 'take-over')
       steps.setCampaignReason(`replica ${from.replicaId} handed over to it`, 'transfer');
@@ -109,12 +111,12 @@ export class PeerInbox {
     steps.onMessage(from.replicaId, message);
     const screened = stateManager.divergence.screen(message);
     if (screened === null) return;
-    node.step({ type: 'message', from, marker, message: screened });
+    node.step({ type: 'message', from, writeNumber, message: screened });
     if (message.type === 'heartbeat') {
       membership.onHeartbeat();
       freshness.onHeartbeat(from.replicaId);
-      // Only a heartbeat that has overtaken a backlog has no marker (peer-traffic.ts).
-      if (marker === NO_MARKER) this.deps.catchUpReporter.onLinkBacklogged();
+      // Only a heartbeat that has overtaken a backlog has no write number (peer-traffic.ts).
+      if (writeNumber === NO_WRITE_NUMBER) this.deps.catchUpReporter.onLinkBacklogged();
     }
     if (message.type === 'heartbeat-answer' || message.type === 'eager-answer')
       freshness.prover.onHeartbeatResponse();
@@ -125,14 +127,18 @@ export class PeerInbox {
    * Handles the leader's response to a request that we forwarded. The client gets it only once we have applied the log
    * through `appliedThrough`, so the Paxos core is first told that those slots are chosen.
    */
-  private onForwardResponse(from: Identity, marker: MarkerNumber, reply: MessageOf<'forward-answer'>): void {
+  private onForwardResponse(
+    from: Identity,
+    writeNumber: WriteNumber,
+    reply: MessageOf<'forward-answer'>,
+  ): void {
     const { forwardId, response, ballot, appliedThrough } = reply;
     // The ballot is zero if the sender no longer leads. It then cannot send a leader's `notice`.
     const message: Message =
       ballot.counter > 0
         ? { type: 'notice', ballot, chosenThrough: appliedThrough }
         : { type: 'chosen', entries: [], chosenThrough: appliedThrough };
-    this.deps.node.step({ type: 'message', from, marker, message });
+    this.deps.node.step({ type: 'message', from, writeNumber, message });
     this.deps.requests.onForwardReply(from.replicaId, forwardId, response, appliedThrough);
   }
 }

@@ -1,7 +1,8 @@
 /**
- * Encodes and sends messages to other replicas. Each message carries our marker: the sequence number of our last synced
- * log write. If the marker ever goes backward, peers know that our data directory was rolled back to an older copy, and
- * stop counting our votes (safety rule S5 of PROTOCOL.md). A message to several replicas is encoded once.
+ * Encodes and sends messages to other replicas. Each message carries our write number: the sequence number of our last
+ * synced log write. If the write number ever goes backward, peers know that our data directory was rolled back to an
+ * older copy, and stop counting our votes (safety rule S5 of PROTOCOL.md). A message to several replicas is encoded
+ * once.
  *
  * While values are in flight on a slow network link, heartbeats overtake them. Otherwise the followers would not hear
  * from the leader for seconds, and elections would slow the link down even more.
@@ -13,8 +14,8 @@ import type { Transport } from '../ports.js';
 import type { PeerCodec, ServiceMessage } from '../wire/peer-codec.js';
 import type { ResponseSink } from '../requests/pending-request.js';
 
-/** A marker that asserts nothing about the sender's disk. */
-export const NO_MARKER = 0;
+/** A write number that asserts nothing about the sender's disk. */
+export const NO_WRITE_NUMBER = 0;
 
 export class PeerTraffic {
   private readonly forwardSinks = new Map<ReplicaId, ResponseSink>();
@@ -38,7 +39,7 @@ export class PeerTraffic {
     for (const { to, message } of envelopes) {
       let bytes: Uint8Array | null = null;
       for (const id of to) {
-        bytes ??= this.codec.encode(this.driver.marker, message);
+        bytes ??= this.codec.encode(this.driver.writeNumber, message);
         this.sendPriorityHeartbeat(id, message);
         const mayDelay = this.mayDelay(id, message.type);
         const wasSent = mayDelay ? this.transport.sendDelayed(id, bytes) : this.transport.send(id, bytes);
@@ -50,24 +51,24 @@ export class PeerTraffic {
   /**
    * Sends a copy of a heartbeat ahead of the values in flight, in addition to the one that is sent in order.
    *
-   * Rule: the copy carries nothing that depends on earlier messages: neither chosen slots nor our marker.
+   * Rule: the copy carries nothing that depends on earlier messages: neither chosen slots nor our write number.
    * Why: a follower would fetch values that are about to arrive. And votes sent earlier would seem to come from an
    *   older disk than ours, and would not count. (S5)
    */
   private sendPriorityHeartbeat(to: ReplicaId, message: PeerMessage): void {
     if (message.type !== 'heartbeat' || !this.transport.isBacklogged(to)) return;
-    this.transport.sendPriority(to, this.codec.encode(NO_MARKER, { ...message, chosenThrough: 0 }));
+    this.transport.sendPriority(to, this.codec.encode(NO_WRITE_NUMBER, { ...message, chosenThrough: 0 }));
   }
 
   /** Returns false if the message was definitely not sent. */
   send(to: ReplicaId, message: PeerMessage): boolean {
     this.sendPriorityHeartbeat(to, message);
-    return this.transport.send(to, this.codec.encode(this.driver.marker, message));
+    return this.transport.send(to, this.codec.encode(this.driver.writeNumber, message));
   }
 
   /** Like send(), for one of the service's own messages. */
   sendForService<Own extends ServiceMessage>(to: ReplicaId, message: Own): boolean {
-    return this.transport.send(to, this.codec.encode(this.driver.marker, message));
+    return this.transport.send(to, this.codec.encode(this.driver.writeNumber, message));
   }
 
   /** Returns the object through which we respond to requests that replica `to` forwarded to us. */

@@ -1,5 +1,5 @@
 /** What the log and the state of a survivor, a replica that is left after quorum loss, contribute to log-analysis.ts. */
-import type { Ballot, ConfigurationAt, Identity, LogEntry, Slot } from '@kvd/paxos';
+import type { Ballot, ConfigurationAt, Identity, SlotEntry, Slot } from '@kvd/paxos';
 import type { SurvivorLog } from './log-analysis.js';
 
 export interface InspectedLog {
@@ -14,7 +14,7 @@ export interface InspectedLog {
   readonly truncatedThrough: Slot;
   readonly configurations: readonly ConfigurationAt[];
   /** Entries above chosenThrough. */
-  readonly accepted: readonly LogEntry[];
+  readonly accepted: readonly SlotEntry[];
 }
 
 /** What the survivor's state on disk proves. */

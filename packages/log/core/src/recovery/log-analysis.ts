@@ -43,7 +43,7 @@ import {
   compareBallots,
   type Identity,
   isVoterOf,
-  type LogEntry,
+  type SlotEntry,
   phase1Size,
   phase2Size,
   type ReplicaId,
@@ -65,7 +65,7 @@ export interface SurvivorLog {
   readonly claimedThrough: Slot;
   readonly configurations: readonly ConfigurationAt[];
   /** Entries above knownThrough. For a damaged log, those that are still readable. */
-  readonly accepted: readonly LogEntry[];
+  readonly accepted: readonly SlotEntry[];
 }
 
 /**
@@ -80,7 +80,7 @@ export interface SlotVerdict {
   readonly slot: Slot;
   readonly verdict: SlotStatus;
   /** The value to keep: one known to be chosen, otherwise the one with the highest ballot. Null if there is none. */
-  readonly entry: LogEntry | null;
+  readonly entry: SlotEntry | null;
   /** Voters of the slot that accepted it at that ballot. */
   readonly holders: readonly ReplicaId[];
   /** Size of a phase-2 quorum, and number of lost voters; 0 if no configuration is known. */
@@ -111,7 +111,7 @@ export interface LogAnalysis {
 
 interface HeldEntry {
   readonly holder: SurvivorLog;
-  readonly entry: LogEntry;
+  readonly entry: SlotEntry;
 }
 
 /** `logs` must have one entry for each incarnation. */
@@ -160,7 +160,7 @@ class SurvivorLogAnalyzer {
     };
   }
 
-  private addEntry(holder: SurvivorLog, entry: LogEntry): void {
+  private addEntry(holder: SurvivorLog, entry: SlotEntry): void {
     if (entry.slot <= this.knownThrough) return;
     const held = this.held.get(entry.slot);
     if (held === undefined) this.held.set(entry.slot, [{ holder, entry }]);
@@ -218,7 +218,7 @@ class SurvivorLogAnalyzer {
    */
   private classify(
     slot: Slot,
-    entry: LogEntry | null,
+    entry: SlotEntry | null,
     configuration: Configuration | null,
     unseen: boolean,
   ): SlotStatus {
@@ -288,8 +288,8 @@ class SurvivorLogAnalyzer {
   }
 
   /** The value to keep. A value known to be chosen comes first, then the highest ballot. (Rule 2) */
-  private entryToKeep(slot: Slot): LogEntry | null {
-    let entryToKeep: LogEntry | null = null;
+  private entryToKeep(slot: Slot): SlotEntry | null {
+    let entryToKeep: SlotEntry | null = null;
     for (const { entry } of this.heldIn(slot)) {
       if (entryToKeep === null || isStronger(entry, entryToKeep)) entryToKeep = entry;
     }
@@ -334,7 +334,7 @@ function mayHaveChosenValue({ verdict, unseen }: Pick<SlotVerdict, 'verdict' | '
   return unseen || verdict === 'chosen' || verdict === 'may-be-chosen';
 }
 
-function isStronger(a: LogEntry, b: LogEntry): boolean {
+function isStronger(a: SlotEntry, b: SlotEntry): boolean {
   if (a.chosen !== b.chosen) return a.chosen;
   return compareBallots(a.ballot, b.ballot) > 0;
 }

@@ -6,7 +6,7 @@
  * snapshot is persisted only once the log on disk records that slot as chosen (`driver.chosenThrough`, the durable commit
  * index), so that the state on disk is never ahead of the log.
  */
-import type { ChosenEntry, LogEntry, Slot } from '@kvd/paxos';
+import type { ChosenEntry, SlotEntry, Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import type { LogDriver } from '../log/log-driver.js';
 import { UnrepairedError } from '../log/history-repairer.js';
@@ -278,7 +278,7 @@ export class Applier {
         return this.handler.onAppliedAsync();
       }
       if (error) return this.fail(error);
-      this.queue = entries.map(({ slot, value }: LogEntry) => ({ slot, value }));
+      this.queue = entries.map(({ slot, value }: SlotEntry) => ({ slot, value }));
       this.queuedBytes = 0;
       for (const entry of this.queue) this.queuedBytes += bytesOf(entry);
       if (entries.length === 0) return;

@@ -15,7 +15,7 @@ import type {
   Ballot,
   Configuration,
   ConfigurationAt,
-  LogEntry,
+  SlotEntry,
   Member,
   MemberRole,
   Placement,
@@ -152,7 +152,7 @@ export const valueCodec = new Union<Value>('value', {
   configuration: [3, { configuration: configurationCodec }],
 });
 
-export const logEntryCodec: Codec<LogEntry> = record('log entry', {
+export const slotEntryCodec: Codec<SlotEntry> = record('log entry', {
   slot: uint('slot'),
   ballot: ballotCodec,
   value: valueCodec,
@@ -177,12 +177,12 @@ export function decodeConfigurations(bytes: Uint8Array): readonly ConfigurationA
   return decodeAs(configurationsCodec, bytes, 'configurations');
 }
 
-export function encodeLogEntry(entry: LogEntry): Uint8Array {
-  return encodeAs(logEntryCodec, entry, valueBytesHint(entry.value));
+export function encodeSlotEntry(entry: SlotEntry): Uint8Array {
+  return encodeAs(slotEntryCodec, entry, valueBytesHint(entry.value));
 }
 
-export function decodeLogEntry(bytes: Uint8Array): LogEntry {
-  return decodeAs(logEntryCodec, bytes, 'log entry');
+export function decodeSlotEntry(bytes: Uint8Array): SlotEntry {
+  return decodeAs(slotEntryCodec, bytes, 'log entry');
 }
 
 function writeMember(out: MsgpackWriter, member: Member): void {

@@ -9,15 +9,15 @@ import {
   Union,
   type Variants,
 } from '@kvd/protocol/base';
-import type { ChosenEntry, MarkerNumber } from '@kvd/paxos';
+import type { ChosenEntry, WriteNumber } from '@kvd/paxos';
 import { PAXOS_MESSAGES, REPLICA_MESSAGES, type PeerMessage } from './peer-messages.js';
 import { forwardMessages } from './forward-messages.js';
 import { valueBytesHint } from './log-codec.js';
 
 /** An estimate of the size of a message without its payload, for sizing buffers. */
 const OVERHEAD_BYTES = 160;
-/** Every message has one value between its type number and its fields: the marker. */
-const MARKER_VALUE_COUNT = 1;
+/** Every message has one value between its type number and its fields: the write number. */
+const WRITE_NUMBER_VALUE_COUNT = 1;
 
 /** A message that one replica's service sends to another's. */
 export interface ServiceMessage {
@@ -36,9 +36,9 @@ export interface ServiceProtocol<Request, Response> extends SizeHints {
   readonly responseCodec: Codec<Response>;
 }
 
-/** A received message, with the marker that it carried. */
+/** A received message, with the write number that it carried. */
 export interface PeerEnvelope<Message> {
-  readonly marker: MarkerNumber;
+  readonly writeNumber: WriteNumber;
   readonly message: Message;
 }
 
@@ -59,7 +59,7 @@ export class PeerCodec<
   ) {
     const forwarding = forwardMessages(protocol.requestCodec, protocol.responseCodec);
     const variants: object = { ...PAXOS_MESSAGES, ...REPLICA_MESSAGES, ...forwarding, ...ownMessages };
-    this.messages = new Union('message', variants as Variants<ServiceMessage>, MARKER_VALUE_COUNT);
+    this.messages = new Union('message', variants as Variants<ServiceMessage>, WRITE_NUMBER_VALUE_COUNT);
     this.ownTypes = new Set(Object.keys(ownMessages));
   }
 
@@ -68,10 +68,10 @@ export class PeerCodec<
   }
 
   /** Encodes one message. A frame is the concatenation of several. */
-  encode(marker: number, message: PeerMessage<Request, Response> | Own): Uint8Array {
+  encode(writeNumber: number, message: PeerMessage<Request, Response> | Own): Uint8Array {
     writer.begin(this.isLogMessage(message) ? bytesHint(message, this.protocol) : OVERHEAD_BYTES);
     const fieldsCodec = this.messages.begin(writer, message);
-    writer.uint(marker);
+    writer.uint(writeNumber);
     fieldsCodec.write(writer, message);
     return writer.finish();
   }
@@ -87,8 +87,8 @@ export class PeerCodec<
     const reader = new MsgpackReader(bytes);
     while (reader.remaining > 0) {
       const fieldsCodec = this.messages.readHead(reader);
-      const marker = reader.readUint('marker');
-      onEnvelope({ marker, message: fieldsCodec.read(reader) as PeerMessage<Request, Response> | Own });
+      const writeNumber = reader.readUint('writeNumber');
+      onEnvelope({ writeNumber, message: fieldsCodec.read(reader) as PeerMessage<Request, Response> | Own });
     }
   }
 }

@@ -3,10 +3,10 @@
  * snapshots and membership, are documented here, and those for request forwarding in forward-messages.ts.
  *
  * The first WebSocket frame in each direction is one peer-hello. Every later frame is a concatenation of messages, each
- * a MessagePack array `[type number, marker, fields…]`. `marker` is the sequence number of the sender's last synced log
- * write. If it ever decreases, the sender's disk was rolled back to an older copy, and its votes must not count (safety
- * rule S5 of PROTOCOL.md). Other rules are cited likewise: S… from PROTOCOL.md, and W… from MEMBERSHIP.md. The W rules
- * concern witnesses, which are members that vote but store no data.
+ * a MessagePack array `[type number, writeNumber, fields…]`. `writeNumber` is the sequence number of the sender's last
+ * synced log write. If it ever decreases, the sender's disk was rolled back to an older copy, and its votes must not
+ * count (safety rule S5 of PROTOCOL.md). Other rules are cited likewise: S… from PROTOCOL.md, and W… from
+ * MEMBERSHIP.md. The W rules concern witnesses, which are members that vote but store no data.
  *
  * Type numbers never change. Anything that does not match these tables is rejected with KVD_BAD_FRAME, and the
  * link is closed.
@@ -57,7 +57,7 @@ import {
   type LogResponse,
   type Variants,
 } from '@kvd/protocol/base';
-import { ballotCodec, configurationsCodec, logEntryCodec, valueCodec } from './log-codec.js';
+import { ballotCodec, configurationsCodec, slotEntryCodec, valueCodec } from './log-codec.js';
 import type { ForwardMessage } from './forward-messages.js';
 
 /**
@@ -333,7 +333,7 @@ export const REPLICA_MESSAGES = {
       copies: list(
         'copies',
         PAGE_ENTRIES_MAX,
-        record('copy', { entry: logEntryCodec, checksum: uint('checksum') }),
+        record('copy', { entry: slotEntryCodec, checksum: uint('checksum') }),
       ),
     },
   ],
@@ -359,7 +359,7 @@ export const PAXOS_MESSAGES: Variants<Message> = {
       ballot,
       fromSlot: slot,
       throughSlot: optional(slot),
-      accepted: list('accepted entries', PAGE_ENTRIES_MAX, logEntryCodec),
+      accepted: list('accepted entries', PAGE_ENTRIES_MAX, slotEntryCodec),
       chosenThrough,
     },
   ],
@@ -377,7 +377,8 @@ export const PAXOS_MESSAGES: Variants<Message> = {
   cut: [12, packedVariant('cut', { cutThrough: UINT })],
   // Leadership transfer (Raft: TimeoutNow).
   'take-over': [13, packedVariant('take-over', { ballot: BALLOT })],
-  // Tells a replica that its marker has decreased. `heard` is the high-water mark: the higher marker seen before.
+  // Tells a replica that its write number has decreased. `heard` is the high-water mark: the higher write number seen
+  // before.
   'rolled-back': [14, packedVariant('rolled-back', { heard: UINT, incarnation: ID })],
   // A heartbeat response with a commit notification request: "send a `notice` as soon as the next slot is chosen".
   'eager-answer': [24, heartbeatCodec('eager-answer')],

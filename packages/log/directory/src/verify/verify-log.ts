@@ -4,11 +4,11 @@
  * history (WAL.md, rule L9). On a real disk it runs in a child process (verify-main.ts), because LevelDB may crash on a
  * corrupt table.
  *
- * Each batch of the database stores a numbered marker: a commit record that lists the log entries and other records in that
- * batch. A marker owns a record until a later batch replaces or deletes the record (marker-series.ts). `acknowledged`
- * is the number of the last acknowledged write, which is kept in a file outside the database.
+ * Each batch of the database stores a numbered commit record, which lists the log entries and other records in that
+ * batch. A commit record owns a record until a later batch replaces or deletes the record (commit-series.ts).
+ * `acknowledged` is the number of the last acknowledged write, which is kept in a file outside the database.
  */
-import type { MarkerNumber, RecoveredLog } from '@kvd/paxos';
+import type { RecoveredLog, WriteNumber } from '@kvd/paxos';
 import type { Done } from '@kvd/log-core';
 import {
   checkedEntry,
@@ -23,7 +23,8 @@ import {
   loadLog,
   lostTailError,
   type LoadedLog,
-  type LogMarker,
+  type CommitNumber,
+  type CommitRecord,
   type OrderedStore,
   type Pair,
   storedCrc,
@@ -35,7 +36,7 @@ import {
 
 const PAGE_BYTES = 4 * 1024 * 1024;
 
-/** Count and checksum of the entries of one write: as listed in its marker, and as found. */
+/** Count and checksum of the entries of one write: as listed in its commit record, and as found. */
 interface Tally {
   readonly expectedCount: number;
   readonly expectedChecksum: number;
@@ -44,13 +45,13 @@ interface Tally {
 }
 
 /**
- * Checks that the markers have no gaps and reach `acknowledged`, and that every record that a marker owns is present
- * and intact. Errors: StoreError damaged, with the reason.
+ * Checks that the commit records have no gaps and reach `acknowledged`, and that every record that a commit record owns
+ * is present and intact. Errors: StoreError damaged, with the reason.
  */
 export function verifyLog(
   store: OrderedStore,
   files: WalFiles,
-  acknowledged: MarkerNumber,
+  acknowledged: WriteNumber,
   done: Done<RecoveredLog | null>,
 ): void {
   verifyWrites(store, files, acknowledged, (error, loaded) => {
@@ -65,14 +66,14 @@ export function verifyLog(
 export function verifyWrites(
   store: OrderedStore,
   files: WalFiles,
-  acknowledged: MarkerNumber,
+  acknowledged: WriteNumber,
   done: Done<LoadedLog | null>,
 ): void {
-  const tallies = new Map<MarkerNumber, Tally>();
-  const onMarker = (number: MarkerNumber, marker: LogMarker): void => {
+  const tallies = new Map<CommitNumber, Tally>();
+  const onCommit = (number: CommitNumber, commit: CommitRecord): void => {
     tallies.set(number, {
-      expectedCount: marker.slots.length,
-      expectedChecksum: marker.checksum,
+      expectedCount: commit.slots.length,
+      expectedChecksum: commit.checksum,
       foundCount: 0,
       foundChecksum: 0,
     });
@@ -83,17 +84,17 @@ export function verifyWrites(
     if (lostTail !== null) return done(lostTail, null);
     verifyEntries(store, loaded, tallies, done);
   };
-  loadLog(store, files, onLoaded, onMarker);
+  loadLog(store, files, onLoaded, onCommit);
 }
 
 /**
- * Reads every entry of the log, adds it to the tally of the marker that owns it, and then compares the totals with the
- * markers. `series` is the index of all markers, which knows the owner of each slot.
+ * Reads every entry of the log, adds it to the tally of the commit record that owns it, and then compares the totals
+ * with the commit records. `series` is the index of all commit records, which knows the owner of each slot.
  */
 function verifyEntries(
   store: OrderedStore,
   loaded: LoadedLog,
-  tallies: ReadonlyMap<MarkerNumber, Tally>,
+  tallies: ReadonlyMap<CommitNumber, Tally>,
   done: Done<LoadedLog | null>,
 ): void {
   const { series, head } = loaded;
@@ -105,7 +106,7 @@ function verifyEntries(
     if (tally !== undefined) {
       const [, storedEntry] = pair;
       tally.foundCount += 1;
-      // A marker's checksum is the sum of its entries' CRCs, modulo 2^32.
+      // A commit record's checksum is the sum of its entries' CRCs, modulo 2^32.
       tally.foundChecksum = (tally.foundChecksum + storedCrc(storedEntry)) >>> 0;
     }
     entryCount += 1;
@@ -136,15 +137,15 @@ function* verifyVotes(store: OrderedStore, files: WalFiles, { head, sealed }: Lo
 
 function countError(listedCount: number, foundCount: number): Error | null {
   if (foundCount === listedCount) return null;
-  return damaged(`the markers list ${listedCount} entries, but ${foundCount} were found`);
+  return damaged(`the commit records list ${listedCount} entries, but ${foundCount} were found`);
 }
 
-function checksumError(tallies: ReadonlyMap<MarkerNumber, Tally>): Error | null {
+function checksumError(tallies: ReadonlyMap<CommitNumber, Tally>): Error | null {
   for (const [number, tally] of tallies) {
-    // The sum can be compared only if none of the marker's entries has been replaced or deleted since.
+    // The sum can be compared only if none of the commit record's entries has been replaced or deleted since.
     const hasAllEntries = tally.foundCount === tally.expectedCount;
     if (hasAllEntries && tally.foundChecksum !== tally.expectedChecksum)
-      return damaged(`the entries of marker ${number} fail their checksum`);
+      return damaged(`the entries of commit record ${number} fail their checksum`);
   }
   return null;
 }

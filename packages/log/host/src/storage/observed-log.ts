@@ -31,11 +31,11 @@ export class ObservedLog implements LogStore {
   write(batch: Persist, done: Done<number>): void {
     const startMs = performance.now();
     this.#observer.onLogWriteStart();
-    this.#log.write(batch, (error, marker) => {
+    this.#log.write(batch, (error, writeNumber) => {
       if (error === null)
         this.#observer.onLogWritten(batch.entries.length, valueBytes(batch), secondsSince(startMs));
       else this.#observer.onFailure('log', error);
-      done(error, marker);
+      done(error, writeNumber);
     });
   }
 

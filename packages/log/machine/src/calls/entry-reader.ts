@@ -3,7 +3,7 @@
  * which of their commands were applied. A reader holds at most one page of the log in memory, and retains nothing on disk.
  */
 import { decodeBatch, type LogHandle, UnrepairedError } from '@kvd/log-core';
-import type { LogEntry as StoredEntry, Slot } from '@kvd/paxos';
+import type { Slot, SlotEntry } from '@kvd/paxos';
 import {
   checkOptionNames,
   decodeAs,
@@ -159,7 +159,7 @@ export class EntryReader {
     const [first] = stored;
     if (first === undefined) return slots.flatMap((slot) => recentBatches.get(slot) ?? []);
     const wanted = new Set(stored);
-    const entries = await new Promise<readonly StoredEntry[]>((resolve, reject) =>
+    const entries = await new Promise<readonly SlotEntry[]>((resolve, reject) =>
       this.log.slots.read(first, stored.at(-1) ?? first, PAGE_BYTES_MAX, (error, result) =>
         error === null ? resolve(result) : reject(error),
       ),

@@ -1,6 +1,6 @@
 /** Reads the snapshot and the slots of a replica that is not running, and tolerates damage to either. It writes nothing. */
 import type { LogHistory, ScannedPage } from '@kvd/log-core';
-import { type LogEntry, type RecoveredLog, type Slot, ZERO_BALLOT } from '@kvd/paxos';
+import { type SlotEntry, type RecoveredLog, type Slot, ZERO_BALLOT } from '@kvd/paxos';
 import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import { asPromise } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
@@ -26,9 +26,9 @@ export interface Gap {
   readonly reason: string;
 }
 
-export const isGap = (found: LogEntry | Gap): found is Gap => 'reason' in found;
+export const isGap = (found: SlotEntry | Gap): found is Gap => 'reason' in found;
 
-const UNREADABLE_LOG: Omit<RecoveredLog, 'identity' | 'marker'> = {
+const UNREADABLE_LOG: Omit<RecoveredLog, 'identity' | 'writeNumber'> = {
   promised: ZERO_BALLOT,
   chosenThrough: 0,
   truncatedThrough: 0,
@@ -115,7 +115,7 @@ export class ClosedReplica {
   }
 
   /** Accounts for every slot of the range, in order. `throughSlot` must not exceed `keptThrough`. */
-  async *slots(fromSlot: Slot, throughSlot: Slot): AsyncGenerator<LogEntry | Gap> {
+  async *slots(fromSlot: Slot, throughSlot: Slot): AsyncGenerator<SlotEntry | Gap> {
     const { log, damage } = this.closed;
     const { accepted } = this.tail;
     const storedThrough = Math.min(throughSlot, this.recovered.chosenThrough);

@@ -2,7 +2,7 @@
  * Reads the committed commands of a closed replica. Those that follow the snapshot, or the initial state, are numbered as
  * a replay would number them. Those that precede the snapshot are found through the command index, as by entries().
  */
-import type { Slot, LogEntry as SlotEntry } from '@kvd/paxos';
+import type { Slot, SlotEntry } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol/base';
 import type { LogEntry } from '../api.js';
 import { appliedCommandsOf } from '../calls/entry-reader.js';

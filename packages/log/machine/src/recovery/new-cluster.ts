@@ -14,7 +14,7 @@ import {
   type LeaderBallot,
   type LogStore,
 } from '@kvd/log-core';
-import type { Configuration, ConfigurationAt, Identity, LogEntry, Persist, Slot } from '@kvd/paxos';
+import type { Configuration, ConfigurationAt, Identity, SlotEntry, Persist, Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import { asPromise, type Block, damaged } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
@@ -89,7 +89,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
     for await (const page of pagesOf(survivor, truncatedThrough + 1, accepted)) {
       for (const entry of page) if (entry.slot > head.slot) applyToMetadata(entry);
       const entries = page.map((entry) => asChosen(entry, replica));
-      yield { entries, chosenThrough: (page.at(-1) as LogEntry).slot };
+      yield { entries, chosenThrough: (page.at(-1) as SlotEntry).slot };
     }
     yield promiseAbove(head.leader, replica);
   }
@@ -101,7 +101,7 @@ export interface LogTail {
   /** The last slot that the log and the snapshot prove to be chosen. */
   readonly provenThrough: Slot;
   /** The entries after the log's chosen slots and the snapshot, up to the first gap. */
-  readonly accepted: readonly LogEntry[];
+  readonly accepted: readonly SlotEntry[];
 }
 
 /** A recovery keeps a value that the survivor has only accepted, because it may have been chosen and acknowledged. */
@@ -126,7 +126,7 @@ function reconfigured(list: readonly ConfigurationAt[], replica: NewReplica): re
   return list.map(({ slot, configuration }) => ({ slot, configuration: replica.configure(configuration) }));
 }
 
-function asChosen(entry: LogEntry, replica: NewReplica): LogEntry {
+function asChosen(entry: SlotEntry, replica: NewReplica): SlotEntry {
   const { value } = entry;
   if (value.type !== 'configuration') return { ...entry, chosen: true };
   return {
@@ -145,10 +145,10 @@ function promiseAbove({ counter }: LeaderBallot, { identity }: NewReplica): Pers
 async function* pagesOf(
   { log, inspected: { chosenThrough } }: Survivor,
   fromSlot: Slot,
-  accepted: readonly LogEntry[],
-): AsyncGenerator<readonly LogEntry[]> {
+  accepted: readonly SlotEntry[],
+): AsyncGenerator<readonly SlotEntry[]> {
   for (let slot = fromSlot; slot <= chosenThrough; ) {
-    const page = await asPromise<LogEntry[]>((done) => log.read(slot, chosenThrough, PAGE_BYTES_MAX, done));
+    const page = await asPromise<SlotEntry[]>((done) => log.read(slot, chosenThrough, PAGE_BYTES_MAX, done));
     if (page.length === 0) throw damaged(`slot ${slot} is missing from its log`);
     slot += page.length;
     yield page;

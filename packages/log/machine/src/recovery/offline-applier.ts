@@ -1,5 +1,5 @@
 /** Applies the slots of a log that is not running: no caller waits for an outcome, and nothing is written. */
-import type { LogEntry } from '@kvd/paxos';
+import type { SlotEntry } from '@kvd/paxos';
 import type { Machine } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
 import type { AppliedSlot } from '../state/index-files.js';
@@ -31,7 +31,7 @@ export function createOfflineApplier(
 }
 
 /** Applies the next slot to the metadata, and returns its commands' numbers. Null if it has none. */
-export type Numberer = (entry: LogEntry) => AppliedSlot | null;
+export type Numberer = (entry: SlotEntry) => AppliedSlot | null;
 
 /** Numbers the commands without executing them, as for a machine that has them all. */
 export function createNumberer(metadata: Metadata, files: MachineFiles): Numberer {

@@ -38,7 +38,7 @@ export interface Packet {
   readonly to: ReplicaId;
   /** The receiver's incarnation: a connection does not outlive the data directory of its receiver. */
   readonly toIncarnation: string;
-  readonly marker: number;
+  readonly writeNumber: number;
   readonly cargo: Cargo;
 }
 
@@ -192,7 +192,7 @@ export class Cluster {
     replica.disk.commit(writing.persist);
     this.oracle.onCommit(replica.identity, replica.disk, writing.persist, markBefore);
     this.transmit(replica, writing.after);
-    this.step(id, { type: 'persisted', marker: replica.disk.marker });
+    this.step(id, { type: 'persisted', writeNumber: replica.disk.writeNumber });
     return true;
   }
 
@@ -286,7 +286,7 @@ export class Cluster {
     this.packets = this.packets.filter((packet) => !fits(packet));
   }
 
-  arrive({ from, to, toIncarnation, marker, cargo }: Packet): void {
+  arrive({ from, to, toIncarnation, writeNumber, cargo }: Packet): void {
     const replica = this.at(to);
     const { node } = replica;
     if (!node || replica.identity.incarnation !== toIncarnation) return;
@@ -304,7 +304,7 @@ export class Cluster {
         this.stateIsAhead(replica);
         return;
       default:
-        this.step(to, { type: 'message', from, marker, message: cargo });
+        this.step(to, { type: 'message', from, writeNumber, message: cargo });
     }
   }
 
@@ -383,10 +383,10 @@ export class Cluster {
 
   private post(replica: Replica, to: ReplicaId, cargo: Cargo): void {
     const from = replica.identity;
-    const { marker } = replica.disk;
+    const { writeNumber } = replica.disk;
     const target = this.replicas.find((other) => other.id === to);
     if (!target) return;
-    const packet = { from, to, toIncarnation: target.identity.incarnation, marker, cargo };
+    const packet = { from, to, toIncarnation: target.identity.incarnation, writeNumber, cargo };
     if (to === replica.id) this.arrive(packet);
     else this.packets.push(packet);
   }

@@ -5,11 +5,11 @@
  */
 import assert from 'node:assert/strict';
 import { compareBallots, ZERO_BALLOT } from '../../src/ballot.js';
-import type { ConfigurationAt, Identity, LogEntry, Persist, RecoveredLog, Slot } from '../../src/types.js';
+import type { ConfigurationAt, Identity, SlotEntry, Persist, RecoveredLog, Slot } from '../../src/types.js';
 
 export class Disk {
   private durable: RecoveredLog;
-  private readonly log = new Map<Slot, LogEntry>();
+  private readonly log = new Map<Slot, SlotEntry>();
 
   constructor(recovered: RecoveredLog) {
     this.durable = recovered;
@@ -24,8 +24,8 @@ export class Disk {
     return this.durable.identity;
   }
 
-  get marker(): number {
-    return this.durable.marker;
+  get writeNumber(): number {
+    return this.durable.writeNumber;
   }
 
   get promised(): RecoveredLog['promised'] {
@@ -44,7 +44,7 @@ export class Disk {
     return this.durable.configurations;
   }
 
-  entryAt(slot: Slot): LogEntry | undefined {
+  entryAt(slot: Slot): SlotEntry | undefined {
     return this.log.get(slot);
   }
 
@@ -67,7 +67,7 @@ export class Disk {
     }
     this.durable = {
       ...before,
-      marker: before.marker + 1,
+      writeNumber: before.writeNumber + 1,
       promised,
       chosenThrough,
       truncatedThrough,

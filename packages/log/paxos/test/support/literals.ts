@@ -8,7 +8,7 @@ import type {
   ConfigurationAt,
   Identity,
   Incarnation,
-  LogEntry,
+  SlotEntry,
   MemberRole,
   RecoveredLog,
   ReplicaId,
@@ -55,7 +55,7 @@ export function textOf(value: Value): string {
   }
 }
 
-export function at(slot: Slot, under: Ballot, value: Value | string, chosen = false): LogEntry {
+export function at(slot: Slot, under: Ballot, value: Value | string, chosen = false): SlotEntry {
   return { slot, ballot: under, value: typeof value === 'string' ? batch(value) : value, chosen };
 }
 
@@ -90,7 +90,7 @@ export function configurationValue(ids: readonly ReplicaId[], parts: Configurati
 export function recovered(replica: ReplicaId, parts: Partial<RecoveredLog> = {}): RecoveredLog {
   return {
     identity: identity(replica),
-    marker: 0,
+    writeNumber: 0,
     promised: ZERO_BALLOT,
     chosenThrough: 0,
     truncatedThrough: 0,
@@ -111,7 +111,12 @@ export function member(
     slot: 1,
     configuration: configuration(ids, { alpha: alpha ?? 8 }),
   };
-  return recovered(replica, { chosenThrough: 1, configurations: [initialConfiguration], marker: 1, ...rest });
+  return recovered(replica, {
+    chosenThrough: 1,
+    configurations: [initialConfiguration],
+    writeNumber: 1,
+    ...rest,
+  });
 }
 
 /** xorshift32: numbers from 0 (inclusive) to 1. The same seed gives the same numbers on every machine. */

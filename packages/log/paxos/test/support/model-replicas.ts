@@ -13,7 +13,7 @@ import { Outbox } from '../../src/outbox.js';
 import type {
   Ballot,
   ConfigurationAt,
-  LogEntry,
+  SlotEntry,
   Persist,
   RecoveredLog,
   Slot,
@@ -79,7 +79,7 @@ export interface ReplicaScope {
 interface Log {
   readonly promised: Ballot;
   readonly mark: Slot;
-  readonly entries: readonly LogEntry[];
+  readonly entries: readonly SlotEntry[];
 }
 
 interface Record {
@@ -302,7 +302,7 @@ export class Replicas {
   }
 
   private acceptedNumber({ life }: Record, acceptor: Acceptor, ballot: Ballot, slot: Slot): number {
-    const value = nameOf((acceptor.acceptedAt(slot) as LogEntry).value);
+    const value = nameOf((acceptor.acceptedAt(slot) as SlotEntry).value);
     return this.number({ type: 'accepted', life, ballot, slot, value });
   }
 
@@ -430,7 +430,7 @@ function keyOfSaid(said: Promised | Accepted): string {
   return `p${said.life};${ballot.counter};${fromSlot};${throughSlot};${chosenThrough};${entries}`;
 }
 
-function keyOfEntry({ slot, ballot, value, chosen }: LogEntry): string {
+function keyOfEntry({ slot, ballot, value, chosen }: SlotEntry): string {
   return `${slot}:${ballot.counter}${nameOf(value)}${chosen ? '!' : ''}`;
 }
 

@@ -11,7 +11,7 @@ import type {
   ChosenEntry,
   Configuration,
   Identity,
-  LogEntry,
+  SlotEntry,
   Persist,
   ReplicaId,
   Slot,
@@ -118,7 +118,7 @@ export class Oracle {
     assert.ok(isThere, `S1: accepted slot ${slot}, and it is not on disk`);
   }
 
-  private count(identity: Identity, { slot, ballot, value }: LogEntry): void {
+  private count(identity: Identity, { slot, ballot, value }: SlotEntry): void {
     let ballots = this.votes.get(slot);
     if (!ballots) this.votes.set(slot, (ballots = new Map()));
     let votes = ballots.get(keyOf(ballot));

@@ -2,10 +2,10 @@
  * The checksummed envelope of the records that a replica stores, both in its Paxos log and in its state machine. Only
  * the records of users' keys lack it, because they have their own checksum (kv-record.ts):
  *
- *     version (1 byte) | CRC-32 (4) | number of the marker it was written with (8) | body
+ *     version (1 byte) | CRC-32 (4) | number of the commit record it was written with (8) | body
  *
- * The log numbers its writes 1, 2, 3, …, and stores a commit record, called a marker, with each (log/marker-series.ts).
- * So the marker number tells which write stored the record. The CRC covers the key, the marker number and the body, so
+ * The log numbers its database batches 1, 2, 3, …, and stores a commit record with each (log/commit-series.ts).
+ * So the commit number tells which batch stored the record. The CRC covers the key, the commit number and the body, so
  * it also detects a record stored under the wrong key.
  */
 import { type Codec, decodeAs, messageOf } from '@kvd/protocol/base';
@@ -15,8 +15,8 @@ import { crc32Of } from './crc32.js';
 
 const VERSION = 1;
 const CRC_OFFSET = 1;
-const MARKER_OFFSET = 5;
-const BODY_OFFSET = MARKER_OFFSET + U53_BYTES;
+const COMMIT_NUMBER_OFFSET = 5;
+const BODY_OFFSET = COMMIT_NUMBER_OFFSET + U53_BYTES;
 
 const SLAB_BYTES = 256 * 1024;
 
@@ -24,26 +24,31 @@ let slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
 let slabUsed = 0;
 
 interface VerifiedRecord {
-  readonly marker: number;
+  readonly commitNumber: number;
   readonly body: Buffer;
   readonly crc: number;
 }
 
 /** Wraps a copy of `body` in a checksummed envelope. */
-export function addChecksum(key: Buffer, marker: number, body: Uint8Array): Buffer {
+export function addChecksum(key: Buffer, commitNumber: number, body: Uint8Array): Buffer {
   const record = allocate(BODY_OFFSET + body.length);
   record[0] = VERSION;
-  writeU53(record, marker, MARKER_OFFSET);
+  writeU53(record, commitNumber, COMMIT_NUMBER_OFFSET);
   record.set(body, BODY_OFFSET);
   writeU32(record, checksum(key, record), CRC_OFFSET);
   return record;
 }
 
 /** Creates a checksummed record whose body is a number followed by `body`. */
-export function addChecksumWithNumber(key: Buffer, marker: number, number: number, body: Uint8Array): Buffer {
+export function addChecksumWithNumber(
+  key: Buffer,
+  commitNumber: number,
+  number: number,
+  body: Uint8Array,
+): Buffer {
   const record = allocate(BODY_OFFSET + U53_BYTES + body.length);
   record[0] = VERSION;
-  writeU53(record, marker, MARKER_OFFSET);
+  writeU53(record, commitNumber, COMMIT_NUMBER_OFFSET);
   writeU53(record, number, BODY_OFFSET);
   record.set(body, BODY_OFFSET + U53_BYTES);
   writeU32(record, checksum(key, record), CRC_OFFSET);
@@ -57,7 +62,7 @@ export function verifyChecksum(key: Buffer, record: Buffer): VerifiedRecord {
   if (crc !== checksum(key, record)) throw damaged(`record ${formatKey(key)} fails its checksum`);
   const version = record.readUInt8(0);
   if (version !== VERSION) throw damaged(`record ${formatKey(key)} has the unknown format ${version}`);
-  return { marker: readU53(record, MARKER_OFFSET), body: record.subarray(BODY_OFFSET), crc };
+  return { commitNumber: readU53(record, COMMIT_NUMBER_OFFSET), body: record.subarray(BODY_OFFSET), crc };
 }
 
 /** The CRC in a record's envelope. */
@@ -100,5 +105,5 @@ function allocate(bytes: number): Buffer {
 }
 
 function checksum(key: Buffer, record: Buffer): number {
-  return crc32Of(record, MARKER_OFFSET, record.length, crc32Of(key));
+  return crc32Of(record, COMMIT_NUMBER_OFFSET, record.length, crc32Of(key));
 }

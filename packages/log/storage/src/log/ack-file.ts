@@ -1,7 +1,7 @@
 /**
  * The ack file (`acknowledged`) detects a disk that has lost synced writes of the Paxos log. The log numbers its writes
- * 1, 2, 3, … (`marker`; see marker-series.ts), and this file holds the number of the last write that was acknowledged
- * as durable. If the log later ends before that number, it has lost its tail (ARCHITECTURE, "The log").
+ * 1, 2, 3, …, and this file holds the number of the last write that was acknowledged as durable. If the log later ends
+ * before that number, it has lost its tail (ARCHITECTURE, "The log").
  *
  * The file has two sectors, each with: magic | version | number | CRC. They are written alternately, after the log's
  * sync and before the acknowledgment. The file is synced only when it is created, so it may lag behind the log, but is
@@ -22,15 +22,15 @@ const CRC_OFFSET = NUMBER_OFFSET + U53_BYTES;
 
 export interface AckFile {
   /** Writes to the page cache, synchronously. Throws on a file system error. */
-  write(marker: number): void;
+  write(writeNumber: number): void;
   /** @throws StoreError damaged: neither sector is valid */
   read(): number;
   close(): void;
 }
 
 /** The initial content of an ack file. */
-export function formatAckFile(marker: number): Buffer {
-  return Buffer.concat([encodeSector(marker), encodeSector(marker)]);
+export function formatAckFile(writeNumber: number): Buffer {
+  return Buffer.concat([encodeSector(writeNumber), encodeSector(writeNumber)]);
 }
 
 /** The higher number of the valid sectors. @throws StoreError damaged: neither is valid */
@@ -48,9 +48,9 @@ export class DiskAckFile implements AckFile {
     this.fd = openSync(path, 'r+');
   }
 
-  write(marker: number): void {
-    fillSector(this.sector, marker);
-    writeSync(this.fd, this.sector, 0, SECTOR_BYTES, sectorOffset(marker));
+  write(writeNumber: number): void {
+    fillSector(this.sector, writeNumber);
+    writeSync(this.fd, this.sector, 0, SECTOR_BYTES, sectorOffset(writeNumber));
   }
 
   read(): number {
@@ -72,8 +72,8 @@ export class MemoryAckFile implements AckFile {
     this.bytes = bytes;
   }
 
-  write(marker: number): void {
-    encodeSector(marker).copy(this.bytes, sectorOffset(marker));
+  write(writeNumber: number): void {
+    encodeSector(writeNumber).copy(this.bytes, sectorOffset(writeNumber));
   }
 
   read(): number {
@@ -84,18 +84,18 @@ export class MemoryAckFile implements AckFile {
 }
 
 /** Consecutive numbers go to different sectors, so a torn write leaves the previous number intact. */
-function sectorOffset(marker: number): number {
-  return (marker % 2) * SECTOR_BYTES;
+function sectorOffset(writeNumber: number): number {
+  return (writeNumber % 2) * SECTOR_BYTES;
 }
 
-function encodeSector(marker: number): Buffer {
-  return fillSector(Buffer.alloc(SECTOR_BYTES), marker);
+function encodeSector(writeNumber: number): Buffer {
+  return fillSector(Buffer.alloc(SECTOR_BYTES), writeNumber);
 }
 
-function fillSector(sector: Buffer, marker: number): Buffer {
+function fillSector(sector: Buffer, writeNumber: number): Buffer {
   sector.set(MAGIC);
   sector[MAGIC.length] = VERSION;
-  writeU53(sector, marker, NUMBER_OFFSET);
+  writeU53(sector, writeNumber, NUMBER_OFFSET);
   writeU32(sector, crc32Of(sector, 0, CRC_OFFSET), CRC_OFFSET);
   return sector;
 }

@@ -5,14 +5,15 @@
  * - one record per sealed segment;
  * - the head: one record with the promised ballot and how far the log is chosen and truncated;
  * - the replica's identity, and the cluster's configurations (sets of members);
- * - markers: each batch stores a numbered commit record that lists what it wrote, so that lost records are detected.
+ * - commit records: each batch stores a numbered commit record that lists what it wrote, so that lost records are
+ *   detected.
  *
- * A record's "owner" is the marker of the batch that last stored it: if batch 7 stores slot 3 and batch 9 stores it
- * again, marker 9 owns slot 3. `series` indexes the markers. Only the oldest marker can be deleted, and only when it
- * owns nothing, so old records are sometimes rewritten just to free it.
+ * A record's "owner" is the commit record of the batch that last stored it: if batch 7 stores slot 3 and batch 9 stores
+ * it again, commit record 9 owns slot 3. `series` indexes the commit records. Only the oldest commit record can be
+ * deleted, and only when it owns nothing, so old records are sometimes rewritten just to free it.
  */
 import type { Done } from '@kvd/log-core';
-import type { ConfigurationAt, Identity, MarkerNumber, Slot } from '@kvd/paxos';
+import type { ConfigurationAt, Identity, Slot, WriteNumber } from '@kvd/paxos';
 import { storedCrc } from '../bytes/record-envelope.js';
 import type { OrderedStore, StoreOp } from '../database/ordered-store.js';
 import { asStoreError, damaged } from '../errors.js';
@@ -20,39 +21,45 @@ import { checkedEntry, type LoadedLog } from './log-loader.js';
 import {
   CONFIGURATIONS_KEY,
   type DatabaseUpdate,
-  decodeMarkerRecord,
+  type CommitNumber,
+  decodeCommitRecord,
   encodeConfigurationsRecord,
   encodeEntryRecord,
   encodeHeadRecord,
   encodeIdentityRecord,
-  encodeMarkerRecord,
+  encodeCommitRecord,
   encodeSealedRecord,
   entryKey,
   HEAD_KEY,
   IDENTITY_KEY,
   lastWriteOf,
   type LogUpdate,
-  markerKey,
+  commitKey,
   recordsAfter,
   sealedKey,
   type StoredEntry,
   type StoredLogHead,
   type WalCheckpoint,
 } from './log-records.js';
-import type { MarkerSeries } from './marker-series.js';
+import type { CommitSeries } from './commit-series.js';
 import type { SealedTable } from './sealed-table.js';
 
-/** The identity and configurations are rewritten if they keep the oldest marker alive for more writes than this. */
+/**
+ * The identity and configurations are rewritten if they keep the oldest commit record alive for more writes than this.
+ */
 const METADATA_AGE_WRITES_MAX = 64;
-/** Number of markers allowed beyond two per entry. Above that, old entries are rewritten to free their markers. */
-const MARKERS_SLACK = 4096;
+/**
+ * Number of commit records allowed beyond two per entry. Above that, old entries are rewritten to free their commit
+ * records.
+ */
+const COMMITS_SLACK = 4096;
 
 export class LogDatabase {
   /** As of the last successful batch. */
   head: StoredLogHead;
   readonly sealed: SealedTable;
   /** Includes the batch in flight. */
-  readonly series: MarkerSeries;
+  readonly series: CommitSeries;
   private readonly identity: Identity;
   private configurations: readonly ConfigurationAt[];
 
@@ -74,8 +81,8 @@ export class LogDatabase {
     return this.series.slotCount;
   }
 
-  get lastWrite(): MarkerNumber {
-    return lastWriteOf({ marker: this.series.last, head: this.head });
+  get lastWrite(): WriteNumber {
+    return lastWriteOf({ commitNumber: this.series.last, head: this.head });
   }
 
   /** Atomic and synced. Only one may be in flight, and none may follow a failed one. */
@@ -96,23 +103,23 @@ export class LogDatabase {
     }
   }
 
-  /** Builds the database operations and the new head for a batch. Also adds the batch's marker to `series`. */
+  /** Builds the database operations and the new head for a batch. Also adds the batch's commit record to `series`. */
   private planWrite(
     batch: DatabaseUpdate,
     wal: WalCheckpoint | null,
   ): { readonly ops: readonly StoreOp[]; readonly head: StoredLogHead; readonly deletedCount: number } {
-    const markerNumber = this.series.last + 1;
+    const commitNumber = this.series.last + 1;
     const truncatedThrough = Math.max(batch.truncatedThrough ?? 0, this.head.truncatedThrough);
     const sealedThrough = Math.max(batch.sealed?.lastSlot ?? 0, this.head.sealedThrough);
     const deletedThrough = Math.max(truncatedThrough, sealedThrough);
     const ops: StoreOp[] = [];
-    const writeIdentity = this.shouldRewrite(this.series.identityOwner, markerNumber);
+    const writeIdentity = this.shouldRewrite(this.series.identityOwner, commitNumber);
     const writeConfigurations =
-      batch.configurations !== undefined || this.shouldRewrite(this.series.configurationsOwner, markerNumber);
+      batch.configurations !== undefined || this.shouldRewrite(this.series.configurationsOwner, commitNumber);
     this.configurations = batch.configurations ?? this.configurations;
 
     // The records of this write: entries, then the identity and configurations if needed.
-    const records = this.entryRecords(batch, markerNumber, deletedThrough);
+    const records = this.entryRecords(batch, commitNumber, deletedThrough);
     let checksum = 0;
     let lastSlot = this.head.lastSlot;
     for (const [slot, op] of records) {
@@ -121,78 +128,81 @@ export class LogDatabase {
       ops.push(op);
     }
     if (writeIdentity)
-      ops.push({ key: IDENTITY_KEY, value: encodeIdentityRecord(markerNumber, this.identity) });
+      ops.push({ key: IDENTITY_KEY, value: encodeIdentityRecord(commitNumber, this.identity) });
     if (writeConfigurations) {
       ops.push({
         key: CONFIGURATIONS_KEY,
-        value: encodeConfigurationsRecord(markerNumber, this.configurations),
+        value: encodeConfigurationsRecord(commitNumber, this.configurations),
       });
     }
 
     if (batch.sealed !== undefined)
       ops.push({
         key: sealedKey(batch.sealed.lastSlot),
-        value: encodeSealedRecord(markerNumber, batch.sealed),
+        value: encodeSealedRecord(commitNumber, batch.sealed),
       });
 
-    // The deletions: truncated segments, truncated and sealed entries, then the oldest markers if they own nothing.
+    // The deletions: truncated segments, truncated and sealed entries, then the oldest commit records if they own
+    // nothing.
     for (const { lastSlot: slot } of this.sealed.through(truncatedThrough))
       ops.push({ key: sealedKey(slot), value: null });
     const deletedCount = this.deleteEntries(deletedThrough, ops);
     const slots = [...records.keys()];
     this.series.add({ slots, identity: writeIdentity, configurations: writeConfigurations });
-    for (const dropped of this.series.dropUnusedOldest(markerNumber))
-      ops.push({ key: markerKey(dropped), value: null });
+    for (const dropped of this.series.dropUnusedOldest(commitNumber))
+      ops.push({ key: commitKey(dropped), value: null });
 
-    // Every write ends with the head and its marker. `installedThrough` is the slot of the last installed snapshot.
+    // Every write ends with the head and its commit record. `installedThrough` is the slot of the last installed
+    // snapshot.
     const promised = batch.promised ?? this.head.promised;
     const chosenThrough = Math.max(batch.chosenThrough ?? 0, this.head.chosenThrough);
-    const oldestMarker = this.series.oldest;
+    const oldestCommit = this.series.oldest;
     const installedThrough = Math.max(batch.installedThrough ?? 0, this.head.installedThrough);
     const head: StoredLogHead = {
       promised,
       chosenThrough,
       truncatedThrough,
       lastSlot,
-      oldestMarker,
+      oldestCommit,
       installedThrough,
       wal,
       historyThrough: Math.max(batch.historyThrough ?? 0, this.head.historyThrough),
       sealedThrough,
       salts: batch.salts ?? this.head.salts,
     };
-    const marker = {
+    const commit = {
       promised,
-      oldestMarker,
+      oldestCommit,
       slots,
       identity: writeIdentity,
       configurations: writeConfigurations,
       checksum,
     };
-    ops.push({ key: HEAD_KEY, value: encodeHeadRecord(markerNumber, head) });
-    ops.push({ key: markerKey(markerNumber), value: encodeMarkerRecord(markerNumber, marker) });
+    ops.push({ key: HEAD_KEY, value: encodeHeadRecord(commitNumber, head) });
+    ops.push({ key: commitKey(commitNumber), value: encodeCommitRecord(commitNumber, commit) });
     return { ops, head, deletedCount };
   }
 
-  /** The entries to write, each slot once: those of the batch, and old ones whose marker is to be removed. */
+  /** The entries to write, each slot once: those of the batch, and old ones whose commit record is to be removed. */
   private entryRecords(
     batch: LogUpdate,
-    markerNumber: MarkerNumber,
+    commitNumber: CommitNumber,
     deletedThrough: Slot,
   ): Map<Slot, StoreOp> {
     const records = new Map<Slot, StoreOp>();
     const add = (entry: StoredEntry): void => {
       if (entry.slot <= deletedThrough) return;
       const key = entryKey(entry.slot);
-      records.set(entry.slot, { key, value: encodeEntryRecord(markerNumber, key, entry) });
+      records.set(entry.slot, { key, value: encodeEntryRecord(commitNumber, key, entry) });
     };
     for (const entry of batch.entries) add(entry);
     const { oldest, slotCount } = this.series;
-    // If there are too many markers, rewrite the entries that the oldest marker owns, so that it can be deleted.
-    if (markerNumber - oldest <= MARKERS_SLACK + 2 * slotCount) return records;
-    const record = this.store.get(markerKey(oldest));
-    if (record === undefined) throw damaged(`marker ${oldest} is missing`);
-    for (const slot of decodeMarkerRecord(markerKey(oldest), record).slots) {
+    // If there are too many commit records, rewrite the entries that the oldest commit record owns, so that it can be
+    // deleted.
+    if (commitNumber - oldest <= COMMITS_SLACK + 2 * slotCount) return records;
+    const record = this.store.get(commitKey(oldest));
+    if (record === undefined) throw damaged(`commit record ${oldest} is missing`);
+    for (const slot of decodeCommitRecord(commitKey(oldest), record).slots) {
       if (this.series.ownerOf(slot) !== oldest || records.has(slot)) continue;
       const key = entryKey(slot);
       const value = this.store.get(key);
@@ -215,10 +225,10 @@ export class LogDatabase {
   }
 
   /**
-   * True if write `markerNumber` should rewrite the identity or configurations record, because the record's `owner` is
-   * the oldest marker and cannot be deleted otherwise. An `owner` of 0 means that the record does not exist.
+   * True if batch `commitNumber` should rewrite the identity or configurations record, because the record's `owner` is
+   * the oldest commit record and cannot be deleted otherwise. An `owner` of 0 means that the record does not exist.
    */
-  private shouldRewrite(owner: MarkerNumber, markerNumber: MarkerNumber): boolean {
-    return owner !== 0 && owner === this.series.oldest && markerNumber - owner > METADATA_AGE_WRITES_MAX;
+  private shouldRewrite(owner: CommitNumber, commitNumber: CommitNumber): boolean {
+    return owner !== 0 && owner === this.series.oldest && commitNumber - owner > METADATA_AGE_WRITES_MAX;
   }
 }

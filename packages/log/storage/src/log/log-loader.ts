@@ -6,16 +6,16 @@
  * - one record per sealed segment;
  * - the head: one record with the promised ballot and how far the log is chosen and truncated;
  * - the replica's identity, and the cluster's configurations (sets of members);
- * - markers: each write stores a numbered commit record that lists the records it wrote.
+ * - commit records: each batch stores a numbered commit record that lists the records it wrote.
  *
- * Every record carries the number of the marker that it was written with. The MarkerSeries is an index of the markers,
- * which tells each record's "owner": the last marker that lists it. Loading checks that no marker is missing, and that
- * each record it reads carries the number of its owner.
+ * Every record carries the number of the commit record that it was written with. The CommitSeries is an index of the
+ * commit records, which tells each record's "owner": the last commit record that lists it. Loading checks that no
+ * commit record is missing, and that each record it reads carries the number of its owner.
  */
 import {
   type Identity,
-  type LogEntry,
-  type MarkerNumber,
+  type SlotEntry,
+  type WriteNumber,
   type RecoveredLog,
   sameBallot,
   ZERO_BALLOT,
@@ -34,59 +34,60 @@ import {
   type StoredLogHead,
   IDENTITY_KEY,
   keyNumber,
-  MARKERS_END,
-  type LogMarker,
-  markerKey,
+  COMMITS_END,
+  type CommitNumber,
+  type CommitRecord,
+  commitKey,
   encodeHeadRecord,
   encodeIdentityRecord,
-  encodeMarkerRecord,
+  encodeCommitRecord,
   decodeConfigurationsRecord,
   decodeEntryRecord,
   decodeHeadRecord,
   decodeIdentityRecord,
-  decodeMarkerRecord,
+  decodeCommitRecord,
   decodeSealedRecord,
   recordsAfter,
   sealedKey,
 } from './log-records.js';
-import { MarkerSeries } from './marker-series.js';
+import { CommitSeries } from './commit-series.js';
 import { SealedTable } from './sealed-table.js';
 
 export interface LoadedLog {
   /** What the Paxos core needs to resume. */
   readonly recovered: RecoveredLog;
   readonly head: StoredLogHead;
-  readonly series: MarkerSeries;
+  readonly series: CommitSeries;
   readonly sealed: SealedTable;
 }
 
-const FIRST_MARKER = 1;
+const FIRST_COMMIT = 1;
 
 /** The database operations that initialize ("format") a new, empty log. */
 export function initialLogOps(identity: Identity): StoreOp[] {
-  const marker: LogMarker = {
+  const commit: CommitRecord = {
     promised: ZERO_BALLOT,
-    oldestMarker: FIRST_MARKER,
+    oldestCommit: FIRST_COMMIT,
     slots: [],
     identity: true,
     configurations: false,
     checksum: 0,
   };
   return [
-    { key: IDENTITY_KEY, value: encodeIdentityRecord(FIRST_MARKER, identity) },
-    { key: HEAD_KEY, value: encodeHeadRecord(FIRST_MARKER, emptyHead()) },
-    { key: markerKey(FIRST_MARKER), value: encodeMarkerRecord(FIRST_MARKER, marker) },
+    { key: IDENTITY_KEY, value: encodeIdentityRecord(FIRST_COMMIT, identity) },
+    { key: HEAD_KEY, value: encodeHeadRecord(FIRST_COMMIT, emptyHead()) },
+    { key: commitKey(FIRST_COMMIT), value: encodeCommitRecord(FIRST_COMMIT, commit) },
   ];
 }
 
 /** What loadLog returns after initialLogOps were written. */
 export function emptyLog(identity: Identity): LoadedLog {
-  const series = new MarkerSeries(FIRST_MARKER);
+  const series = new CommitSeries(FIRST_COMMIT);
   series.add({ slots: [], identity: true, configurations: false });
   const head = emptyHead();
   const recovered: RecoveredLog = {
     identity,
-    marker: FIRST_MARKER,
+    writeNumber: FIRST_COMMIT,
     promised: head.promised,
     chosenThrough: 0,
     truncatedThrough: 0,
@@ -96,20 +97,23 @@ export function emptyLog(identity: Identity): LoadedLog {
   return { recovered, head, series, sealed: new SealedTable() };
 }
 
-/** Loads a log whose WAL has been replayed. `onMarker` receives every marker, in order. Errors: StoreError damaged, or a disk error. */
+/**
+ * Loads a log whose WAL has been replayed. `onCommit` receives every commit record, in order. Errors: StoreError
+ * damaged, or a disk error.
+ */
 export function loadLog(
   store: OrderedStore,
   files: WalFiles,
   done: Done<LoadedLog | null>,
-  onMarker: (number: MarkerNumber, marker: LogMarker) => void = () => {},
+  onCommit: (number: CommitNumber, commit: CommitRecord) => void = () => {},
 ): void {
   const fail = (error: unknown): void => {
     const failure = error instanceof Error ? error : damaged(String(error));
     store.defer(() => done(failure, null));
   };
   try {
-    const { marker: last, head } = readHead(store);
-    readSeries(store, head, onMarker, (error, series) => {
+    const { commitNumber: last, head } = readHead(store);
+    readSeries(store, head, onCommit, (error, series) => {
       if (error !== null || series === null) return done(error, null);
       try {
         checkSeries(series, last, head);
@@ -119,7 +123,7 @@ export function loadLog(
           const { promised, chosenThrough, truncatedThrough, installedThrough } = head;
           const recovered = {
             identity,
-            marker: lastWriteOf({ marker: last, head }),
+            writeNumber: lastWriteOf({ commitNumber: last, head }),
             promised,
             chosenThrough,
             truncatedThrough,
@@ -140,7 +144,7 @@ export function loadLog(
   }
 }
 
-/** The head, with the number of the last marker. @throws StoreError damaged */
+/** The head, with the number of the last commit record. @throws StoreError damaged */
 export function readHead(store: OrderedStore): ReturnType<typeof decodeHeadRecord> {
   return decodeHeadRecord(requireRecord(store, HEAD_KEY, 'head'));
 }
@@ -150,21 +154,24 @@ export function readHead(store: OrderedStore): ReturnType<typeof decodeHeadRecor
  * the last acknowledged write, which is kept in a separate file (ack-file.ts).
  */
 export function lostTailError(
-  { recovered: { marker } }: LoadedLog,
-  acknowledged: MarkerNumber,
+  { recovered: { writeNumber } }: LoadedLog,
+  acknowledged: WriteNumber,
 ): Error | null {
-  return marker < acknowledged
-    ? damaged(`marker ${acknowledged} was acknowledged, but the log ends with ${marker}`)
+  return writeNumber < acknowledged
+    ? damaged(`write ${acknowledged} was acknowledged, but the log ends with ${writeNumber}`)
     : null;
 }
 
-/** Decodes a stored log entry. @throws StoreError damaged: it is not the version that the markers say is the latest */
-export function checkedEntry(series: MarkerSeries, [key, record]: Pair): StoredEntry {
-  const { marker, entry } = decodeEntryRecord(key, record);
+/**
+ * Decodes a stored log entry.
+ * @throws StoreError damaged: it is not the version that the commit records say is the latest
+ */
+export function checkedEntry(series: CommitSeries, [key, record]: Pair): StoredEntry {
+  const { commitNumber, entry } = decodeEntryRecord(key, record);
   const owner = series.ownerOf(entry.slot);
-  if (owner === undefined) throw damaged(`slot ${entry.slot} is in the log, but no marker lists it`);
-  if (marker !== owner)
-    throw damaged(`slot ${entry.slot} was last written by marker ${owner}, not ${marker}`);
+  if (owner === undefined) throw damaged(`slot ${entry.slot} is in the log, but no commit record lists it`);
+  if (commitNumber !== owner)
+    throw damaged(`slot ${entry.slot} was last written by commit record ${owner}, not ${commitNumber}`);
   return entry;
 }
 
@@ -174,7 +181,7 @@ function emptyHead(): StoredLogHead {
     chosenThrough: 0,
     truncatedThrough: 0,
     lastSlot: 0,
-    oldestMarker: FIRST_MARKER,
+    oldestCommit: FIRST_COMMIT,
     installedThrough: 0,
     wal: null,
     historyThrough: 0,
@@ -183,59 +190,65 @@ function emptyHead(): StoredLogHead {
   };
 }
 
-/** Reads all markers, and checks that their numbers have no gap and that the last marker agrees with the head. */
+/**
+ * Reads all commit records, and checks that their numbers have no gap and that the last commit record agrees with the
+ * head.
+ */
 function readSeries(
   store: OrderedStore,
   head: StoredLogHead,
-  onMarker: (number: MarkerNumber, marker: LogMarker) => void,
-  done: Done<MarkerSeries | null>,
+  onCommit: (number: CommitNumber, commit: CommitRecord) => void,
+  done: Done<CommitSeries | null>,
 ): void {
-  const series = new MarkerSeries(head.oldestMarker);
-  let last: LogMarker | null = null;
+  const series = new CommitSeries(head.oldestCommit);
+  let last: CommitRecord | null = null;
   const visit = ([key, record]: Pair): void => {
     const number = keyNumber(key);
     if (number !== series.last + 1)
-      throw damaged(`marker ${series.last + 1} is missing: found ${number} instead`);
-    last = decodeMarkerRecord(key, record);
+      throw damaged(`commit record ${series.last + 1} is missing: found ${number} instead`);
+    last = decodeCommitRecord(key, record);
     const slots = last.slots.filter((slot) => slot > recordsAfter(head));
     series.add({ slots, identity: last.identity, configurations: last.configurations });
-    onMarker(number, last);
+    onCommit(number, last);
   };
-  // Markers below `oldestMarker` were deleted. Skip them, because a LevelDB bug may have brought some back under an
-  // earlier release (misordered-versions.ts).
-  const range = { gte: markerKey(head.oldestMarker), lt: MARKERS_END };
+  // Commit records below `oldestCommit` were deleted. Skip them, because a LevelDB bug may have brought some back under
+  // an earlier release (misordered-versions.ts).
+  const range = { gte: commitKey(head.oldestCommit), lt: COMMITS_END };
   forEachPair(store.range(range), visit, (error) => {
     if (error !== null) return done(error, null);
-    if (last === null) return done(damaged('the log has no markers'), null);
-    const { promised, oldestMarker } = last;
-    if (oldestMarker !== head.oldestMarker || !sameBallot(promised, head.promised)) {
-      return done(damaged('the head and the last marker contradict each other'), null);
+    if (last === null) return done(damaged('the log has no commit records'), null);
+    const { promised, oldestCommit } = last;
+    if (oldestCommit !== head.oldestCommit || !sameBallot(promised, head.promised)) {
+      return done(damaged('the head and the last commit record contradict each other'), null);
     }
     done(null, series);
   });
 }
 
-function checkSeries(series: MarkerSeries, last: MarkerNumber, head: StoredLogHead): void {
+function checkSeries(series: CommitSeries, last: CommitNumber, head: StoredLogHead): void {
   if (series.last !== last)
-    throw damaged(`the head was written by marker ${last}, but the last marker is ${series.last}`);
+    throw damaged(
+      `the head was written by commit record ${last}, but the last commit record is ${series.last}`,
+    );
   for (let slot = recordsAfter(head) + 1; slot <= head.chosenThrough; slot += 1) {
-    if (series.ownerOf(slot) === undefined) throw damaged(`slot ${slot} is chosen, but no marker lists it`);
+    if (series.ownerOf(slot) === undefined)
+      throw damaged(`slot ${slot} is chosen, but no commit record lists it`);
   }
 }
 
 function readIdentityAndConfigurations(
   store: OrderedStore,
-  series: MarkerSeries,
+  series: CommitSeries,
 ): Pick<RecoveredLog, 'identity' | 'configurations'> {
   const identity = decodeIdentityRecord(requireRecord(store, IDENTITY_KEY, 'identity'));
-  if (identity.marker !== series.identityOwner)
+  if (identity.commitNumber !== series.identityOwner)
     throw damaged('the identity is not the one that was written last');
   // 0 means that no write has stored configurations yet.
   if (series.configurationsOwner === 0) return { identity: identity.identity, configurations: [] };
   const configurations = decodeConfigurationsRecord(
     requireRecord(store, CONFIGURATIONS_KEY, 'configurations'),
   );
-  if (configurations.marker !== series.configurationsOwner) {
+  if (configurations.commitNumber !== series.configurationsOwner) {
     throw damaged('the configurations are not the ones written last');
   }
   return { identity: identity.identity, configurations: configurations.configurations };
@@ -246,8 +259,8 @@ function readAccepted(
   store: OrderedStore,
   files: WalFiles,
   head: StoredLogHead,
-  series: MarkerSeries,
-  done: Done<readonly LogEntry[]>,
+  series: CommitSeries,
+  done: Done<readonly SlotEntry[]>,
 ): void {
   const accepted: StoredEntry[] = [];
   // checkSeries() has found every chosen slot.
@@ -259,11 +272,13 @@ function readAccepted(
       if (error !== null) return done(error, []);
       if (accepted.length !== expectedCount) {
         return done(
-          damaged(`the markers list ${expectedCount} accepted entries, but ${accepted.length} were found`),
+          damaged(
+            `the commit records list ${expectedCount} accepted entries, but ${accepted.length} were found`,
+          ),
           [],
         );
       }
-      let entries: readonly LogEntry[];
+      let entries: readonly SlotEntry[];
       try {
         entries = readEntriesSync(files, accepted);
       } catch (thrown) {

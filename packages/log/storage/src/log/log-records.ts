@@ -6,20 +6,21 @@
  *     e + slot   what was accepted in the slot, or a pointer to where the write-ahead log (WAL) has that
  *     h          the head: promised ballot, chosenThrough, truncatedThrough, the WAL's checkpoint; written with every batch
  *     i          identity: the replica's id and its incarnation (the id of its data directory)
- *     m + number marker of the write with this number: a commit record that lists what it wrote
+ *     m + number commit record of the batch with this number, which lists what the batch wrote
  *     s + slot   the sealed segment that ends with this slot. Its slots have no records of their own
  *
  * Each `encode…Record` function encodes a record and wraps it in an envelope with a checksum and the number of the
- * write (`marker`) that stores it (record-envelope.ts). Each `decode…Record` function verifies and decodes one. No I/O.
+ * batch (`commitNumber`) that stores it (record-envelope.ts). Each `decode…Record` function verifies and decodes one.
+ * No I/O.
  */
-import type { Ballot, ConfigurationAt, Identity, LogEntry, MarkerNumber, Persist, Slot } from '@kvd/paxos';
+import type { Ballot, ConfigurationAt, Identity, SlotEntry, Persist, Slot, WriteNumber } from '@kvd/paxos';
 import { bin, bool, encodeAs, list, optional, record, str, uint } from '@kvd/protocol/base';
 import {
   ballotCodec,
   decodeConfigurations,
-  decodeLogEntry,
+  decodeSlotEntry,
   encodeConfigurations,
-  encodeLogEntry,
+  encodeSlotEntry,
 } from '@kvd/log-core';
 import { numberKey, readU53 } from '../bytes/bytes.js';
 import { extendedRecord } from '../bytes/extended-record.js';
@@ -37,7 +38,7 @@ export const CONFIGURATIONS_KEY = Buffer.from('c');
 export const HEAD_KEY = Buffer.from('h');
 export const IDENTITY_KEY = Buffer.from('i');
 const ENTRY_PREFIX = 'e';
-const MARKER_PREFIX = 'm';
+const COMMIT_PREFIX = 'm';
 const SEALED_PREFIX = 's';
 
 export const entryKey = (slot: Slot): Buffer => numberKey(ENTRY_PREFIX, slot);
@@ -45,15 +46,15 @@ export const entriesFrom = (slot: Slot): KeyRange => ({
   gte: entryKey(slot),
   lt: entryKey(Number.MAX_SAFE_INTEGER),
 });
-export const markerKey = (marker: MarkerNumber): Buffer => numberKey(MARKER_PREFIX, marker);
-/** Comes after every marker key. */
-export const MARKERS_END = Buffer.from('n');
+export const commitKey = (commitNumber: CommitNumber): Buffer => numberKey(COMMIT_PREFIX, commitNumber);
+/** Comes after the key of every commit record. */
+export const COMMITS_END = Buffer.from('n');
 export const sealedKey = (lastSlot: Slot): Buffer => numberKey(SEALED_PREFIX, lastSlot);
-/** The slot or the marker number in a key. */
+/** The slot or the commit number in a key. */
 export const keyNumber = (key: Buffer): number => readU53(key, 1);
 
-/** More slots than one batch can write. A marker that lists more is corrupt. */
-const MARKER_SLOTS_MAX = 1_000_000;
+/** More slots than one batch can write. A commit record that lists more is corrupt. */
+const COMMIT_SLOTS_MAX = 1_000_000;
 /** An incarnation is 32 hex digits. */
 const INCARNATION_BYTES = 32;
 
@@ -84,7 +85,7 @@ export interface SealedSegment {
   readonly indexOffset: number;
 }
 
-export type StoredEntry = LogEntry | EntryPointer;
+export type StoredEntry = SlotEntry | EntryPointer;
 
 export const isPointer = (entry: StoredEntry): entry is EntryPointer => 'segment' in entry;
 
@@ -101,7 +102,7 @@ export interface DatabaseUpdate extends LogUpdate, Partial<Pick<StoredLogHead, '
 
 /** The database has the writes through `lastWrite`. The frame of the next one is at this position, or in a later segment. */
 export interface WalCheckpoint extends WalPosition {
-  readonly lastWrite: MarkerNumber;
+  readonly lastWrite: WriteNumber;
   /** The segments that are not sealed, in ascending order, with the highest slot in each. */
   readonly segments: readonly { readonly segment: number; readonly lastSlot: Slot }[];
 }
@@ -116,8 +117,8 @@ export interface StoredLogHead {
   readonly installedThrough: Slot;
   /** No entry has a higher slot. */
   readonly lastSlot: Slot;
-  /** The number of the oldest marker that is still stored. */
-  readonly oldestMarker: MarkerNumber;
+  /** The number of the oldest commit record that is still stored. */
+  readonly oldestCommit: CommitNumber;
   /** Null until the log uses the WAL. */
   readonly wal: WalCheckpoint | null;
   /** Paxos no longer needs the slots through this one. The later ones are votes. (L9) */
@@ -133,16 +134,28 @@ export function recordsAfter({ truncatedThrough, sealedThrough }: StoredLogHead)
   return Math.max(truncatedThrough, sealedThrough);
 }
 
-/** The number of the last write that the database has. Before the WAL is used, each write has a marker of its own. */
-export function lastWriteOf({ marker, head }: { marker: MarkerNumber; head: StoredLogHead }): MarkerNumber {
-  return head.wal?.lastWrite ?? marker;
+/**
+ * The number of the last write that the database has. Before the WAL is used, each write has a commit record of its
+ * own.
+ */
+export function lastWriteOf({
+  commitNumber,
+  head,
+}: {
+  commitNumber: CommitNumber;
+  head: StoredLogHead;
+}): WriteNumber {
+  return head.wal?.lastWrite ?? commitNumber;
 }
 
-/** The commit record of one write: lists what it wrote, apart from the head and the marker itself. */
-export interface LogMarker {
+/** Numbers the batches of the database. One batch holds many writes of the WAL, which have numbers of their own. */
+export type CommitNumber = number;
+
+/** The commit record of one batch: lists what it wrote, apart from the head and the commit record itself. */
+export interface CommitRecord {
   /** This field and the next repeat the head as of this write, so that loading can cross-check the two records. */
   readonly promised: Ballot;
-  readonly oldestMarker: MarkerNumber;
+  readonly oldestCommit: CommitNumber;
   /** The slots whose entries were written. */
   readonly slots: readonly Slot[];
   /** True if the identity record was written. */
@@ -185,7 +198,7 @@ const HEAD = extendedRecord(
     chosenThrough: uint('chosenThrough'),
     truncatedThrough: uint('cutThrough'),
     lastSlot: uint('last slot'),
-    oldestMarker: uint('oldest marker'),
+    oldestCommit: uint('oldest commit record'),
   },
   // A field that was added later. In older data directories (identity-file.ts), it defaults to `truncatedThrough`.
   { installedThrough: uint('installed through') },
@@ -216,13 +229,13 @@ const HEAD = extendedRecord(
   },
 );
 
-const MARKER = record<LogMarker>('marker', {
+const COMMIT = record<CommitRecord>('commitNumber', {
   promised: ballotCodec,
-  oldestMarker: uint('oldest marker'),
+  oldestCommit: uint('oldest commit record'),
   identity: bool('identity'),
   configurations: bool('configurations'),
   checksum: uint('checksum'),
-  slots: list('slots', MARKER_SLOTS_MAX, uint('slot')),
+  slots: list('slots', COMMIT_SLOTS_MAX, uint('slot')),
 });
 
 const IDENTITY = record<Identity>('identity', {
@@ -230,33 +243,34 @@ const IDENTITY = record<Identity>('identity', {
   incarnation: str('incarnation', INCARNATION_BYTES),
 });
 
-export function encodeHeadRecord(marker: MarkerNumber, head: StoredLogHead): Buffer {
-  return addChecksum(HEAD_KEY, marker, encodeAs(HEAD, head));
+export function encodeHeadRecord(commitNumber: CommitNumber, head: StoredLogHead): Buffer {
+  return addChecksum(HEAD_KEY, commitNumber, encodeAs(HEAD, head));
 }
 
 export function decodeHeadRecord(record: Buffer): {
-  readonly marker: MarkerNumber;
+  readonly commitNumber: CommitNumber;
   readonly head: StoredLogHead;
 } {
-  const { marker, body } = verifyChecksum(HEAD_KEY, record);
-  return { marker, head: decodeRecord(HEAD_KEY, body, HEAD) };
+  const { commitNumber, body } = verifyChecksum(HEAD_KEY, record);
+  return { commitNumber, head: decodeRecord(HEAD_KEY, body, HEAD) };
 }
 
-export function encodeMarkerRecord(number: MarkerNumber, marker: LogMarker): Buffer {
-  return addChecksum(markerKey(number), number, encodeAs(MARKER, marker));
+export function encodeCommitRecord(number: CommitNumber, commit: CommitRecord): Buffer {
+  return addChecksum(commitKey(number), number, encodeAs(COMMIT, commit));
 }
 
-export function decodeMarkerRecord(key: Buffer, record: Buffer): LogMarker {
-  const { marker, body } = verifyChecksum(key, record);
-  if (marker !== keyNumber(key)) throw damaged(`marker ${formatKey(key)} carries the number ${marker}`);
-  return decodeRecord(key, body, MARKER);
+export function decodeCommitRecord(key: Buffer, record: Buffer): CommitRecord {
+  const { commitNumber, body } = verifyChecksum(key, record);
+  if (commitNumber !== keyNumber(key))
+    throw damaged(`commit record ${formatKey(key)} carries the number ${commitNumber}`);
+  return decodeRecord(key, body, COMMIT);
 }
 
-export function encodeEntryRecord(marker: MarkerNumber, key: Buffer, entry: StoredEntry): Buffer {
-  if (!isPointer(entry)) return addChecksum(key, marker, encodeLogEntry(entry));
+export function encodeEntryRecord(commitNumber: CommitNumber, key: Buffer, entry: StoredEntry): Buffer {
+  if (!isPointer(entry)) return addChecksum(key, commitNumber, encodeSlotEntry(entry));
   return addChecksum(
     key,
-    marker,
+    commitNumber,
     entry.valueCrc === 0 ? encodeAs(POINTER, entry) : encodeAs(LONG_POINTER, entry),
   );
 }
@@ -264,50 +278,50 @@ export function encodeEntryRecord(marker: MarkerNumber, key: Buffer, entry: Stor
 export function decodeEntryRecord(
   key: Buffer,
   record: Buffer,
-): { readonly marker: MarkerNumber; readonly entry: StoredEntry } {
-  const { marker, body } = verifyChecksum(key, record);
+): { readonly commitNumber: CommitNumber; readonly entry: StoredEntry } {
+  const { commitNumber, body } = verifyChecksum(key, record);
   const entry = decodeStoredEntry(key, body);
   if (entry.slot !== keyNumber(key)) throw damaged(`entry ${formatKey(key)} contains slot ${entry.slot}`);
-  return { marker, entry };
+  return { commitNumber, entry };
 }
 
 function decodeStoredEntry(key: Buffer, body: Buffer): StoredEntry {
   if (body[0] === LONG_POINTER_FIRST_BYTE) return decodeRecord(key, body, LONG_POINTER);
   if (body[0] === POINTER_FIRST_BYTE) return { ...decodeRecord(key, body, POINTER), valueCrc: 0 };
-  return decodeBody(key, body, decodeLogEntry);
+  return decodeBody(key, body, decodeSlotEntry);
 }
 
-export function encodeSealedRecord(marker: MarkerNumber, sealed: SealedSegment): Buffer {
-  return addChecksum(sealedKey(sealed.lastSlot), marker, encodeAs(SEALED, sealed));
+export function encodeSealedRecord(commitNumber: CommitNumber, sealed: SealedSegment): Buffer {
+  return addChecksum(sealedKey(sealed.lastSlot), commitNumber, encodeAs(SEALED, sealed));
 }
 
 export function decodeSealedRecord(key: Buffer, record: Buffer): SealedSegment {
   return decodeRecord(key, verifyChecksum(key, record).body, SEALED);
 }
 
-export function encodeIdentityRecord(marker: MarkerNumber, identity: Identity): Buffer {
-  return addChecksum(IDENTITY_KEY, marker, encodeAs(IDENTITY, identity));
+export function encodeIdentityRecord(commitNumber: CommitNumber, identity: Identity): Buffer {
+  return addChecksum(IDENTITY_KEY, commitNumber, encodeAs(IDENTITY, identity));
 }
 
 export function decodeIdentityRecord(record: Buffer): {
-  readonly marker: MarkerNumber;
+  readonly commitNumber: CommitNumber;
   readonly identity: Identity;
 } {
-  const { marker, body } = verifyChecksum(IDENTITY_KEY, record);
-  return { marker, identity: decodeRecord(IDENTITY_KEY, body, IDENTITY) };
+  const { commitNumber, body } = verifyChecksum(IDENTITY_KEY, record);
+  return { commitNumber, identity: decodeRecord(IDENTITY_KEY, body, IDENTITY) };
 }
 
 export function encodeConfigurationsRecord(
-  marker: MarkerNumber,
+  commitNumber: CommitNumber,
   configurations: readonly ConfigurationAt[],
 ): Buffer {
-  return addChecksum(CONFIGURATIONS_KEY, marker, encodeConfigurations(configurations));
+  return addChecksum(CONFIGURATIONS_KEY, commitNumber, encodeConfigurations(configurations));
 }
 
 export function decodeConfigurationsRecord(record: Buffer): {
-  readonly marker: MarkerNumber;
+  readonly commitNumber: CommitNumber;
   readonly configurations: readonly ConfigurationAt[];
 } {
-  const { marker, body } = verifyChecksum(CONFIGURATIONS_KEY, record);
-  return { marker, configurations: decodeBody(CONFIGURATIONS_KEY, body, decodeConfigurations) };
+  const { commitNumber, body } = verifyChecksum(CONFIGURATIONS_KEY, record);
+  return { commitNumber, configurations: decodeBody(CONFIGURATIONS_KEY, body, decodeConfigurations) };
 }

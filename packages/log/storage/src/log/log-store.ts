@@ -10,8 +10,8 @@
  */
 import {
   clusterVersionOf,
-  type LogEntry,
-  type MarkerNumber,
+  type SlotEntry,
+  type WriteNumber,
   type Persist,
   type RecoveredLog,
   type Slot,
@@ -103,7 +103,7 @@ export class OrderedLogStore implements LogStore, LogHistory {
    * Why safe: the ack file is written between the sync and `done`. So if the log later loses its tail, that is
    *   detected, because the ack file refers to a write that is missing.
    */
-  write(batch: Persist, done: Done<MarkerNumber>): void {
+  write(batch: Persist, done: Done<WriteNumber>): void {
     if (this.writing) throw new Error('S1: another log write is still in flight');
     const { store, ackFile } = this.dependencies;
     if (this.failure !== null) {
@@ -122,11 +122,11 @@ export class OrderedLogStore implements LogStore, LogHistory {
       const { wal } = this;
       const usesWal = wal.database.head.wal !== null || supports(clusterVersion, 'wal-segments');
       wal.maySeal = supports(clusterVersion, 'sealed-segments');
-      const marker = wal.lastWrite + 1;
+      const writeNumber = wal.lastWrite + 1;
       const onSynced = (error: Error | null): void => {
         if (error !== null) return fail(error);
         try {
-          ackFile.write(marker);
+          ackFile.write(writeNumber);
         } catch (thrown) {
           return fail(thrown);
         }
@@ -135,7 +135,7 @@ export class OrderedLogStore implements LogStore, LogHistory {
           configurations: batch.configurations ?? this.durable.configurations,
         };
         this.onWriteEnd();
-        done(null, marker);
+        done(null, writeNumber);
       };
       this.truncationFloor = Math.max(this.truncationFloor, batch.truncatedThrough ?? 0);
       if (usesWal) wal.write(batch, onSynced);
@@ -146,7 +146,7 @@ export class OrderedLogStore implements LogStore, LogHistory {
   }
 
   /** See LogStore. Returns none if `fromSlot` is truncated. */
-  read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<LogEntry[]>): void {
+  read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<SlotEntry[]>): void {
     this.scan(fromSlot, throughSlot, bytesMax, (error, page) => {
       if (error !== null) return done(error, []);
       const [first] = page.damaged;
@@ -187,7 +187,7 @@ export class OrderedLogStore implements LogStore, LogHistory {
     return yield* scanLog({ store, files, sealed, recent: this.wal.recentEntries(), chosenThrough }, query);
   }
 
-  repair(copies: readonly LogEntry[], done: Done<void>): void {
+  repair(copies: readonly SlotEntry[], done: Done<void>): void {
     const failure = this.whyUnusable;
     if (failure === null)
       this.wal.repair(

@@ -1,6 +1,6 @@
 /** Reads the entries that pointers refer to from the segments of the write-ahead log. */
 import type { DamagedSlot, ScannedPage } from '@kvd/log-core';
-import type { LogEntry, Slot } from '@kvd/paxos';
+import type { SlotEntry, Slot } from '@kvd/paxos';
 import { type Coroutine, wait } from '../coroutines.js';
 import { isDamage } from '../errors.js';
 import { type EntryPointer, isPointer, type SealedSegment, type StoredEntry } from '../log/log-records.js';
@@ -43,21 +43,21 @@ class EntryRun implements ByteRange {
   }
 
   /** `bytes` are those of the whole run. @throws StoreError damaged */
-  entryAt(pointer: EntryPointer, bytes: Buffer): LogEntry {
+  entryAt(pointer: EntryPointer, bytes: Buffer): SlotEntry {
     const start = pointer.offset - this.start;
     return checkedEntryAt(pointer, bytes.subarray(start, start + pointer.length));
   }
 
   /** @throws StoreError */
-  readSync(files: WalFiles): LogEntry[] {
+  readSync(files: WalFiles): SlotEntry[] {
     const bytes = files.readSync(this.segment, this);
     return this.pointers.map((pointer) => this.entryAt(pointer, bytes));
   }
 }
 
 /** Replaces consecutive pointers by runs, and keeps the order. */
-function inRuns(entries: readonly StoredEntry[]): (LogEntry | EntryRun)[] {
-  const parts: (LogEntry | EntryRun)[] = [];
+function inRuns(entries: readonly StoredEntry[]): (SlotEntry | EntryRun)[] {
+  const parts: (SlotEntry | EntryRun)[] = [];
   for (const entry of entries) {
     const last = parts.at(-1);
     if (!isPointer(entry)) parts.push(entry);
@@ -67,7 +67,7 @@ function inRuns(entries: readonly StoredEntry[]): (LogEntry | EntryRun)[] {
 }
 
 /** @throws StoreError */
-export function readEntriesSync(files: WalFiles, entries: readonly StoredEntry[]): LogEntry[] {
+export function readEntriesSync(files: WalFiles, entries: readonly StoredEntry[]): SlotEntry[] {
   return inRuns(entries).flatMap((part) => (part instanceof EntryRun ? part.readSync(files) : part));
 }
 
@@ -76,7 +76,7 @@ export function* readEntries(
   files: WalFiles,
   stored: readonly StoredEntry[],
 ): Coroutine<Omit<ScannedPage, 'throughSlot'>> {
-  const entries: LogEntry[] = [];
+  const entries: SlotEntry[] = [];
   const damaged: DamagedSlot[] = [];
   const onDamage = ({ slot, valueCrc }: EntryPointer, error: unknown): void => {
     if (!isDamage(error)) throw error;

@@ -7,7 +7,7 @@
  *   damaged, and not torn. For the last write, the ack file is that proof (verify-log.ts).
  */
 import type { Done } from '@kvd/log-core';
-import type { MarkerNumber } from '@kvd/paxos';
+import type { WriteNumber } from '@kvd/paxos';
 import type { OrderedStore } from '../database/ordered-store.js';
 import { asStoreError, damaged, isDamage } from '../errors.js';
 import { LogDatabase } from '../log/log-database.js';
@@ -89,13 +89,13 @@ export class WalReplay {
   }
 
   /** The frames of the writes after `lastWrite`. @throws StoreError damaged */
-  completeFrames(head: StoredLogHead, lastWrite: MarkerNumber): Frame[] {
+  completeFrames(head: StoredLogHead, lastWrite: WriteNumber): Frame[] {
     return [...this.framesAfter(head, lastWrite)];
   }
 
   protected *framesAfter(
     { wal: checkpoint, salts }: StoredLogHead,
-    lastWrite: MarkerNumber,
+    lastWrite: WriteNumber,
   ): Generator<Frame> {
     const existing = this.files.list();
     const listed = new Set(checkpoint?.segments.map(({ segment }) => segment));
@@ -137,7 +137,7 @@ export class WalReplay {
 
 /** Replays the writes before the first damaged one. The log is then as it once was, so it may be read, but must not vote. */
 export class PartialWalReplay extends WalReplay {
-  override completeFrames(head: StoredLogHead, lastWrite: MarkerNumber): Frame[] {
+  override completeFrames(head: StoredLogHead, lastWrite: WriteNumber): Frame[] {
     const frames: Frame[] = [];
     try {
       for (const frame of this.framesAfter(head, lastWrite)) frames.push(frame);

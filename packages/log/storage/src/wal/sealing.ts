@@ -5,7 +5,7 @@
  * Rule: only bytes to which nothing points are written, and they are synced before the database refers to them. (L11)
  * Why safe: until that batch, the old pointers lead to their old bytes, so a power failure loses only this work.
  */
-import type { LogEntry, Slot } from '@kvd/paxos';
+import type { SlotEntry, Slot } from '@kvd/paxos';
 import { type Coroutine, nextPairs, wait, withReaders } from '../coroutines.js';
 import type { RangeReader } from '../database/ordered-store.js';
 import { damaged, StoreError } from '../errors.js';
@@ -69,7 +69,7 @@ export function* rewriteSegment(
   files: WalFiles,
   sealed: SealedSegment,
   truncatedThrough: Slot,
-  copies: readonly LogEntry[],
+  copies: readonly SlotEntry[],
   unused: SegmentNumber,
 ): Coroutine<SealedSegment> {
   const fromSlot = Math.max(sealed.firstSlot, truncatedThrough + 1);
@@ -88,7 +88,7 @@ export function* rewriteSegment(
   throw new StoreError('io', `reads of segment ${sealed.segment} fail intermittently`);
 }
 
-function* readIntact(files: WalFiles, pointers: readonly EntryPointer[]): Coroutine<readonly LogEntry[]> {
+function* readIntact(files: WalFiles, pointers: readonly EntryPointer[]): Coroutine<readonly SlotEntry[]> {
   const present = pointers.filter(({ length }) => length > 0);
   return (yield* readEntries(files, present)).entries;
 }

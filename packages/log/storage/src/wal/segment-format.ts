@@ -16,8 +16,8 @@
  * The salt is random, and different in each segment. So a reader can search for the frames that follow a damaged one: no
  * user's value, and no leftover of a deleted file, looks like a frame.
  */
-import { ballotCodec, checksumOfValue, configurationsCodec, logEntryCodec } from '@kvd/log-core';
-import type { LogEntry, MarkerNumber, Persist } from '@kvd/paxos';
+import { ballotCodec, checksumOfValue, configurationsCodec, slotEntryCodec } from '@kvd/log-core';
+import type { SlotEntry, WriteNumber, Persist } from '@kvd/paxos';
 import { decodeAs, encodeAs, MsgpackReader, optional, record, uint } from '@kvd/protocol/base';
 import { readU53, U53_BYTES, writeU32, writeU53 } from '../bytes/bytes.js';
 import { combineCrc32, crc32Of } from '../bytes/crc32.js';
@@ -77,10 +77,10 @@ export interface EncodedEntry extends Pick<EntryPointer, 'crc' | 'valueCrc'> {
   readonly body: Uint8Array;
 }
 
-export function encodeEntry({ slot, ballot, value, chosen }: LogEntry): EncodedEntry {
+export function encodeEntry({ slot, ballot, value, chosen }: SlotEntry): EncodedEntry {
   const valueCrc = checksumOfValue(value);
   const isBatch = value.type === 'batch';
-  const head = encodeAs(logEntryCodec, { slot, ballot, value: isBatch ? EMPTY_BATCH : value, chosen });
+  const head = encodeAs(slotEntryCodec, { slot, ballot, value: isBatch ? EMPTY_BATCH : value, chosen });
   const body = isBatch ? value.bytes : EMPTY_BATCH.bytes;
   const crc = isBatch ? combineCrc32(crc32Of(head), valueCrc, body.length) : crc32Of(head);
   return { head, body, crc, valueCrc };
@@ -92,7 +92,7 @@ export class FrameEncoder {
 
   /** `isPadded` is for a log that releases before 0.9.0 must be able to read. */
   encode(
-    number: MarkerNumber,
+    number: WriteNumber,
     batch: Persist,
     { segment, offset }: WalPosition,
     salt: Buffer,
@@ -161,7 +161,7 @@ export class FrameEncoder {
 
 /** A frame whose first part is intact. */
 export interface Frame {
-  readonly number: MarkerNumber;
+  readonly number: WriteNumber;
   /** Has only the entries that are intact. */
   readonly update: LogUpdate<EntryPointer>;
   readonly isComplete: boolean;
@@ -216,15 +216,15 @@ function decodeFrame(bytes: Buffer, { segment, offset }: WalPosition): Frame | n
 }
 
 /** `bytes` were read where `pointer` points. The entry's batch is a view of them. @throws StoreError damaged */
-export function checkedEntryAt({ slot, segment, length, crc }: EntryPointer, bytes: Buffer): LogEntry {
+export function checkedEntryAt({ slot, segment, length, crc }: EntryPointer, bytes: Buffer): SlotEntry {
   const entry = length > 0 && bytes.length === length && crc32Of(bytes) === crc ? decodeEntry(bytes) : null;
   if (entry?.slot !== slot) throw damaged(`slot ${slot} in WAL segment ${segment} fails its checksum`);
   return entry;
 }
 
-function decodeEntry(bytes: Buffer): LogEntry {
+function decodeEntry(bytes: Buffer): SlotEntry {
   const reader = new MsgpackReader(bytes);
-  const entry = logEntryCodec.read(reader);
+  const entry = slotEntryCodec.read(reader);
   if (entry.value.type !== 'batch') return entry;
   const batch = new Uint8Array(bytes.buffer, bytes.byteOffset + reader.offset, reader.remaining);
   return { ...entry, value: { type: 'batch', bytes: batch } };

@@ -9,7 +9,7 @@
  *   its writes end.
  */
 import type { Done } from '@kvd/log-core';
-import type { LogEntry, MarkerNumber, Persist, Slot } from '@kvd/paxos';
+import type { SlotEntry, WriteNumber, Persist, Slot } from '@kvd/paxos';
 import { type Coroutine, run, runInSerialQueue, wait } from '../coroutines.js';
 import { SerialQueue } from '../database/serial-queue.js';
 import { asStoreError, StoreError } from '../errors.js';
@@ -46,7 +46,7 @@ interface OpenSegment extends WalPosition {
 }
 
 export class WriteAheadLog {
-  lastWrite: MarkerNumber;
+  lastWrite: WriteNumber;
   /** The first failure. No write or checkpoint follows it. */
   failure: Error | null = null;
   /** False while the log must remain readable by release 0.8.0: frames are padded, and nothing is history. (L8) */
@@ -105,7 +105,7 @@ export class WriteAheadLog {
   }
 
   /** See LogHistory. */
-  repair(copies: readonly LogEntry[], done: Done<void>): void {
+  repair(copies: readonly SlotEntry[], done: Done<void>): void {
     this.enqueue(this.storeCopies(copies), done);
   }
 
@@ -267,7 +267,7 @@ export class WriteAheadLog {
   }
 
   /** Writes a checkpoint, and has the files deleted that it no longer lists. */
-  *commit(update: DatabaseUpdate, lastWrite: MarkerNumber, { segment, offset }: WalPosition): Coroutine {
+  *commit(update: DatabaseUpdate, lastWrite: WriteNumber, { segment, offset }: WalPosition): Coroutine {
     const { database, segments } = this;
     const { head, sealed } = database;
     const truncatedThrough = Math.max(head.truncatedThrough, update.truncatedThrough ?? 0);
@@ -339,7 +339,7 @@ export class WriteAheadLog {
    * Rule: a repair stores no slot that is truncated. (L13)
    * Why safe: a purge follows its truncation in this queue, so it finds any copy that was stored before.
    */
-  private *storeCopies(copies: readonly LogEntry[]): Coroutine {
+  private *storeCopies(copies: readonly SlotEntry[]): Coroutine {
     const { database, files } = this;
     // No replay may meet the damaged frames, and no later checkpoint may point to them.
     yield* this.checkpoint();

@@ -1,5 +1,5 @@
 /** The acceptor's log, in memory and on LevelDB: what it persists, truncates and rejects, and how it fails. */
-import type { Configuration, LogEntry, Persist, RecoveredLog } from '@kvd/paxos';
+import type { Configuration, SlotEntry, Persist, RecoveredLog } from '@kvd/paxos';
 import type { Done } from '@kvd/log-core';
 import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -11,7 +11,7 @@ import { OrderedLogStore } from '../../src/log/log-store.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
 import { initialLogOps, emptyLog, type LoadedLog, loadLog } from '../../src/log/log-loader.js';
 import { MemoryWalFiles } from '../../src/wal/memory-wal-files.js';
-import { entryKey, markerKey } from '../../src/log/log-records.js';
+import { entryKey, commitKey } from '../../src/log/log-records.js';
 import { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from '../../src/log/ack-file.js';
 import {
   BALLOT,
@@ -69,9 +69,9 @@ const reload = (log: OrderedLogStore): Promise<RecoveredLog> =>
   call<RecoveredLog>((done) => log.reload(done));
 const verify = ({ store, side }: Rig): Promise<void> =>
   call<void>((done) => verifyLogPart(store, side, new MemoryWalFiles(), done));
-const read = (log: OrderedLogStore, from: number, through: number, bytesMax = 1e6): Promise<LogEntry[]> =>
-  call<LogEntry[]>((done) => log.read(from, through, bytesMax, done));
-const slotsOf = (entries: readonly LogEntry[]): number[] => entries.map(({ slot }) => slot);
+const read = (log: OrderedLogStore, from: number, through: number, bytesMax = 1e6): Promise<SlotEntry[]> =>
+  call<SlotEntry[]>((done) => log.read(from, through, bytesMax, done));
+const slotsOf = (entries: readonly SlotEntry[]): number[] => entries.map(({ slot }) => slot);
 
 function configuration(replaces: number): Configuration {
   const members = [{ ...IDENTITY, role: 'voter' as const, address: 'a:1' }];
@@ -83,7 +83,7 @@ for (const kind of KINDS) {
     const { log } = await rig(t, kind);
     t.match(log.recovered, {
       identity: IDENTITY,
-      marker: 1,
+      writeNumber: 1,
       chosenThrough: 0,
       accepted: [],
       configurations: [],
@@ -94,9 +94,9 @@ for (const kind of KINDS) {
     );
     const configurations = [{ slot: 1, configuration: configuration(0) }];
     const higher = { counter: 9, replicaId: 2, incarnation: 'cd'.repeat(16) };
-    const noop: LogEntry = { slot: 2, ballot: higher, value: { type: 'noop' }, chosen: true };
+    const noop: SlotEntry = { slot: 2, ballot: higher, value: { type: 'noop' }, chosen: true };
     t.equal(await write(log, persist([noop], { promised: higher, chosenThrough: 2, configurations })), 3);
-    const initialMembers: LogEntry = {
+    const initialMembers: SlotEntry = {
       ...noop,
       slot: 5,
       value: { type: 'configuration', configuration: configuration(1) },
@@ -106,7 +106,7 @@ for (const kind of KINDS) {
     const recovered = await reload(log);
     t.match(recovered, {
       identity: IDENTITY,
-      marker: 4,
+      writeNumber: 4,
       promised: higher,
       chosenThrough: 2,
       truncatedThrough: 0,
@@ -144,9 +144,9 @@ for (const kind of KINDS) {
     const parts = await rig(t, kind);
     const { log } = parts;
     const model = new Map<number, string>();
-    let [chosen, cut, last, markers] = [0, 0, 0, 1];
+    let [chosen, cut, last, writes] = [0, 0, 0, 1];
     for (let step = 0; step < 300; step += 1) {
-      const entries: LogEntry[] = [];
+      const entries: SlotEntry[] = [];
       for (let i = pick(6); i > 0; i -= 1) {
         const slot = chosen + 1 + pick(20);
         const content = `${slot}.${step}.${i}`;
@@ -158,16 +158,16 @@ for (const kind of KINDS) {
       if (pick(10) === 0) cut = Math.max(cut, chosen - pick(10));
       for (const slot of model.keys()) if (slot <= cut) model.delete(slot);
       const more = pick(8) === 0 ? { promised: { ...BALLOT, counter: step } } : {};
-      markers += 1;
-      const marker = await write(
+      writes += 1;
+      const writeNumber = await write(
         log,
         persist(entries, { ...more, chosenThrough: chosen, truncatedThrough: cut }),
       );
-      if (marker !== markers) t.fail(`step ${step} wrote marker ${marker}, not ${markers}`);
+      if (writeNumber !== writes) t.fail(`step ${step} has write number ${writeNumber}, not ${writes}`);
       if (step % 50 !== 49) continue;
       await verify(parts);
       const recovered = await reload(log);
-      t.match(recovered, { chosenThrough: chosen, truncatedThrough: cut, marker: markers });
+      t.match(recovered, { chosenThrough: chosen, truncatedThrough: cut, writeNumber: writes });
       const kept = [...model.keys()].sort((a, b) => a - b);
       t.same(
         slotsOf(recovered.accepted),
@@ -199,20 +199,20 @@ test('a snapshot far ahead removes all earlier entries', async (t) => {
   t.same(slotsOf(recovered.accepted), [1_000_001]);
 });
 
-test('old markers are removed even when no entries are truncated', async (t) => {
+test('old commit records are removed even when no entries are truncated', async (t) => {
   const parts = memoryRig();
   const { log, content } = parts;
-  const markers = (): number => content.keys().filter((key) => key[0] === markerKey(1)[0]).length;
+  const commits = (): number => content.keys().filter((key) => key[0] === commitKey(1)[0]).length;
   for (let slot = 1; slot <= 500; slot += 1) {
     const truncatedThrough = slot % 100 === 0 ? slot - 10 : 0;
     await write(log, persist([entry(slot, 'x')], { chosenThrough: slot, truncatedThrough }));
   }
-  t.ok(markers() < 150, `${markers()} markers are kept`);
+  t.ok(commits() < 150, `${commits()} commit records are kept`);
   await verify(parts);
   // Write only promises, while an old entry remains in the log.
   for (let counter = 1; counter <= 5000; counter += 1)
     await write(log, persist([], { promised: { ...BALLOT, counter } }));
-  t.ok(markers() < 4500, `${markers()} markers are kept`);
+  t.ok(commits() < 4500, `${commits()} commit records are kept`);
   await verify(parts);
   t.same(slotsOf(await read(log, 491, 500)).length, 10);
 });
@@ -221,7 +221,7 @@ test('truncated entries that were resurrected are ignored', async (t) => {
   const parts = memoryRig();
   const { log, content } = parts;
   await write(log, persist([entry(1, 'one'), entry(2, 'two')]));
-  const old = [entryKey(1), markerKey(1)].map((key) => ({ key, value: content.get(key) ?? null }));
+  const old = [entryKey(1), commitKey(1)].map((key) => ({ key, value: content.get(key) ?? null }));
   for (let slot = 3; slot <= 300; slot += 1)
     await write(log, persist([entry(slot, 'x')], { chosenThrough: slot, truncatedThrough: slot - 10 }));
   for (const { key } of old) t.equal(content.get(key), undefined, 'it was deleted');
@@ -362,11 +362,11 @@ test('a chosen entry that is damaged or missing is an error, not the end of the 
 test('verification detects every kind of data loss', async (t) => {
   const damages: Record<string, (content: MemoryContent) => void> = {
     'a lost tail': (content) => content.loseTail(1),
-    'a marker gone': (content) => content.drop(markerKey(4)),
+    'a commit record gone': (content) => content.drop(commitKey(4)),
     'an entry gone': (content) => content.drop(entryKey(3)),
     'the last entry gone': (content) => content.drop(entryKey(6)),
     'an entry damaged': (content) => content.corrupt(entryKey(2), 3),
-    'a marker damaged': (content) => content.corrupt(markerKey(5), 20),
+    'a commit record damaged': (content) => content.corrupt(commitKey(5), 20),
     'the head damaged': (content) => content.corrupt(Buffer.from('h'), 20),
     'the head gone': (content) => content.drop(Buffer.from('h')),
     'the identity gone': (content) => content.drop(Buffer.from('i')),
@@ -392,12 +392,12 @@ test('an entry overwritten by an older version of itself is detected', async (t)
   await write(parts.log, persist([entry(1, 'new')]));
   await verify(parts);
   parts.content.apply([{ key: entryKey(1), value: old ?? null }]);
-  await t.rejects(verify(parts), /slot 1 was last written by marker 3, not 2/);
+  await t.rejects(verify(parts), /slot 1 was last written by commit record 3, not 2/);
 });
 
 test('the ack file survives one torn sector, but not two', (t) => {
   const side = new MemoryAckFile(formatAckFile(1));
-  for (const marker of [2, 3, 4]) side.write(marker);
+  for (const writeNumber of [2, 3, 4]) side.write(writeNumber);
   t.equal(side.read(), 4);
   side.bytes.fill(0x55, 0, 100);
   t.equal(side.read(), 3, 'the number before');

@@ -129,7 +129,7 @@ test('what was acknowledged can be read, and what was purged is gone, wherever t
         tasks.length = 0;
         crashes += 1;
         opened = await open();
-        const isKept = opened.log.recovered.marker === number;
+        const isKept = opened.log.recovered.writeNumber === number;
         if (opened.repairNotices.length > 0 || (isAcknowledged && !isKept))
           return void t.fail(
             `seed ${seed}, step ${step}: write ${number} is lost: ${opened.repairNotices.join()}`,

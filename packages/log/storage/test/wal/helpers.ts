@@ -1,7 +1,7 @@
 /** Writes and reads the log of an open data directory. */
 import { readFileSync, writeFileSync } from 'node:fs';
 import { type OpenedDirectory, openDirectory } from '@kvd/data-directory';
-import type { LogEntry, Persist } from '@kvd/paxos';
+import type { SlotEntry, Persist } from '@kvd/paxos';
 import { versionOf } from '@kvd/protocol';
 import { BALLOT, batch, call, entry, persist, put, text } from '../../../../store/state/test/helpers.js';
 
@@ -15,14 +15,14 @@ export const read = (
   from: number,
   through: number,
   bytesMax = 1e9,
-): Promise<LogEntry[]> => call<LogEntry[]>((done) => log.read(from, through, bytesMax, done));
+): Promise<SlotEntry[]> => call<SlotEntry[]>((done) => log.read(from, through, bytesMax, done));
 /** A read may stop early, as at the end of a sealed segment. */
-export async function readAll(opened: OpenedDirectory, from: number, through: number): Promise<LogEntry[]> {
+export async function readAll(opened: OpenedDirectory, from: number, through: number): Promise<SlotEntry[]> {
   const entries = await read(opened, from, through);
   return entries.length === 0 ? [] : [...entries, ...(await readAll(opened, from + entries.length, through))];
 }
 
-export const contents = (entries: readonly LogEntry[]): string[] =>
+export const contents = (entries: readonly SlotEntry[]): string[] =>
   entries.map(({ value }) => (value.type === 'batch' ? text(value.bytes) : value.type));
 
 /** The write of an initial configuration with the given cluster version, in slot 1. */

@@ -1,5 +1,5 @@
 /** The write-ahead log (WAL) in real data directories: when it is used, how startup replays it, and how recovery reads it. */
-import type { LogEntry } from '@kvd/paxos';
+import type { SlotEntry } from '@kvd/paxos';
 import {
   cpSync,
   existsSync,
@@ -86,7 +86,7 @@ test('a torn last write is dropped if it was not acknowledged, and nothing is ap
     flip(path, sector);
     setAckFile(path, 4);
     const opened = await openDirectory(path, REQUEST);
-    t.same([opened.repairNotices, opened.log.recovered.marker], [[], 4]);
+    t.same([opened.repairNotices, opened.log.recovered.writeNumber], [[], 4]);
     const before = readFileSync(fileOf(path));
     t.equal(await write(opened, persist([entry(4, 'd')])), 5);
     t.equal(await write(opened, persist([entry(5, 'e')])), 6);
@@ -97,11 +97,11 @@ test('a torn last write is dropped if it was not acknowledged, and nothing is ap
 });
 
 const DAMAGES: readonly (readonly [string, (path: string) => unknown, RegExp])[] = [
-  ['a bit flips in the last write', (path) => flip(path, 4), /marker 5 was acknowledged/],
+  ['a bit flips in the last write', (path) => flip(path, 4), /write 5 was acknowledged/],
   [
     'the segment is cut short',
     (path) => truncateSync(fileOf(path), 3 * SECTOR_BYTES),
-    /marker 5 was acknowledged/,
+    /write 5 was acknowledged/,
   ],
   [
     'a bit flips in an earlier write, and the ack file is behind',
@@ -218,7 +218,7 @@ test('without a log head, salvage does not overwrite a later vote with one from 
   const store = await LevelStore.open(join(path, 'log'), levelDbOptions('log'));
   await call<void>((done) => store.batch([{ key: HEAD_KEY, value: Buffer.from('damaged') }], done));
   store.batch = () => t.fail('a damaged database may refuse writes');
-  const found: LogEntry[] = [];
+  const found: SlotEntry[] = [];
   await call((done) => salvageLog(store, filesOf(path), 2, (each) => found.push(each), done));
   t.same(contents(found), ['later', 'a', 'only in the WAL']);
   await call<void>((done) => store.close(done));

@@ -34,12 +34,12 @@ export class SlowLog implements LogStore {
   }
 
   write(batch: Persist, done: Done<number>): void {
-    this.#log.write(batch, (error, marker) => {
-      if (this.#delayMs === 0) return done(error, marker);
+    this.#log.write(batch, (error, writeNumber) => {
+      if (this.#delayMs === 0) return done(error, writeNumber);
       const release = (): void => {
         timer.cancel();
         this.#release = null;
-        done(error, marker);
+        done(error, writeNumber);
       };
       const timer = this.#clock.after(this.#delayMs, release);
       this.#release = release;

@@ -8,14 +8,14 @@ import type { ReplicaApi, ReplicaStatus } from '@kvd/store-service';
 import type { Clock } from '@kvd/host';
 import { HourStats, type HourJson, type HourRow, type HourSources, ROWS_PER_HOUR } from './hour-stats.js';
 import { ScatterGather } from './scatter-gather.js';
-import type { Leadership } from './step-recorder.js';
+import type { KnownLeader } from './step-recorder.js';
 import { type Incident, IncidentHistory } from './incident-history.js';
 
 interface HourStatsCollectorSources extends HourSources {
   readonly replica: Pick<ReplicaApi, 'status' | 'sendToHost' | 'slowMs'>;
   readonly clock: Clock;
   /** The current leader, and why it started its election. */
-  readonly leadership: () => Leadership;
+  readonly leadership: () => KnownLeader;
   readonly isDiskFull: () => boolean;
 }
 

@@ -3,7 +3,7 @@
  * of client commands. The summaries omit the values that the commands write.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { formatBallot, type LogEntry } from '@kvd/paxos';
+import { formatBallot, type SlotEntry } from '@kvd/paxos';
 import { commandSummary, type JsonFields } from '@kvd/protocol';
 import { decodeBatch, type LeaderBallot, type LogStore } from '@kvd/log-core';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
@@ -99,7 +99,7 @@ export class SlotReader {
   }
 
   /** Reads one page at a time, so that requests are served in between. */
-  async *#entries(fromSlot: number, throughSlot: number): AsyncGenerator<LogEntry> {
+  async *#entries(fromSlot: number, throughSlot: number): AsyncGenerator<SlotEntry> {
     for (let nextSlot = fromSlot; nextSlot <= throughSlot; ) {
       const page = await readLog(this.#log, nextSlot, throughSlot, PAGE_BYTES);
       if (page.length === 0) return;

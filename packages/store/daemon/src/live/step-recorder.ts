@@ -34,7 +34,7 @@ interface RecordedSteps {
   readonly lost: number;
 }
 
-export interface Leadership {
+export interface KnownLeader {
   /** 0 if no leader is known. */
   readonly leader: number;
   /** When this replica learned of the leader, in ms since 1970. */
@@ -47,7 +47,7 @@ export class StepRecorder implements KvRecorder {
   /** Set by live-hub.ts while a client is watching. */
   isRecording = false;
   readonly times = new SlotTimes();
-  leadership: Leadership = { leader: 0, since: 0, why: '' };
+  leadership: KnownLeader = { leader: 0, since: 0, why: '' };
   readonly #replicaId: number;
   readonly #nowMs: () => number;
   readonly #onNewSteps: () => void;

@@ -1,5 +1,5 @@
 /** A promise-based read of the replicated log. */
-import type { LogEntry, Slot } from '@kvd/paxos';
+import type { SlotEntry, Slot } from '@kvd/paxos';
 import type { LogStore } from '@kvd/log-core';
 import { asPromise } from '@kvd/storage';
 
@@ -9,6 +9,6 @@ export function readLog(
   from: Slot,
   through: Slot,
   bytesMax: number,
-): Promise<readonly LogEntry[]> {
+): Promise<readonly SlotEntry[]> {
   return asPromise((done) => log.read(from, through, bytesMax, done));
 }

@@ -176,13 +176,13 @@ function recordWithValue(key: Buffer, record: Buffer, { records, values }: Damag
 
 /**
  * Whether the record should replace `existing`, which the target already has. User keys are compared by modRevision,
- * and other records by `marker`, the number of the flush that wrote them.
+ * and other records by `commitNumber`, the number of the flush that wrote them.
  */
 function isNewer({ key, value }: ExtractedRecord, existing: Buffer | undefined): boolean {
   if (existing === undefined) return true;
   // The placeholder for a damaged record is empty, and has no version to compare.
   if (value.length === 0) return false;
   const versionOf = (record: Buffer): number =>
-    isUserKey(key) ? modRevisionOf(record) : verifyChecksum(checksummedKey(key), record).marker;
+    isUserKey(key) ? modRevisionOf(record) : verifyChecksum(checksummedKey(key), record).commitNumber;
   return versionOf(value) > versionOf(existing);
 }

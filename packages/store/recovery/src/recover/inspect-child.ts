@@ -4,8 +4,8 @@
  * unresponsive, the step is retried until the disk responds. LevelDB may crash the child on a corrupt table, in which
  * case its output so far is used. If anything else terminates the child, it is restarted.
  */
-import type { LogEntry, Slot } from '@kvd/paxos';
-import { decodeConfigurations, decodeLogEntry } from '@kvd/log-core';
+import type { SlotEntry, Slot } from '@kvd/paxos';
+import { decodeConfigurations, decodeSlotEntry } from '@kvd/log-core';
 import { setTimeout } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { asStoreError } from '@kvd/storage';
@@ -59,10 +59,10 @@ export async function salvageCopy(
   copy: string,
   fromSlot: Slot,
   waitOptions: DiskWaitOptions,
-): Promise<SalvagedLog & { readonly accepted: readonly LogEntry[] }> {
+): Promise<SalvagedLog & { readonly accepted: readonly SlotEntry[] }> {
   const messages = await runChild([copy, 'salvage', String(fromSlot)], waitOptions);
   const accepted = messages.flatMap(({ entry }) =>
-    entry === undefined ? [] : [decodeLogEntry(Buffer.from(entry, 'base64'))],
+    entry === undefined ? [] : [decodeSlotEntry(Buffer.from(entry, 'base64'))],
   );
   const log = messages.find((childMessage) => childMessage.log !== undefined)?.log;
   if (log === undefined)

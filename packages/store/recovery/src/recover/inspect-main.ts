@@ -10,7 +10,7 @@
  * END is `first` or `last`: the end of the database from which it is scanned. The process prints one JSON object per
  * line (inspect-child.ts).
  */
-import { encodeConfigurations, encodeLogEntry } from '@kvd/log-core';
+import { encodeConfigurations, encodeSlotEntry } from '@kvd/log-core';
 import { Level } from 'level';
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
@@ -54,7 +54,7 @@ async function salvage(fromSlot: number): Promise<void> {
       store,
       new DiskWalFiles(join(copy, 'log')),
       fromSlot,
-      (entry) => report({ entry: base64(encodeLogEntry(entry)) }),
+      (entry) => report({ entry: base64(encodeSlotEntry(entry)) }),
       (_error, { configurations, ...found }) => {
         report({ log: { ...found, configurations: base64(encodeConfigurations(configurations)) } });
         resolve();

@@ -6,7 +6,7 @@
  * Two slots from log-analysis.ts guide it. Through `knownThrough`, some survivor knows every slot to be chosen. Above
  * that, through `keepThrough`, every slot has an accepted value, which is applied even if it may not have been chosen.
  */
-import type { LogEntry, Slot } from '@kvd/paxos';
+import type { SlotEntry, Slot } from '@kvd/paxos';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { FileDisk, openSurvivorLog } from '@kvd/data-directory';
 import { decodeBatch, type LogAnalysis } from '@kvd/log-core';
@@ -139,7 +139,7 @@ async function nextEntries(
   survivors: readonly Survivor[],
   analysis: LogAnalysis,
   slot: Slot,
-): Promise<readonly LogEntry[]> {
+): Promise<readonly SlotEntry[]> {
   const survivor = survivorWithChosen(survivors, slot);
   if (survivor !== undefined) return logs.read(survivor, slot, survivor.chosenThrough);
   const entry = analysis.slots[slot - analysis.knownThrough - 1]?.entry;
@@ -151,10 +151,10 @@ async function nextEntries(
 class SurvivorLogs {
   private readonly open = new Map<Survivor, OrderedLogStore>();
 
-  async read(survivor: Survivor, from: Slot, through: Slot): Promise<readonly LogEntry[]> {
+  async read(survivor: Survivor, from: Slot, through: Slot): Promise<readonly SlotEntry[]> {
     const log = this.open.get(survivor) ?? (await openSurvivorLog(new FileDisk(survivor.copy)));
     this.open.set(survivor, log);
-    const entries = await asPromise<LogEntry[]>((done) => log.read(from, through, PAGE_BYTES_MAX, done));
+    const entries = await asPromise<SlotEntry[]>((done) => log.read(from, through, PAGE_BYTES_MAX, done));
     if (entries.length === 0) throw damaged(`slot ${from} is missing from the log of ${survivor.directory}`);
     return entries;
   }

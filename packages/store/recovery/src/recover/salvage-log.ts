@@ -12,7 +12,7 @@ import {
   compareBallots,
   type ConfigurationAt,
   type Identity,
-  type LogEntry,
+  type SlotEntry,
   type Slot,
 } from '@kvd/paxos';
 import type { Done } from '@kvd/log-core';
@@ -57,7 +57,7 @@ export function salvageLog(
   store: OrderedStore,
   files: WalFiles,
   fromSlot: Slot,
-  onEntry: (entry: LogEntry) => void,
+  onEntry: (entry: SlotEntry) => void,
   done: Done<SalvagedLog>,
 ): void {
   const aheadRecords = newerRecordsOfAheadFile(store, files);
@@ -79,7 +79,7 @@ export function salvageLog(
     chosenThrough: Math.max(recent.chosenThrough ?? 0, head?.chosenThrough ?? 0),
     configurations,
   };
-  const resolve = (entry: StoredEntry | null): LogEntry[] =>
+  const resolve = (entry: StoredEntry | null): SlotEntry[] =>
     entry === null ? [] : (orNull(() => readEntriesSync(files, [entry])) ?? []);
   const entryIn = (key: Buffer, record: Buffer): StoredEntry | null =>
     orNull(() => decodeEntryRecord(key, record).entry);
@@ -89,7 +89,7 @@ export function salvageLog(
   const pending = [...aheadEntries, ...recent.entries]
     .filter(({ slot }) => slot >= fromSlot)
     .sort((a, b) => b.slot - a.slot);
-  const emitThrough = (slot: Slot, stored: LogEntry | undefined): void => {
+  const emitThrough = (slot: Slot, stored: SlotEntry | undefined): void => {
     let latest = stored;
     while ((pending.at(-1)?.slot ?? Number.POSITIVE_INFINITY) <= slot) {
       for (const entry of resolve(pending.pop() ?? null)) {
@@ -129,7 +129,7 @@ export function salvageLog(
 }
 
 /** True if an acceptor can only have stored `a` after `b`. */
-function isLater(a: LogEntry, b: LogEntry): boolean {
+function isLater(a: SlotEntry, b: SlotEntry): boolean {
   return a.chosen === b.chosen ? compareBallots(a.ballot, b.ballot) > 0 : a.chosen;
 }
 
@@ -150,12 +150,12 @@ function readableTail(files: WalFiles, head: StoredLogHead | null): WalTail {
 
 /**
  * The records in the WAL of an earlier release that are newer than those readable in the database, by key string. Each
- * record carries the number of the write (`marker`) that stored it. If the head is unreadable, the result may also contain
- * older writes, because that file was reused.
+ * record carries the number of the batch (`commitNumber`) that stored it. If the head is unreadable, the result may
+ * also contain older writes, because that file was reused.
  */
 function newerRecordsOfAheadFile(store: OrderedStore, files: WalFiles): Map<string, Buffer> {
   const writeNumberOf = (key: Buffer): number =>
-    orNull(() => verifyChecksum(key, store.get(key) as Buffer).marker) ?? 0;
+    orNull(() => verifyChecksum(key, store.get(key) as Buffer).commitNumber) ?? 0;
   const records = new Map<string, Buffer>();
   const writes =
     orNull(() => decodeAheadFile(files.readAheadFile() ?? Buffer.of(), writeNumberOf(HEAD_KEY))) ?? [];

@@ -8,7 +8,7 @@
  * the caller replays up to that slot again. There the state is flushed, and the slot is retried with more and more of
  * its parts skipped, until it applies. A part is one command of the batch, or the batch's step of the cluster clock.
  */
-import type { LogEntry, Slot, Value } from '@kvd/paxos';
+import type { SlotEntry, Slot, Value } from '@kvd/paxos';
 import {
   type Command,
   decodeCommand,
@@ -72,7 +72,7 @@ export class CommandSkipper {
    * replays from there.
    * @throws RecoverError apply-failed: no skip helps; bad-skip: the slot has no such command
    */
-  async apply(state: KvState, entry: LogEntry): Promise<boolean> {
+  async apply(state: KvState, entry: SlotEntry): Promise<boolean> {
     const afterRevision = state.revision;
     this.checkRequests(entry);
     if (entry.slot === this.failedSlot) await this.skipUntilItApplies(state, entry);
@@ -95,7 +95,7 @@ export class CommandSkipper {
     throw new RecoverError('bad-skip', `cannot skip commands in slot ${slot}: ${reason}`);
   }
 
-  private async skipUntilItApplies(state: KvState, entry: LogEntry): Promise<void> {
+  private async skipUntilItApplies(state: KvState, entry: SlotEntry): Promise<void> {
     // From now on, a reload goes back to just before this slot.
     await flushOffline(state);
     for (;;) {
@@ -116,7 +116,7 @@ export class CommandSkipper {
    * For a failure that names no command: finds the shortest prefix of the batch that fails, and blames its last
    * command. If even the empty prefix fails, the clock step is to blame.
    */
-  private async bisect(state: KvState, entry: LogEntry): Promise<SlotPart> {
+  private async bisect(state: KvState, entry: SlotEntry): Promise<SlotPart> {
     let longestPassing = -1;
     let shortestFailing = commandsOf(entry.value).length;
     while (shortestFailing - longestPassing > 1) {
@@ -133,7 +133,7 @@ export class CommandSkipper {
   /** Applies the first `prefixLength` commands, except skipped ones. On failure, reloads and returns the error. */
   private async attempt(
     state: KvState,
-    { slot, value }: LogEntry,
+    { slot, value }: SlotEntry,
     prefixLength = Number.POSITIVE_INFINITY,
   ): Promise<ApplyError | null> {
     const parts = this.parts.get(slot);
@@ -151,7 +151,7 @@ export class CommandSkipper {
   }
 
   /** @throws RecoverError bad-skip: a part that is to be skipped does not exist in this entry */
-  private checkRequests({ slot, value }: LogEntry): void {
+  private checkRequests({ slot, value }: SlotEntry): void {
     for (const part of this.parts.get(slot)?.keys() ?? []) {
       const { length: commandCount } = commandsOf(value);
       if (commandCount > 0 && (part === 'clock' || part < commandCount)) continue;
@@ -161,7 +161,7 @@ export class CommandSkipper {
   }
 
   /** Adds the parts that were skipped in this entry to `skipped`. */
-  private record(state: KvState, { slot, value }: LogEntry, afterRevision: number): void {
+  private record(state: KvState, { slot, value }: SlotEntry, afterRevision: number): void {
     const parts = this.parts.get(slot);
     if (parts === undefined) return;
     const commands = commandsOf(value);

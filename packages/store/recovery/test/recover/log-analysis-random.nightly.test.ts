@@ -7,7 +7,7 @@ import {
   type Ballot,
   type Configuration,
   compareBallots,
-  type LogEntry,
+  type SlotEntry,
   type Member,
   phase1Size,
   phase2Size,
@@ -28,7 +28,7 @@ interface Acceptor {
   readonly member: Member;
   promised: Ballot;
   known: Slot;
-  readonly accepted: Map<Slot, LogEntry>;
+  readonly accepted: Map<Slot, SlotEntry>;
 }
 
 interface Leader {
@@ -162,7 +162,7 @@ class Run {
   }
 }
 
-function valueOf({ value }: LogEntry): string {
+function valueOf({ value }: SlotEntry): string {
   return value.type === 'batch' ? Buffer.from(value.bytes).toString() : value.type;
 }
 

@@ -2,7 +2,7 @@
  * Disaster recovery from real data directories: the plan and the new cluster, what is read, what is rejected, and that
  * the originals are never modified.
  */
-import type { Configuration, ConfigurationAt, LogEntry, Persist, Value } from '@kvd/paxos';
+import type { Configuration, ConfigurationAt, SlotEntry, Persist, Value } from '@kvd/paxos';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import {
@@ -35,13 +35,13 @@ interface Written {
   readonly known: number;
   /** The last slot applied on disk. Default: all chosen ones. */
   readonly applied?: number;
-  readonly accepted?: readonly LogEntry[];
+  readonly accepted?: readonly SlotEntry[];
   readonly cut?: number;
 }
 
 const valueOf = (slot: number): Value => batch([put(`k${slot}`, `v${slot}`)]);
 
-const acceptedAt = (slot: number, counter = 1): LogEntry => ({
+const acceptedAt = (slot: number, counter = 1): SlotEntry => ({
   slot,
   ballot: { counter, replicaId: 5, incarnation: incarnationOf(5) },
   value: valueOf(slot),
@@ -77,7 +77,7 @@ async function survivors(t: Test, written: readonly Written[]): Promise<string[]
   const configurations: ConfigurationAt[] = [{ slot: 1, configuration }];
   for (const [index, directory] of opened.entries()) {
     const { known, applied = known, accepted = [], cut = 0 } = written[index] as Written;
-    const chosen: LogEntry[] = [{ ...acceptedAt(1), value: { type: 'configuration', configuration } }];
+    const chosen: SlotEntry[] = [{ ...acceptedAt(1), value: { type: 'configuration', configuration } }];
     for (let slot = 2; slot <= known; slot += 1) chosen.push(acceptedAt(slot));
     const entries = [...chosen, ...accepted];
     const promised = entries.map(({ ballot }) => ballot).reduce((a, b) => (b.counter > a.counter ? b : a));
@@ -225,7 +225,10 @@ t.test('the log of one survivor is replayed on the state of another', async (t) 
   const [first, second] = directories as [string, string];
   truncateState(first);
   const { plan } = await recovery(t, directories);
-  t.match(plan.directories[0]?.stateDamage ?? '', /state|damaged|flush|marker|CURRENT|LevelDB|Corruption/i);
+  t.match(
+    plan.directories[0]?.stateDamage ?? '',
+    /state|damaged|flush|marker|commit record|CURRENT|LevelDB|Corruption/i,
+  );
   t.match(plan, {
     startFrom: { directory: first },
     recovered: { base: second, baseSlot: 12, slot: 20, revision: 19 },

@@ -1,5 +1,5 @@
 /** Recovery from a log with commands that fail to apply: it finds every failing command and loses nothing else. */
-import type { LogEntry, Value } from '@kvd/paxos';
+import type { SlotEntry, Value } from '@kvd/paxos';
 import { type Command, encodeCommand, CLUSTER_VERSION, NO_ORIGIN } from '@kvd/protocol';
 import { ApplyError } from '@kvd/log-core';
 import { join } from 'node:path';
@@ -83,7 +83,7 @@ async function directoryWith(t: Test, values: readonly Value[], applied = 0): Pr
     level: CLUSTER_VERSION,
   };
   const ballot = { counter: 1, replicaId: 1, incarnation };
-  const entries: LogEntry[] = [{ type: 'configuration', configuration } as const, ...values].map(
+  const entries: SlotEntry[] = [{ type: 'configuration', configuration } as const, ...values].map(
     (value, index) => ({ slot: index + 1, ballot, value, chosen: false }),
   );
   const configurations = [{ slot: 1, configuration }];

@@ -39,7 +39,7 @@
  * sort in the order in which they are written, so LevelDB moves their tables down its levels without rewriting them. A
  * flush is one atomic write of recent changes. The checksummed envelope is defined in record-envelope.ts.
  */
-import type { ConfigurationAt, MarkerNumber, Slot } from '@kvd/paxos';
+import type { ConfigurationAt, Slot } from '@kvd/paxos';
 import {
   bool,
   type ClusterMs,
@@ -471,19 +471,19 @@ export const stateHeadCodec: Codec<StateHead> = extendedRecord(
 /** The marker of a flush: the last slot it applied, and how many records it wrote. */
 const FLUSH = record('flush', { appliedThrough: uint('appliedThrough'), records: uint('records') });
 
-export function encodeStateHeadRecord(flush: MarkerNumber, head: StateHead): Buffer {
+export function encodeStateHeadRecord(flush: number, head: StateHead): Buffer {
   return addChecksum(STATE_HEAD_KEY, flush, encodeAs(stateHeadCodec, head));
 }
 
 export function decodeStateHeadRecord(checksummed: Buffer): {
-  readonly flush: MarkerNumber;
+  readonly flush: number;
   readonly head: StateHead;
 } {
-  const { marker, body } = verifyChecksum(STATE_HEAD_KEY, checksummed);
-  return { flush: marker, head: decodeRecord(STATE_HEAD_KEY, body, stateHeadCodec) };
+  const { commitNumber, body } = verifyChecksum(STATE_HEAD_KEY, checksummed);
+  return { flush: commitNumber, head: decodeRecord(STATE_HEAD_KEY, body, stateHeadCodec) };
 }
 
-export function encodeFlushRecord(flush: MarkerNumber, appliedThrough: Slot, records: number): Buffer {
+export function encodeFlushRecord(flush: number, appliedThrough: Slot, records: number): Buffer {
   return addChecksum(flushKey(flush), flush, encodeAs(FLUSH, { appliedThrough, records }));
 }
 

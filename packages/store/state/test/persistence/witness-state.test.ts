@@ -1,5 +1,5 @@
 /** The data directory and the state of a witness, whose durable position is that of its log on disk. */
-import type { Configuration, ConfigurationAt, LogEntry, Value } from '@kvd/paxos';
+import type { Configuration, ConfigurationAt, SlotEntry, Value } from '@kvd/paxos';
 import { type SnapshotReader, WitnessState } from '@kvd/log-core';
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -80,7 +80,7 @@ async function accept(
   through: number,
   mark = through,
 ): Promise<void> {
-  const entries: LogEntry[] = [];
+  const entries: SlotEntry[] = [];
   for (let slot = from; slot <= through; slot += 1) entries.push(entry(slot, `value ${slot}`));
   await call<number>((done) => log.write(persist(entries, { promised: BALLOT, chosenThrough: mark }), done));
 }

@@ -81,7 +81,7 @@ export class IncarnationBlindCore extends PaxosNode {
 
   override step(input: PaxosInput): void {
     super.step(
-      input.type === 'message' || input.type === 'marker-heard'
+      input.type === 'message' || input.type === 'write-number-heard'
         ? { ...input, from: this.memberWithSameId(input.from) }
         : input,
     );
@@ -99,16 +99,16 @@ export class DoubleCountingCore extends PaxosNode {
   /** The votes counted so far, as "ballot slot incarnation". */
   private readonly counted = new Set<string>();
   /**
-   * The last marker (log write number) from each peer. A forged vote repeats it, because a lower marker would look like
+   * The last write number from each peer. A forged vote repeats it, because a lower write number would look like
    * a disk that was rolled back.
    */
-  private readonly lastMarkers = new Map<string, number>();
+  private readonly lastWriteNumbers = new Map<string, number>();
 
   override step(input: PaxosInput): void {
     super.step(input);
     if (input.type !== 'message') return;
-    const { from, marker, message } = input;
-    this.lastMarkers.set(from.incarnation, marker);
+    const { from, writeNumber, message } = input;
+    this.lastWriteNumbers.set(from.incarnation, writeNumber);
     if (message.type !== 'accepted') return;
     for (const slot of message.slots) {
       const voteOf = ({ incarnation }: Identity): string =>
@@ -118,8 +118,13 @@ export class DoubleCountingCore extends PaxosNode {
         const other = members.find((member) => !this.counted.has(voteOf(member)));
         if (other === undefined) continue;
         this.counted.add(voteOf(other));
-        const lastMarker = this.lastMarkers.get(other.incarnation) ?? 0;
-        super.step({ ...input, from: other, marker: lastMarker, message: { ...message, slots: [slot] } });
+        const lastWriteNumber = this.lastWriteNumbers.get(other.incarnation) ?? 0;
+        super.step({
+          ...input,
+          from: other,
+          writeNumber: lastWriteNumber,
+          message: { ...message, slots: [slot] },
+        });
       }
       this.counted.add(voteOf(from));
     }

@@ -103,12 +103,12 @@ export const CORE_BUGS: readonly Bug[] = [
     ...withCore(EntryOmittingCore),
   },
   {
-    // The marker numbers a replica's log writes. A decrease reveals that its disk was restored from an older copy.
+    // A decrease in a replica's write number reveals that its disk was restored from an older copy.
     name: 'marker-blind',
-    title: 'peers ignore a decrease in the write marker of a replica',
+    title: 'peers ignore a decrease in the write number of a replica',
     scenario: 'rolled-back-directory',
     ...withMappedInput((input) =>
-      'marker' in input && 'from' in input ? { ...input, marker: Number.MAX_SAFE_INTEGER } : input,
+      'writeNumber' in input && 'from' in input ? { ...input, writeNumber: Number.MAX_SAFE_INTEGER } : input,
     ),
   },
   {

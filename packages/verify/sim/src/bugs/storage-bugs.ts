@@ -19,21 +19,21 @@ export const STORAGE_BUGS: readonly Bug[] = [
     title: 'the log acknowledges a write before it is on disk',
     log: (log, context) => {
       const waiting: (() => void)[] = [];
-      let marker = log.recovered.marker;
+      let writeNumber = log.recovered.writeNumber;
       let busy = false;
       const next = (): void => {
         const write = waiting.shift();
         busy = write !== undefined;
         write?.();
       };
-      // The real writes run one at a time in the background. Each is acknowledged after 0.05 ms, with the marker (the
-      // write's sequence number) that it will get.
+      // The real writes run one at a time in the background. Each is acknowledged after 0.05 ms, with the write number
+      // (the write's sequence number) that it will get.
       wrap(log, 'write', (write) => (batch, done) => {
-        marker += 1;
-        const promisedMarker = marker;
+        writeNumber += 1;
+        const promisedWriteNumber = writeNumber;
         waiting.push(() => write(batch, () => next()));
         if (!busy) next();
-        context.after(0.05, () => done(null, promisedMarker));
+        context.after(0.05, () => done(null, promisedWriteNumber));
       });
     },
   },

@@ -3,11 +3,11 @@
  * forgotten promises and votes, so it must give up its incarnation, the identity under which it voted (safety rule S5
  * of PROTOCOL.md).
  *
- * A marker numbers a replica's log writes. Every frame carries its sender's latest marker, so peers can notice when it
+ * A replica numbers its log writes. Every frame carries its sender's latest write number, so peers can notice when it
  * decreases. Detection is required only if a process that is still running has seen a later write than the copy
  * contains.
  */
-import type { Identity, Incarnation, MarkerNumber } from '@kvd/paxos';
+import type { Identity, Incarnation, WriteNumber } from '@kvd/paxos';
 import type { PeerCodec } from '@kvd/log-core';
 import { safety } from './violation.js';
 
@@ -21,13 +21,13 @@ export interface ReceivingProcess {
 interface RolledBack {
   readonly identity: Identity;
   /** The last write in the copy, and the last write that a peer had seen. */
-  readonly marker: MarkerNumber;
-  readonly seenMarker: MarkerNumber;
+  readonly writeNumber: WriteNumber;
+  readonly seenWriteNumber: WriteNumber;
 }
 
 export class RollbackChecker {
-  /** The highest marker of each incarnation that has reached each process. */
-  private readonly seenMarkers = new Map<string, MarkerNumber>();
+  /** The highest write number of each incarnation that has reached each process. */
+  private readonly seenWriteNumbers = new Map<string, WriteNumber>();
   private readonly restored = new Set<Incarnation>();
   private readonly detectable: RolledBack[] = [];
 
@@ -39,9 +39,9 @@ export class RollbackChecker {
 
   onFrame(receiver: ReceivingProcess, sender: Identity, bytes: Uint8Array): void {
     if (!this.isEnabled) return;
-    const name = seenMarkerKey(receiver, sender);
-    this.codec.decodeFrame(bytes, ({ marker }) =>
-      this.seenMarkers.set(name, Math.max(marker, this.seenMarkers.get(name) ?? 0)),
+    const name = seenWriteNumberKey(receiver, sender);
+    this.codec.decodeFrame(bytes, ({ writeNumber }) =>
+      this.seenWriteNumbers.set(name, Math.max(writeNumber, this.seenWriteNumbers.get(name) ?? 0)),
     );
   }
 
@@ -50,13 +50,13 @@ export class RollbackChecker {
   }
 
   /** Called when a process has started. `running` lists all running processes. */
-  onOpened(identity: Identity, marker: MarkerNumber, running: readonly ReceivingProcess[]): void {
+  onOpened(identity: Identity, writeNumber: WriteNumber, running: readonly ReceivingProcess[]): void {
     if (!this.restored.delete(identity.incarnation)) return;
-    const seenMarker = Math.max(
+    const seenWriteNumber = Math.max(
       0,
-      ...running.map((receiver) => this.seenMarkers.get(seenMarkerKey(receiver, identity)) ?? 0),
+      ...running.map((receiver) => this.seenWriteNumbers.get(seenWriteNumberKey(receiver, identity)) ?? 0),
     );
-    if (seenMarker > marker) this.detectable.push({ identity, marker, seenMarker });
+    if (seenWriteNumber > writeNumber) this.detectable.push({ identity, writeNumber, seenWriteNumber });
   }
 
   /** True if a running process had seen a write that a restored copy lacks. */
@@ -70,16 +70,16 @@ export class RollbackChecker {
    * @throws Violation
    */
   checkAtEnd(identities: readonly (Identity | null)[]): void {
-    for (const { identity, marker, seenMarker } of this.detectable) {
+    for (const { identity, writeNumber, seenWriteNumber } of this.detectable) {
       if (!identities.some((other) => other?.incarnation === identity.incarnation)) continue;
       throw safety(
         'S5',
-        `replica ${identity.replicaId} started with its directory as of write ${marker} and keeps its identity, but a peer had seen write ${seenMarker}`,
+        `replica ${identity.replicaId} started with its directory as of write ${writeNumber} and keeps its identity, but a peer had seen write ${seenWriteNumber}`,
       );
     }
   }
 }
 
-function seenMarkerKey({ number, processNumber }: ReceivingProcess, { incarnation }: Identity): string {
+function seenWriteNumberKey({ number, processNumber }: ReceivingProcess, { incarnation }: Identity): string {
   return `${number} ${processNumber} ${incarnation}`;
 }

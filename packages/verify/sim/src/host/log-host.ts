@@ -440,7 +440,7 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
     world.protocol.onOpened(recovered);
     world.rollbacks.onOpened(
       opened.identity,
-      recovered.marker,
+      recovered.writeNumber,
       world.machines.filter((host) => host.isUp),
     );
   }

@@ -50,11 +50,11 @@ export function observeLog(log: LogStore, identity: Identity, host: StorageProce
     };
   log.write = (batch, done) => {
     eventLog.trace(id, () => `writes ${describePersist(batch)}`);
-    write(batch, (error, marker) => {
-      // `marker` is the sequence number of the write; -1 stands for a failed write.
-      eventLog.mark(EVENT_KIND.disk, id, error === null ? marker : -1);
+    write(batch, (error, writeNumber) => {
+      // -1 stands for a failed write.
+      eventLog.mark(EVENT_KIND.disk, id, error === null ? writeNumber : -1);
       eventLog.trace(id, () =>
-        error === null ? `write ${marker} is on disk` : `a write failed: ${error.message}`,
+        error === null ? `write ${writeNumber} is on disk` : `a write failed: ${error.message}`,
       );
       // Notify the checkers before `done`, so that they know of the write when the replica acts on it.
       if (error === null)
@@ -63,7 +63,7 @@ export function observeLog(log: LogStore, identity: Identity, host: StorageProce
             throw safety('full-disk', `replica ${id} votes although its disk rejects log writes`);
           protocol.onWritten(identity, batch, host.durableThrough());
         });
-      done(error, marker);
+      done(error, writeNumber);
     });
   };
   log.reload = (done) => {

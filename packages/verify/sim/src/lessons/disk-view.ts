@@ -3,7 +3,14 @@
  * web console's Paxos lessons and the playground display it. It is built by intercepting each replica's log writes.
  * Disks are identified by incarnation, the id of a data directory, which changes when the disk is wiped.
  */
-import { compareBallots, formatBallot, type LogEntry, type Persist, type Slot, type Value } from '@kvd/paxos';
+import {
+  compareBallots,
+  formatBallot,
+  type SlotEntry,
+  type Persist,
+  type Slot,
+  type Value,
+} from '@kvd/paxos';
 import { decodeCommand } from '@kvd/protocol';
 import { decodeBatch, type LogStore } from '@kvd/log-core';
 import { text } from '../reference/entries.js';
@@ -66,12 +73,12 @@ export class DiskViews {
     const disk = this.diskOf(incarnation);
     const write = log.write.bind(log);
     log.write = (batch, done) =>
-      write(batch, (error, marker) => {
+      write(batch, (error, writeNumber) => {
         if (error === null) {
           disk.onWritten(batch);
           for (const { slot } of batch.entries) this.#count(disk.at(slot), incarnation);
         }
-        done(error, marker);
+        done(error, writeNumber);
       });
   }
 
@@ -104,7 +111,7 @@ export class DiskViews {
   }
 }
 
-function entryViewOf({ slot, ballot, value, chosen }: LogEntry): EntryView {
+function entryViewOf({ slot, ballot, value, chosen }: SlotEntry): EntryView {
   return { slot, ballot: chosen ? '' : formatBallot(ballot), value: valueText(value) };
 }
 

@@ -2,16 +2,16 @@
  * Formats messages as human-readable text for the trace of a simulator run, such as `prepare 7.2 from slot 40`. The
  * ballot 7.2 has counter 7 and belongs to replica 2. The message types are documented at `PeerMessage`.
  */
-import type { Ballot, LogEntry, Value } from '@kvd/paxos';
+import type { Ballot, SlotEntry, Value } from '@kvd/paxos';
 import type { Response, WatchMessage } from '@kvd/protocol';
 import type { PeerCodec, PeerMessage } from '@kvd/log-core';
 
-/** Describes the messages in a frame between replicas. The marker is the number of the sender's latest log write. */
+/** Describes the messages in a frame between replicas. */
 export function describeFrame(codec: PeerCodec, bytes: Uint8Array): string {
   const messages: string[] = [];
-  codec.decodeFrame(bytes, ({ marker, message }) =>
+  codec.decodeFrame(bytes, ({ writeNumber, message }) =>
     messages.push(
-      `${codec.isLogMessage(message) ? describeMessage(message) : asJson(message)} (marker ${marker})`,
+      `${codec.isLogMessage(message) ? describeMessage(message) : asJson(message)} (write ${writeNumber})`,
     ),
   );
   return messages.join('; ');
@@ -90,7 +90,7 @@ function ballot({ counter, replicaId }: Ballot): string {
   return `${counter}.${replicaId}`;
 }
 
-function entry({ slot, ballot: at, value: v, chosen }: LogEntry): string {
+function entry({ slot, ballot: at, value: v, chosen }: SlotEntry): string {
   return `${slot} ${chosen ? 'chosen' : `at ${ballot(at)}`} ${value(v)}`;
 }
 

@@ -23,7 +23,7 @@ export class DiskRecorder {
   chosenThrough: Slot = 0;
   truncatedThrough: Slot = 0;
   private head: LogHead = { promised: ZERO_BALLOT, chosenThrough: 0, truncatedThrough: 0 };
-  private marker = 0;
+  private writeNumber = 0;
   /** The write in flight. After a crash, `sync` counts if the next start finds that write on the disk. */
   private write: { persist: Persist; sync?: Step } | undefined;
   private hasCrashed = true;
@@ -52,13 +52,13 @@ export class DiskRecorder {
 
   /** Must be called before a planted bug wraps the log, so that this sees what really reaches the disk. */
   observeLog(log: LogStore): void {
-    if (this.state === undefined) this.marker = log.recovered.marker;
+    if (this.state === undefined) this.writeNumber = log.recovered.writeNumber;
     else this.onCrash();
     wrap(log, 'write', (write) => (persist, done) => {
       if (this.write !== undefined) this.write.persist = persist;
-      write(persist, (error, marker) => {
-        if (error === null) this.onSynced(marker);
-        done(error, marker);
+      write(persist, (error, writeNumber) => {
+        if (error === null) this.onSynced(writeNumber);
+        done(error, writeNumber);
       });
     });
     wrap(
@@ -90,11 +90,11 @@ export class DiskRecorder {
     this.write = { persist };
   }
 
-  private onSynced(marker: number): void {
+  private onSynced(writeNumber: number): void {
     if (this.write === undefined) return;
     const { persist, sync } = this.write;
     this.head = headAfter(this.head, persist);
-    this.marker = marker;
+    this.writeNumber = writeNumber;
     this.write = undefined;
     if (sync === undefined) this.append('Sync', argumentsOf(this.head));
     else sync.isTentative = false;
@@ -110,9 +110,9 @@ export class DiskRecorder {
     ({ chosenThrough: this.chosenThrough, truncatedThrough: this.truncatedThrough } = this.head);
   }
 
-  onRecovered({ marker, promised, chosenThrough, truncatedThrough, accepted }: RecoveredLog): void {
+  onRecovered({ writeNumber, promised, chosenThrough, truncatedThrough, accepted }: RecoveredLog): void {
     if (this.write?.sync !== undefined) {
-      if (marker > this.marker) this.onSynced(marker);
+      if (writeNumber > this.writeNumber) this.onSynced(writeNumber);
       this.write = undefined;
     }
     if (this.hasCrashed)

@@ -55,7 +55,7 @@ function opsToReplay(store: OrderedStore, file: Buffer | null): readonly StoreOp
   if (store.get(IN_USE_KEY) !== undefined && file?.length !== FILE_BYTES)
     throw damaged(`the WAL file ${file === null ? 'is missing' : `has ${file.length} bytes`}`);
   if (file === null) return null;
-  let last = readHead(store).marker;
+  let last = readHead(store).commitNumber;
   return decodeAheadFile(file, last).flatMap(([number, ops]) => {
     if (number !== last + 1)
       throw damaged(`write ${last + 1} is missing: the WAL file continues with write ${number}`);
@@ -76,8 +76,8 @@ export function decodeAheadFile(
   const bodies = new Map<number, Buffer[]>();
   for (let at = 0; at < file.length; at += SECTOR_BYTES) {
     try {
-      const { marker, body } = verifyChecksum(IN_USE_KEY, file.subarray(at, at + SECTOR_BYTES));
-      if (marker > after) bodies.set(marker, [...(bodies.get(marker) ?? []), body]);
+      const { commitNumber, body } = verifyChecksum(IN_USE_KEY, file.subarray(at, at + SECTOR_BYTES));
+      if (commitNumber > after) bodies.set(commitNumber, [...(bodies.get(commitNumber) ?? []), body]);
     } catch {
       // The sector was never written, or is torn or corrupt. The caller decides whether the missing write matters.
     }

@@ -3,7 +3,7 @@ import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import type { MachineState } from './state/machine-state.js';
 
-export class Leadership {
+export class LeaderTerm {
   /** The ballot counter of the latest established leadership, and the slots that it has inherited. */
   private established: { readonly counter: number; readonly through: Slot } | null = null;
 
