@@ -20,6 +20,7 @@ import { KvdError } from '@kvd/protocol/base';
 import type { ReplicaComponents } from './components.js';
 import type { ChangeNotifier } from './change-notifier.js';
 import type { ReplicaFailure } from './api.js';
+import type { Divergence } from './state/digest-voting.js';
 
 /** A slot with more commands than this is a sign of load: another slot will follow soon. */
 const NOTICE_COMMANDS_MAX = 8;
@@ -66,19 +67,18 @@ export class MainLoop {
 
   constructor(private readonly deps: MainLoopDependencies) {}
 
+  /** A pass proposes, persists and sends, applies, serves reads, and then lets the service queue more. */
   private run(policy: ApplyPolicy): void {
-    const { requests, node, stateManager, notifier } = this.deps;
-    const { loopHooks } = this.deps.service;
+    const { requests, node, stateManager, notifier, service } = this.deps;
     do {
       requests.submit();
-      loopHooks?.afterSubmit?.();
       for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.execute(ready);
       this.isApplyDeferred = policy === 'may-defer-apply' && this.mayDeferApply;
       if (!this.isApplyDeferred) stateManager.applier.pump(node.chosenThrough);
       stateManager.divergence.pump();
-      loopHooks?.afterApply?.();
+      service.publishChanges?.();
       requests.pump();
-      loopHooks?.afterReads?.();
+      service.resumeQueuedWork();
       notifier.check();
       this.notifyChosen();
     } while (node.hasReady || requests.hasWork);
@@ -94,8 +94,7 @@ export class MainLoop {
    */
   private get mayDeferApply(): boolean {
     const { node, options, ports, requests, service } = this.deps;
-    if (node.isLeading || requests.hasRecentRequests || service.urgency?.isFollowingLog() === true)
-      return false;
+    if (node.isLeading || requests.hasRecentRequests || service.slotUrgency() === 'apply') return false;
     const { applyBatchSlots = APPLY_BATCH_SLOTS } = options;
     const waitingSlots = node.chosenThrough - ports.state.appliedThrough;
     if (waitingSlots <= 0 || waitingSlots >= applyBatchSlots) return false;
@@ -139,7 +138,7 @@ export class MainLoop {
   /** The state manager has applied a slot. */
   onApplied(entry: ChosenEntry, results: readonly unknown[]): void {
     const { service, requests, notifier, membership } = this.deps;
-    service.stateHooks?.onApplied?.(entry);
+    service.onApplied(entry);
     requests.onApplied(entry, results);
     if (entry.value.type === 'configuration') notifier.checkConfiguration();
     membership.onApplied(entry.slot);
@@ -151,7 +150,7 @@ export class MainLoop {
     requests.onSkipped(slot);
     notifier.checkConfiguration();
     membership.onApplied(slot);
-    service.stateHooks?.onReplaced?.();
+    service.onStateReplaced();
   }
 
   /**
@@ -245,16 +244,16 @@ export class MainLoop {
    * Called with an error when the state can no longer be trusted (it failed, or differs from that of a majority), and
    * with null when it is repaired. In between, this replica must not lead, so its proposer role is shut down.
    */
-  onTrustChanged(error: Error | null): void {
+  onTrustChanged(error: Error | null, divergence?: Divergence): void {
     const { node, membership, requests, service, stateManager, notifier, killedRoles, ports } = this.deps;
     membership.onStateChanged();
     if (error !== null) {
       node.killRole('proposer');
       requests.onStateDistrusted();
-      service.stateHooks?.onDistrusted?.(stateManager.unusableReason);
+      service.onStateDistrusted(stateManager.unusableReason, divergence);
       ports.listeners?.onFailure?.({ kind: 'state', error });
     } else {
-      service.stateHooks?.onReplaced?.();
+      service.onStateReplaced();
       if (!killedRoles.has('proposer')) node.restoreRole('proposer', ports.log.recovered);
     }
     notifier.notifyHost();

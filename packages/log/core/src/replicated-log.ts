@@ -169,9 +169,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       neighbors,
       toTicks,
       mayServe: () => !this.serving.isStateBehindLog,
-      wantsChosenNotice: () =>
-        (service.urgency?.isFollowingLog() === true || service.urgency?.wantsChosenNotice?.() === true) &&
-        versions.supportsNotices(this.node.leader),
+      wantsChosenNotice: () => service.slotUrgency() !== 'none' && versions.supportsNotices(this.node.leader),
       campaignDelayTicks: () => this.membership.preference.campaignDelayTicks,
       isQuorumDistant: () => this.sites.isQuorumDistant,
     });
@@ -284,7 +282,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       proposeNoopsAfter: (slot) => this.handle.retention.proposeNoopsAfter(slot),
       onApplied: (entry, results) => this.loop.onApplied(entry, results),
       onSkipped: (slot) => this.loop.onSkipped(slot),
-      onTrustChanged: (error) => this.loop.onTrustChanged(error),
+      onTrustChanged: (error, divergence) => this.loop.onTrustChanged(error, divergence),
       onProgress: () => this.loop.onProgress(),
     });
     const { stateManager } = this;
@@ -450,7 +448,6 @@ export class ReplicatedLog implements LogApi, TransportHandler {
   // Inputs
 
   tick(wallMs: number): void {
-    const { loopHooks } = this.service;
     if (this.stopped) return;
     this.idleTicks += 1;
     // A large message that is still arriving shows that its sender is alive, and may be delaying other messages.
@@ -466,11 +463,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     if (leadingBallot !== null) {
       this.clock.startLeadership(leadingBallot, this.ports.state.clusterMs);
       // An unconfirmed leader renews no lease, so it must not let one expire either.
-      const { isConfirmed } = this.serving;
-      if (isConfirmed) this.clock.tick(this.node.confirmedRound);
-      // Established: this leader knows everything that was chosen under older ballots.
-      if (this.node.isEstablished && isConfirmed)
-        loopHooks?.onLeaderTick?.(this.clock.read(this.ports.state.clusterMs));
+      if (this.serving.isConfirmed) this.clock.tick(this.node.confirmedRound);
     }
     this.sites.tick();
     this.membership.tick();
@@ -481,9 +474,8 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.scrubber.tick();
     this.stateManager.tick();
     this.catchUpReporter.tick();
-    loopHooks?.onTick?.();
+    this.service.onTick(wallMs);
     this.requests.tick(wallMs);
-    loopHooks?.afterTick?.();
     this.shutdownTicksLeft -= 1;
     this.loop.drain();
   }
@@ -593,7 +585,6 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.node.killRole('proposer');
     if (!this.logDriver.hasFailed) this.stateManager.applier.takeSnapshot();
     if (this.neighbors.ids.length > 0) this.shutdownTicksLeft = this.toTicks(SHUTDOWN_GRACE_MS);
-    this.service.loopHooks?.onStopping?.();
     this.loop.drain();
   }
 

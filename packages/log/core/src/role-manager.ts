@@ -77,7 +77,7 @@ export class RoleManager {
         // While the state is distrusted (it failed, or differs from that of a majority), this replica must not lead.
         if (stateManager.trust.isTrusted) node.restoreRole('proposer', recovered);
         tracer.event('warn', 'log-recovered', { marker: recovered.writeNumber });
-        service.stateHooks?.onReplaced?.();
+        service.onStateReplaced();
         done(null);
       };
       stateManager.restoreLearner(() => recovered, restore);
@@ -91,7 +91,7 @@ export class RoleManager {
     if (role !== 'proposer' || stateManager.trust.isTrusted) node.restoreRole(role, ports.log.recovered);
     tracer.event('info', 'role-restored', { role, chosenThrough: node.chosenThrough });
     steps.record({ type: 'role-restored', role });
-    if (role === 'learner') service.stateHooks?.onReplaced?.();
+    if (role === 'learner') service.onStateReplaced();
     this.deps.loop.onProgress();
   }
 }

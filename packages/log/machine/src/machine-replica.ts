@@ -170,7 +170,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
           this.handle.cluster.handleMembersRequest(pending, pending.request);
         else pending.reply({ type: 'read-index', slot });
       },
-      batchTimeMs: () => this.clock.nowMs(),
+      batchTimeMs: () => (this.clock.isReady ? this.clock.nowMs() : null),
       hints: {
         howToAdd: `call addMember(${this.ports.log.recovered.identity.replicaId}) at a member`,
         howToStart: () => 'open it with the option join',
@@ -178,51 +178,45 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         siteOption: 'the option site',
         mayForce: false,
       },
-      admission: { mayPropose: () => this.clock.isReady },
-      loopHooks: {
-        onTick: () => {
-          this.clock.tick();
-          this.memberChanges.tick();
-          this.service?.tick();
-        },
-        afterReads: () => {
-          this.service?.pump();
-          this.leaderTasks.pump();
-          this.reportApplied();
-          if (this.waiters.length > 0) this.checkWaiters();
-        },
+      onTick: () => {
+        this.clock.tick();
+        this.memberChanges.tick();
+        this.service?.tick();
       },
-      stateHooks: {
-        onApplied: () => this.service?.submitter.onApplied(),
-        onReplaced: () => {
-          this.reported.wasRestored = true;
-          this.service?.submitter.onStateReplaced();
-          this.service?.entries.onRepaired();
-        },
-        onDiverged: (divergence) => this.onDiverged(divergence),
+      resumeQueuedWork: () => {
+        this.service?.pump();
+        this.leaderTasks.pump();
+        this.reportApplied();
+        if (this.waiters.length > 0) this.checkWaiters();
       },
-      urgency: {
-        isFollowingLog: () =>
+      onApplied: () => this.service?.submitter.onApplied(),
+      onStateReplaced: () => {
+        this.reported.wasRestored = true;
+        this.service?.submitter.onStateReplaced();
+        this.service?.entries.onRepaired();
+      },
+      onStateDistrusted: (_reason, divergence) => {
+        if (divergence !== undefined) this.onDiverged(divergence);
+      },
+      slotUrgency: () => {
+        const isAwaited =
           this.waiters.length > 0 ||
           this.observer?.isActive() === true ||
           this.service?.hasPendingCalls === true ||
-          this.service?.entries.isWaiting === true,
+          this.service?.entries.isWaiting === true;
+        return isAwaited ? 'apply' : 'none';
       },
-      retention: {
-        retainFrom: () =>
-          retainBytes > 0 && this.state !== null
-            ? this.state.commands.slotOfLast(retainBytes)
-            : Number.POSITIVE_INFINITY,
+      retainFrom: () =>
+        retainBytes > 0 && this.state !== null
+          ? this.state.commands.slotOfLast(retainBytes)
+          : Number.POSITIVE_INFINITY,
+      mayFetchSnapshot: () => this.state?.guard.awaitsReadIndex !== true && !this.mayHoldOnlyCopy,
+      onSnapshotWanted: () => {
+        if (this.state !== null) this.state.schedule.isWanted = true;
       },
-      snapshots: {
-        mayFetch: () => this.state?.guard.awaitsReadIndex !== true && !this.mayHoldOnlyCopy,
-        onWanted: () => {
-          if (this.state !== null) this.state.schedule.isWanted = true;
-        },
-        scrub: (done) => {
-          if (this.service === null) done(true);
-          else void this.service.scrubber.step().then(done);
-        },
+      scrub: (done) => {
+        if (this.service === null) done(true);
+        else void this.service.scrubber.step().then(done);
       },
       onPeerMessage: (from, message: Message) => this.service?.onPeerMessage(from, message),
     };

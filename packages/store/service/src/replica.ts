@@ -19,7 +19,6 @@ import {
   type ForwardedRequest,
   type LogHandle,
   type LogService,
-  type LoopHooks,
   type PaxosRole,
   ReplicatedLog,
   STOPPING_REFUSAL,
@@ -101,66 +100,52 @@ export class Replica implements ReplicaApi, TransportHandler {
   private createService(): LogService {
     return {
       codec: kvPeerCodec,
+      hints: OPERATOR_HINTS,
+      onPeerMessage: (from, message: PeerMessage) => this.onPurgeMessage(from, message),
       onForwarded: (from, forward: ForwardedRequest<Request>, sink) =>
         this.requests.onForwarded(from, forward, sink),
       handleAsLeader: (pending: KvRequest) => this.serverFor(pending)?.handleAsLeader(pending),
       serve: (pending: KvRequest, slot) => this.serverFor(pending)?.serve(pending, slot),
-      batchTimeMs: () => this.store?.server.leaderClock.batchMs ?? 0,
-      hints: OPERATOR_HINTS,
-      admission: {
-        intercept: (pending: KvRequest) => this.requests.intercept(pending),
-        mayPropose: () => this.store?.server.leaderClock.mayPropose ?? false,
-        mayForward: () => this.requests.mayForward,
+      batchTimeMs: () => {
+        const clock = this.store?.server.leaderClock;
+        return clock?.mayPropose === true ? clock.batchMs : null;
       },
+      onTick: (wallMs) => this.onTick(wallMs),
+      publishChanges: () => this.store?.publishChanges(),
+      resumeQueuedWork: () => {
+        this.requests.staleReads.pump();
+        this.store?.resumeQueuedWork();
+      },
+      slotUrgency: () => {
+        if (this.store !== null && this.store.watches.size > 0) return 'apply';
+        return this.requests.staleReads.wantsChosenNotice ? 'learn' : 'none';
+      },
+      onApplied: (entry) => {
+        this.archiveRetention.onApplied(entry);
+        this.recordApplied(entry.slot);
+        this.store?.server.reader.onApplied(entry.slot);
+      },
+      onStateReplaced: () => this.store?.watches.onStateReplaced(),
+      onStateDistrusted: (reason) => this.store?.onStateDistrusted(reason),
+      retainFrom: () => this.archiveRetention.retainFrom,
+      truncateThrough: () => this.purger.truncateThrough,
+      intercept: (pending: KvRequest) => this.requests.intercept(pending),
+      mayForward: () => this.requests.mayForward,
+      senderIdOf: (pending: KvRequest, to) => this.requests.forwardedTokenOf(pending, to),
+      senderNameOf: ({ token }: KvRequest) => this.requests.nameOf(token),
       scheduler: logSchedulerOf(this.scheduler),
-      senders: {
-        idOf: (pending: KvRequest, to) => this.requests.forwardedTokenOf(pending, to),
-        nameOf: ({ token }: KvRequest) => this.requests.nameOf(token),
-      },
-      loopHooks: this.createLoopHooks(),
-      stateHooks: {
-        onApplied: (entry) => {
-          this.archiveRetention.onApplied(entry);
-          this.recordApplied(entry.slot);
-          this.store?.server.reader.onApplied(entry.slot);
-        },
-        onReplaced: () => this.store?.watches.onStateReplaced(),
-        onDistrusted: (reason) => this.store?.onStateDistrusted(reason),
-      },
-      urgency: {
-        isFollowingLog: () => this.store !== null && this.store.watches.size > 0,
-        wantsChosenNotice: () => this.requests.staleReads.wantsChosenNotice,
-      },
-      retention: {
-        retainFrom: () => this.archiveRetention.retainFrom,
-        truncateThrough: () => this.purger.truncateThrough,
-      },
-      snapshots: {
-        createInstaller: () => this.ports.state.createInstaller(this.purger.purgedRevision),
-        onRefused: (snapshot) => this.purger.onSnapshotRefused(snapshot),
-      },
-      onPeerMessage: (from, message: PeerMessage) => this.onPurgeMessage(from, message),
+      createInstaller: () => this.ports.state.createInstaller(this.purger.purgedRevision),
+      onSnapshotRefused: (snapshot) => this.purger.onSnapshotRefused(snapshot),
     };
   }
 
-  private createLoopHooks(): LoopHooks {
-    return {
-      onLeaderTick: (clusterMs) => this.store?.tickAsLeader({ clusterMs, wallMs: this.agreedMs }),
-      onTick: () => {
-        this.purger.tick();
-        this.store?.purgeCoordinator.tick();
-        this.store?.server.setAgreedTime(this.agreedMs, this.hostClock);
-        this.requests.tick();
-      },
-      afterTick: () => this.store?.afterTick(),
-      afterSubmit: () => this.store?.afterSubmit(),
-      afterApply: () => this.store?.afterApply(),
-      afterReads: () => {
-        this.requests.staleReads.pump();
-        this.store?.server.pump();
-      },
-      onStopping: () => this.store?.watches.endAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message),
-    };
+  private onTick(wallMs: number): void {
+    const { store } = this;
+    store?.tickAsLeader(this.agreedMs);
+    this.purger.tick();
+    store?.server.setAgreedTime(this.agreedMs, this.hostClock);
+    this.requests.tick();
+    store?.tick(wallMs);
   }
 
   private recordApplied(slot: Slot): void {
@@ -285,6 +270,7 @@ export class Replica implements ReplicaApi, TransportHandler {
   }
 
   stop(done: () => void): void {
+    this.store?.watches.endAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message);
     this.log.stop(() => {
       this.store?.watches.stop();
       done();

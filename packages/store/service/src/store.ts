@@ -4,7 +4,7 @@
  */
 import type { LogHandle } from '@kvd/log-core';
 import type { Trace } from './log-events.js';
-import type { ClockReading, KvStateMachine } from './ports.js';
+import type { KvStateMachine } from './ports.js';
 import type { FairScheduler } from './flow-control/fair-scheduler.js';
 import type { HostClock, ReplicaOptions, ReplicaPorts } from './api.js';
 import type { InternalRequests } from './requests/internal-requests.js';
@@ -21,6 +21,8 @@ import { WatchHub } from './watches/watch-hub.js';
 /** Without a leader, watches stay open for at least this long, and for at least this many election timeouts. */
 const LEADERLESS_MS_MIN = 10_000;
 const LEADERLESS_ELECTIONS = 5;
+/** Answered long polls are dropped, and failed reports on workers are repeated, once in this many ticks. */
+const SWEEP_TICKS = 5;
 
 export interface StoreDependencies {
   readonly log: LogHandle;
@@ -44,6 +46,7 @@ export class Store {
   private readonly journalTrimmer: JournalTrimmer;
   private readonly queueTimers: LeaderQueueTimers;
   private readonly keyExpirer: KeyExpirer;
+  private ticks = 0;
 
   constructor({
     log,
@@ -106,28 +109,34 @@ export class Store {
     });
   }
 
-  tickAsLeader(now: ClockReading): void {
-    this.maintenance.tick(now.clusterMs);
-    this.journalTrimmer.tick(now.clusterMs);
+  /** Does nothing unless this replica leads, knows everything that older ballots have chosen, and is confirmed (S12). */
+  tickAsLeader(agreedMs: number): void {
+    const { leadership, serving, cluster, clusterTime } = this.log;
+    if (!leadership.isEstablished || !serving.isConfirmed) return;
+    const clusterMs = clusterTime.read(this.state.clusterMs);
+    this.maintenance.tick(clusterMs);
+    this.journalTrimmer.tick(clusterMs);
     this.keyExpirer.tick();
-    this.queueTimers.tick(now, this.log.cluster.version);
+    this.queueTimers.tick({ clusterMs, wallMs: agreedMs }, cluster.version);
   }
 
-  afterTick(): void {
-    const { requests, leadership } = this.log;
-    if (requests.isSweepTick) this.server.sweep();
-    this.watches.tick(leadership.leader !== 0);
-    this.watchAuthorizer.tick(requests.wallMs);
+  tick(wallMs: number): void {
+    this.ticks += 1;
+    this.purgeCoordinator.tick();
+    if (this.ticks % SWEEP_TICKS === 0) this.server.sweep();
+    this.watches.tick(this.log.leadership.leader !== 0);
+    this.watchAuthorizer.tick(wallMs);
   }
 
-  afterSubmit(): void {
-    // The request for the current revision may have been sent, so watches opened later cannot share it.
-    this.watches.sealStarts();
+  resumeQueuedWork(): void {
+    this.server.pump();
     this.purgeCoordinator.proposeNoops();
   }
 
-  afterApply(): void {
-    // Runs first, so that a watch that lost its permission receives nothing that was written afterward.
+  publishChanges(): void {
+    // The request for the current revision may have been sent in this pass, so watches opened later cannot share it.
+    this.watches.sealStarts();
+    // Precedes the events, so that a watch that lost its permission receives nothing that was written afterward.
     this.watchAuthorizer.onApplied();
     this.watches.onRevisions();
   }

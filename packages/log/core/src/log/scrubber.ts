@@ -95,8 +95,8 @@ export class Scrubber {
       this.isStepping = false;
       this.pass = isFinished ? null : { type: 'service' };
     };
-    const { snapshots } = this.deps.service;
-    if (snapshots?.scrub === undefined) end(true);
-    else snapshots.scrub(end);
+    const { service } = this.deps;
+    if (service.scrub === undefined) end(true);
+    else service.scrub(end);
   }
 }

@@ -576,7 +576,7 @@ export class MembershipManager {
 
   /** Who requested a change, for logging. Empty if the change was automatic, or the service does not know. */
   private requestedBy(request: PendingRequest | null): { readonly by?: string } {
-    const by = request === null ? '' : (this.deps.service.senders?.nameOf(request) ?? '');
+    const by = request === null ? '' : (this.deps.service.senderNameOf?.(request) ?? '');
     return by === '' ? {} : { by };
   }
 

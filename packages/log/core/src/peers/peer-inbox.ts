@@ -38,7 +38,7 @@ export class PeerInbox {
    */
   dispatch(from: Identity, writeNumber: WriteNumber, message: PeerMessage | ServiceMessage): void {
     const { requests, stateManager, node, membership, sites, freshness, service, traffic } = this.deps;
-    if (!service.codec.isLogMessage(message)) return service.onPeerMessage?.(from, message);
+    if (!service.codec.isLogMessage(message)) return service.onPeerMessage(from, message);
     switch (message.type) {
       // A client's request that a follower passes on to the leader. `forward-asked` also names its sender.
       case 'forward':
@@ -95,7 +95,7 @@ export class PeerInbox {
         freshness.onProof(message);
         return;
       case 'catch-up-progress':
-        service.onPeerMessage?.(from, message);
+        service.onPeerMessage(from, message);
         return;
       default:
         this.stepCore(from, writeNumber, message);

@@ -101,7 +101,7 @@ export class RequestRouter {
     if (pending.isTimedOut(this)) return pending.expire();
     const refusal = serving.refusal;
     if (refusal !== null) return pending.fail(refusal.code, refusal.message);
-    if (service.admission?.intercept?.(pending) === true) return;
+    if (service.intercept?.(pending) === true) return;
     if (this.node.isLeading) {
       if (!serving.isConfirmed) return this.postpone(pending);
       pending.attempts += 1;
@@ -152,13 +152,14 @@ export class RequestRouter {
 
   /** Would submit() give the core anything? */
   get hasWork(): boolean {
-    return this.readRoundQueue.hasUnsubmitted || this.wantsToPropose;
+    return (
+      this.readRoundQueue.hasUnsubmitted || (this.wantsToPropose && this.deps.service.batchTimeMs() !== null)
+    );
   }
 
   private get wantsToPropose(): boolean {
     const { batcher, node } = this;
     if (!batcher.hasNext || !node.canPropose || this.deps.membership.wantsProposalPause) return false;
-    if (this.deps.service.admission?.mayPropose?.() === false) return false;
     // Waiting for a distant quorum to choose the previous slot would cost a command more than a slot of its own.
     const isWorthASlot = batcher.isWorthASlot || this.deps.sites.isQuorumDistant;
     return (node.isDiskIdle && isWorthASlot) || batcher.isFull;
@@ -166,12 +167,14 @@ export class RequestRouter {
 
   /** Commands that accumulated while the disk was busy go into one slot. A full batch does not wait for the disk. */
   private proposeBatches(): void {
-    const { clock, steps } = this.deps;
+    const { clock, steps, service } = this.deps;
     while (this.wantsToPropose) {
+      const wallMs = service.batchTimeMs();
+      if (wallMs === null) return;
       const ballot = this.node.leadingBallot as Ballot;
       const { clusterMs } = this.state;
       clock.startLeadership(ballot, clusterMs);
-      const batch = this.batcher.takeBatch(ballot, clusterMs, this.deps.service.batchTimeMs());
+      const batch = this.batcher.takeBatch(ballot, clusterMs, wallMs);
       if (!batch) return;
       const slot = this.node.propose(batch.value);
       steps.onBatch(slot, batch.requests);
@@ -255,7 +258,7 @@ export class RequestRouter {
     if (
       isErrorResponse(response) &&
       code === 'KVD_UNAVAILABLE' &&
-      this.deps.service.admission?.mayForward?.() === false
+      this.deps.service.mayForward?.() === false
     ) {
       // Another attempt from here would be refused too. The client is told why, and tries another replica.
       pending.fail(code, response.message);

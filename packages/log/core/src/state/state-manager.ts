@@ -72,7 +72,7 @@ export interface StateManagerDependencies
   /** Called when the slots through `slot` were skipped by installing a snapshot. */
   readonly onSkipped: (slot: Slot) => void;
   /** Called with the error that made the state distrusted, or with null when it is trusted again. */
-  readonly onTrustChanged: (error: Error | null) => void;
+  readonly onTrustChanged: (error: Error | null, divergence?: Divergence) => void;
   /** Tells the main loop that an asynchronous operation has completed. */
   readonly onProgress: () => void;
 }
@@ -113,9 +113,8 @@ export class StateManager {
   private readonly tracer: Tracer;
 
   constructor(private readonly deps: StateManagerDependencies) {
-    const { options, ports, node, logDriver } = deps;
+    const { options, ports, node, logDriver, service } = deps;
     const { state, log } = ports;
-    const { snapshots, retention } = deps.service;
     this.options = options;
     this.ports = ports;
     this.node = node;
@@ -157,7 +156,7 @@ export class StateManager {
     this.retention = new Retention(
       state,
       new LogWindow(options.snapshotSlots, options.retentionBytes),
-      () => retention?.retainFrom?.() ?? Number.POSITIVE_INFINITY,
+      () => service.retainFrom(),
       timeoutTicks,
     );
     this.sender = new SnapshotSender(
@@ -169,7 +168,7 @@ export class StateManager {
       (slot, to) => slot <= this.divergence.agreedThrough && deps.neighbors.supports(to, 'copied-states'),
     );
     this.receiver = new SnapshotReceiver(
-      { createInstaller: () => snapshots?.createInstaller?.() ?? state.createInstaller() },
+      { createInstaller: () => service.createInstaller?.() ?? state.createInstaller() },
       deps.toTicks(options.electionTimeoutMs),
       timeoutTicks,
       {
@@ -177,7 +176,7 @@ export class StateManager {
         isConnected: (peer) => deps.neighbors.has(peer),
         onRefused: (from, snapshot) => {
           this.lastPeerWithoutSnapshot = from;
-          if (snapshot !== undefined) snapshots?.onRefused?.(snapshot);
+          if (snapshot !== undefined) service.onSnapshotRefused?.(snapshot);
         },
         whyUnwanted: (slot) => (slot < this.divergedAt ? 'the snapshot is older than the divergence' : ''),
         beforeInstall: (slot) => this.pauseIfInstallable(slot),
@@ -196,7 +195,7 @@ export class StateManager {
     this.truncator = new LogTruncator(options.snapshotSlots, state, node, logDriver, this.retention, {
       snapshotNeedsFrom: () => this.sender.logNeededFrom,
       heldThrough: () => deps.membership.heldThrough,
-      serviceTruncatesThrough: () => retention?.truncateThrough?.() ?? 0,
+      serviceTruncatesThrough: () => service.truncateThrough?.() ?? 0,
       lostSlots: () => deps.repairer.lostSlots,
       markHistory: (slot) => log.history?.markHistory(slot),
     });
@@ -284,7 +283,7 @@ export class StateManager {
     const { appliedThrough, durableThrough: snapshotSlot } = this.ports.state;
     this.deps.proposeNoopsAfter(lost);
     if (snapshotSlot < needed && appliedThrough >= needed && !this.applier.isTakingSnapshot)
-      this.deps.service.snapshots?.onWanted?.();
+      this.deps.service.onSnapshotWanted?.();
   }
 
   close(): void {
@@ -346,7 +345,7 @@ export class StateManager {
   startSnapshot(preferred: ReplicaId | null): void {
     const isReloading = this.trust.repair?.type === 'reloading';
     if (this.isLearnerDown || isReloading || preferred === null || this.receiver.active) return;
-    if (this.deps.service.snapshots?.mayFetch?.() === false) return;
+    if (this.deps.service.mayFetchSnapshot?.() === false) return;
     // `preferred` may have no state to offer, because it is a witness or needs repair itself. If it has already
     // refused, ask another peer.
     const from =
@@ -496,19 +495,18 @@ export class StateManager {
     const reason = `${what} about the state after slot ${slot}`;
     this.divergedAt = slot;
     this.divergences += 1;
-    this.deps.service.stateHooks?.onDiverged?.(divergence);
     this.trust.onDiverged(reason, from);
-    this.onDistrusted(new Error(reason));
+    this.onDistrusted(new Error(reason), divergence);
     // A restart may interrupt the repair, and would leave no trace of the divergence.
     if (!isSplit) this.ports.listeners?.onRepair?.('state', reason);
   }
 
-  private onDistrusted(cause: Error): void {
+  private onDistrusted(cause: Error, divergence?: Divergence): void {
     this.repairTicks = 0;
     this.isDistrustedForBug = cause instanceof ApplyError;
     this.applier.pause();
     this.tracer.event('error', 'state-distrusted', { reason: this.trust.reason });
-    this.deps.onTrustChanged(cause);
+    this.deps.onTrustChanged(cause, divergence);
   }
 
   /** Trusts the state again, and resumes from its current position. */

@@ -1,6 +1,6 @@
 /** A simulated computer whose process is the production MachineReplica. A subclass supplies the state machine. */
 import { openMemoryMachineDirectory } from '@kvd/data-directory';
-import { type StateHooks, WitnessState } from '@kvd/log-core';
+import { WitnessState } from '@kvd/log-core';
 import type { LogDirectory } from '@kvd/log-directory';
 import { type Machine, type MachineOptions, MachineReplica } from '@kvd/machine';
 import type { Slot, Value } from '@kvd/paxos';
@@ -125,11 +125,11 @@ export abstract class MachineHost<Context extends LogContext, Command> extends L
       this.onApplying(slot, value);
       return apply(slot, value);
     };
-    const hooks = log.internals.service.stateHooks as Required<StateHooks>;
-    const onDiverged = hooks.onDiverged.bind(hooks);
-    hooks.onDiverged = (divergence) => {
-      this.world.guard(() => this.onDiverged(!divergence.isSplit));
-      onDiverged(divergence);
+    const { service } = log.internals;
+    const onStateDistrusted = service.onStateDistrusted.bind(service);
+    service.onStateDistrusted = (reason, divergence) => {
+      if (divergence !== undefined) this.world.guard(() => this.onDiverged(!divergence.isSplit));
+      onStateDistrusted(reason, divergence);
     };
     this.world.overrides.machineReplica?.(replica);
     this.afterStartupStep(replica.start(), () => {
