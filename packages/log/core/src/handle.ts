@@ -2,76 +2,57 @@
  * What a service may ask of the log (`ReplicatedLog.handle`). service.ts has the other direction. The log's components
  * are private, and a service knows only this interface.
  */
-import type { Ballot, Configuration, Identity, SlotEntry, Member, ReplicaId, Slot } from '@kvd/paxos';
-import type { Capability, ClusterMs, ErrorCode, MembersQuery } from '@kvd/protocol/base';
+import type { Identity, Member, ReplicaId, Slot, SlotEntry } from '@kvd/paxos';
+import type { ClusterMs, MembersQuery } from '@kvd/protocol/base';
 import type { LogOptions } from './api.js';
 import type { RequestSummarizer } from './live-trace/step.js';
-import type { Done, Trace } from './ports.js';
-import type {
-  OutstandingCounter,
-  PendingRequest,
-  RequestTime,
-  ResponseSink,
-} from './requests/pending-request.js';
+import type { Done } from './ports.js';
+import type { OutstandingCounter, PendingRequest, ResponseSink } from './requests/pending-request.js';
 import type { ServingRefusal } from './serving-status.js';
 import type { ServiceMessage } from './wire/peer-codec.js';
 
 export interface LogHandle {
-  // Every service needs these.
-
   readonly identity: Identity;
   readonly options: LogOptions;
+  /** Converts a duration to ticks, never less than one. */
+  readonly toTicks: (ms: number) => number;
   readonly requests: LogRequests;
   readonly loop: LogLoop;
   readonly leadership: LogLeadership;
   readonly serving: LogServing;
-  /** Converts a duration to ticks, never less than one. */
-  readonly toTicks: (ms: number) => number;
-
-  // The rest serves particular features.
-
   readonly cluster: LogCluster;
   readonly peers: LogPeers;
   readonly slots: LogSlots;
-  readonly retention: LogRetention;
   readonly state: LogState;
-  readonly clusterTime: LogClusterTime;
-  readonly tracer: Trace;
-  readonly steps: LogSteps;
 }
 
-/** Brings requests to the leader. Its times are those of the last tick. */
-export interface LogRequests extends RequestTime {
-  /** Takes on a request that the service has admitted. It gets a response, at the latest when it times out. */
-  add(pending: PendingRequest): void;
+/** Brings requests to the leader. */
+export interface LogRequests {
+  /**
+   * Takes on a request that the service has admitted. It gets a response, at the latest when it times out. With a
+   * `summarizer`, it may be sampled for the console's live trace.
+   */
+  add(pending: PendingRequest, summarizer?: RequestSummarizer): void;
   /** On the leader: queues a command for a batch. The request is answered with its result. */
   propose(pending: PendingRequest, command: Uint8Array): void;
   /** On the leader: passes the request to serve() once a read round has shown that the state is up to date. (S7) */
   confirm(pending: PendingRequest): void;
-  /** This and the next are arguments of the constructor of a PendingRequest. */
-  readonly outstanding: OutstandingCounter;
-  readonly arrivalWallMs: number;
-
-  // For a service that holds requests back
-
   /** Makes the next attempt now. */
   route(pending: PendingRequest): void;
   /** Makes the next attempt on the next tick. */
   postpone(pending: PendingRequest): void;
   /** Ends an attempt that has no result. The request is retried if that is safe, and fails otherwise. */
   retry(pending: PendingRequest, reason: string): void;
-  retryAll(requests: readonly PendingRequest[], reason: string): void;
-  /** True on the ticks on which timeouts are checked. */
-  readonly isSweepTick: boolean;
-
-  // Cancellation
-
   /** Abandons one request of a client, or all of them if `requestId` is absent. */
   dropRequests(sink: ResponseSink, requestId?: number): void;
-  failAll(code: ErrorCode, message: string): void;
-  /** True if requests wait for the next run of the main loop. */
-  readonly hasWork: boolean;
+  /** An argument of the constructor of a PendingRequest. */
+  readonly outstanding: OutstandingCounter;
+  /** The wall-clock time at the last tick. */
+  readonly wallMs: number;
 }
+
+/** From the moment that a replica is `stopping`, the service admits no more requests. */
+export type LoopPhase = 'running' | 'stopping' | 'stopped';
 
 /** The main loop, which proposes, applies and responds. A service wakes it before an input of its own, and runs it after. */
 export interface LogLoop {
@@ -81,13 +62,7 @@ export interface LogLoop {
   drainAtEndOfTurn(): void;
   /** Runs the loop now. */
   drain(): void;
-  /** Like wake(), but the replica may stay idle. */
-  applyDeferredSlots(): void;
-  /** Calls `task` after all inputs that arrived together have been delivered. */
-  endOfTurn(task: () => void): void;
-  /** True from the moment that shutdown begins. The service admits no more requests then. */
-  readonly isStopping: boolean;
-  readonly isStopped: boolean;
+  readonly phase: LoopPhase;
 }
 
 export interface LogLeadership {
@@ -96,10 +71,14 @@ export interface LogLeadership {
   readonly isLeading: boolean;
   /** Does this replica lead, and know everything that was chosen under older ballots? */
   readonly isEstablished: boolean;
-  /** Null unless this replica leads. Each leadership has a ballot of its own. */
-  readonly leadingBallot: Ballot | null;
-  /** On the leader: the last slot that was chosen, reported in phase 1, or proposed. */
-  readonly claimedThrough: Slot;
+  /** A number that is different for each leadership. 0 unless this replica leads, and has applied all that it has inherited. */
+  readonly term: number;
+  /** Is the leadership so new that some replicas may not have connected and reported yet? */
+  readonly isNew: boolean;
+  /** True if this replica leads, and not because of a leadership transfer. */
+  readonly hasWonElection: boolean;
+  /** On the leader: the cluster time that the next batch carries (cluster-clock.ts). */
+  clusterMs(): ClusterMs;
 }
 
 /** What this replica may serve from its state. */
@@ -118,18 +97,10 @@ export interface LogServing {
 
 /** The members, and the cluster version (PROTOCOL.md, "Cluster versions"). */
 export interface LogCluster {
-  /** The latest configuration that this replica knows, if any. */
-  readonly configuration: Configuration | undefined;
-  /** The members of that configuration. */
+  /** The members of the latest configuration that this replica knows. Empty until it knows one. */
   readonly members: readonly Member[];
-  /** False until this replica knows the cluster's first configuration, or a later one. */
-  readonly isBootstrapped: boolean;
   /** The cluster version that applies to proposals in the next slot. It never decreases. */
   readonly version: number;
-  /** The highest cluster version that the member supports, or null if it is not connected. */
-  supportedVersionOf(member: Member): number | null;
-  /** True if the member is connected, and keeps the cluster version from rising until an operator allows it. */
-  holdsUpgrade(member: Member): boolean;
   /** True if this replica cannot reach a quorum without a slow network link. */
   readonly isQuorumDistant: boolean;
   /** On the leader: lists or changes the members, and responds to the request. */
@@ -140,34 +111,25 @@ export interface ConnectedPeer {
   readonly identity: Identity;
   /** The highest cluster version that the peer supports. */
   readonly supportedVersion: number;
+  /** True if the peer keeps the cluster version from rising until an operator allows it. */
+  readonly holdsUpgrade: boolean;
 }
 
-/** The connected replicas, which need not be members. */
+export interface PeerReport {
+  /** The slot through which the replica has every chosen value on disk. */
+  readonly durableThrough: Slot;
+  readonly witness: boolean;
+}
+
+/** The connected replicas, which need not be members. Several processes may have the same id for a while. */
 export interface LogPeers {
   readonly all: readonly ConnectedPeer[];
-  /** Several processes may have the same id for a while. */
-  withId(id: ReplicaId): readonly ConnectedPeer[];
-  /** True if the replica is connected, and every process with its id supports the capability. */
-  supports(id: ReplicaId, capability: Capability): boolean;
-  /** Whether the peer supports notices of chosen slots. If it is not connected, the cluster version decides. */
-  supportsNotices(id: ReplicaId): boolean;
+  /** The highest cluster version that every process with this id supports, or null if none is connected. */
+  versionOf(id: ReplicaId): number | null;
+  /** On the leader: the replica's latest report, or null if it is not connected, or does not report. */
+  reportOf(replica: Identity): PeerReport | null;
   /** Sends one of the service's own messages, which may be lost. Returns false if it was definitely not sent. */
   send<Own extends ServiceMessage>(to: ReplicaId, message: Own): boolean;
-  /** See LogApi.sendToHost(). */
-  sendToHost(to: ReplicaId, topic: string, body: Uint8Array): boolean;
-  readonly reports: PeerReports;
-}
-
-/** On the leader: what the peers have reported. */
-export interface PeerReports {
-  /** Is the leadership so new that some replicas may not have connected and reported yet? */
-  readonly isNewLeader: boolean;
-  /** Is the replica connected, and does it report? */
-  isReachable(peer: Identity): boolean;
-  /** The slot through which the replica has every chosen value on disk, or null if it has not reported. */
-  durableThrough(peer: Identity): Slot | null;
-  /** Null if the replica has not reported. */
-  isWitness(peer: Identity): boolean | null;
 }
 
 /** The slots of the log, for a service that reads them itself. */
@@ -186,10 +148,9 @@ export interface LogSlots {
   awaitsRepair(slot: Slot): boolean;
   /** Has the whole log checked for damage soon. */
   scrubSoon(): void;
-}
 
-/** How far the log is truncated, and what holds truncation back. RetentionPolicy (service.ts) influences it. */
-export interface LogRetention {
+  // Truncation, which a service influences with retainFrom() and truncateThrough()
+
   /** The log on disk is truncated through this slot. */
   readonly truncatedThrough: Slot;
   /** The same, once the current write has completed. */
@@ -207,12 +168,6 @@ export interface LogRetention {
 
 /** How the log drives the service's state machine. */
 export interface LogState {
-  /** False after the state has failed or diverged, until it is repaired. */
-  readonly isTrusted: boolean;
-  /** Why the state is not trusted, or '' if it is. */
-  readonly distrustReason: string;
-  /** How often this process has found its state to differ from those of other replicas. */
-  readonly divergences: number;
   /** True once the state after this slot has been compared with those of the other replicas (S12). */
   hasCompared(slot: Slot): boolean;
   /** True while a peer's snapshot is arriving. */
@@ -221,29 +176,7 @@ export interface LogState {
   isFreshWithin(maxStalenessMs: number): boolean;
   /** Reports that the service could not read the state. The log then repairs it. */
   onReadFailure(error: Error): void;
-  /** Takes a snapshot without waiting for the timer. */
-  takeSnapshot(): void;
   readonly isTakingSnapshot: boolean;
   /** Applies no further slot, for good. The state machine may call this from inside any of its methods. */
   stopApplying(): void;
-}
-
-/** On the leader: cluster time (cluster-clock.ts). `stateMs` is the `clusterMs` of the state machine. */
-export interface LogClusterTime {
-  /** The time that the next batch carries. */
-  read(stateMs: ClusterMs): ClusterMs;
-  /** Must precede read() if this leadership may not have had a tick yet. */
-  startLeadership(ballot: Ballot, stateMs: ClusterMs): void;
-}
-
-/** The console's live trace. It never influences behavior. */
-export interface LogSteps {
-  /** True while there is an observer. */
-  readonly isRecording: boolean;
-  /** A clock with a finer resolution than ticks, or 0 if the host records nothing. */
-  nowMs(): number;
-  /** Starts tracing a request that has just arrived, if it is sampled. Called only while isRecording. */
-  onRequest(pending: PendingRequest, summarizer: RequestSummarizer): void;
-  /** True if this replica leads, and not because of a leadership transfer. */
-  readonly hasWonElection: boolean;
 }

@@ -42,6 +42,7 @@ export interface MainLoopDependencies
     | 'tracer'
     | 'steps'
     | 'node'
+    | 'term'
     | 'logDriver'
     | 'traffic'
     | 'killedRoles'
@@ -69,8 +70,9 @@ export class MainLoop {
 
   /** A pass proposes, persists and sends, applies, serves reads, and then lets the service queue more. */
   private run(policy: ApplyPolicy): void {
-    const { requests, node, stateManager, notifier, service } = this.deps;
+    const { requests, node, stateManager, notifier, service, term } = this.deps;
     do {
+      term.update();
       requests.submit();
       for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.execute(ready);
       this.isApplyDeferred = policy === 'may-defer-apply' && this.mayDeferApply;

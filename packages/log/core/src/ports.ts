@@ -128,7 +128,7 @@ export interface Snapshotting {
   createInstaller(): SnapshotInstaller;
   /** Drops what is in memory and reads everything from disk again, as a new process would. */
   reload(done: Done<void>): void;
-  /** True if so much has changed that the next snapshot should not wait for its timer. */
+  /** True if so much has changed that the next snapshot should not wait for its timer. Read after each slot and tick. */
   readonly isSnapshotDue?: boolean;
   /** True if the state cannot continue from the log. */
   readonly needsPeerSnapshot?: boolean;

@@ -10,6 +10,7 @@
 import type { Identity, PaxosNode } from '@kvd/paxos';
 import type { PaxosRole, LogOptions, LogPorts } from './api.js';
 import type { ClusterClock } from './leadership/cluster-clock.js';
+import type { Term } from './leadership/term.js';
 import type { LogDriver } from './log/log-driver.js';
 import type { ClusterVersionManager } from './membership/cluster-version-manager.js';
 import type { Neighbors } from './peers/neighbors.js';
@@ -36,6 +37,7 @@ export interface ReplicaContext {
   /** Sends messages to peers. */
   readonly traffic: PeerTraffic;
   readonly clock: ClusterClock;
+  readonly term: Term;
   /** The roles that were killed by chaos testing. */
   readonly killedRoles: Set<PaxosRole>;
   /** The latency of a synced write. The host (the daemon or the simulator) sets this and the next. */

@@ -24,6 +24,7 @@ import type { PaxosRole, LogOptions, LogPorts, LogStatus, LogApi } from './api.j
 import { MainLoop, rethrowAsInternalError } from './loop.js';
 import { ClusterClock } from './leadership/cluster-clock.js';
 import { SlowLeaderMonitor } from './leadership/leader-health.js';
+import { Term } from './leadership/term.js';
 import { CatchUpServer } from './log/catch-up.js';
 import { CatchUpReporter } from './log/catch-up-reporter.js';
 import { DiskProber } from './log/disk-prober.js';
@@ -50,7 +51,7 @@ import { Tracer } from './tracer.js';
 import { createCore } from './create-core.js';
 import { createHandle } from './create-handle.js';
 import type { ReplicaComponents } from './components.js';
-import type { LogHandle } from './handle.js';
+import type { LogHandle, LoopPhase } from './handle.js';
 import type { LogService } from './service.js';
 
 export const STOPPING_REFUSAL: ServingRefusal = {
@@ -190,6 +191,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       (peer, type) => node.mayDelay(peer, type),
     );
     this.clock = new ClusterClock(tickMs, electionTimeoutMs);
+    const term = new Term(node, state);
     this.repairer = new HistoryRepairer({
       identity,
       options,
@@ -279,7 +281,6 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       toTicks,
       membership,
       repairer,
-      proposeNoopsAfter: (slot) => this.handle.retention.proposeNoopsAfter(slot),
       onApplied: (entry, results) => this.loop.onApplied(entry, results),
       onSkipped: (slot) => this.loop.onSkipped(slot),
       onTrustChanged: (error, divergence) => this.loop.onTrustChanged(error, divergence),
@@ -323,6 +324,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
         membership,
         serving,
         drain: () => this.loop.drain(),
+        drainAtEndOfTurn: () => this.loop.drainAtEndOfTurn(),
       },
       firstForwardId,
     );
@@ -356,6 +358,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       traffic,
       killedRoles,
       isStopped,
+      term,
       membership,
       stateManager,
       requests,
@@ -402,6 +405,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       versions,
       traffic,
       clock,
+      term,
       killedRoles,
       slowMs,
       isDiskFull,
@@ -422,8 +426,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.handle = createHandle({
       ...this.internals,
       wake: () => this.wake(),
-      isStopping: () => this.onStopped !== null,
-      sendToHost: (to, topic, body) => this.sendToHost(to, topic, body),
+      phase: () => this.phase,
     });
   }
 
@@ -443,6 +446,11 @@ export class ReplicatedLog implements LogApi, TransportHandler {
   get heldSlots(): { readonly truncatedThrough: Slot; readonly chosenThrough: Slot } {
     const { truncatedThrough, chosenThrough, hasFailed } = this.logDriver;
     return { truncatedThrough, chosenThrough: hasFailed ? 0 : chosenThrough };
+  }
+
+  private get phase(): LoopPhase {
+    if (this.stopped) return 'stopped';
+    return this.onStopped === null ? 'running' : 'stopping';
   }
 
   // Inputs
@@ -475,6 +483,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.stateManager.tick();
     this.catchUpReporter.tick();
     this.service.onTick(wallMs);
+    this.stateManager.applier.takeSnapshotIfDue();
     this.requests.tick(wallMs);
     this.shutdownTicksLeft -= 1;
     this.loop.drain();
@@ -576,8 +585,11 @@ export class ReplicatedLog implements LogApi, TransportHandler {
 
   // Shutdown
 
-  stop(done: () => void): void {
+  /** Requests that are in progress get a grace period, unless the caller has already waited for those that matter. */
+  stop(done: () => void, inProgress: 'await-requests' | 'fail-requests' = 'await-requests'): void {
     if (this.onStopped || this.stopped) return;
+    if (inProgress === 'fail-requests')
+      this.requests.failAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message);
     this.loop.applyDeferredSlots();
     this.onStopped = done;
     this.tracer.event('info', 'replica-stop');

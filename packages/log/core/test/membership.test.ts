@@ -215,7 +215,7 @@ class Stage {
   ask(change: MemberChange | null, { plan = false, force = false } = {}): PendingRequest {
     const request = { type: 'members', timeoutMs: 1000, change, plan, force } as const;
     const sink = { reply: (_: number, response: Response) => void this.answers.push(response) };
-    const pending = new MembersCall(sink, 1, request, 1000, false, { count: 0 }, 0);
+    const pending = new MembersCall(sink, 1, request, false, { count: 0 });
     this.membership.handleRequest(pending, request);
     return pending;
   }

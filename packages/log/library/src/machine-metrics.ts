@@ -60,8 +60,8 @@ export class MachineMetrics {
 
   /** Called when the leader may have changed. */
   onChange(): void {
-    const { leadership, steps } = this.replica().log.handle;
-    this.log.onLeader(leadership.leader, steps.hasWonElection);
+    const { leadership } = this.replica().log.handle;
+    this.log.onLeader(leadership.leader, leadership.hasWonElection);
   }
 
   async text(): Promise<string> {

@@ -6,7 +6,7 @@
  *   rate of the steady clock.
  * Why: `timeMs` never decreases. After a correction it must not stand still, yet the agreed time must catch up with it.
  */
-import { AgreedClock, CLOCK_POLL_MS, ClockPoller, type LogHandle } from '@kvd/log-core';
+import { AgreedClock, CLOCK_POLL_MS, ClockPoller, type LogHandle, type ReplicatedLog } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
 import { supports } from '@kvd/protocol/base';
 import type { MachinePorts } from './ports.js';
@@ -16,6 +16,7 @@ const SLEW_RATE = 0.9;
 const SAMPLE_WAIT_MS = 2_000;
 
 export class LogClock {
+  private readonly log: LogHandle;
   private readonly poller: ClockPoller;
   private readonly agreed: AgreedClock;
   /** The log's time at a moment of the steady clock. */
@@ -27,15 +28,17 @@ export class LogClock {
 
   /** @param appliedTimeMs returns the time of the last batch that was applied */
   constructor(
-    private readonly log: LogHandle,
+    log: Pick<ReplicatedLog, 'handle' | 'sendToHost'>,
     private readonly ports: Pick<MachinePorts, 'steadyMs' | 'wallMs'>,
     private readonly appliedTimeMs: () => number,
   ) {
+    this.log = log.handle;
     const clocks = { wallMs: ports.wallMs, monotonicMs: ports.steadyMs };
     this.poller = new ClockPoller({
       clocks,
-      peers: () => this.otherMembers.filter((id) => log.peers.supports(id, 'agreed-log-time')),
-      sendToHost: (to, topic, body) => log.peers.sendToHost(to, topic, body),
+      peers: () =>
+        this.otherMembers.filter((id) => supports(log.handle.peers.versionOf(id) ?? 0, 'agreed-log-time')),
+      sendToHost: (to, topic, body) => log.sendToHost(to, topic, body),
     });
     this.agreed = new AgreedClock(this.poller, clocks);
   }

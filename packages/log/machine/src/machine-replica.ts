@@ -115,7 +115,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     );
     this.handle = this.log.handle;
     this.memberChanges = new MemberChanges(this.handle, ports.steadyMs);
-    this.clock = new LogClock(this.handle, ports, () => state?.metadata.head.timeMs ?? 0);
+    this.clock = new LogClock(this.log, ports, () => state?.metadata.head.timeMs ?? 0);
     this.service =
       state &&
       new MachineService(
@@ -392,7 +392,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   private async shutDown(isGraceful: boolean): Promise<void> {
     const { log, ports } = this;
-    const { loop, leadership, slots, requests } = this.handle;
+    const { loop, leadership, slots } = this.handle;
     this.leaderTasks.close();
     const waitBriefly = (isDone: () => boolean): Promise<void> => {
       const deadlineMs = ports.steadyMs() + STOP_GRACE_MS;
@@ -405,8 +405,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     const { chosenThrough } = slots;
     if (isGraceful) slots.persistChosenThrough();
     await waitBriefly(() => slots.durableChosenThrough >= chosenThrough || slots.hasFailed);
-    requests.failAll('KVD_UNAVAILABLE', 'the replica is stopping');
-    await new Promise<void>((resolve) => log.stop(resolve));
+    await new Promise<void>((resolve) => log.stop(resolve, 'fail-requests'));
     await this.state?.close();
   }
 

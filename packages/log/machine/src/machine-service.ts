@@ -64,8 +64,8 @@ export class MachineService {
   }
 
   pump(): void {
-    const { retention, slots } = this.log;
-    this.state.commands.trim(retention.truncatingThrough, slots.durableChosenThrough);
+    const { slots } = this.log;
+    this.state.commands.trim(slots.truncatingThrough, slots.durableChosenThrough);
     this.submitter.pump();
     this.reader.pump();
     this.entries.pump();
@@ -82,7 +82,6 @@ export class MachineService {
     this.entries.tick(nowMs);
     this.proposeIdRetention();
     this.requestReadIndex();
-    if (this.state.isSnapshotDue) this.log.state.takeSnapshot();
   }
 
   onPeerMessage(from: Identity, message: Message): void {

@@ -28,13 +28,10 @@ export function checkRecovered(log: LogHandle, { driver, index }: MachineState):
 }
 
 function mayHavePeerWithState({ cluster, identity, options }: LogHandle): boolean {
-  const members = cluster.configuration?.members.map(({ replicaId, role }) => ({
-    id: replicaId,
-    role,
-  }));
+  const members = cluster.members.map(({ replicaId, role }) => ({ id: replicaId, role }));
   // A replica that joins, or whose log was quarantined, does not know the members yet.
-  if (members === undefined && !options.mayBootstrap) return true;
-  return (members ?? options.initialMembers ?? []).some(
+  if (members.length === 0 && !options.mayBootstrap) return true;
+  return (members.length > 0 ? members : (options.initialMembers ?? [])).some(
     ({ id, role }) => id !== identity.replicaId && role !== 'witness',
   );
 }

@@ -1,11 +1,5 @@
 /** Passes this service's requests to the log, which brings them to the leader. */
-import {
-  deadlineOf,
-  PendingRequest,
-  type LogHandle,
-  type ResponseSink,
-  STOPPING_REFUSAL,
-} from '@kvd/log-core';
+import { PendingRequest, type LogHandle, type ResponseSink, STOPPING_REFUSAL } from '@kvd/log-core';
 import { encodeAs, errorResponse } from '@kvd/protocol/base';
 import { type Entry, entryCodec, type Request, type Response } from './wire.js';
 
@@ -30,20 +24,12 @@ export function createRequest(
   request: Request,
   forwarded: boolean,
 ): MachineRequest {
-  return new MachineRequest(
-    sink,
-    requestId,
-    request,
-    deadlineOf(request, requests),
-    forwarded,
-    requests.outstanding,
-    requests.arrivalWallMs,
-  );
+  return new MachineRequest(sink, requestId, request, forwarded, requests.outstanding);
 }
 
 /** Sends a request of this replica. `done` may be called synchronously. The caller then runs the main loop. */
 export function sendRequest(log: LogHandle, request: Request, done: (response: Response) => void): void {
-  if (log.loop.isStopping) done(errorResponse(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message));
+  if (log.loop.phase !== 'running') done(errorResponse(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message));
   else log.requests.add(createRequest(log, { reply: (_id, response) => done(response) }, 0, request, false));
 }
 

@@ -23,7 +23,7 @@ const REPEAT_MS_MAX = 5_000;
 export interface TimerSchedulerDependencies {
   readonly log: LogHandle;
   readonly state: MachineState;
-  readonly ports: Pick<MachinePorts, 'steadyMs' | 'random'>;
+  readonly ports: Pick<MachinePorts, 'steadyMs' | 'random' | 'trace'>;
   readonly clock: LogClock;
   readonly leaderTerm: LeaderTerm;
 }
@@ -64,7 +64,8 @@ export class TimerScheduler {
   private fire(timer: EncodedTimer): void {
     const { log, clock, ports } = this.deps;
     const delayMs = Math.min(REPEAT_MS_MAX, 2 * (this.lastFired?.delayMs ?? REPEAT_MS_MIN / 2));
-    if (delayMs === REPEAT_MS_MAX) log.tracer.event('warn', 'timer-not-cleared', { atMs: timer.atMs });
+    if (delayMs === REPEAT_MS_MAX)
+      ports.trace.event('warn', 'timer-not-cleared', { replica: log.identity.replicaId, atMs: timer.atMs });
     clock.promise(timer.atMs);
     this.isProposing = true;
     this.sequence += 1;

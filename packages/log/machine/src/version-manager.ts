@@ -29,6 +29,7 @@ export class VersionManager {
   private isUpgrading = false;
   private hasChecked = false;
   private isProposing = false;
+  private ticks = 0;
   /** The last tick on which every member was able to take its snapshot, or this replica did not lead. */
   private ableAtTick = 0;
   /** Every replica counts the attempts, because a slow snapshot also makes the leader change. */
@@ -71,7 +72,7 @@ export class VersionManager {
       const who = `replica ${replicaId}`;
       if (report === undefined) {
         const isConnected =
-          replicaId === this.log.identity.replicaId || this.log.peers.withId(replicaId).length > 0;
+          replicaId === this.log.identity.replicaId || this.log.peers.versionOf(replicaId) !== null;
         return `${who}, which ${isConnected ? 'has not reported that version' : 'is not connected'}`;
       }
       if (!report.canSnapshot) return `${who}, which has not caught up or cannot write a snapshot`;
@@ -88,24 +89,25 @@ export class VersionManager {
   }
 
   onReport({ incarnation }: Identity, report: VersionReport): void {
-    const { requests, toTicks, options } = this.log;
+    const { toTicks, options } = this.log;
     this.reports.set(incarnation, {
       ...report,
-      untilTick: requests.nowTick + toTicks(REPORT_ELECTIONS * options.electionTimeoutMs),
+      untilTick: this.ticks + toTicks(REPORT_ELECTIONS * options.electionTimeoutMs),
     });
   }
 
   tick(): void {
+    this.ticks += 1;
     const { log, state } = this;
-    const { leadership, requests } = log;
+    const { leadership } = log;
     this.isUpgrading = false;
     this.hasChecked = leadership.isEstablished && log.serving.isConfirmed;
-    if (!leadership.isEstablished) this.ableAtTick = requests.nowTick;
+    if (!leadership.isEstablished) this.ableAtTick = this.ticks;
     const { preparedVersion, preparedSlot } = state.metadata.head;
     if (preparedVersion > state.version && preparedSlot !== this.attempt.preparedSlot)
       this.attempt = { preparedSlot, patienceMs: Math.min(PATIENCE_MS_MAX, 2 * this.attempt.patienceMs) };
     for (const [incarnation, { untilTick }] of this.reports)
-      if (untilTick < requests.nowTick) this.reports.delete(incarnation);
+      if (untilTick < this.ticks) this.reports.delete(incarnation);
     // A replica that has nothing newer stays silent, which prevents an upgrade.
     if (state.driver.version <= state.version || leadership.leader === 0) return;
     const report = {
@@ -124,30 +126,27 @@ export class VersionManager {
   }
 
   private lead(): void {
-    const { peers, identity, requests, toTicks } = this.log;
+    const { peers, identity, leadership, toTicks } = this.log;
     const { head } = this.state.metadata;
     // The first version does not wait for a member that is down. Later ones wait for all members, but not for a replica
     // that has yet to be added, which knows no leader to report to.
     const connected = peers.all
       .map((peer) => peer.identity)
-      .filter((peer) => peers.reports.isWitness(peer) !== true);
+      .filter((peer) => peers.reportOf(peer)?.witness !== true);
     const replicas =
       head.version === 0
-        ? [
-            identity,
-            ...connected.filter((peer) => peers.reports.isNewLeader || this.reports.has(peer.incarnation)),
-          ]
+        ? [identity, ...connected.filter((peer) => leadership.isNew || this.reports.has(peer.incarnation))]
         : this.dataMembers;
     const reports = replicas.flatMap(({ incarnation }) => this.reports.get(incarnation) ?? []);
     const version = Math.min(...reports.map((report) => report.version));
     const isPrepared = head.preparedVersion > head.version;
-    this.isUpgrading = isPrepared && requests.nowTick - this.ableAtTick < toTicks(this.attempt.patienceMs);
+    this.isUpgrading = isPrepared && this.ticks - this.ableAtTick < toTicks(this.attempt.patienceMs);
     if (reports.length < replicas.length || version <= head.version) return;
     const { preparedSlot } = head;
     if (head.version === 0) return this.propose({ type: 'set-version', version, preparedSlot });
     if (!reports.every(({ canSnapshot }) => canSnapshot)) return;
     this.isUpgrading = true;
-    this.ableAtTick = requests.nowTick;
+    this.ableAtTick = this.ticks;
     if (head.preparedVersion !== version) this.propose({ type: 'prepare-version', version });
     else if (reports.every(({ snapshotSlot }) => snapshotSlot >= preparedSlot))
       this.propose({ type: 'set-version', version, preparedSlot });

@@ -63,6 +63,8 @@ export class Replica implements ReplicaApi, TransportHandler {
   private readonly archiveRetention: ArchiveRetention;
   logNeededFrom = (): Slot => Number.POSITIVE_INFINITY;
   activeArchiveNeedsFrom = (): Slot => Number.POSITIVE_INFINITY;
+  /** How often this process has found its state to differ from those of other replicas. */
+  divergences = 0;
   // The arguments of the current tick.
   private agreedMs = 0;
   private hostClock: HostClock | undefined;
@@ -72,7 +74,8 @@ export class Replica implements ReplicaApi, TransportHandler {
     readonly ports: ReplicaPorts,
   ) {
     const state = 'revision' in ports.state ? ports.state : null;
-    this.scheduler = new FairScheduler(options.tickMs, () => this.handle.steps.nowMs());
+    const exactMs = (): number => ports.recorder?.nowMs() ?? 0;
+    this.scheduler = new FairScheduler(options.tickMs, exactMs);
     this.archiveRetention = new ArchiveRetention(options, ports.state, () => this.logNeededFrom());
     this.log = new ReplicatedLog(options, ports, this.createService());
     this.handle = this.log.handle;
@@ -82,6 +85,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       log,
       state,
       scheduler,
+      exactMs,
       readStale: (pending) => this.serverFor(pending)?.readStale(pending),
     });
     this.internalRequests = new InternalRequests({ log, requests: this.requests });
@@ -126,7 +130,10 @@ export class Replica implements ReplicaApi, TransportHandler {
         this.store?.server.reader.onApplied(entry.slot);
       },
       onStateReplaced: () => this.store?.watches.onStateReplaced(),
-      onStateDistrusted: (reason) => this.store?.onStateDistrusted(reason),
+      onStateDistrusted: (reason, divergence) => {
+        if (divergence !== undefined) this.divergences += 1;
+        this.store?.onStateDistrusted(reason);
+      },
       retainFrom: () => this.archiveRetention.retainFrom,
       truncateThrough: () => this.purger.truncateThrough,
       intercept: (pending: KvRequest) => this.requests.intercept(pending),
@@ -184,12 +191,12 @@ export class Replica implements ReplicaApi, TransportHandler {
    * they have work in progress.
    */
   runTimers(clock: HostClock): boolean {
-    return !this.handle.loop.isStopped && this.store !== null && this.store.runTimers(clock);
+    return this.handle.loop.phase !== 'stopped' && this.store !== null && this.store.runTimers(clock);
   }
 
   request(sink: ReplySink, requestId: number, request: Request): void {
     this.handle.loop.wake();
-    const refusal = this.handle.loop.isStopping ? STOPPING_REFUSAL : refusalOfCommand(request);
+    const refusal = this.handle.loop.phase === 'running' ? refusalOfCommand(request) : STOPPING_REFUSAL;
     if (refusal !== null) {
       sink.reply(requestId, errorResponse(refusal.code, refusal.message));
       return;
@@ -201,10 +208,8 @@ export class Replica implements ReplicaApi, TransportHandler {
   }
 
   dropRequests(sink: ReplySink, requestId?: number): void {
-    const { requests, loop } = this.handle;
-    requests.dropRequests(sink, requestId);
     if (requestId === undefined) this.store?.server.presence.onClosed(sink);
-    if (!loop.isStopped && requests.hasWork) loop.drainAtEndOfTurn();
+    this.handle.requests.dropRequests(sink, requestId);
   }
 
   refusalOf(requiredPermissions: readonly RequiredPermission[], token: TokenId): Refusal | null {
@@ -219,9 +224,10 @@ export class Replica implements ReplicaApi, TransportHandler {
     const { store } = this;
     const { loop, serving } = this.handle;
     loop.wake();
-    const refusal = loop.isStopping
-      ? STOPPING_REFUSAL
-      : (serving.readRefusal ?? store?.watchAuthorizer.refusalOf(sink, request));
+    const refusal =
+      loop.phase !== 'running'
+        ? STOPPING_REFUSAL
+        : (serving.readRefusal ?? store?.watchAuthorizer.refusalOf(sink, request));
     if (refusal) sink.notify(watchId, { type: 'ended', ...refusal, resumeRevision: request.fromRevision });
     else {
       rethrowAsInternalError(() => store?.watches.open(sink, watchId, request));
@@ -278,6 +284,11 @@ export class Replica implements ReplicaApi, TransportHandler {
   }
 
   // The rest concerns only the log.
+
+  /** True once the state after this slot has been compared with those of the other replicas (S12). */
+  hasCompared(slot: Slot): boolean {
+    return this.handle.state.hasCompared(slot);
+  }
 
   get isIdle(): boolean {
     return this.log.isIdle;

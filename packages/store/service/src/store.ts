@@ -68,6 +68,7 @@ export class Store {
       log,
       state,
       scheduler,
+      endOfTurn: (task) => ports.endOfTurn(task),
       sendInternal: (command, done) => internalRequests.send(command, done),
       expireNow: () => this.keyExpirer.startRound(),
       purgeProgress: () => this.purgeCoordinator.progress,
@@ -88,7 +89,7 @@ export class Store {
       clock: this.server.leaderClock,
       clusterVersion,
       hasWaitingReads: () => this.server.expiryBarrier.hasWaitingReads,
-      isLeading: () => !log.loop.isStopped && log.leadership.isEstablished,
+      isLeading: () => log.loop.phase !== 'stopped' && log.leadership.isEstablished,
       propose,
       drain: () => log.loop.drain(),
       onReadFailure,
@@ -111,9 +112,9 @@ export class Store {
 
   /** Does nothing unless this replica leads, knows everything that older ballots have chosen, and is confirmed (S12). */
   tickAsLeader(agreedMs: number): void {
-    const { leadership, serving, cluster, clusterTime } = this.log;
+    const { leadership, serving, cluster } = this.log;
     if (!leadership.isEstablished || !serving.isConfirmed) return;
-    const clusterMs = clusterTime.read(this.state.clusterMs);
+    const clusterMs = leadership.clusterMs();
     this.maintenance.tick(clusterMs);
     this.journalTrimmer.tick(clusterMs);
     this.keyExpirer.tick();
@@ -152,13 +153,9 @@ export class Store {
     const { log } = this;
     const wallMs = clock.peekMs();
     this.server.setAgreedTime(wallMs, clock);
-    const { leadingBallot, isEstablished } = log.leadership;
-    if (leadingBallot === null || !isEstablished) return false;
-    log.loop.applyDeferredSlots();
-    const { clusterMs } = this.state;
-    log.clusterTime.startLeadership(leadingBallot, clusterMs);
+    if (!log.leadership.isEstablished) return false;
     this.keyExpirer.startRound();
-    this.queueTimers.tick({ clusterMs: log.clusterTime.read(clusterMs), wallMs }, log.cluster.version);
+    this.queueTimers.tick({ clusterMs: log.leadership.clusterMs(), wallMs }, log.cluster.version);
     const isBusy = this.keyExpirer.isBusy || this.queueTimers.isBusy;
     log.loop.drain();
     return isBusy;

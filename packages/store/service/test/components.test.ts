@@ -220,15 +220,7 @@ function pendingOf(retrySafe: boolean): { pending: KvRequest; answers: Response[
     : { session: 0, sequence: 0, lowestUnanswered: 0 };
   const command = encodeCommand({ type: 'put', origin, key: Buffer.from('k'), value: Buffer.from('v') });
   const sink = { reply: (_id: number, response: Response) => answers.push(response) };
-  const pending = new KvRequest(
-    sink,
-    1,
-    { type: 'mutate', timeoutMs: 100, command },
-    5,
-    false,
-    { count: 0 },
-    0,
-  );
+  const pending = new KvRequest(sink, 1, { type: 'mutate', timeoutMs: 100, command }, false, { count: 0 });
   return { pending, answers };
 }
 
@@ -263,7 +255,7 @@ test('a storage error during a read counts as a state failure, but a request tha
       key: Buffer.from('k'),
       revision: 0,
     } as const;
-    const pending = new KvRequest(sink as ReplySink, 1, request, 5, false, { count: 0 }, 0);
+    const pending = new KvRequest(sink as ReplySink, 1, request, false, { count: 0 });
     try {
       reader.read(pending, request, 1, { clusterMs: 0, wallMs: 0 });
     } catch (error) {

@@ -23,15 +23,14 @@ const keyed = (command: Uint8Array): Uint8Array =>
 const withTtl = (ttlMs: number): Uint8Array => keyed(txn(op.put('a', '', { ttlMs })));
 
 test('the leader proposes, and accepts a TTL, only as far as its clock can be trusted', async (t) => {
-  const facts = { isOnlyVoter: false, leadership: 1 };
-  const state = { hasExpiringKeys: false, hasQueues: false, expiryClockMs: 0, appliedThrough: 4 };
-  const node = { isEstablished: true, claimedThrough: 5 };
+  const facts = { isOnlyVoter: false };
+  const state = { hasExpiringKeys: false, hasQueues: false, expiryClockMs: 0 };
+  const leadership = { isEstablished: true, term: 0 };
   const clock = new LeaderClock({
     state,
-    node,
+    leadership,
     clusterVersion: () => 7,
     isOnlyVoter: () => facts.isOnlyVoter,
-    leadership: () => facts.leadership,
   });
   const tick = (trust: ClockTrust, disputedMs = 0): void =>
     clock.tick(1_000, { trust, disputedMs, peekMs: () => 1_007 });
@@ -40,13 +39,12 @@ test('the leader proposes, and accepts a TTL, only as far as its clock can be tr
   t.match(clock.admit(withTtl(86_400_000)), /confirmed/);
   t.equal(clock.admit(txn(op.put('a', ''))), null);
   t.same([clock.mayPropose, clock.canJudge(withTtl(1))], [false, false], 'an inherited slot may set a TTL');
-  state.appliedThrough = 5;
-  node.claimedThrough = 6;
+  leadership.term = 1;
   t.same([clock.mayPropose, clock.canJudge(withTtl(1))], [true, true], 'its own proposals set none');
   state.hasExpiringKeys = true;
   t.notOk(clock.mayPropose);
   state.hasExpiringKeys = false;
-  facts.leadership = 2;
+  leadership.term = 0;
   t.notOk(clock.mayPropose, "another leader's proposals may set a TTL");
 
   tick('disputed', 2_000);

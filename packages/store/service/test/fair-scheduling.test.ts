@@ -41,7 +41,7 @@ const tokenOf = (pending: PendingRequest): TokenId => (pending as KvRequest).tok
 
 function pendingOf(token: TokenId, request: Request, answers: Response[] = []): KvRequest {
   const sink = { token, reply: (_id: number, response: Response) => void answers.push(response) };
-  return new KvRequest(sink, 1, request, 1_000, false, { count: 0 }, 0);
+  return new KvRequest(sink, 1, request, false, { count: 0 });
 }
 
 test("tokens are served round-robin, and each token's requests stay in order", async (t) => {

@@ -11,7 +11,7 @@ const preference = {
 
 function checkBeforeBootstrap(isLeading: boolean): string {
   const log = {
-    cluster: { isBootstrapped: false, version: 0 },
+    cluster: { members: [], version: 0 },
     leadership: { isLeading, isEstablished: false },
   };
   return new VersionGate(log as unknown as LogHandle).checkRequest(preference, NO_TOKEN).type;

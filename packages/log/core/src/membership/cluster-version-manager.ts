@@ -42,11 +42,7 @@ export class ClusterVersionManager {
   /** The highest cluster version that all initial members support, for bootstrap; 0 while one is not connected. */
   ofInitialMembers(initialMembers: readonly InitialReplica[]): number {
     const others = initialMembers.filter(({ id }) => id !== this.self.replicaId);
-    // Math.min() of no values is Infinity, which here marks a member that is not connected.
-    const versions = others.map(({ id }) =>
-      Math.min(...this.neighbors.withId(id).map(({ supportedVersion }) => supportedVersion)),
-    );
-    return versions.every(Number.isFinite) ? Math.min(this.supported, ...versions) : 0;
+    return Math.min(this.supported, ...others.map(({ id }) => this.neighbors.versionOf(id) ?? 0));
   }
 
   /**
@@ -54,9 +50,6 @@ export class ClusterVersionManager {
    * slot)? For a peer that is not connected, the cluster version decides.
    */
   supportsNotices(peer: ReplicaId): boolean {
-    const peers = this.neighbors.withId(peer);
-    const versions =
-      peers.length === 0 ? [this.current] : peers.map(({ supportedVersion }) => supportedVersion);
-    return supports(Math.min(...versions), 'chosen-notification');
+    return supports(this.neighbors.versionOf(peer) ?? this.current, 'chosen-notification');
   }
 }

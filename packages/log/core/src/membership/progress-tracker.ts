@@ -15,6 +15,7 @@ import type {
   ReplicaId,
   Slot,
 } from '@kvd/paxos';
+import type { PeerReport } from '../handle.js';
 import { isSlower, LeaderEligibility } from '../sites/leader-eligibility.js';
 import { ReportTable } from './reports.js';
 import type { MembershipDependencies } from './dependencies.js';
@@ -98,9 +99,13 @@ export class ProgressTracker {
 
   /** Is the replica connected, and does it report? */
   isReachable(identity: Identity): boolean {
-    return (
-      this.isSelf(identity) || (this.isConnected(identity) && this.reports.freshReportOf(identity) !== null)
-    );
+    return this.isSelf(identity) || this.reportOf(identity) !== null;
+  }
+
+  /** See LogPeers. */
+  reportOf(identity: Identity): PeerReport | null {
+    if (this.isSelf(identity)) return { durableThrough: this.deps.durableThrough(), witness: false };
+    return this.isConnected(identity) ? this.reports.freshReportOf(identity) : null;
   }
 
   /** Why the replica cannot vote now, or '' if it can. */

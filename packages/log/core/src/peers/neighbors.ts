@@ -86,10 +86,16 @@ export class Neighbors {
     return this.withId(id).length > 0;
   }
 
+  /** The highest cluster version that every process with this id supports, or null if none is connected. */
+  versionOf(id: ReplicaId): number | null {
+    const versions = this.withId(id).map(({ supportedVersion }) => supportedVersion);
+    return versions.length === 0 ? null : Math.min(...versions);
+  }
+
   /** True if the replica is connected, and every process with its id supports the capability. */
   supports(id: ReplicaId, capability: Capability): boolean {
-    const peers = this.withId(id);
-    return peers.length > 0 && peers.every(({ supportedVersion }) => supports(supportedVersion, capability));
+    const version = this.versionOf(id);
+    return version !== null && supports(version, capability);
   }
 
   find({ replicaId, incarnation }: Identity): Neighbor | undefined {

@@ -84,20 +84,27 @@ export abstract class PendingRequest<
   attempts = 0;
   /** Set if the request was sampled for the console's live trace. */
   traced: TracedRequest | null = null;
+  /** The tick at which the request times out. */
+  deadlineTick = 0;
+  /** The arrival time by the wall clock, which keeps running while a process is suspended. NaN if unknown. */
+  private arrivedWallMs = Number.NaN;
 
   constructor(
     /** Receives the response: a client's connection, a peer that forwarded the request, or an internal caller. */
     readonly sink: Sink,
     readonly requestId: number,
     readonly request: Request,
-    readonly deadlineTick: number,
     /** True if the request came from another replica. It is then not forwarded again. */
     readonly forwarded: boolean,
     private readonly outstanding: OutstandingCounter,
-    /** The arrival time by the wall clock, which keeps running while a process is suspended. NaN if unknown. */
-    readonly arrivedWallMs: number,
   ) {
     outstanding.count += 1;
+  }
+
+  /** Starts the timeout. The wall-clock time is unknown before the first tick. */
+  onArrived({ nowTick, tickMs, wallMs }: RequestTime): void {
+    this.deadlineTick = nowTick + Math.max(1, Math.ceil(timeoutOf(this.request) / tickMs));
+    if (nowTick > 0) this.arrivedWallMs = wallMs;
   }
 
   /** May the request be sent again after an attempt with an unknown outcome? */
@@ -251,11 +258,6 @@ export abstract class PendingRequest<
 
 function timeoutOf({ timeoutMs }: LogRequest): number {
   return Math.min(timeoutMs, TIMEOUT_MS_MAX);
-}
-
-/** The tick at which a request that arrives now times out. */
-export function deadlineOf(request: LogRequest, { nowTick, tickMs }: RequestTime): number {
-  return nowTick + Math.max(1, Math.ceil(timeoutOf(request) / tickMs));
 }
 
 function unknownOutcome(message: string): LogResponse {

@@ -11,6 +11,7 @@ import { type ErrorCode, type LogResponse, isErrorResponse } from '@kvd/protocol
 import { Batcher } from './batcher.js';
 import { DeferredResponses } from './deferred-responses.js';
 import { type ForwardingDependencies, RequestForwarder } from './request-forwarder.js';
+import type { RequestSummarizer } from '../live-trace/step.js';
 import type { MembershipManager } from '../membership/membership.js';
 import type { OutstandingCounter, PendingRequest, ResponseSink } from './pending-request.js';
 import { ReadRoundQueue } from './read-round-queue.js';
@@ -31,6 +32,7 @@ export interface RequestRouterDependencies
   readonly serving: ServingStatus;
   /** Runs the main loop. */
   readonly drain: () => void;
+  readonly drainAtEndOfTurn: () => void;
 }
 
 export class RequestRouter {
@@ -67,16 +69,6 @@ export class RequestRouter {
     this.deferredResponses = new DeferredResponses((slot) => deps.serving.isApplied(slot));
   }
 
-  /** The arrival time of a request that arrives now. It is unknown before the first tick. */
-  get arrivalWallMs(): number {
-    return this.nowTick === 0 ? Number.NaN : this.wallMs;
-  }
-
-  /** True on the ticks on which timeouts are checked. */
-  get isSweepTick(): boolean {
-    return this.nowTick % SWEEP_TICKS === 0;
-  }
-
   get unanswered(): number {
     return this.outstanding.count;
   }
@@ -89,7 +81,10 @@ export class RequestRouter {
   // Incoming requests
 
   /** Takes on a request that the service has admitted. */
-  add(pending: PendingRequest): void {
+  add(pending: PendingRequest, summarizer?: RequestSummarizer): void {
+    const { steps } = this.deps;
+    pending.onArrived(this);
+    if (summarizer !== undefined && steps.isRecording) steps.onRequest(pending, summarizer);
     this.requests.push(pending);
     this.route(pending);
   }
@@ -292,7 +287,7 @@ export class RequestRouter {
     }
   }
 
-  retryAll(requests: readonly PendingRequest[], reason: string): void {
+  private retryAll(requests: readonly PendingRequest[], reason: string): void {
     for (const pending of requests) this.retry(pending, reason);
   }
 
@@ -308,7 +303,7 @@ export class RequestRouter {
     this.nowTick += 1;
     this.wallMs = wallMs;
     for (const pending of this.takeAwaitingLeader()) this.route(pending);
-    if (this.isSweepTick) this.sweep();
+    if (this.nowTick % SWEEP_TICKS === 0) this.sweep();
     this.deferredResponses.sweep();
   }
 
@@ -334,6 +329,8 @@ export class RequestRouter {
   dropRequests(sink: ResponseSink, requestId?: number): void {
     for (const pending of this.requests)
       if (pending.sink === sink && (requestId ?? pending.requestId) === pending.requestId) pending.abandon();
+    // Other requests may have waited for those.
+    if (this.hasWork) this.deps.drainAtEndOfTurn();
   }
 
   failAll(code: ErrorCode, message: string): void {

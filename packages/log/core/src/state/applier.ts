@@ -141,6 +141,10 @@ export class Applier {
     if (this.dirtyTicks * this.tickMs >= this.snapshotIntervalMs) this.takeSnapshot();
   }
 
+  takeSnapshotIfDue(): void {
+    if (!this.paused && this.state.isSnapshotDue === true) this.takeSnapshot();
+  }
+
   /** Captures the state now. It is written when the log's chosenThrough covers it. */
   takeSnapshot(): void {
     if (
@@ -237,7 +241,7 @@ export class Applier {
     }
     const changedRecords = Math.max(results.length, (this.state.dirtyRecords ?? 0) - dirtyRecordsBefore);
     this.handler.onApplied(entry, results);
-    if (this.state.isSnapshotDue === true) this.takeSnapshot();
+    this.takeSnapshotIfDue();
     return changedRecords;
   }
 
@@ -303,7 +307,7 @@ export class Applier {
       if (generation !== this.generation) return;
       this.pendingSnapshot = null;
       if (error) this.fail(error);
-      else if (this.state.isSnapshotDue === true) this.takeSnapshot();
+      else this.takeSnapshotIfDue();
     });
   }
 

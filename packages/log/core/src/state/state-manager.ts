@@ -63,10 +63,8 @@ export interface StateManagerDependencies
     | 'toTicks'
   > {
   /** `heldThrough`: all voters other than witnesses have every chosen value through this slot on disk. */
-  readonly membership: Pick<MembershipManager, 'heldThrough'>;
+  readonly membership: Pick<MembershipManager, 'heldThrough' | 'wantsProposalPause'>;
   readonly repairer: Pick<HistoryRepairer, 'read' | 'lostSlots' | 'onTruncating'>;
-  /** See LogRetention. */
-  readonly proposeNoopsAfter: (slot: Slot) => void;
   /** Called after a slot was applied. */
   readonly onApplied: (entry: ChosenEntry, results: readonly unknown[]) => void;
   /** Called when the slots through `slot` were skipped by installing a snapshot. */
@@ -84,8 +82,6 @@ export class StateManager {
   readonly divergence: DivergenceDetector;
   readonly sender: SnapshotSender;
   readonly receiver: SnapshotReceiver;
-  /** How often this process has found its state to differ from those of other replicas. */
-  divergences = 0;
   private readonly retention: Retention;
   private readonly applyFailures: ApplyFailureTracker;
   /** True if the state is distrusted because of a bug in apply, which implies nothing about the disk. */
@@ -281,9 +277,22 @@ export class StateManager {
     const lost = Math.max(...lostSlots);
     const needed = lost + this.node.history.alpha;
     const { appliedThrough, durableThrough: snapshotSlot } = this.ports.state;
-    this.deps.proposeNoopsAfter(lost);
+    this.proposeNoopsAfter(lost);
     if (snapshotSlot < needed && appliedThrough >= needed && !this.applier.isTakingSnapshot)
       this.deps.service.onSnapshotWanted?.();
+  }
+
+  /** See LogSlots. */
+  proposeNoopsAfter(slot: Slot): void {
+    const { node, options } = this;
+    const lastSlot = slot + node.history.alpha;
+    while (
+      node.proposedThrough < lastSlot &&
+      node.proposedThrough - node.chosenThrough < options.inFlightSlots / 2 &&
+      node.canPropose &&
+      !this.deps.membership.wantsProposalPause
+    )
+      node.propose({ type: 'noop' });
   }
 
   close(): void {
@@ -494,7 +503,6 @@ export class StateManager {
     this.tracer.event('error', 'state-diverged', { slot, what });
     const reason = `${what} about the state after slot ${slot}`;
     this.divergedAt = slot;
-    this.divergences += 1;
     this.trust.onDiverged(reason, from);
     this.onDistrusted(new Error(reason), divergence);
     // A restart may interrupt the repair, and would leave no trace of the divergence.

@@ -141,7 +141,7 @@ export class EntryReader {
 
   private async checkRetained(index: number, maySkip: boolean): Promise<boolean> {
     const { commands } = this.state;
-    commands.trim(this.log.retention.truncatingThrough, this.log.slots.durableChosenThrough);
+    commands.trim(this.log.slots.truncatingThrough, this.log.slots.durableChosenThrough);
     // If that fails, so does the read.
     await commands.settle().catch(() => undefined);
     if (index < commands.firstIndex && !maySkip)

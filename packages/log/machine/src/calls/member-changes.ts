@@ -43,9 +43,11 @@ export class MemberChanges {
   /** A replica that waits to be added knows no leader, so it can request nothing. */
   private get isOutsider(): boolean {
     const { cluster, leadership, identity } = this.log;
-    const members = cluster.configuration?.members;
+    const { members } = cluster;
     return (
-      leadership.leader === 0 && members?.every(({ replicaId }) => replicaId !== identity.replicaId) === true
+      leadership.leader === 0 &&
+      members.length > 0 &&
+      members.every(({ replicaId }) => replicaId !== identity.replicaId)
     );
   }
 
@@ -156,7 +158,9 @@ export class MemberChanges {
     // A replica connects to every id but its own, so a leader cannot see a duplicate of itself.
     const isDuplicated =
       member.stranger !== '' ||
-      this.log.peers.withId(id).some(({ identity }) => identity.incarnation !== member.incarnation);
+      this.log.peers.all.some(
+        ({ identity }) => identity.replicaId === id && identity.incarnation !== member.incarnation,
+      );
     return member.reachable && isDuplicated
       ? `the id ${id} is already in use by the member that runs at ${member.address}: open the new replica with another id and a new data directory`
       : '';

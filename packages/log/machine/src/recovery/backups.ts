@@ -99,12 +99,13 @@ export class Backups {
 
   private awaitSnapshot(backup: PendingBackup): void {
     const { state, log } = this;
-    const { isTakingSnapshot, isTrusted, distrustReason } = log.state;
+    const { isTakingSnapshot } = log.state;
+    const { refusal } = log.serving;
     const head = state.stored?.head;
     const isStored = head !== undefined && head.slot >= backup.slot && head.index >= backup.index;
-    const mayOpen = isStored && isTrusted;
+    const mayOpen = isStored && refusal === null;
     const isWriting = isTakingSnapshot && !log.slots.hasFailed;
-    const problem = distrustReason || state.snapshotError || backup.openError;
+    const problem = refusal?.message || state.snapshotError || backup.openError;
     const waitingFor = `a snapshot of this replica's state${problem === '' ? '' : ` (${problem})`}`;
     if (!this.check(backup, isWriting || (mayOpen && backup.openError === ''), waitingFor)) return;
     if (mayOpen) this.open(backup);

@@ -72,7 +72,7 @@ function createRouteTargets(
     snapshots: new SnapshotStreams({
       ...archive.source,
       wallMs: Date.now,
-      comparisons: replica.log.handle.state,
+      comparisons: replica,
     }),
     // GET /v1/log streams the Paxos log to archivers. INTERNAL_TOKEN has the replica's own permissions.
     log: new LogStreams({

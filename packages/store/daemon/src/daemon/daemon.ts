@@ -295,7 +295,7 @@ class RunningDaemon implements Daemon {
     const welcome = welcomeOf(this.status(), startupPeersOf(directory));
     if (welcome.leaderId !== 0 && welcome.leaderId !== this.#lastLeader) {
       this.#lastLeader = welcome.leaderId;
-      metrics.onLeader(welcome.leaderId, replica.log.handle.steps.hasWonElection);
+      metrics.onLeader(welcome.leaderId, replica.log.handle.leadership.hasWonElection);
       // Deferred, because this is called from within the replica.
       setImmediate(() => access.authorizer.refreshAuthEnabled());
     }

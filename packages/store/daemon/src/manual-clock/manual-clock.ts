@@ -27,8 +27,8 @@ export class ManualClock implements ManualClockPort {
   #latestRequestId = 0;
   /** Null until the daemon has started, and for a witness. */
   #target: { readonly replica: Replica; readonly state: KvState } | null = null;
-  /** The counter of the ballot under which this replica has committed a no-op during the current `advance()`. */
-  #confirmedBallot: number | null = null;
+  /** The term in which this replica has committed a no-op during the current `advance()`. */
+  #confirmedTerm: number | null = null;
 
   constructor(respond: (response: ManualClockResponse) => void) {
     this.#respond = respond;
@@ -52,19 +52,19 @@ export class ManualClock implements ManualClockPort {
 
   async #settle({ id, isFirstStep, handlerWaitMs }: SettleRequest): Promise<void> {
     if (isFirstStep) {
-      this.#confirmedBallot = null;
+      this.#confirmedTerm = null;
       this.#deadlines.renew();
     }
     while (id === this.#latestRequestId) {
       const target = this.#target;
-      if (target === null || target.replica.log.handle.loop.isStopped || !target.replica.isLeading()) {
+      const term = target?.replica.log.handle.leadership.term ?? 0;
+      if (target === null || term === 0 || !target.replica.isLeading()) {
         await sleep(FOLLOWER_POLL_MS);
         continue;
       }
       const { replica, state } = target;
-      const ballot = replica.log.handle.leadership.leadingBallot?.counter ?? null;
-      if (ballot !== this.#confirmedBallot) {
-        if (await commitNoOp(replica)) this.#confirmedBallot = ballot;
+      if (term !== this.#confirmedTerm) {
+        if (await commitNoOp(replica)) this.#confirmedTerm = term;
         else await sleep(FOLLOWER_POLL_MS);
         continue;
       }

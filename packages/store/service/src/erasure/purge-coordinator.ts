@@ -52,9 +52,10 @@ export class PurgeCoordinator {
     return this.members.map((member) => {
       const { purgedThrough = null, waitingFor = '', quarantined = [] } = this.statusOf(member) ?? {};
       const isDone = this.purgedThroughOf(member) >= lastId;
-      const reason = this.deps.log.peers.reports.isReachable(member)
-        ? waitingFor || 'the next purge round has not begun'
-        : 'it cannot be reached, and will purge when it returns';
+      const reason =
+        this.deps.log.peers.reportOf(member) !== null
+          ? waitingFor || 'the next purge round has not begun'
+          : 'it cannot be reached, and will purge when it returns';
       return { id: member.replicaId, purgedThrough, waitingFor: isDone ? '' : reason, quarantined };
     });
   }
@@ -81,7 +82,7 @@ export class PurgeCoordinator {
 
   /** Lets the logs be truncated through the target. Called after every input. */
   proposeNoops(): void {
-    if (this.round !== null) this.deps.log.retention.proposeNoopsAfter(this.round.target.slot);
+    if (this.round !== null) this.deps.log.slots.proposeNoopsAfter(this.round.target.slot);
   }
 
   private reset(): void {
@@ -140,10 +141,7 @@ export class PurgeCoordinator {
   }
 
   private havePeersStored(slot: Slot): boolean {
-    const { reports } = this.deps.log.peers;
-    return this.peers.every(
-      (peer) => !reports.isReachable(peer) || (reports.durableThrough(peer) ?? 0) >= slot,
-    );
+    return this.peers.every((peer) => (this.deps.log.peers.reportOf(peer)?.durableThrough ?? slot) >= slot);
   }
 
   private completeErasures(): void {

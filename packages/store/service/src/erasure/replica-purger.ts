@@ -86,7 +86,7 @@ export class ReplicaPurger {
     if (!(error instanceof UnvacuumedSnapshotError)) return;
     const previousId = this.refusedSnapshotIds.get(from) ?? Number.POSITIVE_INFINITY;
     this.refusedSnapshotIds.delete(from);
-    if (slot < this.deps.log.retention.truncatedThrough) return;
+    if (slot < this.deps.log.slots.truncatedThrough) return;
     if (snapshotId > previousId) this.correctedRevision = error.vacuumedRevision;
     else this.refusedSnapshotIds.set(from, snapshotId);
   }
@@ -112,10 +112,10 @@ export class ReplicaPurger {
   }
 
   tick(): void {
-    const { options, retention, toTicks } = this.deps.log;
+    const { options, slots, toTicks } = this.deps.log;
     this.ticks += 1;
     this.laggingPeers.tick(options.tickMs);
-    const slot = retention.snapshotReceiverNeedsFrom;
+    const slot = slots.snapshotReceiverNeedsFrom;
     if (Number.isFinite(slot))
       this.sentSnapshot = { slot, keepUntilTick: this.ticks + toTicks(SNAPSHOT_GRACE_MS) };
     const { target, failure } = this;
@@ -133,7 +133,7 @@ export class ReplicaPurger {
     if (log.state.isReceivingSnapshot) return 'it is receiving a snapshot';
     // Even if the log is truncated, the archiver may need the spool, which the rewrite deletes.
     if (this.isKeepingLogForArchive(target.slot)) return this.whyLogIsKept(target);
-    if (log.retention.truncatedThrough < target.slot) return this.whyNotTruncated(target);
+    if (log.slots.truncatedThrough < target.slot) return this.whyNotTruncated(target);
     const isVacuumed = state === null || state.erasures.vacuumedThrough >= target.erasureId;
     return isVacuumed ? '' : 'the erased values are being deleted from its state';
   }
@@ -149,7 +149,7 @@ export class ReplicaPurger {
     if (this.deps.log.slots.chosenThrough < target.slot) return 'it is catching up';
     const reason = this.whyLogIsKept(target);
     if (reason !== '') return reason;
-    return this.deps.log.retention.witnessBound < target.slot
+    return this.deps.log.slots.witnessBound < target.slot
       ? 'its log is kept until every voter has caught up, because the cluster has a witness'
       : 'its log is being truncated';
   }
@@ -166,7 +166,7 @@ export class ReplicaPurger {
 
   private logDelay(target: PurgeTarget): void {
     const { log, tracer } = this.deps;
-    if (this.delayedTarget === target || log.retention.truncatedThrough >= target.slot) return;
+    if (this.delayedTarget === target || log.slots.truncatedThrough >= target.slot) return;
     const reason = this.whyLogIsKept(target);
     if (reason === '') return;
     this.delayedTarget = target;
@@ -192,7 +192,7 @@ export class ReplicaPurger {
     this.rewritingRevision = this.deps.state?.erasures.list(target.erasureId - 1, 1)[0]?.revision ?? 0;
     ports.purger?.purge(target, (error) => {
       this.isRewriting = false;
-      if (log.loop.isStopped) return;
+      if (log.loop.phase === 'stopped') return;
       if (error === null) {
         this.target = null;
         this.failure = null;

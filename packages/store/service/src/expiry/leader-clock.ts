@@ -1,6 +1,5 @@
 /** Keeps a wrong machine clock out of the log, where it would expire keys early or late (EXPIRY.md, X5). */
 import type { LogLeadership } from '@kvd/log-core';
-import type { Slot } from '@kvd/paxos';
 import { clusterVersionOfCommand, supports } from '@kvd/protocol';
 import type { ClockTrust, HostClock } from '../api.js';
 import type { KvStateMachine } from '../ports.js';
@@ -14,13 +13,11 @@ export const UNKNOWN_TIME_MS = Number.MAX_SAFE_INTEGER - 1;
 const TTL_ERROR_MAX = 0.05;
 
 export interface LeaderClockDependencies {
-  readonly state: Pick<KvStateMachine, 'hasExpiringKeys' | 'hasQueues' | 'expiryClockMs' | 'appliedThrough'>;
-  readonly node: Pick<LogLeadership, 'isEstablished' | 'claimedThrough'>;
+  readonly state: Pick<KvStateMachine, 'hasExpiringKeys' | 'hasQueues' | 'expiryClockMs'>;
+  readonly leadership: Pick<LogLeadership, 'isEstablished' | 'term'>;
   readonly clusterVersion: () => number;
   /** True if this replica is the only voter, so that it has to do without other clocks. */
   readonly isOnlyVoter: () => boolean;
-  /** The counter of the ballot that this replica leads with. */
-  readonly leadership: () => number;
 }
 
 export class LeaderClock {
@@ -29,8 +26,6 @@ export class LeaderClock {
   private clock: HostClock | undefined;
   /** True once a put with a TTL was admitted, which may be before the state has such a key. */
   private hasAdmittedTtl = false;
-  /** A slot above which only this leadership has proposed. */
-  private inherited: { readonly leadership: number; readonly through: Slot } | null = null;
 
   constructor(private readonly deps: LeaderClockDependencies) {}
 
@@ -66,8 +61,8 @@ export class LeaderClock {
    */
   get mayPropose(): boolean {
     if (this.trust !== 'unchecked') return true;
-    const { node, state, clusterVersion } = this.deps;
-    if (node.isEstablished && !supports(clusterVersion(), 'expiring-keys')) return true;
+    const { leadership, state, clusterVersion } = this.deps;
+    if (leadership.isEstablished && !supports(clusterVersion(), 'expiring-keys')) return true;
     return this.hasAppliedInheritedSlots() && !state.hasExpiringKeys;
   }
 
@@ -103,11 +98,8 @@ export class LeaderClock {
   }
 
   private hasAppliedInheritedSlots(): boolean {
-    const { node, state, leadership } = this.deps;
-    if (!node.isEstablished) return false;
-    if (this.inherited === null || this.inherited.leadership !== leadership())
-      this.inherited = { leadership: leadership(), through: node.claimedThrough };
-    return state.appliedThrough >= this.inherited.through;
+    const { isEstablished, term } = this.deps.leadership;
+    return isEstablished && term !== 0;
   }
 
   private shortestTtlMsOf(command: Uint8Array): number | null {

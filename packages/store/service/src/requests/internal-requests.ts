@@ -1,5 +1,5 @@
 /** Internal requests, which a replica sends to the cluster on its own behalf, for instance to expire leases. */
-import { NO_TOKEN, INTERNAL_TOKEN, type Response } from '@kvd/protocol';
+import { NO_TOKEN, INTERNAL_TOKEN, type Response, supports } from '@kvd/protocol';
 import type { LogHandle } from '@kvd/log-core';
 import type { CurrentRevisionResult } from '../watches/watch-starts.js';
 import type { KvRequest } from './kv-request.js';
@@ -43,7 +43,8 @@ export class InternalRequests {
     const { log, requests } = this.deps;
     const { isLeading, leader } = log.leadership;
     // The release that introduced chosen-slot notices also introduced the `now` request.
-    if (!isLeading && leader !== 0 && !log.peers.supportsNotices(leader))
+    const leaderVersion = log.peers.versionOf(leader) ?? log.cluster.version;
+    if (!isLeading && leader !== 0 && !supports(leaderVersion, 'chosen-notification'))
       return callback({ type: 'not-asked' });
     let pending: KvRequest | null = null;
     const reply = (_: number, response: Response): void => {

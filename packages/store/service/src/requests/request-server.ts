@@ -13,8 +13,8 @@ import {
   supports,
   wireIdOf,
 } from '@kvd/protocol';
-import { type ForwardedRequest, type LogHandle, type RequestSummarizer, deadlineOf } from '@kvd/log-core';
-import { type Identity, type ReplicaId, memberOf } from '@kvd/paxos';
+import type { ForwardedRequest, LogHandle, RequestSummarizer } from '@kvd/log-core';
+import type { Identity, ReplicaId } from '@kvd/paxos';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
 import { KvRequest } from './kv-request.js';
 import type { KvStateMachine } from '../ports.js';
@@ -31,6 +31,8 @@ export interface RequestServerDependencies {
   /** Null on a witness, which leaves all checks of tokens to the leader. */
   readonly state: Pick<KvStateMachine, 'authState' | 'revision'> | null;
   readonly scheduler: FairScheduler;
+  /** A clock with a finer resolution than ticks. */
+  readonly exactMs: () => number;
   readonly readStale: (pending: KvRequest) => void;
 }
 
@@ -74,23 +76,13 @@ export class RequestServer {
       sink.reply(requestId, errorResponse('KVD_OVERLOADED', admission.message));
       return null;
     }
-    const { steps, requests } = this.deps.log;
-    const pending = new KvRequest(
-      sink,
-      requestId,
-      request,
-      deadlineOf(request, requests),
-      forwarded,
-      admission.outstanding,
-      requests.arrivalWallMs,
-    );
+    const pending = new KvRequest(sink, requestId, request, forwarded, admission.outstanding);
     // Fair scheduling turns on when several tokens are active. Unknown tokens do not count, so that an unauthenticated
     // client cannot turn it on.
     if (pending.token !== NO_TOKEN && this.nameOf(pending.token) !== '')
       this.deps.scheduler.onRequest(pending);
-    if (request.type === 'mutate') pending.arrivedMs = steps.nowMs();
-    if (steps.isRecording) steps.onRequest(pending, SUMMARIZER);
-    requests.add(pending);
+    if (request.type === 'mutate') pending.arrivedMs = this.deps.exactMs();
+    this.deps.log.requests.add(pending, SUMMARIZER);
     return pending;
   }
 
@@ -117,20 +109,17 @@ export class RequestServer {
   /** False if the leader's onForwarded() would refuse this replica. */
   get mayForward(): boolean {
     const { cluster, identity } = this.deps.log;
-    const { configuration } = cluster;
-    return (
-      !this.isAuthEnabled || configuration === undefined || memberOf(configuration, identity) !== undefined
-    );
+    const { members } = cluster;
+    const member = members.find(({ replicaId }) => replicaId === identity.replicaId);
+    return !this.isAuthEnabled || members.length === 0 || member?.incarnation === identity.incarnation;
   }
 
   /** The token is omitted for a leader that is too old to support tokens; authentication cannot be enabled then. */
   forwardedTokenOf({ token }: KvRequest, to: ReplicaId): TokenId | undefined {
     const { cluster, peers } = this.deps.log;
     if (token === NO_TOKEN) return undefined;
-    const isSupported = peers
-      .withId(to)
-      .every(({ supportedVersion }) => supports(supportedVersion, 'tokens'));
-    return isSupported ? wireIdOf(token, cluster.version) : undefined;
+    const version = peers.versionOf(to);
+    return version === null || supports(version, 'tokens') ? wireIdOf(token, cluster.version) : undefined;
   }
 
   /** Deals with a stale read, or with a request that the cluster version does not allow. Returns false for any other. */

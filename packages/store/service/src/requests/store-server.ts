@@ -19,7 +19,7 @@ import {
   supports,
 } from '@kvd/protocol';
 import type { LogHandle } from '@kvd/log-core';
-import { type Slot, votersOf } from '@kvd/paxos';
+import type { Slot } from '@kvd/paxos';
 import type { ClockReading, KvStateMachine } from '../ports.js';
 import { ConcurrencyLimiter } from '../flow-control/concurrency-limiter.js';
 import { ExpiryBarrier } from '../expiry/expiry-barrier.js';
@@ -37,6 +37,7 @@ export interface StoreServerDependencies {
   readonly log: LogHandle;
   readonly state: KvStateMachine;
   readonly scheduler: FairScheduler;
+  readonly endOfTurn: (task: () => void) => void;
   /** Sends a command to the leader on this replica's own behalf. */
   readonly sendInternal: (command: Uint8Array, done: (response: Response) => void) => void;
   /** On the leader: how far each member has purged its files. */
@@ -63,10 +64,9 @@ export class StoreServer {
     this.state = state;
     this.leaderClock = new LeaderClock({
       state,
-      node: log.leadership,
+      leadership: log.leadership,
       clusterVersion: () => log.cluster.version,
       isOnlyVoter: () => this.isOnlyVoter,
-      leadership: () => log.leadership.leadingBallot?.counter ?? 0,
     });
     this.expiryBarrier = new ExpiryBarrier({
       state,
@@ -118,7 +118,7 @@ export class StoreServer {
   private proposeAndPrefetch(pending: KvRequest, command: Uint8Array): void {
     this.enqueue(pending, command);
     // Apply decides the result, so a refusal or a failure to read is of no interest here.
-    this.log.loop.endOfTurn(() =>
+    this.deps.endOfTurn(() =>
       this.prefetches.run(pending, (release) => {
         try {
           this.state.prefetch(pending.loggedCommand ?? command, release);
@@ -216,14 +216,13 @@ export class StoreServer {
   }
 
   private get isOnlyVoter(): boolean {
-    const { configuration } = this.log.cluster;
-    const voters = configuration === undefined ? [] : votersOf(configuration);
+    const voters = this.log.cluster.members.filter(({ role }) => role !== 'learner');
     return voters.length === 1 && voters[0]?.replicaId === this.log.identity.replicaId;
   }
 
   private get now(): ClockReading {
     return {
-      clusterMs: this.log.clusterTime.read(this.state.clusterMs),
+      clusterMs: this.log.leadership.clusterMs(),
       wallMs: this.leaderClock.batchMs,
       isManual: this.isClockManual,
     };
@@ -286,7 +285,7 @@ export class StoreServer {
   }
 
   retryWaitingReads(reason: string): void {
-    this.log.requests.retryAll(this.expiryBarrier.takeWaiting(), reason);
+    for (const pending of this.expiryBarrier.takeWaiting()) this.log.requests.retry(pending, reason);
   }
 
   sweep(): void {

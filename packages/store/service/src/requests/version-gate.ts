@@ -1,14 +1,15 @@
 /** Keeps requests out of the log until every member supports them (PROTOCOL.md, "Cluster versions"). */
 import {
   type Request,
+  CLUSTER_VERSION,
   NO_TOKEN,
   type TokenId,
   clusterVersionOfRequest,
   isFinalization,
   versionOf,
 } from '@kvd/protocol';
-import type { LogHandle } from '@kvd/log-core';
-import type { ReplicaId } from '@kvd/paxos';
+import type { ConnectedPeer, LogHandle } from '@kvd/log-core';
+import type { Identity, ReplicaId } from '@kvd/paxos';
 
 /** Whether the cluster version is high enough for a request. */
 export type VersionCheck =
@@ -42,14 +43,14 @@ export class VersionGate {
     // The fast path: most requests need no particular cluster version.
     if (requiredWithToken === 0 || requiredWithToken <= cluster.version) return PASSED;
     // A new cluster gets its version with its first configuration, which the first leader has yet to get chosen.
-    if (!cluster.isBootstrapped) return isLeading ? UNDECIDED : PASSED;
+    if (cluster.members.length === 0) return isLeading ? UNDECIDED : PASSED;
     if (isLeading && !isEstablished) return UNDECIDED;
     if (isLeading && isFinalization(request)) return PASSED;
     if (required <= cluster.version || (!isLeading && this.isSupportedBy(leader, required))) return PASSED;
     const { members } = cluster;
-    const outdated = members.filter((member) => (cluster.supportedVersionOf(member) ?? 0) < required);
+    const outdated = members.filter((member) => (this.processOf(member)?.supportedVersion ?? 0) < required);
     const problem = `this request requires cluster version ${required}, but the cluster is at version ${cluster.version}`;
-    if (outdated.length === 0 && members.some((member) => cluster.holdsUpgrade(member)))
+    if (outdated.length === 0 && members.some((member) => this.processOf(member)?.holdsUpgrade === true))
       return { type: 'too-low', message: `${problem}: the upgrade is held until kvctl upgrade finalize` };
     const ids = outdated.map(({ replicaId }) => replicaId).join(', ') || '(unknown, or upgraded just now)';
     const names = outdated.length === 1 ? `replica ${ids} runs` : `replicas ${ids} run`;
@@ -58,6 +59,16 @@ export class VersionGate {
 
   /** Does the leader support this cluster version? True while there is no leader, because the request waits for one. */
   private isSupportedBy(leader: ReplicaId, required: number): boolean {
-    return this.log.peers.withId(leader).every(({ supportedVersion }) => supportedVersion >= required);
+    return (this.log.peers.versionOf(leader) ?? required) >= required;
+  }
+
+  /** The member's running process, which may be this one, or undefined if it is not connected. */
+  private processOf({ replicaId, incarnation }: Identity): Omit<ConnectedPeer, 'identity'> | undefined {
+    const { identity: own, options, peers } = this.log;
+    const { supportedVersion = CLUSTER_VERSION, holdUpgrade = false } = options;
+    if (incarnation === own.incarnation) return { supportedVersion, holdsUpgrade: holdUpgrade };
+    return peers.all.find(
+      ({ identity }) => identity.replicaId === replicaId && identity.incarnation === incarnation,
+    );
   }
 }

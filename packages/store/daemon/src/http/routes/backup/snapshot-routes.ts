@@ -12,10 +12,9 @@
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { COMMON_HEADERS } from '@kvd/host';
-import type { LogState } from '@kvd/log-core';
 import { KvdError, LIST_MEMBERS, messageOf, type ScanRequest } from '@kvd/protocol';
 import { BackupWriter } from '@kvd/recovery';
-import type { ReplicaStatus } from '@kvd/store-service';
+import type { Replica, ReplicaStatus } from '@kvd/store-service';
 import { type KvState, PLAIN_SCAN, type StateSnapshot } from '@kvd/state';
 import { asPromise } from '@kvd/storage';
 import type { Requester } from '../../../requests/requester.js';
@@ -57,7 +56,7 @@ export interface SnapshotPorts {
 }
 
 export interface SnapshotStreamPorts extends SnapshotPorts {
-  readonly comparisons: Pick<LogState, 'divergences' | 'hasCompared'>;
+  readonly comparisons: Pick<Replica, 'divergences' | 'hasCompared'>;
 }
 
 export class SnapshotStreams {
