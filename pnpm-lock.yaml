@@ -516,12 +516,12 @@ importers:
       '@kvd/diagnostics':
         specifier: workspace:*
         version: link:../diagnostics
-      '@kvd/log-core':
-        specifier: workspace:*
-        version: link:../../log/core
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../../common/protocol
+      '@kvd/store-service':
+        specifier: workspace:*
+        version: link:../../store/service
       '@preact/signals':
         specifier: ^2.11.4
         version: 2.11.4(preact@11.3.0)

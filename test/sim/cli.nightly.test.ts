@@ -4,7 +4,7 @@ import { closeSync, existsSync, openSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-import { StepOrder } from '@kvd/log-core/order';
+import { StepOrder } from '@kvd/store-service/order';
 import { type Bug, EXIT, findExposingSeed, main, REGRESSION_BUGS, PLANTED_BUGS, simulate } from '@kvd/sim';
 import { type Test, test } from 'tap';
 import { boardAt, readTrace } from '../../packages/tools/console/src/protocol/trace.js';

@@ -19,8 +19,6 @@ export * from './time/clock-poller.js';
 export { Tracer } from './tracer.js';
 export * from './wire/peer-messages.js';
 export * from './live-trace/step.js';
-export { StepOrder } from './live-trace/step-order.js';
-export type { ReportedStep } from './live-trace/happens-before.js';
 export { ApplyError, type ApplyFailure } from './state/apply-failure.js';
 export type { Divergence } from './state/digest-voting.js';
 export { DIGEST_SLOTS } from './state/divergence-detector.js';

@@ -6,7 +6,8 @@
  * clocks differ, so the raw times could show a follower accepting a value before the leader proposed it. Used by GET
  * /v1/slots.
  */
-import { type SlotStage, StepOrder, type ReportedStep } from '@kvd/log-core';
+import type { SlotStage } from '@kvd/log-core';
+import { type ReportedStep, StepOrder } from '@kvd/store-service/order';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
 import type { SlotTimesReport } from './slot-times-collector.js';
 import { STAGES } from './slot-times.js';

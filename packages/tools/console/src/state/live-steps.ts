@@ -2,7 +2,7 @@
  * Merges the protocol steps (events such as proposals and disk writes) of all replicas into one causally ordered stream
  * on a common clock. Replicas report their steps in periodic batches, so steps are buffered briefly.
  */
-import { StepOrder } from '@kvd/log-core/order';
+import { StepOrder } from '@kvd/store-service/order';
 import { signal } from '@preact/signals';
 import type { Step } from '../protocol/step.js';
 

@@ -1,6 +1,6 @@
 /**
  * Merges the live traces of several replicas into one sequence in which every effect follows its cause. A trace
- * consists of steps (step.ts): events such as "proposed slot 17". No I/O; used by the server, the console and tests.
+ * consists of steps (step.ts in @kvd/log-core): events such as "proposed slot 17". The daemon and the console use it.
  * Callers pass reported steps to add(), and take() emits them in order.
  *
  * Causes and effects are matched by labels (`StepName` in happens-before.ts). For example, the leader's `chosen` step

@@ -2,7 +2,7 @@
  * Tests that the steps of several replicas are merged into a causally consistent order: with fixed examples, and with
  * random runs that have clock skew, slow disks and delayed or lost reports.
  */
-import { type OrderedStep, CAUSE_TIMEOUT_MS, StepOrder, type ReportedStep } from '@kvd/log-core/order';
+import { type OrderedStep, CAUSE_TIMEOUT_MS, StepOrder, type ReportedStep } from '@kvd/store-service/order';
 import fc from 'fast-check';
 import { test } from 'tap';
 import { testSeed } from '../../../../test/support/random.js';
