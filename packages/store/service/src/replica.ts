@@ -74,8 +74,7 @@ export class Replica implements ReplicaApi, TransportHandler {
     readonly ports: ReplicaPorts,
   ) {
     const state = 'revision' in ports.state ? ports.state : null;
-    const exactMs = (): number => ports.recorder?.nowMs() ?? 0;
-    this.scheduler = new FairScheduler(options.tickMs, exactMs);
+    this.scheduler = new FairScheduler(options.tickMs, () => ports.recorder?.nowMs() ?? 0);
     this.archiveRetention = new ArchiveRetention(options, ports.state, () => this.logNeededFrom());
     this.log = new ReplicatedLog(options, ports, this.createService());
     this.handle = this.log.handle;
@@ -85,7 +84,6 @@ export class Replica implements ReplicaApi, TransportHandler {
       log,
       state,
       scheduler,
-      exactMs,
       readStale: (pending) => this.serverFor(pending)?.readStale(pending),
     });
     this.internalRequests = new InternalRequests({ log, requests: this.requests });

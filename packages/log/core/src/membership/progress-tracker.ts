@@ -15,8 +15,8 @@ import type {
   ReplicaId,
   Slot,
 } from '@kvd/paxos';
-import type { PeerReport } from '../handle.js';
 import { isSlower, LeaderEligibility } from '../sites/leader-eligibility.js';
+import type { ProgressReport } from '../wire/peer-messages.js';
 import { ReportTable } from './reports.js';
 import type { MembershipDependencies } from './dependencies.js';
 
@@ -102,8 +102,8 @@ export class ProgressTracker {
     return this.isSelf(identity) || this.reportOf(identity) !== null;
   }
 
-  /** See LogPeers. */
-  reportOf(identity: Identity): PeerReport | null {
+  /** The replica's latest report, or null if it is not connected, or does not report. */
+  reportOf(identity: Identity): Pick<ProgressReport, 'durableThrough' | 'witness'> | null {
     if (this.isSelf(identity)) return { durableThrough: this.deps.durableThrough(), witness: false };
     return this.isConnected(identity) ? this.reports.freshReportOf(identity) : null;
   }

@@ -31,8 +31,6 @@ export interface RequestServerDependencies {
   /** Null on a witness, which leaves all checks of tokens to the leader. */
   readonly state: Pick<KvStateMachine, 'authState' | 'revision'> | null;
   readonly scheduler: FairScheduler;
-  /** A clock with a finer resolution than ticks. */
-  readonly exactMs: () => number;
   readonly readStale: (pending: KvRequest) => void;
 }
 
@@ -81,7 +79,7 @@ export class RequestServer {
     // client cannot turn it on.
     if (pending.token !== NO_TOKEN && this.nameOf(pending.token) !== '')
       this.deps.scheduler.onRequest(pending);
-    if (request.type === 'mutate') pending.arrivedMs = this.deps.exactMs();
+    if (request.type === 'mutate') pending.arrivedMs = this.deps.scheduler.exactMs();
     this.deps.log.requests.add(pending, SUMMARIZER);
     return pending;
   }
