@@ -500,7 +500,7 @@ test('an established leader, not a lagging replica, decides whether the cluster 
       neighbours,
       () => node as PaxosNode,
     );
-    const components = { node, versions: levels, neighbors: neighbours, membership: {} };
+    const components = { identity: self, options: {}, node, versions: levels, neighbors: neighbours };
     return new VersionGate(createHandle(components as unknown as HandleDependencies)).checkRequest(
       request,
       token,
