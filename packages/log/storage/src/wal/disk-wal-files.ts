@@ -1,6 +1,6 @@
 /** The segments of the write-ahead log on a real disk: the files `NUMBER.wal`. The methods are documented in wal-files.ts. */
 import { randomBytes } from 'node:crypto';
-import { closeSync, constants, fstatSync, openSync, readdirSync, rmSync, write } from 'node:fs';
+import { closeSync, constants, fstatSync, openSync, readdirSync, rmSync, writev } from 'node:fs';
 import { type FileHandle, open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Done } from '@kvd/log-core';
@@ -96,7 +96,7 @@ export class DiskWalFiles implements WalFiles {
   }
 
   /** Waits for the disk in another thread, so that a replica whose disk hangs can still report that and transfer leadership. */
-  write(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void {
+  write(segment: SegmentNumber, offset: number, chunks: readonly Uint8Array[], done: Done<void>): void {
     const { isDsyncEnough, flush } = this.durability;
     if (this.writer?.segment !== segment) {
       this.closeWriter();
@@ -104,15 +104,16 @@ export class DiskWalFiles implements WalFiles {
       this.writer = { segment, fd: openSync(this.pathOf(segment), flags) };
     }
     const { fd } = this.writer;
+    const length = chunks.reduce((sum, chunk) => sum + chunk.length, 0);
     const onWritten = (error: Error | null, written: number): void => {
-      if (error !== null || written < bytes.length) done(error ?? shortWrite(segment), undefined);
+      if (error !== null || written < length) done(error ?? shortWrite(segment), undefined);
       else if (isDsyncEnough) done(null, undefined);
       else flush(fd, (failure) => done(failure, undefined));
     };
     if (this.thread === undefined)
       this.thread = this.hasOwnThread && isDsyncEnough ? WriterThread.start() : null;
-    if (this.thread?.isReady === true) this.thread.write(fd, bytes, offset, onWritten);
-    else write(fd, bytes, 0, bytes.length, offset, onWritten);
+    if (this.thread?.isReady === true) this.thread.write(fd, chunks, offset, onWritten);
+    else writev(fd, chunks, offset, onWritten);
   }
 
   clear(segment: SegmentNumber, ranges: readonly ByteRange[], done: Done<void>): void {

@@ -109,7 +109,8 @@ export class MemoryWalFiles implements WalFiles {
     this.store.batch([...deletions, ...this.sectorOps(segment, offset, padded)], done);
   }
 
-  write(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void {
+  write(segment: SegmentNumber, offset: number, chunks: readonly Uint8Array[], done: Done<void>): void {
+    const bytes = Buffer.concat(chunks);
     this.inFlight = { segment, offset, bytes };
     this.batch(
       () => this.sectorOps(segment, offset, bytes),

@@ -35,8 +35,7 @@ const COUNT_OFFSET = NUMBER_OFFSET + U53_BYTES;
 const CHANGES_LENGTH_OFFSET = COUNT_OFFSET + 4;
 const TABLE_OFFSET = CHANGES_LENGTH_OFFSET + 4;
 const TABLE_ROW_BYTES = 8;
-/** A larger frame gets a buffer of its own. */
-const REUSED_BUFFER_BYTES_MAX = 8 * 1024 * 1024;
+const PADDING = new Uint8Array(SECTOR_BYTES);
 const EMPTY_BATCH = { type: 'batch', bytes: new Uint8Array(0) } as const;
 
 const CHANGES = record('changes', {
@@ -65,6 +64,8 @@ export function saltOf(segment: SegmentNumber, header: Buffer): Buffer | null {
 }
 
 export interface EncodedFrame {
+  /** The bytes of the frame. Those of its batches are not copied. */
+  readonly chunks: readonly Uint8Array[];
   /** The length of the frame, with its padding. */
   readonly length: number;
   /** Where the write's entries will be. */
@@ -86,77 +87,46 @@ export function encodeEntry({ slot, ballot, value, chosen }: SlotEntry): Encoded
   return { head, body, crc, valueCrc };
 }
 
-/** Encodes each frame into the same buffer, so that a large write allocates nothing. */
-export class FrameEncoder {
-  private buffer = Buffer.allocUnsafeSlow(SECTOR_BYTES);
-
-  /** `isPadded` is for a log that releases before 0.9.0 must be able to read. */
-  encode(
-    number: WriteNumber,
-    batch: Persist,
-    { segment, offset }: WalPosition,
-    salt: Buffer,
-    isPadded = false,
-  ): EncodedFrame {
-    const changes = encodeAs(CHANGES, {
-      promised: batch.promised ?? null,
-      configurations: batch.configurations ?? null,
-      chosenThrough: batch.chosenThrough ?? 0,
-      truncatedThrough: batch.truncatedThrough ?? 0,
-      installedThrough: batch.installedThrough ?? 0,
-    });
-    const changesOffset = TABLE_OFFSET + TABLE_ROW_BYTES * batch.entries.length;
-    const entriesOffset = changesOffset + changes.length;
-    if (this.buffer.length > REUSED_BUFFER_BYTES_MAX) this.buffer = Buffer.allocUnsafeSlow(SECTOR_BYTES);
-    let end = this.put(changes, changesOffset);
-    const pointers: EntryPointer[] = [];
-    for (const entry of batch.entries) {
-      const start = end;
-      const { head, body, crc, valueCrc } = encodeEntry(entry);
-      end = this.put(body, this.put(head, end));
-      const row = TABLE_OFFSET + TABLE_ROW_BYTES * pointers.length;
-      writeU32(this.buffer, end - start, row);
-      writeU32(this.buffer, crc, row + 4);
-      pointers.push({
-        slot: entry.slot,
-        segment,
-        offset: offset + start,
-        length: end - start,
-        crc,
-        valueCrc: isPadded ? 0 : valueCrc,
-      });
-    }
-    const length = isPadded ? wholeSectors(end) : end;
-    this.reserve(length);
-    const { buffer } = this;
-    buffer.fill(0, end, length);
-    buffer.set(salt);
-    writeU53(buffer, number, NUMBER_OFFSET);
-    writeU32(buffer, pointers.length, COUNT_OFFSET);
-    writeU32(buffer, changes.length, CHANGES_LENGTH_OFFSET);
-    writeU32(buffer, crc32Of(buffer, NUMBER_OFFSET, entriesOffset), CRC_OFFSET);
-    return { length, pointers };
+/** `isPadded` is for a log that releases before 0.9.0 must be able to read. */
+export function encodeFrame(
+  number: WriteNumber,
+  batch: Persist,
+  { segment, offset }: WalPosition,
+  salt: Buffer,
+  isPadded = false,
+): EncodedFrame {
+  const changes = encodeAs(CHANGES, {
+    promised: batch.promised ?? null,
+    configurations: batch.configurations ?? null,
+    chosenThrough: batch.chosenThrough ?? 0,
+    truncatedThrough: batch.truncatedThrough ?? 0,
+    installedThrough: batch.installedThrough ?? 0,
+  });
+  const changesOffset = TABLE_OFFSET + TABLE_ROW_BYTES * batch.entries.length;
+  const header = Buffer.allocUnsafe(changesOffset + changes.length);
+  const chunks: Uint8Array[] = [header];
+  const pointers: EntryPointer[] = [];
+  let end = header.length;
+  for (const entry of batch.entries) {
+    const { head, body, crc, valueCrc } = encodeEntry(entry);
+    const length = head.length + body.length;
+    const row = TABLE_OFFSET + TABLE_ROW_BYTES * pointers.length;
+    writeU32(header, length, row);
+    writeU32(header, crc, row + 4);
+    chunks.push(head, body);
+    const { slot } = entry;
+    pointers.push({ slot, segment, offset: offset + end, length, crc, valueCrc: isPadded ? 0 : valueCrc });
+    end += length;
   }
-
-  /** The frame that was encoded last, followed by zeros. Valid until the next one is encoded. */
-  bytesOf({ length }: EncodedFrame, zeroBytes: number): Buffer {
-    this.reserve(length + zeroBytes);
-    if (zeroBytes > 0) this.buffer.fill(0, length, length + zeroBytes);
-    return this.buffer.subarray(0, length + zeroBytes);
-  }
-
-  private put(bytes: Uint8Array, offset: number): number {
-    this.reserve(offset + bytes.length);
-    this.buffer.set(bytes, offset);
-    return offset + bytes.length;
-  }
-
-  private reserve(length: number): void {
-    if (length <= this.buffer.length) return;
-    const larger = Buffer.allocUnsafeSlow(Math.max(length, 2 * this.buffer.length));
-    larger.set(this.buffer);
-    this.buffer = larger;
-  }
+  header.set(salt);
+  writeU53(header, number, NUMBER_OFFSET);
+  writeU32(header, pointers.length, COUNT_OFFSET);
+  writeU32(header, changes.length, CHANGES_LENGTH_OFFSET);
+  header.set(changes, changesOffset);
+  writeU32(header, crc32Of(header, NUMBER_OFFSET), CRC_OFFSET);
+  const length = isPadded ? wholeSectors(end) : end;
+  if (length > end) chunks.push(PADDING.subarray(0, length - end));
+  return { chunks, length, pointers };
 }
 
 /** A frame whose first part is intact. */

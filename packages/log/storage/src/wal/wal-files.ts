@@ -39,8 +39,8 @@ export interface WalFiles {
   randomBytes(length: number): Buffer;
   /** Makes the file end with `bytes`, at `offset`. It is created if necessary. */
   writeEnd(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void;
-  /** Only one may be in flight, and `bytes` must not change meanwhile. */
-  write(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void;
+  /** Only one may be in flight, and the chunks must not change meanwhile. */
+  write(segment: SegmentNumber, offset: number, chunks: readonly Uint8Array[], done: Done<void>): void;
   /** Overwrites the ranges with zeros. The file keeps its size, and may be missing. */
   clear(segment: SegmentNumber, ranges: readonly ByteRange[], done: Done<void>): void;
   removeExcept(segments: ReadonlySet<SegmentNumber>, done: Done<void>): void;

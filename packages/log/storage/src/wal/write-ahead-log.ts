@@ -23,7 +23,7 @@ import {
 } from '../log/log-records.js';
 import { purgeSegment } from './purge.js';
 import { rewriteSegment, sealSegment } from './sealing.js';
-import { encodeSegmentHeader, FIRST_FRAME_OFFSET, FrameEncoder, SALT_BYTES } from './segment-format.js';
+import { encodeFrame, encodeSegmentHeader, FIRST_FRAME_OFFSET, SALT_BYTES } from './segment-format.js';
 import { SegmentTable } from './segment-table.js';
 import type { SegmentNumber, WalFiles } from './wal-files.js';
 import { WalTail } from './wal-tail.js';
@@ -59,7 +59,6 @@ export class WriteAheadLog {
   /** The next segment, once the database lists it. */
   private spare: OpenSegment | null = null;
   readonly segments: SegmentTable;
-  private readonly encoder = new FrameEncoder();
   /** Checkpoints, and everything else that changes the database or the set of files. */
   private readonly queue = new SerialQueue();
   private isCheckpointQueued = false;
@@ -157,7 +156,7 @@ export class WriteAheadLog {
   }
 
   private append(batch: Persist, done: Done<void>): void {
-    const { files, encoder } = this;
+    const { files } = this;
     const { preallocateBytes } = files.limits;
     try {
       if (this.failure !== null) throw this.failure;
@@ -166,17 +165,19 @@ export class WriteAheadLog {
         this.spare = null;
       }
       const active = this.active as OpenSegment;
-      const frame = encoder.encode(this.lastWrite + 1, batch, active, active.salt, !this.maySeal);
+      const frame = encodeFrame(this.lastWrite + 1, batch, active, active.salt, !this.maySeal);
       // When a file grows, its sync also has to write the new size, which doubles the time of a small write.
       const preallocates =
         active.offset + frame.length > active.fileBytes &&
         frame.length <= preallocateBytes * PREALLOCATED_FRACTION_MAX;
-      const zeroBytes = Math.min(preallocateBytes, Math.max(FIRST_PREALLOCATION_BYTES, active.offset));
-      const bytes = encoder.bytesOf(frame, preallocates ? zeroBytes : 0);
-      files.write(active.segment, active.offset, bytes, (error) => {
+      const zeroBytes = preallocates
+        ? Math.min(preallocateBytes, Math.max(FIRST_PREALLOCATION_BYTES, active.offset))
+        : 0;
+      const chunks = preallocates ? [...frame.chunks, new Uint8Array(zeroBytes)] : frame.chunks;
+      files.write(active.segment, active.offset, chunks, (error) => {
         // A checkpoint may have failed meanwhile.
         if (error !== null || this.failure !== null) return done(this.fail(error), undefined);
-        active.fileBytes = Math.max(active.fileBytes, active.offset + bytes.length);
+        active.fileBytes = Math.max(active.fileBytes, active.offset + frame.length + zeroBytes);
         active.offset += frame.length;
         active.entries += frame.pointers.length;
         for (const { slot } of frame.pointers) active.firstSlot = Math.min(active.firstSlot, slot);

@@ -20,7 +20,7 @@ import { formatAckFile } from '../../src/log/ack-file.js';
 import { HEAD_KEY } from '../../src/log/log-records.js';
 import { DiskWalFiles, segmentFileName } from '../../src/wal/disk-wal-files.js';
 import { readFrames } from '../../src/wal/replay.js';
-import { FrameEncoder, SECTOR_BYTES } from '../../src/wal/segment-format.js';
+import { encodeFrame, SECTOR_BYTES } from '../../src/wal/segment-format.js';
 import { BALLOT, call, entry, persist, scratch } from '../../../../store/state/test/helpers.js';
 import { useSmallCache, verifyInProcess } from '../../../../store/data-directory/test/disk-stubs.js';
 import { CLUSTER, contents, flipBit, initialMembers, read, REQUEST, start, VOTES, write } from './helpers.js';
@@ -140,10 +140,11 @@ for (const [index, [name, inflict, reason]] of DAMAGES.entries()) {
 
 test('a value that looks like the frame of a later write is not mistaken for one', async (t) => {
   verifyInProcess(t);
-  const encoder = new FrameEncoder();
-  const frame = encoder.encode(9, persist([entry(9, 'forged')]), { segment: 1, offset: 0 }, Buffer.alloc(8));
+  const frame = encodeFrame(9, persist([entry(9, 'forged')]), { segment: 1, offset: 0 }, Buffer.alloc(8));
   // One of these copies begins at a sector.
-  const copies = Buffer.concat(Array.from({ length: SECTOR_BYTES }, () => encoder.bytesOf(frame, 1)));
+  const copies = Buffer.concat(
+    Array.from({ length: SECTOR_BYTES }, () => Buffer.concat([...frame.chunks, Buffer.of(0)])),
+  );
   const path = scratch(t);
   const opened = await openDirectory(path, REQUEST);
   await write(opened, initialMembers(opened));

@@ -17,7 +17,11 @@ test('large and small writes alternate without new shared memory', async (t) => 
   while (!thread.isReady) await sleep(5);
   const large = randomBytes(20 * 2 ** 20);
   const write = (bytes: Buffer, offset: number) =>
-    new Promise((resolve) => thread.write(fd, bytes, offset, (error, written) => resolve(error ?? written)));
+    new Promise((resolve) =>
+      thread.write(fd, [bytes.subarray(0, 7), bytes.subarray(7)], offset, (error, written) =>
+        resolve(error ?? written),
+      ),
+    );
   const { rss } = process.memoryUsage();
   for (let round = 0; round < 10; round++) {
     t.equal(await write(large, 1), large.length);
@@ -25,4 +29,34 @@ test('large and small writes alternate without new shared memory', async (t) => 
   }
   t.ok(process.memoryUsage().rss - rss < 3 * large.length);
   t.ok(readFileSync(file).equals(Buffer.concat([Buffer.of(9), large])));
+});
+
+test('a failure is reported, and fast writes leave the event loop to timers', async (t) => {
+  const file = join(t.testdir({ segment: '' }), 'segment');
+  const [writable, readOnly] = [openSync(file, 'w'), openSync(file, 'r')];
+  const thread = WriterThread.start() as WriterThread;
+  t.teardown(() => {
+    thread.stop();
+    closeSync(writable);
+    closeSync(readOnly);
+  });
+  while (!thread.isReady) await sleep(5);
+  const failure = await new Promise((resolve) => thread.write(readOnly, [Buffer.of(1)], 0, resolve));
+  t.match(failure, { message: /^EBADF/ });
+  let writesInTurn = 0;
+  let mostInTurn = 0;
+  const results = new Set<unknown>();
+  await new Promise<void>((resolve) => {
+    const write = (length: number): void =>
+      thread.write(writable, [Buffer.alloc(length)], 0, (error, written) => {
+        results.add(error ?? written - length);
+        mostInTurn = Math.max(mostInTurn, ++writesInTurn);
+        setImmediate(() => (writesInTurn = 0));
+        if (length < 3000) write(length + 1);
+        else resolve();
+      });
+    write(1);
+  });
+  t.strictSame([...results], [0], 'each write gets its own result');
+  t.ok(mostInTurn <= 3, `at most ${mostInTurn} writes in one turn`);
 });
