@@ -2,12 +2,13 @@
  * A streaming MessagePack encoder that builds no intermediate arrays or objects: callers write headers and values in
  * order. Consecutive messages are written into one shared buffer, the slab, and finish() returns a view of it. Each
  * byte is thus copied once, and a message allocates nothing but its view. Bytes that were returned are never
- * overwritten. Hex constants are MessagePack's format bytes.
+ * overwritten. A large payload is not copied at all, if the message fits around it (headroom.ts). Hex constants are
+ * MessagePack's format bytes.
  *
- * begin(), the writes and finish() must happen in one turn of the event loop. After an error in between, the next
- * begin() starts over.
+ * A writer has one unfinished message at a time. After an error, the next begin() starts over.
  */
 import { KvdError } from '../errors.js';
+import { isPayload, wrap } from './headroom.js';
 
 /** Size of the slab that small messages share. A message that does not fit gets a buffer of its own. */
 const SLAB_BYTES = 64 * 1024;
@@ -21,6 +22,9 @@ export class MsgpackWriter {
   private start = 0;
   /** The offset in the slab of the next byte to write. */
   private at = 0;
+  private bytesHint = 0;
+  /** The payloads of the current message, which are not in the slab, and how many of its bytes there precede each. */
+  private payloads: { readonly offset: number; readonly bytes: Uint8Array }[] | null = null;
 
   /**
    * @param isForClients tells codecs to omit the fields that only replicas exchange
@@ -37,10 +41,11 @@ export class MsgpackWriter {
    */
   begin(bytesHint = 0): void {
     this.at = this.start;
-    this.reserve(bytesHint);
+    this.bytesHint = bytesHint;
+    this.payloads = null;
   }
 
-  /** Bytes written since begin. */
+  /** Bytes written since begin, without payloads. */
   get length(): number {
     return this.at - this.start;
   }
@@ -48,8 +53,20 @@ export class MsgpackWriter {
   /** The message written since begin. */
   finish(): Uint8Array {
     const message = new Uint8Array(this.slab.buffer, this.slab.byteOffset + this.start, this.at - this.start);
-    this.start = this.at;
-    return message;
+    const { payloads } = this;
+    if (payloads === null) {
+      this.start = this.at;
+      return message;
+    }
+    this.payloads = null;
+    const chunks: Uint8Array[] = [];
+    let from = 0;
+    for (const { offset, bytes } of payloads) {
+      chunks.push(message.subarray(from, offset), bytes);
+      from = offset;
+    }
+    chunks.push(message.subarray(from));
+    return wrap(chunks);
   }
 
   /** Writes the header of an array. The caller then writes its `length` values. */
@@ -80,14 +97,17 @@ export class MsgpackWriter {
   }
 
   bin(bytes: Uint8Array): void {
-    const length = bytes.length;
-    this.reserve(HEADER_BYTES_MAX + length);
+    this.binHeader(bytes.length);
+    this.raw(bytes);
+  }
+
+  /** Writes the header of binary data. The caller then writes its `length` bytes. */
+  binHeader(length: number): void {
+    this.reserve(HEADER_BYTES_MAX);
     if (length < 0x100) {
       this.slab[this.at++] = 0xc4;
       this.slab[this.at++] = length;
     } else this.header(0xc5, 0xc6, length);
-    this.slab.set(bytes, this.at);
-    this.at += length;
   }
 
   /** Writes text of at most `bytesMax` bytes of UTF-8. @throws KvdError KVD_INTERNAL: the text is longer */
@@ -122,9 +142,25 @@ export class MsgpackWriter {
 
   /** Writes a value that is encoded already. */
   raw(bytes: Uint8Array): void {
+    if (isPayload(bytes)) {
+      (this.payloads ??= []).push({ offset: this.length, bytes });
+      return;
+    }
     this.reserve(bytes.length);
     this.slab.set(bytes, this.at);
     this.at += bytes.length;
+  }
+
+  /** Writes text without a header. `length` is the number of its bytes in UTF-8. */
+  rawText(text: string, length: number): void {
+    this.reserve(length);
+    this.at += this.slab.write(text, this.at, length, 'utf8');
+  }
+
+  /** Leaves `length` bytes as they are, which may be anything. The caller must not let them leave the process. */
+  skip(length: number): void {
+    this.reserve(length);
+    this.at += length;
   }
 
   private longUint(value: number): void {
@@ -166,10 +202,9 @@ export class MsgpackWriter {
   private grow(bytes: number): void {
     const written = this.at - this.start;
     const needed = written + bytes;
-    // Twice the size, so that a message that grows without a hint is not copied again and again.
-    const next = Buffer.allocUnsafeSlow(
-      Math.max(SLAB_BYTES, written > 0 ? needed * 2 : needed + HEADER_BYTES_MAX),
-    );
+    // Without a sufficient hint, the size doubles, so that a growing message is not copied again and again.
+    const size = needed <= this.bytesHint ? this.bytesHint + HEADER_BYTES_MAX : 2 * needed;
+    const next = Buffer.allocUnsafeSlow(Math.max(SLAB_BYTES, size));
     this.slab.copy(next, 0, this.start, this.at);
     this.slab = next;
     this.start = 0;
