@@ -32,7 +32,7 @@ test('a command keeps its bytes, by which the retry of its id is recognized', as
     { b: 1n, 2: new Date(5), c: undefined },
     Buffer.of(1),
   ])
-    t.strictSame(current.encodeValue(value), released.encodeValue(value));
+    t.strictSame([...current.encodeValue(value)], [...released.encodeValue(value)]);
 });
 
 test('a Rejection is stored as 0.7.0 stores it, while that may be a member', async (t) => {

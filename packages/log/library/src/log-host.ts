@@ -271,6 +271,7 @@ export class LogHost<Command, Result> {
       // Session ids must be unique even if the application has seeded or mocked Math.random().
       random: () => randomInt(2 ** 32) / 2 ** 32,
       steadyMs: exactSteadyMs,
+      monotonicMs: () => performance.now(),
       wallMs: () => Date.now(),
       endOfTurn: (task) => void setImmediate(task),
       onMachineFailure: (error) => this.#stopBecause(error),

@@ -33,6 +33,7 @@ import type {
 } from './api.js';
 import { LeaderTasks } from './calls/leader-tasks.js';
 import { MemberChanges } from './calls/member-changes.js';
+import { SentGroups } from './calls/sent-groups.js';
 import { LogClock } from './log-clock.js';
 import type { Machine } from './machine.js';
 import { MachineService } from './machine-service.js';
@@ -41,6 +42,7 @@ import { checkRecovered } from './recovery-check.js';
 import { createRequest, type MachineRequest, sendRequest } from './requests.js';
 import { checkMachine, MachineError } from './state/machine-driver.js';
 import { MachineState } from './state/machine-state.js';
+import { newSessionId } from './state/sessions.js';
 import { machinePeerCodec, type Message, type Request } from './wire.js';
 
 /** How long stop() waits for pending calls. */
@@ -74,8 +76,10 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     signal?: AbortSignal,
   ): Promise<MachineReplica<Command, Result>> {
     checkMachine(machine);
-    if (ports.witnessState !== undefined) return new MachineReplica(null, ports.witnessState, options, ports);
-    const state = new MachineState(machine, options, ports);
+    const sent = new SentGroups(newSessionId(ports.random));
+    if (ports.witnessState !== undefined)
+      return new MachineReplica(null, sent, ports.witnessState, options, ports);
+    const state = new MachineState(machine, options, ports, sent, (error) => replica.fail(error));
     const cancel = (): void => {
       void state.close();
       state.driver.abandoned.abort();
@@ -93,11 +97,13 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     } finally {
       signal?.removeEventListener('abort', cancel);
     }
-    return new MachineReplica(state, state, options, ports);
+    const replica = new MachineReplica<Command, Result>(state, sent, state, options, ports);
+    return replica;
   }
 
   private constructor(
     readonly state: MachineState | null,
+    sent: SentGroups,
     port: StateMachine,
     options: MachineOptions,
     private readonly ports: MachinePorts,
@@ -121,13 +127,13 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       new MachineService(
         this.handle,
         state,
+        sent,
         options,
         ports,
         this.clock,
         () => this.log.status().whyNotReady ?? '',
       );
     this.leaderTasks = new LeaderTasks(ports, () => this.service?.leaderTerm.current ?? 0);
-    if (state !== null) state.onFailure = (error) => this.fail(error);
   }
 
   private createListeners(): ReplicaListeners {
@@ -247,7 +253,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   /** The log replaces a state that differs from the majority's. Without a majority, only the operator can choose one. */
   private onDiverged({ isSplit, index, agreedIndex }: Divergence): void {
     const where = `between index ${agreedIndex} and index ${index}`;
-    if (this.state !== null) this.state.hasDiverged = true;
+    if (this.state !== null) this.state.loader.hasDiverged = true;
     if (!isSplit) {
       const reason = `this replica has diverged from the majority ${where}`;
       this.service?.entries.onDiverged(reason);
@@ -372,8 +378,8 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       ready: ready && catchingUp === '' && this.failure === null,
       index: this.state?.index ?? 0,
       firstIndex: this.state?.commands.firstIndex ?? 1,
-      snapshotIndex: this.state?.stored?.head.index ?? 0,
-      snapshotError: this.state?.snapshotError ?? '',
+      snapshotIndex: this.state?.snapshots.latest?.head.index ?? 0,
+      snapshotError: this.state?.writer.error ?? '',
       version: this.state?.version ?? 0,
       idRetentionMs: this.state?.metadata.ids.retentionMs ?? IDEMPOTENCY_TTL_MS,
       pendingCommands: this.service?.submitter.pendingCommands ?? 0,

@@ -6,6 +6,7 @@ import type { Call } from './calls/call.js';
 import { EntryReader } from './calls/entry-reader.js';
 import { OutcomeFinder } from './calls/outcome-finder.js';
 import { Reader } from './calls/reader.js';
+import type { SentGroups } from './calls/sent-groups.js';
 import { Submitter } from './calls/submitter.js';
 import { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
@@ -34,6 +35,7 @@ export class MachineService {
   constructor(
     private readonly log: LogHandle,
     private readonly state: MachineState,
+    sent: SentGroups,
     private readonly options: MachineOptions,
     private readonly ports: MachinePorts,
     clock: LogClock,
@@ -42,16 +44,15 @@ export class MachineService {
     const leaderTerm = new LeaderTerm(log, state);
     this.leaderTerm = leaderTerm;
     this.finder = new OutcomeFinder(log, state);
-    this.submitter = new Submitter(log, state, ports, this.finder, whyNotReady);
+    this.submitter = new Submitter(log, state, sent, ports, this.finder, whyNotReady);
     this.reader = new Reader(log, state, ports.steadyMs, whyNotReady);
     this.entries = new EntryReader(log, state);
     this.backups = new Backups(log, state, this.reader, ports.steadyMs);
-    this.scrubber = new FileScrubber(state, ports);
+    this.scrubber = new FileScrubber(state);
     this.versions = new VersionManager(log, state);
     this.timers = state.driver.hasTimers
       ? new TimerScheduler({ log, state, ports, clock, leaderTerm })
       : null;
-    state.listenerOf = this.submitter.listenerOf;
   }
 
   /** Readers of entries are left out, because they wait for as long as the log is open. */

@@ -57,6 +57,8 @@ export interface MachinePorts extends Omit<LogPorts, 'state' | 'steadyMs'> {
   readonly witnessState?: WitnessState;
   /** A clock that is never set, and runs on while the machine sleeps. */
   readonly steadyMs: () => number;
+  /** A clock that is cheaper to read, and may stop while the machine sleeps. */
+  readonly monotonicMs: () => number;
   /** The time in ms since 1970. */
   readonly wallMs: () => number;
   /** The `lagCommands` of a member. Without this port, it is unknown. */

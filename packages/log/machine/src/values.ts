@@ -5,7 +5,7 @@
  * them apart: JSON begins with an ASCII character, and MessagePack does so only for small integers, which are JSON.
  */
 import { isDate, isUint8Array } from 'node:util/types';
-import { KvdError, VALUE_BYTES_MAX } from '@kvd/protocol/base';
+import { KvdError, MsgpackWriter, VALUE_BYTES_MAX } from '@kvd/protocol/base';
 import { Decoder, Encoder, ExtData } from '@msgpack/msgpack';
 
 const DEPTH_MAX = 100;
@@ -24,45 +24,56 @@ const encoder = new Encoder(ENCODER_OPTIONS);
 const floatEncoder = new Encoder({ ...ENCODER_OPTIONS, forceIntegerToFloat: true });
 const utf8 = new TextDecoder();
 const decoder = new Decoder({ useBigInt64: true });
+const writer = new MsgpackWriter();
+
+/** A value that has been checked and measured. `length` is that of its encoding. */
+export type PreparedValue =
+  | { readonly type: 'json'; readonly length: number; readonly text: string }
+  /** A `binary` value is its bytes, after a header. `encoded` bytes are MessagePack. */
+  | { readonly type: 'binary' | 'encoded'; readonly length: number; readonly bytes: Uint8Array };
 
 /**
- * `what` names the value in errors. As in JSON, `undefined` is omitted from objects, and is null elsewhere.
+ * The result must be written before the application's code runs again. `what` names the value in errors. As in JSON,
+ * `undefined` is omitted from objects, and is null elsewhere.
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
-export function encodeValue(value: unknown, what = 'the command'): Uint8Array {
-  if (isUint8Array(value) && problemOf(value) === null) return encodeBytes(value, what);
+export function prepareValue(value: unknown, what = 'the command'): PreparedValue {
+  if (isUint8Array(value) && problemOf(value) === null) {
+    const { length } = value;
+    const format = length < 2 ** 8 ? BIN_8 : length < 2 ** 16 ? BIN_16 : BIN_32;
+    return { type: 'binary', length: checkLength(headerBytesOf(format) + length, what), bytes: value };
+  }
   if (isPlainJson(value, 1)) {
-    const text = Buffer.from(JSON.stringify(value));
+    const text = JSON.stringify(value);
+    const length = Buffer.byteLength(text);
     // Escapes can make it much longer than MessagePack.
-    if (text.length <= VALUE_BYTES_MAX) return text;
+    if (length <= VALUE_BYTES_MAX) return { type: 'json', length, text };
   }
   const conversion = { what, hasNegativeZero: false };
   const encodable = toEncodable(value, conversion, 1);
   const bytes = (conversion.hasNegativeZero ? floatEncoder : encoder).encodeSharedRef(encodable);
-  const copy = allocate(bytes.length, what);
-  copy.set(bytes);
-  return copy;
+  return { type: 'encoded', length: checkLength(bytes.length, what), bytes };
 }
 
-/** What the encoder would produce, with one copy instead of two. */
-function encodeBytes(value: Uint8Array, what: string): Uint8Array {
-  const { length } = value;
-  const format = length < 2 ** 8 ? BIN_8 : length < 2 ** 16 ? BIN_16 : BIN_32;
-  const headerBytes = headerBytesOf(format);
-  const bytes = allocate(headerBytes + length, what);
-  bytes[0] = format;
-  for (let at = 1; at < headerBytes; at += 1) bytes[at] = length >>> (8 * (headerBytes - 1 - at));
-  bytes.set(value, headerBytes);
-  return bytes;
+export function writeValue(out: MsgpackWriter, value: PreparedValue): void {
+  if (value.type === 'json') out.rawText(value.text, value.length);
+  else if (value.type === 'binary') out.bin(value.bytes);
+  else out.raw(value.bytes);
+}
+
+/** @throws KvdError as prepareValue() does */
+export function encodeValue(value: unknown, what?: string): Uint8Array {
+  const prepared = prepareValue(value, what);
+  writer.begin(prepared.length);
+  writeValue(writer, prepared);
+  return writer.finish();
 }
 
 const headerBytesOf = (format: number): number => 1 + (1 << (format - BIN_8));
 
-/** @throws KvdError KVD_TOO_LARGE */
-function allocate(length: number, what: string): Uint8Array {
-  if (length > VALUE_BYTES_MAX)
-    throw new KvdError('KVD_TOO_LARGE', `${what} has ${length} bytes, and the limit is ${VALUE_BYTES_MAX}`);
-  return Buffer.allocUnsafe(length);
+function checkLength(length: number, what: string): number {
+  if (length <= VALUE_BYTES_MAX) return length;
+  throw new KvdError('KVD_TOO_LARGE', `${what} has ${length} bytes, and the limit is ${VALUE_BYTES_MAX}`);
 }
 
 /** The value shares no memory with `bytes`, so an application may keep or change it. */

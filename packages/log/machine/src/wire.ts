@@ -13,6 +13,7 @@ import {
   list,
   membersReportCodec,
   membersRequestCodec,
+  type MsgpackWriter,
   type OneOf,
   REQUEST_BYTES_MAX,
   str,
@@ -35,12 +36,18 @@ export interface EncodedCommand {
 const id = str('id', IDEMPOTENCY_KEY_BYTES_MAX);
 const version = uint('version');
 
+/** Writes a command up to its bytes, of which the caller then writes `length`. */
+export function writeCommandHeader(out: MsgpackWriter, commandId: string, length: number): void {
+  out.array(2);
+  id.write(out, commandId);
+  out.binHeader(length);
+}
+
 /** Handwritten for speed. */
-const command: Codec<EncodedCommand> = codec(
+export const commandCodec: Codec<EncodedCommand> = codec(
   (out, value) => {
-    out.array(2);
-    id.write(out, value.id);
-    out.bin(value.bytes);
+    writeCommandHeader(out, value.id, value.bytes.length);
+    out.raw(value.bytes);
   },
   (reader) => {
     reader.expectArray(2, 'command');
@@ -48,22 +55,23 @@ const command: Codec<EncodedCommand> = codec(
   },
 );
 
-const group = {
+const groupHeader = {
   session: identifier('session'),
   sequence: uint('sequence'),
   /** The group of the same session that must be applied first, or 0. */
   after: uint('previous sequence'),
-  commands: list('commands', GROUP_COMMANDS_MAX, command),
 };
+const commands = list('commands', GROUP_COMMANDS_MAX, commandCodec);
+const seenMs = uint('cluster time');
 
 const ENTRIES = {
   /** Commands that one process has submitted together. To the log, they are one command (sessions.ts). */
-  group: [1, group],
+  group: [1, { ...groupHeader, commands }],
   /** The two steps of a change of version (version-manager.ts). */
   'prepare-version': [2, { version }],
   'set-version': [3, { version, preparedSlot: uint('slot') }],
   /** A group that was not applied before the cluster time `seenMs`. Requires the capability `stamped-groups`. */
-  'stamped-group': [4, { ...group, seenMs: uint('cluster time') }],
+  'stamped-group': [4, { ...groupHeader, commands, seenMs }],
   /** Requires the capability `id-retention`. */
   'set-id-retention': [5, { retentionMs: uint('retention') }],
 } as const;
@@ -71,6 +79,26 @@ const ENTRIES = {
 export type Entry = OneOf<typeof ENTRIES>;
 export type Group = OneOf<typeof ENTRIES, 'group' | 'stamped-group'>;
 export const entryCodec = new Union<Entry>('entry', ENTRIES);
+
+/** A list of commands that were encoded when they were submitted. */
+const encodedCommands: Codec<{ readonly count: number; readonly bytes: Uint8Array }> = codec(
+  (out, { count, bytes }) => {
+    out.array(count);
+    out.raw(bytes);
+  },
+  (reader) => {
+    const count = reader.readArrayHeader(GROUP_COMMANDS_MAX, 'commands');
+    return { count, bytes: reader.takeValues(count, 'commands') };
+  },
+);
+
+const ENCODED_GROUPS = {
+  group: [ENTRIES.group[0], { ...groupHeader, commands: encodedCommands }],
+  'stamped-group': [ENTRIES['stamped-group'][0], { ...groupHeader, commands: encodedCommands, seenMs }],
+} as const;
+
+/** Writes the same bytes as entryCodec. */
+export const encodedGroupCodec = new Union<OneOf<typeof ENCODED_GROUPS>>('entry', ENCODED_GROUPS);
 
 const REQUESTS = {
   /** `command` is an Entry. */

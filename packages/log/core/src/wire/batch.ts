@@ -30,7 +30,7 @@ export interface Batch {
   readonly ballot: LeaderBallot;
   /** Cluster time: the replicated clock that only the leader advances. Leases and sessions expire by it. */
   readonly clusterMs: ClusterMs;
-  /** The leader's wall-clock time, for human readers only. */
+  /** The time since 1970 that the service has given the batch. For `kvd/log`, it becomes the `timeMs` of `apply()`. */
   readonly wallMs: number;
   readonly commands: readonly Uint8Array[];
 }

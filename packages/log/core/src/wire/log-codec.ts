@@ -164,9 +164,21 @@ export function valueBytesHint(value: Value): number {
   return (value.type === 'batch' ? value.bytes.length : 0) + ENTRY_OVERHEAD_BYTES;
 }
 
-/** The same on every replica, whatever the ballot at which it has stored the value. */
+/** Reading a smaller batch again costs less than remembering its checksum. */
+const REMEMBERED_BYTES_MIN = 2048;
+const checksums = new WeakMap<Uint8Array, number>();
+
+/**
+ * The same on every replica, whatever the ballot at which it has stored the value. The write-ahead log and the state's
+ * hash chain both need it, and a large batch is read only for the first of them.
+ */
 export function checksumOfValue(value: Value): number {
-  return crc32(value.type === 'batch' ? value.bytes : encodeAs(valueCodec, value));
+  if (value.type !== 'batch') return crc32(encodeAs(valueCodec, value));
+  const { bytes } = value;
+  if (bytes.length < REMEMBERED_BYTES_MIN) return crc32(bytes);
+  const checksum = checksums.get(bytes) ?? crc32(bytes);
+  checksums.set(bytes, checksum);
+  return checksum;
 }
 
 export function encodeConfigurations(configurations: readonly ConfigurationAt[]): Uint8Array {

@@ -100,11 +100,11 @@ export class Backups {
   private awaitSnapshot(backup: PendingBackup): void {
     const { state, log } = this;
     const { isTakingSnapshot, isTrusted, distrustReason } = log.state;
-    const head = state.stored?.head;
+    const head = state.snapshots.latest?.head;
     const isStored = head !== undefined && head.slot >= backup.slot && head.index >= backup.index;
     const mayOpen = isStored && isTrusted;
     const isWriting = isTakingSnapshot && !log.slots.hasFailed;
-    const problem = distrustReason || state.snapshotError || backup.openError;
+    const problem = distrustReason || state.writer.error || backup.openError;
     const waitingFor = `a snapshot of this replica's state${problem === '' ? '' : ` (${problem})`}`;
     if (!this.check(backup, isWriting || (mayOpen && backup.openError === ''), waitingFor)) return;
     if (mayOpen) this.open(backup);

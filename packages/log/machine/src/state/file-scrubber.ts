@@ -1,23 +1,20 @@
 /** Verifies the latest snapshot and the files of the command index, in the small steps of the log's scrubber. */
+import type { Slot } from '@kvd/paxos';
 import { messageOf } from '@kvd/protocol/base';
 import { isDamage } from '@kvd/storage';
-import type { MachinePorts } from '../ports.js';
-import type { MachineState } from './machine-state.js';
 import { readBlocks } from './snapshot-file.js';
+import type { StateParts } from './state-parts.js';
 
 export class FileScrubber {
   private pass: AsyncGenerator<void> | null = null;
 
-  constructor(
-    private readonly state: MachineState,
-    private readonly ports: Pick<MachinePorts, 'files' | 'trace'>,
-  ) {}
+  constructor(private readonly state: StateParts) {}
 
   /** Resolves with true at the end of a pass. It never rejects. */
   async step(): Promise<boolean> {
     this.pass ??= this.scrub();
     const { done = false } = await this.pass.next().catch((error: unknown) => {
-      this.ports.trace.event('error', 'snapshot-read-failed', { error: messageOf(error) });
+      this.state.ports.trace.event('error', 'snapshot-read-failed', { error: messageOf(error) });
       return { done: true };
     });
     if (done) this.pass = null;
@@ -29,23 +26,28 @@ export class FileScrubber {
   }
 
   private async *scrub(): AsyncGenerator<void> {
-    const { state } = this;
     yield* this.scrubSnapshot();
-    for (let slot = await state.scrubIndexAfter(0); slot !== null; slot = await state.scrubIndexAfter(slot))
+    for (let slot = await this.scrubIndexAfter(0); slot !== null; slot = await this.scrubIndexAfter(slot))
       yield;
   }
 
+  /** See CommandIndex.scrubAfter(). A repair must not overlap with the removal of files. */
+  private scrubIndexAfter(slot: Slot): Promise<Slot | null> {
+    const { queue, commands } = this.state;
+    return queue.run(async () => (queue.isClosed ? null : commands.scrubAfter(slot)));
+  }
+
   private async *scrubSnapshot(): AsyncGenerator<void> {
-    const { state } = this;
-    const { stored } = state;
+    const { snapshots } = this.state;
+    const stored = snapshots.latest;
     if (stored === null) return;
     try {
-      const file = await this.ports.files.open(stored.name);
+      const file = await this.state.ports.files.open(stored.name);
       try {
         // A newer snapshot makes this one irrelevant, and the open file would keep its space.
         for (
           const blocks = readBlocks(file);
-          state.stored === stored && (await blocks.next()).done !== true;
+          snapshots.latest === stored && (await blocks.next()).done !== true;
         )
           yield;
       } finally {
@@ -53,7 +55,7 @@ export class FileScrubber {
       }
     } catch (error) {
       if (!isDamage(error)) throw error;
-      state.onSnapshotUnreadable(stored, error);
+      snapshots.onUnreadable(stored, error);
     }
   }
 }

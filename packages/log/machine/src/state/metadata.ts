@@ -1,6 +1,12 @@
 /** The library's own part of the replicated state. It follows from the log, and begins every snapshot. */
 import { crc32 } from 'node:zlib';
-import { clusterVersionAt, configurationsCodec, encodeConfigurations, NO_LEADER } from '@kvd/log-core';
+import {
+  checksumOfValue,
+  clusterVersionAt,
+  configurationsCodec,
+  encodeConfigurations,
+  NO_LEADER,
+} from '@kvd/log-core';
 import type { Slot, Value } from '@kvd/paxos';
 import { type Decoded, record, supports, uint } from '@kvd/protocol/base';
 import { Hash64 } from '@kvd/storage';
@@ -64,7 +70,7 @@ export class Metadata {
       value.type === 'batch'
         ? value.bytes
         : encodeConfigurations([{ slot, configuration: value.configuration }]);
-    this.history.mix(crc32(bytes));
+    this.history.mix(value.type === 'batch' ? checksumOfValue(value) : crc32(bytes));
     this.history.mix(bytes.length);
   }
 

@@ -1,28 +1,45 @@
-/** Keeps the latest snapshot in a file, and streams it to and from peers. Each chunk of a transfer is one block. */
-import { type Done, type SnapshotInstaller, type SnapshotReader, SnapshotRefusedError } from '@kvd/log-core';
-import { asBuffer, damaged } from '@kvd/storage';
-import type { DraftFile, MachineFiles, ReadableFile } from '../ports.js';
+/** Keeps the latest snapshot in a file, notices its damage, and streams it to peers. Each chunk of a transfer is one block. */
+import { type SnapshotReader, SnapshotRefusedError } from '@kvd/log-core';
+import type { Slot } from '@kvd/paxos';
+import { KvdError, messageOf } from '@kvd/protocol/base';
+import { isDamage, type StoreError } from '@kvd/storage';
+import type { DraftFile, MachinePorts } from '../ports.js';
 import type { Head } from './metadata.js';
 import { numberedFiles } from './numbered-files.js';
-import { headIn, readBlocks, SnapshotVerifier } from './snapshot-file.js';
+import { readBlocks } from './snapshot-file.js';
+import type { SnapshotQueue } from './snapshot-queue.js';
+import type { SnapshotSchedule } from './snapshot-schedule.js';
 
 export const PREFIX = 'snapshot-';
 
-/** Passes the result of asynchronous work to the log. */
-export type Complete = <T>(work: Promise<T>, done: Done<T>) => void;
+interface StoredSnapshot {
+  readonly name: string;
+  readonly head: Head;
+  wasSent: boolean;
+}
 
 export class SnapshotStore {
+  /** Null unless it is intact. */
+  latest: StoredSnapshot | null = null;
+  /** What was wrong with the last snapshot, until another has replaced it. */
+  private damage = '';
   /** The highest number that a file was given. A failed commit may have used it too. */
   private lastNumber = 0;
 
   constructor(
-    private readonly files: MachineFiles,
-    private readonly complete: Complete,
+    private readonly ports: MachinePorts,
+    private readonly queue: SnapshotQueue,
+    private readonly schedule: SnapshotSchedule,
   ) {}
+
+  /** The last slot in the latest snapshot, or 0. */
+  get slot(): Slot {
+    return this.latest?.head.slot ?? 0;
+  }
 
   /** The name of the latest snapshot, or null if none was ever stored. */
   async findLatest(): Promise<string | null> {
-    const latest = (await numberedFiles(this.files, PREFIX)).at(-1);
+    const latest = (await numberedFiles(this.ports.files, PREFIX)).at(-1);
     this.lastNumber = Math.max(this.lastNumber, latest?.number ?? 0);
     return latest?.name ?? null;
   }
@@ -32,7 +49,7 @@ export class SnapshotStore {
     blocks: AsyncIterable<Uint8Array>,
     checkWanted: () => void,
   ): Promise<{ readonly name: string; readonly bytes: number }> {
-    const draft = await this.files.createDraft();
+    const draft = await this.ports.files.createDraft();
     let bytes = 0;
     try {
       for await (const block of blocks) {
@@ -55,57 +72,55 @@ export class SnapshotStore {
   }
 
   async removeOlder(): Promise<void> {
-    for (const { name } of (await numberedFiles(this.files, PREFIX)).slice(0, -1))
-      await this.files.remove(name);
+    for (const { name } of (await numberedFiles(this.ports.files, PREFIX)).slice(0, -1))
+      await this.ports.files.remove(name);
   }
 
-  /** `onFailure` throws what the log is told of a failed read. */
-  createReader(
-    file: ReadableFile,
-    { slot, configurations }: Head,
-    onFailure: (error: unknown) => never,
-  ): SnapshotReader {
+  onStored(name: string, head: Head, bytes: number): void {
+    this.latest = { name, head, wasSent: false };
+    this.schedule.onStored(bytes);
+    if (this.damage !== '') this.ports.listeners?.onRepair?.('state', this.damage);
+    this.damage = '';
+  }
+
+  /** The state in memory is intact, and replaces the file. */
+  onUnreadable(stored: StoredSnapshot, error: unknown): void {
+    if (this.latest !== stored) return;
+    this.latest = null;
+    this.schedule.isWanted = true;
+    if (isDamage(error)) this.onDamaged(stored.name, error);
+  }
+
+  onDamaged(name: string, { message }: StoreError): void {
+    this.damage = `the file ${name} is damaged: ${message}`;
+    this.ports.trace.event('warn', 'file-damaged', { reason: this.damage });
+  }
+
+  /** Opens the latest snapshot for a peer. `mayCapture` is true if a newer one can be taken. */
+  async openReader(mayCapture: boolean): Promise<SnapshotReader> {
+    const { latest } = this;
+    if (latest === null && !mayCapture)
+      throw new SnapshotRefusedError('this replica has no state to offer yet');
+    // A peer refuses a snapshot that its own log has passed, and asks again. So a repeated request causes a newer one.
+    if (latest === null || latest.wasSent) this.schedule.isWanted = true;
+    if (latest === null) throw new KvdError('KVD_UNAVAILABLE', 'the first snapshot is being written');
+    latest.wasSent = true;
+    const onFailure = (error: unknown): never => {
+      this.onUnreadable(latest, error);
+      throw new KvdError('KVD_UNAVAILABLE', `${latest.name}: ${messageOf(error)}`);
+    };
+    const file = await this.ports.files.open(latest.name).catch(onFailure);
     const blocks = readBlocks(file);
     return {
-      slot,
-      configurations,
+      slot: latest.head.slot,
+      configurations: latest.head.configurations,
       next: (_bytesMax, done) =>
-        this.complete(
+        this.queue.complete(
           blocks.next().then((next) => (next.done === true ? null : next.value.bytes), onFailure),
           done,
         ),
       // This waits for a read that is in progress.
       close: () => void blocks.return(undefined).then(() => file.close()),
-    };
-  }
-
-  /** `install` receives a complete, verified draft. */
-  createInstaller(
-    mayInstall: (head: Head) => boolean,
-    install: (draft: DraftFile, onStored: () => void) => Promise<void>,
-  ): SnapshotInstaller {
-    const verifier = new SnapshotVerifier();
-    let draft: DraftFile | undefined;
-    let lastStep = Promise.resolve();
-    const write = async (block: Uint8Array): Promise<void> => {
-      const head = headIn(verifier.verify(asBuffer(block)));
-      if (head !== null && !mayInstall(head))
-        throw new SnapshotRefusedError(`the snapshot may be followed by commands of version ${head.version}`);
-      draft ??= await this.files.createDraft();
-      await draft.append(block);
-    };
-    const finish = async (onStored: () => void): Promise<void> => {
-      if (draft === undefined || !verifier.isComplete) throw damaged('the snapshot is incomplete');
-      await install(draft, onStored);
-    };
-    const run = (step: Promise<void>, done: Done<void>): void => {
-      lastStep = step.catch(() => undefined);
-      this.complete(step, done);
-    };
-    return {
-      write: (block, done) => run(write(block), done),
-      finish: (_slot, done, onStored = () => undefined) => run(finish(onStored), done),
-      abort: () => void lastStep.then(() => draft?.discard()),
     };
   }
 }

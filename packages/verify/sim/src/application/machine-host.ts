@@ -109,6 +109,7 @@ export abstract class MachineHost<Context extends LogContext, Command> extends L
         files,
         ...(directory.isWitness && { witnessState: new WitnessState(directory.log) }),
         steadyMs: this.createSteadyClock(),
+        monotonicMs: () => world.clock.nowMs,
         wallMs: () => wallClockMsAt(world.clock.nowMs, this.wallOffsetMs),
         onMachineFailure,
       },

@@ -1,0 +1,109 @@
+/**
+ * The commands that have been submitted and not yet sent, in groups. Each is encoded straight into its group, in a chunk of
+ * memory that many groups share. That is the only copy of a large group: the later layers wrap it in place (headroom.ts).
+ */
+import { Fifo, HEADROOM_BYTES, MsgpackWriter, payloadOf, TAILROOM_BYTES } from '@kvd/protocol/base';
+import { type PreparedValue, writeValue } from '../values.js';
+import { GROUP_COMMANDS_MAX, writeCommandHeader } from '../wire.js';
+import { Call } from './call.js';
+
+const KIB = 1024;
+/** A group ends before the command that would take it above this. */
+const GROUP_BYTES = 1056 * KIB;
+/** A full group, with the headers of its commands unless they have ids. */
+const CHUNK_BYTES = GROUP_BYTES + 8 * KIB;
+
+/** A call of submit(). */
+export class Submission extends Call<unknown> {
+  /** Where the command is in the bytes of its group. */
+  start = 0;
+  end = 0;
+
+  /** @param valueBytes the size of the encoded command, without its id and headers */
+  constructor(
+    readonly id: string,
+    readonly valueBytes: number,
+    deadlineMs: number,
+    signal: AbortSignal | undefined,
+  ) {
+    super(deadlineMs, signal);
+  }
+}
+
+export interface EncodedGroup {
+  readonly submissions: readonly Submission[];
+  /** Their commands, one after the other (commandCodec). */
+  readonly bytes: Uint8Array;
+}
+
+export class GroupQueue {
+  private readonly writer = new MsgpackWriter();
+  private closed = new Fifo<EncodedGroup>();
+  /** The last group, whose bytes are still in the writer. */
+  private open: Submission[] = [];
+
+  get isEmpty(): boolean {
+    return this.open.length === 0 && this.closed.length === 0;
+  }
+
+  get submissions(): readonly Submission[] {
+    return [...[...this.closed].flatMap(({ submissions }) => submissions), ...this.open];
+  }
+
+  /** If this throws, nothing is queued. */
+  add(id: string, value: PreparedValue, deadlineMs: number, signal: AbortSignal | undefined): Submission {
+    const { writer } = this;
+    if (this.open.length === GROUP_COMMANDS_MAX || writer.length + value.length > GROUP_BYTES) this.close();
+    if (this.open.length === 0) {
+      writer.begin(CHUNK_BYTES);
+      writer.skip(HEADROOM_BYTES);
+    }
+    const start = writer.length - HEADROOM_BYTES;
+    writeCommandHeader(writer, id, value.length);
+    writeValue(writer, value);
+    const submission = new Submission(id, value.length, deadlineMs, signal);
+    submission.start = start;
+    submission.end = writer.length - HEADROOM_BYTES;
+    this.open.push(submission);
+    return submission;
+  }
+
+  /** Removes the first group, and returns those of its commands that are to be kept. The queue must not be empty. */
+  shift(keep: (submission: Submission) => boolean): EncodedGroup {
+    if (this.closed.length === 0) this.close();
+    return filtered(this.closed.shift() as EncodedGroup, keep);
+  }
+
+  /** Removes the other commands, and frees their memory. */
+  filter(keep: (submission: Submission) => boolean): void {
+    const kept = new Set(this.submissions.filter(keep));
+    if (this.open.some((submission) => !kept.has(submission))) this.close();
+    const groups = [...this.closed].map((group) => filtered(group, (submission) => kept.has(submission)));
+    this.closed = new Fifo();
+    for (const group of groups) if (group.submissions.length > 0) this.closed.push(group);
+  }
+
+  private close(): void {
+    if (this.open.length === 0) return;
+    this.writer.skip(TAILROOM_BYTES);
+    this.closed.push({ submissions: this.open, bytes: payloadOf(this.writer.finish()) });
+    this.open = [];
+  }
+}
+
+/** Also leaves out the bytes of an add() that has thrown. */
+function filtered(group: EncodedGroup, keep: (submission: Submission) => boolean): EncodedGroup {
+  const submissions = group.submissions.filter(keep);
+  const length = submissions.reduce((sum, { start, end }) => sum + end - start, 0);
+  if (length === group.bytes.length) return group;
+  const bytes = new Uint8Array(length);
+  let offset = 0;
+  for (const submission of submissions) {
+    const command = group.bytes.subarray(submission.start, submission.end);
+    bytes.set(command, offset);
+    submission.start = offset;
+    offset += command.length;
+    submission.end = offset;
+  }
+  return { submissions, bytes };
+}

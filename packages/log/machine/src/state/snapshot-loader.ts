@@ -1,0 +1,136 @@
+/**
+ * Replaces the state by a snapshot: this replica's own, or one that a peer sends block by block.
+ *
+ * Loading always replaces the metadata, but restores the machine only if that is behind. Replay then passes over the
+ * commands that the machine has. So a machine with storage of its own is neither restored nor replayed at a start, and only
+ * a machine that has diverged goes back.
+ */
+import { type Done, type SnapshotInstaller, SnapshotRefusedError } from '@kvd/log-core';
+import { asBuffer, damaged, isDamage } from '@kvd/storage';
+import type { DraftFile, ReadableFile } from '../ports.js';
+import type { IndexedFile } from './command-index.js';
+import { type Head, Metadata } from './metadata.js';
+import type { ReplayBase } from './replay-guard.js';
+import {
+  type BlockPosition,
+  headIn,
+  readBlocks,
+  readMachineBytes,
+  readMetadata,
+  SnapshotVerifier,
+} from './snapshot-file.js';
+import type { SnapshotWriter } from './snapshot-writer.js';
+import type { StateParts } from './state-parts.js';
+
+export class SnapshotLoader {
+  /** True if the next snapshot from a peer must replace the machine, whatever its index. */
+  hasDiverged = false;
+
+  constructor(
+    private readonly parts: StateParts,
+    private readonly writer: Pick<SnapshotWriter, 'cancel'>,
+    private readonly onLoaded: (metadata: Metadata) => void,
+  ) {}
+
+  reload(done: Done<void>): void {
+    const { queue } = this.parts;
+    this.writer.cancel();
+    queue.complete(
+      queue.run(() => this.load()),
+      done,
+    );
+  }
+
+  /**
+   * Continues from the latest snapshot, or from the beginning if there is none or it is damaged. The machine is restored
+   * if it is behind the snapshot's `required`.
+   */
+  async load(required: 'index' | 'changedIndex' = 'index'): Promise<void> {
+    const { ports, driver, commands, snapshots } = this.parts;
+    const name = await snapshots.findLatest();
+    if (name === null) return this.adopt(new Metadata(), 'nothing');
+    const file = await ports.files.open(name);
+    try {
+      const { metadata, end } = await readMetadata(file);
+      const { head } = metadata;
+      driver.requireVersion(head.version);
+      const chain = await commands.readChain(head.slot);
+      if (driver.index < head[required] || (driver.index <= head.index && driver.mayJustHaveMigrated(head)))
+        await this.restore(file, end, head);
+      this.adopt(metadata, 'snapshot', chain);
+      snapshots.onStored(name, { ...head }, file.size);
+    } catch (error) {
+      if (!isDamage(error)) throw error;
+      snapshots.onDamaged(name, error);
+      ports.trace.event('error', 'snapshot-read-failed', { error: `${name}: ${error.message}` });
+      this.adopt(new Metadata(), 'damaged-snapshot');
+    } finally {
+      await file.close();
+    }
+  }
+
+  private async restore(file: ReadableFile, from: BlockPosition, { index, version }: Head): Promise<void> {
+    const { driver, queue } = this.parts;
+    // The first pass only verifies, so that a damaged snapshot leaves the machine as it is.
+    const blocks = queue.untilCanceled(readBlocks(file, from));
+    while ((await blocks.next()).done !== true);
+    await driver.restore(queue.untilCanceled(readMachineBytes(file, from)), { index, version });
+  }
+
+  private adopt(metadata: Metadata, base: ReplayBase, chain: readonly IndexedFile[] = []): void {
+    const { commands, guard, schedule, snapshots } = this.parts;
+    this.onLoaded(metadata);
+    guard.base = base;
+    commands.reset(metadata.head, chain);
+    snapshots.latest = null;
+    schedule.restart(true);
+  }
+
+  createInstaller(): SnapshotInstaller {
+    const { ports, guard, queue } = this.parts;
+    const verifier = new SnapshotVerifier();
+    let draft: DraftFile | undefined;
+    let lastStep = Promise.resolve();
+    const write = async (block: Uint8Array): Promise<void> => {
+      const head = headIn(verifier.verify(asBuffer(block)));
+      if (head !== null && !guard.mayInstall(head))
+        throw new SnapshotRefusedError(`the snapshot may be followed by commands of version ${head.version}`);
+      draft ??= await ports.files.createDraft();
+      await draft.append(block);
+    };
+    const finish = async (onStored: () => void): Promise<void> => {
+      if (draft === undefined || !verifier.isComplete) throw damaged('the snapshot is incomplete');
+      this.writer.cancel();
+      // Only the restore waits for the machine, whose snapshot() may still be running.
+      const storing = this.commit(draft).then(onStored);
+      storing.catch(() => undefined);
+      await queue.run(() => storing.then(() => this.install()));
+    };
+    const run = (step: Promise<void>, done: Done<void>): void => {
+      lastStep = step.catch(() => undefined);
+      queue.complete(step, done);
+    };
+    return {
+      write: (block, done) => run(write(block), done),
+      finish: (_slot, done, onStored = () => undefined) => run(finish(onStored), done),
+      abort: () => void lastStep.then(() => draft?.discard()),
+    };
+  }
+
+  private async commit(draft: DraftFile): Promise<void> {
+    const { driver, journal, snapshots } = this.parts;
+    // After a crash, the peer's metadata must not seem to confirm a machine that has diverged.
+    if (this.hasDiverged) await Promise.all([driver.discard(), journal.clear()]);
+    await snapshots.commit(draft);
+  }
+
+  private async install(): Promise<void> {
+    const { commands, snapshots } = this.parts;
+    await this.load();
+    if (snapshots.latest === null) throw damaged('the snapshot was damaged on this disk');
+    this.hasDiverged = false;
+    commands.trim(snapshots.slot, snapshots.slot);
+    await snapshots.removeOlder();
+    await commands.tidy();
+  }
+}

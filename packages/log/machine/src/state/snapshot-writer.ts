@@ -1,0 +1,109 @@
+/** Captures the state for a snapshot, and writes it while applying continues. */
+import type { Done } from '@kvd/log-core';
+import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import { iterateUntilAborted } from '../until-aborted.js';
+import type { CapturedPages } from './command-index.js';
+import { inBlocks, MachineError } from './machine-driver.js';
+import type { Head, Metadata } from './metadata.js';
+import { captureMetadata, encodeSnapshot } from './snapshot-file.js';
+import type { StateParts } from './state-parts.js';
+
+/** A snapshot that is not on disk yet. */
+interface CapturedSnapshot {
+  readonly head: Head;
+  readonly blocks: AsyncIterable<Uint8Array>;
+  readonly machineBlocks: AsyncIterableIterator<Uint8Array>;
+  /** The outcomes in the journal's files before this one are in the snapshot. */
+  readonly journalFile: number;
+  readonly pages: CapturedPages;
+}
+
+export class SnapshotWriter {
+  /** Why the last snapshot could not be written, or ''. */
+  error = '';
+  /** Ends the wait for the machine's chunks. */
+  readonly abandoned = new AbortController();
+  private captured: CapturedSnapshot | null = null;
+
+  constructor(
+    private readonly parts: StateParts,
+    private readonly onMachineFailure: (error: MachineError) => void,
+    private readonly blockBytes = PAGE_BYTES_MAX,
+  ) {}
+
+  capture(metadata: Metadata): void {
+    const { driver, commands, journal, schedule, snapshots, queue } = this.parts;
+    const { slot, index, version, preparedSlot } = metadata.head;
+    schedule.restart(snapshots.slot < preparedSlot);
+    try {
+      const machineBlocks = iterateUntilAborted(
+        inBlocks(driver.snapshot({ index, version }), this.blockBytes),
+        this.abandoned.signal,
+      );
+      this.captured = {
+        head: { ...metadata.head },
+        blocks: queue.untilCanceled(
+          encodeSnapshot(captureMetadata(metadata), machineBlocks),
+          queue.generation,
+        ),
+        machineBlocks,
+        journalFile: journal.rotate(),
+        pages: commands.capture(slot),
+      };
+    } catch (error) {
+      this.onFailure(error);
+    }
+  }
+
+  persist(done: Done<void>): void {
+    const { captured } = this;
+    const { queue } = this.parts;
+    const { generation } = queue;
+    this.captured = null;
+    queue.complete(
+      captured === null ? Promise.resolve() : queue.run(() => this.write(captured, generation)),
+      done,
+    );
+  }
+
+  /** Gives up the snapshot that is captured or being written. */
+  cancel(): void {
+    const { captured } = this;
+    const { queue } = this.parts;
+    queue.generation += 1;
+    this.captured = null;
+    if (captured !== null) void queue.run(() => release(captured));
+  }
+
+  /** A failure of the disk or the machine leaves the state in memory intact. So the log only sees that nothing has become durable. */
+  private async write(captured: CapturedSnapshot, generation: number): Promise<void> {
+    const { driver, commands, journal, guard, snapshots, queue } = this.parts;
+    try {
+      const onStored = await commands.write(captured.pages);
+      const { name, bytes } = await snapshots.write(captured.blocks, () => queue.checkWanted(generation));
+      onStored();
+      snapshots.onStored(name, captured.head, bytes);
+      guard.base = 'snapshot';
+      this.error = '';
+      await snapshots.removeOlder();
+      if (driver.hasOwnStorage) await journal.removeBefore(captured.journalFile);
+    } catch (error) {
+      await release(captured);
+      if (generation === queue.generation) this.onFailure(error);
+    }
+    // The next snapshot tries again.
+    await commands.tidy().catch(() => undefined);
+  }
+
+  private onFailure(error: unknown): void {
+    this.parts.schedule.onFailure();
+    this.error = messageOf(error);
+    this.parts.ports.trace.event('error', 'snapshot-write-failed', { error: this.error });
+    if (error instanceof MachineError) this.onMachineFailure(error);
+  }
+}
+
+/** Ends the iteration of a snapshot early. It is begun first, because the `finally` of a generator runs only then. */
+async function release({ machineBlocks }: CapturedSnapshot): Promise<void> {
+  await Promise.allSettled([machineBlocks.next(), machineBlocks.return?.()]);
+}

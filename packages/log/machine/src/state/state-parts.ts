@@ -1,0 +1,20 @@
+/** What MachineState shares with the classes that write and load its snapshots. */
+import type { MachinePorts } from '../ports.js';
+import type { CommandIndex } from './command-index.js';
+import type { MachineDriver } from './machine-driver.js';
+import type { OutcomeJournal } from './outcome-journal.js';
+import type { ReplayGuard } from './replay-guard.js';
+import type { SnapshotQueue } from './snapshot-queue.js';
+import type { SnapshotSchedule } from './snapshot-schedule.js';
+import type { SnapshotStore } from './snapshot-store.js';
+
+export interface StateParts {
+  readonly ports: MachinePorts;
+  readonly driver: MachineDriver;
+  readonly commands: CommandIndex;
+  readonly journal: OutcomeJournal;
+  readonly guard: ReplayGuard;
+  readonly schedule: SnapshotSchedule;
+  readonly snapshots: SnapshotStore;
+  readonly queue: SnapshotQueue;
+}

@@ -1,0 +1,126 @@
+/** Commands are encoded into their groups when they are submitted. The leader must read exactly the commands that still wait. */
+import { decodeBatch, encodeBatch } from '@kvd/log-core';
+import { decodeAs, encodeAs, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol/base';
+import fc from 'fast-check';
+import { test } from 'tap';
+import { type EncodedGroup, GroupQueue, type Submission } from '../src/calls/group-queue.js';
+import { decodeValue, encodeValue, prepareValue } from '../src/values.js';
+import {
+  encodedGroupCodec,
+  entryCodec,
+  type Group,
+  GROUP_COMMANDS_MAX,
+  machinePeerCodec,
+} from '../src/wire.js';
+
+const HEADER = { session: 'a'.repeat(32), sequence: 2 ** 40, after: 2 ** 39, seenMs: 2 ** 41 };
+const BALLOT = { counter: 2 ** 33, replicaId: 3, incarnation: 'b'.repeat(32) };
+
+const add = (queue: GroupQueue, command: unknown, id = '') =>
+  queue.add(id, prepareValue(command), 0, undefined);
+
+const entryOf = ({ submissions, bytes }: EncodedGroup, type: Group['type'] = 'stamped-group') =>
+  encodeAs(encodedGroupCodec, { type, ...HEADER, commands: { count: submissions.length, bytes } });
+
+function drain(queue: GroupQueue, keep: (submission: Submission) => boolean = () => true): Uint8Array[] {
+  const entries = [];
+  while (!queue.isEmpty) entries.push(entryOf(queue.shift(keep)));
+  return entries;
+}
+
+const commandsIn = (entries: readonly Uint8Array[]) =>
+  entries.flatMap((bytes) => (decodeAs(entryCodec, bytes, 'entry') as Group).commands);
+
+test('a group has the bytes that the codec of entries writes', async (t) => {
+  const values = [{ a: 'é' }, Uint8Array.of(1, 2), new Date(5), new Uint8Array(70_000), 0];
+  const commands = values.map((value, at) => ({ id: 'ü'.repeat(at * 20), bytes: encodeValue(value) }));
+  for (const type of ['group', 'stamped-group'] as const) {
+    const queue = new GroupQueue();
+    for (const [at, value] of values.entries()) add(queue, value, commands[at]?.id);
+    const entry = entryOf(
+      queue.shift(() => true),
+      type,
+    );
+    t.ok(Buffer.from(entry).equals(encodeAs(entryCodec, { type, ...HEADER, commands })), type);
+  }
+});
+
+test('a large group is not copied on its way into an accept message', async (t) => {
+  const queue = new GroupQueue();
+  for (let count = 0; count < 60; count++) add(queue, new Uint8Array(16_384).fill(count));
+  const group = queue.shift(() => true);
+  const bytes = encodeBatch({
+    ballot: BALLOT,
+    clusterMs: 2 ** 41,
+    wallMs: 2 ** 41,
+    commands: [entryOf(group)],
+  });
+  const value = { type: 'batch', bytes } as const;
+  const accept = { type: 'accept', ballot: BALLOT, slot: 2 ** 40, value, chosenThrough: 2 ** 40 } as const;
+  t.equal(machinePeerCodec.encode(2 ** 40, accept).buffer, group.bytes.buffer);
+  t.equal(commandsIn(decodeBatch(bytes).commands).length, 60);
+});
+
+test('the caller may change a command after it has submitted it', async (t) => {
+  const queue = new GroupQueue();
+  const command = new Uint8Array(100_000).fill(1);
+  add(queue, command);
+  command.fill(2);
+  t.ok(
+    (decodeValue(commandsIn(drain(queue))[0]?.bytes as Uint8Array) as Uint8Array).every((byte) => byte === 1),
+  );
+});
+
+test('a command whose bytes cannot be read leaves nothing in its group', async (t) => {
+  const queue = new GroupQueue();
+  const detached = new Uint8Array(8);
+  structuredClone(detached.buffer, { transfer: [detached.buffer] });
+  add(queue, 1);
+  t.throws(() => add(queue, detached));
+  add(queue, 2);
+  t.strictSame(
+    commandsIn(drain(queue)).map(({ bytes }) => decodeValue(bytes)),
+    [1, 2],
+  );
+});
+
+test('groups stay within the limits of a request', async (t) => {
+  const queue = new GroupQueue();
+  const id = 'i'.repeat(256);
+  for (const length of [1, 2_000, 400_000, VALUE_BYTES_MAX - 5, 1]) {
+    const count = length < 10_000 ? 2 * GROUP_COMMANDS_MAX + 1 : 3;
+    for (let at = 0; at < count; at++) add(queue, new Uint8Array(length), id);
+  }
+  const entries = drain(queue);
+  t.ok(entries.every(({ length }) => length <= REQUEST_BYTES_MAX));
+  t.equal(commandsIn(entries).length, 3 * (2 * GROUP_COMMANDS_MAX + 1) + 6);
+});
+
+test('commands that were given up are left out, and the others keep their order and bytes', async (t) => {
+  const command = fc.record({
+    length: fc.oneof(fc.nat(300), fc.nat(600_000)),
+    fate: fc.constantFrom('sent', 'dropped by a tick', 'dropped when sent'),
+    isFollowedByTick: fc.boolean(),
+  });
+  fc.assert(
+    fc.property(fc.array(command, { maxLength: 12 }), (commands) => {
+      const queue = new GroupQueue();
+      const fateOf = ({ id }: Submission) => commands[Number(id)]?.fate;
+      for (const [at, { length, isFollowedByTick }] of commands.entries()) {
+        add(queue, new Uint8Array(length).fill(at), String(at));
+        if (isFollowedByTick) queue.filter((submission) => fateOf(submission) !== 'dropped by a tick');
+      }
+      const sent = commandsIn(drain(queue, (submission) => fateOf(submission) === 'sent'));
+      const expected = [...commands.entries()].filter(([, { fate }]) => fate === 'sent');
+      return (
+        sent.length === expected.length &&
+        expected.every(
+          ([at, { length }], position) =>
+            sent[position]?.id === String(at) &&
+            Buffer.alloc(length, at).equals(decodeValue(sent[position].bytes) as Uint8Array),
+        )
+      );
+    }),
+  );
+  t.pass();
+});
