@@ -135,7 +135,7 @@ export class LogHost<Command, Result> {
       this.#throwIfInterrupted();
       this.#ticker = new Ticker(this.#context.options.tickMs, this.replica.log, [this.#slowness, this.#lag]);
       this.#ticker.start();
-      this.#mesh.isIsolated = false;
+      this.#mesh.start();
       await this.#leadIfSoleVoter();
       this.#throwIfInterrupted();
     } catch (error) {
@@ -320,7 +320,7 @@ export class LogHost<Command, Result> {
     return {
       certificates,
       ownHostNames: new Set(ownHostNames(directory.address, options.listen)),
-      replica: () => (this.#mesh.isIsolated ? null : (this.replica as MachineReplica)),
+      replica: () => (this.#mesh.isStarted ? (this.replica as MachineReplica) : null),
       health: () => ({ failure: this.#stopReason?.message ?? '', stopping: this.#isClosing }),
       metrics: () => this.metrics(),
       hostStatus: () => ({
@@ -335,7 +335,7 @@ export class LogHost<Command, Result> {
   }
 
   #cluster(): DiscoveredCluster | null {
-    if (this.#mesh.isIsolated) return null;
+    if (!this.#mesh.isStarted) return null;
     const { clusterId, ready, members } = this.replica.log.status();
     return { clusterId, ready, members };
   }

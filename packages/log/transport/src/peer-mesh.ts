@@ -41,6 +41,12 @@ import { ZERO_PEER_COUNTS, type PeerCounts, PeerLink, type PeerLinkHost } from '
 import { type DuplicateIncarnationReport, DuplicateIncarnationDetector } from './duplicate-incarnations.js';
 import { DEFAULT_PEER_LIMITS, type PeerLimits } from './peer-host.js';
 
+/** Lets the host forbid connections. After its answers have changed, the host calls `enforceGate()`. */
+export interface ConnectionGate {
+  /** Why there must be no connection with the peer, or null. `id` is null before the peer has identified itself. */
+  whyForbidden(id: ReplicaId | null): string | null;
+}
+
 export interface PeerMeshOptions {
   readonly identity: Identity;
   /** HOST:PORT where peers reach this replica. */
@@ -64,10 +70,10 @@ export interface PeerMeshOptions {
   readonly onAuthenticated?: (socket: Duplex) => void;
   /** Called when a replica of another cluster has dialed this replica as one of its members. */
   readonly onForeignCluster?: (theirs: PeerHandshake) => void;
-  /** Makes the mesh begin isolated, until its replica has started. Default: false. */
-  readonly isStarting?: boolean;
   /** Called when the mesh is closed. */
   readonly onClosed?: () => void;
+  /** Default: none, so every connection is allowed. */
+  readonly gate?: ConnectionGate | null;
   /** The source of jitter for the reconnect backoff. */
   readonly random?: Random;
 }
@@ -84,7 +90,6 @@ export interface PeerStats extends Readonly<PeerCounts> {
   readonly bufferedBytes: number;
 }
 
-const PARTITIONED_REASON = 'partitioned by fault injection';
 const NO_CONNECTIONS: ReadonlyMap<Incarnation, InboundPeerConnection> = new Map();
 
 export class PeerMesh implements Transport {
@@ -114,10 +119,7 @@ export class PeerMesh implements Transport {
   private clusterId: ClusterId;
   private clusterVersion = 0;
   private closed = false;
-  private isolated: boolean;
-  /** True until the first isolation ends, which is no fault. */
-  private isStarting: boolean;
-  private blocked: ReadonlySet<ReplicaId> = new Set();
+  private started = false;
   /** The peers that setPeers() was last called with. */
   private requestedPeers: readonly PeerAddresses[] = [];
 
@@ -126,8 +128,6 @@ export class PeerMesh implements Transport {
     this.liveness = new LivenessCheck(this.limits);
     this.logLimiter = new LogLimiter(this.limits.logIntervalMs);
     this.clusterId = options.clusterId;
-    this.isStarting = options.isStarting ?? false;
-    this.isolated = this.isStarting;
     this.host = this.createHost();
     this.duplicates = new DuplicateIncarnationDetector({
       // How long only one of two duplicate processes must be connected before it is unmuted.
@@ -187,46 +187,37 @@ export class PeerMesh implements Transport {
     return ids;
   }
 
-  get isIsolated(): boolean {
-    return this.isolated;
+  get isStarted(): boolean {
+    return this.started;
   }
 
-  /**
-   * Setting this to true simulates a network partition: all connections to and from peers are closed, and none are
-   * opened or accepted until it is false again. Clients are not affected.
-   */
-  set isIsolated(isIsolated: boolean) {
-    if (this.closed || this.isolated === isIsolated) return;
-    const { requestedPeers } = this;
-    // Close all links while setPeers() still acts. During isolation it only remembers the peers, to dial them later.
-    if (isIsolated) this.setPeers([]);
-    this.isolated = isIsolated;
-    this.isStarting = false;
-    this.setPeers(requestedPeers);
-    if (isIsolated) for (const inbound of this.inbounds) inbound.close(CLOSE.stopping, PARTITIONED_REASON);
-  }
-
-  /** The peers from which this replica is deliberately partitioned: no connection to or from them is opened or kept. */
-  get blockedPeers(): ReadonlySet<ReplicaId> {
-    return this.blocked;
-  }
-
-  set blockedPeers(ids: ReadonlySet<ReplicaId>) {
+  /** Until this is called, the mesh opens and accepts no connection. */
+  start(): void {
     if (this.closed) return;
-    this.blocked = ids;
+    this.started = true;
     this.setPeers(this.requestedPeers);
-    for (const inbound of this.inbounds)
-      if (inbound.peer !== null && ids.has(inbound.peer.replicaId))
-        inbound.close(CLOSE.stopping, PARTITIONED_REASON);
   }
 
-  /** Keeps exactly one link to each of these peers, except to blocked ones. */
+  /** Closes the connections that the gate now forbids, and dials the peers that it allows again. */
+  enforceGate(): void {
+    this.setPeers(this.requestedPeers);
+    for (const inbound of this.inbounds) {
+      const reason = this.whyForbidden(inbound.peer?.replicaId ?? null);
+      if (reason !== null) inbound.close(CLOSE.stopping, reason);
+    }
+  }
+
+  private whyForbidden(id: ReplicaId | null): string | null {
+    return this.options.gate?.whyForbidden(id) ?? null;
+  }
+
+  /** Keeps exactly one link to each of these peers, unless the gate forbids it. */
   setPeers(peers: readonly PeerAddresses[]): void {
     if (this.closed) return;
     this.requestedPeers = peers;
-    if (this.isolated) return;
+    if (!this.started) return;
     const wanted = new Map(peers.map(({ id, address, fallbacks = [] }) => [id, [address, ...fallbacks]]));
-    for (const id of this.blocked) wanted.delete(id);
+    for (const id of wanted.keys()) if (this.whyForbidden(id) !== null) wanted.delete(id);
     wanted.delete(this.options.identity.replicaId);
     for (const [id, link] of this.links) {
       const addresses = wanted.get(id);
@@ -258,7 +249,7 @@ export class PeerMesh implements Transport {
   handleUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     const reason = this.whyNoUpgrade(socket);
     if (reason !== null) {
-      if (!this.isStarting) this.host.log('warn', 'peer-refused', reason, { reason });
+      if (this.started) this.host.log('warn', 'peer-refused', reason, { reason });
       refuseUpgrade(socket, reason);
       return;
     }
@@ -269,8 +260,9 @@ export class PeerMesh implements Transport {
 
   private whyNoUpgrade(socket: Duplex): string | null {
     if (this.closed) return 'stopping';
-    if (this.isStarting) return 'starting';
-    if (this.isolated) return PARTITIONED_REASON;
+    if (!this.started) return 'starting';
+    const forbidden = this.whyForbidden(null);
+    if (forbidden !== null) return forbidden;
     if (!hasCertificate(socket)) return 'a replica must present a certificate';
     return this.inbounds.size >= this.limits.incomingMax ? 'too many connections' : null;
   }
@@ -367,7 +359,8 @@ export class PeerMesh implements Transport {
       // Another replica answered at a peer's address. Dial it too: it may be a member that this replica does not know
       // yet, and that knows the other members.
       onUnexpectedReplica: ({ replicaId }, address) => {
-        if (replicaId !== identity.replicaId && !this.blocked.has(replicaId)) this.dial(replicaId, [address]);
+        if (replicaId !== identity.replicaId && this.whyForbidden(replicaId) === null)
+          this.dial(replicaId, [address]);
       },
       // Lines with the same event and `key` are rate-limited. admit() returns null to skip one.
       log: (level, event, key, fields) => {
@@ -402,7 +395,8 @@ export class PeerMesh implements Transport {
    * use up the capacity that members need.
    */
   private admit(peer: Identity): HandshakeRefusal | null {
-    if (this.blocked.has(peer.replicaId)) return { code: CLOSE.stopping, reason: PARTITIONED_REASON };
+    const forbidden = this.whyForbidden(peer.replicaId);
+    if (forbidden !== null) return { code: CLOSE.stopping, reason: forbidden };
     const byIncarnation = this.inboundsOf(peer.replicaId);
     const isFirst = this.expected.has(peer.replicaId) && byIncarnation.size === 0;
     if (isFirst || byIncarnation.has(peer.incarnation) || this.nonMemberCount < this.limits.nonMembersMax)

@@ -215,6 +215,7 @@ export async function startNode(
     ...options,
   });
   late.mesh = mesh;
+  mesh.start();
   t.teardown(() => mesh.close());
   return { id, mesh, told, log, server, address: server.address };
 }

@@ -49,21 +49,25 @@ async function fakePeer(t: Test, onConnection: (ws: WebSocket) => void) {
   });
 }
 
-test('a link is partitioned at one end and then healed; other links stay up', async (t) => {
-  const nodes = await Promise.all([1, 2, 3].map((id) => startNode(t, id)));
-  const [a, b, c] = nodes as [Node, Node, Node];
+test('the gate at one end forbids a link and then allows it again; other links stay up', async (t) => {
+  let forbiddenId = 0;
+  const gate = { whyForbidden: (id: number | null) => (id === forbiddenId ? 'forbidden' : null) };
+  const nodes = await Promise.all([startNode(t, 1, { gate }), startNode(t, 2), startNode(t, 3)]);
+  const [a, b, c] = nodes;
   for (const node of nodes) node.mesh.setPeers(peersOf(...nodes));
   const links = (node: Node) => node.mesh.stats().flatMap((peer) => (peer.connected ? peer.id : []));
   const comeIn = (node: Node) => node.mesh.stats().flatMap((peer) => (peer.incoming ? peer.id : []));
   const isWhole = () => nodes.every((node) => links(node).length === 2 && comeIn(node).length === 2);
   await until('all are connected', isWhole);
-  a.mesh.blockedPeers = new Set([2]);
+  forbiddenId = 2;
+  a.mesh.enforceGate();
   t.equal(a.mesh.send(2, Uint8Array.of(1)), false);
   await until('both ways are cut', () => links(b).length === 1 && comeIn(b).length === 1);
   t.same([links(a), links(b), links(c)], [[3], [3], [1, 2]]);
   a.mesh.setPeers(peersOf(...nodes));
   t.same(links(a), [3], 'it stays cut when the members change');
-  a.mesh.blockedPeers = new Set();
+  forbiddenId = 0;
+  a.mesh.enforceGate();
   await until('the link is back', isWhole);
 });
 

@@ -5,9 +5,11 @@ import { FakeClock } from './fake-clock.js';
 
 test('each cut link heals after its own duration', async (t) => {
   const clock = new FakeClock();
-  const mesh = { blockedPeers: new Set<number>() as ReadonlySet<number> };
-  const cuts = new LinkFaults(mesh, clock);
-  const cut = () => [...mesh.blockedPeers].sort((a, b) => a - b);
+  let forbidden: number[] = [];
+  const cuts: LinkFaults = new LinkFaults(clock, () => {
+    forbidden = [2, 3].filter((id) => cuts.whyForbidden(id) !== null);
+  });
+  const cut = () => forbidden;
   cuts.cut([2, 3], 30);
   clock.pass(20);
   cuts.cut([3], 30);
@@ -25,4 +27,14 @@ test('each cut link heals after its own duration', async (t) => {
   cuts.cut([2], 30);
   cuts.heal();
   t.same([cut(), clock.waiting], [[], 0]);
+});
+
+test('an isolation forbids every connection, and leaves the cut links as they are', async (t) => {
+  const faults = new LinkFaults(new FakeClock(), () => undefined);
+  const forbidden = () => [null, 2, 3].filter((id) => faults.whyForbidden(id) !== null);
+  faults.cut([2], 30);
+  faults.isIsolated = true;
+  t.same(forbidden(), [null, 2, 3]);
+  faults.isIsolated = false;
+  t.same(forbidden(), [2]);
 });

@@ -25,7 +25,7 @@ export function watchForDuplicateId(
 ): void {
   let isQuerying = false;
   const poll = async (): Promise<void> => {
-    if (mesh.isIsolated || isQuerying) return;
+    if (!mesh.isStarted || isQuerying) return;
     const { id, incarnation, members } = ports.status();
     const isMember = members.some((member) => member.incarnation === incarnation);
     if (isMember) clearInterval(timer);

@@ -12,10 +12,10 @@ import { SERVICE_PATHS } from './services.js';
 
 type MeshPorts = DuplicateIdDetectorPorts &
   RivalClusterDetectorPorts &
-  Pick<PeerMeshOptions, 'handler' | 'trace' | 'holdsUpgrade' | 'onAuthenticated'>;
+  Pick<PeerMeshOptions, 'handler' | 'trace' | 'holdsUpgrade' | 'onAuthenticated' | 'gate'>;
 
 /**
- * The host clears `isIsolated` once it has bound its port. A clone of a machine that cannot bind the address must not
+ * The host starts the mesh once it has bound its port. A clone of a machine that cannot bind the address must not
  * vote in place of the original.
  */
 export function createIsolatedMesh(
@@ -42,7 +42,6 @@ export function createIsolatedMesh(
       duplicateAloneMs: Math.max(DEFAULT_PEER_LIMITS.duplicateAloneMs, 3 * options.electionTimeoutMs),
     },
     onForeignCluster: (handshake) => void rivalDetector.onRivalConnected(handshake),
-    isStarting: true,
     onClosed: () => closed.abort(),
   });
   watchForDuplicateId(mesh, options.join ?? [], detectorPorts);

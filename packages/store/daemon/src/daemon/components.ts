@@ -14,7 +14,7 @@ import type { TableScrubber } from '../storage/table-scrubber.js';
 import { type AccessControl, createAccessControl } from './create-access-control.js';
 import { type Archive, createArchive } from './create-archive.js';
 import type { DaemonContext } from './context.js';
-import { createChaos, createLocalRoutes, createSlowLog } from './create-fault-injection.js';
+import { createChaos, createLinkFaults, createLocalRoutes, createSlowLog } from './create-fault-injection.js';
 import { createHttpServer } from './create-http-server.js';
 import { createMetrics } from './create-metrics.js';
 import { createMonitors, createReplicaMeters, type Monitors, type ReplicaMeters } from './create-monitors.js';
@@ -53,7 +53,8 @@ export function createComponents(context: DaemonContext): Components {
   const later = (): Components => components;
 
   const markers = createMarkers(context, later);
-  const mesh = createPeerMesh(context, later);
+  const linkFaults = createLinkFaults(later);
+  const mesh = createPeerMesh(context, linkFaults, later);
   // A wrapper of the log that can simulate a slow disk.
   const slowLog = createSlowLog(context);
   const meters = createReplicaMeters(context, later);
@@ -68,7 +69,7 @@ export function createComponents(context: DaemonContext): Components {
   const guard = createStorageGuard(context, { replica, markers, diskSpace: monitors.diskSpace });
   const tableScrubber = createTableScrubber(context, markers);
   const metrics = createMetrics(context, { replica, mesh, meters, monitors, clients, chaos }, later);
-  const localRoutes = createLocalRoutes(context, { mesh, slowLog, chaos });
+  const localRoutes = createLocalRoutes(context, { linkFaults, slowLog, chaos });
 
   const backends = { mesh, meters, replica, archive, monitors, access, clients, chaos, metrics, localRoutes };
   const http = createHttpServer(context, backends);

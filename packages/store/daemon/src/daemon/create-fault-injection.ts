@@ -10,11 +10,16 @@ import { LinkFaults } from '../faults/link-faults.js';
 import { LocalCluster } from '../faults/local-cluster.js';
 import { SlowLog } from '../faults/slow-log.js';
 import { LocalRoutes } from '../http/routes/console/local-routes.js';
-import type { DaemonContext } from './context.js';
+import type { DaemonContext, Later } from './context.js';
 
 /** Wraps the Paxos log so that a slow disk can be simulated. Returns null outside a local development cluster. */
 export function createSlowLog({ directory, localCluster }: DaemonContext): SlowLog | null {
   return localCluster === '' ? null : new SlowLog(directory.opened.log, systemClock);
+}
+
+/** `later` gives the peer mesh, which asks the result which connections are allowed. */
+export function createLinkFaults(later: Later<{ readonly mesh: PeerMesh }>): LinkFaults {
+  return new LinkFaults(systemClock, () => later().mesh.enforceGate());
 }
 
 /** Chaos makes the replica's acceptor, learner or proposer fail at random. It is off by default. */
@@ -28,7 +33,7 @@ export function createChaos({ options, log }: DaemonContext, replica: Replica): 
 }
 
 interface LocalRoutesDependencies {
-  readonly mesh: PeerMesh;
+  readonly linkFaults: LinkFaults;
   readonly slowLog: SlowLog | null;
   readonly chaos: Chaos;
 }
@@ -36,14 +41,13 @@ interface LocalRoutesDependencies {
 /** Creates the HTTP routes /v1/local, which inject faults. Returns null outside a local development cluster. */
 export function createLocalRoutes(
   { options, localCluster, lifecycle }: DaemonContext,
-  { mesh, slowLog, chaos }: LocalRoutesDependencies,
+  { linkFaults, slowLog, chaos }: LocalRoutesDependencies,
 ): LocalRoutes | null {
   if (slowLog === null) return null;
   return new LocalRoutes({
     replicaId: options.id,
     cluster: new LocalCluster(localCluster, systemClock),
-    mesh,
-    linkFaults: new LinkFaults(mesh, systemClock),
+    linkFaults,
     slowLog,
     chaos,
     // The routes are disabled if other machines can reach this replica.

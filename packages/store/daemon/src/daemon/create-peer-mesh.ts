@@ -1,12 +1,12 @@
 /**
  * Creates the peer mesh (the connections to the other replicas), and routes its events to this replica. The mesh stays
- * disabled (`isIsolated`) until daemon.ts has bound the port. `later` gives components that are created after the mesh.
+ * disabled until daemon.ts has bound the port. `later` gives components that are created after the mesh.
  */
 import { Socket } from 'node:net';
 import { INTERNAL_TOKEN } from '@kvd/protocol';
 import type { Replica } from '@kvd/store-service';
 import type { TransportHandler } from '@kvd/log-core';
-import type { PeerMesh } from '@kvd/transport';
+import type { ConnectionGate, PeerMesh } from '@kvd/transport';
 import { createIsolatedMesh } from '@kvd/host';
 import { withLinkDelays } from '../faults/link-delays.js';
 import type { AccessControl } from './create-access-control.js';
@@ -14,6 +14,7 @@ import type { DaemonContext, Later } from './context.js';
 
 export function createPeerMesh(
   { options, directory, certificates, trace, log, localCluster, lifecycle }: DaemonContext,
+  gate: ConnectionGate,
   later: Later<{ readonly replica: Replica; readonly access: AccessControl }>,
 ): PeerMesh {
   const handler: TransportHandler = {
@@ -27,6 +28,7 @@ export function createPeerMesh(
   return createIsolatedMesh(options, directory, {
     asker: { service: 'kvd', certificates },
     trace,
+    gate,
     handler: withLinkDelays(handler, localCluster, options.id, log),
     holdsUpgrade: options.holdUpgrade,
     status: () => later().replica.status(),

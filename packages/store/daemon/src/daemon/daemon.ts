@@ -190,7 +190,7 @@ class RunningDaemon implements Daemon {
       this.listening = listenAddress === null ? NOT_LISTENING : await bindPort(http, listenAddress, trace);
       // Enable peer connections only after binding: if this machine is a clone of another and cannot bind the address,
       // it must not vote in place of the original.
-      mesh.isIsolated = false;
+      mesh.start();
       if (options.etcd !== null)
         this.#etcd = await openEtcdListener(options.etcd, this.#context, this.#components);
     } catch (error) {

@@ -10,7 +10,6 @@ import type { ServerResponse } from 'node:http';
 import { createInterface } from 'node:readline';
 import { COMMON_HEADERS, type HttpResponse, jsonResponse, OK } from '@kvd/host';
 import { KvdError, rejectField } from '@kvd/protocol';
-import type { PeerMesh } from '@kvd/transport';
 import type { Chaos } from '../../../faults/chaos.js';
 import type { LinkFaults } from '../../../faults/link-faults.js';
 import type { LocalCluster } from '../../../faults/local-cluster.js';
@@ -72,8 +71,6 @@ interface LocalRoutesPorts {
   readonly replicaId: number;
   /** Runs kvctl. */
   readonly cluster: LocalCluster;
-  /** The connections to the other replicas. */
-  readonly mesh: Pick<PeerMesh, 'isIsolated'>;
   readonly linkFaults: LinkFaults;
   readonly slowLog: SlowLog;
   readonly chaos: Chaos;
@@ -109,8 +106,8 @@ export class LocalRoutes {
 
   /** Sets the faults that the replica injects into itself, for `kvctl cluster`. */
   setFaults({ cutOff, cut, mend, slowDiskMs, kill, restore }: FaultChanges): HttpResponse {
-    const { mesh, linkFaults, slowLog, chaos } = this.ports;
-    if (cutOff !== undefined) mesh.isIsolated = cutOff;
+    const { linkFaults, slowLog, chaos } = this.ports;
+    if (cutOff !== undefined) linkFaults.isIsolated = cutOff;
     if (mend !== undefined) linkFaults.heal();
     if (cut !== undefined) linkFaults.cut(cut.from, cut.ms);
     slowLog.delayMs = slowDiskMs ?? slowLog.delayMs;
@@ -120,9 +117,9 @@ export class LocalRoutes {
   }
 
   showFaults(): HttpResponse {
-    const { mesh, linkFaults, slowLog, chaos } = this.ports;
+    const { linkFaults, slowLog, chaos } = this.ports;
     return jsonResponse(200, {
-      cutOff: mesh.isIsolated,
+      cutOff: linkFaults.isIsolated,
       cutFrom: linkFaults.ids,
       slowDiskMs: slowLog.delayMs,
       down: chaos.down,
