@@ -1,37 +1,28 @@
-/** Runs a MachineReplica on a real disk, network and clock: the order of its startup and shutdown, and its failures. */
+/** Runs a MachineReplica in a ReplicaHost: the order of its startup and shutdown, and the reason for which it stops. */
 import { randomInt } from 'node:crypto';
 import {
   type Asker,
   badUsage,
   buildVersion,
-  createIsolatedMesh,
-  DirectoryMarkers,
   type DiscoveredCluster,
-  freeBytes,
   logOptionsOf,
   NO_ADDRESS,
-  ObservedLog,
   ownHostNames,
   parseAddress,
   type ReplicaDirectory,
-  SlownessMeter,
-  stateListener,
-  StorageGuard,
-  systemClock,
-  Ticker,
+  ReplicaHost,
 } from '@kvd/host';
-import { type ReplicaFailure, type TransportHandler, WitnessState } from '@kvd/log-core';
+import { WitnessState } from '@kvd/log-core';
 import { type Machine, type MachinePorts, MachineReplica, untilAborted } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol/base';
 import { clearTimeout, exactSteadyMs, performance, setImmediate, setTimeout, sleep } from '@kvd/socket';
 import { asStoreError, DURABILITY } from '@kvd/storage';
-import type { PeerMesh } from '@kvd/transport';
 import type { AdminPorts } from './admin/admin-api.js';
 import { asKvdError, hostError } from './errors.js';
 import type { EventOutput } from './event-output.js';
 import { LagTracker } from './lag-tracker.js';
 import { hasLostLog, type MachineDirectory } from './machine-directory.js';
-import { MachineMetrics } from './machine-metrics.js';
+import { metricsPage } from './machine-metrics.js';
 import { PeerPort } from './peer-port.js';
 import type { LibraryOptions } from './read-options.js';
 
@@ -56,21 +47,13 @@ export class LogHost<Command, Result> {
   /** Resolves once the directory and the port are released, with the failure that caused it, if there was one. */
   readonly ended: Promise<KvdError | null>;
   readonly #context: HostContext;
-  readonly #mesh: PeerMesh;
+  readonly #host: ReplicaHost;
   readonly #port: PeerPort;
-  readonly #markers: DirectoryMarkers;
-  readonly #slowness = new SlownessMeter((slowMs) => {
-    this.replica.log.slowMs = slowMs;
-  });
   readonly #lag = new LagTracker(() => this.replica);
-  readonly #metrics: MachineMetrics;
   #replica: MachineReplica<Command, Result> | null = null;
-  #guard: StorageGuard | null = null;
-  #ticker: Ticker | null = null;
   /** The first reason for which the replica stopped by itself. */
   #stopReason: KvdError | null = null;
   #isRemoved = false;
-  #hasStateFailedOnFullDisk = false;
   /** The cluster that this replica really belongs to, if it has bootstrapped another by mistake. */
   #rival: DiscoveredCluster | null = null;
   #isClosing = false;
@@ -79,19 +62,13 @@ export class LogHost<Command, Result> {
   constructor(context: HostContext) {
     this.#context = context;
     const { options, directory, asker, trace } = context;
-    this.#markers = new DirectoryMarkers(directory.opened, {
-      dataDirectory: options.dataDirectory,
-      nameOf: options.nameOf,
-      trace,
-      status: () => this.replica.log.status(),
-      isUnused: () => this.replica.status().index === 0,
-      shutDown: (reason, kind) => this.#stopBecause(hostError(kind, reason)),
-    });
-    this.#mesh = createIsolatedMesh(options, directory, {
+    this.#host = new ReplicaHost(options, directory, {
       asker,
       trace,
-      handler: this.#transportHandler(),
-      status: () => this.replica.log.status(),
+      replica: () => this.replica.log,
+      isUnused: () => this.replica.status().index === 0,
+      isCausedByFullDisk: (error) => asStoreError(error).kind === 'no-space',
+      shutDown: (reason, kind) => this.#stopBecause(hostError(kind, reason)),
       yieldToCluster: (cluster) => {
         // A restored or recovered cluster was not bootstrapped by mistake, even if its former members are running.
         if (!directory.opened.mayBootstrap) return;
@@ -100,13 +77,12 @@ export class LogHost<Command, Result> {
       },
     });
     this.#port = new PeerPort({
-      mesh: this.#mesh,
+      mesh: this.#host.mesh,
       certificates: asker.certificates,
       trace,
       admin: options.admin ? this.#adminPorts() : null,
       cluster: () => this.#cluster(),
     });
-    this.#metrics = new MachineMetrics(directory.opened, asker.certificates, this.#mesh, () => this.replica);
     // As a promise reaction, the shutdown never runs inside the main loop, from which failures are reported.
     this.ended = new Promise<void>((resolve) => {
       this.#beginShutdown = resolve;
@@ -133,9 +109,8 @@ export class LogHost<Command, Result> {
       await untilAborted(this.#listen(onPortWait), this.#context.asker.signal);
       await this.#recover(machine);
       this.#throwIfInterrupted();
-      this.#ticker = new Ticker(this.#context.options.tickMs, this.replica.log, [this.#slowness, this.#lag]);
-      this.#ticker.start();
-      this.#mesh.start();
+      this.#host.startTicking(this.replica.log, [this.#lag]);
+      this.#host.mesh.start();
       await this.#leadIfSoleVoter();
       this.#throwIfInterrupted();
     } catch (error) {
@@ -147,7 +122,7 @@ export class LogHost<Command, Result> {
 
   async metrics(): Promise<string> {
     if (this.#isClosing) throw new KvdError('KVD_CLOSED', 'the log is closed');
-    return this.#metrics.text();
+    return metricsPage(this.#host, this.replica);
   }
 
   /** Begins the shutdown. */
@@ -185,16 +160,7 @@ export class LogHost<Command, Result> {
       this.#machinePorts(),
       asker.signal,
     );
-    this.#guard = new StorageGuard({
-      replica: this.#replica.log,
-      setReserve: (isHeld) => opened.setReserve(isHeld),
-      markLogCorrupt: (reason) => this.#markers.markLogCorrupt(reason),
-      freeBytes: () => freeBytes(options.dataDirectory),
-      freeBytesOnReserve: () => (opened.hasReserve() ? null : freeBytes(options.dataDirectory)),
-      clock: systemClock,
-      log: trace.event,
-      shutDown: (reason) => this.#stopBecause(hostError('storage', reason)),
-    });
+    this.#host.startGuard();
     this.#throwIfInterrupted();
     const cancel = (): void => this.close();
     asker.signal?.addEventListener('abort', cancel);
@@ -248,25 +214,12 @@ export class LogHost<Command, Result> {
       directory: { opened },
       trace,
     } = this.#context;
-    const log = new ObservedLog(opened.log, {
-      onLogWriteStart: () => this.#slowness.onWriteStart(),
-      onLogWritten: (...write) => {
-        this.#metrics.log.onLogWritten(...write);
-        this.#slowness.onWriteEnd();
-        this.#guard?.onLogWritten();
-      },
-      onFailure: (part, error) => {
-        this.#metrics.log.onFailure(part);
-        this.#slowness.onWriteEnd();
-        this.#guard?.onStoreError(error);
-      },
-    });
     return {
-      log,
+      log: this.#host.observe(opened.log),
       files: opened.files,
       stateFlags: opened.stateFlags,
       ...(opened.isWitness && { witnessState: new WitnessState(opened.log) }),
-      transport: this.#mesh,
+      transport: this.#host.mesh,
       trace,
       // Session ids must be unique even if the application has seeded or mocked Math.random().
       random: () => randomInt(2 ** 32) / 2 ** 32,
@@ -276,79 +229,42 @@ export class LogHost<Command, Result> {
       onMachineFailure: (error) => this.#stopBecause(error),
       onWarning: (message) => process.emitWarning(message, { code: 'KVD_MACHINE_FAILED' }),
       lagOf: (id) => this.#lag.lagOf(id),
-      listeners: {
+      listeners: this.#host.listeners({
         onChange: () => {
-          this.#metrics.onChange();
+          const { leadership, steps } = this.replica.log.handle;
+          this.#host.metrics.onLeader(leadership.leader, steps.hasWonElection);
           this.onChange();
         },
-        onStateWork: stateListener(this.#metrics.log),
-        // The rebuild counts as a repair of corruption, unless a full disk caused it.
-        onRepair: (part, reason) => {
-          if (part !== 'state' || !this.#hasStateFailedOnFullDisk) this.#markers.recordRepair(part, reason);
-        },
         onUnrepairedDamage: (message) => {
-          this.#metrics.log.counts.hasUnrepairedDamage = message !== null;
           if (message !== null) process.emitWarning(message, { code: 'KVD_STORAGE' });
         },
-        onHistoryLost: (message) => {
-          this.#markers.recordRepair('history', message);
-          process.emitWarning(message, { code: 'KVD_STORAGE' });
-        },
+        onHistoryLost: (message) => process.emitWarning(message, { code: 'KVD_STORAGE' }),
         onHostMessage: (...message) => this.#lag.onHostMessage(...message),
-        onCluster: (clusterId) => this.#markers.recordClusterId(clusterId),
-        onFailure: (failure) => this.#onFailure(failure),
-      },
-    };
-  }
-
-  /** The mesh is created before the replica, and stays isolated until that has started. */
-  #transportHandler(): TransportHandler {
-    return {
-      onPeerFrame: (from, bytes) => this.replica.log.onPeerFrame(from, bytes),
-      onPeerConnected: (...peer) => this.replica.log.onPeerConnected(...peer),
-      onPeerDisconnected: (from) => this.replica.log.onPeerDisconnected(from),
-      isLeading: () => this.replica.log.isLeading(),
-      onDuplicateGone: (from) => this.replica.log.onDuplicateGone(from),
+        onFailure: ({ kind }) => {
+          if (kind === 'removed') this.#isRemoved ||= this.#stopReason === null;
+        },
+      }),
     };
   }
 
   #adminPorts(): AdminPorts {
     const { options, directory, asker } = this.#context;
     const { certificates } = asker;
-    const { opened } = directory;
     const release = buildVersion();
     return {
       certificates,
       ownHostNames: new Set(ownHostNames(directory.address, options.listen)),
-      replica: () => (this.#mesh.isStarted ? (this.replica as MachineReplica) : null),
+      replica: () => (this.#host.mesh.isStarted ? (this.replica as MachineReplica) : null),
       health: () => ({ failure: this.#stopReason?.message ?? '', stopping: this.#isClosing }),
       metrics: () => this.metrics(),
-      hostStatus: () => ({
-        release,
-        dataLevel: opened.requiredClusterVersion(),
-        roomLeftBytes: opened.hasReserve() ? null : freeBytes(options.dataDirectory),
-        twins: this.#mesh.duplicateReports,
-        repairs: opened.repairs(),
-        tls: certificates?.report() ?? null,
-      }),
+      hostStatus: () => ({ ...this.#host.status(), release, tls: certificates?.report() ?? null }),
     };
   }
 
   #cluster(): DiscoveredCluster | null {
-    if (!this.#mesh.isStarted) return null;
+    if (!this.#host.mesh.isStarted) return null;
     const { clusterId, ready, members } = this.replica.log.status();
     return { clusterId, ready, members };
-  }
-
-  #onFailure(failure: ReplicaFailure): void {
-    if (failure.kind === 'state') {
-      const error = asStoreError(failure.error);
-      this.#hasStateFailedOnFullDisk = error.kind === 'no-space';
-      this.#guard?.onStoreError(error);
-    }
-    if (failure.kind !== 'removed') return this.#guard?.onFailure(failure);
-    this.#isRemoved ||= this.#stopReason === null;
-    this.#markers.onRemoved(failure.slot);
   }
 
   #stopBecause(reason: KvdError): void {
@@ -359,9 +275,8 @@ export class LogHost<Command, Result> {
   }
 
   async #shutDown(): Promise<KvdError | null> {
-    const { directory, asker, trace } = this.#context;
-    this.#guard?.stop();
-    asker.certificates?.stop();
+    const { directory, trace } = this.#context;
+    this.#host.beginShutdown();
     const impatience = setTimeout(() => this.#replica?.state?.abandon(), MACHINE_WAIT_MS);
     // Whatever fails here, the directory and the port must be released, and the application must be told.
     await this.#replica
@@ -369,9 +284,8 @@ export class LogHost<Command, Result> {
       .catch((error) => this.#stopBecause(asKvdError(error)));
     clearTimeout(impatience);
     // Only now is it certain whether a command was applied here.
-    if (this.#rival !== null) this.#markers.yieldToCluster(this.#rival);
-    this.#ticker?.stop();
-    this.#mesh.close();
+    if (this.#rival !== null) this.#host.markers.yieldToCluster(this.#rival);
+    this.#host.close();
     await Promise.allSettled([this.#port.close(), directory.opened.close()]);
     trace.close();
     return this.#isRemoved ? null : this.#stopReason;

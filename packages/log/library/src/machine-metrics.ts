@@ -1,9 +1,6 @@
 /** The page of `log.metrics()`: the metrics of the log, as in the daemon, and those of the application's machine. */
-import { type Certificates, defineMetrics, DiskSpaceMonitor, LogMetrics, renderMetrics } from '@kvd/host';
-import type { ReplicatedLog } from '@kvd/log-core';
-import type { LogDirectory } from '@kvd/log-directory';
-import type { MachineStatus } from '@kvd/machine';
-import type { PeerMesh } from '@kvd/transport';
+import { defineMetrics, renderMetrics, type ReplicaHost } from '@kvd/host';
+import type { MachineReplica, MachineStatus } from '@kvd/machine';
 
 /** `npm run docs:reference` copies them to docs/reference/METRICS.md. */
 export const MACHINE_METRICS = defineMetrics<MachineStatus>([
@@ -34,43 +31,18 @@ export const MACHINE_METRICS = defineMetrics<MachineStatus>([
   ],
 ]);
 
-interface MeasuredReplica {
-  readonly log: ReplicatedLog;
-  status(): MachineStatus;
-}
-
-export class MachineMetrics {
-  readonly log: LogMetrics;
-  readonly #diskSpace: DiskSpaceMonitor;
-
-  constructor(
-    directory: LogDirectory,
-    certificates: Certificates | null,
-    mesh: PeerMesh,
-    private readonly replica: () => MeasuredReplica,
-  ) {
-    this.#diskSpace = new DiskSpaceMonitor(directory);
-    this.log = new LogMetrics({
-      peers: () => mesh.stats(),
-      slowMs: () => replica().log.slowMs,
-      diskSpace: () => this.#diskSpace.read(),
-      ...(certificates !== null && { tls: () => certificates.report() }),
-    });
-  }
-
-  /** Called when the leader may have changed. */
-  onChange(): void {
-    const { leadership, steps } = this.replica().log.handle;
-    this.log.onLeader(leadership.leader, steps.hasWonElection);
-  }
-
-  async text(): Promise<string> {
-    await this.#diskSpace.measure();
-    const replica = this.replica();
-    const status = replica.status();
-    const labels = { replica: String(status.id) };
-    // The replica is ready for the application only once it has caught up.
-    const logPage = renderMetrics(this.log.metrics, { ...replica.log.status(), ready: status.ready }, labels);
-    return `${logPage}\n${renderMetrics(MACHINE_METRICS, status, labels)}`;
-  }
+export async function metricsPage(
+  host: ReplicaHost,
+  replica: Pick<MachineReplica, 'log' | 'status'>,
+): Promise<string> {
+  await host.diskSpace.measure();
+  const status = replica.status();
+  const labels = { replica: String(status.id) };
+  // The replica is ready for the application only once it has caught up.
+  const logPage = renderMetrics(
+    host.metrics.metrics,
+    { ...replica.log.status(), ready: status.ready },
+    labels,
+  );
+  return `${logPage}\n${renderMetrics(MACHINE_METRICS, status, labels)}`;
 }

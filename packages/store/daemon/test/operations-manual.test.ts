@@ -1,5 +1,6 @@
 /** Tests that the tables in the manual match the code: options, exit codes, metrics, HTTP statuses and limits. */
 import { readFileSync, writeFileSync } from 'node:fs';
+import { LogMetrics } from '@kvd/host';
 import { test } from 'tap';
 import { EXIT } from '../src/process/exit-codes.js';
 import { DEFAULT_HTTP_LIMITS } from '../src/http/http-limits.js';
@@ -56,27 +57,23 @@ test('every metric that the operations pages name exists', async (t) => {
     status: () => replica.status(),
     keys: () => 4,
     clockOffsetMs: () => 1_500,
-    diskSpace: () => ({
-      disk: { freeBytes: 5, totalBytes: 9 },
-      dataBytes: 3,
-      isReserveReleased: false,
-      repairs: [],
+    log: new LogMetrics({
+      peers: () => [],
+      slowMs: () => 0,
+      diskSpace: () => ({
+        disk: { freeBytes: 5, totalBytes: 9 },
+        dataBytes: 3,
+        isReserveReleased: false,
+        repairs: [],
+      }),
+      tls: () => ({ certExpires: '2030-01-01T00:00:00.000Z', caExpires: '2040-01-01T00:00:00.000Z' }),
     }),
     chaosKills: () => 0,
     httpRequests: () => 0,
     clients: () => ({ connections: 0, bytesIn: 0, bytesOut: 0 }),
-    peers: () => [],
     etcdBytes: () => undefined,
-    slowMs: () => 0,
     recentLag: () => ({ p50: 0, p99: 0, max: 0 }),
-    tls: () => ({
-      mode: 'require',
-      clients: 'optional',
-      certExpires: '2030-01-01T00:00:00.000Z',
-      caExpires: '2040-01-01T00:00:00.000Z',
-      problem: '',
-      plainConnections: 0,
-    }),
+    plainConnections: () => 0,
   });
   const known = metrics.descriptions('own').map(({ name }) => name);
   const names =

@@ -1,7 +1,7 @@
 /** Starts an HTTP server with a FakeReplica. It is closed when the test ends. */
 import type { PeerStats } from '@kvd/transport';
 import type { Test } from 'tap';
-import { systemClock, type Certificates } from '@kvd/host';
+import { LogMetrics, systemClock, type Certificates } from '@kvd/host';
 import { LogReaders } from '../src/archive/log-readers.js';
 import { Chaos } from '../src/faults/chaos.js';
 import { DEFAULT_HTTP_LIMITS, type HttpLimits } from '../src/http/http-limits.js';
@@ -68,18 +68,20 @@ export async function serve(
     status: () => replica.status(),
     keys: () => 4,
     clockOffsetMs: () => 1_500,
-    diskSpace: () => ({
-      disk: { freeBytes: 5, totalBytes: 9 },
-      dataBytes: 3,
-      isReserveReleased: false,
-      repairs: [],
+    log: new LogMetrics({
+      peers: () => [PEER],
+      slowMs: () => replica.slowMs,
+      diskSpace: () => ({
+        disk: { freeBytes: 5, totalBytes: 9 },
+        dataBytes: 3,
+        isReserveReleased: false,
+        repairs: [],
+      }),
     }),
     chaosKills: () => chaos.kills,
     httpRequests: () => server.activeRequests,
     clients: () => ({ connections: 3, bytesIn: 4, bytesOut: 5 }),
     etcdBytes: () => undefined,
-    peers: () => [PEER],
-    slowMs: () => replica.slowMs,
     recentLag: () => new LoopLag().recent(),
   });
   const allFacts = (): DaemonInfo => ({ version: '1.2.3', uptimeMs: 5, exposure: '', ...facts });

@@ -1,5 +1,5 @@
 /** The tables of docs/reference/METRICS.md, from the metrics that a replica, `kvd/log` and `kvctl archive run` register. */
-import type { MetricDescription } from '@kvd/host';
+import { LogMetrics, type MetricDescription } from '@kvd/host';
 import { metricsText } from '../../../../packages/tools/kvctl/src/archive/metrics-port.js';
 import { Metrics, type MetricSources } from '../../../../packages/store/daemon/src/metrics/metrics.js';
 import { RequestMeter } from '../../../../packages/store/daemon/src/metrics/request-meter.js';
@@ -26,20 +26,18 @@ function replicaMetrics(): MetricDescription[] {
   };
   // Required, because an optional source decides whether its metrics are registered.
   const sources: Required<MetricSources> = {
+    log: new LogMetrics({ peers: notScraped, slowMs: notScraped, diskSpace: notScraped, tls: notScraped }),
     status: () => replica.status(),
     chaosKills: notScraped,
     httpRequests: notScraped,
     clients: notScraped,
-    peers: notScraped,
-    slowMs: notScraped,
     recentLag: notScraped,
-    diskSpace: notScraped,
     keys: notScraped,
     purgeOutstandingMs: notScraped,
     queues: { scrape: notScraped },
     clockOffsetMs: notScraped,
     etcdBytes: notScraped,
-    tls: notScraped,
+    plainConnections: notScraped,
   };
   const metrics = new Metrics(1, '', new RequestMeter(replica), sources);
   return [...metrics.descriptions('own'), ...metrics.descriptions('etcd')];

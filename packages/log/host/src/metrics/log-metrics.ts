@@ -7,7 +7,6 @@ import { countRepairs } from '@kvd/log-directory';
 import type { LogStatus } from '@kvd/log-core';
 import type { PeerStats } from '@kvd/transport';
 import type { DiskSpace } from '../storage/disk-space.js';
-import type { StorageObserver, StorePart } from '../storage/observed-storage.js';
 import { byName, defineMetrics, Histogram, type Metric, type Reading } from './prometheus.js';
 
 /** Values that are read at each scrape. */
@@ -36,10 +35,11 @@ interface Counts {
 const ROLES = ['leader', 'follower', 'candidate', 'learner', 'witness', 'founding', 'stopped'];
 const MEMBER_ROLES = ['voter', 'learner', 'witness'];
 /** The two stores of a replica: the Paxos log, and the state (what results from applying the log). */
-const STORES = ['log', 'state'];
+const STORES = ['log', 'state'] as const;
+export type StorePart = (typeof STORES)[number];
 const WRITE_BUCKETS_SECONDS = [0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.5, 2];
 
-export class LogMetrics implements Omit<StorageObserver, 'onLogWriteStart'> {
+export class LogMetrics {
   readonly metrics: readonly Metric<LogStatus>[];
   readonly counts: Counts = {
     leaders: 0,
@@ -61,7 +61,7 @@ export class LogMetrics implements Omit<StorageObserver, 'onLogWriteStart'> {
   );
   #lastLeader = 0;
 
-  constructor(sources: LogMetricSources) {
+  constructor(readonly sources: LogMetricSources) {
     this.metrics = [
       this.logWrites,
       this.stateFlushes,
@@ -82,14 +82,6 @@ export class LogMetrics implements Omit<StorageObserver, 'onLogWriteStart'> {
     this.logWrites.observe(seconds);
     this.counts.entries += entries;
     this.counts.bytes += bytes;
-  }
-
-  onStateFlushed(seconds: number): void {
-    this.stateFlushes.observe(seconds);
-  }
-
-  onFailure(part: StorePart): void {
-    this.counts.failures[part] += 1;
   }
 }
 

@@ -7,11 +7,9 @@ import type { LogStatus, Trace } from '@kvd/log-core';
 import { DirectoryError } from '@kvd/storage';
 import type { DiscoveredCluster } from '../network/discovery.js';
 import { type FailureKind } from '../start-error.js';
-import type { OptionNamer } from '../options/option-names.js';
+import type { HostOptions } from '../options/host-options.js';
 
 export interface DirectoryMarkersPorts {
-  readonly dataDirectory: string;
-  readonly nameOf: OptionNamer;
   status(): Pick<LogStatus, 'id' | 'address' | 'clusterId'>;
   /** True if no client has ever written anything, so that nothing is lost by discarding this cluster. */
   isUnused(): boolean;
@@ -22,10 +20,12 @@ export interface DirectoryMarkersPorts {
 
 export class DirectoryMarkers {
   readonly #directory: LogDirectory;
+  readonly #options: HostOptions;
   readonly #ports: DirectoryMarkersPorts;
 
-  constructor(directory: LogDirectory, ports: DirectoryMarkersPorts) {
+  constructor(directory: LogDirectory, options: HostOptions, ports: DirectoryMarkersPorts) {
     this.#directory = directory;
+    this.#options = options;
     this.#ports = ports;
   }
 
@@ -75,8 +75,8 @@ export class DirectoryMarkers {
       this.#ports.shutDown(`${problem}: the next start rejoins that cluster`, 'removed');
       return true;
     }
-    const path = this.#ports.dataDirectory;
-    const message = `${problem}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with ${this.#ports.nameOf('join')} ${otherAddresses.join()}. To keep using this data instead, delete ${this.#directory.name}/removed and start on an address other than ${address}`;
+    const path = this.#options.dataDirectory;
+    const message = `${problem}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with ${this.#options.nameOf('join')} ${otherAddresses.join()}. To keep using this data instead, delete ${this.#directory.name}/removed and start on an address other than ${address}`;
     this.writeMarker(() => this.#directory.recordRemoval(message));
     this.#ports.shutDown(message, 'removed');
     return false;
@@ -86,7 +86,7 @@ export class DirectoryMarkers {
    * Runs `write`, which writes a marker file. Releases the reserve file (preallocated disk space) first, so that this
    * works on a full disk. If the write still fails, the next start detects the condition again.
    */
-  protected writeMarker(write: () => void): void {
+  writeMarker(write: () => void): void {
     try {
       this.#directory.setReserve(false);
       write();

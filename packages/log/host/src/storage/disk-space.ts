@@ -52,11 +52,20 @@ export class DiskSpaceMonitor {
   }
 
   get disk(): DiskSpace['disk'] {
-    try {
-      const { bavail, blocks, bsize } = statfsSync(this.#path);
-      return blocks === 0 ? null : { freeBytes: bavail * bsize, totalBytes: blocks * bsize };
-    } catch {
-      return null;
-    }
+    return diskOf(this.#path);
+  }
+}
+
+/** Returns the free bytes on the disk of `path`, or 0 if the file system does not report them. */
+export function freeBytes(path: string): number {
+  return diskOf(path)?.freeBytes ?? 0;
+}
+
+function diskOf(path: string): DiskSpace['disk'] {
+  try {
+    const { bavail, blocks, bsize } = statfsSync(path);
+    return blocks === 0 ? null : { freeBytes: bavail * bsize, totalBytes: blocks * bsize };
+  } catch {
+    return null;
   }
 }

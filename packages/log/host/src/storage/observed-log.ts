@@ -3,11 +3,11 @@ import { performance } from 'node:perf_hooks';
 import type { Persist, RecoveredLog } from '@kvd/paxos';
 import type { Done, LogStore } from '@kvd/log-core';
 
-export interface LogObserver {
-  /** A write of the log begins. onLogWritten() or onFailure() follows. */
-  onLogWriteStart(): void;
-  onLogWritten(entries: number, bytes: number, seconds: number): void;
-  onFailure(part: 'log', error: Error): void;
+interface LogObserver {
+  /** A write of the log begins. onWritten() or onFailure() follows. */
+  onWriteStart(): void;
+  onWritten(entries: number, bytes: number, seconds: number): void;
+  onFailure(error: Error): void;
 }
 
 /** Wraps the log store and passes every call through, timing the writes. */
@@ -30,11 +30,11 @@ export class ObservedLog implements LogStore {
 
   write(batch: Persist, done: Done<number>): void {
     const startMs = performance.now();
-    this.#observer.onLogWriteStart();
+    this.#observer.onWriteStart();
     this.#log.write(batch, (error, writeNumber) => {
       if (error === null)
-        this.#observer.onLogWritten(batch.entries.length, valueBytes(batch), secondsSince(startMs));
-      else this.#observer.onFailure('log', error);
+        this.#observer.onWritten(batch.entries.length, valueBytes(batch), secondsSince(startMs));
+      else this.#observer.onFailure(error);
       done(error, writeNumber);
     });
   }
@@ -45,7 +45,7 @@ export class ObservedLog implements LogStore {
 
   reload(done: Done<RecoveredLog>): void {
     this.#log.reload((error, recovered) => {
-      if (error !== null) this.#observer.onFailure('log', error);
+      if (error !== null) this.#observer.onFailure(error);
       done(error, recovered);
     });
   }

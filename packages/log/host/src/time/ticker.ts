@@ -8,11 +8,11 @@ import { clearTimeout, setTimeout } from '@kvd/socket';
  * A monitor, such as that of event loop lag. It is called each time the timer fires, with the scheduled interval since
  * the previous time.
  */
-interface TickMeter {
+export interface TickMeter {
   sample(intervalMs: number): void;
 }
 
-interface Ticked {
+export interface Ticked {
   readonly isIdle: boolean;
   tick(wallMs: number): void;
 }

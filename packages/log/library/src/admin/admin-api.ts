@@ -20,14 +20,14 @@ import { type AccessRules, type Caller, checkAccess } from './access.js';
 import { sendBackup } from './backup-route.js';
 import { askLeader, readMembersBody } from './members-route.js';
 import { pathOf, timeoutOf } from './request.js';
-import { type HostStatus, statusJson } from './status-json.js';
+import { type LogHostStatus, statusJson } from './status-json.js';
 
 /** What the routes need from the host. */
 export interface AdminPorts extends AccessRules {
   /** Null until the replica has started. */
   replica(): MachineReplica | null;
   health(): HostHealth;
-  hostStatus(): HostStatus;
+  hostStatus(): LogHostStatus;
   metrics(): Promise<string>;
 }
 

@@ -8,7 +8,7 @@ import type { DaemonContext } from './context.js';
 export function openEtcdListener(
   etcd: EtcdOptions,
   { options, state, certificates, trace }: DaemonContext,
-  { replica, access, guard, metrics }: Components,
+  { replica, access, host, metrics }: Components,
 ): Promise<EtcdListener> {
   return EtcdListener.open(etcd, {
     replica,
@@ -18,7 +18,7 @@ export function openEtcdListener(
     trace,
     dataDirectory: options.dataDirectory,
     state,
-    isDiskFull: () => guard.isDiskFull,
+    isDiskFull: () => host.isDiskFull,
     metrics: () => metrics.text('etcd'),
     authorizer: access.authorizer,
     originRules: access.originRules,

@@ -3,8 +3,7 @@
  * disks and network partitions.
  */
 import type { Replica } from '@kvd/store-service';
-import type { PeerMesh } from '@kvd/transport';
-import { isLoopback, systemClock } from '@kvd/host';
+import { isLoopback, type ReplicaHost, systemClock } from '@kvd/host';
 import { Chaos, seededRandom } from '../faults/chaos.js';
 import { LinkFaults } from '../faults/link-faults.js';
 import { LocalCluster } from '../faults/local-cluster.js';
@@ -17,9 +16,9 @@ export function createSlowLog({ directory, localCluster }: DaemonContext): SlowL
   return localCluster === '' ? null : new SlowLog(directory.opened.log, systemClock);
 }
 
-/** `later` gives the peer mesh, which asks the result which connections are allowed. */
-export function createLinkFaults(later: Later<{ readonly mesh: PeerMesh }>): LinkFaults {
-  return new LinkFaults(systemClock, () => later().mesh.enforceGate());
+/** The gate of the peer mesh. It forbids nothing until /v1/local injects a partition. */
+export function createLinkFaults(later: Later<{ readonly host: ReplicaHost }>): LinkFaults {
+  return new LinkFaults(systemClock, () => later().host.mesh.enforceGate());
 }
 
 /** Chaos makes the replica's acceptor, learner or proposer fail at random. It is off by default. */

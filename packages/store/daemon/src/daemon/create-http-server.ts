@@ -1,7 +1,7 @@
 /** Wires the HTTP server on the replica's port to the components that its routes and WebSocket upgrades use. */
 import { ADMIN, BACKUP, INTERNAL_TOKEN, type Refusal, type TokenId } from '@kvd/protocol';
 import type { Replica } from '@kvd/store-service';
-import type { PeerMesh } from '@kvd/transport';
+import type { ReplicaHost } from '@kvd/host';
 import type { Chaos } from '../faults/chaos.js';
 import { DEFAULT_HTTP_LIMITS } from '../http/http-limits.js';
 import { HttpServer, type HttpServerPorts, type UpgradeHandler } from '../http/http-server.js';
@@ -20,7 +20,7 @@ import type { Monitors, ReplicaMeters } from './create-monitors.js';
 import type { WebSocketClients } from './create-websocket-clients.js';
 
 interface HttpDependencies {
-  readonly mesh: PeerMesh;
+  readonly host: ReplicaHost;
   readonly meters: ReplicaMeters;
   readonly replica: Replica;
   readonly archive: Archive;
@@ -34,11 +34,11 @@ interface HttpDependencies {
 
 export function createHttpServer(context: DaemonContext, dependencies: HttpDependencies): HttpServer {
   const { certificates, log } = context;
-  const { replica, mesh, clients, access } = dependencies;
+  const { replica, host, clients, access } = dependencies;
   const ports: HttpServerPorts = {
     targets: createRouteTargets(context, dependencies),
     upgrades: new Map<string, UpgradeHandler>([
-      ['/peer', (request, socket, head) => mesh.handleUpgrade(request, socket, head)],
+      ['/peer', (request, socket, head) => host.mesh.handleUpgrade(request, socket, head)],
       ['/client', clients.accept],
     ]),
     originRules: access.originRules,

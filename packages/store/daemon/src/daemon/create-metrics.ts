@@ -2,8 +2,7 @@
 import type { Replica } from '@kvd/store-service';
 import type { KvState } from '@kvd/state';
 import { asPromise } from '@kvd/storage';
-import type { PeerMesh } from '@kvd/transport';
-import type { Certificates, TlsStatus } from '@kvd/host';
+import type { ReplicaHost } from '@kvd/host';
 import type { Chaos } from '../faults/chaos.js';
 import type { HttpServer } from '../http/http-server.js';
 import { Metrics, type MetricSources } from '../metrics/metrics.js';
@@ -14,7 +13,7 @@ import type { WebSocketClients } from './create-websocket-clients.js';
 
 interface MetricsDependencies {
   readonly replica: Replica;
-  readonly mesh: PeerMesh;
+  readonly host: ReplicaHost;
   readonly meters: ReplicaMeters;
   readonly monitors: Monitors;
   readonly clients: WebSocketClients;
@@ -24,28 +23,25 @@ interface MetricsDependencies {
 /** `later` gives the HTTP server, which is created after the metrics. Only callbacks may call it. */
 export function createMetrics(
   { options, state, certificates, version, lifecycle }: DaemonContext,
-  { replica, mesh, meters, monitors, clients, chaos }: MetricsDependencies,
+  { replica, host, meters, monitors, clients, chaos }: MetricsDependencies,
   later: Later<{ readonly http: HttpServer }>,
 ): Metrics {
   const sources: MetricSources = {
+    log: host.metrics,
     status: () => replica.status(),
     // The number of failures of Paxos roles that fault injection has caused.
     chaosKills: () => chaos.kills,
     httpRequests: () => later().http.activeRequests,
     clients: () => ({ connections: clients.listener.stats().connections, ...clients.bytes.totals() }),
-    peers: () => mesh.stats(),
     etcdBytes: () => lifecycle.etcd()?.bytes.totals(),
-    // The replica's slowness, from log write latency and event loop stalls.
-    slowMs: () => replica.slowMs,
     recentLag: () => meters.loopLag.recent(),
-    diskSpace: () => monitors.diskSpace.read(),
     clockOffsetMs: () => monitors.peerPoller.clocks.clockOffsetMs,
     ...(state !== null && {
       keys: () => state.keys,
       purgeOutstandingMs: () => purgeOutstandingMs(state),
       queues: createQueueMetrics(state, replica, monitors),
     }),
-    ...(certificates !== null && { tls: () => tlsStatusOf(certificates, later().http) }),
+    ...(certificates !== null && { plainConnections: () => later().http.plainConnections }),
   };
   return new Metrics(options.id, version, monitors.requestMeter, sources, {
     hideDeprecated: options.hideDeprecatedMetrics,
@@ -65,8 +61,4 @@ function createQueueMetrics(state: KvState, replica: Replica, monitors: Monitors
     nowMs: () => monitors.logClock.peekMs(),
     isAllowed: (permission, token) => replica.refusalOf([permission], token) === null,
   });
-}
-
-export function tlsStatusOf(certificates: Certificates, http: HttpServer): TlsStatus {
-  return { ...certificates.report(), plainConnections: http.plainConnections };
 }

@@ -1,10 +1,9 @@
-/** Wires up the components that measure the replica and its peers, and the ticker that drives them and the replica. */
+/** Wires up the components that measure the replica and its peers, and what a tick does to them and the replica. */
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
 import { AgreedClock } from '@kvd/log-core';
 import type { Replica } from '@kvd/store-service';
-import type { PeerMesh } from '@kvd/transport';
-import { SlownessMeter, systemClock, Ticker, DirectorySize, DiskSpaceMonitor } from '@kvd/host';
+import { DirectorySize, type ReplicaHost, systemClock } from '@kvd/host';
 import { statusJson } from '../http/routes/admin-routes.js';
 import { HourStatsCollector } from '../live/hour-stats-collector.js';
 import { LiveHub } from '../live/live-hub.js';
@@ -23,8 +22,6 @@ import type { DaemonContext, Later } from './context.js';
 export interface ReplicaMeters {
   readonly wallClock: WallClock;
   readonly loopLag: LoopLag;
-  /** Combines log write latency and event loop stalls into `slowMs`. A slow leader transfers leadership. */
-  readonly slowness: SlownessMeter;
   /** The resource usage of this process. */
   readonly load: LoadMeter;
   /** Records protocol steps (a proposal, a vote, an apply) for the live view of the web console. */
@@ -40,10 +37,10 @@ export interface Monitors {
   /** Publishes replica activity to the live view (GET /v1/live). */
   readonly live: LiveHub;
   readonly requestMeter: RequestMeter;
-  readonly diskSpace: DiskSpaceMonitor;
   /** The statistics of the last hour (GET /v1/hour). */
   readonly hourStats: HourStatsCollector;
-  readonly ticker: Ticker;
+  /** Starts the ticks of the replica and of the meters. */
+  startTicking(): void;
   /** The clock for timestamps in the log. */
   readonly logClock: { peekMs(): number };
 }
@@ -51,16 +48,13 @@ export interface Monitors {
 /** `later` gives components that are created after the meters. Only callbacks may call it. */
 export function createReplicaMeters(
   { options }: DaemonContext,
-  later: Later<{ readonly replica: Replica; readonly monitors: Monitors; readonly metrics: Metrics }>,
+  later: Later<{ readonly monitors: Monitors; readonly metrics: Metrics }>,
 ): ReplicaMeters {
   const wallClock = new WallClock();
   const nowMs = (): number => wallClock.nowMs();
   return {
     wallClock,
     loopLag: new LoopLag((seconds) => later().metrics.observeLoopLag(seconds)),
-    slowness: new SlownessMeter((slowMs) => {
-      later().replica.slowMs = slowMs;
-    }),
     load: new LoadMeter(options.dataDirectory, () => later().monitors.requestMeter.completedCount),
     recorder: new StepRecorder(options.id, nowMs, () => later().monitors.live.onSteps()),
   };
@@ -68,15 +62,15 @@ export function createReplicaMeters(
 
 interface MonitorDependencies {
   readonly replica: Replica;
-  readonly mesh: PeerMesh;
+  readonly host: ReplicaHost;
   readonly meters: ReplicaMeters;
   readonly archive: Archive;
 }
 
 export function createMonitors(context: DaemonContext, dependencies: MonitorDependencies): Monitors {
-  const { options, directory, lifecycle, manualClock } = context;
-  const { replica, meters } = dependencies;
-  const { wallClock, loopLag, slowness, load, recorder } = meters;
+  const { options, lifecycle, manualClock } = context;
+  const { replica, host, meters } = dependencies;
+  const { wallClock, loopLag, load, recorder } = meters;
   const peerPoller = createPeerPoller(options.dataDirectory, dependencies);
   const slotTimes = new SlotTimesCollector(replica, recorder.times, systemClock);
   const live = new LiveHub({
@@ -91,21 +85,19 @@ export function createMonitors(context: DaemonContext, dependencies: MonitorDepe
     }),
   });
   const requestMeter = new RequestMeter(replica);
-  const diskSpace = new DiskSpaceMonitor(directory.opened);
   const hourStats = new HourStatsCollector({
     replica,
     clock: systemClock,
     nowMs: () => wallClock.nowMs(),
     leadership: () => recorder.leadership,
     requestCounts: () => requestMeter.counts,
-    disk: () => diskSpace.disk,
+    disk: () => host.diskSpace.disk,
     // Non-null once the replica has released its reserve, a ballast file that it gives up when the disk is full.
-    isDiskFull: () => diskSpace.freeBytesOnReserve !== null,
+    isDiskFull: () => host.diskSpace.freeBytesOnReserve !== null,
   });
   // The clock for timestamps in the log. It follows the majority of the replicas' wall clocks.
   const agreedClock = new AgreedClock(peerPoller.clocks, SYSTEM_CLOCKS);
   const agreedMs = (): number => manualClock?.peekMs() ?? agreedClock.nowMs();
-  const tickMeters = [slowness, loopLag, wallClock, hourStats];
   const logClock = manualClock ?? agreedClock;
   const ticked = {
     get isIdle() {
@@ -113,18 +105,18 @@ export function createMonitors(context: DaemonContext, dependencies: MonitorDepe
     },
     tick: (wallMs: number) => replica.tick(wallMs, agreedMs(), logClock),
   };
-  const ticker = new Ticker(options.tickMs, ticked, tickMeters);
-  return { peerPoller, slotTimes, live, requestMeter, diskSpace, hourStats, ticker, logClock };
+  const startTicking = (): void => host.startTicking(ticked, [loopLag, wallClock, hourStats]);
+  return { peerPoller, slotTimes, live, requestMeter, hourStats, startTicking, logClock };
 }
 
 function createPeerPoller(
   dataDirectory: string,
-  { replica, mesh, archive }: MonitorDependencies,
+  { replica, host, archive }: MonitorDependencies,
 ): PeerPoller {
   const sizes = ['state', 'values'].map((name) => new DirectorySize(join(dataDirectory, name)));
   return new PeerPoller({
     peers: () =>
-      mesh
+      host.mesh
         .stats()
         .filter(({ connected }) => connected)
         .map(({ id }) => id),

@@ -48,7 +48,6 @@ import { type Components, createComponents } from './components.js';
 import type { DaemonContext, Lifecycle } from './context.js';
 import type { Daemon, DaemonPorts } from './daemon-types.js';
 import { openEtcdListener } from './create-etcd-listener.js';
-import { tlsStatusOf } from './create-metrics.js';
 
 /** The placeholder listen address of a replica that has no port. */
 const NOT_LISTENING: HostPort = { host: '127.0.0.1', port: 0 };
@@ -133,7 +132,8 @@ class RunningDaemon implements Daemon {
       lifecycle: this.#createLifecycle(),
     };
     this.#components = createComponents(this.#context);
-    const { clients, http, replica } = this.#components;
+    const { clients, host, http, replica } = this.#components;
+    host.startGuard();
     this.acceptClient = clients.accept;
     certificates?.startWatching(options.id, this.address, trace, (pems) => {
       http.renewCertificates(pems);
@@ -156,7 +156,7 @@ class RunningDaemon implements Daemon {
       yieldToCluster: (cluster) => {
         // The callback runs after the replica has stopped, when nothing writes to the directory anymore.
         this.#stopping ??= this.#stop(EXIT.removed, () => {
-          this.shouldRestart = this.#components.markers.yieldToCluster(cluster);
+          this.shouldRestart = this.#components.host.markers.yieldToCluster(cluster);
         });
       },
       setShouldRestart: (shouldRestart) => {
@@ -185,12 +185,12 @@ class RunningDaemon implements Daemon {
    */
   async run(listenAddress: HostPort | null): Promise<void> {
     const { options, trace, log } = this.#context;
-    const { http, mesh, archive, monitors, access, replica, markers, tableScrubber } = this.#components;
+    const { http, host, archive, monitors, access, replica, stateScrubber, tableScrubber } = this.#components;
     try {
       this.listening = listenAddress === null ? NOT_LISTENING : await bindPort(http, listenAddress, trace);
       // Enable peer connections only after binding: if this machine is a clone of another and cannot bind the address,
       // it must not vote in place of the original.
-      mesh.start();
+      host.mesh.start();
       if (options.etcd !== null)
         this.#etcd = await openEtcdListener(options.etcd, this.#context, this.#components);
     } catch (error) {
@@ -204,7 +204,7 @@ class RunningDaemon implements Daemon {
       persistLogReaders(archive.readers, join(dataDirectory, 'log-readers'), systemClock),
     );
     await archive.spool.start();
-    monitors.ticker.start();
+    monitors.startTicking();
     monitors.peerPoller.start();
     this.#periodicTasks.push(
       watchOpenFiles(systemClock, (fields) => log('warn', 'open-files-run-out', fields)),
@@ -216,7 +216,7 @@ class RunningDaemon implements Daemon {
     // A replica without a port is the only member, so it has no peers to wait for.
     if (listenAddress === null) replica.campaign();
     // Check the whole state for corruption in the background. After a read error, verify the LevelDB tables too.
-    markers.scrub(() => tableScrubber?.checkNow());
+    stateScrubber.scrub(() => tableScrubber?.checkNow());
     this.#logStartupWarnings();
     if (listenAddress !== null) void this.#warnIfOnlyLocal(listenAddress);
   }
@@ -260,42 +260,37 @@ class RunningDaemon implements Daemon {
   }
 
   #info(): DaemonInfo {
-    const { version, certificates, directory } = this.#context;
-    const { mesh, archive, monitors, localRoutes, http } = this.#components;
-    const { diskSpace, peerPoller } = monitors;
+    const { version, certificates } = this.#context;
+    const { host, archive, monitors, localRoutes, http } = this.#components;
+    const { peerPoller } = monitors;
     return {
       version,
       uptimeMs: Math.round(performance.now() - this.#startedMs),
       failure: this.failure,
       stopping: this.#stopping !== null,
       exposure: this.#exposure(),
-      // Null unless the disk has filled up and the replica has released its reserve (a ballast file).
-      roomLeftBytes: diskSpace.freeBytesOnReserve,
-      // Reports of two processes that run on copies of the same data directory.
-      twins: mesh.duplicateReports,
-      repairs: this.#context.directory.opened.repairs(),
-      dataLevel: directory.opened.requiredClusterVersion(),
+      ...host.status(),
       wallMs: Date.now(),
       // The first slot that is kept in spool files for an archiver that is behind.
       logKeptFrom: archive.spool.firstSpooledSlot,
       stateBytesOf: (id) => peerPoller.stateBytesOf(id),
       clockOffsetMs: peerPoller.clocks.clockOffsetMs ?? 0,
       isLocal: localRoutes !== null && isLoopback(this.listening.host),
-      tls: certificates === null ? null : tlsStatusOf(certificates, http),
+      tls: certificates && { ...certificates.report(), plainConnections: http.plainConnections },
     };
   }
 
   /** Called when the leader, the members or the readiness have changed. */
   #onChange(): void {
     const { directory } = this.#context;
-    const { monitors, replica, metrics, access, clients } = this.#components;
+    const { monitors, replica, host, access, clients } = this.#components;
     monitors.live.onChange();
     monitors.hourStats.onChange();
     // The welcome message tells clients the members and the leader. Leader id 0 means none.
     const welcome = welcomeOf(this.status(), startupPeersOf(directory));
     if (welcome.leaderId !== 0 && welcome.leaderId !== this.#lastLeader) {
       this.#lastLeader = welcome.leaderId;
-      metrics.onLeader(welcome.leaderId, replica.log.handle.steps.hasWonElection);
+      host.metrics.onLeader(welcome.leaderId, replica.log.handle.steps.hasWonElection);
       // Deferred, because this is called from within the replica.
       setImmediate(() => access.authorizer.refreshAuthEnabled());
     }
@@ -331,13 +326,12 @@ class RunningDaemon implements Daemon {
    * `onReplicaStopped` is called once the replica has stopped responding.
    */
   async #shutDown(onReplicaStopped?: () => void): Promise<void> {
-    const { localRoutes, chaos, guard, tableScrubber, replica, monitors, archive } = this.#components;
-    const { access, clients, mesh, http } = this.#components;
+    const { localRoutes, chaos, host, tableScrubber, replica, monitors, archive } = this.#components;
+    const { access, clients, http } = this.#components;
     localRoutes?.stop();
     chaos.stop();
-    guard.stop();
+    host.beginShutdown();
     tableScrubber?.stop();
-    this.#context.certificates?.stop();
     for (const task of this.#periodicTasks) task.cancel();
     // Do this before the replica stops, because it will soon reject all requests.
     this.#etcd?.stopAccepting();
@@ -347,10 +341,9 @@ class RunningDaemon implements Daemon {
     monitors.peerPoller.stop();
     await archive.spool.stop();
     access.connections.stop();
-    monitors.ticker.stop();
     access.requesters.close();
     clients.listener.close();
-    mesh.close();
+    host.close();
     // WebSockets count as connections of the server until the other end has closed them.
     await withTimeout(CLOSE_CONNECTIONS_MS, Promise.all([http.close(DRAIN_MS), this.#etcd?.close(DRAIN_MS)]));
     await withTimeout(CLOSE_STORES_MS, this.#context.directory.opened.close());

@@ -12,16 +12,13 @@ import {
   byName,
   defineMetrics,
   Histogram,
-  LogMetrics,
-  type LogMetricSources,
+  type LogMetrics,
   type Metric,
   type MetricDefinition,
   type MetricDescription,
   readerByPeer,
   type Reading,
   renderMetrics,
-  type StorageObserver,
-  type TlsStatus,
 } from '@kvd/host';
 import { openFiles, openFilesMax } from '../flow-control/open-files.js';
 import { PAXOS_ROLES } from '../options/option-table.js';
@@ -31,7 +28,8 @@ import type { RequestMeter } from './request-meter.js';
 import type { ByteTotals } from './socket-bytes.js';
 
 /** Values that are read at each scrape. */
-export interface MetricSources extends LogMetricSources {
+export interface MetricSources {
+  readonly log: LogMetrics;
   readonly status: () => ReplicaStatus;
   /** How often fault injection ("chaos", the --chaos-* flags) has stopped a Paxos role of this replica. */
   readonly chaosKills: () => number;
@@ -52,7 +50,7 @@ export interface MetricSources extends LogMetricSources {
   /** The traffic on the etcd API port, or undefined if there is no such port. */
   readonly etcdBytes: () => ByteTotals | undefined;
   /** Undefined without TLS. */
-  readonly tls?: () => TlsStatus;
+  readonly plainConnections?: () => number;
 }
 
 type Definition = MetricDefinition<ReplicaStatus>;
@@ -65,13 +63,12 @@ const ETCD_BUCKETS_SECONDS = Array.from({ length: 14 }, (_, i) => 0.001 * 2 ** i
 export class Metrics {
   readonly #own: Metric<ReplicaStatus>[];
   readonly #etcd: Metric<ReplicaStatus>[];
-  readonly #log: LogMetrics;
   readonly #status: MetricSources['status'];
   readonly #queues: MetricSources['queues'];
   readonly #labels: { readonly replica: string };
   readonly #loopLag = new Histogram('kvd_event_loop_lag_seconds', 'Event loop lag', LAG_BUCKETS_SECONDS);
-  /** Observes the writes of the stores. */
-  readonly storage: Omit<StorageObserver, 'onLogWriteStart'>;
+  readonly etcdLogWrites: Histogram;
+  readonly etcdFlushes: Histogram;
 
   constructor(
     replicaId: number,
@@ -83,33 +80,22 @@ export class Metrics {
     this.#status = sources.status;
     this.#queues = sources.queues;
     this.#labels = { replica: String(replicaId) };
-    const log = new LogMetrics(sources);
-    const etcdLogWrites = new Histogram(
+    const { log } = sources;
+    this.etcdLogWrites = new Histogram(
       'etcd_disk_wal_fsync_duration_seconds',
       log.logWrites.help,
       ETCD_BUCKETS_SECONDS,
     );
-    const etcdFlushes = new Histogram(
+    this.etcdFlushes = new Histogram(
       'etcd_disk_backend_commit_duration_seconds',
       log.stateFlushes.help,
       ETCD_BUCKETS_SECONDS,
     );
-    this.#log = log;
     this.#own = [this.#loopLag, meter.histogram, ...log.metrics];
-    this.#etcd = [etcdLogWrites, etcdFlushes];
-    this.storage = {
-      onLogWritten: (entries, bytes, seconds) => {
-        log.onLogWritten(entries, bytes, seconds);
-        etcdLogWrites.observe(seconds);
-      },
-      onStateFlushed: (seconds) => {
-        log.onStateFlushed(seconds);
-        etcdFlushes.observe(seconds);
-      },
-      onFailure: (part) => log.onFailure(part),
-    };
+    this.#etcd = [this.etcdLogWrites, this.etcdFlushes];
     const { counts } = log;
-    const { diskSpace, clients, recentLag, keys, purgeOutstandingMs, tls, etcdBytes } = sources;
+    const { diskSpace } = log.sources;
+    const { clients, recentLag, keys, purgeOutstandingMs, plainConnections, etcdBytes } = sources;
     const startSeconds = Date.now() / 1e3 - process.uptime();
     const filesMax = openFilesMax();
 
@@ -190,11 +176,8 @@ export class Metrics {
           ],
         ],
       );
-    if (tls !== undefined)
-      addTo(
-        [this.#own],
-        [['kvd_plain_connections', 'Open connections without TLS', () => tls().plainConnections]],
-      );
+    if (plainConnections !== undefined)
+      addTo([this.#own], [['kvd_plain_connections', 'Open connections without TLS', plainConnections]]);
     addTo(
       [this.#own, this.#etcd],
       [
@@ -259,29 +242,20 @@ export class Metrics {
         [
           'etcd_network_peer_received_bytes_total From',
           'Bytes received from another replica',
-          readerByPeer(sources, (peer) => peer.bytesReceived),
+          readerByPeer(log.sources, (peer) => peer.bytesReceived),
         ],
         [
           'etcd_network_peer_sent_bytes_total To',
           'Bytes sent to another replica',
-          readerByPeer(sources, (peer) => peer.bytesSent),
+          readerByPeer(log.sources, (peer) => peer.bytesSent),
         ],
         [
           'etcd_network_peer_sent_failures_total To',
           'Messages to another replica that were dropped',
-          readerByPeer(sources, (peer) => peer.droppedDown + peer.droppedFull),
+          readerByPeer(log.sources, (peer) => peer.droppedDown + peer.droppedFull),
         ],
       ],
     );
-  }
-
-  onUnrepairedDamage(exists: boolean): void {
-    this.#log.counts.hasUnrepairedDamage = exists;
-  }
-
-  /** `hasWonElection` means that this replica is now the leader, and not through a leadership transfer. */
-  onLeader(leader: number, hasWonElection: boolean): void {
-    this.#log.onLeader(leader, hasWonElection);
   }
 
   observeLoopLag(seconds: number): void {
@@ -310,9 +284,9 @@ function addTo(pages: readonly Metric<ReplicaStatus>[][], definitions: readonly 
  * Released metrics that break Prometheus's naming conventions: one abbreviates its unit, and the other has a label that
  * is reserved for summaries. They are served by default, because dashboards may use them.
  */
-function deprecatedMetrics({ slowMs, recentLag }: MetricSources): Definition[] {
+function deprecatedMetrics({ log, recentLag }: MetricSources): Definition[] {
   return [
-    ['kvd_replica_slow_ms', 'Deprecated: use kvd_replica_slow_seconds', slowMs],
+    ['kvd_replica_slow_ms', 'Deprecated: use kvd_replica_slow_seconds', log.sources.slowMs],
     [
       'nodejs_eventloop_lag_seconds quantile',
       'Deprecated: use nodejs_eventloop_lag_p50_seconds, nodejs_eventloop_lag_p99_seconds and nodejs_eventloop_lag_max_seconds',

@@ -2,35 +2,48 @@
  * Creates the connections to the other replicas. A *duplicate* is a second process that runs on a copy of a replica's
  * data directory.
  */
+import type { TransportHandler } from '@kvd/log-core';
 import { DEFAULT_PEER_LIMITS, PeerMesh, type PeerMeshOptions } from '@kvd/transport';
-import { RivalClusterDetector } from '../network/rival-cluster-detector.js';
 import { startupPeersOf, type ReplicaDirectory } from '../storage/replica-directory.js';
 import type { HostOptions } from '../options/host-options.js';
 import { type DuplicateIdDetectorPorts, watchForDuplicateId } from './duplicate-id-detector.js';
-import type { RivalClusterDetectorPorts } from './rival-cluster-detector.js';
+import { RivalClusterDetector, type RivalClusterDetectorPorts } from './rival-cluster-detector.js';
 import { SERVICE_PATHS } from './services.js';
 
-type MeshPorts = DuplicateIdDetectorPorts &
-  RivalClusterDetectorPorts &
-  Pick<PeerMeshOptions, 'handler' | 'trace' | 'holdsUpgrade' | 'onAuthenticated' | 'gate'>;
+export interface MeshPorts
+  extends Omit<RivalClusterDetectorPorts, 'status'>,
+    Pick<PeerMeshOptions, 'trace' | 'holdsUpgrade' | 'onAuthenticated' | 'gate'> {
+  /** Not called before the mesh is started. */
+  replica(): TransportHandler & Pick<DuplicateIdDetectorPorts, 'status'>;
+  /** Puts something between the mesh and the replica. */
+  readonly wrapHandler?: (handler: TransportHandler) => TransportHandler;
+}
 
 /**
  * The host starts the mesh once it has bound its port. A clone of a machine that cannot bind the address must not
  * vote in place of the original.
  */
-export function createIsolatedMesh(
-  options: HostOptions,
-  directory: ReplicaDirectory,
-  ports: MeshPorts,
-): PeerMesh {
+export function createMesh(options: HostOptions, directory: ReplicaDirectory, ports: MeshPorts): PeerMesh {
   // The host's own signal cancels only the startup.
   const closed = new AbortController();
-  const detectorPorts = { ...ports, asker: { ...ports.asker, signal: closed.signal } };
+  const detectorPorts = {
+    ...ports,
+    asker: { ...ports.asker, signal: closed.signal },
+    status: () => ports.replica().status(),
+  };
+  const handler: TransportHandler = {
+    onPeerFrame: (from, bytes) => ports.replica().onPeerFrame(from, bytes),
+    onPeerConnected: (...peer) => ports.replica().onPeerConnected(...peer),
+    onPeerDisconnected: (from) => ports.replica().onPeerDisconnected(from),
+    isLeading: () => ports.replica().isLeading(),
+    onDuplicateGone: (from) => ports.replica().onDuplicateGone(from),
+  };
   // Detects that this replica bootstrapped a new cluster by mistake, although it is a member of another one.
   const rivalDetector = new RivalClusterDetector(detectorPorts);
   const { identity, clusterId, initialCluster } = directory.opened;
   const mesh = new PeerMesh({
     ...ports,
+    handler: ports.wrapHandler?.(handler) ?? handler,
     identity,
     address: directory.address,
     clusterId,
