@@ -8,13 +8,7 @@
  */
 import { KvdError } from '@kvd/protocol/base';
 import type { Done } from '@kvd/log-core';
-import {
-  forEachPair,
-  type KeyRange,
-  type OrderedStore,
-  type Pair,
-  type RangeReader,
-} from './database/ordered-store.js';
+import { forEachPair, type OrderedStore, type Pair, type RangeReader } from './database/ordered-store.js';
 import type { SerialQueue } from './database/serial-queue.js';
 import { asStoreError } from './errors.js';
 
@@ -72,20 +66,8 @@ export function failureOf(start: (done: Done<void>) => void): Coroutine<Error | 
   return wait((done) => start((error) => done(null, error)));
 }
 
-/** Yields, so that other tasks can run. */
-export function yieldToScheduler(store: Scheduler): Coroutine {
-  return wait((done) => store.defer(() => done(null, undefined)));
-}
-
 export function nextPairs(reader: RangeReader, pairsMax: number): Coroutine<readonly Pair[]> {
   return wait((done) => reader.next(pairsMax, done));
-}
-
-export function getMany(
-  reader: RangeReader,
-  keys: readonly Buffer[],
-): Coroutine<readonly (Buffer | undefined)[]> {
-  return wait((done) => reader.getMany(keys, done));
 }
 
 /** Calls `visit` for every key-value pair of a reader, and closes the reader. */
@@ -100,14 +82,4 @@ export function* withReaders<T>(readers: readonly { close(): void }[], steps: Co
   } finally {
     for (const reader of readers) reader.close();
   }
-}
-
-/** Reads one page of at most `pairsMax` key-value pairs from the start of the ranges. */
-export function firstPairs(
-  store: OrderedStore,
-  pairsMax: number,
-  ...ranges: readonly KeyRange[]
-): Coroutine<readonly Pair[]> {
-  const reader = store.range(...ranges);
-  return withReaders([reader], nextPairs(reader, pairsMax));
 }

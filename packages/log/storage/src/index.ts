@@ -7,14 +7,10 @@ export {
   blockLengthOf,
   encodeBlockFrame,
   BlockReader,
-  encodeEndBody,
   decodeBlock,
-  SHA256_BYTES,
 } from './bytes/blocks.js';
-export { ByteArena } from './bytes/byte-arena.js';
 export {
   asBuffer,
-  compareText,
   keyAfter,
   keyBytes,
   keyText,
@@ -49,9 +45,6 @@ export {
   withReaders,
   eachPair,
   failureOf,
-  firstPairs,
-  getMany,
-  yieldToScheduler,
   nextPairs,
   run,
   runInSerialQueue,
@@ -59,7 +52,6 @@ export {
   wait,
 } from './coroutines.js';
 export { MemoryContent, MemoryStore, type Schedule, scheduleMicrotask } from './database/memory-store.js';
-export { MergedReader } from './database/merged-reader.js';
 export {
   ALL_KEYS,
   type CompactableStore,
@@ -106,7 +98,6 @@ export {
   CONFIGURATIONS_KEY,
   entriesFrom,
   entryKey,
-  isPointer,
   type StoredEntry,
   HEAD_KEY,
   IDENTITY_KEY,
@@ -122,7 +113,7 @@ export {
   sealedKey,
 } from './log/log-records.js';
 export { LogDatabase } from './log/log-database.js';
-export { type DurableProgress, OrderedLogStore } from './log/log-store.js';
+export { OrderedLogStore } from './log/log-store.js';
 export { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from './log/ack-file.js';
 export { DISK_WAL_LIMITS, DiskWalFiles, segmentFileName } from './wal/disk-wal-files.js';
 export { scanLog } from './log/scan.js';

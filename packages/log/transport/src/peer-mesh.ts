@@ -34,7 +34,7 @@ import {
 } from '@kvd/log-core';
 import { WebSocketServer } from 'ws';
 import { CLOSE, LivenessCheck, performance, refuseUpgrade, serverOptions } from '@kvd/socket';
-import { LogLimiter } from './log-limits.js';
+import { LogLimiter } from './log-limiter.js';
 import { InboundPeerConnection, type InboundPeerConnectionHost } from './inbound-peer-connection.js';
 import { hasCertificate, type PeerHandshake, type PeerTls, type HandshakeRefusal } from './peer-handshake.js';
 import { ZERO_PEER_COUNTS, type PeerCounts, PeerLink, type PeerLinkHost } from './peer-link.js';

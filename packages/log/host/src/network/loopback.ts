@@ -5,8 +5,3 @@ const LOOPBACK = /^(::ffff:)?127\.|^[0:]*:0*1$/i;
 export function isLoopback(ip: string): boolean {
   return LOOPBACK.test(ip);
 }
-
-/** True for names that always resolve to this machine (RFC 6761, 6.3). */
-export function isLocalhost(name: string): boolean {
-  return /(^|\.)localhost$/i.test(name);
-}

@@ -2,15 +2,7 @@
  * Parses the certificate, key and CA of a replica, and determines why other replicas and clients would reject them.
  * Keeps no state and logs nothing.
  */
-import {
-  certificatesIn,
-  commonNameIn,
-  isForClients,
-  isForServers,
-  matchesHost,
-  namesHost,
-  parseAltNames,
-} from '@kvd/protocol/base';
+import { certificatesIn, isForClients, isForServers, matchesHost, namesHost } from '@kvd/protocol/base';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { pemSourceName } from './pem-files.js';
 import type { OptionNamer } from '../options/option-names.js';
@@ -43,8 +35,6 @@ export interface CertificateProblem {
 
 /** The most certificates followed in a chain of issuers. It also stops a cycle. */
 const CHAIN_LENGTH_MAX = 10;
-/** `kvctl cert` writes the name of a client after this URI prefix. */
-const CLIENT_URI = 'urn:kvd:client:';
 
 /**
  * @throws Error naming the option whose file holds no certificate or key, or a key that does not match the certificate
@@ -120,16 +110,6 @@ export function replicaCertificateProblemOf(
   if (host === null) return namesHost(certificate) ? null : 'its certificate names no host';
   // The message is about a peer, so "the certificate" becomes "its certificate".
   return matchesHost(certificate, host) ? null : hostMismatchMessage(certificate, host).replace('the', 'its');
-}
-
-/**
- * Returns the client name in a certificate: from its CLIENT_URI alternative name, or else its common name. Null if it
- * names none or is also a server certificate.
- */
-export function clientNameOf(certificate: X509Certificate): string | null {
-  if (isForServers(certificate)) return null;
-  const clientUri = parseAltNames(certificate.subjectAltName).find((name) => name.startsWith(CLIENT_URI));
-  return clientUri?.slice(CLIENT_URI.length) ?? commonNameIn(certificate.subject);
 }
 
 /** When the certificate and the CA that issued it expire, in ms since 1970. */

@@ -18,9 +18,3 @@ export interface TlsReport {
   /** Why others will reject the certificate, or why new files are not being used. Empty if there is no problem. */
   readonly problem: string;
 }
-
-/** The TLS status that a replica reports. */
-export interface TlsStatus extends TlsReport {
-  /** Open connections without TLS. They will be closed once TLS is required. */
-  readonly plainConnections: number;
-}

@@ -6,10 +6,8 @@
  * The checksum detects corruption before the length or the body of a block is used. Numbers are big-endian.
  */
 import { crc32 } from 'node:zlib';
-import { U53_BYTES, writeU53 } from './bytes.js';
 
 export const BLOCK_HEADER_BYTES = 9;
-export const SHA256_BYTES = 32;
 const LENGTH_OFFSET = 1;
 const CRC_OFFSET = 5;
 /** Larger than any valid body: the contents of one log slot, or one batch of a backup's records. */
@@ -96,13 +94,6 @@ export class BlockReader {
     this.#wanted = BLOCK_HEADER_BYTES;
     return taken;
   }
-}
-
-/** Encodes the body of a file's final block: 8-byte numbers followed by a SHA-256. */
-export function encodeEndBody(numbers: readonly number[], sha256: Buffer): Buffer {
-  const bytes = Buffer.alloc(numbers.length * U53_BYTES);
-  for (const [i, number] of numbers.entries()) writeU53(bytes, number, i * U53_BYTES);
-  return Buffer.concat([bytes, sha256]);
 }
 
 function crcOf(block: Buffer, body: Uint8Array): number {

@@ -60,7 +60,7 @@ export function keyAfter(key: Uint8Array): Buffer {
   return Buffer.concat([key, ZERO]);
 }
 
-/** Binary search for the index of the first key that is not less than `key`. `sorted` is ordered by compareText. */
+/** Binary search for the index of the first key that is not less than `key`. `sorted` is ascending. */
 export function lowerBoundIn(sorted: readonly string[], key: string): number {
   let low = 0;
   let high = sorted.length;
@@ -70,9 +70,4 @@ export function lowerBoundIn(sorted: readonly string[], key: string): number {
     else high = middle;
   }
   return low;
-}
-
-export function compareText(a: string, b: string): number {
-  if (a === b) return 0;
-  return a < b ? -1 : 1;
 }

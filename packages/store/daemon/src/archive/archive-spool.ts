@@ -22,9 +22,10 @@ import {
   type SegmentName,
 } from '@kvd/recovery';
 import type { KvState } from '@kvd/state';
-import { type Clock, every, type Timer } from '@kvd/host';
+import type { Clock, Timer } from '@kvd/host';
 import type { Fields } from '../logging/fields.js';
 import { readLog } from '../storage/read-log.js';
+import { every } from '../time/every.js';
 import type { LogReaders } from './log-readers.js';
 import { type LogSource, encodeOriginBlock } from './log-source.js';
 

@@ -4,8 +4,9 @@
  */
 import { readFileSync } from 'node:fs';
 import { basename, dirname } from 'node:path';
-import { type Clock, every, type Timer } from '@kvd/host';
+import type { Clock, Timer } from '@kvd/host';
 import { ArchiveDirectory } from '@kvd/recovery';
+import { every } from '../time/every.js';
 import type { LogReaders, ReaderReport } from './log-readers.js';
 
 const WRITE_INTERVAL_MS = 5_000;

@@ -2,11 +2,23 @@
  * Authentication: identifies the sender of a request by the token in its header, or by the client certificate of its
  * connection. Either is mapped to a TokenId, under which the permissions are looked up; NO_TOKEN means anonymous.
  */
+import type { X509Certificate } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
-import { bearerOf, datedCertificateIdOf, isForServers, NO_TOKEN, type TokenId } from '@kvd/protocol';
-import { clientNameOf, isLoopback } from '@kvd/host';
+import {
+  bearerOf,
+  commonNameIn,
+  datedCertificateIdOf,
+  isForServers,
+  NO_TOKEN,
+  parseAltNames,
+  type TokenId,
+} from '@kvd/protocol';
+import { isLoopback } from '@kvd/host';
+
+/** `kvctl cert` writes the name of a client after this URI prefix. */
+const CLIENT_URI = 'urn:kvd:client:';
 
 /** The identity established by the certificate of a connection. */
 interface ConnectionIdentity {
@@ -56,4 +68,14 @@ function readIdentity(socket: TLSSocket): ConnectionIdentity {
     token: client === null ? NO_TOKEN : datedCertificateIdOf(client, Date.parse(certificate.validFrom)),
     isReplica: isForServers(certificate),
   };
+}
+
+/**
+ * Returns the client name in a certificate: from its CLIENT_URI alternative name, or else its common name. Null if it
+ * names none or is also a server certificate.
+ */
+function clientNameOf(certificate: X509Certificate): string | null {
+  if (isForServers(certificate)) return null;
+  const clientUri = parseAltNames(certificate.subjectAltName).find((name) => name.startsWith(CLIENT_URI));
+  return clientUri?.slice(CLIENT_URI.length) ?? commonNameIn(certificate.subject);
 }

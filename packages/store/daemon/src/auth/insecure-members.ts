@@ -4,14 +4,8 @@
  */
 import { isIP } from 'node:net';
 import { errorMessage } from '@kvd/protocol';
-import {
-  httpGet,
-  isLocalhost,
-  isLoopback,
-  parseAddress,
-  type PeerAddress,
-  TLS_REQUIRED_MESSAGE,
-} from '@kvd/host';
+import { httpGet, isLoopback, parseAddress, type PeerAddress, TLS_REQUIRED_MESSAGE } from '@kvd/host';
+import { isLocalhost } from '../network/loopback-only.js';
 
 const RESPONSE_TIMEOUT_MS = 2_000;
 

@@ -15,6 +15,7 @@ import {
 import type { LogEvent, Trace } from '@kvd/store-service';
 import { WebSocketServer } from 'ws';
 import { CLOSE, LivenessCheck, refuseUpgrade, remoteAddressOf, serverOptions } from '@kvd/socket';
+import { RefusalLog } from '../logging/refusal-log.js';
 import {
   ClientConnection,
   type ClientConnectionHost,
@@ -22,7 +23,7 @@ import {
   type ClientRequestHandler,
   DEFAULT_CLIENT_LISTENER_LIMITS,
 } from './client-connection.js';
-import { LogLimiter, RefusalLog } from '@kvd/transport';
+import { LogLimiter } from '@kvd/transport';
 
 /** The maximum number of log lines about one token's refused requests per logIntervalMs. */
 const REFUSAL_LINES_MAX = 10;

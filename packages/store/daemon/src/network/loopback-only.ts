@@ -4,14 +4,7 @@
  */
 import { lookup } from 'node:dns/promises';
 import { isIP, isIPv6 } from 'node:net';
-import {
-  formatAddress,
-  type HostPort,
-  isLocalhost,
-  isLoopback,
-  parseAddress,
-  type PeerAddress,
-} from '@kvd/host';
+import { formatAddress, type HostPort, isLoopback, parseAddress, type PeerAddress } from '@kvd/host';
 
 /**
  * Returns the warning, or null. `requested` is the address to bind, `bound` the IP address that it resolved to.
@@ -36,4 +29,9 @@ async function resolvesToLoopback(host: string): Promise<boolean> {
   if (isIP(host) !== 0) return isLoopback(host);
   const addresses = await lookup(host, { all: true }).catch(() => []);
   return addresses.some(({ address }) => isLoopback(address));
+}
+
+/** True for names that always resolve to this machine (RFC 6761, 6.3). */
+export function isLocalhost(name: string): boolean {
+  return /(^|\.)localhost$/i.test(name);
 }

@@ -33,11 +33,10 @@ import {
   type BlockFile,
   encodeBlockFrame,
   BlockReader,
-  encodeEndBody,
   readU53,
-  SHA256_BYTES,
   U53_BYTES,
 } from '@kvd/storage';
+import { encodeEndBody, SHA256_BYTES } from '../end-block.js';
 import { ArchiveError } from '../errors.js';
 import type { ClockStamp } from '@kvd/state';
 

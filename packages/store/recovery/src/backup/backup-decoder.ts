@@ -9,8 +9,9 @@
  */
 import { createHash } from 'node:crypto';
 import type { Erasure, Revision } from '@kvd/protocol';
-import { type Block, BlockReader, readU53, SHA256_BYTES, U53_BYTES } from '@kvd/storage';
+import { type Block, BlockReader, readU53, U53_BYTES } from '@kvd/storage';
 import { decodeChunk, isCurrentRecord, KIND_ERASURE, StateRecords } from '@kvd/state';
+import { SHA256_BYTES } from '../end-block.js';
 import {
   asDamage,
   BACKUP_FILE,

@@ -33,7 +33,8 @@ import {
   supports,
 } from '@kvd/protocol';
 import { type LeaderBallot, NO_LEADER } from '@kvd/log-core';
-import { type BlockFile, encodeBlockFrame, SHA256_BYTES, U53_BYTES } from '@kvd/storage';
+import { type BlockFile, encodeBlockFrame, U53_BYTES } from '@kvd/storage';
+import { SHA256_BYTES } from '../end-block.js';
 import { BackupError } from '../errors.js';
 import { leaderFields, type StateHead, stateHeadCodec } from '@kvd/state';
 

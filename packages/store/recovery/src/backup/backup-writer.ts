@@ -5,9 +5,10 @@
  */
 import { createHash } from 'node:crypto';
 import type { Done } from '@kvd/log-core';
-import { encodeEndBody, run, type Coroutine, wait } from '@kvd/storage';
+import { run, type Coroutine, wait } from '@kvd/storage';
 import { decodeChunk, encodeItem, type StateSnapshot } from '@kvd/state';
 import { withoutHistory } from '../bootstrap/convert-snapshot.js';
+import { encodeEndBody } from '../end-block.js';
 import { BACKUP_MAGIC, type BackupHeader, encodeBackupHeader, encodeBlock } from './backup-format.js';
 
 type BackupOrigin = Pick<BackupHeader, 'version' | 'clusterId' | 'replicaId' | 'wallMs'>;

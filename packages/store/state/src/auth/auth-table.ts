@@ -51,7 +51,8 @@ import {
   supports,
   versionOf,
 } from '@kvd/protocol';
-import { compareText, decodeRecord, recordHash, verifyChecksum } from '@kvd/storage';
+import { decodeRecord, recordHash, verifyChecksum } from '@kvd/storage';
+import { compareText } from '../kv/compare-text.js';
 import { KIND_AUTH } from '../persistence/state-records.js';
 import { QuotaAccounts } from './quota-accounts.js';
 import { DONE, errorResult } from '../apply/batches.js';

@@ -16,8 +16,9 @@ import {
   rangesOfErasure,
   waitKey,
 } from '@kvd/protocol';
-import { compareText, keyBytes, keyText } from '@kvd/storage';
+import { keyBytes, keyText } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
+import { compareText } from '../kv/compare-text.js';
 import { DELETE_RANGE_KEYS_MAX } from '../kv/delete-ranges.js';
 import { keyStringRangeOf } from '../kv/key-range.js';
 import { accountOf, type KeyRecordChange, modRevisionOf } from '../kv/kv-record.js';

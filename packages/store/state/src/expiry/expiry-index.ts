@@ -5,7 +5,6 @@
  */
 import {
   addChecksum,
-  compareText,
   type Coroutine,
   keyBytes,
   keyText,
@@ -19,6 +18,7 @@ import {
   writeKeyText,
   writeU53,
 } from '@kvd/storage';
+import { compareText } from '../kv/compare-text.js';
 import { expiresMsOf } from '../kv/kv-record.js';
 import {
   KIND_EXPIRY_INDEX,

@@ -22,7 +22,6 @@ import { type HistoryPosition, isSystemKey, type Revision, supports } from '@kvd
 import {
   addRecordToHash,
   eachPair,
-  firstPairs,
   addChecksum,
   type Coroutine,
   type Pair,
@@ -31,6 +30,7 @@ import {
 } from '@kvd/storage';
 import { clusterVersionAt } from '@kvd/log-core';
 import type { StateModel } from '../apply/state-model.js';
+import { firstPairs } from '../persistence/read-coroutines.js';
 import { type StateHead, stateKey } from '../persistence/state-records.js';
 import { compactRevisionKey, encodeCompactedPart, EVENTS_MAX } from './compacted-revision.js';
 import {

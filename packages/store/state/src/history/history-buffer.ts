@@ -11,9 +11,10 @@
  *   (history-records.ts).
  */
 import type { HistoryPosition, Revision } from '@kvd/protocol';
-import { addRecordToHash, ByteArena, Hash64, addChecksum, type StoreOp } from '@kvd/storage';
+import { addRecordToHash, Hash64, addChecksum, type StoreOp } from '@kvd/storage';
 import type { DeleteSet } from '../kv/delete-set.js';
 import { isOutOfLine, type KvRecord, modRevisionOf } from '../kv/kv-record.js';
+import { ByteArena } from '../persistence/byte-arena.js';
 import { hasNewValue, valueOp } from '../persistence/out-of-line-values.js';
 import {
   type BufferedRevisionRecord as EventBatch,

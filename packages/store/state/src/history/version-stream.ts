@@ -18,7 +18,7 @@
  * once. If there are too many, it continues the scan.
  */
 import { PAGE_BYTES_MAX, type Revision, type ScanRequest } from '@kvd/protocol';
-import { keyBytes, MergedReader, type Pair, type Coroutine } from '@kvd/storage';
+import { keyBytes, type Pair, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { isInRange, keyStringRangeOf } from '../kv/key-range.js';
 import type { KvRecord } from '../kv/kv-record.js';
@@ -31,6 +31,7 @@ import {
   revisionOfVersion,
   supersededBy,
 } from './history-records.js';
+import { MergedReader } from './merged-reader.js';
 import { type ChangedKey, changedSince, RevisionPartReader } from './revision-parts.js';
 import {
   type ScanItem,

@@ -7,8 +7,9 @@ import {
   type JournalsRequest,
   prefixEnd,
 } from '@kvd/protocol';
-import { compareText, type Coroutine, nextPairs } from '@kvd/storage';
+import { type Coroutine, nextPairs } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
+import { compareText } from '../kv/compare-text.js';
 import { PREFIX_BYTES, stateKey } from '../persistence/state-records.js';
 import { toKeyString } from '../queue/queue-keys.js';
 import { decodeJournal, type Journal, journalRecordKey } from './journal-records.js';

@@ -6,16 +6,9 @@
  * The in-memory changes are those not yet flushed to disk. They are held in layers, like memtables (write-back.ts).
  */
 import type { Revision, ScanRequest } from '@kvd/protocol';
-import {
-  getMany,
-  type KeyCount,
-  keyText,
-  yieldToScheduler,
-  type RangeReader,
-  type Coroutine,
-  wait,
-} from '@kvd/storage';
+import { type KeyCount, keyText, type RangeReader, type Coroutine, wait } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
+import { getMany, yieldToScheduler } from '../persistence/read-coroutines.js';
 import { diskRange, type KeyStringRange, keyStringRangeOf } from './key-range.js';
 import { overlayPage, type OverlayPage, mayOverlapRange } from '../persistence/overlay.js';
 import { generationPrefix, kvKey, userKey } from '../persistence/state-records.js';

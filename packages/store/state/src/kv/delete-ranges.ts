@@ -21,16 +21,10 @@ import {
   TXN_COMPARED_KEYS_MAX,
   supports,
 } from '@kvd/protocol';
-import {
-  compareText,
-  getMany,
-  keyBytes,
-  keyText,
-  nextPairs,
-  type OrderedStore,
-  type Coroutine,
-} from '@kvd/storage';
+import { keyBytes, keyText, nextPairs, type OrderedStore, type Coroutine } from '@kvd/storage';
+import { getMany } from '../persistence/read-coroutines.js';
 import { QUEUES_PREFIX } from '../queue/queue-keys.js';
+import { compareText } from './compare-text.js';
 import { diskRange, keyStringRangeOf } from './key-range.js';
 import { checkRecord } from './kv-record.js';
 import { overlayIn, sizeOfOverlay } from '../persistence/overlay.js';

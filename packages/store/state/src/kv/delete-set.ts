@@ -7,7 +7,8 @@
  * A record is a key's stored form, as bytes: its revisions, lease, hash and value (kv-record.ts). The arena is a byte
  * store into which the records are copied.
  */
-import { ByteArena, Hash64, lowerBoundIn } from '@kvd/storage';
+import { Hash64, lowerBoundIn } from '@kvd/storage';
+import { ByteArena } from '../persistence/byte-arena.js';
 import { hashA, hashB, type KvRecord, leaseOf, modRevisionOf, sizeOf } from './kv-record.js';
 
 /** In place of an offset: the key's record was not copied into the arena. */

@@ -12,12 +12,13 @@
  */
 import { isSystemKey, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
 import type { AppliedRevision } from '@kvd/store-service';
-import { compareText, damaged, type Hash64, keyBytes, type OrderedStore } from '@kvd/storage';
+import { damaged, type Hash64, keyBytes, type OrderedStore } from '@kvd/storage';
 import type { ExpiryTable } from '../expiry/expiry-table.js';
 import { HistoryBuffer } from '../history/history-buffer.js';
 import { HistoryMeter } from '../history/history-meter.js';
 import { EVENT_BYTES, STORED_KEY_BYTES_MAX, type StoredEvent } from '../history/history-records.js';
 import { EventList } from '../history/large-revisions.js';
+import { compareText } from './compare-text.js';
 import {
   type KeyRecordChange,
   checkRecord,

@@ -7,7 +7,8 @@
  * read.
  */
 import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, type ScanRequest } from '@kvd/protocol';
-import { compareText, keyBytes, nextPairs, type Pair, type RangeReader, type Coroutine } from '@kvd/storage';
+import { keyBytes, nextPairs, type Pair, type RangeReader, type Coroutine } from '@kvd/storage';
+import { compareText } from './compare-text.js';
 import { isStub, type KvRecord, sizeOf } from './kv-record.js';
 import { loadValues } from '../persistence/out-of-line-values.js';
 

@@ -12,7 +12,6 @@ import { crc32 } from 'node:zlib';
 import type { Revision } from '@kvd/protocol';
 import {
   damaged,
-  getMany,
   Hash64,
   keyBytes,
   mixA,
@@ -35,6 +34,7 @@ import {
   sizeOf,
   valueRecordOf,
 } from '../kv/kv-record.js';
+import { getMany } from './read-coroutines.js';
 import { stateKey, valueKey } from './state-records.js';
 
 /**

@@ -2,7 +2,6 @@
 import type { Erasure } from '@kvd/protocol';
 import {
   asPromise,
-  firstPairs,
   firstRangeFrom,
   type KeyRange,
   normalizeRanges,
@@ -13,6 +12,7 @@ import {
 import { diskRangesOfErasures } from '../erasure/disk-ranges.js';
 import type { KvState } from '../kv-state.js';
 import { payloadsRange } from '../result-store/result-records.js';
+import { firstPairs } from './read-coroutines.js';
 import {
   ALL_VALUES,
   GENERATION_MAX,

@@ -5,7 +5,8 @@
  * at least twice as long as the next. A key is therefore merged only a few times, however often scans and additions
  * alternate. Keys are never removed, so a scan may yield keys that the memtable no longer has.
  */
-import { compareText, lowerBoundIn } from '@kvd/storage';
+import { lowerBoundIn } from '@kvd/storage';
+import { compareText } from '../kv/compare-text.js';
 
 export class SortedKeys {
   private readonly lists: string[][] = [];

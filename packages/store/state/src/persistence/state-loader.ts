@@ -15,7 +15,6 @@ import {
   addRecordToHash,
   damaged,
   eachPair,
-  firstPairs,
   forEachPair,
   Hash64,
   keyBytes,
@@ -43,6 +42,7 @@ import { decodeRevisions, decodeVersion, keyOfVersion } from '../history/history
 import { loadQueues } from '../queue/load-queues.js';
 import { QueueTable } from '../queue/queue-table.js';
 import { checkRecord, hashA, hashB } from '../kv/kv-record.js';
+import { firstPairs } from './read-coroutines.js';
 import {
   emptyHead,
   FLUSHES_END,

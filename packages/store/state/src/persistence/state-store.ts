@@ -33,7 +33,6 @@ import {
   damaged,
   eachPair,
   failureOf,
-  firstPairs,
   keyAfter,
   type KeyRange,
   keyText,
@@ -58,6 +57,7 @@ import {
   wait,
   writePages,
 } from '@kvd/storage';
+import { firstPairs } from './read-coroutines.js';
 import { StateReader } from './state-reader.js';
 import {
   ALL_VALUES,

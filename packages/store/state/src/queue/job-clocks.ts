@@ -6,7 +6,7 @@
  * Why safe: the times then never decrease along the log, and events of the same time are ordered by their positions.
  * Persists: nothing. The clock is derived from the job's keys, so a wrong time affects no other job.
  */
-import { compareText } from '@kvd/storage';
+import { compareText } from '../kv/compare-text.js';
 import { SortedSet } from './sorted-set.js';
 import { type JobItem, TIME_DIGITS_MAX } from './wait-records.js';
 

@@ -7,7 +7,7 @@
  * what `group/ID` says.
  */
 import type { Revision } from '@kvd/protocol';
-import { compareText } from '@kvd/storage';
+import { compareText } from '../kv/compare-text.js';
 import type { AdmittedJob, BlockedJob, GroupMember, IndexedJob } from './indexed-job.js';
 import type { Ready, ReadyJobs } from './job-lists.js';
 import { compareBigInts } from './queue-position.js';

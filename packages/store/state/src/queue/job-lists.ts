@@ -6,7 +6,7 @@
  * states have the keys `running/ID`, `failed/ID` and `done/ID`.
  */
 import type { Revision } from '@kvd/protocol';
-import { compareText } from '@kvd/storage';
+import { compareText } from '../kv/compare-text.js';
 import {
   type AdmittedJob,
   type DelayedJob,

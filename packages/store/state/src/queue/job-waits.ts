@@ -17,7 +17,7 @@ import {
   signalKey,
   waitKey,
 } from '@kvd/protocol';
-import { compareText } from '@kvd/storage';
+import { compareText } from '../kv/compare-text.js';
 import { JobClocks, type TimedEvent } from './job-clocks.js';
 import type { RulesHolder } from './queue-rules.js';
 import { SortedSet } from './sorted-set.js';

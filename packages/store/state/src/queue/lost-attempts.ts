@@ -3,7 +3,7 @@
  * ended (BullMQ calls them stalled jobs), and those that have timed out. See JOBS.md, "Worker crashes".
  */
 import { type CrashRecord, needsStartReport, VALUE_BYTES_MAX, WORKER_CONCURRENCY_MAX } from '@kvd/protocol';
-import { compareText } from '@kvd/storage';
+import { compareText } from '../kv/compare-text.js';
 import { afterCrash } from './crashes.js';
 import type { GroupAdmitter } from './group-admitter.js';
 import { type RunningJob, stateKeyOf } from './indexed-job.js';

@@ -21,7 +21,8 @@ import {
   type WaitRecord,
   WORKER_CONCURRENCY_MAX,
 } from '@kvd/protocol';
-import { compareText, crc32Of, keyText } from '@kvd/storage';
+import { crc32Of, keyText } from '@kvd/storage';
+import { compareText } from '../kv/compare-text.js';
 import { type KvRecord, leaseOf, modRevisionOf, valueOf } from '../kv/kv-record.js';
 import {
   type BlockedJob,

@@ -12,7 +12,7 @@
  */
 import { supports, versionOf } from '@kvd/protocol';
 import { longPollKeyOf } from '@kvd/store-service';
-import { compareText } from '@kvd/storage';
+import { compareText } from '../kv/compare-text.js';
 import type { DeleteSet } from '../kv/delete-set.js';
 import { type KvRecord, valueOf } from '../kv/kv-record.js';
 import { ChildLinks, type LinkedHalf } from './child-links.js';

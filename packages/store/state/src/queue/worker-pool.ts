@@ -5,7 +5,7 @@
  * writing `worker/NAME` with a lease, and is lost when that lease ends. The job dispatcher gives each job to
  * `leastLoaded`, and requeues the jobs of the workers in `lost`.
  */
-import { compareText } from '@kvd/storage';
+import { compareText } from '../kv/compare-text.js';
 import type { RunningJob } from './indexed-job.js';
 import { SortedSet } from './sorted-set.js';
 

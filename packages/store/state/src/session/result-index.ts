@@ -2,7 +2,7 @@
  * An index from keys to the stored results that contain their values, so that an erasure visits only the results that
  * it must redact. It is derived from the results, and rebuilt when they are loaded.
  */
-import { compareText } from '@kvd/storage';
+import { compareText } from '../kv/compare-text.js';
 import { isInRange, type KeyStringRange } from '../kv/key-range.js';
 import { SortedSet } from '../queue/sorted-set.js';
 import { type StoredResult, UNKNOWN_KEY, valueKeysOf } from './stored-result.js';

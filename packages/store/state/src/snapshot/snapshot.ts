@@ -22,7 +22,6 @@ import {
   asBuffer,
   damaged,
   type KeyRange,
-  yieldToScheduler,
   nextPairs,
   type OrderedStore,
   type Pair,
@@ -34,6 +33,7 @@ import {
   writeU53,
 } from '@kvd/storage';
 import { inlineRecord, isStub, type KvRecord, sizeOf } from '../kv/kv-record.js';
+import { yieldToScheduler } from '../persistence/read-coroutines.js';
 import { consistentRange, StateRecords } from '../persistence/state-loader.js';
 import {
   KIND_KEY,

@@ -12,10 +12,11 @@ import {
 } from '@kvd/protocol';
 import { encodeBatch, type SnapshotReader } from '@kvd/log-core';
 import type { ExpiryTime } from '@kvd/store-service';
-import { firstPairs, type Pair, run } from '@kvd/storage';
+import { type Pair, run } from '@kvd/storage';
 import { test } from 'tap';
 import type { KvState } from '../../src/kv-state.js';
 import { createMemoryState } from '../../src/memory-state.js';
+import { firstPairs } from '../../src/persistence/read-coroutines.js';
 import { KIND_EXPIRY_INDEX, kindRange } from '../../src/persistence/state-records.js';
 import { bootstrap } from '../erasure/erasure-fixture.js';
 import { SMALL_CACHE } from '../fresh-store.js';

@@ -8,9 +8,15 @@
 import type { Repair } from '@kvd/data-directory';
 import type { ReplicaStatus } from '@kvd/store-service';
 import type { DuplicateIncarnationReport } from '@kvd/transport';
-import { type HostHealth, type HttpResponse, jsonResponse, metricsResponse, type TlsStatus } from '@kvd/host';
+import { type HostHealth, type HttpResponse, jsonResponse, metricsResponse, type TlsReport } from '@kvd/host';
 import type { Chaos } from '../../faults/chaos.js';
 import type { Fields } from '../../logging/fields.js';
+
+/** The TLS status that a replica reports. */
+interface TlsStatus extends TlsReport {
+  /** Open connections without TLS. They will be closed once TLS is required. */
+  readonly plainConnections: number;
+}
 
 /** The daemon's information about itself. Most fields appear in GET /v1/status under these names. */
 export interface DaemonInfo extends HostHealth {

@@ -22,15 +22,8 @@ import {
   uint,
   withReserve,
 } from '@kvd/protocol';
-import {
-  compareText,
-  damaged,
-  decodeBody,
-  keyBytes,
-  keyText,
-  recordHash,
-  verifyChecksum,
-} from '@kvd/storage';
+import { damaged, decodeBody, keyBytes, keyText, recordHash, verifyChecksum } from '@kvd/storage';
+import { compareText } from '../../kv/compare-text.js';
 import { KIND_IDEMPOTENCY } from '../../persistence/state-records.js';
 import { largeBytesOf } from '../session-table.js';
 import { unprefixedKeyOf, sortMap, Table } from '../../apply/table.js';

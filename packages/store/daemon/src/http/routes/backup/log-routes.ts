@@ -30,13 +30,14 @@ import {
 } from '@kvd/protocol';
 import { encodeLogItem, LOG_MAGIC } from '@kvd/recovery';
 import type { KvState } from '@kvd/state';
-import { COMMON_HEADERS, every, type HttpResponse, OK, systemClock } from '@kvd/host';
+import { COMMON_HEADERS, type HttpResponse, OK, systemClock } from '@kvd/host';
 import type { ArchiveSpool } from '../../../archive/archive-spool.js';
 import type { LogReaders } from '../../../archive/log-readers.js';
 import { type LogSource, encodeOriginBlock } from '../../../archive/log-source.js';
 import { ReaderCheckpoint } from '../../../archive/reader-checkpoint.js';
 import { yieldToOtherStreams } from '../../../flow-control/stream-scheduler.js';
 import { readLog } from '../../../storage/read-log.js';
+import { every } from '../../../time/every.js';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { drained, writeChunk } from '../../json-lines.js';
 import { MINIMAL_READ, requireState } from './snapshot-routes.js';

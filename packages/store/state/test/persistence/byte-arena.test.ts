@@ -1,6 +1,6 @@
 /** A byte arena preserves the bytes added to it, whatever their sizes, including after it is cleared and refilled. */
 import { test } from 'tap';
-import { ByteArena } from '../../src/bytes/byte-arena.js';
+import { ByteArena } from '../../src/persistence/byte-arena.js';
 
 const SIZES = [0, 1, 141, 70_000, 200_000, 256 * 1024, 300_000, 5, 1_048_576, 141];
 

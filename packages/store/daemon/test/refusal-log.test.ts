@@ -1,5 +1,5 @@
 import { test } from 'tap';
-import { RefusalLog } from '../src/log-limits.js';
+import { RefusalLog } from '../src/logging/refusal-log.js';
 
 test('a thousand rejections of one client produce a few log lines, and the last reports how many were suppressed', async (t) => {
   const lines: Readonly<Record<string, unknown>>[] = [];

@@ -3,7 +3,7 @@
  * a sort key from each pair, and each input must already be ordered by that sort key.
  */
 import type { Done } from '@kvd/log-core';
-import { type KeyCount, countPairs, type Pair, type RangeReader } from './ordered-store.js';
+import { type KeyCount, countPairs, type Pair, type RangeReader } from '@kvd/storage';
 
 interface MergeInput {
   readonly reader: RangeReader;

@@ -1,7 +1,6 @@
-/** Rate limits for the log lines that connections write. */
-import { clearTimeout, performance, setTimeout } from '@kvd/socket';
-
-type Fields = Readonly<Record<string, unknown>>;
+/** Limits the rate of log lines about refused requests. */
+import { clearTimeout, setTimeout } from '@kvd/socket';
+import type { Fields } from './fields.js';
 
 /** One client's current rate-limit interval. */
 interface Interval {
@@ -63,30 +62,5 @@ export class RefusalLog {
     // Log the last suppressed line now, with the count of the other suppressed lines. That starts a new interval.
     if (interval !== undefined && interval.suppressed > 0)
       this.#begin(bucket, '', interval.last, interval.suppressed - 1);
-  }
-}
-
-const KEYS_MAX = 256;
-
-/** Keeps repeated lines from filling the log, for instance when a refused peer keeps redialing. */
-export class LogLimiter {
-  private readonly lastMs = new Map<string, { atMs: number; suppressed: number }>();
-
-  constructor(private readonly intervalMs: number) {}
-
-  /**
-   * Returns null if a line with this key is to be suppressed, and otherwise how many were suppressed since the last
-   * one.
-   */
-  admit(key: string): number | null {
-    const nowMs = performance.now();
-    const last = this.lastMs.get(key);
-    if (last !== undefined && nowMs - last.atMs < this.intervalMs) {
-      last.suppressed += 1;
-      return null;
-    }
-    if (last === undefined && this.lastMs.size === KEYS_MAX) this.lastMs.clear();
-    this.lastMs.set(key, { atMs: nowMs, suppressed: 0 });
-    return last?.suppressed ?? 0;
   }
 }

@@ -1,8 +1,8 @@
 /** Merging several range readers into one: ordering, end of data, and failures. */
 import { test } from 'tap';
-import { MergedReader } from '../../src/database/merged-reader.js';
-import { countPairs, type Pair, type RangeReader } from '../../src/database/ordered-store.js';
-import { call, randomFrom } from '../../../../store/state/test/helpers.js';
+import { MergedReader } from '../../src/history/merged-reader.js';
+import { countPairs, type Pair, type RangeReader } from '@kvd/storage';
+import { call, randomFrom } from '../helpers.js';
 
 /** Returns at most `pageMax` keys at a time, and fails after `failsAfter` keys. */
 class ListReader implements RangeReader {
