@@ -28,10 +28,6 @@ export function ballotAbove(above: Ballot, owner: Identity): Ballot {
   return { counter: above.counter + 1, replicaId: owner.replicaId, incarnation: owner.incarnation };
 }
 
-export function ballotOwner(ballot: Ballot): Identity {
-  return { replicaId: ballot.replicaId, incarnation: ballot.incarnation };
-}
-
 /** Formats a ballot for display: counter and replica, as in `3.1`. */
 export function formatBallot(ballot: Pick<Ballot, 'counter' | 'replicaId'>): string {
   return `${ballot.counter}.${ballot.replicaId}`;

@@ -135,10 +135,6 @@ export class Leadership {
     return Math.max(this.proposedThrough, this.promises.lastReported, this.promises.chosenThrough);
   }
 
-  get inFlightCount(): number {
-    return this.inFlight.size;
-  }
-
   propose(value: Value): Slot {
     invariant(this.canPropose, 'S3', 'proposed before the values that phase 1 found');
     const slot = this.nextSlot;

@@ -193,9 +193,3 @@ export type Message =
   | TruncatedMessage
   | TakeOver
   | RolledBack;
-
-/** `to` lists all receivers, so a message is encoded once. */
-export interface Outgoing {
-  readonly to: readonly number[];
-  readonly message: Message;
-}

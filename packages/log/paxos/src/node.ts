@@ -49,8 +49,6 @@ export interface NodeStatus {
   readonly votes: boolean;
   /** True once this replica knows the cluster's initial configuration. */
   readonly isBootstrapped: boolean;
-  /** True if any known configuration lists this incarnation. */
-  readonly named: boolean;
   /** 0 when no live leader is known. */
   readonly leader: ReplicaId;
   /** The promised ballot, as in `3.1` (counter 3, replica 1). */
@@ -279,7 +277,6 @@ export class PaxosNode {
       phase: this.proposer?.state.phase ?? 'idle',
       votes: this.messageHandler.mayVote(),
       isBootstrapped: this.history.isBootstrapped,
-      named: this.history.listsMember(this.options.identity),
       leader: this.election.leader,
       ballot: formatBallot(this.context.acceptor?.promised ?? ZERO_BALLOT),
       clusterId: latest?.clusterId ?? '',

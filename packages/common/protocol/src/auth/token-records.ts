@@ -188,7 +188,6 @@ export const tokenFields = {
   createdMs: uint('creation'),
 };
 export type Token = Decoded<typeof tokenFields>;
-export const tokenCodec = record('token', tokenFields);
 
 /** How many of the cluster-wide limited resources a token holds. */
 export const resourceCountsCodec = record('held', {

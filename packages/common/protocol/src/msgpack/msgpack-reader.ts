@@ -112,13 +112,6 @@ export class MsgpackReader {
     return new Uint8Array(this.buffer, this.bytes.byteOffset + start, length);
   }
 
-  /** As readBin(), but makes no view. Returns the length. */
-  skipBin(what: string, max: number): number {
-    const length = this.binLength(what, max);
-    this.at += length;
-    return length;
-  }
-
   /** Reads valid UTF-8 of at most `max` bytes. */
   readStr(what: string, max: number): string {
     const start = this.at;

@@ -26,7 +26,6 @@ let slabUsed = 0;
 interface VerifiedRecord {
   readonly commitNumber: number;
   readonly body: Buffer;
-  readonly crc: number;
 }
 
 /** Wraps a copy of `body` in a checksummed envelope. */
@@ -58,11 +57,11 @@ export function addChecksumWithNumber(
 /** @throws StoreError damaged */
 export function verifyChecksum(key: Buffer, record: Buffer): VerifiedRecord {
   if (record.length < BODY_OFFSET) throw damaged(`record ${formatKey(key)} is truncated`);
-  const crc = storedCrc(record);
-  if (crc !== checksum(key, record)) throw damaged(`record ${formatKey(key)} fails its checksum`);
+  if (storedCrc(record) !== checksum(key, record))
+    throw damaged(`record ${formatKey(key)} fails its checksum`);
   const version = record.readUInt8(0);
   if (version !== VERSION) throw damaged(`record ${formatKey(key)} has the unknown format ${version}`);
-  return { commitNumber: readU53(record, COMMIT_NUMBER_OFFSET), body: record.subarray(BODY_OFFSET), crc };
+  return { commitNumber: readU53(record, COMMIT_NUMBER_OFFSET), body: record.subarray(BODY_OFFSET) };
 }
 
 /** The CRC in a record's envelope. */

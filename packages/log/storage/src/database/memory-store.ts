@@ -134,13 +134,6 @@ export class MemoryContent {
     return copy;
   }
 
-  /** Removes everything. */
-  wipe(): void {
-    this.pairs.clear();
-    this.order.length = 0;
-    this.undo.length = 0;
-  }
-
   /** Returns the fault that the next write suffers, or null. A one-time fault is cleared. */
   takeWriteFault(): WriteFault | null {
     const fault = this.writeFault;

@@ -229,7 +229,7 @@ const HEAD = extendedRecord(
   },
 );
 
-const COMMIT = record<CommitRecord>('commitNumber', {
+const COMMIT = record<CommitRecord>('commit record', {
   promised: ballotCodec,
   oldestCommit: uint('oldest commit record'),
   identity: bool('identity'),

@@ -132,7 +132,6 @@ export const OPTION_TABLE = {
 
 export type OptionName = keyof typeof OPTION_TABLE;
 export const OPTION_NAMES = Object.keys(OPTION_TABLE) as OptionName[];
-export type OptionValue<N extends OptionName> = v.InferOutput<(typeof OPTION_TABLE)[N]['schema']>;
 
 /** Whether the option may be given several times. */
 export function isList(name: string): boolean {
