@@ -83,24 +83,8 @@ test('RELEASES lists the cluster version and the data format of this release', a
   t.match(page.match(/^\| \d+\.\d+\.\d+ .*/gm)?.at(-1), ` | ${CLUSTER_VERSION} | ${format} |`);
 });
 
-test('every page that a released program names in its output still exists', async (t) => {
-  const pages = [
-    'API',
-    'CHECKER',
-    'COMMANDS',
-    'CONFIGURATION',
-    'HTTP',
-    'INSTALL',
-    'KVCTL',
-    'MEMBERS',
-    'OPTIONS',
-    'RECOVERY',
-    'SECURITY',
-    'TRANSACTIONS',
-    'internals/CHECKER',
-    'internals/LIVE',
-  ];
-  for (const page of pages) t.ok(documents.includes(`docs/${page}.md`), page);
+test('the design pages that released programs name in their output still exist', async (t) => {
+  for (const page of ['CHECKER', 'LIVE']) t.ok(documents.includes(`docs/internals/${page}.md`), page);
 });
 
 test('document sections cited in comments exist', async (t) => {

@@ -25,11 +25,6 @@ export function listedPages() {
   return Object.values(readContents()).flat().flatMap(below);
 }
 
-/** Whether the file only preserves an address that released programs print. */
-export function isMovedPage(file) {
-  return /^docs\/(?!README\.md)[^/]+\.md$/.test(file);
-}
-
 /** The sections with a table of pages in the README's own folder or below it. */
 function sectionsOf(readme) {
   const toPage = ([, title, target, topic]) => {

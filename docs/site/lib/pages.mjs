@@ -4,7 +4,7 @@
 import fs from 'node:fs';
 import path from 'node:path';
 import { root } from '../../../scripts/lib/run.mjs';
-import { isMovedPage, listedPages } from './contents.mjs';
+import { listedPages } from './contents.mjs';
 
 const { posix } = path;
 
@@ -46,7 +46,7 @@ export function stagePages(directory) {
     .map((name) => `docs/${name}`)
     .filter((file) => file.endsWith('.md') && !file.startsWith('docs/site/'));
   const problems = manual
-    .filter((file) => file !== 'docs/README.md' && !isMovedPage(file) && !listed.has(file))
+    .filter((file) => file !== 'docs/README.md' && !listed.has(file))
     .map((file) => `${file} is missing from the navigation: add it to a table in the nearest README.md`);
   const downloads = [];
   // Iteration over a set also visits the files that are added meanwhile.
@@ -80,8 +80,6 @@ export function stagePages(directory) {
   for (const file of files) {
     if (fs.statSync(path.join(root, file)).isDirectory()) {
       write(pageOf(file), withSiteLinks(`${file}/index.md`, directoryPage(file)));
-    } else if (isMovedPage(file)) {
-      write(pageOf(file), `---\nprev: false\nnext: false\n---\n\n${withSiteLinks(file, read(file))}`);
     } else if (file.endsWith('.md')) {
       write(pageOf(file), withSiteLinks(file, read(file)));
     } else {
