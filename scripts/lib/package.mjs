@@ -73,7 +73,8 @@ export async function stageAll(home) {
   });
   const manifest = {
     name: 'kvd',
-    description: 'A replicated key-value store on Multi-Paxos: replicas, command line, client',
+    description:
+      'A Multi-Paxos replicated log, and a key-value store built on it: replicas, command line, client',
     bin: { kvd: 'bin/kvd', kvctl: 'bin/kvctl' },
     exports: {
       ...entry('.', 'index'),

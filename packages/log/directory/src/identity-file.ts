@@ -1,15 +1,18 @@
 /**
- * Encodes and decodes `identity.json`, which says which replica and cluster a data directory belongs to, and which
- * on-disk format the directory has. The file is written last when the directory is formatted. It has a checksum, so
- * that a flipped bit is not mistaken for another replica's identity.
+ * Encodes and decodes `identity.json`, which says which replica and cluster a data directory belongs to. The file is
+ * written last when the directory is formatted. It has a checksum, so that a flipped bit is not mistaken for another
+ * replica's identity.
+ *
+ * Two numbers tell a release whether it can open the directory. The format tells the store (6 or 7) from kvd/log (1001).
+ * The cluster version (`level`) covers every change of the layout since release 0.2.0.
  *
  * Formats before 6 were never released, and are rejected. But release 0.1.0 relabeled such directories as format 6
- * without rewriting their content. So a directory of format 6 may be an **older directory**, with
+ * without rewriting their content. So a directory of the store may be an **older directory**, with
  *
  * - old versions of keys that are sorted by key alone, not grouped into spans of revisions (version-spans.ts)
- * - large values stored among the state's records (state-store.ts), or no separate values database (file-disk.ts)
- * - command batches, and head (metadata) records of the state and the log, that lack their last fields (wire/batch.ts
- *   in replica, state-records.ts, log-records.ts). In new directories too, the state's head at first names no leader.
+ * - large values stored among the state's records (state-store.ts), or no separate values database (kv-file-disk.ts)
+ * - command batches that name no leader (batch.ts)
+ * - head (metadata) records of the state and the log that lack their last fields (state-records.ts, log-records.ts)
  *
  * The code in those files that reads these older layouts must stay.
  */

@@ -74,7 +74,10 @@ export interface EndedWait extends JobItem {
 export interface CancelRequest {
   /** A structured parent has canceled the job (rule J12). */
   readonly isFinal: boolean;
-  /** Somebody else has asked. Only a retry of this job or of an ancestor by its id undoes that. */
+  /**
+   * A caller other than a structured parent has requested the cancellation. Only a retry of this job or of an ancestor by
+   * its id undoes that.
+   */
   readonly isDirect: boolean;
   /** No attempt was running or had been cut off, so none of the job's unfinished steps has begun. */
   readonly wasIdle: boolean;
