@@ -4,10 +4,13 @@ import { fetchJson } from '../harness/probes.js';
 import type { CommandLine, Sandbox } from '../harness/sandbox.js';
 import { waitFor } from '../harness/wait.js';
 
-export const KVD_LOG: CommandLine = {
+const program = (file: string): CommandLine => ({
   command: process.execPath,
-  args: [fileURLToPath(new URL('./member.js', import.meta.url))],
-};
+  args: [fileURLToPath(new URL(file, import.meta.url))],
+});
+
+export const KVD_LOG = program('./member.js');
+export const FLOOR = program('./floor-member.js');
 
 export interface CounterMember {
   readonly url: string;

@@ -1,4 +1,4 @@
-/** A replicated counter on `kvd/log`, hashicorp/raft and Dragonboat, in alternating rounds (BENCHMARKS.md, "The replicated log"). */
+/** A replicated counter on `kvd/log`, the floor, hashicorp/raft and Dragonboat, in alternating rounds (BENCHMARKS.md, "The replicated log"). */
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { defineBenchmark, integerOption, numberOption } from '../benchmark.js';
@@ -7,7 +7,7 @@ import { missingFromPath } from '../harness/programs.js';
 import { type CommandLine, Sandbox } from '../harness/sandbox.js';
 import { median } from '../harness/statistics.js';
 import { formatNumber, markdownTable } from '../harness/table.js';
-import { KVD_LOG, type Load, runLoad, startCounter } from './counter-cluster.js';
+import { FLOOR, KVD_LOG, type Load, runLoad, startCounter } from './counter-cluster.js';
 
 const LOADS: readonly (Load & { readonly name: string })[] = [
   { name: '100 B, 1 in flight', inFlight: 1, bytes: 100 },
@@ -34,7 +34,10 @@ export const benchmark = defineBenchmark({
 
   async run({ rounds, seconds }, sandbox) {
     console.log(`${formatMachine(describeMachine(sandbox.root))}\n`);
-    const systems = [{ name: 'kvd/log', program: KVD_LOG, rates: [] as number[][] }];
+    const systems = [
+      { name: 'kvd/log', program: KVD_LOG, rates: [] as number[][] },
+      { name: 'the floor', program: FLOOR, rates: [] },
+    ];
     const [problem] = missingFromPath('go', 'golang-go');
     if (problem === undefined) {
       const command = await buildPeers(sandbox);
