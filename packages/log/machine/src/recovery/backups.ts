@@ -101,11 +101,11 @@ export class Backups {
     const { state, log } = this;
     const { isTakingSnapshot } = log.state;
     const { refusal } = log.serving;
-    const head = state.stored?.head;
+    const head = state.snapshots.latest?.head;
     const isStored = head !== undefined && head.slot >= backup.slot && head.index >= backup.index;
     const mayOpen = isStored && refusal === null;
     const isWriting = isTakingSnapshot && !log.slots.hasFailed;
-    const problem = refusal?.message || state.snapshotError || backup.openError;
+    const problem = refusal?.message || state.writer.error || backup.openError;
     const waitingFor = `a snapshot of this replica's state${problem === '' ? '' : ` (${problem})`}`;
     if (!this.check(backup, isWriting || (mayOpen && backup.openError === ''), waitingFor)) return;
     if (mayOpen) this.open(backup);

@@ -3,18 +3,22 @@
  * disks and network partitions.
  */
 import type { Replica } from '@kvd/store-service';
-import type { PeerMesh } from '@kvd/transport';
-import { isLoopback, systemClock } from '@kvd/host';
+import { isLoopback, type ReplicaHost, systemClock } from '@kvd/host';
 import { Chaos, seededRandom } from '../faults/chaos.js';
 import { LinkFaults } from '../faults/link-faults.js';
 import { LocalCluster } from '../faults/local-cluster.js';
 import { SlowLog } from '../faults/slow-log.js';
 import { LocalRoutes } from '../http/routes/console/local-routes.js';
-import type { DaemonContext } from './context.js';
+import type { DaemonContext, Later } from './context.js';
 
 /** Wraps the Paxos log so that a slow disk can be simulated. Returns null outside a local development cluster. */
 export function createSlowLog({ directory, localCluster }: DaemonContext): SlowLog | null {
   return localCluster === '' ? null : new SlowLog(directory.opened.log, systemClock);
+}
+
+/** The gate of the peer mesh. It forbids nothing until /v1/local injects a partition. */
+export function createLinkFaults(later: Later<{ readonly host: ReplicaHost }>): LinkFaults {
+  return new LinkFaults(systemClock, () => later().host.mesh.enforceGate());
 }
 
 /** Chaos makes the replica's acceptor, learner or proposer fail at random. It is off by default. */
@@ -28,7 +32,7 @@ export function createChaos({ options, log }: DaemonContext, replica: Replica): 
 }
 
 interface LocalRoutesDependencies {
-  readonly mesh: PeerMesh;
+  readonly linkFaults: LinkFaults;
   readonly slowLog: SlowLog | null;
   readonly chaos: Chaos;
 }
@@ -36,14 +40,13 @@ interface LocalRoutesDependencies {
 /** Creates the HTTP routes /v1/local, which inject faults. Returns null outside a local development cluster. */
 export function createLocalRoutes(
   { options, localCluster, lifecycle }: DaemonContext,
-  { mesh, slowLog, chaos }: LocalRoutesDependencies,
+  { linkFaults, slowLog, chaos }: LocalRoutesDependencies,
 ): LocalRoutes | null {
   if (slowLog === null) return null;
   return new LocalRoutes({
     replicaId: options.id,
     cluster: new LocalCluster(localCluster, systemClock),
-    mesh,
-    linkFaults: new LinkFaults(mesh, systemClock),
+    linkFaults,
     slowLog,
     chaos,
     // The routes are disabled if other machines can reach this replica.
