@@ -274,8 +274,8 @@ finds(
 finds(
   'a task starts as soon as its replica leads',
   /^leader-task/,
-  inReplica(({ service, log }) =>
-    Object.defineProperty(service?.leaderTerm ?? {}, 'current', {
+  inReplica(({ mode, log }) =>
+    Object.defineProperty(mode.type === 'running' ? mode.leaderTerm : {}, 'current', {
       get: () => log.internals.node.leadingBallot?.counter ?? 0,
     }),
   ),

@@ -4,7 +4,6 @@
  */
 import type { Readable } from 'node:stream';
 import {
-  type Divergence,
   type ForwardedRequest,
   type LogHandle,
   type LogService,
@@ -36,6 +35,7 @@ import { MemberChanges } from './calls/member-changes.js';
 import { SentGroups } from './calls/sent-groups.js';
 import { LogClock } from './log-clock.js';
 import type { Machine } from './machine.js';
+import { type WithoutMachine, withoutMachine } from './machine-mode.js';
 import { MachineService } from './machine-service.js';
 import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
 import { checkRecovered } from './recovery-check.js';
@@ -55,10 +55,8 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   readonly log: ReplicatedLog;
   private readonly handle: LogHandle;
   readonly clock: LogClock;
-  /** Null on a witness, and once the machine has failed or the replica has stopped. */
-  service: MachineService | null;
+  mode: MachineService | WithoutMachine;
   observer: StateObserver | null = null;
-  private reported = { index: 0, migratedVersion: 0, wasRestored: false };
   private readonly leaderTasks: LeaderTasks;
   private readonly memberChanges: MemberChanges;
   private readonly hasLostLog: boolean;
@@ -122,18 +120,21 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     this.handle = this.log.handle;
     this.memberChanges = new MemberChanges(this.handle, ports.steadyMs);
     this.clock = new LogClock(this.log, ports, () => state?.metadata.head.timeMs ?? 0);
-    this.service =
-      state &&
-      new MachineService(
-        this.handle,
-        state,
-        sent,
-        options,
-        ports,
-        this.clock,
-        () => this.log.status().whyNotReady ?? '',
-      );
-    this.leaderTasks = new LeaderTasks(ports, () => this.service?.leaderTerm.current ?? 0);
+    this.mode =
+      state === null
+        ? withoutMachine('witness')
+        : new MachineService({
+            log: this.handle,
+            state,
+            sent,
+            options,
+            ports,
+            clock: this.clock,
+            whyNotReady: () => this.log.status().whyNotReady ?? '',
+            observer: () => this.observer,
+            fail: (error) => this.fail(error),
+          });
+    this.leaderTasks = new LeaderTasks(ports, () => this.mode.term);
   }
 
   private createListeners(): ReplicaListeners {
@@ -167,7 +168,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       handleAsLeader: (pending: MachineRequest) => {
         const { request } = pending;
         if (request.type !== 'mutate') this.handle.requests.confirm(pending);
-        else if (pending.changesSettings || this.service?.versions.holdsCommands === false)
+        else if (pending.changesSettings || !this.mode.holdsCommands)
           this.handle.requests.propose(pending, request.command);
         else this.handle.requests.postpone(pending);
       },
@@ -187,31 +188,21 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       onTick: () => {
         this.clock.tick();
         this.memberChanges.tick();
-        this.service?.tick();
+        this.mode.onTick();
       },
       resumeQueuedWork: () => {
-        this.service?.pump();
+        this.mode.resumeQueuedWork();
         this.leaderTasks.pump();
-        this.reportApplied();
         if (this.waiters.length > 0) this.checkWaiters();
       },
-      onApplied: () => this.service?.submitter.onApplied(),
-      onStateReplaced: () => {
-        this.reported.wasRestored = true;
-        this.service?.submitter.onStateReplaced();
-        this.service?.entries.onRepaired();
-      },
+      onApplied: () => this.mode.onApplied(),
+      onStateReplaced: () => this.mode.onStateReplaced(),
       onStateDistrusted: (_reason, divergence) => {
-        if (divergence !== undefined) this.onDiverged(divergence);
+        if (divergence === undefined || this.state === null) return;
+        this.state.loader.hasDiverged = true;
+        this.mode.onDiverged(divergence);
       },
-      slotUrgency: () => {
-        const isAwaited =
-          this.waiters.length > 0 ||
-          this.observer?.isActive() === true ||
-          this.service?.hasPendingCalls === true ||
-          this.service?.entries.isWaiting === true;
-        return isAwaited ? 'apply' : 'none';
-      },
+      slotUrgency: () => (this.waiters.length > 0 || this.mode.awaitsSlots ? 'apply' : 'none'),
       retainFrom: () =>
         retainBytes > 0 && this.state !== null
           ? this.state.commands.slotOfLast(retainBytes)
@@ -220,51 +211,14 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       onSnapshotWanted: () => {
         if (this.state !== null) this.state.schedule.isWanted = true;
       },
-      scrub: (done) => {
-        if (this.service === null) done(true);
-        else void this.service.scrubber.step().then(done);
-      },
-      onPeerMessage: (from, message: Message) => this.service?.onPeerMessage(from, message),
+      scrub: (done) => this.mode.scrub(done),
+      onPeerMessage: (from, message: Message) => this.mode.onPeerMessage(from, message),
     };
   }
 
   /** Only a leader shows that the cluster still has what it acknowledged. Until then, a restore might destroy that. */
   private get mayHoldOnlyCopy(): boolean {
     return this.hasLostLog && this.state?.isRestoring === true && this.handle.leadership.leader === 0;
-  }
-
-  private reportApplied(): void {
-    const { state, reported } = this;
-    if (state === null || this.service === null || state.isRestoring) return;
-    const { machineIndex: index } = state;
-    const { migratedVersion } = state.driver;
-    if (index === reported.index && migratedVersion === reported.migratedVersion && !reported.wasRestored)
-      return;
-    this.reported = { index, migratedVersion, wasRestored: false };
-    if (this.observer?.isActive() === true) this.observer.onApplied(index);
-  }
-
-  /** The log replaces a state that differs from the majority's. Without a majority, only the operator can choose one. */
-  private onDiverged({ isSplit, index, agreedIndex }: Divergence): void {
-    const where = `between index ${agreedIndex} and index ${index}`;
-    if (this.state !== null) this.state.loader.hasDiverged = true;
-    if (!isSplit) {
-      const reason = `this replica has diverged from the majority ${where}`;
-      this.service?.entries.onDiverged(reason);
-      this.service?.backups.fail(new KvdError('KVD_STATE_DIVERGED', `${reason}; back up another replica`));
-      return;
-    }
-    const causes =
-      this.state?.driver.hasHash === true
-        ? "Either apply() is not deterministic, or the machine's method hash() returns different values for equal states: rename it if it has another purpose. Correct that"
-        : 'Make apply() deterministic';
-    const advice = `${causes}, and open the replicas again. If they still differ, keep copies of all directories, and continue from the replica that you trust with recoverLog()`;
-    this.fail(
-      new KvdError(
-        'KVD_STATE_DIVERGED',
-        `the replicas have diverged ${where}, and no state has a majority. ${advice}`,
-      ),
-    );
   }
 
   /** Starts the log, and replays it. That needs neither ticks nor peers. If it fails, the host must call stop(). */
@@ -348,7 +302,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   }
 
   private requireService(): MachineService {
-    if (this.service !== null) return this.service;
+    if (this.mode.type === 'running') return this.mode;
     throw new KvdError(
       'KVD_BAD_REQUEST',
       'a witness keeps no state; submit, read and back up at another replica',
@@ -362,12 +316,13 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   status(): MachineStatus {
     const status = this.log.status();
     const { id, clusterId, role, reason, leader, ready, catchingUp = '', members } = status;
-    const upgrading = this.service?.versions.pendingUpgrade ?? '';
+    const { mode } = this;
     return {
       id,
       clusterId,
       role,
-      reason: this.closeReason?.message ?? status.whyNotReady ?? (reason || catchingUp || upgrading),
+      reason:
+        this.closeReason?.message ?? status.whyNotReady ?? (reason || catchingUp || mode.pendingUpgrade),
       leader,
       ready: ready && catchingUp === '' && this.failure === null,
       index: this.state?.index ?? 0,
@@ -376,13 +331,13 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       snapshotError: this.state?.writer.error ?? '',
       version: this.state?.version ?? 0,
       idRetentionMs: this.state?.metadata.ids.retentionMs ?? IDEMPOTENCY_TTL_MS,
-      pendingCommands: this.service?.submitter.pendingCommands ?? 0,
+      pendingCommands: mode.pendingCommands,
       members: members.map((member) => ({
         id: member.id,
         address: member.address,
         role: member.role,
         connected: member.connected,
-        version: member.connected ? (this.service?.versions.newestOf(member) ?? null) : null,
+        version: member.connected ? mode.newestVersionOf(member) : null,
         lagCommands: this.ports.lagOf?.(member.id) ?? null,
       })),
     };
@@ -405,7 +360,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       loop.drainAtEndOfTurn();
       return this.until(() => !isGraceful || isDone() || ports.steadyMs() >= deadlineMs);
     };
-    await waitBriefly(() => this.service?.hasPendingCalls !== true || leadership.leader === 0);
+    await waitBriefly(() => !this.mode.hasPendingCalls || leadership.leader === 0);
     this.releaseMachine();
     // The next start recovers all that was applied, even without a quorum.
     const { chosenThrough } = slots;
@@ -425,11 +380,10 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   /** From now on, nothing is applied, read or captured: after a failure, the machine may be half changed. */
   private releaseMachine(): void {
-    for (const call of [...this.memberChanges.calls, ...(this.service?.calls ?? [])])
-      call.giveUp('KVD_CLOSED', this.whyClosed, this.closeReason);
-    this.service?.backups.close(new KvdError('KVD_CLOSED', `${this.whyClosed}; the backup is incomplete`));
-    void this.service?.scrubber.close();
-    this.service = null;
+    const { mode, whyClosed, closeReason } = this;
+    for (const call of this.memberChanges.calls) call.giveUp('KVD_CLOSED', whyClosed, closeReason);
+    if (mode.type === 'running') mode.close(whyClosed, closeReason);
+    this.mode = withoutMachine('released');
     this.leaderTasks.close();
     this.handle.state.stopApplying();
     void this.state?.close();

@@ -1,8 +1,7 @@
-/** The components that work on an application's machine, and the hooks that drive them. A witness has none. */
-import type { LogHandle } from '@kvd/log-core';
-import type { Identity } from '@kvd/paxos';
-import { IDEMPOTENCY_TTL_MS, supports } from '@kvd/protocol/base';
-import type { Call } from './calls/call.js';
+/** The components that work on an application's machine, and the hooks that drive them while it is in use. */
+import type { Divergence, LogHandle } from '@kvd/log-core';
+import type { Identity, Member } from '@kvd/paxos';
+import { IDEMPOTENCY_TTL_MS, KvdError, supports } from '@kvd/protocol/base';
 import { EntryReader } from './calls/entry-reader.js';
 import { OutcomeFinder } from './calls/outcome-finder.js';
 import { Reader } from './calls/reader.js';
@@ -10,7 +9,8 @@ import type { SentGroups } from './calls/sent-groups.js';
 import { Submitter } from './calls/submitter.js';
 import { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
-import type { MachineOptions, MachinePorts } from './ports.js';
+import type { MachineMode } from './machine-mode.js';
+import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
 import { Backups } from './recovery/backups.js';
 import { proposeHere, sendRequest } from './requests.js';
 import { FileScrubber } from './state/file-scrubber.js';
@@ -19,28 +19,38 @@ import { TimerScheduler } from './timer-scheduler.js';
 import { VersionManager } from './version-manager.js';
 import type { Message } from './wire.js';
 
-export class MachineService {
+export interface MachineServiceDependencies {
+  readonly log: LogHandle;
+  readonly state: MachineState;
+  readonly sent: SentGroups;
+  readonly options: MachineOptions;
+  readonly ports: MachinePorts;
+  readonly clock: LogClock;
+  readonly whyNotReady: () => string;
+  readonly observer: () => StateObserver | null;
+  /** Stops the replica. */
+  readonly fail: (error: KvdError) => void;
+}
+
+export class MachineService implements MachineMode {
+  readonly type = 'running';
   readonly submitter: Submitter;
   readonly reader: Reader;
   readonly entries: EntryReader;
   readonly backups: Backups;
-  readonly scrubber: FileScrubber;
-  readonly versions: VersionManager;
   readonly leaderTerm: LeaderTerm;
+  private readonly scrubber: FileScrubber;
+  private readonly versions: VersionManager;
   /** Null unless the machine has nextTimer(). */
-  readonly timers: TimerScheduler | null;
+  private readonly timers: TimerScheduler | null;
   private readonly finder: OutcomeFinder;
   private isProposingRetention = false;
+  /** What the observer was last told. */
+  private reported = { index: 0, migratedVersion: 0, wasRestored: false };
+  private isClosed = false;
 
-  constructor(
-    private readonly log: LogHandle,
-    private readonly state: MachineState,
-    sent: SentGroups,
-    private readonly options: MachineOptions,
-    private readonly ports: MachinePorts,
-    clock: LogClock,
-    whyNotReady: () => string,
-  ) {
+  constructor(private readonly deps: MachineServiceDependencies) {
+    const { log, state, sent, ports, clock, whyNotReady } = deps;
     const leaderTerm = new LeaderTerm(log, state);
     this.leaderTerm = leaderTerm;
     this.finder = new OutcomeFinder(log, state);
@@ -55,26 +65,47 @@ export class MachineService {
       : null;
   }
 
+  get holdsCommands(): boolean {
+    return this.versions.holdsCommands;
+  }
+
   /** Readers of entries are left out, because they wait for as long as the log is open. */
   get hasPendingCalls(): boolean {
-    return this.submitter.pendingCommands > 0 || this.reader.pendingReads > 0;
+    return this.pendingCommands > 0 || this.reader.pendingReads > 0;
   }
 
-  get calls(): readonly Call<unknown>[] {
-    return [...this.submitter.calls, ...this.reader.calls, ...this.finder.calls, ...this.entries.calls];
+  get awaitsSlots(): boolean {
+    return this.hasPendingCalls || this.entries.isWaiting || this.deps.observer()?.isActive() === true;
   }
 
-  pump(): void {
-    const { slots } = this.log;
-    this.state.commands.trim(slots.truncatingThrough, slots.durableChosenThrough);
+  get term(): number {
+    return this.leaderTerm.current;
+  }
+
+  get pendingCommands(): number {
+    return this.submitter.pendingCommands;
+  }
+
+  get pendingUpgrade(): string {
+    return this.versions.pendingUpgrade;
+  }
+
+  newestVersionOf(member: Pick<Member, 'incarnation' | 'role'>): number | null {
+    return this.versions.newestOf(member);
+  }
+
+  resumeQueuedWork(): void {
+    const { log, state } = this.deps;
+    state.commands.trim(log.slots.truncatingThrough, log.slots.durableChosenThrough);
     this.submitter.pump();
     this.reader.pump();
     this.entries.pump();
     this.timers?.pump();
+    this.reportApplied();
   }
 
-  tick(): void {
-    const nowMs = this.ports.steadyMs();
+  onTick(): void {
+    const nowMs = this.deps.ports.steadyMs();
     this.versions.tick();
     this.submitter.tick();
     this.reader.tick();
@@ -85,27 +116,81 @@ export class MachineService {
     this.requestReadIndex();
   }
 
+  onApplied(): void {
+    this.submitter.onApplied();
+  }
+
+  onStateReplaced(): void {
+    this.reported.wasRestored = true;
+    this.submitter.onStateReplaced();
+    this.entries.onRepaired();
+  }
+
+  /** The log replaces a state that differs from the majority's. Without a majority, only the operator can choose one. */
+  onDiverged({ isSplit, index, agreedIndex }: Divergence): void {
+    const where = `between index ${agreedIndex} and index ${index}`;
+    if (!isSplit) {
+      const reason = `this replica has diverged from the majority ${where}`;
+      this.entries.onDiverged(reason);
+      this.backups.fail(new KvdError('KVD_STATE_DIVERGED', `${reason}; back up another replica`));
+      return;
+    }
+    const causes = this.deps.state.driver.hasHash
+      ? "Either apply() is not deterministic, or the machine's method hash() returns different values for equal states: rename it if it has another purpose. Correct that"
+      : 'Make apply() deterministic';
+    const advice = `${causes}, and open the replicas again. If they still differ, keep copies of all directories, and continue from the replica that you trust with recoverLog()`;
+    const message = `the replicas have diverged ${where}, and no state has a majority. ${advice}`;
+    this.deps.fail(new KvdError('KVD_STATE_DIVERGED', message));
+  }
+
+  scrub(done: (isFinished: boolean) => void): void {
+    void this.scrubber.step().then(done);
+  }
+
+  /** Ends all calls that still wait. */
+  close(reason: string, cause: Error | undefined): void {
+    this.isClosed = true;
+    for (const { calls } of [this.submitter, this.reader, this.finder, this.entries])
+      for (const call of calls) call.giveUp('KVD_CLOSED', reason, cause);
+    this.backups.close(new KvdError('KVD_CLOSED', `${reason}; the backup is incomplete`));
+    void this.scrubber.close();
+  }
+
   onPeerMessage(from: Identity, message: Message): void {
     if (message.type === 'version-report') this.versions.onReport(from, message);
     else if (message.type === 'outcome-query') this.finder.onQuery(from.replicaId, message);
     else if (message.type === 'outcome-reply') this.finder.onReply(from.replicaId, message);
   }
 
+  private reportApplied(): void {
+    const { reported } = this;
+    const { state } = this.deps;
+    if (this.isClosed || state.isRestoring) return;
+    const { machineIndex: index } = state;
+    const { migratedVersion } = state.driver;
+    if (index === reported.index && migratedVersion === reported.migratedVersion && !reported.wasRestored)
+      return;
+    this.reported = { index, migratedVersion, wasRestored: false };
+    const observer = this.deps.observer();
+    if (observer?.isActive() === true) observer.onApplied(index);
+  }
+
   /** The retention of ids decides what is applied, so the leader's option takes effect through the log. */
   private proposeIdRetention(): void {
-    const { idRetentionMs: retentionMs = IDEMPOTENCY_TTL_MS } = this.options;
-    if (retentionMs === this.state.metadata.ids.retentionMs || this.isProposingRetention) return;
-    if (this.leaderTerm.current === 0 || !supports(this.log.cluster.version, 'id-retention')) return;
+    const { log, state, options } = this.deps;
+    const { idRetentionMs: retentionMs = IDEMPOTENCY_TTL_MS } = options;
+    if (retentionMs === state.metadata.ids.retentionMs || this.isProposingRetention) return;
+    if (this.leaderTerm.current === 0 || !supports(log.cluster.version, 'id-retention')) return;
     this.isProposingRetention = true;
-    proposeHere(this.log, { type: 'set-id-retention', retentionMs }, () => {
+    proposeHere(log, { type: 'set-id-retention', retentionMs }, () => {
       this.isProposingRetention = false;
     });
   }
 
   /** replay-guard.ts says why. The response waits for this replica's state until its timeout, so that is short. */
   private requestReadIndex(): void {
-    const { log } = this;
-    const { guard } = this.state;
+    const { log, state } = this.deps;
+    const { guard } = state;
     if (guard.readIndex !== 'wanted' || log.leadership.leader === 0) return;
     guard.readIndex = 'requested';
     sendRequest(log, { type: 'read-index', timeoutMs: 2 * log.options.electionTimeoutMs }, (response) => {

@@ -26,10 +26,10 @@ test('a new generation ends the blocks of a snapshot that is being written, but 
   const loading = queue.untilCanceled(blocks());
   await Promise.all([writing.next(), loading.next()]);
   queue.generation += 1;
-  await t.rejects(writing.next(), { kind: 'closed' });
+  await t.rejects(writing.next(), /no longer needed/);
   t.equal((await loading.next()).value, 2);
   queue.isClosed = true;
-  await t.rejects(loading.next(), { kind: 'closed' });
+  await t.rejects(loading.next(), /no longer needed/);
 });
 
 test('a failure of the machine stops the replica, and one of the disk goes to the log', async (t) => {
