@@ -157,7 +157,8 @@ t.test('the log benchmarks report rates, memory and disk space', async (t) => {
   const peers = await run(t, ['log-peers', '--rounds', '1', '--seconds', '0.1'], directory);
   t.equal(peers.code, 0, peers.stderr);
   t.match(peers.stdout, 'hashicorp/raft and Dragonboat are skipped');
-  t.match(peers.stdout, /^\| kvd\/log( \| [1-9][\d,.]*){4} \| [\d,.]+ \|$/m);
+  for (const name of ['kvd/log', 'the floor'])
+    t.match(peers.stdout, new RegExp(`^\\| ${name}( \\| [1-9][\\d,.]*){4} \\| [\\d,.]+ \\|$`, 'm'));
   const growth = await run(t, ['log-growth', '--commands', '1000'], directory);
   t.equal(growth.code, 0, growth.stderr);
   t.match(growth.stdout, /^(\| [\d,.]+ ){4}\|$/m);
