@@ -146,7 +146,9 @@ export class Batcher {
     this.endInFlight(proposed, wasApplied);
     if (!wasApplied) return requestsStillWaiting(proposed);
     for (const [i, pending] of proposed.requests.entries()) {
-      pending?.reply({ type: 'result', result: results[i] });
+      if (pending === null) continue;
+      pending.loggedCommand = null;
+      pending.reply({ type: 'result', result: results[i] });
     }
     return [];
   }

@@ -72,7 +72,7 @@ export abstract class PendingRequest<
   forwardId = 0;
   /** The tick at which the request was last forwarded. */
   sentTick = 0;
-  /** The command as it is written to the log; null until it is queued for a batch. */
+  /** The command as it is written to the log; null until it is queued for a batch, and once that is applied. */
   loggedCommand: Uint8Array | null = null;
   /** How many times the leader did not respond in time. */
   timeouts = 0;

@@ -132,9 +132,15 @@ export class Submitter {
     const commands = { count: encoded.submissions.length, bytes: encoded.bytes };
     const { seenMs } = this;
     const entry = { type, session: this.sent.session, sequence, after, commands, seenMs } as const;
-    const command = encodeAs(encodedGroupCodec, entry);
     group.phase = 'sent';
-    sendRequest(this.log, { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command }, (response) => {
+    const request = {
+      type: 'mutate' as const,
+      timeoutMs: REQUEST_TIMEOUT_MS,
+      command: encodeAs(encodedGroupCodec, entry),
+    };
+    sendRequest(this.log, request, (response) => {
+      // The log keeps an answered request for some ticks. Its bytes would then be freed only by a full collection.
+      request.command = EMPTY_GROUP.bytes;
       group.phase = response.type === 'result' && response.result ? 'chosen' : 'unsent';
     });
   }

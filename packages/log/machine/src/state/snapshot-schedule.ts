@@ -8,6 +8,9 @@
 import type { Value } from '@kvd/paxos';
 
 const LOG_BYTES_MIN = 16 * 1024 * 1024;
+/** Even a small snapshot costs a dozen syncs. So within BURST_MS of the last one, the log must grow by more. */
+const BURST_MS = 1_000;
+const BURST_LOG_BYTES_MIN = 64 * 1024 * 1024;
 const SNAPSHOT_FRACTION = 1 / 4;
 /** What a slot costs in the log besides its commands. */
 const SLOT_OVERHEAD_BYTES = 256;
@@ -29,6 +32,7 @@ export class SnapshotSchedule {
   private logBytes = 0;
   private snapshotBytes = 0;
   private retryAtMs = 0;
+  private burstEndMs = 0;
   /** From 0 up to 1 while the next interval is shortened. It keeps a restarted replica from landing on another's slot. */
   private jitter: number | null = null;
 
@@ -42,7 +46,10 @@ export class SnapshotSchedule {
     if (this.hasFailed) return this.ports.steadyMs() >= this.retryAtMs;
     if (isRequired || this.isWanted) return true;
     const share = this.share;
-    const hasGrown = this.slots >= share * this.slotsMin || this.logBytes >= share * LOG_BYTES_MIN;
+    const hasGrown =
+      this.slots >= share * this.slotsMin ||
+      this.logBytes >= share * BURST_LOG_BYTES_MIN ||
+      (this.logBytes >= share * LOG_BYTES_MIN && this.ports.steadyMs() >= this.burstEndMs);
     return hasGrown && this.logBytes >= share * SNAPSHOT_FRACTION * this.snapshotBytes;
   }
 
@@ -63,6 +70,7 @@ export class SnapshotSchedule {
     this.isWanted = false;
     this.slots = 0;
     this.logBytes = 0;
+    this.burstEndMs = this.ports.steadyMs() + BURST_MS;
     this.jitter = isShared ? this.ports.random() : null;
   }
 
