@@ -24,6 +24,9 @@ export function cancelRequestAfter(
       if (isFinal) return request.isFinal ? request : { ...request, isFinal };
       return request.isDirect ? request : { ...request, isDirect: true };
     }
+    case 'release':
+      // A release lists the steps that it cuts off, and a later worker begins no others before it receives the request.
+      return request === null || request.wasIdle ? request : { ...request, wasIdle: true };
     case 'retry':
       // The place of the request in a history may matter, as when a compensation is repeated.
       if (request === null || !hasHistory || request.hadFailed) return null;

@@ -76,8 +76,13 @@ function isError(applied: Applied): applied is ErrorResult {
 /** False if an attempt is running, or has ended without reaching a suspension. */
 function isIdle(queue: QueueIndex, { id, state }: IndexedJob): boolean {
   if (state === 'running') return false;
+  return state === 'suspended' || queue.suspensionOf(id) !== undefined || !wasCutOff(queue, id);
+}
+
+/** True if an attempt has failed or lost its worker, and so may have left a step unfinished. */
+function wasCutOff(queue: QueueIndex, id: string): boolean {
   const { tries, crashes } = queue.extras.get(id);
-  return state === 'suspended' || queue.suspensionOf(id) !== undefined || (!tries && crashes === null);
+  return Boolean(tries) || crashes !== null;
 }
 
 export class JobEvents {
@@ -178,10 +183,13 @@ export class JobEvents {
       }
       default: {
         const state = this.writeMove(target, queue, job, transition, operation);
+        if (isError(state)) return state;
+        if (operation.type === 'release-job' && !wasCutOff(queue, id))
+          return this.changeRequest(target, queue, { type: 'release' }) ?? state;
         const isRetry = queue.rules.tracksCancelRequests
           ? job.state === 'failed'
           : operation.type === 'retry-job';
-        return (isRetry && !isError(state) && this.changeRequest(target, queue, { type: 'retry' })) || state;
+        return (isRetry && this.changeRequest(target, queue, { type: 'retry' })) || state;
       }
     }
   }

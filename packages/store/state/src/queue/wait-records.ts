@@ -76,7 +76,7 @@ export interface CancelRequest {
   readonly isFinal: boolean;
   /** Somebody else has asked. Only a retry of this job or of an ancestor by its id undoes that. */
   readonly isDirect: boolean;
-  /** No attempt was running or had been cut off, so none of the job's unfinished steps has begun. */
+  /** The job has been idle at or since the request, so an unfinished step can have begun only if a release lists it (rule H4). */
   readonly wasIdle: boolean;
   /** The job had already failed, so no run has received the request. */
   readonly hadFailed: boolean;
@@ -89,6 +89,8 @@ export type CancelEvent =
       readonly isIdle: boolean;
       readonly hasFailed: boolean;
     }
+  /** The job's worker has released it, and no earlier attempt was cut off. */
+  | { readonly type: 'release' }
   | { readonly type: 'retry' }
   /** The job's worker carries out a retry that forgets the request. */
   | { readonly type: 'reopen' };

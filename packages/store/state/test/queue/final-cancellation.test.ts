@@ -80,6 +80,16 @@ test('from cluster version 11 on, a release after a final request skips its dela
   t.equal((await after([step, finalRequest, release, release], TRACKED)).state(), 'delayed');
 });
 
+test('from cluster version 11 on, a release marks the request as idle, unless an attempt has failed', async (t) => {
+  const release = attemptEnd.release(attempt, 60_000);
+  const isIdleAfter = async (operations: TxnOperation[], version?: number): Promise<boolean> =>
+    (await after(operations, version)).wait('p', CANCEL_REQUEST)?.idle === true;
+  t.equal(await isIdleAfter([request], TRACKED), false);
+  t.equal(await isIdleAfter([request, release], TRACKED), true);
+  t.equal(await isIdleAfter([request, failure, op.runNow('q', 'p'), release], TRACKED), false);
+  t.equal(await isIdleAfter([request, release]), false);
+});
+
 test('a worker can remove a request only between a retry and the next request', async (t) => {
   const wait = { queue: 'q', id: 'p', claim: 0, name: CANCEL_REQUEST };
   const reopen: TxnOperation = { type: 'withdraw-wait', wait, signal: null, reopens: true };

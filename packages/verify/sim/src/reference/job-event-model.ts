@@ -145,10 +145,8 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
       const link = parentOf(stored, queue, id);
       const isUnmarked = currentEntry(branch, triesKey) === null && !branch.changed.has(triesKey);
       const isMarked = isTracked && link !== null && link.outcome === undefined && isUnmarked;
-      return (
-        ((state === 'waiting' || state === 'delayed') && isMarked && writeOnce(branch, triesKey, '0')) ||
-        state
-      );
+      if (state !== 'waiting' && state !== 'delayed') return state;
+      return (isMarked && writeOnce(branch, triesKey, '0')) || markRequestIdle(branch, queue, id) || state;
     }
     case 'suspend-job': {
       const { cached, claim } = operation;
@@ -212,15 +210,30 @@ function requestCancel(
   if (state?.name === 'running' && changed.has(`${queue}suspended/${id}`)) return 'KVD_BAD_REQUEST';
   const endMs = eventMsOf(branch, { queue, id });
   const stored = storedView(branch);
-  const wasCutOff =
-    Number(stored.get(`${queue}tries/${id}`)?.value) > 0 || stored.get(`${queue}crashes/${id}`) !== null;
   const hasSuspended = state?.name === 'suspended' || cachedAt(stored, `${queue}resume/${id}`) !== null;
   const flags: Flag[] = isTracked || isFinal ? [asker] : [];
-  if (isTracked && state?.name !== 'running' && (hasSuspended || !wasCutOff)) flags.push('idle');
+  if (isTracked && state?.name !== 'running' && (hasSuspended || !wasCutOff(branch, queue, id)))
+    flags.push('idle');
   if (state?.name === 'failed' && !branch.moved.has(`${queue}job/${id}`)) flags.push('afterFailure');
   const failure = writeOnce(branch, key, requestValueOf(endMs, nextSequenceOf(branch, queue, id), flags));
   if (failure !== null || state?.name !== 'suspended') return failure ?? unchanged;
   return endSuspension(branch, { queue, id, state }) ?? 'waiting';
+}
+
+function wasCutOff(branch: TxnBranchState, queue: string, id: string): boolean {
+  const stored = storedView(branch);
+  return Number(stored.get(`${queue}tries/${id}`)?.value) > 0 || stored.get(`${queue}crashes/${id}`) !== null;
+}
+
+/** Rule H4: what the release of a job does to its request to cancel. */
+function markRequestIdle(branch: TxnBranchState, queue: string, id: string): ErrorCode | null {
+  if (!supports(branch.context.clusterVersion, 'tracked-cancellation') || wasCutOff(branch, queue, id))
+    return null;
+  const request = cancelRequestOf(storedView(branch), queue, id);
+  if (request === null || branch.changed.has(request.key)) return null;
+  const fields = waitFieldsOf(storedView(branch), request.key);
+  const kept = FLAGS.filter((flag) => fields[flag] === true);
+  return kept.includes('idle') ? null : rewriteRequest(branch, request.key, [...kept, 'idle']);
 }
 
 /** Rules J12 and J14: what the retry of a job does to its request to cancel. */

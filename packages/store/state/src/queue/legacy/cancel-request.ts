@@ -15,6 +15,8 @@ export function legacyCancelRequestAfter(
       const isChange = request === null || (event.isFinal && !request.isFinal && !hasHistory);
       return isChange ? { ...ORDINARY, isFinal: event.isFinal } : request;
     }
+    case 'release':
+      return request;
     case 'retry':
       if (request === null || !rules.hasFinalCancellation) return request;
       if (!hasHistory) return null;
