@@ -1,8 +1,9 @@
 /** Which failures a retry or a release of a structured workflow repeats (docs/internals/WORKFLOWS.md, H5). */
-import { type Job, PermanentError, type Queue } from '@kvd/client';
+import { type Job, PermanentError, type Queue, type WorkOptions } from '@kvd/client';
 import t, { type Test } from 'tap';
+import { until } from '../../support/kvd-process.js';
 import { resultOf } from './support/signal-races.js';
-import { newQueue, QUIET, raise, reaches, start } from './support/workflow-cluster.js';
+import { kv, newQueue, QUIET, raise, reaches, start } from './support/workflow-cluster.js';
 
 type Task = (job: Job) => Promise<unknown>;
 
@@ -112,3 +113,84 @@ t.test(
     await t.resolves(resultOf(parents));
   },
 );
+
+/** The job `a` calls a child that charges, and then fails once. `data` returns the data of the call. */
+async function failInChild(t: Test, data: () => unknown) {
+  const effects: string[] = [];
+  const children = serve(t, async (job) => {
+    await job.step('charge', () => effects.push('charge'));
+    await flaky('ship', effects)(job);
+    return job.data;
+  });
+  const parents = await start(t, (job) => job.call('order', children, data()), STRUCTURED);
+  await reaches(parents, 'failed');
+  return { parents, charges: () => effects.filter((effect) => effect === 'charge').length };
+}
+
+for (const hasRecord of [true, false])
+  t.test(
+    `a retry keeps a failed child whose data has changed${hasRecord ? '' : ', also if the worker has left no record'}`,
+    async (t) => {
+      let data = 'old';
+      const { parents, charges } = await failInChild(t, () => data);
+      if (!hasRecord)
+        for (const { key } of await kv.list({ prefix: `kvd/queue/${parents.name}/step/a/` }))
+          await kv.delete(key);
+      data = 'new';
+      await parents.retry('a');
+      t.strictSame([await resultOf(parents), charges()], ['old', 1]);
+    },
+  );
+
+for (const [what, next, expectedCharges] of [
+  ['keeps a failed child whose data has only another order', { rooms: { Ely: 2, York: 1 }, id: 7 }, 1],
+  ['replaces a failed child whose data has changed', { id: 7, rooms: { York: 2, Ely: 1 } }, 2],
+] as const)
+  t.test(`a retry with from ${what}`, async (t) => {
+    let data: unknown = { id: 7, rooms: { York: 1, Ely: 2 } };
+    const { parents, charges } = await failInChild(t, () => data);
+    data = next;
+    await parents.retry('a', { from: 'order' });
+    t.strictSame([await resultOf(parents), charges()], [next, expectedCharges]);
+  });
+
+/** The job `a` fails while its child holds a room. */
+async function failBesideChild(t: Test, options: WorkOptions) {
+  const effects: string[] = [];
+  const children = serve(t, async (job) => {
+    await job.step('reserve', () => effects.push('reserve'));
+    await job
+      .waitFor('confirmed')
+      .catch(() => job.nonCancelable((job) => job.step('release', () => effects.push('release'))));
+  });
+  const pay = flaky('pay', []);
+  const parents = await start(
+    t,
+    (job) => Promise.all([job.call('room', children, null, { id: 'a', keepMs: 0 }), pay(job)]),
+    options,
+  );
+  await reaches(parents, 'failed');
+  await reaches(children, 'suspended');
+  return { parents, children, effects };
+}
+
+t.test('a retry with from is refused until a running child has ended', async (t) => {
+  const { parents, children, effects } = await failBesideChild(t, STRUCTURED);
+  await t.rejects(parents.retry('a', { from: 'pay' }), {
+    code: 'KVD_BAD_REQUEST',
+    message: `child job 'a' of queue '${children.name}' has not ended`,
+  });
+  await children.requestCancel('a');
+  await until(
+    async () => (await parents.get('a'))?.waits?.['room']?.outcome !== undefined,
+    'the end of the child',
+  );
+  await parents.retry('a', { from: 'pay' });
+  await until(async () => effects.length === 3, 'the new child');
+  t.strictSame(effects, ['reserve', 'release', 'reserve']);
+});
+
+t.test('it is not refused for a handler that is not structured', async (t) => {
+  const { parents } = await failBesideChild(t, {});
+  await t.resolves(parents.retry('a', { from: 'pay' }));
+});

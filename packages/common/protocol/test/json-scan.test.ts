@@ -1,7 +1,15 @@
 /** The JSON scanner agrees with the engine's built-in JSON, and has no nesting limit. */
 import fc from 'fast-check';
 import { test } from 'tap';
-import { canonicalJson, jsonDepth, jsonMembers, JsonText, op, parseRecordJson } from '../src/index.js';
+import {
+  canonicalJson,
+  jsonDepth,
+  jsonMembers,
+  JsonText,
+  op,
+  parseRecordJson,
+  sortedJson,
+} from '../src/index.js';
 import { testSeed } from '../../../../test/support/random.js';
 
 const seed = testSeed();
@@ -76,11 +84,19 @@ test(`the scanner accepts and serializes what the engine does (KVD_TEST_SEED=${s
   t.doesNotThrow(() => fc.assert(agrees, { seed, numRuns: 2_000 }));
 });
 
+test('sorting changes the order of members, but not that of items, nor a number', async (t) => {
+  t.equal(
+    sortedJson('{"b":[2,{"y":1,"x":1}],"a":12345678901234567891}'),
+    '{"a":12345678901234567891,"b":[2,{"x":1,"y":1}]}',
+  );
+});
+
 test('a record with 200,000 levels of nesting is parsed', async (t) => {
   const deep = '{"a":'.repeat(100_000) + nested(100_000) + '}'.repeat(100_000);
   const record = `{"deep":${deep},"marks":[1,[2]],"everyMs":5}`;
   t.equal(jsonDepth(record), 200_001);
   t.ok(canonicalJson(record) === record);
+  t.ok(sortedJson(record) === `{"deep":${deep},"everyMs":5,"marks":[1,[2]]}`);
   t.ok(jsonMembers(record).get('deep') === deep);
   t.strictSame(parseRecordJson(record), { deep: { a: {} }, marks: [1, []], everyMs: 5 });
 });

@@ -194,7 +194,12 @@ function drawWithChildren(random: Random, lease: number, pair: Pair): Command {
     const job = { queue: isParent ? 'q' : 'ü', id: random.pick(['a', 'a', 'é']), required: false };
     const attempt = { ...job, claim: 0, byWorker: true };
     const wait = { queue: 'q', id: job.id, claim: 0, name: random.pick(['v', 'v', 'v', 'w']) };
-    const child = op.enqueue('ü', random.pick([1, 1, 2]), { ...options, id: job.id, attemptTimeoutMs: 900 });
+    const data = random.pick([
+      { a: 1, b: 2 },
+      { b: 2, a: 1 },
+      { a: 2, b: 1 },
+    ]);
+    const child = op.enqueue('ü', data, { ...options, id: job.id, attemptTimeoutMs: 900 });
     const reopen = { type: 'withdraw-wait', wait, signal: null, reopens: true } as const;
     const ofParent = [op.enqueue('q', 1, { id: job.id }), op.call(wait, child), op.call(wait, child), reopen];
     const ofAny: TxnOperation[] = [

@@ -154,7 +154,7 @@ export function parseRecordJson(text: string): unknown {
 }
 
 /**
- * An array or an object that canonicalJson() is still reading. `items` and `members` hold the JSON text of the values
+ * An array or an object that rewrite() is still reading. `items` and `members` hold the JSON text of the values
  * read so far, and `name` is the member being read. `members` is a plain object, so that its order is that of
  * JSON.parse(): integer names first.
  */
@@ -164,6 +164,23 @@ type Container =
 
 /** What `JSON.stringify(JSON.parse(text))` returns, at any depth. Null if the text is not JSON. */
 export function canonicalJson(text: string): string | null {
+  return rewrite(text, (scalar) => JSON.stringify(JSON.parse(scalar)), Object.entries);
+}
+
+/** The text with the members of each object sorted by name. Its scalars stay as they are written. Null if the text is not JSON. */
+export function sortedJson(text: string): string | null {
+  return rewrite(
+    text,
+    (scalar) => scalar,
+    (members) => Object.entries(members).sort(([a], [b]) => (a < b ? -1 : 1)),
+  );
+}
+
+function rewrite(
+  text: string,
+  scalarOf: (json: string) => string,
+  entriesOf: (members: Record<string, string>) => [name: string, json: string][],
+): string | null {
   const root: Container = { type: 'array', items: '' };
   const openContainers: Container[] = [root];
   const add = (json: string): void => {
@@ -181,12 +198,10 @@ export function canonicalJson(text: string): string | null {
         if (current.type === 'object') current.name = JSON.parse(text.slice(start, end)) as string;
         return;
       case 'scalar':
-        return add(JSON.stringify(JSON.parse(text.slice(start, end))));
+        return add(scalarOf(text.slice(start, end)));
       case 'close':
         openContainers.pop();
-        add(
-          current.type === 'array' ? `[${current.items}]` : joinJsonMembers(Object.entries(current.members)),
-        );
+        add(current.type === 'array' ? `[${current.items}]` : joinJsonMembers(entriesOf(current.members)));
     }
   });
   return isValid ? root.items : null;

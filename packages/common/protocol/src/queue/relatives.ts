@@ -10,7 +10,7 @@ import {
 } from './event-history.js';
 import { QueueKeys } from './queue-changes.js';
 import { queuePrefix } from './queues.js';
-import { CANCEL_REQUEST, waitKey } from './waits.js';
+import { CANCEL_REQUEST, PARENT_RECORD, waitKey } from './waits.js';
 
 interface JobName {
   readonly queue: string;
@@ -36,6 +36,11 @@ export async function isHeldByAncestor(read: HistoryReader, child: JobName): Pro
     if (request?.endMs !== undefined) return (call?.sinceMs ?? 0) <= request.endMs;
   }
   return false;
+}
+
+/** True if a structured workflow has called a child in this job. */
+export async function isStructuredParent(read: HistoryReader, { queue, id }: JobName): Promise<boolean> {
+  return (await valueOf(read, queuePrefix(queue) + waitKey(id, PARENT_RECORD))) !== '';
 }
 
 /** Returns the history of the child of a wait, or undefined if that child is not failed, may not be read, or has been read before. */

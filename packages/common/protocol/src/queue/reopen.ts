@@ -8,7 +8,7 @@ import { KvdError } from '../errors.js';
 import type { Compare } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
 import { joinJsonMembers } from '../json/json-scan.js';
-import { SIGNAL_NAME_BYTES_MAX } from '../limits.js';
+import { JOB_STEPS_MAX, SIGNAL_NAME_BYTES_MAX } from '../limits.js';
 import { op, type TxnOperation } from '../operations/operations.js';
 import {
   type HistoryReader,
@@ -22,7 +22,7 @@ import {
   typeOfWait,
 } from './event-history.js';
 import type { QueueKeys } from './queue-changes.js';
-import { type ChildReader, isHeldByAncestor, newChildReader } from './relatives.js';
+import { type ChildReader, isHeldByAncestor, isStructuredParent, newChildReader } from './relatives.js';
 import {
   APPLIED_RETRY,
   baseNameOf,
@@ -30,6 +30,7 @@ import {
   NESTED_STEP_SEPARATOR,
   REPETITIONS_STEP,
   repetitionsIn,
+  RETRY_STEP,
   type RetryEvent,
   stepValue,
 } from './step-records.js';
@@ -109,7 +110,8 @@ export interface RetryChoices {
 
 /**
  * Makes the history of a failed job ready for its retry. Returns false if the job is not failed, or is skipped.
- * @throws KvdError KVD_BAD_REQUEST: the job has no outcome named `from`, or it has compensated and `from` is missing
+ * @throws KvdError KVD_BAD_REQUEST: the job has no outcome named `from`, `from` would delete a child, or the job has compensated and
+ *   `from` is missing
  */
 export async function prepareRetry(
   { keys, read, commit }: RetryAccess,
@@ -131,7 +133,11 @@ export async function prepareRetry(
   const retry = pendingRetryOf(history);
   if (from === undefined && retry?.needsFrom === true)
     throw fromRequired(id, retry, await compensatedChildIn(history.waits, newChildReader(read)));
-  const operations = from === undefined ? reopenFailure(job, history) : reopenFrom(job, history, from);
+  const isParent = history.waits.some(({ child }) => child) && (await isStructuredParent(read, job));
+  const operations =
+    from === undefined
+      ? reopenFailure(keys, job, history, isParent)
+      : reopenFrom(job, history, from, isParent);
   for (const success of inTransactions(operations))
     if (!(await commit({ compares: [isUnchanged], success, failure: [] }))) return false;
   return true;
@@ -178,10 +184,33 @@ async function compensatedChildIn(
 }
 
 /** If the worker has said what to reopen, the next one does it. Otherwise, reopens the failures that nothing has followed. */
-function reopenFailure(job: ReopenedJob, history: StoredHistory): TxnOperation[] {
+function reopenFailure(
+  keys: QueueKeys,
+  job: ReopenedJob,
+  history: StoredHistory,
+  isParent: boolean,
+): TxnOperation[] {
   if (pendingRetryOf(history) !== undefined) return [];
-  const { steps, waits } = trailingFailuresOf(history);
-  return forget(job, history, steps, waits);
+  const failures = trailingFailuresOf(history);
+  const number = Number(history.steps.at(-1)?.key?.slice(keys.steps(job.id).length) ?? 0) + 1;
+  // Rule J17: the call of a structured parent keeps its child if the next worker reopens it.
+  if (isParent && failures.waits.length > 0 && number <= JOB_STEPS_MAX) {
+    const record = stepValue({ name: RETRY_STEP, result: 'null', event: retryEventFor(failures) });
+    return [op.put(keys.step(job.id, number), record)];
+  }
+  return forget(job, history, failures.steps, failures.waits);
+}
+
+/** The event that has the next worker reopen these failures. */
+export function retryEventFor({ steps, waits }: StoredHistory): RetryEvent {
+  return {
+    type: 'retry',
+    steps: steps.map((step) => callEventOf(step)?.call ?? step.name),
+    waits: waits.map(({ name }) => name),
+    reactions: [],
+    needsFrom: false,
+    isApplied: false,
+  };
 }
 
 /** The failed steps and children that nothing has followed. */
@@ -221,7 +250,12 @@ function fromRequired(id: string, { reactions }: RetryEvent, child: StoredWait['
 }
 
 /** Forgets an outcome and all later ones, and the pending waits. An earlier request to cancel stays, so that a compensation can be repeated. */
-function reopenFrom(job: ReopenedJob, history: StoredHistory, from: string): TxnOperation[] {
+function reopenFrom(
+  job: ReopenedJob,
+  history: StoredHistory,
+  from: string,
+  isParent: boolean,
+): TxnOperation[] {
   const first = listEvents(history).find(({ name }) => name === from)?.entry;
   if (first === undefined)
     throw new KvdError('KVD_BAD_REQUEST', `the history of job '${job.id}' has no outcome named '${from}'`);
@@ -229,6 +263,14 @@ function reopenFrom(job: ReopenedJob, history: StoredHistory, from: string): Txn
     throw new KvdError(
       'KVD_BAD_REQUEST',
       `step '${from}' was stored by release 0.4.0, and cannot be reopened`,
+    );
+  const unfinished = history.waits.find(({ child, outcome }) => child && outcome === undefined)?.child;
+  // A child whose wait is forgotten is deleted (rule J5).
+  if (isParent && unfinished !== undefined)
+    throw new KvdError(
+      'KVD_BAD_REQUEST',
+      `child job '${unfinished.id}' of queue '${unfinished.queue}' has not ended, and 'from' would delete it without its compensation. ` +
+        `Nothing was done. Retry job '${job.id}' when its children have ended. To end one, ask it to cancel, or delete it if it has nothing to undo`,
     );
   const entries = orderedEntries(history);
   const kept = new Set(

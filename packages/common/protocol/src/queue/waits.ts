@@ -47,6 +47,8 @@ export interface WaitRecord {
   readonly cause?: string;
   /** Set if a retry has reopened this call, so that repeating it runs the child again. */
   readonly reopened?: true;
+  /** @internal Set on a reopened call that continues with its child, whatever data and id it is repeated with. */
+  readonly keepsChild?: true;
   /** Set on a request to cancel that comes from a structured parent, and so also ends the job's attempts. */
   readonly final?: true;
   /** Set on a request to cancel that comes from anybody else, until the job is retried. */

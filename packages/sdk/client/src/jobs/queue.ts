@@ -152,7 +152,8 @@ export interface RetryOptions extends MutationOptions {
    * - A step that had succeeded runs again with a new `idempotencyKey`. A transaction commits again, and a child that was done is added again.
    * - Later signals are received again. If the outcome is that of a `waitFor()`, the job waits for a new signal there.
    * - A canceled job stays canceled, unless the outcome is `kvd:cancel` or an earlier one.
-   * - A child that has compensated needs a `from` of its own.
+   * - A child that has failed is retried, or replaced if it is now called with other data. If it has compensated, it needs a `from` of its own.
+   * - A structured workflow is refused while one of its children has not ended. In any other job, such a child is deleted.
    */
   readonly from?: string | undefined;
 }
@@ -643,8 +644,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * that its failure has canceled. Completed steps stay completed. With `from`, the job goes further back. A job that was
    * canceled goes on as if it had not been, unless it has compensated.
    *
-   * @throws KvdError KVD_NOT_FOUND: no failed job has this id. KVD_BAD_REQUEST: its history has no outcome named `from`, or
-   *   it is a workflow that has compensated, and `from` is missing. KVD_LEVEL_TOO_LOW: `from` requires cluster version 8
+   * @throws KvdError KVD_NOT_FOUND: no failed job has this id. KVD_BAD_REQUEST: its history has no outcome named `from`, `from` would delete
+   *   the child of a structured workflow, or it is a workflow that has compensated, and `from` is missing. KVD_LEVEL_TOO_LOW: `from` requires cluster version 8
    */
   async retry(id: string, options: RetryOptions = {}): Promise<void> {
     const { from, ...mutationOptions } = checkObject('options', options);

@@ -12,6 +12,7 @@ import {
   jsonMembers,
   type NamedOptions,
   namedOptionsIn,
+  sortedJson,
   type TraceContext,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
@@ -129,4 +130,16 @@ const DECIMAL = /^\d{1,16}(?:\.\d{1,16})?$/;
 
 function numberOf(json: string): number | undefined {
   return DECIMAL.test(json) ? Number(json) : undefined;
+}
+
+/** True if the record has this data. With `ignoresOrder`, the members of its objects may be in another order. */
+export function hasData(record: Buffer, data: Uint8Array, ignoresOrder: boolean): boolean {
+  const [before, after] = ['{"data":', ',"'];
+  // Another order has the same length, so the work is bounded by the size of the operation.
+  const stored = record.subarray(before.length, before.length + data.length);
+  const head = surround(before, stored, after);
+  if (!record.subarray(0, head.length).equals(head)) return false;
+  if (stored.equals(data)) return true;
+  const sorted = ignoresOrder ? sortedJson(stored.toString()) : null;
+  return sorted !== null && sorted === sortedJson(asBuffer(data).toString());
 }

@@ -30,11 +30,12 @@ import {
 import { cancelRequestAfter } from './cancel-request.js';
 import type { KeyChange } from './job-changes.js';
 import type { JobEvents } from './job-events.js';
-import { surround } from './job-record.js';
+import { hasData } from './job-record.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, toKeyString } from './queue-keys.js';
 import { asNonNegativeInteger } from './records.js';
 import {
+  type EndedWait,
   type JobRef,
   type ParentLink,
   parseWithdrawnWait,
@@ -154,7 +155,7 @@ export class WaitOperations {
       former?.child?.queue === toKeyString(operation.queue) &&
       former.child.id === toKeyString(operation.id);
     const enqueued =
-      this.adoptChild(parent, operation, former?.child, endedLink) ??
+      this.adoptChild(parent, operation, former, endedLink) ??
       this.adder.enqueue(operation, holdsId || this.isIdOnlyRetained(operation));
     if (enqueued.type === 'error') return enqueued;
 
@@ -183,24 +184,31 @@ export class WaitOperations {
   /**
    * If a retry has reopened this call, and its child still exists with the same data, the call continues with that child.
    * A child that has failed is retried, and keeps its steps. Returns null if a new child is needed.
+   *
+   * Rule J17: only a retry with `from` lets other data replace the failed child of a structured parent.
+   * Why: a new child repeats the steps of the old one under new keys. Without `from`, the results that preceded the call stand.
    */
   private adoptChild(
     parent: Target,
     operation: CallJob,
-    child: JobRef | null | undefined,
+    former: EndedWait | undefined,
     endedLink: ParentLink | undefined,
   ): ReturnType<JobAdder['enqueue']> | null {
+    const child = former?.child;
     // The success of a call is reopened only in order to repeat it.
     if (child?.queue !== toKeyString(operation.queue) || endedLink?.outcome === 'done') return null;
     const id = fromKeyString(child.id);
     const target = this.jobs.targetOf(operation.queue, id);
-    const head = surround('{"data":', operation.data, ',"');
+    const isRetained = endedLink !== undefined;
+    const isSameCall = (record: Buffer | null): boolean =>
+      record !== null &&
+      ((isRetained && former?.keepsChild === true) ||
+        ((operation.id === '' || operation.id === id) && hasData(record, operation.data, isRetained)));
     const isSame =
-      (operation.id === '' || operation.id === id) &&
       target.jobKey !== parent.jobKey &&
       !this.branch.hasChanged(target.jobKey) &&
       !this.branch.isDeletedByRange(target.jobKey) &&
-      this.storedValueOf(target.jobKey)?.subarray(0, head.length).equals(head) === true;
+      isSameCall(this.storedValueOf(target.jobKey));
     const job = target.queue?.findJob(child.id);
     if (!isSame || job === undefined || target.queue?.waits.linkOf(child.id) !== endedLink) return null;
     const adopted = { type: 'enqueued', id, added: true } as const;
@@ -289,11 +297,12 @@ export class WaitOperations {
     if (ended === undefined) this.jobs.inBranch(target).withdrawnWaits += 1;
     const times = reopens ? null : timesIn(fields);
     let change: KeyChange = [key, times && withdrawnWaitValue(times)];
-    if (
-      ended?.child &&
-      (ended.childOutcome === 'failed' || links.endedLinkOf(target.queue as QueueIndex, ended))
-    )
-      change = [key, reopenedWaitValue(ended.child, this.jobs.eventMs(target))];
+    const link = ended && links.endedLinkOf(target.queue as QueueIndex, ended);
+    // Rule J17: `from` is carried out while the job is failed, and any other retry by its next worker, which does not undo a `from`.
+    const isByFrom = isFailed || (ended?.isReopened === true && !ended.keepsChild);
+    const keepsChild = link?.outcome === 'failed' && !isByFrom;
+    if (ended?.child && (ended.childOutcome === 'failed' || link))
+      change = [key, reopenedWaitValue(ended.child, this.jobs.eventMs(target), keepsChild)];
     const hasSignal = signal !== null && ended !== undefined && fields['outcome'] === 'signal';
     return (
       this.jobs.write(target, [change]) ??

@@ -60,6 +60,8 @@ export interface EndedWait extends JobItem {
   readonly sequence: number;
   /** True for a failed call that a retry has reopened. */
   readonly isReopened: boolean;
+  /** True if that retry had no `from` (rule J17). */
+  readonly keepsChild: boolean;
   /** Null unless it is a request to cancel. */
   readonly request: CancelRequest | null;
   /** True if its child has failed after a direct request to cancel, to itself or to a descendant. */
@@ -148,6 +150,7 @@ export function parseWait(
       endMs: asNonNegativeInteger(ended['endMs']) ?? 0,
       sequence: Math.min(asNonNegativeInteger(ended['sequence']) ?? 0, SEQUENCE_MAX),
       isReopened: ended['reopened'] === true,
+      keepsChild: ended['keepsChild'] === true,
       request: name === CANCEL_REQUEST ? cancelRequestIn(ended) : null,
       isCanceledByClient: ended['canceledBy'] === 'client',
       childOutcome,
@@ -273,9 +276,17 @@ export function cancelRequestValue(
 }
 
 /** The record of a call that a retry has reopened. It keeps only what leads to the child. */
-export function reopenedWaitValue(child: JobRef, endMs: number): Buffer {
+export function reopenedWaitValue(child: JobRef, endMs: number, keepsChild: boolean): Buffer {
   const fields = fieldsOf({ sinceMs: endMs, untilMs: null, signal: null, child });
-  return Buffer.from(JSON.stringify({ endMs, outcome: 'failed', reopened: true, ...fields }));
+  return Buffer.from(
+    JSON.stringify({
+      endMs,
+      outcome: 'failed',
+      reopened: true,
+      ...(keepsChild && { keepsChild }),
+      ...fields,
+    }),
+  );
 }
 
 function fieldsOf({ sinceMs, untilMs, signal, child }: WaitCondition): object {

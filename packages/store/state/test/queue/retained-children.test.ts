@@ -8,13 +8,15 @@ const HOUR_MS = 3_600_000;
 const CALL_RECORD = 'kvd/queue/q/wait/p/kvd:calls/children';
 const attemptOf = (queue: string, id: string) => ({ queue, id, claim: 0, required: true, byWorker: true });
 const [parent, child] = [attemptOf('q', 'p'), attemptOf('children', 'c')];
-const callWith = (data: number): TxnOperation =>
+const callWith = (data: unknown): TxnOperation =>
   op.call(waitOf('p', 'w'), op.enqueue('children', data, { id: 'c', keepFailedMs: 1_000, keepMs: 1_000 }));
 const reopen: TxnOperation = { type: 'withdraw-wait', wait: waitOf('p', 'w'), signal: null, reopens: true };
 const fails = attemptEnd.fail(child, 'down', true);
 const completes = attemptEnd.complete(child, '"booked"');
 const completion = attemptEnd.complete(parent, '1');
 const retry = op.retry('children', 'c');
+/** What a retry with `from` does. */
+const goesBack = [attemptEnd.fail(parent, 'down', true), reopen, op.retry('q', 'p')];
 
 async function after(operations: readonly TxnOperation[], version = versionOf('retained-children')) {
   const queues = await startQueues(10, version);
@@ -62,7 +64,7 @@ const callOther = op.call(waitOf('p', 'w'), op.enqueue('children', 2, { id: 'oth
 for (const [how, isCanceled, ends] of [
   ['is deleted', true, [op.cancel('q', 'p')]],
   ['is canceled and completes', true, [op.requestCancel('q', 'p'), completion]],
-  ['replaces it', true, [reopen, callOther]],
+  ['replaces it', true, [...goesBack, callOther]],
   ['completes without repeating the call', true, [reopen, completion]],
   ['completes', false, [completion]],
   ['completes without a result', false, [attemptEnd.complete(parent, '')]],
@@ -100,11 +102,26 @@ test('a repeated call replaces its own child once that has ended, but no other j
     const { child, wait } = await after(operations);
     return wait('p', 'w')?.outcome ?? text(child()?.record ?? new Uint8Array()).slice(0, 9);
   };
-  t.equal(await dataAfter(fails, reopen, callWith(2)), '{"data":2');
+  t.equal(await dataAfter(fails, ...goesBack, callWith(2)), '{"data":2');
   t.equal(await dataAfter(completes, reopen, callWith(1)), '{"data":1');
-  t.equal(await dataAfter(fails, retry, reopen, callWith(2)), 'duplicate');
+  t.equal(await dataAfter(fails, retry, ...goesBack, callWith(2)), 'duplicate');
   const stranger = [op.cancel('children', 'c'), op.enqueue('children', 3, { id: 'c' }), fails];
   t.equal(await dataAfter(fails, ...stranger, reopen, callWith(2)), 'duplicate');
+});
+
+test('a call that a worker has reopened keeps its child, whatever its data and id, also after a restart', async (t) => {
+  for (const call of [callWith(2), callOther]) {
+    const { cluster, commit, wait, child } = await after([fails, reopen]);
+    await cluster.reload();
+    await commit(call);
+    t.match([wait('p', 'w')?.child, child()?.state], [{ id: 'c' }, 'running']);
+    t.match(text(child()?.record ?? new Uint8Array()), '{"data":1');
+  }
+});
+
+test('at cluster version 10, other data needs a new child', async (t) => {
+  const { wait } = await after([fails, reopen, callOther], versionOf('final-cancellation'));
+  t.match(wait('p', 'w')?.child, { id: 'other' });
 });
 
 test('a later call of the parent takes the id of its failed child once keepFailedMs has passed', async (t) => {

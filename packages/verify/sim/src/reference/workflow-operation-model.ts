@@ -3,6 +3,7 @@
  * (WORKFLOWS.md). They only write keys. wait-model.ts adds what follows from them. The limits on the number and the size of
  * waits and signals are not modeled.
  */
+import { isDeepStrictEqual } from 'node:util';
 import {
   CANCEL_REQUEST,
   supports,
@@ -175,8 +176,8 @@ function isBlockedByAncestors(branch: TxnBranchState, { wait, queue: childQueue,
 }
 
 /**
- * A reopened call continues with its former child, if that has the same queue, id and data, and no other parent. A child that
- * has failed is retried. Returns null if the call needs a new child.
+ * A reopened call continues with its former child, if that has the same queue, id and data, or is kept, and has no other parent.
+ * A child that has failed is retried. Returns null if the call needs a new child.
  */
 function formerChildOf(
   branch: TxnBranchState,
@@ -184,17 +185,19 @@ function formerChildOf(
   operation: CallJob,
 ): EnqueueDone | ErrorCode | null {
   const stored = storedView(branch);
-  const { outcome, child: childField } = waitFieldsOf(stored, waitKey);
+  const { outcome, keepsChild, child: childField } = waitFieldsOf(stored, waitKey);
   const former =
     waitAt(stored, waitKey) !== null && CHILD_OUTCOMES.includes(outcome) ? jobIn(childField) : null;
   if (former === null || former.queue !== utf8(operation.queue)) return null;
   const child = { queue: operation.queue, id: Buffer.from(former.id, 'latin1').toString() };
   const { queue, id, jobKey } = jobKeysOf(child);
-  const isSame =
-    ['', child.id].includes(operation.id) &&
-    !branch.changed.has(jobKey) &&
-    stored.get(jobKey)?.value.startsWith(`{"data":${text(operation.data)},"`);
   const isOwn = formerChildAt(stored, waitKey)?.link.outcome === 'failed';
+  const record = branch.changed.has(jobKey) ? undefined : stored.get(jobKey)?.value;
+  const data = text(operation.data);
+  const hasData = record?.startsWith(`{"data":${data},"`) || (isOwn && hasReorderedData(record ?? '', data));
+  // Rule J17.
+  const isKept = isOwn && keepsChild === true && record !== undefined;
+  const isSame = isKept || (['', child.id].includes(operation.id) && hasData);
   const isFree =
     jobKey !== jobKeysOf(operation.wait).jobKey && (isOwn || parentOf(stored, queue, id) === null);
   if (!isSame || !isFree || (stateOf(stored, queue, id) ?? memberOf(stored, queue, id)) === null) return null;
@@ -204,6 +207,15 @@ function formerChildOf(
     return { type: 'enqueued', id: child.id, added: true };
   const retried = applyJobEvent(branch, { type: 'retry-job', ...child, required: false });
   return typeof retried === 'string' ? retried : { type: 'enqueued', id: child.id, added: true };
+}
+
+function hasReorderedData(record: string, data: string): boolean {
+  const [, stored = ''] = new RegExp(`^\\{"data":(.{${data.length}}),"`, 's').exec(record) ?? [];
+  try {
+    return isDeepStrictEqual(JSON.parse(stored), JSON.parse(data));
+  } catch {
+    return false;
+  }
 }
 
 /** Rule H3. Only a retry takes back a wait for a child. */
@@ -233,8 +245,11 @@ export function withdrawWait(
 
   const eventMs = eventMsOf(branch, job);
   const child = outcome === 'failed' || formerChildAt(stored, key) !== null ? jobIn(fields['child']) : null;
+  const isByFrom = isFailed || (fields['reopened'] === true && fields['keepsChild'] !== true);
+  const kept = !isByFrom && formerChildAt(stored, key)?.link.outcome === 'failed' && { keepsChild: true };
   let rest: object | null = null;
-  if (child !== null) rest = { endMs: eventMs, outcome: 'failed', reopened: true, sinceMs: eventMs, child };
+  if (child !== null)
+    rest = { endMs: eventMs, outcome: 'failed', reopened: true, ...kept, sinceMs: eventMs, child };
   else if (!reopens && isCount(sinceMs))
     rest = { withdrawn: { sinceMs, ...(isCount(untilMs) && { untilMs }) } };
   return (

@@ -3,7 +3,6 @@ import type { HttpResponse } from '@kvd/host';
 import {
   applyRetry,
   type AttemptReference,
-  callEventOf,
   historyJson,
   type HistoryReader,
   isStepResult,
@@ -17,7 +16,7 @@ import {
   readHistory,
   recordStepOperation,
   RETRY_STEP,
-  type RetryEvent,
+  retryEventFor,
   type ScanRequest,
   stepsInNotes,
   type StoredHistory,
@@ -122,14 +121,7 @@ export async function storeRetryRecord(
   const history = await readHistory(historyReader(queue), queue.keys, job.id);
   const { steps, waits } = trailingFailuresOf(history);
   if (steps.length + waits.length === 0 || pendingRetryOf(history) !== undefined) return;
-  const event: RetryEvent = {
-    type: 'retry',
-    steps: steps.map((step) => callEventOf(step)?.call ?? step.name),
-    waits: waits.map(({ name }) => name),
-    reactions: [],
-    needsFrom: false,
-    isApplied: false,
-  };
+  const event = retryEventFor({ steps, waits });
   const record = { name: RETRY_STEP, result: 'null', event: JSON.stringify(event) };
   const success = [recordStepOperation(attempt, record, { replaces: true })];
   await queue.transact({ compares: [], success, failure: [] }).catch((error: unknown) => {
