@@ -55,9 +55,8 @@ export class CallIds {
   private hasParentRecord = false;
   /** The records that have changed, by name. */
   private readonly unsaved = new Map<string, Entry[]>();
-  /** The entries that have never been sent, each with the record that has it, and those that are withheld. */
-  private readonly unsent = new Map<Call, readonly [entry: Entry, record: Entry[]]>();
-  private readonly withheld = new Map<Call, Entry>();
+  /** The entries that no record has yet. */
+  private readonly newEntries = new Map<Call, Entry>();
 
   /** Takes every withdrawn wait of the history, and keeps the call records. A client can store any bytes there. */
   addRecord(name: string, record: string): void {
@@ -100,8 +99,11 @@ export class CallIds {
       call.hasNewId = needsEntry;
       const isFree = !this.isTaken(`${kind} ${proposed}`);
       number = isFree ? Number(proposed.slice(call.name.length + 1) || 1) : this.unusedNumber(call.name);
-      if (needsEntry || !isFree)
-        this.addEntry(call, [identity, number, hashOf(`${kind} ${idOf(call.name, number)}`)]);
+      if (needsEntry || !isFree) {
+        const hash = hashOf(`${kind} ${idOf(call.name, number)}`);
+        this.newEntries.set(call, [identity, number, hash]);
+        this.owned.add(hash);
+      }
     }
     const id = idOf(call.name, number);
     this.given.add(`${kind} ${id}`);
@@ -122,41 +124,26 @@ export class CallIds {
     return number;
   }
 
-  /** Keeps back the entry of a step that is canceled before it begins. After a crash, the entry would suggest that it may have run. */
-  withhold(call: Call): void {
-    const [entry, record] = this.unsent.get(call) ?? [];
-    if (entry === undefined) return;
-    record?.splice(record.indexOf(entry), 1);
-    this.withheld.set(call, entry);
-  }
-
-  /** The outcome of the call is about to be stored. */
-  restore(call: Call): void {
-    const entry = this.withheld.get(call);
-    if (entry !== undefined) this.addEntry(call, entry);
-  }
-
-  private addEntry(call: Call, entry: Entry): void {
-    if (this.lastRecord.entries.length >= ENTRIES_PER_RECORD)
-      this.lastRecord = { number: this.lastRecord.number + 1, entries: [] };
-    this.lastRecord.entries.push(entry);
-    this.unsent.set(call, [entry, this.lastRecord.entries]);
-    this.owned.add(entry[2]);
-    this.touch();
-  }
-
   /** Has the last record stored, even if it is empty. */
   touch(): void {
     this.unsaved.set(CALL_RECORD_PREFIX + this.lastRecord.number, this.lastRecord.entries);
   }
 
-  get unsavedCount(): number {
+  /** Adds the new entries to the records. Returns how many records are unsaved. */
+  updateRecords(): number {
+    for (const [call, entry] of this.newEntries) {
+      if (call.withholdsId) continue;
+      if (this.lastRecord.entries.length >= ENTRIES_PER_RECORD)
+        this.lastRecord = { number: this.lastRecord.number + 1, entries: [] };
+      this.lastRecord.entries.push(entry);
+      this.newEntries.delete(call);
+      this.touch();
+    }
     return this.unsaved.size;
   }
 
   /** Returns up to `max` changed records, and what to call when they are stored. A call may change one of them meanwhile. */
   changes(max: number): { readonly records: readonly [name: string, value: string][]; onSaved(): void } {
-    this.unsent.clear();
     const taken = [...this.unsaved]
       .slice(0, max)
       .map(([name, calls]) => ({ name, calls, length: calls.length }));

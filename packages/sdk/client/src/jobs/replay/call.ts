@@ -84,6 +84,8 @@ export abstract class Call {
   isReplayed = false;
   /** True if its id was to be stored before it has any effect, and no earlier run has done so (rule H13). */
   hasNewId = false;
+  /** True for a step that is canceled before it begins, until its error is stored. After a crash, its id would suggest that it has run. */
+  withholdsId = false;
   /** That of the job object on which it was made. */
   scope: JobScope | undefined;
   /** Set if its branch was canceled before it settled. */

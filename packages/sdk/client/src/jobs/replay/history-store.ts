@@ -258,7 +258,7 @@ export class HistoryStore {
   async withCallRecords(operations: readonly TxnOperation[], commit: Commit): Promise<number> {
     const room =
       operations.length + CALL_RECORDS_PER_COMMIT <= TXN_OPERATIONS_MAX ? CALL_RECORDS_PER_COMMIT : 0;
-    while (this.ids.unsavedCount > room)
+    while (this.ids.updateRecords() > room)
       await this.commitCallRecords([], (puts) => this.dispatch().commit(puts));
     return this.commitCallRecords(operations, commit);
   }

@@ -299,6 +299,7 @@ export class Steps {
   /** A running function is asked to stop, but its outcome counts, so that the handler knows what to compensate. */
   cancel(call: StepCall, error: KvdError): void {
     call.cancellation = error;
+    call.withholdsId = !call.isReplayed && !call.mayHaveRun;
     call.running?.abort(error);
     if (this.backingOff.delete(call.backoff)) this.due.push(call);
   }
@@ -323,6 +324,7 @@ export class Steps {
   /** These errors start the compensation, so they are stored after the outcomes of the other canceled steps (rule H4). */
   recordInterrupted(calls: Iterable<StepCall>): void {
     for (const call of calls) {
+      call.withholdsId = false;
       this.recordFailure(call, this.interrupted.get(call));
       this.interrupted.delete(call);
     }

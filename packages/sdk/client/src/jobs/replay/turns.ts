@@ -352,7 +352,7 @@ export class Turns {
     if (batch.writes.length > 0) return this.commit(dispatch, batch);
     if (this.phase !== 'running' || !writes.isEmpty) return this.schedule();
     // Rule H13: a replay of a released worker's history may have had nothing else to store, and a retry is about to change that history.
-    if (handlerEnd === 'threw' && this.context.ids.unsavedCount > 0) return this.saveCallRecords(dispatch);
+    if (handlerEnd === 'threw' && this.context.ids.updateRecords() > 0) return this.saveCallRecords(dispatch);
 
     for (const resolve of this.idleWaiters.splice(0)) resolve();
     if (isHandingOver && !steps.isRunning) this.host.onEnd('handed-over');
@@ -361,7 +361,7 @@ export class Turns {
 
   /** Rule H13: a step that starts shows its idempotency key to other systems. */
   mustSaveIdsFirst(): boolean {
-    return this.context.ids.unsavedCount > 0;
+    return this.context.ids.updateRecords() > 0;
   }
 
   /** After an error there is no limit, because the next attempt would repeat a step that is still running. */

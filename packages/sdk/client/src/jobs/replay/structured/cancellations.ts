@@ -128,14 +128,11 @@ export class Cancellations {
    * the names of the waits whose children have to be asked.
    */
   interrupt(): Set<string> {
-    const { steps, waits, ids } = this.context;
+    const { steps, waits } = this.context;
     const children = new Set<string>();
     for (const call of this.uninterrupted.splice(0)) {
       const { error } = this.byCall.get(call) as Cancellation;
-      if (call instanceof StepCall && call.isCancelable) {
-        steps.cancel(call, error);
-        if (!call.isReplayed && !call.mayHaveRun) ids.withhold(call);
-      }
+      if (call instanceof StepCall && call.isCancelable) steps.cancel(call, error);
       if (!(call instanceof WaitCall)) continue;
       if (!call.isAddedChild) {
         this.hold(call);
@@ -151,9 +148,7 @@ export class Cancellations {
     if (steps.interrupted.size === 0) return;
     for (const cancellation of new Set([...steps.interrupted.keys()].map((call) => this.byCall.get(call)))) {
       const calls = [...(cancellation?.steps ?? [])];
-      if (!calls.every((call) => steps.interrupted.has(call))) continue;
-      for (const call of calls) this.context.ids.restore(call);
-      steps.recordInterrupted(calls);
+      if (calls.every((call) => steps.interrupted.has(call))) steps.recordInterrupted(calls);
     }
   }
 
