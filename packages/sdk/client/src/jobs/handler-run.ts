@@ -196,7 +196,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   private endHandler(settlement: Settlement): void {
     this.settlement = settlement;
     if (this.current === undefined || this.hasEndedItself) this.conclude(settlement);
-    else this.current.onHandlerEnd(settlement.how);
+    else this.current.turns.onHandlerEnd(settlement.how);
   }
 
   private conclude({ how, value }: Settlement): void {
@@ -304,7 +304,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       execution?.close(jobLostError(this.dispatch.reference.id));
       return result;
     };
-    return execution === undefined ? action() : execution.whileIdle(isCompletion, action);
+    return execution === undefined ? action() : execution.turns.whileIdle(isCompletion, action);
   }
 
   /** What has to be committed with a release of the job. */
@@ -401,11 +401,12 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
       const reason = stopReason ?? (this.settlement === undefined ? this.evictionError() : HANDLER_ENDED);
       this.abandonment = { reason, isStopped: stopReason !== undefined };
       // Such a call rejects now, and what the handler does then is no reason to resume the job.
-      if (this.current?.isBackingOff || this.current?.flow.hasDeferredEnd) this.hasRequestedResume = true;
+      if (this.current?.steps.isBackingOff || this.current?.flow.hasDeferredEnd)
+        this.hasRequestedResume = true;
       this.current?.close(reason);
       if (this.controller !== undefined) void this.signal;
-      if (this.settlement === undefined && this.current?.hasOutstandingWaits)
-        this.keepForUnwinding(() => this.current?.unwind(ignoreIfUnhandled(reason)));
+      if (this.settlement === undefined && this.current?.waits.outstanding.size)
+        this.keepForUnwinding(() => this.current?.waits.unwind(ignoreIfUnhandled(reason)));
     }
     this.endDispatch?.(end);
   }
@@ -428,7 +429,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
 
   /** Resolves when the outcomes of the steps that have ended are stored. */
   async flush(): Promise<void> {
-    await this.current?.idle();
+    await this.current?.turns.idle();
   }
 
   /** What a call gets when `acceptsCalls` is false. */

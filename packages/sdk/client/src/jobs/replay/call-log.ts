@@ -1,21 +1,18 @@
 /** The calls of a handler in the order in which it has made them, and what a retry of the job has to know about them. No I/O. */
-import { RETRY_STEP, type TxnOperation } from '@kvd/protocol';
-import { type Call, SKIPPED_STEP } from './call.js';
+import type { Call } from './call.js';
 import type { CallContext } from './context.js';
-import { type FailedAttempt, retryEventOf } from './failed-attempt.js';
-import type { SkippedCalls } from './skipped-calls.js';
 
 export class CallLog {
   /** True from a failure until the next sleep or signal of any branch. */
   isHandlingFailure = false;
-  private readonly calls: Call[] = [];
+  readonly calls: Call[] = [];
   /** The calls from this index on have not been matched with the history. */
   private matched = 0;
   /** The names that concurrent calls have shared, and how many calls with each name are outstanding. */
-  private readonly sharedNames = new Set<string>();
+  readonly sharedNames = new Set<string>();
   private readonly outstandingByName = new Map<string, number>();
 
-  constructor(private readonly context: CallContext & { readonly skippedCalls: SkippedCalls }) {}
+  constructor(private readonly context: CallContext) {}
 
   get length(): number {
     return this.calls.length;
@@ -58,22 +55,5 @@ export class CallLog {
   /** The call that has been rejected with this error, if that was the handler's last outcome. */
   justRejectedWith(error: unknown): Call | undefined {
     return this.calls.find((call) => call.failure?.error === error && call.settledAt === this.context.clock);
-  }
-
-  /** The operations that tell the next attempt what to reopen. They belong in the transaction that ends this one. */
-  retryOperations(end: Pick<FailedAttempt, 'thrown' | 'isFinal' | 'isRequested' | 'scope'>): TxnOperation[] {
-    const { calls, sharedNames, isHandlingFailure } = this;
-    const { cancelRequest } = this.context.flow;
-    const { store, options, skippedCalls } = this.context;
-    try {
-      const event = retryEventOf({ ...end, calls, options, sharedNames, cancelRequest, isHandlingFailure });
-      if (event === undefined || store.isInline) return [];
-      const waits = this.context.hasEventHistory ? event.waits : [];
-      const steps = skippedCalls.stored === undefined ? event.steps : [...event.steps, SKIPPED_STEP];
-      return store.operationsFor([{ name: RETRY_STEP, result: 'null', event: { ...event, steps, waits } }]);
-    } catch {
-      // There is no room for the record, or a getter of the error has thrown. The next attempt replays the failure.
-      return [];
-    }
   }
 }

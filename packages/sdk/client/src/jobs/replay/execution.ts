@@ -8,15 +8,17 @@ import {
   hasLostWorker,
   type JobRecord,
   type KvdError,
+  RETRY_STEP,
   type TxnOperation,
   type WaitTarget,
 } from '@kvd/protocol';
 import { nextTick, queueMicrotask } from '@kvd/socket';
-import type { Call, CallIdentity, JobScope } from './call.js';
+import { type Call, type CallIdentity, type JobScope, SKIPPED_STEP } from './call.js';
 import { CallIds } from './call-ids.js';
 import { CallLog } from './call-log.js';
 import type { ExecutionHost, ReplayOptions, SkippedErrors } from './context.js';
 import type { ControlFlow } from './control-flow.js';
+import { retryEventOf } from './failed-attempt.js';
 import { HistoryStore } from './history-store.js';
 import { Progress } from './progress.js';
 import { Rechecks } from './rechecks.js';
@@ -51,7 +53,7 @@ export class Execution implements TurnContext {
   readonly progress = new Progress();
   readonly calls = new CallLog(this);
   readonly rechecks = new Rechecks();
-  private readonly turns: Turns;
+  readonly turns: Turns;
 
   constructor(
     private readonly host: ExecutionHost,
@@ -117,18 +119,10 @@ export class Execution implements TurnContext {
     return this.steps.isBackingOff || this.waits.isAnyPending;
   }
 
-  get isBackingOff(): boolean {
-    return this.steps.isBackingOff;
-  }
-
-  get hasOutstandingWaits(): boolean {
-    return this.waits.isAnyOutstanding;
-  }
-
   /** `blocked`: the handler waits for something other than its calls, such as a limiter. */
   get activity(): 'step' | 'busy' | 'blocked' {
     if (this.steps.isRunning) return 'step';
-    return this.turns.isBusy ? 'busy' : 'blocked';
+    return this.turns.loop.isBusy ? 'busy' : 'blocked';
   }
 
   step(name: string, request: StepRequest, jobScope: JobScope | undefined): Promise<unknown> {
@@ -185,7 +179,7 @@ export class Execution implements TurnContext {
     if (!this.flow.maySettle(call)) return;
     const { failure } = call;
     call.settledAt = this.clock;
-    if (call instanceof WaitCall) this.waits.onSettled(call);
+    if (call instanceof WaitCall) this.waits.forget(call);
     this.flow.onSettled(call);
     this.calls.onSettled(call);
     if (failure === undefined) return call.resolve(value);
@@ -210,20 +204,6 @@ export class Execution implements TurnContext {
     this.host.failAttempt(error);
   }
 
-  /** The handler receives no further outcome. `onEnd('drained')` follows when its running steps are stored. */
-  onHandlerEnd(how: 'returned' | 'threw'): void {
-    this.turns.onHandlerEnd(how);
-  }
-
-  /** Runs `action` when everything that the handler has asked for is stored. The job is not suspended meanwhile. */
-  whileIdle<T>(returnsSignals: boolean, action: () => Promise<T>): Promise<T> {
-    return this.turns.whileIdle(returnsSignals, action);
-  }
-
-  idle(): Promise<void> {
-    return this.turns.idle();
-  }
-
   /** The handler receives nothing more. The outcomes of the steps that have ended are still stored, if the job is held. */
   close(reason: unknown): void {
     if (this.isClosed) return;
@@ -233,11 +213,6 @@ export class Execution implements TurnContext {
     this.writes.dropNewCalls();
     this.progress.skip(false);
     this.schedule();
-  }
-
-  /** Lets the `finally` blocks of a closed execution run. */
-  unwind(reason: unknown): void {
-    this.waits.unwind(reason);
   }
 
   schedule(): void {
@@ -276,9 +251,20 @@ export class Execution implements TurnContext {
     return this.flow.cancelRequest.error !== undefined && !this.isCanceled;
   }
 
-  /** `scope` has released the job. */
+  /** The operations that tell the next attempt what to reopen. They belong in the transaction that ends this one. */
   retryOperations(thrown: unknown, isFinal: boolean, scope?: JobScope): TxnOperation[] {
-    const isRequested = this.options.structured && this.turns.feed.request !== undefined;
-    return this.calls.retryOperations({ thrown, isFinal, isRequested, scope });
+    const { store, options, skippedCalls, calls: log } = this;
+    const { cancelRequest } = this.flow;
+    const isRequested = options.structured && this.turns.feed.request !== undefined;
+    try {
+      const event = retryEventOf({ log, thrown, isFinal, scope, options, cancelRequest, isRequested });
+      if (event === undefined || store.isInline) return [];
+      const waits = this.hasEventHistory ? event.waits : [];
+      const steps = skippedCalls.stored === undefined ? event.steps : [...event.steps, SKIPPED_STEP];
+      return store.operationsFor([{ name: RETRY_STEP, result: 'null', event: { ...event, steps, waits } }]);
+    } catch {
+      // There is no room for the record, or a getter of the error has thrown. The next attempt replays the failure.
+      return [];
+    }
   }
 }

@@ -6,6 +6,7 @@
  */
 import { CANCEL_REQUEST, isError, type RetryEvent } from '@kvd/protocol';
 import { type Call, type JobScope, protectorsOf } from './call.js';
+import type { CallLog } from './call-log.js';
 import type { ReplayOptions } from './context.js';
 import type { CancelRequest } from './control-flow.js';
 import { withCauses } from './error-causes.js';
@@ -14,19 +15,16 @@ import { isCancellation } from './unhandled.js';
 import { WaitCall } from './wait-call.js';
 
 export interface FailedAttempt {
-  readonly calls: readonly Call[];
+  readonly log: CallLog;
   readonly thrown: unknown;
   /** True if only an operator retries the job. */
   readonly isFinal: boolean;
   /** The scope that has released the job. */
   readonly scope: JobScope | undefined;
   readonly options: ReplayOptions;
-  /** The names that concurrent calls have shared, as the calls of a pool do. */
-  readonly sharedNames: ReadonlySet<string>;
   readonly cancelRequest: CancelRequest;
   /** True if a structured workflow was asked to cancel, even if its handler has ended before receiving that. */
   readonly isRequested: boolean;
-  readonly isHandlingFailure: boolean;
 }
 
 /** A failed call, a failed branch, or the request to cancel. */
@@ -42,7 +40,8 @@ const PROGRAMMING_ERRORS: ReadonlySet<string> = new Set([
 
 /** Returns undefined if no call has failed. */
 export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
-  const { calls, isFinal } = attempt;
+  const { log, isFinal } = attempt;
+  const { calls } = log;
   const { isWorkflow } = attempt.options;
   const chain = withCauses(attempt.thrown);
   const failures: Failure[] = calls
@@ -69,7 +68,7 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
     const { name, settledAt } = failure;
     for (const call of effects) {
       if (call.begunAt < settledAt) return;
-      const isOther = call.name !== name || (call.failure === undefined && !attempt.sharedNames.has(name));
+      const isOther = call.name !== name || (call.failure === undefined && !log.sharedNames.has(name));
       const hasGoneOn = chain.has(failure.failure?.error) && !call.mayCompensate && isBeside(failure, call);
       if (isOther && !hasGoneOn) yield call;
     }
@@ -117,12 +116,12 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
 }
 
 /** Rule H5: a release reopens neither the failure of a parallel branch, nor one that has led to the compensation which it interrupts. */
-function isSpared(failure: Failure, { calls, scope, options }: FailedAttempt): boolean {
+function isSpared(failure: Failure, { log, scope, options }: FailedAttempt): boolean {
   const [protector] = protectorsOf(scope);
   const isInside = (call?: Call): boolean => protectorsOf(call?.scope).some((each) => each === protector);
   const isActive = (call: Call): boolean => call.mayCompensate && !call.isSettled && !isBeside(failure, call);
   const compensates = (call: Call): boolean => (isInside(call) ? !isInside(failure.call) : isActive(call));
-  const later = calls.filter(({ begunAt }) => begunAt >= failure.settledAt);
+  const later = log.calls.filter(({ begunAt }) => begunAt >= failure.settledAt);
   return options.structured && (isBeside(failure, { scope }) || later.some(compensates));
 }
 
@@ -154,17 +153,17 @@ function isCanceledAndFailed(call: Call): boolean {
  * a failure is taken to mean that one, unless the error is a bug, which new code and a plain retry repair.
  */
 function causesOf(
-  { calls, thrown, options, cancelRequest, isHandlingFailure }: FailedAttempt,
+  { log, thrown, options, cancelRequest }: FailedAttempt,
   failures: readonly Failure[],
 ): Failure[] {
   const chain = new Set(withCauses(thrown));
   // The call of a canceled child has an error of its own.
-  if (calls.some((call) => isCanceledAndFailed(call) && chain.has(call.failure?.error)))
+  if (log.calls.some((call) => isCanceledAndFailed(call) && chain.has(call.failure?.error)))
     chain.add(cancelRequest.error);
   const received = failures.filter(({ settledAt }) => settledAt !== Number.POSITIVE_INFINITY);
   const causes = received.filter(({ failure }) => chain.has(failure?.error));
   const isBug = isError(thrown) && PROGRAMMING_ERRORS.has(thrown.name);
-  if (causes.length > 0 || !options.isWorkflow || isBug || !isHandlingFailure) return causes;
+  if (causes.length > 0 || !options.isWorkflow || isBug || !log.isHandlingFailure) return causes;
   return received.toSorted((a, b) => a.settledAt - b.settledAt).slice(-1);
 }
 

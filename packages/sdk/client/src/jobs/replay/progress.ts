@@ -1,14 +1,10 @@
 /** The progress reports of a handler. Reports that arrive faster than they can be stored are coalesced. */
-
-interface Waiter {
-  readonly resolve: () => void;
-  readonly reject: (error: unknown) => void;
-}
+import { type Deferred, deferred } from './deferred.js';
 
 export class Progress {
   /** The latest report that is neither stored nor dropped, as JSON. */
   private latest: string | undefined;
-  private waiters: Waiter[] = [];
+  private waiters: Deferred<void>[] = [];
   /**
    * True if the handler made a report in reaction to an outcome. Its promise then settles before the next outcome, in a
    * replay as in the first run.
@@ -26,7 +22,9 @@ export class Progress {
   report(json: string, isOrdered: boolean): Promise<void> {
     this.latest = json;
     this.isOrdered ||= isOrdered;
-    return new Promise((resolve, reject) => this.waiters.push({ resolve, reject }));
+    const waiter = deferred<void>();
+    this.waiters.push(waiter);
+    return waiter.promise;
   }
 
   /** Resolves the reports without storing them now. With `drops`, they are never stored. */
@@ -48,7 +46,7 @@ export class Progress {
     }
   }
 
-  private takeWaiters(): Waiter[] {
+  private takeWaiters(): Deferred<void>[] {
     this.isOrdered = false;
     return this.waiters.splice(0);
   }

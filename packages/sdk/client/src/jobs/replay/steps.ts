@@ -35,6 +35,7 @@ import {
   replayError,
 } from './call.js';
 import type { CallContext } from './context.js';
+import { deferred } from './deferred.js';
 import { encodeError } from './error-codec.js';
 import { tooManySteps } from './history-store.js';
 import type { Outcome } from './replay-order.js';
@@ -580,27 +581,24 @@ export class Steps {
 
   private storeNested(id: string, records: readonly StepRecord[], request: StepRequest): Promise<void> {
     const { context } = this;
-    let onClose!: (reason: unknown) => void;
-    return new Promise<void>((resolve, reject) => {
-      onClose = reject;
-      this.nestedWaiters.add(reject);
-      context.writes.add({
-        bytes: records.reduce((sum, { result }) => sum + result.length, RECORD_OVERHEAD_BYTES),
-        isolation: context.store.isInline ? 'alone' : undefined,
-        operations: () => [
-          ...this.operationsFor(records),
-          ...(request.type === 'step' ? [] : request.operations),
-        ],
-        onCommitted: () => {
-          for (const record of records) this.released.add(record);
-          resolve();
-        },
-        onFailed: (error) =>
-          isRefusal(error) ? this.failAsUnstorable(id, error) : context.failAttempt(error),
-        ...(request.type === 'transaction' && this.asTransaction(id, reject)),
-      });
-      context.schedule();
-    }).finally(() => this.nestedWaiters.delete(onClose));
+    const { promise, resolve, reject } = deferred<void>();
+    this.nestedWaiters.add(reject);
+    context.writes.add({
+      bytes: records.reduce((sum, { result }) => sum + result.length, RECORD_OVERHEAD_BYTES),
+      isolation: context.store.isInline ? 'alone' : undefined,
+      operations: () => [
+        ...this.operationsFor(records),
+        ...(request.type === 'step' ? [] : request.operations),
+      ],
+      onCommitted: () => {
+        for (const record of records) this.released.add(record);
+        resolve();
+      },
+      onFailed: (error) => (isRefusal(error) ? this.failAsUnstorable(id, error) : context.failAttempt(error)),
+      ...(request.type === 'transaction' && this.asTransaction(id, reject)),
+    });
+    context.schedule();
+    return promise.finally(() => this.nestedWaiters.delete(reject));
   }
 
   /**

@@ -2,28 +2,25 @@
 import type { AsyncResource } from 'node:async_hooks';
 import { currentInstrumentation } from '@kvd/protocol';
 import { traceCall } from '../../tracing.js';
+import { deferred } from './deferred.js';
 import type { Write } from './write-queue.js';
 
 /** The span starts when the write's turn has come, because it may be dropped until then. It must be committed alone. */
 export function tracedWrite(write: Write, caller: AsyncResource): Write {
   if (currentInstrumentation() === undefined) return write;
-  let span: { readonly end: () => void; readonly fail: (error: unknown) => void } | undefined;
-  const untilSettled = (): Promise<void> =>
-    new Promise((end, fail) => {
-      span = { end, fail };
-    });
+  const span = deferred<void>();
   return {
     ...write,
     operations: () => {
-      caller.runInAsyncScope(() => traceCall('txn', untilSettled)).catch(() => undefined);
+      caller.runInAsyncScope(() => traceCall('txn', () => span.promise)).catch(() => undefined);
       return write.operations();
     },
     onCommitted: (revision) => {
-      span?.end();
+      span.resolve();
       write.onCommitted(revision);
     },
     onFailed: (error) => {
-      span?.fail(error);
+      span.reject(error);
       write.onFailed(error);
     },
   };

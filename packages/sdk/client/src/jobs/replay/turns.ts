@@ -73,10 +73,6 @@ export class Turns {
     this.feed = new HistoryFeed(context, steps, waits, skippedCalls, check);
   }
 
-  get isBusy(): boolean {
-    return this.loop.isBusy;
-  }
-
   /** True while the handler is completing or releasing its job. */
   get isEndingItself(): boolean {
     return this.holds > 0;
@@ -86,6 +82,7 @@ export class Turns {
     this.loop.schedule();
   }
 
+  /** The handler receives no further outcome. `onEnd('drained')` follows when its running steps are stored. */
   onHandlerEnd(how: 'returned' | 'threw'): void {
     this.handlerEnd = how;
     if (how === 'returned') this.context.waits.returnSignals(true);
@@ -97,6 +94,7 @@ export class Turns {
     this.timer.clear();
   }
 
+  /** Runs `action` when everything that the handler has asked for is stored. The job is not suspended meanwhile. */
   async whileIdle<T>(returnsSignals: boolean, action: () => Promise<T>): Promise<T> {
     const { waits } = this.context;
     this.holds += 1;

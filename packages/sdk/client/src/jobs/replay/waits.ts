@@ -85,7 +85,7 @@ export class Waits {
   }
 
   /** For a wait that has settled, or has lost and is withdrawn. A loop of races would otherwise take quadratic time. */
-  private forget(wait: WaitCall): void {
+  forget(wait: WaitCall): void {
     const receivers = this.receivers.get(wait.name);
     this.outstanding.delete(wait);
     this.eventOrder.forget(wait);
@@ -95,10 +95,6 @@ export class Waits {
     if (receivers?.delete(wait) && receivers.size === 0) this.receivers.delete(wait.name);
     // They may have been behind it while it had lost.
     for (const { end } of receivers ?? []) if (end !== undefined) this.context.order.offer(end.outcome);
-  }
-
-  onSettled(wait: WaitCall): void {
-    this.forget(wait);
   }
 
   waitOf({ type, name }: Outcome): WaitCall | undefined {
@@ -385,10 +381,6 @@ export class Waits {
   returnSignals(isReturning: boolean): void {
     this.isReturningSignals = isReturning;
     for (const receivers of this.receivers.values()) for (const wait of receivers) this.reconcile(wait);
-  }
-
-  get isAnyOutstanding(): boolean {
-    return this.outstanding.size > 0;
   }
 
   /** True if code takes the value of a wait that has not ended. */

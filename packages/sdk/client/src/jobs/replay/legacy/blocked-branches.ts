@@ -61,7 +61,7 @@ export class BlockedBranches {
     if (!losers.hasStopped) return false;
     // A loser that has received a cancellation has left no outcome of its own in the history.
     if (cancellation.isOverdue) return losers.revive();
-    if (check.firstMissing !== undefined && !cancellation.inference?.hasUnawaitedWaits)
+    if (check.firstMissing !== undefined && !cancellation.inference?.lateBranches.hasUnawaitedWaits)
       return order.following !== undefined && losers.revive(order.following);
     return this.turns.timer.hasElapsed(`blocked ${calls.length}`, BLOCKED_MS) && losers.revive();
   }

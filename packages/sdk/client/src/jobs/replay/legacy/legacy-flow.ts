@@ -34,11 +34,10 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
     private readonly turns: Turns,
     private readonly worker: { readonly isActive: boolean; activate(): void },
   ) {
-    const { steps, waits } = context;
     this.options = context.options;
     this.losers = new Losers(context);
-    this.cancellation = new Cancellation(context, steps, waits, this.losers, this.combinations);
-    this.ends = new DeferredEnds(context, steps, waits, this.losers, this.cancellation);
+    this.cancellation = new Cancellation(context, this.losers, this.combinations);
+    this.ends = new DeferredEnds(context, this.losers, this.cancellation);
     this.blocked = new BlockedBranches(context, turns, this.losers, this.combinations, this.cancellation);
     if (worker.isActive) this.activate();
   }
@@ -250,7 +249,7 @@ export class LegacyFlow implements ControlFlow, ReactingHandler {
     const { steps, order } = this.context;
     const { isDue, inference } = this.cancellation;
     const isIdle = order.next === undefined && !steps.isRunning && steps.startable.length === 0;
-    return this.losers.trace(isIdle || isDue || inference?.hasUnawaitedWaits === true);
+    return this.losers.trace(isIdle || isDue || inference?.lateBranches.hasUnawaitedWaits === true);
   }
 
   private beforeDelivery(): boolean {

@@ -13,14 +13,13 @@
  * Why: the next task of a pool can run from a `catch` block, just like a compensation, so only the handler can tell them apart.
  */
 import { type KvdError, withCause } from '@kvd/protocol';
-import { type Call, CANCELED_CALLS_MAX, canceledError, quoted } from '../../call.js';
+import { type Call, CANCELED_CALLS_MAX, canceledError, cancelRequestError, quoted } from '../../call.js';
 import type { Combinations } from '../combinations.js';
 import type { TurnContext } from '../../turns.js';
-import { StepCall, type Steps } from '../../steps.js';
+import { StepCall } from '../../steps.js';
 import { TurnTimer } from '../../turn-timer.js';
 import { ignoreIfUnhandled } from '../../unhandled.js';
 import { WaitCall } from '../../wait-call.js';
-import type { Waits } from '../../waits.js';
 import { CanceledBranches } from './canceled-branches.js';
 import { CanceledChildren } from './canceled-children.js';
 import { Inference } from './inference.js';
@@ -51,17 +50,10 @@ export class Cancellation {
 
   constructor(
     private readonly context: TurnContext,
-    private readonly steps: Steps,
-    private readonly waits: Waits,
     losers: Losers,
     private readonly combinations: Combinations,
   ) {
-    if (!context.options.strictCancellation)
-      this.inference = new Inference(context, steps, waits, losers, this);
-  }
-
-  get isHandlingFailure(): boolean {
-    return this.context.calls.isHandlingFailure;
+    if (!context.options.strictCancellation) this.inference = new Inference(context, losers, this);
   }
 
   get isPending(): boolean {
@@ -78,14 +70,13 @@ export class Cancellation {
   }
 
   onRequest(): void {
-    const { order, target } = this.context;
-    this.error = canceledError(`job '${target.id}' was asked to cancel`);
+    const { order, target, steps, waits } = this.context;
+    this.error = cancelRequestError(target.id);
     // The handler may need the result of a child that has already ended in order to compensate.
-    for (const wait of this.waits.unsettled)
+    for (const wait of waits.unsettled)
       if (!(wait.type === 'child' && wait.place < order.received)) this.expose(wait);
-    for (const step of this.steps.outstanding)
-      if (step.isCancelable && (this.inference?.interrupts(step) ?? true))
-        this.steps.cancel(step, this.error);
+    for (const step of steps.outstanding)
+      if (step.isCancelable && (this.inference?.interrupts(step) ?? true)) steps.cancel(step, this.error);
   }
 
   private expose(wait: WaitCall): void {
@@ -103,9 +94,9 @@ export class Cancellation {
     const calls = this.earlySteps.filter(({ type, mayHaveRun }) => type === 'transaction' || !mayHaveRun);
     // Another step, or a wait that goes on, may lead to the missing calls. After a timeout, the error has not waited for these steps.
     const hasOtherCause =
-      calls.length < this.steps.outstanding.size ||
+      calls.length < this.context.steps.outstanding.size ||
       this.hasTimeoutRecord ||
-      [...this.waits.outstanding].some((wait) => wait.isProtected || this.children.has(wait));
+      [...this.context.waits.outstanding].some((wait) => wait.isProtected || this.children.has(wait));
     if (!hasOtherCause) this.takeBack(calls);
   }
 
@@ -120,13 +111,13 @@ export class Cancellation {
   }
 
   private get earlySteps(): StepCall[] {
-    return this.steps.unstarted.filter((call) =>
+    return this.context.steps.unstarted.filter((call) =>
       this.inference ? call.cancellation !== undefined : !call.isProtected,
     );
   }
 
   private takeBack(calls: readonly StepCall[]): void {
-    this.steps.takeBack(new Set(calls));
+    this.context.steps.takeBack(new Set(calls));
     for (const call of calls) this.held.push(call);
   }
 
@@ -134,7 +125,7 @@ export class Cancellation {
   holds(call: Call): boolean {
     const isRejected = this.inference?.rejectsNew(call) ?? (this.error !== undefined && !call.isProtected);
     if (this.admitsLateCall(call) || !isRejected) return false;
-    if (call instanceof StepCall) this.steps.outstanding.delete(call);
+    if (call instanceof StepCall) this.context.steps.outstanding.delete(call);
     this.held.push(call);
     this.heldCount += 1;
     return true;
@@ -144,11 +135,11 @@ export class Cancellation {
   private admitsLateCall(call: Call): boolean {
     if (call instanceof WaitCall) {
       const outlivesError = this.isRaised && call.type === 'child' && this.inference === undefined;
-      if (!(this.isPending || outlivesError) || !this.waits.isStored(call)) return false;
+      if (!(this.isPending || outlivesError) || !this.context.waits.isStored(call)) return false;
       this.expose(call);
       return true;
     }
-    if (this.error === undefined || !(call instanceof StepCall) || !this.steps.hasStoredOutcome(call))
+    if (this.error === undefined || !(call instanceof StepCall) || !this.context.steps.hasStoredOutcome(call))
       return false;
     if (call.isCancelable) call.cancellation = this.error;
     return true;
@@ -158,16 +149,16 @@ export class Cancellation {
   holdsFailure(call: Call): boolean {
     const hasFailed = call instanceof WaitCall && call.failure !== undefined && !call.isCanceled;
     if (!hasFailed || !this.children.has(call)) return false;
-    this.waits.eventOrder.forget(call);
+    this.context.waits.eventOrder.forget(call);
     this.held.push(call);
     return true;
   }
 
   /** True if calls receive the error now. */
   get isDue(): boolean {
-    if (this.isRaised) return this.held.length > 0 || this.inference?.hasLateWaits === true;
+    if (this.isRaised) return this.held.length > 0 || this.inference?.lateBranches.hasDueWaits === true;
     if (!this.isPending) return false;
-    const isOnTime = this.steps.outstanding.size === 0 && this.inference?.isHandlerBlocked !== true;
+    const isOnTime = this.context.steps.outstanding.size === 0 && this.inference?.isHandlerBlocked !== true;
     return (isOnTime || this.isOverdue) && this.hasReceiver;
   }
 
@@ -183,15 +174,16 @@ export class Cancellation {
 
   /** True while the timeout runs. The job must not be suspended then. */
   get isDelayed(): boolean {
-    if (this.held.length > 0 || this.steps.interrupted.size > 0) return true;
+    if (this.held.length > 0 || this.context.steps.interrupted.size > 0) return true;
     // A loser may never end, and a scope may make one step after the other.
     const mayGoOn = ({ hasLost, isInScope }: StepCall): boolean => hasLost || isInScope;
-    return this.isPending && [...this.steps.outstanding].every(mayGoOn) && this.hasReceiver;
+    return this.isPending && [...this.context.steps.outstanding].every(mayGoOn) && this.hasReceiver;
   }
 
   /** Must be called when the handler has received every outcome. Queues the writes that raise the error. */
   advance(): void {
-    const { steps, context } = this;
+    const { context } = this;
+    const { steps, store } = context;
     if (this.error === undefined) return;
     const mayRaise =
       steps.interrupted.size === steps.outstanding.size || this.isRaised || this.timeout === 'received';
@@ -201,7 +193,6 @@ export class Cancellation {
     const areAllIdle = [...steps.outstanding].every((call) => call.isOnHold || steps.interrupted.has(call));
     if (!areAllIdle && !this.timer.hasElapsed('cancel', CANCEL_TIMEOUT_MS)) return;
     this.timeout = 'storing';
-    const { store } = context;
     const name = CANCEL_TIMEOUT_STEP;
     context.writes.add({
       bytes: TIMEOUT_RECORD_BYTES,
@@ -285,8 +276,8 @@ export class Cancellation {
   private onRaised(error: KvdError, rejected: ReadonlySet<Call>): void {
     const goesOn = (wait: WaitCall): boolean =>
       (wait.type === 'child' || wait.isProtected) && promiseOf(wait).takesRejection && !rejected.has(wait);
-    const waits = this.waits.unsettled.filter(goesOn);
-    const outstanding = [...this.steps.outstanding, ...waits];
+    const waits = this.context.waits.unsettled.filter(goesOn);
+    const outstanding = [...this.context.steps.outstanding, ...waits];
     for (const wait of waits) if (this.children.has(wait)) this.children.keepAwaited(wait);
     const { clock } = this.context;
     this.error = error;
@@ -295,7 +286,7 @@ export class Cancellation {
   }
 
   private cancel(wait: WaitCall): void {
-    this.waits.cancel(wait);
+    this.context.waits.cancel(wait);
     if (wait.isAddedChild && wait.end === undefined) this.children.add(wait);
   }
 

@@ -13,10 +13,9 @@ import type { TurnContext } from '../../turns.js';
 import { isCallerHandler } from '../continuations.js';
 import { withCauses } from '../../error-causes.js';
 import type { StepScope } from '../../step-scope.js';
-import type { StepCall, Steps } from '../../steps.js';
+import type { StepCall } from '../../steps.js';
 import { TurnTimer } from '../../turn-timer.js';
 import { ignoreIfUnhandled, isCancellation } from '../../unhandled.js';
-import type { Waits } from '../../waits.js';
 import { STRICT_ADVICE } from './advice.js';
 import type { BranchState } from './canceled-branches.js';
 import type { Cancellation } from './cancellation.js';
@@ -53,8 +52,6 @@ export class DeferredEnds {
 
   constructor(
     private readonly context: TurnContext,
-    private readonly steps: Steps,
-    private readonly waits: Waits,
     private readonly losers: Losers,
     private readonly cancellation: Cancellation,
   ) {}
@@ -142,7 +139,7 @@ export class DeferredEnds {
   private stateFor(end: DeferredEnd): EndState {
     const { inference, branches, children } = this.cancellation;
     // A step that has lost a race may never end, and one that has called job.finish() is itself waiting here.
-    const steps = [...this.steps.outstanding].filter(
+    const steps = [...this.context.steps.outstanding].filter(
       ({ id, hasLost }) => !hasLost && !this.ends.some(({ stepScope }) => stepScope.isInside(id)),
     );
     if (this.scopes.isAnyOpen(this.ends.map(({ scope }) => scope)))
@@ -155,7 +152,9 @@ export class DeferredEnds {
   }
 
   private hasCallInScope(steps: readonly StepCall[]): boolean {
-    return [...steps, ...this.waits.outstanding].some(({ isInScope, hasLost }) => isInScope && !hasLost);
+    return [...steps, ...this.context.waits.outstanding].some(
+      ({ isInScope, hasLost }) => isInScope && !hasLost,
+    );
   }
 
   private refusalOf(state: EndState, end: End): KvdError | undefined {

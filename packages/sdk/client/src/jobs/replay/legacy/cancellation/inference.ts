@@ -5,11 +5,10 @@
  */
 import { KvdError } from '@kvd/protocol';
 import { type Call, quoted } from '../../call.js';
-import type { CallContext } from '../../context.js';
+import type { TurnContext } from '../../turns.js';
 import type { Loser } from '../reacting.js';
-import { StepCall, type Steps } from '../../steps.js';
+import { StepCall } from '../../steps.js';
 import type { WaitCall } from '../../wait-call.js';
-import type { Waits } from '../../waits.js';
 import type { CanceledBranches } from './canceled-branches.js';
 import { STRICT_ADVICE } from './advice.js';
 import { Compensations } from './compensations.js';
@@ -27,14 +26,13 @@ interface CancellationState {
   readonly error: KvdError | undefined;
   readonly isPending: boolean;
   readonly isRaised: boolean;
-  readonly isHandlingFailure: boolean;
   renew(): void;
 }
 
 export class Inference {
   /** Set while the error is raised. */
   compensations: Compensations | undefined;
-  private readonly lateBranches: LateBranches;
+  readonly lateBranches: LateBranches;
   private lost: LostCancellation | undefined;
   /** The steps and children that follow a failure, with no sleep or signal in between. They are not interrupted. */
   private readonly afterFailure = new WeakSet<Call>();
@@ -45,18 +43,16 @@ export class Inference {
   private callsAfterError = 0;
 
   constructor(
-    private readonly context: CallContext,
-    steps: Steps,
-    private readonly waits: Waits,
+    private readonly context: TurnContext,
     private readonly losers: Losers,
     private readonly cancellation: CancellationState,
   ) {
-    this.lateBranches = new LateBranches(context, steps, waits, losers);
+    this.lateBranches = new LateBranches(context, losers);
   }
 
   /** True if the request stops this step, which has begun before it. */
   interrupts(step: StepCall): boolean {
-    return !this.cancellation.isHandlingFailure && !this.afterFailure.has(step);
+    return !this.context.calls.isHandlingFailure && !this.afterFailure.has(step);
   }
 
   /** Must be called for every new call. Returns true if it receives the error instead of beginning. */
@@ -65,7 +61,7 @@ export class Inference {
     if (!call.isSleepOrSignal) {
       if (cause !== undefined && (cause.failure !== undefined || this.reactions.has(cause)))
         this.reactions.add(call);
-      if (cancellation.isHandlingFailure || this.reactions.has(call)) this.afterFailure.add(call);
+      if (this.context.calls.isHandlingFailure || this.reactions.has(call)) this.afterFailure.add(call);
     }
     if (!cancellation.isRaised) return cancellation.isPending && this.isExposed(call);
     this.compensations?.onCall(call);
@@ -80,7 +76,7 @@ export class Inference {
 
   /** True if a wait would pass a pending request on to the handler. */
   get hasReceiver(): boolean {
-    const { waits } = this;
+    const { waits } = this.context;
     return [...waits.outstanding].some(
       (wait) => promiseOf(wait).takesRejection && waits.isWanted(wait) && this.isExposed(wait),
     );
@@ -91,26 +87,17 @@ export class Inference {
     return this.losers.awaitsOnlyLosers;
   }
 
-  /** True if a wait that nothing awaited when the error was raised may still receive it. */
-  get hasUnawaitedWaits(): boolean {
-    return this.lateBranches.hasUnawaitedWaits;
-  }
-
-  get hasLateWaits(): boolean {
-    return this.lateBranches.hasDueWaits;
-  }
-
   /** The waits that receive the error now. */
   takeDueWaits(): WaitCall[] {
     if (this.cancellation.isRaised) return this.lateBranches.takeDueWaits();
-    return this.waits.unsettled.filter((wait) => noticesCancellation(wait) && this.isExposed(wait));
+    return this.context.waits.unsettled.filter((wait) => noticesCancellation(wait) && this.isExposed(wait));
   }
 
   /** Must be called just before the first calls are rejected. */
   onRaised(branches: CanceledBranches): void {
-    const { context, waits, lateBranches } = this;
+    const { context, lateBranches } = this;
     lateBranches.onRaised(branches);
-    this.compensations = new Compensations(waits, branches, lateBranches.queued);
+    this.compensations = new Compensations(context.waits, branches, lateBranches.queued);
     this.lost = new LostCancellation(context, branches, this.cancellation.error, this.isHandlerBlocked);
   }
 

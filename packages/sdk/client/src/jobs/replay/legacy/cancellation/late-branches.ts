@@ -6,13 +6,12 @@
  */
 import type { Call } from '../../call.js';
 import type { CanceledBranches } from './canceled-branches.js';
-import type { CallContext } from '../../context.js';
+import type { TurnContext } from '../../turns.js';
 import { isCallerHandler } from '../continuations.js';
 import { STRICT_ADVICE } from './advice.js';
 import { QueuedBranches } from './queued-branches.js';
-import { StepCall, type Steps } from '../../steps.js';
+import { StepCall } from '../../steps.js';
 import { WaitCall } from '../../wait-call.js';
-import type { Waits } from '../../waits.js';
 import { noticesCancellation, promiseOf } from '../call-promise.js';
 import type { Losers } from '../losers.js';
 
@@ -28,9 +27,7 @@ export class LateBranches {
   private mayBeUnnoticed = false;
 
   constructor(
-    private readonly context: CallContext,
-    private readonly steps: Steps,
-    private readonly waits: Waits,
+    private readonly context: TurnContext,
     private readonly losers: Losers,
   ) {}
 
@@ -38,7 +35,9 @@ export class LateBranches {
   onRaised(branches: CanceledBranches): void {
     const rejected = new Set(branches.rejected);
     for (const call of branches.outstanding) this.unreached.add(call);
-    this.unawaited = this.waits.unsettled.filter((wait) => mayReceiveLate(wait) && !rejected.has(wait));
+    this.unawaited = this.context.waits.unsettled.filter(
+      (wait) => mayReceiveLate(wait) && !rejected.has(wait),
+    );
     this.mayBeUnnoticed = branches.rejected.every(
       (call) => call.type === 'signal' && promiseOf(call).isTraced && !promiseOf(call).isNeeded,
     );
@@ -80,6 +79,7 @@ export class LateBranches {
     return isUnreached;
   }
 
+  /** True if a wait that nothing awaited when the error was raised may still receive it. */
   get hasUnawaitedWaits(): boolean {
     return this.unawaited.length > 0;
   }
@@ -97,7 +97,7 @@ export class LateBranches {
   }
 
   private get dueWaitsOfQueued(): WaitCall[] {
-    const waits = this.steps.outstanding.size === 0 ? (this.queued?.dueWaits ?? []) : [];
+    const waits = this.context.steps.outstanding.size === 0 ? (this.queued?.dueWaits ?? []) : [];
     return waits.length > 0 && this.losers.awaited.some(({ type }) => type === 'child') ? [] : waits;
   }
 }

@@ -1,6 +1,6 @@
 /** The calls of `job.nonCancelable()`. A scope is open until its function has ended. No I/O. */
 import { awaitingFunctions } from '../../../../awaiters.js';
-import type { JobScope } from '../../call.js';
+import { type JobScope, protectorsOf } from '../../call.js';
 
 export interface Failure {
   readonly error: unknown;
@@ -50,10 +50,6 @@ export class NonCancelableScopes {
 
   /** Including the scopes themselves. */
   private openAncestors(scopes: readonly (JobScope | undefined)[]): Set<JobScope> {
-    const ancestors = new Set<JobScope>();
-    for (const first of scopes)
-      for (let scope = first; scope !== undefined; scope = scope.parent)
-        if (this.open.has(scope)) ancestors.add(scope);
-    return ancestors;
+    return new Set(scopes.flatMap(protectorsOf).filter((scope) => this.open.has(scope)));
   }
 }
