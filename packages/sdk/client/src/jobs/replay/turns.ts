@@ -73,10 +73,6 @@ export class Turns {
     this.feed = new HistoryFeed(context, steps, waits, skippedCalls, check);
   }
 
-  get isBusy(): boolean {
-    return this.loop.isBusy;
-  }
-
   /** True while the handler is completing or releasing its job. */
   get isEndingItself(): boolean {
     return this.holds > 0;
@@ -86,6 +82,7 @@ export class Turns {
     this.loop.schedule();
   }
 
+  /** The handler receives no further outcome. `onEnd('drained')` follows when its running steps are stored. */
   onHandlerEnd(how: 'returned' | 'threw'): void {
     this.handlerEnd = how;
     if (how === 'returned') this.context.waits.returnSignals(true);
@@ -97,6 +94,7 @@ export class Turns {
     this.timer.clear();
   }
 
+  /** Runs `action` when everything that the handler has asked for is stored. The job is not suspended meanwhile. */
   async whileIdle<T>(returnsSignals: boolean, action: () => Promise<T>): Promise<T> {
     const { waits } = this.context;
     this.holds += 1;
@@ -352,7 +350,7 @@ export class Turns {
     if (batch.writes.length > 0) return this.commit(dispatch, batch);
     if (this.phase !== 'running' || !writes.isEmpty) return this.schedule();
     // Rule H13: a replay of a released worker's history may have had nothing else to store, and a retry is about to change that history.
-    if (handlerEnd === 'threw' && this.context.ids.unsavedCount > 0) return this.saveCallRecords(dispatch);
+    if (handlerEnd === 'threw' && this.context.ids.updateRecords() > 0) return this.saveCallRecords(dispatch);
 
     for (const resolve of this.idleWaiters.splice(0)) resolve();
     if (isHandingOver && !steps.isRunning) this.host.onEnd('handed-over');
@@ -361,7 +359,7 @@ export class Turns {
 
   /** Rule H13: a step that starts shows its idempotency key to other systems. */
   mustSaveIdsFirst(): boolean {
-    return this.context.ids.unsavedCount > 0;
+    return this.context.ids.updateRecords() > 0;
   }
 
   /** After an error there is no limit, because the next attempt would repeat a step that is still running. */
