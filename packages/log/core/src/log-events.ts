@@ -553,7 +553,7 @@ export type LogEvent =
    * The command of a timer was applied several times, and `nextTimer()` still returns the same timer. It is repeated every
    * 5 s. Correct `apply()`, so that it clears what is due.
    * @levels warn
-   * @fields atMs
+   * @fields atMs, replica
    */
   | 'timer-not-cleared'
   /**
