@@ -8,9 +8,10 @@ import type { ReplicaContext } from '../replica-context.js';
 import type { HistoryRepairer } from './history-repairer.js';
 
 const FIRST_PASS_MS = 1_000;
-/** A step also ends at PAGE_BYTES_MAX. */
-const STEP_SLOTS = 1024;
-/** While the log is being written, a step is taken once in this many ticks. */
+/** A step ends at either limit. */
+const IDLE_STEP = { slots: 1024, bytes: PAGE_BYTES_MAX };
+/** While the log is being written, a smaller step is taken, once in BUSY_TICKS. That is about 1 MiB a second. */
+const BUSY_STEP = { slots: 256, bytes: PAGE_BYTES_MAX / 4 };
 const BUSY_TICKS = 5;
 
 type Pass =
@@ -62,23 +63,23 @@ export class Scrubber {
       return;
     this.isStepping = true;
     this.ticksSinceStep = 0;
-    if (this.pass.type === 'log') this.scrubLog(this.pass);
+    if (this.pass.type === 'log') this.scrubLog(this.pass, isBusy ? BUSY_STEP : IDLE_STEP);
     else this.scrubService();
   }
 
-  private scrubLog(pass: Extract<Pass, { type: 'log' }>): void {
+  private scrubLog(pass: Extract<Pass, { type: 'log' }>, step: typeof IDLE_STEP): void {
     const { ports, logDriver, repairer, tracer } = this.deps;
     const { history } = ports.log;
     const fromSlot = Math.max(pass.fromSlot, logDriver.truncatedThrough + 1);
     if (history === undefined || fromSlot > pass.throughSlot) return this.scrubService();
     history.scan(
       fromSlot,
-      Math.min(pass.throughSlot, fromSlot + STEP_SLOTS - 1),
-      PAGE_BYTES_MAX,
+      Math.min(pass.throughSlot, fromSlot + step.slots - 1),
+      step.bytes,
       (error, page) => {
         if (this.deps.isStopped()) return;
         if (error !== null) tracer.event('error', 'log-read-failed', { error: error.message });
-        pass.fromSlot = error === null ? page.throughSlot + 1 : fromSlot + STEP_SLOTS;
+        pass.fromSlot = error === null ? page.throughSlot + 1 : fromSlot + step.slots;
         const damaged = error === null ? page.damaged.map(({ slot }) => slot) : [];
         const slot = damaged.find((each) => !repairer.awaitsRepair(each));
         if (slot === undefined) this.isStepping = false;
