@@ -240,6 +240,9 @@ importers:
       '@kvd/protocol':
         specifier: workspace:*
         version: link:../../common/protocol
+      '@kvd/socket':
+        specifier: workspace:*
+        version: link:../../common/socket
       crc-32:
         specifier: ^1.2.2
         version: 1.2.2

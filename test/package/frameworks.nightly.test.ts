@@ -36,8 +36,15 @@ const TOOLS = [
   '@yarnpkg/cli-dist@4',
 ];
 
-/** Uses every part of the package that has timers. It needs `assert`, `startCluster` and `startReplica`. */
+/** Uses every part of the package that has timers. It needs `assert`, `openLog`, `startCluster` and `startReplica`. */
 const USE_TIMERS = `async function useTimers(data) {
+  for (let start = 0; start < 2; start += 1) {
+    let total = 0;
+    const machine = { apply: () => ++total, snapshot: () => [Buffer.from(String(total))], async restore(chunks) { for await (const chunk of chunks) total = Number(Buffer.from(chunk)); } };
+    const log = await openLog({ data: data + '-log', machine, snapshotSlots: 100 });
+    for (let count = 1; count <= 1_000; count += 1) assert.equal(await log.submit(0, { timeoutMs: 60_000 }), 1_000 * start + count);
+    await log.close();
+  }
   const cluster = await startCluster({ replicas: 3 });
   const replica = await startReplica({ data });
   for (const kv of [await cluster.connect({ timeoutMs: 60_000 }), await replica.connect({ timeoutMs: 60_000 })]) {
@@ -65,21 +72,22 @@ const USE_TIMERS = `async function useTimers(data) {
   await cluster.stop();
 }`;
 const IMPORT_KVD = `const { startCluster } = await import('kvd/test'); const { startReplica } = await import('kvd/replica');`;
+const IMPORT_LOG = `const { openLog } = await import('kvd/log');`;
 
 /** Jest and Vitest enable their fake timers before kvd is loaded, which is the harder case. */
 const FILES = {
   'timers.test.js': `jest.useFakeTimers();
-const assert = require('node:assert'), { startCluster } = require('kvd/test'), { startReplica } = require('kvd/replica');
+const assert = require('node:assert'), { startCluster } = require('kvd/test'), { startReplica } = require('kvd/replica'), { openLog } = require('kvd/log');
 ${USE_TIMERS}
 test('fake timers', () => useTimers('in-jest'), 120_000);`,
   'timers.spec.mjs': `import assert from 'node:assert'; import { test, vi } from 'vitest';
-vi.useFakeTimers(); ${IMPORT_KVD} ${USE_TIMERS}
+vi.useFakeTimers(); ${IMPORT_KVD} ${IMPORT_LOG} ${USE_TIMERS}
 test('fake timers', () => useTimers('in-vitest'), 120_000);`,
   'mock-timers.mjs': `import assert from 'node:assert'; import { mock } from 'node:test';
 mock.timers.enable(); ${IMPORT_KVD} ${USE_TIMERS}
 await assert.rejects(startCluster(), /import kvd before/);
 mock.timers.reset();
-await (await startCluster()).stop();
+await (await startCluster()).stop(); ${IMPORT_LOG}
 mock.timers.enable();
 await useTimers('in-node');`,
   'copies.mjs': `import assert from 'node:assert';

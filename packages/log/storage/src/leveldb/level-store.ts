@@ -9,7 +9,7 @@
  * "WAL file" means one of LevelDB's own log files. LevelDB starts a new one with each new memtable.
  */
 import type { Done } from '@kvd/log-core';
-import { setTimeout } from 'node:timers/promises';
+import { queueMicrotask, sleep } from '@kvd/socket/timers';
 import {
   ALL_KEYS,
   type CompactableStore,
@@ -210,7 +210,7 @@ export class LevelStore implements CompactableStore {
     };
     compaction.then(markEnded, markEnded);
     for (let pauseMs = 1; !hasEnded; pauseMs = Math.min(2 * pauseMs, POLL_MS_MAX)) {
-      await setTimeout(pauseMs);
+      await sleep(pauseMs);
       const newestWalFile = lastLevelLogFile(this.location);
       if (previousWalFile !== null && newestWalFile !== null && newestWalFile !== previousWalFile)
         return this.readerBarrier.onMemtableReplaced();

@@ -28,6 +28,7 @@
  */
 import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
+import { clearTimeout, setTimeout } from '@kvd/socket/timers';
 import type { StoreOp } from '../database/ordered-store.js';
 import { asStoreError } from '../errors.js';
 import { LevelCopy } from './level-copy.js';

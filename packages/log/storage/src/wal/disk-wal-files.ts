@@ -5,6 +5,7 @@ import { type FileHandle, open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Done } from '@kvd/log-core';
 import { messageOf } from '@kvd/protocol/base';
+import { nextTick } from '@kvd/socket/timers';
 import { type Durability, DURABILITY } from '../durability.js';
 import { asStoreError, damaged, StoreError } from '../errors.js';
 import {
@@ -199,8 +200,8 @@ async function withHandle<T>(
 /** Calls `done` outside the promise, so that an exception in it is not taken for a failure of the disk. */
 function complete<T>(work: Promise<T>, done: Done<T>): void {
   work.then(
-    (result) => process.nextTick(done, null, result),
-    (error: unknown) => process.nextTick(done, asStoreError(error), undefined),
+    (result) => nextTick(() => done(null, result)),
+    (error: unknown) => nextTick(() => done(asStoreError(error), undefined as never)),
   );
 }
 

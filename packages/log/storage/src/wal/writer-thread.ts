@@ -5,9 +5,8 @@
  * The two threads wake each other through shared memory. That is faster than messages, of which Node.js also delivers up to
  * 1,000 in a row: if each began the next write, timers and other I/O would starve.
  */
-import { nextTick } from 'node:process';
-import { setImmediate } from 'node:timers';
 import { Worker } from 'node:worker_threads';
+import { nextTick, setImmediate } from '@kvd/socket/timers';
 
 /** The fields in shared memory. The first two count the requests that were made, and those that are done. */
 const REQUESTED = 0;
