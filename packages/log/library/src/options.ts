@@ -80,7 +80,10 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
   readonly alpha?: number | undefined;
   /** The number of slots that may be proposed concurrently. A slot holds a batch of commands. Default: 8. */
   readonly inFlightSlots?: number | undefined;
-  /** The maximum total size of the commands in one slot, in bytes. Default: 1 MiB. */
+  /**
+   * The maximum total size of the commands in one slot, in bytes, from 1 KiB to 1.5 MiB. A single command is never split,
+   * and neither are up to 256 KiB of commands that a replica submits together. Default: 1 MiB.
+   */
   readonly batchBytes?: number | undefined;
   /**
    * The maximum number of commands in one slot. Up to 512 commands that a replica submits together count as one.

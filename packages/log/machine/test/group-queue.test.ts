@@ -96,6 +96,14 @@ test('groups stay within the limits of a request', async (t) => {
   t.equal(commandsIn(entries).length, 3 * (2 * GROUP_COMMANDS_MAX + 1) + 6);
 });
 
+test('a group of several commands fits into a batch', async (t) => {
+  const batchBytes = 300_000;
+  const queue = new GroupQueue(batchBytes);
+  for (let count = 0; count < 1_000; count++) add(queue, new Uint8Array(3_000 + count), 'i'.repeat(256));
+  const longest = Math.max(...drain(queue).map(({ length }) => length));
+  t.ok(longest <= batchBytes && longest > 0.95 * batchBytes, `the longest has ${longest} bytes`);
+});
+
 test('commands that were given up are left out, and the others keep their order and bytes', async (t) => {
   const command = fc.record({
     length: fc.oneof(fc.nat(300), fc.nat(600_000)),

@@ -8,10 +8,11 @@ import { GROUP_COMMANDS_MAX, writeCommandHeader } from '../wire.js';
 import { Call } from './call.js';
 
 const KIB = 1024;
-/** A group ends before the command that would take it above this. */
-const GROUP_BYTES = 1056 * KIB;
-/** A full group, with the headers of its commands unless they have ids. */
-const CHUNK_BYTES = GROUP_BYTES + 8 * KIB;
+/** A group fits into a batch of `batchBytes`, if that is within these limits. A single command may be larger. */
+const GROUP_BYTES_MIN = 256 * KIB;
+const GROUP_BYTES_MAX = 1024 * KIB;
+/** More than the id and headers of one command, and the room after the group. */
+const OVERHEAD_BYTES = KIB;
 
 /** A call of submit(). */
 export class Submission extends Call<unknown> {
@@ -41,6 +42,11 @@ export class GroupQueue {
   private closed = new Fifo<EncodedGroup>();
   /** The last group, whose bytes are still in the writer. */
   private open: Submission[] = [];
+  private readonly groupBytes: number;
+
+  constructor(batchBytes = GROUP_BYTES_MAX) {
+    this.groupBytes = Math.min(GROUP_BYTES_MAX, Math.max(GROUP_BYTES_MIN, batchBytes));
+  }
 
   get isEmpty(): boolean {
     return this.open.length === 0 && this.closed.length === 0;
@@ -53,9 +59,10 @@ export class GroupQueue {
   /** If this throws, nothing is queued. */
   add(id: string, value: PreparedValue, deadlineMs: number, signal: AbortSignal | undefined): Submission {
     const { writer } = this;
-    if (this.open.length === GROUP_COMMANDS_MAX || writer.length + value.length > GROUP_BYTES) this.close();
+    const isFull = writer.length + value.length + OVERHEAD_BYTES > this.groupBytes;
+    if (isFull || this.open.length === GROUP_COMMANDS_MAX) this.close();
     if (this.open.length === 0) {
-      writer.begin(CHUNK_BYTES);
+      writer.begin(Math.max(this.groupBytes, value.length + OVERHEAD_BYTES));
       writer.skip(HEADROOM_BYTES);
     }
     const start = writer.length - HEADROOM_BYTES;

@@ -1,6 +1,7 @@
 /**
- * Submits the application's commands. Those of one turn of the event loop form a group (group-queue.ts), which is sent to
- * the leader until it is applied (sent-groups.ts). Sessions make that happen at most once (sessions.ts).
+ * Submits the application's commands. Those that arrive between two calls of pump(), usually in one turn of the event loop,
+ * form a group (group-queue.ts). It is sent to the leader until it is applied (sent-groups.ts), and sessions make that
+ * happen at most once (sessions.ts).
  */
 import type { LogHandle } from '@kvd/log-core';
 import { type ClusterMs, encodeAs, IDEMPOTENCY_KEY_BYTES_MAX, KvdError, supports } from '@kvd/protocol/base';
@@ -25,7 +26,7 @@ const SENT_BYTES_MAX = 4 * MIB;
 const EARLIER_COMMANDS = 'this replica to apply earlier commands';
 
 export class Submitter {
-  private readonly queue = new GroupQueue();
+  private readonly queue: GroupQueue;
   private queuedCommands = 0;
   private queuedBytes = 0;
   /** The cluster time up to which this replica has seen that its pending groups were not applied (sessions.ts). */
@@ -41,6 +42,7 @@ export class Submitter {
     private readonly finder: OutcomeFinder,
     private readonly whyNotReady: () => string,
   ) {
+    this.queue = new GroupQueue(log.options.batchBytes);
     this.seenMs = state.clusterMs;
   }
 

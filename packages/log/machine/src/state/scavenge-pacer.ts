@@ -7,7 +7,7 @@
  * makes the scavenges come first. It changes no setting of the runtime.
  */
 
-/** A batch is copied about three times. With less garbage than this, the limit for buffers is reached first. */
+/** A follower allocates a batch three times: for the socket, the whole message, and the machine. With less garbage than this, the limit for buffers is reached first. */
 const GARBAGE_PER_BYTE = 2;
 /** Small enough for the young generation. */
 const ARRAY_BYTES = 32 * 1024;
