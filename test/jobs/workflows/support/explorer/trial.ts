@@ -255,9 +255,11 @@ class Trial {
   private async retry(job: ObservedJob, from?: string): Promise<boolean> {
     const history = from === undefined ? [] : await this.historyOf(job);
     const forgotten = history.slice(history.findIndex(({ name }) => name === from));
+    // A call that has failed keeps its key. The manual excepts a compensation, because the job may now fail at another point.
     const repeated = forgotten
-      .filter(({ outcome }) => outcome === 'done')
-      .map(({ name }) => baseNameOf(name));
+      .map(({ name, outcome }) => ({ path: baseNameOf(name), outcome }))
+      .filter(({ path, outcome }) => outcome === 'done' || path.endsWith('.undo'))
+      .map(({ path }) => path);
     // A child that is still pending would have had its outcome later.
     const pending = this.jobs.all.filter(
       (each) => from !== undefined && each.parent === job && each.isAwaited,
