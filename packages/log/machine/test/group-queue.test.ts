@@ -47,7 +47,7 @@ test('a group has the bytes that the codec of entries writes', async (t) => {
 
 test('a large group is not copied on its way into an accept message', async (t) => {
   const queue = new GroupQueue();
-  for (let count = 0; count < 60; count++) add(queue, new Uint8Array(16_384).fill(count));
+  for (let count = 0; count < 15; count++) add(queue, new Uint8Array(16_384).fill(count));
   const group = queue.shift(() => true);
   const bytes = encodeBatch({
     ballot: BALLOT,
@@ -58,7 +58,7 @@ test('a large group is not copied on its way into an accept message', async (t) 
   const value = { type: 'batch', bytes } as const;
   const accept = { type: 'accept', ballot: BALLOT, slot: 2 ** 40, value, chosenThrough: 2 ** 40 } as const;
   t.equal(machinePeerCodec.encode(2 ** 40, accept).buffer, group.bytes.buffer);
-  t.equal(commandsIn(decodeBatch(bytes).commands).length, 60);
+  t.equal(commandsIn(decodeBatch(bytes).commands).length, 15);
 });
 
 test('the caller may change a command after it has submitted it', async (t) => {
@@ -96,12 +96,11 @@ test('groups stay within the limits of a request', async (t) => {
   t.equal(commandsIn(entries).length, 3 * (2 * GROUP_COMMANDS_MAX + 1) + 6);
 });
 
-test('a group of several commands fits into a batch', async (t) => {
-  const batchBytes = 300_000;
-  const queue = new GroupQueue(batchBytes);
+test('a group of several commands has at most 256 KiB', async (t) => {
+  const queue = new GroupQueue();
   for (let count = 0; count < 1_000; count++) add(queue, new Uint8Array(3_000 + count), 'i'.repeat(256));
   const longest = Math.max(...drain(queue).map(({ length }) => length));
-  t.ok(longest <= batchBytes && longest > 0.95 * batchBytes, `the longest has ${longest} bytes`);
+  t.ok(longest <= 256 * 1024 && longest > 250 * 1024, `the longest has ${longest} bytes`);
 });
 
 test('commands that were given up are left out, and the others keep their order and bytes', async (t) => {

@@ -1,6 +1,7 @@
 /**
  * The commands that have been submitted and not yet sent, in groups. Each is encoded straight into its group, in a chunk of
- * memory that many groups share. That is the only copy of a large group: the later layers wrap it in place (headroom.ts).
+ * memory that many groups share. The later layers wrap a large group in place (headroom.ts), and copy it only to join it
+ * with others in a batch.
  */
 import { Fifo, HEADROOM_BYTES, MsgpackWriter, payloadOf, TAILROOM_BYTES } from '@kvd/protocol/base';
 import { type PreparedValue, writeValue } from '../values.js';
@@ -8,9 +9,8 @@ import { GROUP_COMMANDS_MAX, writeCommandHeader } from '../wire.js';
 import { Call } from './call.js';
 
 const KIB = 1024;
-/** A group fits into a batch of `batchBytes`, if that is within these limits. A single command may be larger. */
-const GROUP_BYTES_MIN = 256 * KIB;
-const GROUP_BYTES_MAX = 1024 * KIB;
+/** A group ends before the command that would take it above this. A single command may be larger. */
+const GROUP_BYTES = 256 * KIB;
 /** More than the id and headers of one command, and the room after the group. */
 const OVERHEAD_BYTES = KIB;
 
@@ -42,11 +42,6 @@ export class GroupQueue {
   private closed = new Fifo<EncodedGroup>();
   /** The last group, whose bytes are still in the writer. */
   private open: Submission[] = [];
-  private readonly groupBytes: number;
-
-  constructor(batchBytes = GROUP_BYTES_MAX) {
-    this.groupBytes = Math.min(GROUP_BYTES_MAX, Math.max(GROUP_BYTES_MIN, batchBytes));
-  }
 
   get isEmpty(): boolean {
     return this.open.length === 0 && this.closed.length === 0;
@@ -59,10 +54,10 @@ export class GroupQueue {
   /** If this throws, nothing is queued. */
   add(id: string, value: PreparedValue, deadlineMs: number, signal: AbortSignal | undefined): Submission {
     const { writer } = this;
-    const isFull = writer.length + value.length + OVERHEAD_BYTES > this.groupBytes;
+    const isFull = writer.length + value.length + OVERHEAD_BYTES > GROUP_BYTES;
     if (isFull || this.open.length === GROUP_COMMANDS_MAX) this.close();
     if (this.open.length === 0) {
-      writer.begin(Math.max(this.groupBytes, value.length + OVERHEAD_BYTES));
+      writer.begin(Math.max(GROUP_BYTES, value.length + OVERHEAD_BYTES));
       writer.skip(HEADROOM_BYTES);
     }
     const start = writer.length - HEADROOM_BYTES;

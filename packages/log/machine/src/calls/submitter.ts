@@ -22,11 +22,10 @@ const PENDING_BYTES_MAX = 64 * MIB;
 const ID_BYTES_MAX = 1024 * MIB;
 /** Further commands wait in the queue, where a timeout still means that nothing was done. */
 const SENT_GROUPS_MAX = 16;
-const SENT_BYTES_MAX = 4 * MIB;
 const EARLIER_COMMANDS = 'this replica to apply earlier commands';
 
 export class Submitter {
-  private readonly queue: GroupQueue;
+  private readonly queue = new GroupQueue();
   private queuedCommands = 0;
   private queuedBytes = 0;
   /** The cluster time up to which this replica has seen that its pending groups were not applied (sessions.ts). */
@@ -42,7 +41,6 @@ export class Submitter {
     private readonly finder: OutcomeFinder,
     private readonly whyNotReady: () => string,
   ) {
-    this.queue = new GroupQueue(log.options.batchBytes);
     this.seenMs = state.clusterMs;
   }
 
@@ -95,12 +93,7 @@ export class Submitter {
     const { queue, sent } = this;
     if (sent.withoutOutcome.length > 0)
       for (const submission of sent.withoutOutcome.splice(0)) this.finder.find(submission.id, submission);
-    while (
-      !queue.isEmpty &&
-      sent.size < SENT_GROUPS_MAX &&
-      sent.valueBytes < SENT_BYTES_MAX &&
-      isCaughtUp(this.log)
-    ) {
+    while (!queue.isEmpty && sent.size < SENT_GROUPS_MAX && isCaughtUp(this.log)) {
       const nowMs = this.ports.steadyMs();
       const group = queue.shift((submission) => this.checkQueued(submission, nowMs, EARLIER_COMMANDS));
       if (group.submissions.length > 0) this.sendNew(group);

@@ -8,7 +8,7 @@
  */
 
 /** A follower allocates a batch three times: for the socket, the whole message, and the machine. With less garbage than this, the limit for buffers is reached first. */
-const GARBAGE_PER_BYTE = 2;
+const GARBAGE_PER_BYTE = 3;
 /** Small enough for the young generation. */
 const ARRAY_BYTES = 32 * 1024;
 const ELEMENT_BYTES = 8;
