@@ -1,23 +1,17 @@
 /**
  * A thread that makes the synced writes of one write-ahead log. In Node.js's thread pool they would wait behind the
  * application's own work, such as password hashes.
- *
- * The two threads wake each other through shared memory. That is faster than messages, of which Node.js also delivers up to
- * 1,000 in a row: if each began the next write, timers and other I/O would starve.
  */
 import { Worker } from 'node:worker_threads';
-import { nextTick, setImmediate } from '@kvd/socket/timers';
+import { setImmediate } from '@kvd/socket/timers';
 
-/** The fields in shared memory. The first two count the requests that were made, and those that are done. */
-const REQUESTED = 0;
-const COMPLETED = 1;
-const FD = 2;
-const LENGTH = 3;
-const OFFSET_HIGH = 4;
-const OFFSET_LOW = 5;
-/** The bytes written. After a failure it is negative, and the buffer begins with an error message of that length. */
-const RESULT = 6;
-const FIELDS = 7;
+/** The fields of a request, in shared memory. */
+const COUNT = 0;
+const FD = 1;
+const LENGTH = 2;
+const OFFSET_HIGH = 3;
+const OFFSET_LOW = 4;
+const FIELDS = 5;
 const OFFSET_BASE = 2 ** 30;
 /**
  * The size of the one shared buffer, of which only the pages in use take memory. Larger writes are made in parts. It is
@@ -26,22 +20,25 @@ const OFFSET_BASE = 2 ** 30;
 const BUFFER_BYTES = 4 * 1024 * 1024;
 /** set() copies into shared memory word by word. For longer chunks, the call of fill() is worth its cost. */
 const SHORT_CHUNK_BYTES_MAX = 256;
+/**
+ * Node.js delivers up to 1,000 messages in a row. If each began the next write, timers and other I/O would starve on a fast
+ * disk. So one write in this many ends in a later turn of the event loop.
+ */
+const WRITES_PER_TURN_MAX = 8;
 
-/** A string, so that no bundler has to find a file. */
+/** A string, so that no bundler has to find a file. Waking up by shared memory is faster than by a message. */
 const PROGRAM = `
 const { parentPort, workerData: { fields, bytes } } = require('node:worker_threads');
 const { writeSync } = require('node:fs');
 parentPort.postMessage(null);
 for (let count = 0; ; count = (count + 1) | 0) {
-  while (Atomics.load(fields, ${REQUESTED}) === count) Atomics.wait(fields, ${REQUESTED}, count);
+  while (Atomics.load(fields, ${COUNT}) === count) Atomics.wait(fields, ${COUNT}, count);
   const offset = fields[${OFFSET_HIGH}] * ${OFFSET_BASE} + fields[${OFFSET_LOW}];
   try {
-    fields[${RESULT}] = writeSync(fields[${FD}], bytes, 0, fields[${LENGTH}], offset);
+    parentPort.postMessage(writeSync(fields[${FD}], bytes, 0, fields[${LENGTH}], offset));
   } catch (error) {
-    fields[${RESULT}] = -Buffer.from(bytes.buffer).write(String(error.message));
+    parentPort.postMessage(error.message);
   }
-  Atomics.add(fields, ${COMPLETED}, 1);
-  Atomics.notify(fields, ${COMPLETED});
 }`;
 
 type Written = (error: Error | null, bytesWritten: number) => void;
@@ -67,8 +64,11 @@ export class WriterThread {
     // The application's flags and preloaded modules are not meant for this thread.
     const workerData = { fields: this.fields, bytes: this.buffer };
     this.worker = new Worker(PROGRAM, { eval: true, workerData, execArgv: [], env: {} });
-    this.worker.on('message', () => {
-      this.isReady = true;
+    this.worker.on('message', (result: number | string | null) => {
+      if (result === null) this.isReady = true;
+      else if (typeof result === 'string') this.finish(new Error(result), 0);
+      else if (Atomics.load(this.fields, COUNT) % WRITES_PER_TURN_MAX !== 0) this.finish(null, result);
+      else setImmediate(() => this.finish(null, result));
     });
     this.worker.on('error', (error) => {
       this.isReady = false;
@@ -115,28 +115,10 @@ export class WriterThread {
     fields[LENGTH] = length;
     fields[OFFSET_HIGH] = Math.floor(offset / OFFSET_BASE);
     fields[OFFSET_LOW] = offset % OFFSET_BASE;
-    const earlierRequests = Atomics.add(fields, REQUESTED, 1);
-    Atomics.notify(fields, REQUESTED);
+    Atomics.add(fields, COUNT, 1);
+    Atomics.notify(fields, COUNT);
     this.worker.ref();
-    this.awaitCompletion(earlierRequests);
   }
-
-  private awaitCompletion(earlierRequests: number): void {
-    const waiting = Atomics.waitAsync(this.fields, COMPLETED, earlierRequests);
-    // The event loop gets a turn even if the write is done already.
-    if (!waiting.async) return void setImmediate(this.onCompleted);
-    void waiting.value.then(() => {
-      // The notification of the previous write can arrive late. Outside the promise, an exception is not a rejection.
-      if (Atomics.load(this.fields, COMPLETED) === earlierRequests) this.awaitCompletion(earlierRequests);
-      else nextTick(this.onCompleted);
-    });
-  }
-
-  private readonly onCompleted = (): void => {
-    const result = this.fields[RESULT] as number;
-    if (result >= 0) this.finish(null, result);
-    else this.finish(new Error(this.buffer.toString('utf8', 0, -result)), 0);
-  };
 
   private finish(error: Error | null, bytesWritten: number): void {
     const { done } = this;

@@ -58,5 +58,5 @@ test('a failure is reported, and fast writes leave the event loop to timers', as
     write(1);
   });
   t.strictSame([...results], [0], 'each write gets its own result');
-  t.ok(mostInTurn <= 3, `at most ${mostInTurn} writes in one turn`);
+  t.ok(mostInTurn <= 16, `at most ${mostInTurn} writes in one turn`);
 });
