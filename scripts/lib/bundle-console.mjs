@@ -70,6 +70,11 @@ async function bundlePage(source, pageName, options) {
     metafile: true,
   };
   const { metafile } = await build({ ...COMMON, ...settings, ...options });
+  const builtin = Object.values(metafile.outputs)
+    .flatMap(({ imports }) => imports)
+    .find(({ path: name }) => name.startsWith('node:'));
+  if (builtin !== undefined)
+    throw new Error(`${pageName} imports ${builtin.path}, which a browser does not have`);
   const names = Object.keys(metafile.outputs).map((file) => path.basename(file));
   let page = fs.readFileSync(path.join(source, 'src/page/index.html'), 'utf8');
   for (const name of names) page = page.replace(name.replace(/-\w+\./, '.'), name);

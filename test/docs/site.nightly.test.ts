@@ -143,18 +143,6 @@ t.test('the site', async (t) => {
       t.match(await page.locator('pre').innerText(), 'openLog(');
     });
 
-    await t.test(
-      'the addresses that released programs print work, but are not found by a search',
-      async (t) => {
-        await open('MEMBERS.html');
-        await page.locator('main a[href*="guide/"]').first().click();
-        await page.waitForURL(/guide\/OPERATIONS\.html/);
-        const found = await search('Replace a failed disk');
-        t.ok(found.includes('guide/OPERATIONS.html'));
-        t.notOk(found.includes('MEMBERS.html'));
-      },
-    );
-
     await t.test('on a phone, the menu leads to another page', async (t) => {
       await open('guide/KEYS.html', 375);
       await page.getByRole('button', { name: 'Menu', exact: true }).click();

@@ -3,7 +3,6 @@
  * (WORKFLOWS.md). They only write keys. wait-model.ts adds what follows from them. The limits on the number and the size of
  * waits and signals are not modeled.
  */
-import { isDeepStrictEqual } from 'node:util';
 import {
   CANCEL_REQUEST,
   supports,
@@ -212,7 +211,7 @@ function formerChildOf(
 function hasReorderedData(record: string, data: string): boolean {
   const [, stored = ''] = new RegExp(`^\\{"data":(.{${data.length}}),"`, 's').exec(record) ?? [];
   try {
-    return isDeepStrictEqual(JSON.parse(stored), JSON.parse(data));
+    return isSameJson(JSON.parse(stored), JSON.parse(data));
   } catch {
     return false;
   }
@@ -338,4 +337,15 @@ function hasOwnChildExpired(branch: TxnBranchState, { wait, ...child }: CallJob)
   const isOwn = link?.outcome === 'failed' && link.queue === utf8(wait.queue) && link.id === utf8(wait.id);
   const parse = end?.name === 'done' ? parseDoneRecord : parseJsonRecord;
   return isOwn && Number(parse(end?.entry.value)['untilMs']) <= branch.context.wallMs;
+}
+
+/** Whatever the order of the keys. The playground runs this model in a browser, which has no `node:util`. */
+function isSameJson(a: unknown, b: unknown): boolean {
+  if (typeof a !== 'object' || typeof b !== 'object' || a === null || b === null) return Object.is(a, b);
+  const fields = new Map<string, unknown>(Object.entries(b));
+  return (
+    Array.isArray(a) === Array.isArray(b) &&
+    Object.keys(a).length === fields.size &&
+    Object.entries(a).every(([key, value]) => fields.has(key) && isSameJson(value, fields.get(key)))
+  );
 }
