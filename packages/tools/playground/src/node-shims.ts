@@ -6,8 +6,8 @@ import checksums from 'crc-32';
 export { Buffer };
 
 // Like those of Node.js, these methods must take any Uint8Array. The library's own take only its buffers.
-// oxlint-disable-next-line typescript/unbound-method -- both are called with an explicit `this`
-const { equals, copy } = Buffer.prototype;
+// oxlint-disable-next-line typescript/unbound-method -- they are called with an explicit `this`
+const { equals, copy, compare, indexOf } = Buffer.prototype;
 const asBuffer = (bytes: Uint8Array): Buffer =>
   Buffer.from(bytes.buffer as ArrayBuffer, bytes.byteOffset, bytes.length);
 Buffer.prototype.equals = function (other: Uint8Array): boolean {
@@ -15,6 +15,12 @@ Buffer.prototype.equals = function (other: Uint8Array): boolean {
 };
 Buffer.prototype.copy = function (target: Uint8Array, ...range: (number | undefined)[]): number {
   return copy.call(this, asBuffer(target), ...range);
+};
+Buffer.prototype.compare = function (other: Uint8Array, ...ranges: (number | undefined)[]): number {
+  return compare.call(this, asBuffer(other), ...ranges);
+};
+Buffer.prototype.indexOf = function (value: string | number | Uint8Array, offset?: number): number {
+  return indexOf.call(this, value instanceof Uint8Array ? asBuffer(value) : value, offset);
 };
 
 export const crc32 = (data: Uint8Array | string, before = 0): number =>
