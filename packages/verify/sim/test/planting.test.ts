@@ -1,5 +1,6 @@
 /** A bug that cannot be planted is an error. It must neither pass silently nor count as found. */
 import { KvState } from '@kvd/state';
+import { WalReplay } from '@kvd/storage';
 import { test } from 'tap';
 import { type Bug, inClass } from '../src/bugs/bug.js';
 import { findExposingSeed } from '../src/bugs/index.js';
@@ -55,4 +56,15 @@ test('a search in which the replacement is never called fails', async (t) => {
     findExposingSeed(bugWith(inClass(Unused, 'method', (method) => method)), 1),
     plantError(/never called/),
   );
+});
+
+test('an exception during one start is a violation, although it is reported as a disk error', async (t) => {
+  let hasThrown = false;
+  const throwOnce = inClass(WalReplay, 'completeFrames', (completeFrames) => (head, lastWrite) => {
+    if (hasThrown) return completeFrames(head, lastWrite);
+    hasThrown = true;
+    throw new TypeError('a mistake in the code');
+  });
+  const { violation } = await findExposingSeed(bugWith(throwOnce), 10);
+  t.match(violation?.message, /refused to start: .*a mistake in the code/);
 });

@@ -26,6 +26,9 @@ const SYNCED_AT_FORMAT = 1;
 const ACK_FILE_SECTOR_BYTES = 512;
 const ACK_FILE_CRC_OFFSET = 13;
 
+/** The storage layer reports any exception as an I/O error. This class tells a fault from a bug. */
+export class InjectedDiskError extends StoreError {}
+
 export interface DiskTimes {
   readonly syncMs: number;
   readonly readMs: number;
@@ -168,13 +171,13 @@ export class VirtualDisk {
     for (const content of this.storesOf(part)) {
       // A disk that stays full still accepts writes to the WAL, as if they all fit into its preallocated space.
       if (content === this.memory.wal && error === 'no-space' && extent === 'always') continue;
-      content.failWrites(new StoreError(error, `injected: ${error}`), extent);
+      content.failWrites(new InjectedDiskError(error, `injected: ${error}`), extent);
     }
   }
 
   failReads(part: 'log' | 'state'): void {
     for (const content of this.storesOf(part))
-      content.failReads(new StoreError('io', 'injected: read error'));
+      content.failReads(new InjectedDiskError('io', 'injected: read error'));
   }
 
   healPart(part: 'log' | 'state'): void {

@@ -5,7 +5,7 @@
 import type { PeerCodec } from '@kvd/log-core';
 import type { MembersRequest, Response } from '@kvd/protocol';
 import type { ReplicaId } from '@kvd/paxos';
-import { DirectoryError, StoreError } from '@kvd/storage';
+import { DirectoryError } from '@kvd/storage';
 import { BitRot } from '../faults/bit-rot.js';
 import { DiskBudget } from '../faults/disk-budget.js';
 import { FaultInjector } from '../faults/injector.js';
@@ -14,6 +14,7 @@ import { ConvergenceCheck } from '../checkers/convergence.js';
 import { RollbackChecker } from '../checkers/rollbacks.js';
 import { asViolation, liveness, safety, type Violation } from '../checkers/violation.js';
 import { ProtocolChecker } from '../checkers/protocol.js';
+import { InjectedDiskError } from '../host/disk.js';
 import { type InitialMembers, initialMembersOf } from '../host/founding.js';
 import type { LogHost } from '../host/log-host.js';
 import { Network } from '../network/network.js';
@@ -190,7 +191,7 @@ export abstract class LogWorld<Host extends LogHost> {
    * scenarios that give it another replica's directory. Any other refusal is a violation.
    */
   onRefused(host: NetworkNode, error: unknown): void {
-    if (error instanceof StoreError && error.kind !== 'damaged') return;
+    if (error instanceof InjectedDiskError) return;
     this.refusals.push(String(error));
     if (error instanceof DirectoryError && this.faults.expectsRefusal(host)) return;
     throw safety('start', `replica ${host.id} refused to start: ${String(error)}`);
