@@ -202,6 +202,7 @@ t.test('kvctl on one replica', async (t) => {
       'check',
       'snapshot',
       'archive',
+      'inspect',
       'recover',
       'cert',
       'auth',
