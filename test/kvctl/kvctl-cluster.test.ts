@@ -1,7 +1,7 @@
 /** Local clusters of `kvctl cluster` and `npm start`: starting, fault injection, stopping and restarting. */
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { writeFileSync } from 'node:fs';
+import { existsSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { freePorts } from '@kvd/processes';
@@ -9,6 +9,7 @@ import { MEMORY_SETTINGS } from '@kvd/protocol';
 import t from 'tap';
 import { jsonLines, kvctlBin, localClusterDirectory, root, runProgram } from '../support/cluster.js';
 import { environmentOf } from '../support/environment.js';
+import { until } from '../support/kvd-process.js';
 
 t.test('kvctl cluster starts, pauses, kills, extends and stops a local cluster', async (t) => {
   const dir = localClusterDirectory(t);
@@ -66,6 +67,7 @@ t.test('kvctl cluster starts, pauses, kills, extends and stops a local cluster',
     code: 0,
     stdout: /^replica 9 is not a member: nothing was changed\n/,
   });
+  await until(() => existsSync(path.join(dir, 'replica-2/removed')), 'replica 2 to learn of its removal');
   t.equal((await cluster('status')).code, 0, 'status does not miss a removed replica');
   t.equal((await cluster('restart', '2')).code, 2, 'a removed replica cannot be started again');
   const other = path.join(dir, 'other');
