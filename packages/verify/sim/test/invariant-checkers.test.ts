@@ -192,6 +192,28 @@ test('a configuration takes effect alpha slots after its own, and its voters cou
   t.end();
 });
 
+test('a truncation counts if a start finds it on disk, although its write was reported as failed', (t) => {
+  const reopen = (truncatedThrough: number): void => {
+    const votes = bootstrappedChecker();
+    reconfigured(votes, 2, [voter(1), voter(2)]);
+    for (let slot = 3; slot <= 10; slot++) accepted(votes, [1, 2], slot, NOOP);
+    knows(votes, 1, 10);
+    votes.onOpened({
+      identity: identity(1),
+      writeNumber: 12,
+      promised: ballot(1),
+      chosenThrough: 10,
+      truncatedThrough,
+      configurations: [...votes.chain.governingFrom(10, 10)],
+      accepted: [],
+    });
+    votes.onWritten(identity(1), write(), 10);
+  };
+  t.doesNotThrow(() => reopen(9));
+  objects(t, 'S9', () => reopen(8), 'slot 9 needs the first configuration');
+  t.end();
+});
+
 test('no replica votes in a slot whose configuration cannot be known yet', (t) => {
   const votes = bootstrappedChecker();
   accepted(votes, [1], 9, NOOP);

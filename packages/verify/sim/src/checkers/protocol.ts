@@ -98,7 +98,7 @@ export class ProtocolChecker {
   }
 
   /** Called when a directory is opened. Everything that it promised and reported to peers must still be on disk. */
-  onOpened({ identity, promised, chosenThrough, configurations }: RecoveredLog): void {
+  onOpened({ identity, promised, chosenThrough, truncatedThrough, configurations }: RecoveredLog): void {
     if (this.isSuspended) return;
     const directory = this.directories.recordOf(identity);
     if (directory.reportedBallot && isLowerBallot(promised, directory.reportedBallot)) {
@@ -113,7 +113,9 @@ export class ProtocolChecker {
         `replica ${identity.replicaId} started with chosenThrough ${chosenThrough}, it was ${directory.chosenThrough}`,
       );
     }
+    // A write that was reported as failed may have reached the disk all the same.
     directory.promised = promised;
+    directory.truncatedThrough = Math.max(directory.truncatedThrough, truncatedThrough);
     directory.configurations = slotsOf(configurations);
   }
 
