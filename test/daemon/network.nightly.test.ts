@@ -15,6 +15,9 @@ const named = (lookupMs: number): Record<string, string> => ({
   KVD_TEST_NAMES_MS: `${lookupMs}`,
 });
 
+/** Any warning but the one about the wait for the name service. */
+const OTHER_WARNING = /WARNING(?!: waiting to listen)/;
+
 interface Ended {
   readonly exitCode: number | null;
   readonly output: string;
@@ -119,7 +122,8 @@ test('a replica whose own host name resolves to loopback warns that other machin
   const alone = await start(1, 'alone', `1=db1.test:${one}`).ready();
   // It has waited for the name service.
   await alone.waitLogged(/"own-name-unknown"[^]*"own-name-unknown"/);
-  await until(() => alone.stderr.includes('kvd: WARNING'), 'a warning');
+  await until(() => alone.stderr.includes('kvd: WARNING: waiting to listen on db1.test'), 'a warning');
+  await until(() => OTHER_WARNING.test(alone.stderr), 'a second warning');
   t.match(
     alone.stderr,
     /it listens on 127\.0\.0\.1 only, because db1\.test resolves to that address on this machine: .*--listen 0\.0\.0\.0:/,
@@ -128,7 +132,7 @@ test('a replica whose own host name resolves to loopback warns that other machin
   const both = [start(1, 'one', peers), start(2, 'two', peers)];
   await Promise.all([two, three].map(untilReady));
   for (const replica of both)
-    t.notMatch(replica.stderr, /WARNING/, 'there is no warning if all replicas are on one machine');
+    t.notMatch(replica.stderr, OTHER_WARNING, 'there is no warning if all replicas are on one machine');
 });
 
 test('the health check of the Docker image probes the configured port for liveness', async (t) => {
