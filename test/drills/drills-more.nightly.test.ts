@@ -50,7 +50,7 @@ test('drill list explains every drill', async (t) => {
   t.match(text.stdout, /^crash-leader +kill -9 of the leader/m);
   const json = await runProgram(kvctlBin, ['drill', 'list', '-o', 'json']);
   const drills = json.stdout.trimEnd().split('\n');
-  t.equal(drills.length, 25);
+  t.equal(drills.length, 26);
   for (const drill of drills)
     t.match(JSON.parse(drill), { name: /^[a-z0-9-]+$/, about: /.{40}/, replicas: Number });
 });
