@@ -523,7 +523,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.sites.onConnected();
     this.membership.onConnected(from);
     this.stateManager.divergence.onPeerConnected();
-    if (clusterId !== '') this.node.onClusterExists();
+    if (clusterId !== '') this.node.onClusterExists(clusterId);
     this.notifier.updatePeers();
     this.notifier.notifyHost();
   }

@@ -288,12 +288,18 @@ export class PaxosNode {
    * Called when a peer that already knows a cluster connects. From then on, this replica does not start a bootstrap.
    * Otherwise an initial member that lost its disk could create a second cluster, if it is the only initial member or
    * the others have empty disks too. It still votes in a bootstrap that another replica starts.
+   *
+   * Rule: a replica that has accepted this cluster's initial configuration may still lead in slot 1. A crash of all
+   *   replicas can leave each with the cluster's id, and none with the knowledge that slot 1 is chosen.
+   * Why safe: its own promise reports that configuration, so it proposes no new one.
    */
-  onClusterExists(): void {
+  onClusterExists(clusterId: ClusterId): void {
+    const accepted = this.context.acceptor?.acceptedAt(1)?.value;
+    if (accepted?.type === 'configuration' && accepted.configuration.clusterId === clusterId) return;
     this.context.bootstrappedElsewhere = true;
   }
 
-  /** True if a peer has reported an existing cluster. */
+  /** True if a peer has reported a cluster in whose bootstrap this replica has no vote on disk. */
   get knowsCluster(): boolean {
     return this.context.bootstrappedElsewhere;
   }

@@ -679,8 +679,21 @@ test('a sole founding member founds a cluster, unless a peer reports an existing
   };
   t.equal(phaseAfter(initialMember()), 'preparing', 'as soon as its ballot is on disk it founds');
   const lostItsDisk = initialMember();
-  lostItsDisk.onClusterExists();
+  lostItsDisk.onClusterExists(CLUSTER_ID);
   t.equal(phaseAfter(lostItsDisk), 'idle', 'it waits to learn of that one');
+  t.end();
+});
+
+test('a replica that accepted the initial configuration of the cluster that a peer reports completes its bootstrap', (t) => {
+  const campaignsAfterHearingOf = (clusterId: string): boolean => {
+    const accepted = [at(1, ballot(1, 1), configurationValue(IDS))];
+    const replica = new Alone(recovered(2, { promised: ballot(1, 1), accepted, writeNumber: 2 }));
+    replica.node.onClusterExists(clusterId);
+    replica.tick(100);
+    return replica.types().includes('probe');
+  };
+  t.equal(campaignsAfterHearingOf(CLUSTER_ID), true);
+  t.equal(campaignsAfterHearingOf('f'.repeat(32)), false, 'but not if another configuration was chosen');
   t.end();
 });
 
