@@ -76,6 +76,8 @@ const SEEDS: readonly (readonly [number, number | null, string | null])[] = [
   [4481598262, null, null],
   [5838624959, null, null],
   [4294967694, null, null],
+  [91000750, null, null],
+  [91001170, null, null],
 ];
 
 t.test('the seeds that once found a bug now run without a violation', async (t) => {

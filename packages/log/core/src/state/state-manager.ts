@@ -92,7 +92,7 @@ export class StateManager {
   private unloadedSnapshot = Number.POSITIVE_INFINITY;
   /** The number of ticks on which a repair of the distrusted state was possible. */
   private repairTicks = 0;
-  /** The last peer that was asked for a snapshot and had none. 0 if there is no such peer. */
+  /** The peer that had nothing to offer to the last request for a snapshot, or else 0. */
   private lastPeerWithoutSnapshot: ReplicaId = 0;
   /**
    * The ticks to wait after an aborted transfer before requesting another snapshot. This applies when the slots that
@@ -355,12 +355,13 @@ export class StateManager {
     const isReloading = this.trust.repair?.type === 'reloading';
     if (this.isLearnerDown || isReloading || preferred === null || this.receiver.active) return;
     if (this.deps.service.mayFetchSnapshot?.() === false) return;
-    // `preferred` may have no state to offer, because it is a witness or needs repair itself. If it has already
-    // refused, ask another peer.
+    // `preferred` may have no state to offer, because it is a witness or needs repair itself. If it has just
+    // refused, ask another peer, but only once: that peer's state may be too old, while `preferred` has recovered.
     const from =
       preferred === this.lastPeerWithoutSnapshot
         ? (this.randomPeerWithState(preferred) ?? preferred)
         : preferred;
+    this.lastPeerWithoutSnapshot = 0;
     this.tracer.event('info', 'snapshot-wanted', { from, appliedThrough: this.ports.state.appliedThrough });
     this.receiver.start(from);
   }
