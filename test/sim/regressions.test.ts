@@ -78,6 +78,7 @@ const SEEDS: readonly (readonly [number, number | null, string | null])[] = [
   [4294967694, null, null],
   [91000750, null, null],
   [91001170, null, null],
+  [92000570, null, 'bit-rot'],
 ];
 
 t.test('the seeds that once found a bug now run without a violation', async (t) => {

@@ -218,7 +218,7 @@ export class World extends LogWorld<Host> {
 
   /**
    * True when all clients have their responses, all replicas and watchers have caught up, all leases and keys with a
-   * TTL have ended, all erasures are complete, and no membership change is in progress.
+   * TTL have ended, all erasures are complete, no membership change is in progress, and all damaged history is repaired.
    */
   private get isFinished(): boolean {
     if (
@@ -231,7 +231,9 @@ export class World extends LogWorld<Host> {
     if (this.convergence.pendingChange !== '') return false;
     if (this.reference.completedErasures < this.reference.versions.erasures.length) return false;
     if (this.reference.versions.hasExpiringKeys) return false;
-    return this.reference.leases.size === 0 && this.watchers.every((watcher) => watcher.hasCaughtUp);
+    if (this.reference.leases.size > 0 || !this.watchers.every((watcher) => watcher.hasCaughtUp))
+      return false;
+    return this.bitRot.whyNotRepaired === '';
   }
 
   get hasCaughtUp(): boolean {
