@@ -299,7 +299,7 @@ export class PaxosNode {
     this.context.bootstrappedElsewhere = true;
   }
 
-  /** True if a peer has reported a cluster in whose bootstrap this replica has no vote on disk. */
+  /** True if a peer has reported a cluster whose initial configuration this replica has not accepted. */
   get knowsCluster(): boolean {
     return this.context.bootstrappedElsewhere;
   }
