@@ -30,6 +30,7 @@ const RELEASES = {
   '0.6.0': '1f84d7f8',
   '0.7.0': '927e9820',
   '0.8.0': '0c508014',
+  '0.9.0': '0cb51422',
 } as const;
 
 /** Paths of kvd and kvctl of a release. @throws Error if the git history does not contain it */

@@ -143,6 +143,10 @@ const CAPABILITIES = {
   'tracked-cancellation': 11,
   /** A child job that has ended stays linked to its structured parent, for as long as a retry of the parent may need it. */
   'retained-children': 11,
+
+  // Release 0.10.0
+  /** A job whose history a worker cannot replay is postponed, and uses no attempt. */
+  'postponed-jobs': 12,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;
