@@ -77,7 +77,7 @@ test('no key of an erased job comes back', async (t) => {
     history: () => kv.restore({ prefix: 'kvd/', revision }),
     backup: () => kvctl(...fromBackup),
     'backup, in parts': () => kvctl(...fromBackup, '--in-parts'),
-    load: () => kvctl('load', file('dump'), '--skip-erased'),
+    load: () => kvctl('load', file('dump')),
   };
   for (const [name, restore] of Object.entries(routes)) {
     await kv.delete('kvd/queue/q/job/kept');

@@ -41,16 +41,13 @@ await t.test('a deleted key that is erased after the restore has read it stays e
   t.equal(await kv.get(last), undefined);
 });
 
-await t.test('load reports erased keys, and --skip-erased leaves them out', async (t) => {
+await t.test('load leaves erased keys out, unless it is told to include them', async (t) => {
   await kv.erase({ key: 'p/erased' });
   t.match(jsonLines(await kvctl('load', file('dump'), '--skip-erased')), [
     { loaded: 1, leftOut: 1, erased: 1 },
   ]);
   t.equal(await kv.get('p/erased'), undefined);
-  t.match(await kvctl('load', file('dump')), {
-    code: 0,
-    stderr: /warning: .*erased before: 1 key \(p\/erased\)/,
-  });
+  t.match(jsonLines(await kvctl('load', file('dump'), '--include-erased')), [{ loaded: 2 }]);
   await kv.deleteRange({ prefix: 'p/' });
 });
 

@@ -231,13 +231,17 @@ t.test('finishWith() commits a result together with operations, or neither', asy
   t.equal((await kv.get('invoices'))?.text(), '1');
 });
 
-t.test('a result that cannot be stored leaves a resultError, and rejects the call of a parent', async (t) => {
+t.test('a result that cannot be stored rejects result() and the call of a parent', async (t) => {
   const [checks, payments] = [kv.queue('checks'), kv.queue('payments')];
   work(t, checks, (job) => (job.data === 'large' ? 'x'.repeat(1_100_000) : new Map()));
   work(t, payments, (job) => job.call('check', 'checks', job.data));
   for (const id of ['large', 'instance']) {
     await checks.add(id, { id });
     t.match(await reaches(checks, id, 'done'), { attempt: 1, resultError: /cannot be stored/ });
+    await t.rejects(checks.result(id), {
+      code: 'KVD_RESULT_LOST',
+      message: /is done, but its result cannot/,
+    });
     await payments.add(id, { id });
     t.match(await errorOf(payments, id), /^KVD_JOB_FAILED .*cannot be stored/);
   }

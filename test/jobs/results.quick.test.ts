@@ -16,7 +16,7 @@ function onHistoryRead(t: Test, task: () => void): void {
 t.test('jobs that end together share the read of their revision, and each has its own outcome', async (t) => {
   const queue = kv.queue('deleted-at-once');
   const ids = Array.from({ length: 100 }, (_, i) => `${i}`);
-  await Promise.all([...ids, 'done'].map((id) => queue.add(null, { id })));
+  await Promise.all([...ids, 'done'].map((id) => queue.add(null, { id, keepMs: 0 })));
   await kv
     .txn()
     .then(...ids.map((id) => op.cancel(queue, id)))

@@ -95,7 +95,7 @@ export const FEATURES = {
     writeFileSync(file, await workload.kvctl('dump', PREFIX));
     return () =>
       workload.verify(
-        () => workload.kvctl('load', file, '--skip-erased'),
+        () => workload.kvctl('load', file),
         (when) => workload.oracle.load(keys, when),
       );
   },

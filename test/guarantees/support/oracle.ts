@@ -88,7 +88,7 @@ export class Oracle {
     };
   }
 
-  /** A load with --skip-erased deletes nothing, and leaves out keys that were erased, have expired or had a lease. */
+  /** A load deletes nothing, and leaves out keys that were erased, have expired or had a lease. */
   load(dump: Keys, when: Interval): Expectation {
     return (key) => {
       const old = dump.get(key);

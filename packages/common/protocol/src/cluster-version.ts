@@ -147,6 +147,8 @@ const CAPABILITIES = {
   // Release 0.10.0
   /** A job whose history a worker cannot replay is postponed, and uses no attempt. */
   'postponed-jobs': 12,
+  /** A worker's `keepMs` can extend the hour for which a job reserves its id by default. */
+  'extended-id-retention': 12,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

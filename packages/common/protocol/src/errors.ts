@@ -207,8 +207,8 @@ export const ERRORS = {
    */
   KVD_MACHINE_FAILED: meaning(500, 3, 'unknown', false),
   /**
-   * `kvd/log` has passed the command to `apply()`, once, but cannot report what that returned. Read the state instead
-   * of submitting the command again.
+   * The work was done, but what it returned cannot be reported: a job's result could not be stored, or `kvd/log` has
+   * passed a command to `apply()`, once, and does not have its result. Read the state instead of repeating the work.
    */
   KVD_RESULT_LOST: meaning(410, 4, 'unknown', false),
 } as const satisfies Record<string, ErrorMeaning>;

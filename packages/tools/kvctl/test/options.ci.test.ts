@@ -94,6 +94,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'erasures --save': RESTORE_GUARDS,
   'erasures --forget-before': RESTORE_GUARDS,
   'load --skip-erased': RESTORE_GUARDS,
+  'load --include-erased': RESTORE_GUARDS,
   ...Object.fromEntries(
     ['erase', 'queue erase', 'journal erase'].flatMap((name) => [
       [`${name} --dry-run`, ERASURE],

@@ -25,6 +25,7 @@ import { checkLabel, labelCodec } from '../queue/waits.js';
 import { newKeyPermission } from '../auth/required-permission.js';
 import {
   checkJobOption,
+  DEFAULT_JOB_ID_KEEP_MS,
   type EnqueueOptions,
   JOB_OPTION_NAMES,
   JOB_OPTIONS,
@@ -195,8 +196,6 @@ export function withAllOptions(job: Enqueue): Enqueue & Required<Omit<Enqueue, '
   return { ...job, terms, group, maxBackoffMs };
 }
 
-const EXTENDED_OPTION_NAMES = ['priority', 'startMs', 'attemptTimeoutMs', 'keepMs'] as const;
-
 function buildEnqueue(queue: string, data: unknown, options: EnqueueOptions): Enqueue {
   const unknown = Object.keys(options).find(
     (name) => !(JOB_OPTION_NAMES as readonly string[]).includes(name),
@@ -213,8 +212,9 @@ function buildEnqueue(queue: string, data: unknown, options: EnqueueOptions): En
   } = options;
   if (options.id !== undefined && id === '') throw badRequest('a job id must not be empty');
   checkJobId(id);
-  const { priority = 0, startMs = 0, attemptTimeoutMs = 0, keepMs = 0 } = options;
-  const hasExtendedOptions = EXTENDED_OPTION_NAMES.some((each) => (options[each] ?? 0) !== 0);
+  const { priority = 0, startMs = 0, attemptTimeoutMs = 0 } = options;
+  const keepMs = options.keepMs ?? (id === '' ? 0 : DEFAULT_JOB_ID_KEEP_MS);
+  const hasExtendedOptions = [priority, startMs, attemptTimeoutMs, keepMs].some((each) => (each ?? 0) !== 0);
   const { group, maxBackoffMs } = options;
   if (group !== undefined) checkLabel('the name of a group', group, GROUP_NAME_BYTES_MAX);
   for (const name of NAMED_OPTION_NAMES) if (options[name] !== undefined) checkJobOption(name, options[name]);

@@ -371,12 +371,9 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * `keepMs`, whichever is longer. A job that returned nothing and has no `keepMs` is deleted at once, and its outcome
    * is known for as long as the history retains it.
    *
-   * If the return value could not be stored, the call emits a process warning and resolves with undefined, whatever
-   * `Result` says. `get()` has the reason in `resultError`. A handler that ends with `job.finishWith()` never completes
-   * without its result.
-   *
    * @throws KvdError KVD_JOB_FAILED: its last attempt failed, with that error as the message; or it was canceled.
    *   KVD_NOT_FOUND: no job has this id, or its outcome is no longer retained. KVD_TIMEOUT: it did not finish in time.
+   *   KVD_RESULT_LOST: the job is done, but its return value could not be stored.
    */
   async result(id: string, options: ResultOptions = {}): Promise<Jsonified<Result>> {
     checkOptions(options);

@@ -19,7 +19,6 @@ import type { DeletedJobOutcome, DeletedJobs } from './deleted-jobs.js';
 import { viewOf } from './job-view.js';
 import type { QueryJobs } from './operations.js';
 import { LINEARIZABLE } from './retry.js';
-import { warn } from './warn.js';
 
 /** Options of `queue.result()`. */
 export interface ResultOptions {
@@ -73,7 +72,7 @@ export async function waitForResult(
       return resultOfDeleted(keys, id, outcome);
     }
     if (job.resultError !== undefined)
-      warn(`job '${id}' is done, but result() has no value for it`, job.resultError, 'KVD_BAD_REQUEST');
+      throw new KvdError('KVD_RESULT_LOST', `job '${id}' is done, but ${job.resultError}`);
     return job.result;
   }
 }

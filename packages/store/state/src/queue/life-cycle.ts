@@ -7,6 +7,7 @@
  * dispatcher makes them when a timer fires, a worker is free or a wait ends (job-dispatcher.ts).
  */
 import {
+  DEFAULT_JOB_ID_KEEP_MS,
   attemptTimeoutMessage,
   type CancelJob,
   type JobEventOperation,
@@ -88,6 +89,13 @@ const CANCELLATION = {
   'request-cancel': ({ isFinal = false }: RequestCancel): Transition => ({ to: 'cancel-requested', isFinal }),
 };
 
+/** A job's own `keepMs` overrides that of its worker. The default for a job with an id must not cut the worker's short. */
+function retentionMs(jobKeepMs: number | undefined, workerKeepMs: number, rules: QueueRules): number {
+  if (rules.extendsIdRetention && jobKeepMs === DEFAULT_JOB_ID_KEEP_MS)
+    return Math.max(jobKeepMs, workerKeepMs);
+  return jobKeepMs ?? workerKeepMs;
+}
+
 const removedIf =
   (...states: readonly RemoveJob['state'][]) =>
   ({ state }: RemoveJob): Transition | null =>
@@ -104,10 +112,10 @@ const TRANSITIONS: Table = {
   },
   delayed: { 'run-job-now': () => WAITING, ...CANCELLATION, 'remove-job': removedIf('delayed') },
   running: {
-    'complete-job': ({ result, resultError, defaultKeepMs, ifSignalsRead }, { options, waits }) =>
+    'complete-job': ({ result, resultError, defaultKeepMs, ifSignalsRead }, { options, waits, rules }) =>
       ifSignalsRead && waits?.unreadSignals()
         ? null
-        : { to: 'done', result, resultError, keepMs: options().keepMs ?? defaultKeepMs },
+        : { to: 'done', result, resultError, keepMs: retentionMs(options().keepMs, defaultKeepMs, rules) },
     'fail-job': ({ error, permanent, cause }, facts) => {
       const move = permanent ? finalFailure(facts, error, null) : failedAttempt(facts, error, null);
       return move.to === 'failed' ? { ...move, cause } : move;

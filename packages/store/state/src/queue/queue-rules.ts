@@ -49,6 +49,8 @@ export const CURRENT_RULES = {
   hasFinalCancellation: true,
   /** Rule J14: a request to cancel records who has asked. A final one also applies to a release, and to a job that has failed. */
   tracksCancelRequests: true,
+  /** A worker's `keepMs` can extend the hour for which a job reserves its id by default. */
+  extendsIdRetention: true,
 
   // Schedules
   /** Each run of a schedule is its own revision. */

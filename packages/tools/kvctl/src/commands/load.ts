@@ -16,7 +16,7 @@ import { FORMATS } from '../load/formats.js';
 import { anyStatus } from '../replicas.js';
 
 /** Options that apply only to loading a file. ETCD_OPTIONS apply only to migrating from etcd with --from. */
-const FILE_OPTIONS = ['format', 'under', 'lease', 'fromLine', 'skipErased'] as const;
+const FILE_OPTIONS = ['format', 'under', 'lease', 'fromLine'] as const;
 const ETCD_OPTIONS = ['fromUser', 'fromCa', 'fromCert', 'fromKey', 'prefix', 'delete'] as const;
 const LINES_MAX = 2 ** 31 - 1;
 
@@ -33,7 +33,8 @@ const loadOptions = {
   under: optionalText('store all keys under this prefix, followed by a slash'),
   lease: lease('attach this lease to keys that had a lease [such keys are skipped]'),
   'from-line': number('skip entries that begin before this line [1]', 1, LINES_MAX),
-  'skip-erased': flag('skip keys that have ever been erased, instead of warning about them'),
+  'skip-erased': flag('skip keys that have ever been erased, which is the default'),
+  'include-erased': flag('also store keys that have been erased, which can bring erased values back'),
   from: optionalText('migrate keys and leases from the etcd at this address, http://HOST:2379'),
   prefix: optionalText('with --from: only keys with this prefix [all]'),
   delete: flag('with --from: delete keys that etcd does not have'),
@@ -50,11 +51,13 @@ export const LOAD_COMMANDS: CommandRows = {
     options: loadOptions,
     epilogue:
       'docs/reference/FILE-FORMATS.md describes the formats. In the JSON output, "erased" counts the keys' +
-      ' of the file that have ever been erased, with or without --skip-erased.',
+      ' that were skipped because they have been erased.',
     run: async (context, args) => {
       const { file, from } = args;
       if ((file === undefined) === (from === undefined))
         throw usage('load takes a file (- is stdin), or the address of an etcd with --from');
+      if (args.skipErased && args.includeErased)
+        throw usage('--skip-erased and --include-erased cannot be combined');
       // Find an option of the other mode that was given. An omitted option is undefined, false, or 'auto' (--format).
       const unusedOption = (file === undefined ? FILE_OPTIONS : ETCD_OPTIONS).find(
         (name) => args[name] !== undefined && args[name] !== (name === 'format' ? 'auto' : false),
@@ -132,7 +135,7 @@ async function warnIfHistoryEvicted(context: Context, fileBytes: number): Promis
 async function loadFile(
   context: Context,
   file: string,
-  { format, under, lease, fromLine, skipErased }: Args<typeof loadOptions>,
+  { format, under, lease, fromLine, includeErased }: Args<typeof loadOptions>,
 ): Promise<void> {
   const { encoding, changeOptions, stop, out } = context;
   // In a script, an empty prefix usually comes from an unset variable.
@@ -145,7 +148,7 @@ async function loadFile(
   const { FileLoad } = await import('../load/file-load.js');
   const fileLoad = new FileLoad(
     file,
-    defined({ format, under, lease, fromLine, skipErased, encoding, note: changeOptions, stop }),
+    defined({ format, under, lease, fromLine, includeErased, encoding, note: changeOptions, stop }),
   );
   let bytesRead = 0;
   try {
@@ -191,12 +194,12 @@ async function migrateFromEtcd(
   const options = { prefix: context.bytes(args.prefix), deletes: args.delete, requestOptions };
   // `keys` counts etcd's keys at `revision`, and `moved` counts those that this run wrote to kvd. `different` and
   // `extra` come from the final comparison: keys that are missing or differ in kvd, and keys that only kvd has.
-  const { revision, keys, moved, leases, deleted, tooLarge, different, extra } = await withProgress(
+  const { revision, keys, moved, leases, deleted, erased, tooLarge, different, extra } = await withProgress(
     'migrating',
     'keys',
     (onPage) =>
       context.withClient(async (client) => {
-        const erasedKeys = new ErasedKeys(client);
+        const erasedKeys = new ErasedKeys(client, args.includeErased);
         try {
           return await new EtcdMigration(etcd, client, {
             ...options,
@@ -204,7 +207,7 @@ async function migrateFromEtcd(
             erasedKeys,
           }).run();
         } finally {
-          for (const notice of await erasedKeys.finish()) out.log(`kvctl: ${notice}`);
+          for (const notice of erasedKeys.notices()) out.log(`kvctl: ${notice}`);
         }
       }),
   ).finally(() => etcd.close());
@@ -214,7 +217,8 @@ async function migrateFromEtcd(
   if (extra.count > 0) out.log(`kvctl: only in kvd: ${extra.text}; --delete removes such keys`);
   const isEqual = different.count + tooLarge.count === 0;
   const [ms, elapsedText] = elapsed();
-  const verdict = isEqual ? `all ${keys} keys of etcd are in kvd` : `${keys} keys are in etcd`;
+  const verdict =
+    isEqual && erased === 0 ? `all ${keys} keys of etcd are in kvd` : `${keys} keys are in etcd`;
   await out.result(
     {
       revision,
@@ -222,6 +226,7 @@ async function migrateFromEtcd(
       moved,
       leases,
       deleted,
+      ...(erased > 0 && { erased }),
       tooLarge: tooLarge.count,
       different: different.count,
       onlyHere: extra.count,

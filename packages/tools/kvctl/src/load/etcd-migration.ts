@@ -25,7 +25,7 @@ export interface EtcdMigrationOptions {
   readonly deletes: boolean;
   /** Options for each kvd operation. `reason` is recorded in the history. */
   readonly requestOptions: { readonly reason?: string; readonly timeoutMs: number };
-  /** Stores the keys, and notes those that have been erased. */
+  /** Stores the keys, except for those that have been erased. */
   readonly erasedKeys: ErasedKeys;
   readonly onPage?: (done: number, total: number) => void;
 }
@@ -33,8 +33,9 @@ export interface EtcdMigrationOptions {
 export class EtcdMigration {
   /** Number of keys in etcd at `revision`. */
   keys = 0;
-  /** Number of keys that this run wrote to kvd. `deleted` and `leases` count the keys deleted and leases granted. */
-  moved = 0;
+  /** Number of keys that this run has written to kvd, or has skipped as erased. */
+  private handled = 0;
+  /** These two count the keys deleted and the leases granted. */
   deleted = 0;
   leases = 0;
   /** The etcd revision that all pages are read at. '0' (the latest) until the first response fixes it. */
@@ -57,6 +58,16 @@ export class EtcdMigration {
     private readonly client: KvdClient,
     private readonly options: EtcdMigrationOptions,
   ) {}
+
+  /** Number of keys that were skipped because they have been erased. */
+  get erased(): number {
+    return this.options.erasedKeys.skipped.count;
+  }
+
+  /** Number of keys that this run wrote to kvd. */
+  get moved(): number {
+    return Math.max(0, this.handled - this.erased);
+  }
 
   /** @throws CliError, KvdError. Keys stored before the error are kept. */
   async run(): Promise<this> {
@@ -85,7 +96,7 @@ export class EtcdMigration {
     }
     await queuePuts
       .store(this.options.erasedKeys, this.options.requestOptions)
-      .finally(() => (this.moved += queuePuts.stored));
+      .finally(() => (this.handled += queuePuts.stored));
   }
 
   /** Verifies the migration by reading both stores again. */
@@ -93,8 +104,10 @@ export class EtcdMigration {
     // Ask etcd again: a key whose lease has expired since the migration is rightly missing from kvd.
     this.leaseIsAlive.clear();
     for await (const { missing, extra } of this.differences()) {
-      for (const entry of missing)
-        if (!isTooLarge(entry) && (await this.ensureLease(entry))) this.different.add(entry.key);
+      for (const entry of missing) {
+        const isLeftOut = isTooLarge(entry) || (await this.options.erasedKeys.isSkipped(entry));
+        if (!isLeftOut && (await this.ensureLease(entry))) this.different.add(entry.key);
+      }
       for (const { keyBytes } of extra) this.extra.add(keyBytes);
     }
   }
@@ -173,7 +186,7 @@ export class EtcdMigration {
       if (puts.failure !== null) break;
     }
     await puts.idle();
-    this.moved += puts.stored;
+    this.handled += puts.stored;
     if (puts.failure === null) return;
     const { error, line } = puts.failure;
     if (error instanceof Error)

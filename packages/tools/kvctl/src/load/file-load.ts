@@ -29,8 +29,8 @@ interface LoadOptions extends ReadOptions {
   readonly lease?: number;
   /** The prefix for all keys, as typed by the user. With `--under app`, the key `port` becomes `app/port`. */
   readonly under?: string;
-  /** Skip the keys that have been erased, instead of reporting them. */
-  readonly skipErased?: boolean;
+  /** Also store the keys that have been erased. */
+  readonly includeErased?: boolean;
   readonly stop?: AbortSignal;
   /** The --reason that the history of the keys records with each put. Unrelated to the notes for the user. */
   readonly note?: { readonly reason?: string };
@@ -39,7 +39,7 @@ interface LoadOptions extends ReadOptions {
 export class FileLoad {
   /** The number of entries stored. */
   loaded = 0;
-  /** The number of entries whose key has been erased before. */
+  /** The number of entries that were skipped because their key has been erased. */
   erasedCount = 0;
   private erasureNotices: readonly string[] = [];
   /** Skipped: keys of lock holders, workers and the like. A KeySample keeps a count and a few examples. */
@@ -62,18 +62,13 @@ export class FileLoad {
 
   /** The number of entries that were skipped. */
   get skippedCount(): number {
-    return (
-      this.presenceKeys.count +
-      this.leasedKeys.count +
-      this.expiredKeys.count +
-      (this.options.skipErased ? this.erasedCount : 0)
-    );
+    return this.presenceKeys.count + this.leasedKeys.count + this.expiredKeys.count + this.erasedCount;
   }
 
   /** The command line that produces the same keys again. */
   private get commandLine(): string {
-    const { format = 'auto', under, skipErased } = this.options;
-    return `kvctl load ${this.file}${format === 'auto' ? '' : ` --format ${format}`}${under ? ` --under ${under}` : ''}${skipErased ? ' --skip-erased' : ''}`;
+    const { format = 'auto', under, includeErased } = this.options;
+    return `kvctl load ${this.file}${format === 'auto' ? '' : ` --format ${format}`}${under ? ` --under ${under}` : ''}${includeErased ? ' --include-erased' : ''}`;
   }
 
   /**
@@ -96,11 +91,11 @@ export class FileLoad {
       checkKey(Buffer.concat([prefix, key]));
       checkValue(value);
     };
-    const erasedKeys = new ErasedKeys(client, options.skipErased);
-    const finishChecks = async (stored: number): Promise<void> => {
-      this.erasureNotices = await erasedKeys.finish();
-      this.erasedCount = erasedKeys.keys.count;
-      this.loaded = Math.max(0, stored - (erasedKeys.skips ? this.erasedCount : 0));
+    const erasedKeys = new ErasedKeys(client, options.includeErased ?? false);
+    const count = (handled: number): void => {
+      this.erasureNotices = [...erasedKeys.notices()];
+      this.erasedCount = erasedKeys.skipped.count;
+      this.loaded = Math.max(0, handled - this.erasedCount);
     };
     // Keeps several puts in flight, and remembers the first that failed.
     const puts = new PutWindow(erasedKeys.target);
@@ -133,7 +128,7 @@ export class FileLoad {
       }
     } finally {
       await puts.idle();
-      await finishChecks(puts.stored);
+      count(puts.stored);
     }
     // A failed put is always on an earlier line than an entry that could not be parsed.
     const firstFailure = puts.failure ?? parseFailure;
@@ -145,7 +140,7 @@ export class FileLoad {
     } catch (error) {
       this.throwWithAdvice({ line: firstDeferredLine, error }, firstDeferredLine);
     } finally {
-      await finishChecks(puts.stored + queuePuts.stored);
+      count(puts.stored + queuePuts.stored);
     }
   }
 

@@ -123,7 +123,12 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
   switch (operation.type) {
     case 'complete-job': {
       if (operation.ifSignalsRead && unreadSignalsOf(branch, operation) > 0) return null;
-      const keepMs = jobOptionsOf(stored, queue, id).keepMs ?? operation.defaultKeepMs;
+      const own = jobOptionsOf(stored, queue, id).keepMs;
+      const isExtended =
+        supports(clusterVersion, 'extended-id-retention') &&
+        own === 3_600_000 &&
+        operation.defaultKeepMs > own;
+      const keepMs = own === undefined || isExtended ? operation.defaultKeepMs : own;
       return move('done', { value: operation.result, keepMs }, { resultError: operation.resultError });
     }
     case 'fail-job': {

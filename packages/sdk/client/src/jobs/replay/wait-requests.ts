@@ -97,8 +97,9 @@ export function callOperation(
   if (typeof name !== 'string')
     throw badRequest("a call has a name, a queue and data: job.call('resize', 'images', { … })");
   const checked = checkObject('options', options);
-  const inheritsDefaults = name === target.queue && !Object.hasOwn(Object(queue) as object, 'defaults');
-  const childOptions = inheritsDefaults ? withDefaults(checked, parent.defaults) : checked;
+  const { defaults = name === target.queue ? parent.defaults : {} } = Object(queue) as Partial<Parent>;
+  // The call is made only once (J6), so its child does not have to reserve an id against a repetition.
+  const childOptions = withDefaults(checked, { ...defaults, keepMs: defaults.keepMs ?? 0 });
   let child: Enqueue;
   try {
     child = op.enqueue(queue, data, childOptions);

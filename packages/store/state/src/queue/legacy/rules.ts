@@ -5,8 +5,11 @@
 import { supports } from '@kvd/protocol';
 import { CURRENT_RULES, type QueueRules } from '../queue-rules.js';
 
+/** Release 0.9.0 lacks the capabilities of cluster version 12. */
+const RULES_OF_0_9: QueueRules = { ...CURRENT_RULES, extendsIdRetention: false };
+
 /** Release 0.8.0 lacks the capabilities `tracked-cancellation` and `retained-children`. */
-const RULES_OF_0_8: QueueRules = { ...CURRENT_RULES, tracksCancelRequests: false, retainsChildren: false };
+const RULES_OF_0_8: QueueRules = { ...RULES_OF_0_9, tracksCancelRequests: false, retainsChildren: false };
 
 /** Release 0.7.0 lacks the capabilities `final-cancellation`, `schedule-rewind` and `call-records`. */
 const RULES_OF_0_7: QueueRules = {
@@ -64,7 +67,8 @@ const RULES_OF_0_4: QueueRules = {
 };
 
 export function queueRulesAt(clusterVersion: number): QueueRules {
-  if (supports(clusterVersion, 'tracked-cancellation')) return CURRENT_RULES;
+  if (supports(clusterVersion, 'extended-id-retention')) return CURRENT_RULES;
+  if (supports(clusterVersion, 'tracked-cancellation')) return RULES_OF_0_9;
   if (supports(clusterVersion, 'final-cancellation')) return RULES_OF_0_8;
   if (supports(clusterVersion, 'log-ordered-signals')) return RULES_OF_0_7;
   if (supports(clusterVersion, 'job-life-cycle')) return RULES_OF_0_6;

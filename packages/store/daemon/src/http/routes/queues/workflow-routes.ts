@@ -49,7 +49,9 @@ export async function addJobWait(queue: QueueCall): Promise<HttpResponse> {
 export async function callChildJob(queue: QueueCall<JobValue>): Promise<HttpResponse> {
   const { query } = queue;
   const childQueue = requiredText(query, 'child_queue', 'the queue of the child job');
-  const child = op.enqueue(childQueue, queue.body ?? null, readJobOptions(query, CHILD_PARAMETERS));
+  const options = readJobOptions(query, CHILD_PARAMETERS);
+  // The call is made only once (J6), so its child does not have to reserve an id against a repetition.
+  const child = op.enqueue(childQueue, queue.body ?? null, { ...options, keepMs: options.keepMs ?? 0 });
   return addOnce(queue, query, (target, { record }) => {
     const group = parseRecordJson(jsonMembers(Buffer.from(record).toString()).get('group') ?? '');
     checkChildGroup({ queue: target.queue, group }, child);
