@@ -52,7 +52,7 @@ test('keys keep a lease that the cluster has inherited from the backup', async (
   const unrelated = await start(t);
   await (await unrelated.connect()).lease.grant({ ttlMs: HOUR_MS });
   t.match(jsonLines(await unrelated.kvctl('restore-keys', 'p/', '--backup', file('backup'))), [
-    { put: 3, withoutLease: 3 },
+    { put: 0, withoutLease: 3 },
   ]);
 });
 

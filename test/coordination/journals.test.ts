@@ -68,7 +68,7 @@ t.test('one replica', async (t) => {
       [3, 4],
     );
     await t.rejects(all(journal.read({ from: 2 })), { code: 'KVD_COMPACTED' });
-    await kv.delete({ prefix: '' });
+    await kv.delete({ prefix: 'kvd/' });
     t.same(await journal.bounds(), { first: 5, last: 4 });
     t.same(await journal.append('5'), { index: 5 });
     t.match(await all(kv.journals()), [

@@ -207,7 +207,7 @@ t.test('states, results and rejected commands of a replicated object', async (t)
   await t.rejects(a.do(map), { ...bad, outcome: 'not-done', message: 'command.add is not JSON: Map' });
   const told = /^the command was applied, but its answer.items is not JSON: Map$/;
   for (const copy of [a, b])
-    await t.rejects(copy.do({ as: 'map' }, { id: 'map' }), { ...bad, outcome: 'unknown', message: told });
+    await t.rejects(copy.do({ as: 'map' }, { id: 'map' }), { code: 'KVD_RESULT_LOST', message: told });
   await a.do({ as: 'undefined' });
   await b.sync();
   t.strictSame(b.state, { items: ['first', 'x'], last: { zero: 0 } });

@@ -109,15 +109,6 @@ t.test('a restore neither brings back a former holder nor removes a current one'
   await held.release();
 });
 
-t.test('kvctl warns of a deletion that reaches into kvd/ without naming it', async (t) => {
-  const txn = '{"then":[{"deleteRange":{"from":"a"}}]}';
-  const directory = t.testdir({ txn, script: `TXN ${txn}` });
-  t.match(await kvctl('del', '--prefix', 'k'), /warning.*kvd\//);
-  t.match(await kvctl('txn', path.join(directory, 'txn')), /warning.*kvd\//);
-  t.match(await kvctl('run', path.join(directory, 'script')), /warning.*kvd\//);
-  for (const prefix of ['key', 'kvd/queue/']) t.notMatch(await kvctl('del', '--prefix', prefix), /warning/);
-});
-
 t.test('a replicated object can be erased only as a whole', async (t) => {
   const refusal = { code: 'KVD_BAD_REQUEST', message: /part of a replicated object/ };
   await t.rejects(kv.erase({ key: 'kvd/object/bank/log/0000000000000001' }, { reason: 'asked' }), refusal);

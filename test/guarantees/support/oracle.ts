@@ -67,7 +67,7 @@ export class Oracle {
     };
   }
 
-  /** A restore returns a prefix to the past, brings back nothing erased or expired, and deletes no renewed key. */
+  /** A restore returns a prefix to the past, brings back nothing erased, expired or revoked, and deletes no renewed key. */
   restore(past: Keys, prefix: string, when: Interval): Expectation {
     return (key) => {
       const old = past.get(key);
@@ -76,8 +76,11 @@ export class Oracle {
       if (!key.startsWith(prefix)) return unchanged;
       if (old === undefined) return this.erasedKeys.has(key) ? [undefined, ...unchanged] : [undefined];
       if (this.erasedValues.has(old.value)) return [undefined, ...unchanged];
-      const lease = this.revokedLeases.has(old.lease) ? 0 : old.lease;
-      const restored = { ...old, lease, lifetime: Symbol() };
+      if (this.revokedLeases.has(old.lease))
+        return current?.lifetime === old.lifetime && current.lease === 0
+          ? at({ ...current, value: old.value }, when)
+          : unchanged;
+      const restored = { ...old, lifetime: Symbol() };
       if (isLasting(old, when)) return [restored];
       const renewed = at(current && { ...current, value: old.value }, when);
       const original = at(restored, when).filter((each) => each !== undefined);

@@ -28,6 +28,7 @@ export {
   parseMembersReport,
   readMembersQuery,
 } from './json/members-json.js';
+export { hiddenFieldsOf } from './hidden-fields.js';
 export * from './text/certificates.js';
 export * from './text/error-text.js';
 export * from './text/option-names.js';

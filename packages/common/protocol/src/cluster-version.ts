@@ -149,6 +149,8 @@ const CAPABILITIES = {
   'postponed-jobs': 12,
   /** A worker's `keepMs` can extend the hour for which a job reserves its id by default. */
   'extended-id-retention': 12,
+  /** A range deletion leaves the system keyspace alone, unless it lies inside it. */
+  'scoped-deletion': 12,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

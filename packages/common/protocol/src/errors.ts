@@ -207,7 +207,7 @@ export const ERRORS = {
    */
   KVD_MACHINE_FAILED: meaning(500, 3, 'unknown', false),
   /**
-   * The work was done, but what it returned cannot be reported: a job's result could not be stored, or `kvd/log` has
+   * The work was done, but what it returned cannot be reported: the result of a job or of a replicated object's command is not JSON or is too large, or `kvd/log` has
    * passed a command to `apply()`, once, and does not have its result. Read the state instead of repeating the work.
    */
   KVD_RESULT_LOST: meaning(410, 4, 'unknown', false),

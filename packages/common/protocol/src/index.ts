@@ -52,6 +52,7 @@ export {
   checkKeepLease,
   checkLease,
   checkOptions,
+  checkNotUndefined,
   copyBytes,
   type KeyRange,
   ownedBytes,

@@ -217,8 +217,12 @@ const ID_BYTES_MAX = 256;
 
 /** Validates the option `id`, an idempotency key. */
 export function checkId(id: string | undefined): void {
-  if (id !== undefined && (typeof id !== 'string' || id === '' || Buffer.byteLength(id) > ID_BYTES_MAX))
+  if (id === undefined) return;
+  if (typeof id !== 'string' || id === '' || Buffer.byteLength(id) > ID_BYTES_MAX)
     throw badRequest(`id: expected a string of 1 to ${ID_BYTES_MAX} bytes`);
+  // In UTF-8, two ids that differ only in such a surrogate would be the same.
+  if (!id.isWellFormed())
+    throw badRequest('id: not valid Unicode, because it contains an unpaired surrogate');
 }
 
 /** Rejects values that are not objects, which callers in plain JavaScript may pass. */

@@ -215,7 +215,7 @@ export class KvdClient {
 
   /**
    * Deletes one key, or with `{ prefix }` all keys that begin with it, as one mutation. `{ prefix: '' }`
-   * means every key.
+   * means all your keys: jobs, journals and locks are deleted only by a prefix that begins with `kvd/`.
    *
    * @throws KvdError KVD_CONDITION_FALSE: a condition does not hold
    */
@@ -224,7 +224,8 @@ export class KvdClient {
   }
 
   /**
-   * Deletes all keys in a range as one mutation. `{ prefix: '' }` means every key; `{}` is rejected.
+   * Deletes all keys in a range as one mutation. `{ prefix: '' }` means all your keys; `{}` is rejected. Jobs, journals
+   * and locks are deleted only by a range that lies entirely below `kvd/`.
    *
    * @throws KvdError KVD_TOO_LARGE: the range has more than 100,000 keys or 64 MiB. Nothing was done; the option
    *   `inParts` deletes it in several mutations.
@@ -321,8 +322,8 @@ export class KvdClient {
    *
    * Leases:
    * - A restored key is attached to its former lease. An unchanged key always keeps its lease.
-   * - If that lease has ended or belongs to another token, the key is restored without a lease, and no longer expires.
-   *   `withoutLease` counts these keys, also in a dry run.
+   * - If that lease has ended or belongs to another token, the key is not restored. `withoutLease` counts these keys,
+   *   also in a dry run. But a key that was detached from its lease in time gets its former value.
    *
    * Keys with a TTL get their original expiry time. If that time has passed, or is less than a second away, the result
    * depends on what has happened to the key since:

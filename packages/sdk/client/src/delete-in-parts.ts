@@ -3,7 +3,7 @@
  * deleted in batches, in key order. Each batch (a "part" in the API) is a separate revision, so that other requests are
  * served in between.
  */
-import { KvdError } from '@kvd/protocol';
+import { KvdError, scopedRanges } from '@kvd/protocol';
 import type { KeyRange } from './bytes.js';
 import type { MutationOptions } from './options.js';
 import type { Reads } from './reads.js';
@@ -30,7 +30,9 @@ export interface DeleteInPartsRequest {
  */
 export async function deleteInParts(reads: Reads, request: DeleteInPartsRequest): Promise<DeleteResult> {
   const { range, deleteAtOnce } = request;
-  const { count } = await reads.countFirst(range, ATOMIC_KEYS_MAX + 1, request.options);
+  let count = 0;
+  for (const scoped of scopedRanges(range))
+    count += (await reads.countFirst(scoped, ATOMIC_KEYS_MAX + 1, request.options)).count;
   if (count <= ATOMIC_KEYS_MAX) {
     try {
       return await deleteAtOnce(range);
@@ -47,10 +49,12 @@ async function deleteEachPart(
   { range, options, deleteAtOnce, onPart }: DeleteInPartsRequest,
 ): Promise<DeleteResult> {
   let partKeys = PART_KEYS;
-  let rest: KeyRange | null = range;
+  // Rule K1. Otherwise a batch could begin and end inside the system keyspace, and would then delete it.
+  const ranges = [...scopedRanges(range)];
+  let rest = ranges.shift();
   let soFar: DeleteResult = { revision: 0, deleted: 0 };
   try {
-    while (rest !== null) {
+    while (rest !== undefined) {
       // `next` is the first key after this batch, or null if the batch is the last.
       const { next } = await reads.countFirst(rest, partKeys, options);
       try {
@@ -62,7 +66,7 @@ async function deleteEachPart(
         continue;
       }
       onPart(soFar);
-      rest = next === null ? null : { from: next, to: rest.to };
+      rest = next === null ? ranges.shift() : { from: next, to: rest.to };
     }
   } catch (error) {
     throw soFar.deleted === 0 ? error : partlyDone(error, soFar.deleted);

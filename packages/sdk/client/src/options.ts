@@ -117,8 +117,11 @@ export interface Conditions {
   readonly ifUnchanged?: Entry | undefined;
   /** The key must be absent. */
   readonly ifAbsent?: boolean;
-  /** The key's modRevision must equal this; 0 means that the key must be absent. Undefined sets no condition. */
-  readonly ifRevision?: number;
+  /**
+   * The key's modRevision must equal this. 0 requires that the key is absent, and so does an explicit undefined, as from
+   * `entry?.modRevision`.
+   */
+  readonly ifRevision?: number | undefined;
 }
 
 /** Options of `kv.put()`. */
@@ -193,8 +196,8 @@ export interface ReadOptions extends OperationOptions {
 /** Options of `kv.get()`, and of other reads that can see a past revision. */
 export interface GetOptions extends ReadOptions {
   /**
-   * Read the state as it was after this revision, which must not be compacted. If it is omitted or 0, the current state
-   * is read.
+   * Read the state as it was after this revision, which must not be compacted. Default: the current state. Revision 0 is that of
+   * an empty store, and is refused once anything has been written.
    *
    * A stale read at a revision returns the same result as a linearizable one. If its replica has not reached the
    * revision, it fails with KVD_FUTURE_REVISION, unless this client has already seen that revision.

@@ -107,14 +107,18 @@ const LIST_MAX = 10_000;
 const ANY_KEY = new Uint8Array([0]);
 
 export class Reads {
-  /** True if the last call of `revisionAt()` returned revision 0, which a read takes for the present. */
-  private hasReturnedRevisionZero = false;
-
   constructor(private readonly caller: Caller) {}
 
   get(key: Bytes, options: GetOptions | undefined): Promise<Entry | undefined> {
     if (hasTime(options)) return this.getAtTime(ownedBytes(key), options);
-    return this.getAtRevision(key, this.requestedRevision(options), options);
+    if (options?.revision === 0) return this.getFromEmptyStore(ownedBytes(key), options);
+    return this.getAtRevision(key, checkRevision('revision', options?.revision), options);
+  }
+
+  private async getFromEmptyStore(key: Uint8Array, options: GetOptions): Promise<undefined> {
+    checkKey(key);
+    checkOptions(options, GET_OPTIONS);
+    await this.checkStoreIsEmpty(options);
   }
 
   private async getAtTime(key: Uint8Array, options: TimeOptions): Promise<Entry | undefined> {
@@ -173,21 +177,23 @@ export class Reads {
     time: Date | number,
     options: ReadOptions | undefined,
   ): Promise<{ revision: number; madeMs: number }> {
-    const found = await this.lookUpTime(checkTime(time), options);
-    this.hasReturnedRevisionZero = found.revision === 0;
-    return found;
+    return this.lookUpTime(checkTime(time), options);
   }
 
-  /** Returns the option `revision`, or 0 for the present. */
-  private requestedRevision(options: GetOptions | undefined): number {
-    if (options?.revision === 0 && this.hasReturnedRevisionZero) {
-      this.hasReturnedRevisionZero = false;
-      process.emitWarning(
-        "revisionAt() returned 0, and a read at revision 0 returns the current state: pass 'at' to the read instead",
-        'KvdWarning',
+  /** Revision 0 is the empty store, but means the present in etcd. A read is answered only while the two are the same. */
+  private async checkStoreIsEmpty(options: GetOptions): Promise<void> {
+    const consistency = this.caller.consistency(options);
+    if ((await this.revision({ ...commonOptionsOf(options), consistency })) > 0)
+      throw badRequest(
+        'revision: nothing had been stored yet at revision 0; omit the option to read the current state',
       );
-    }
-    return checkRevision('revision', options?.revision);
+  }
+
+  /** For a read at a time, or at revision 0. Returns null if nothing had been stored yet. */
+  private async pastCursor(options: ScanOptions): Promise<ScanCursor | null> {
+    if (hasTime(options)) return this.cursorAtTime(options);
+    await this.checkStoreIsEmpty(options);
+    return null;
   }
 
   /** Resolves the option `at`. */
@@ -258,7 +264,8 @@ export class Reads {
     checkOptions(options, SCAN_OPTIONS);
     let remaining = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);
     const { keysOnly = false, reverse = false } = options;
-    const cursor = hasTime(options) ? await this.cursorAtTime(options) : this.newCursor(options);
+    const cursor =
+      hasTime(options) || options.revision === 0 ? await this.pastCursor(options) : this.newCursor(options);
     if (cursor === null) return;
     let limit = Math.min(remaining, SCAN_PAGE_ENTRIES);
     while (remaining > 0 && !isEmptyRange(cursor.range)) {
@@ -274,7 +281,8 @@ export class Reads {
 
   async count(options: CountOptions): Promise<number> {
     checkOptions(options, COUNT_OPTIONS);
-    const cursor = hasTime(options) ? await this.cursorAtTime(options) : this.newCursor(options);
+    const cursor =
+      hasTime(options) || options.revision === 0 ? await this.pastCursor(options) : this.newCursor(options);
     if (cursor === null) return 0;
     let count = 0;
     // Only the entries tell which keys had expired. A limit of 0 means no limit.
@@ -404,7 +412,7 @@ export class Reads {
   }
 
   private newCursor(options: GetOptions & CountOptions): ScanCursor {
-    const revision = this.requestedRevision(options);
+    const revision = checkRevision('revision', options.revision);
     return {
       range: toRange(options),
       revision,

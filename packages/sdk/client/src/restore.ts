@@ -5,6 +5,7 @@
  */
 import {
   changedKeysMessage,
+  checkNotUndefined,
   checkOptions,
   type Entry as WireEntry,
   type KeyToRestore,
@@ -97,6 +98,7 @@ export async function restoreWith(
   }: RestoreOverrides = {},
 ): Promise<RestoreResult> {
   checkOptions(options, ['key', 'prefix', 'revision', 'at', 'dryRun', 'ifUnchangedSince']);
+  checkNotUndefined(options, 'ifUnchangedSince', 'to restore whatever has changed');
   const dryRun = checkFlag('dryRun', options.dryRun);
   const requestOptions = { ...commonOptionsOf(options), consistency: 'linearizable' } as const;
   const range = { ...toKeys('restore', options), ...requestOptions };
@@ -107,13 +109,13 @@ export async function restoreWith(
     at === undefined
       ? checkRevision('revision', options.revision)
       : (await kv.revisionAt(at, requestOptions)).revision;
-  // A read interprets revision 0 as the current revision.
   if (pastRevision === 0 && suppliedEntries === undefined)
     throw badRequest('nothing had been stored yet at that point');
   // The past is compared with this revision. If a key changes after it, the transaction that restores that key fails.
   const presentRevision = ifUnchangedSince ?? (await kv.revision(requestOptions));
 
   async function* scanAt(revision: number): AsyncGenerator<WireEntry> {
+    if (revision === 0) return;
     // oxlint-disable-next-line typescript/no-misused-spread -- only the fields are wanted
     for await (const entry of kv.scan({ ...range, revision })) yield { ...entry, key: entry.keyBytes };
   }
@@ -144,6 +146,7 @@ export async function restoreWith(
   // A cluster that was restored from a backup has inherited its leases. Its history then begins with the same version.
   const isInheritedLease = async ({ key, lease, modRevision }: WireEntry): Promise<boolean> => {
     const oldest = Math.max(pastRevision, await kv.compactRevisionOf(key, requestOptions));
+    if (oldest === 0) return false;
     const own = await kv.get(key, { ...requestOptions, revision: oldest }).catch(ignoreMissingRevision);
     return own?.lease === lease && own.modRevision === modRevision;
   };

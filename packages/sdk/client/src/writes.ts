@@ -199,10 +199,10 @@ async function applyConditionally(
   checkOptions(checkObject('options', options), operation.type === 'put' ? PUT_OPTIONS : DELETE_OPTIONS);
   const { ifUnchanged, ifAbsent, ifRevision } = options;
   const compares: Compare[] = [];
-  // `ifUnchanged` is the result of an earlier read. An explicit undefined is a condition too: the key must be absent.
+  // Both come from an earlier read, so an explicit undefined is a condition too: the key must be absent.
   if ('ifUnchanged' in options) compares.push(compare.unchanged(key, ifUnchanged));
   if (checkFlag('ifAbsent', ifAbsent)) compares.push(compare.absent(key));
-  if (ifRevision !== undefined)
+  if ('ifRevision' in options)
     compares.push(compare.modRevision(key, '=', checkRevision('ifRevision', ifRevision)));
   const result = await transact({ compares, success: [operation], failure: [] }, commonOptionsOf(options));
   if (result.succeeded) return result;
@@ -232,6 +232,6 @@ function hasOnlyTtl(options: PutOptions | undefined): options is TtlOptions {
 
 function isConditional(options: Conditions | undefined): boolean {
   if (options === undefined) return false;
-  const { ifAbsent, ifRevision } = checkObject('options', options);
-  return 'ifUnchanged' in options || checkFlag('ifAbsent', ifAbsent) || ifRevision !== undefined;
+  const { ifAbsent } = checkObject('options', options);
+  return 'ifUnchanged' in options || checkFlag('ifAbsent', ifAbsent) || 'ifRevision' in options;
 }

@@ -113,7 +113,7 @@ export class Remote {
   }
 }
 
-/** The revision of a cluster that was never written to. The client would interpret 0 as "the current state". */
+/** The revision of a cluster that was never written to. The client refuses to read it after the first write. */
 const EMPTY_REVISION = 0;
 
 function revisionOf(at: ReadRevision): { revision?: number } {

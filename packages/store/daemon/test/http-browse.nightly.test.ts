@@ -202,7 +202,7 @@ test('a key that already matched the target at plan time but was modified later 
   t.match((await send('POST', '/v1/restore', { prefix: 'a/', revision: 4 })).json(), { put: 2, deleted: 5 });
 });
 
-test('a restored key is reattached to its lease, or has no lease if that lease no longer exists', async (t) => {
+test('a restored key is reattached to its lease, or is left out if that lease no longer exists', async (t) => {
   const send = await serve(t);
   const grant = async (): Promise<string> =>
     String(((await send('POST', '/v1/leases', { ttlMs: 600_000 })).json() as { lease: string }).lease);
@@ -215,14 +215,10 @@ test('a restored key is reattached to its lease, or has no lease if that lease n
   const plan = linesOf(await send('POST', '/v1/restore', { ...body, plan: true }));
   t.match(plan, [
     { key: 'a', lease: alive },
-    { key: 'b', lostLease: gone },
-    { put: 2, withoutLease: 1 },
+    { put: 1, withoutLease: 1 },
   ]);
-  t.match((await send('POST', '/v1/restore', body)).json(), { put: 2, withoutLease: 1 });
-  t.match(linesOf(await send('GET', '/v1/kv')), [
-    { key: 'a', lease: alive },
-    { key: 'b', lease: undefined },
-  ]);
+  t.match((await send('POST', '/v1/restore', body)).json(), { put: 1, withoutLease: 1 });
+  t.match(linesOf(await send('GET', '/v1/kv')), [{ key: 'a', lease: alive }]);
   t.match((await send('POST', '/v1/restore', body)).json(), { put: 0, same: 2 });
 });
 

@@ -19,5 +19,6 @@ test('deletions that overlap delete each key once', (t) => {
   t.same(of(['b', 'd'], ['c'], ['d']), ['b-d', 'd']);
   t.same(of(['c'], ['b', 'd']), ['c', 'b-c', 'c\0-d'], 'around the key');
   t.same(of(['b', 'd'], ['a', 'c'], ['b']), ['b-d', 'a-b']);
+  t.same(of(['a', 'kvd/b'], ['kvd/c', 'z'], ['k', 'l']), ['a-kvd/', 'kvd0-z'], 'no piece lies in kvd/');
   t.end();
 });

@@ -5,6 +5,7 @@
  */
 import { isDate } from 'node:util/types';
 import { KvdError } from '../errors.js';
+import { hiddenFieldsOf } from '../hidden-fields.js';
 import { JSON_DEPTH_MAX } from '../limits.js';
 import { JsonError, type JsonNode, JsonReader, parseJson } from './json-reader.js';
 import { jsonDepth } from './json-scan.js';
@@ -85,6 +86,8 @@ function write(
     return (value as { readonly rawJSON: string }).rawJSON;
   if (ancestors.includes(value)) refuse('it contains itself');
   if (ancestors.length >= JSON_DEPTH_MAX) throw tooDeep(path);
+  const hidden = hiddenFieldsOf(value);
+  if (hidden !== null) refuse(hidden);
   const inside = [...ancestors, value];
   if (Array.isArray(value))
     return `[${Array.from(value, (each, i) => write(each === undefined ? missingItem : each, `${path}[${i}]`, `${i}`, inside, missingItem)).join()}]`;

@@ -72,7 +72,7 @@ export const RANGE_OPTIONS: readonly string[] = ['prefix', 'from', 'to'];
 /**
  * Rejects options that a call would silently ignore although they matter: conditions and bounds that are not in
  * `supported`, and unknown names, which may be misspellings. An unsupported option that is undefined or false counts as
- * not set, except for `ifUnchanged`, which is rejected whatever its value.
+ * not set, except for `ifUnchanged` and `ifRevision`, for which undefined is a condition too.
  *
  * @throws KvdError KVD_BAD_REQUEST
  */
@@ -85,7 +85,7 @@ export function checkOptions(options: unknown, supported: readonly string[] = []
       throw new InvalidOptionError('KVD_BAD_REQUEST', `there is no option '${name}'`);
     if (supported.includes(name)) continue;
     const value = (options as Record<string, unknown>)[name];
-    if ((value !== undefined && value !== false) || name === 'ifUnchanged')
+    if ((value !== undefined && value !== false) || name === 'ifUnchanged' || name === 'ifRevision')
       throw new InvalidOptionError(
         'KVD_BAD_REQUEST',
         `this call does not support '${name}'; nothing was done`,
@@ -143,11 +143,23 @@ export function toDeleteRange(range: RangeOptions): KeyRange {
   checkOptions(range, RANGE_OPTIONS);
   const { prefix, from, to } = range;
   if (prefix === undefined && from === undefined && to === undefined) throw bad(NO_RANGE);
-  for (const [name, bound] of Object.entries({ prefix, from, to }))
+  for (const [name, bound] of Object.entries({ prefix, from, to })) {
     if (bound === null) throw bad(`${name}: null is not a valid bound; ${NO_RANGE}`);
+    checkNotUndefined(range, name, 'for no such bound');
+  }
   // An empty upper bound would mean no bound.
   if (to?.length === 0) throw bad('to: must not be empty; omit it for no upper bound');
   return toRange(range);
+}
+
+/**
+ * Rejects an explicit undefined for an option that restricts what a call changes. It usually comes from a lookup that has
+ * found nothing, and must not lift the restriction. `meaning` says what omitting the option does.
+ * @throws KvdError KVD_BAD_REQUEST
+ */
+export function checkNotUndefined(options: object, name: string, meaning: string): void {
+  if (name in options && Reflect.get(options, name) === undefined)
+    throw bad(`${name} is undefined, so nothing was done; omit it ${meaning}`);
 }
 
 export function toInt64(name: string, number: number | bigint): bigint {

@@ -44,11 +44,11 @@ export const rangeDeletion = {
   },
   build: {
     /**
-     * Deletes the keys of a range. `{ prefix: '' }` means every key. LIMITS.md gives the maximum number of range
+     * Deletes the keys of a range. Those below `kvd/` are spared, unless the range lies entirely there. LIMITS.md gives the maximum number of range
      * deletions in a branch.
      */
     deleteRange: (keys: RangeOptions): DeleteRange => ({ type: 'delete-range', ...toDeleteRange(keys) }),
-    /** Deletes all keys that begin with `prefix`. An empty prefix means every key. */
+    /** Deletes all keys that begin with `prefix`. Those below `kvd/` are spared, unless the prefix begins with that. */
     deletePrefix: (prefix: Bytes): DeleteRange => ({
       type: 'delete-range',
       ...toRange({ prefix: toBytes(prefix, 'prefix') }),

@@ -6,6 +6,7 @@
 import { newKeyPermission } from '../auth/required-permission.js';
 import { versionOf } from '../cluster-version.js';
 import { boundedBytes } from '../commands/command-fields.js';
+import { checkNotUndefined } from './arguments.js';
 import { KvdError } from '../errors.js';
 import { checkName, nameCodec } from '../journal/journals.js';
 import type { JsonObject } from '../json/json-object.js';
@@ -159,7 +160,10 @@ export interface JobChangeOptions {
 
 /** Options of the operations that end an attempt. */
 export interface AttemptOptions extends JobChangeOptions {
-  /** Only if the job is still running under this claim, which `queue.get()` returns. Default: whichever attempt runs. */
+  /**
+   * Only if the job is still running under this claim, which `queue.get()` returns. An explicit undefined, which is the
+   * claim of a job that is not running, is refused. Default: whichever attempt runs.
+   */
   readonly claim?: number | undefined;
 }
 
@@ -198,6 +202,7 @@ function jobOf(reference: QueueReference, id: string, { required = true }: JobCh
 }
 
 function attemptOf(queue: QueueReference, id: string, options: AttemptOptions): AttemptReference {
+  checkNotUndefined(options, 'claim', 'to end whichever attempt runs');
   const { claim = 0 } = options;
   if (!Number.isSafeInteger(claim) || claim < 0)
     throw new KvdError('KVD_BAD_REQUEST', `claim: ${String(claim)} is not the claim of a running job`);

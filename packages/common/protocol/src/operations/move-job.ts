@@ -5,6 +5,7 @@
  */
 import { boundedBytes } from '../commands/command-fields.js';
 import { versionOf } from '../cluster-version.js';
+import { checkNotUndefined } from './arguments.js';
 import { KvdError } from '../errors.js';
 import { type JsonObject, rejectField } from '../json/json-object.js';
 import { writeJson } from '../json/json-text.js';
@@ -117,6 +118,7 @@ function buildMoveJob(
   options?: MoveJobOptions,
 ): MoveJob {
   const { claim = 0, delayMs = 0, keepMs = 0, value } = checkOptionNames('moveJob', options ?? {}, OPTIONS);
+  checkNotUndefined(options ?? {}, 'claim', 'to move the job under any claim');
   const queue = queueNameOf(reference);
   checkName('queue', queue);
   checkGivenJobId(id);

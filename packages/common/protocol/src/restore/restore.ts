@@ -4,7 +4,8 @@
  * exist then is deleted. `kvctl restore-keys` and POST /v1/restore both use this, and do the reading and committing.
  * Each transaction of a restore is called a "part".
  *
- * A restored key gets its former expiry time, unless that has passed (restored-expiry.ts).
+ * A restored key gets its former expiry time, unless that has passed (restored-expiry.ts). Likewise it gets its former
+ * lease, and is left out if that has ended. A restore never makes a temporary key permanent.
  *
  * Rule: for each key that it changes, a transaction is conditional on the modRevision seen in the `present` scan.
  * Why safe: a key that was changed concurrently is not overwritten. Changes to other keys make no difference: the
@@ -24,7 +25,7 @@ import { isOutOfScope } from '../system-keyspace.js';
 import { packParts, PART_BYTES_MAX } from './pack-parts.js';
 import { isPresenceEntry, isPresenceKey } from './presence-keys.js';
 import { owningJobKey, QueueCopy } from './queue-copy.js';
-import { RestoredExpiry } from './restored-expiry.js';
+import { RestoredExpiry, withPresentLifetime } from './restored-expiry.js';
 
 /** The past and current entries, in bytewise key order. */
 export interface RestoreSource {
@@ -59,8 +60,6 @@ export interface KeyToRestore {
   /** The entry to restore. Null if the key did not exist or has expired since, in which case it is deleted. */
   readonly past: Entry | null;
   readonly present: Entry | null;
-  /** The lease that the key had in the past, if that lease can no longer be used, as after its expiry. Otherwise 0. */
-  readonly lostLease: LeaseId;
 }
 
 /** A key, and the past entry whose revision an erasure is compared with. */
@@ -74,7 +73,7 @@ export interface RestoreCounts {
   deleted: number;
   /** Keys that are unchanged. */
   same: number;
-  /** Keys that are restored without their former lease. */
+  /** Keys that are not restored, because their lease has ended, or belongs to another token or cluster. */
   withoutLease: number;
   /** Keys that are not restored, because their expiry time has passed. Absent if there are none. */
   expired?: number;
@@ -142,7 +141,6 @@ async function* countedUnlessErased(
         continue;
       }
       counts[change.past === null ? 'deleted' : 'put'] += 1;
-      if (change.lostLease !== 0) counts.withoutLease += 1;
       yield change;
     }
   }
@@ -162,7 +160,7 @@ async function withoutErasedJobs(
     if (change.past !== null && !wasOfErasedJob.has(change)) return change;
     if (change.present === null || isOfErasedJob.has(change)) return null;
     // If the key was an erased job's, another job has taken that position in the queue since.
-    return { ...change, past: null, lostLease: 0 };
+    return { ...change, past: null };
   });
 }
 
@@ -282,23 +280,22 @@ async function* keysToRestore(
         counts.erased = (counts.erased ?? 0) + 1;
         continue;
       }
-      yield { key: presentEntry.key, past: null, present: presentEntry, lostLease: 0 };
+      yield { key: presentEntry.key, past: null, present: presentEntry };
       continue;
     }
     // An unchanged key needs no write, so it keeps its lease even if this client could not attach a key to it.
     const isUnchanged = presentEntry !== null && isSame(unexpired, presentEntry);
     const isLeaseLost = pastEntry.lease !== 0 && !isUnchanged && !(await canAttach(pastEntry, presentEntry));
-    const restoredEntry = isLeaseLost ? { ...unexpired, lease: 0 } : unexpired;
+    const restoredEntry = isLeaseLost ? withPresentLifetime(unexpired, presentEntry) : unexpired;
+    if (restoredEntry === null) {
+      counts.withoutLease += 1;
+      continue;
+    }
     if (presentEntry !== null && isSame(restoredEntry, presentEntry)) {
       counts.same += 1;
       continue;
     }
-    yield {
-      key: pastEntry.key,
-      past: restoredEntry,
-      present: presentEntry,
-      lostLease: isLeaseLost ? pastEntry.lease : 0,
-    };
+    yield { key: pastEntry.key, past: restoredEntry, present: presentEntry };
   }
 }
 
@@ -355,15 +352,11 @@ async function* joinByKey(
   }
 }
 
-/**
- * A change in the JSON format of the history. `lostLease`: the key is restored without this lease, which no longer
- * exists.
- */
-export function restoreChangeJson({ key, past, present, lostLease }: KeyToRestore): JsonFields {
+/** A change in the JSON format of the history. */
+export function restoreChangeJson({ key, past, present }: KeyToRestore): JsonFields {
   const previous = present === null ? {} : { previous: entryJson(present) };
   if (past === null) return { type: 'delete', ...bytesField('key', key), ...previous };
-  const lost = lostLease === 0 ? {} : { lostLease: String(lostLease) };
-  return { type: 'put', ...entryJson(past), ...lost, ...previous };
+  return { type: 'put', ...entryJson(past), ...previous };
 }
 
 export function restoreCountsJson({ withoutLease, expired = 0, ...counts }: RestoreCounts): JsonFields {

@@ -10,6 +10,7 @@ import {
   cancellationReason,
   type Capability,
   checkOptionNames,
+  checkNotUndefined,
   checkOptions,
   clearJobs,
   type EnqueueDone,
@@ -420,6 +421,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   async clear(options: ClearOptions = {}): Promise<number> {
     const { state, ...mutationOptions } = checkObject('options', options);
     checkOptions(mutationOptions);
+    checkNotUndefined(options, 'state', 'to remove the jobs in every state');
     await this.requireCapability('job-life-cycle', 'clear()', mutationOptions);
     const reason = cancellationReason(mutationOptions.reason);
     const access: QueueAccess = {

@@ -33,11 +33,12 @@ export interface AppendOptions extends MutationOptions {
    */
   readonly id?: string;
   /**
-   * Appends only if this is the index of the last entry ever appended, or 0 if there is none.
+   * Appends only if this is the index of the last entry ever appended, or 0 if there is none. An explicit undefined,
+   * as from `entry?.index`, means 0.
    *
    * Trimming and erasing do not change that index.
    */
-  readonly ifLast?: number;
+  readonly ifLast?: number | undefined;
 }
 
 /**
@@ -163,7 +164,9 @@ export class Journal {
     interpret: (response: Response) => T,
     options: AppendOptions | undefined,
   ): Promise<T> {
-    const { id, ifLast, ...common } = options ?? {};
+    const { id, ifLast: lastIndex, ...common } = options ?? {};
+    const isConditional = 'ifLast' in Object(options);
+    const ifLast = isConditional && lastIndex === undefined ? 0 : lastIndex;
     checkId(id);
     if (ifLast !== undefined) checkNonNegativeInteger('ifLast', ifLast);
     const success = values.map((value, i) => {

@@ -102,7 +102,9 @@ export class ObjectStateMachine {
   /** Applies the command, unless its id has been seen before. */
   applyCommand({ call: requestId, command, wallMs, id }: CommandJson): CommandOutcome {
     let rejection: CommandOutcome | undefined;
-    const result = this.results.applyOnce(requestId, id, wallMs, () => {
+    // The fingerprint comes first, because apply() may change the command.
+    const idempotency = id === undefined ? undefined : { key: id, fingerprint: fingerprintOf(command) };
+    const result = this.results.applyOnce(requestId, idempotency, wallMs, () => {
       try {
         return this.run(command, wallMs);
       } catch (thrown) {
@@ -154,6 +156,13 @@ export class ObjectStateMachine {
   }
 }
 
+function fingerprintOf(command: unknown): string {
+  return createHash('sha256')
+    .update(JSON.stringify([command]))
+    .digest('base64')
+    .slice(0, 16);
+}
+
 /**
  * Returns why the result is not JSON, if it is not. The command is applied regardless: instances running earlier
  * releases, which do not check this, must reach the same state.
@@ -169,7 +178,7 @@ function problemOf(result: unknown): string | undefined {
 
 /**
  * Returns what do() resolves with.
- * @throws KvdError KVD_REJECTED, KVD_OVERLOADED, KVD_BAD_REQUEST
+ * @throws KvdError KVD_REJECTED, KVD_OVERLOADED, KVD_IDEMPOTENCY_CONFLICT, KVD_RESULT_LOST
  */
 export function resultOf(outcome: CommandOutcome): unknown {
   const { code, text, problem, errorName = 'Error' } = outcome;
@@ -182,6 +191,6 @@ export function resultOf(outcome: CommandOutcome): unknown {
     );
   }
   if (problem !== undefined)
-    throw new KvdError('KVD_BAD_REQUEST', `the command was applied, but its ${problem}`, 'unknown');
+    throw new KvdError('KVD_RESULT_LOST', `the command was applied, but its ${problem}`);
   return text === null ? undefined : JSON.parse(text);
 }

@@ -42,7 +42,7 @@ export interface DoOptions extends MutationOptions {
    * An idempotency key: within an hour, commands with the same id are applied once and get the same result. Up to 256
    * bytes.
    *
-   * The commands are not compared, so this holds even if the second one is different.
+   * A different command with that id fails with KVD_IDEMPOTENCY_CONFLICT.
    */
   readonly id?: string;
 }

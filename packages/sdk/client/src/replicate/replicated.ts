@@ -212,7 +212,8 @@ export class Replicated<State extends object, Command, Result> {
    * message of the error.
    *
    * @throws KvdError KVD_REJECTED: apply() threw; that is the error's `cause`. Nothing has changed. KVD_BAD_REQUEST: the
-   *   command is not JSON; or, with outcome 'unknown', the command was applied but its result is not JSON.
+   *   command is not JSON. KVD_RESULT_LOST: it was applied, but its result is not JSON. KVD_IDEMPOTENCY_CONFLICT: the `id`
+   *   was used for a different command.
    *   KVD_OUTCOME_UNKNOWN: the result did not arrive in time, or this process was paused for too long. Retry with the
    *   same id.
    */

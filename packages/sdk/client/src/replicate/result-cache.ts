@@ -3,20 +3,33 @@
  * cache is part of the replicated state: it depends only on the order of the commands. It has two indexes:
  *
  * - By idempotency key, which the application may pass as the option `id` of do(). A command with a known key is a
- *   retry, and gets the cached result instead of running again.
+ *   retry, and gets the cached result instead of running again. A different command with that key is refused.
  * - By request id, which is random and unique to one do() call. A process that was paused may catch up by loading a
  *   snapshot that already includes its own command. It then finds the command's result here.
  */
 
 /** `text` is the result as JSON (null for undefined), or the message with which the command was rejected. */
 export interface ApplyResult {
-  readonly code: 'done' | 'KVD_REJECTED' | 'KVD_OVERLOADED';
+  readonly code: 'done' | 'KVD_REJECTED' | 'KVD_OVERLOADED' | 'KVD_IDEMPOTENCY_CONFLICT';
   readonly text: string | null;
   /** Why the result of an applied command cannot be returned. */
   readonly problem?: string;
   /** The name of the error that apply() threw. Earlier releases do not record it. */
   readonly errorName?: string;
+  /** The fingerprint of a command that has an idempotency key. Earlier releases do not record it. */
+  readonly fingerprint?: string;
 }
+
+/** A command's idempotency key, and a hash of the command that tells a retry from another command with that key. */
+export interface Idempotency {
+  readonly key: string;
+  readonly fingerprint: string;
+}
+
+const CONFLICT: ApplyResult = {
+  code: 'KVD_IDEMPOTENCY_CONFLICT',
+  text: 'this id was used for a different command; nothing was done',
+};
 
 /** How long the result for an idempotency key is kept. */
 const KEEP_MS = 3_600_000;
@@ -71,12 +84,12 @@ export class ApplyResultCache {
    */
   applyOnce(
     requestId: string,
-    idempotencyKey: string | undefined,
+    idempotency: Idempotency | undefined,
     wallMs: number,
     run: () => ApplyResult,
   ): ApplyResult {
     this.advanceClock(wallMs);
-    const result = idempotencyKey === undefined ? run() : this.applyOnceForKey(idempotencyKey, run);
+    const result = idempotency === undefined ? run() : this.applyOnceForKey(idempotency, run);
     this.recentByRequestId.set(requestId, result);
     const [oldest] = this.recentByRequestId.keys();
     if (this.recentByRequestId.size > RECENT_RESULTS_MAX && oldest !== undefined)
@@ -102,14 +115,15 @@ export class ApplyResultCache {
     }
   }
 
-  private applyOnceForKey(idempotencyKey: string, run: () => ApplyResult): ApplyResult {
-    const cached = this.resultsByIdempotencyKey.get(idempotencyKey)?.answer;
-    if (cached !== undefined) return cached;
+  private applyOnceForKey({ key, fingerprint }: Idempotency, run: () => ApplyResult): ApplyResult {
+    const cached = this.resultsByIdempotencyKey.get(key)?.answer;
+    // Neither answer changes the state, so instances of earlier releases stay in agreement.
+    if (cached !== undefined) return (cached.fingerprint ?? fingerprint) === fingerprint ? cached : CONFLICT;
     // The text goes into snapshots that instances of other releases load, so it must not change.
     if (this.resultsByIdempotencyKey.size >= IDS_MAX)
       return { code: 'KVD_OVERLOADED', text: `${IDS_MAX} ids were given within an hour` };
     const result = run();
-    this.resultsByIdempotencyKey.set(idempotencyKey, { atMs: this.clockMs, answer: result });
+    this.resultsByIdempotencyKey.set(key, { atMs: this.clockMs, answer: { ...result, fingerprint } });
     return result;
   }
 }

@@ -2,7 +2,7 @@
  * Reads a range as a write found it. That is the preceding revision, less the keys whose TTL ran out between the two
  * revisions (EXPIRY.md, X4).
  */
-import type { Entry, Revision } from '@kvd/protocol';
+import { type Entry, type Revision, scopedRanges } from '@kvd/protocol';
 import type { Caller } from '../ports.js';
 import type { KeyRange } from './ranges.js';
 import { read, readRange } from './reads.js';
@@ -21,4 +21,14 @@ export async function entriesBeforeWrite(
   // The write changed nothing in this range.
   if (change?.revision !== revision) return (await readRange(caller, range, revision)).entries;
   return entries.filter(({ expiresMs }) => expiresMs === undefined || expiresMs > change.note.wallMs);
+}
+
+/** The entries that a deletion of the range has covered (K1). */
+export async function entriesBeforeDeletion(
+  caller: Caller,
+  range: KeyRange,
+  revision: Revision,
+): Promise<readonly Entry[]> {
+  const parts = scopedRanges(range).map((part) => entriesBeforeWrite(caller, part, revision));
+  return (await Promise.all(parts)).flat();
 }

@@ -6,7 +6,7 @@
  * therefore read at the revision before the transaction, and the second at the transaction's own revision. The builder
  * goes through the operations in order, and tracks which ranges have been written so far.
  */
-import { type Entry, type Revision, rangeOfKey } from '@kvd/protocol';
+import { type Entry, type Revision, rangeOfKey, scopedRanges } from '@kvd/protocol';
 import type { DraftOf } from '../codec/message.js';
 import type {
   DeleteRangeRequest,
@@ -20,7 +20,7 @@ import { etcdRevision } from '../services/id-mapping.js';
 import { filterAndSort, findRange, keyValue, rangeResponse } from './range.js';
 import { containsKey, isSingleKey, type KeyRange, rangesOverlap, rangeOf } from './ranges.js';
 import { type RangeResult, readKey, readRange } from './reads.js';
-import { entriesBeforeWrite } from './state-before-write.js';
+import { entriesBeforeDeletion, entriesBeforeWrite } from './state-before-write.js';
 
 /** The branch that a transaction took (`success` if `succeeded`, else `failure`), with its operations as `steps`. */
 export interface TxnPath {
@@ -134,7 +134,7 @@ export class TxnResponseBuilder {
 
   /** The entries that a deletion removed, without those that an earlier one had removed. */
   async #entriesDeletedBy(deletion: DeleteRangeRequest): Promise<readonly Entry[]> {
-    const entries = await entriesBeforeWrite(this.#caller, rangeOf(deletion), this.#revisionAfterTxn);
+    const entries = await entriesBeforeDeletion(this.#caller, rangeOf(deletion), this.#revisionAfterTxn);
     return entries.filter((entry) => !this.#wasKeyWritten(entry));
   }
 
@@ -201,5 +201,5 @@ function rangesWrittenBy({
   request_delete_range: deletion,
 }: RequestOp): readonly KeyRange[] {
   if (put !== null) return [rangeOfKey(put.key)];
-  return deletion === null ? [] : [rangeOf(deletion)];
+  return deletion === null ? [] : scopedRanges(rangeOf(deletion));
 }

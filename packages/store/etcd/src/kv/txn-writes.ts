@@ -4,7 +4,7 @@
  * etcd allows deletions to overlap, but kvd allows only one change per key. So keys covered by an earlier deletion are
  * cut out of later ones: after deleting [b, c), a deletion of [a, d) becomes two operations, [a, b) and [c, d).
  */
-import { type TxnOperation, type TxnOperationResult, supports } from '@kvd/protocol';
+import { scopedRanges, type TxnOperation, type TxnOperationResult, supports } from '@kvd/protocol';
 import type { DeleteRangeRequest, PutRequest, RequestOp } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { leaseNumberOf } from '../services/id-mapping.js';
@@ -73,16 +73,15 @@ export function writesOf(
 
 /** Translates the deletions of one branch, in order, into operations that do not overlap. */
 class DisjointDeletions {
-  /** The range of each etcd deletion so far. */
+  /** The ranges that the etcd deletions so far cover. */
   readonly #ranges: KeyRange[] = [];
   /** The keys of single-key deletions. There are often many, so they are looked up here, not compared pairwise. */
   readonly #singleKeys = new Set<string>();
   /** The ranges of all other deletions. */
   readonly #multiKeyRanges: KeyRange[] = [];
 
-  get count(): number {
-    return this.#ranges.length;
-  }
+  /** The number of etcd deletions so far. */
+  count = 0;
 
   /** Returns the operations that delete what no earlier deletion covers. There may be none. */
   add(deletion: DeleteRangeRequest): TxnOperation[] {
@@ -91,12 +90,15 @@ class DisjointDeletions {
     const key = deletion.key.toString('latin1');
     // A single key that was not deleted by itself before can only overlap a wider range.
     const mayOverlap = deletesOneKey && !this.#singleKeys.has(key) ? this.#multiKeyRanges : this.#ranges;
-    let uncovered: readonly KeyRange[] = isEmpty(range) ? [] : [range];
+    // Rule K1 comes first, because a piece of the range could lie inside the system keyspace.
+    const covered = scopedRanges(range);
+    let uncovered: readonly KeyRange[] = isEmpty(range) ? [] : covered;
     for (const earlier of mayOverlap) uncovered = uncovered.flatMap((part) => subtractRange(part, earlier));
 
-    this.#ranges.push(range);
+    this.count += 1;
+    this.#ranges.push(...covered);
     if (deletesOneKey) this.#singleKeys.add(key);
-    else this.#multiKeyRanges.push(range);
+    else this.#multiKeyRanges.push(...covered);
     return uncovered.map((part) =>
       deletesOneKey ? { type: 'delete', key: deletion.key } : { type: 'delete-range', ...part },
     );

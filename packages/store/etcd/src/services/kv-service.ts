@@ -24,7 +24,7 @@ import { rangeStream } from '../kv/range-stream.js';
 import { keyValue, range } from '../kv/range.js';
 import { isEmpty, isSingleKey, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';
 import { checkReadable, currentRevision, readKey, readRevisionBounds } from '../kv/reads.js';
-import { entriesBeforeWrite } from '../kv/state-before-write.js';
+import { entriesBeforeDeletion } from '../kv/state-before-write.js';
 import { checkPut } from '../kv/txn-validation.js';
 import { preservesValueOrLease } from '../kv/txn-writes.js';
 import { txn } from '../kv/txn.js';
@@ -130,6 +130,6 @@ export async function deleteRange(
   );
   const header = caller.headers.at(revision);
   if (!request.prev_kv || deleted === 0) return { header, deleted };
-  const entries = await readAfterChange(entriesBeforeWrite(caller, keys, revision));
+  const entries = await readAfterChange(entriesBeforeDeletion(caller, keys, revision));
   return { header, deleted, prev_kvs: entries.map((entry) => keyValue(entry)) };
 }

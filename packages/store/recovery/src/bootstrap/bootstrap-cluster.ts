@@ -63,6 +63,8 @@ export interface BootstrappedCluster {
   /** Reads below this revision are refused. */
   readonly compactRevision: number;
   readonly keys: number;
+  /** True if authentication is enabled, with the tokens, passwords and permissions that the source had. */
+  readonly hasTokens: boolean;
   /** The content hash of the snapshot, which the new cluster has, too. */
   readonly contentHash: string;
   readonly stateHash: string;
@@ -158,9 +160,10 @@ async function createDirectories(
   // Write the identities only now that all directories are complete: without one, a directory cannot be started.
   for (const { disk, identity } of replicas) writeIdentity(disk, 'kvd', identity, configuration);
   // A cluster has at least one member that is not a witness.
-  const { revision, compactRevision, keys, contentHash, stateHash } = states[0] as KvState;
+  const { revision, compactRevision, keys, contentHash, stateHash, authState } = states[0] as KvState;
+  const hasTokens = authState.enabled;
   const directories = replicas.map(({ identity, path }) => ({ ...identity, path }));
-  return { clusterId, slot, revision, compactRevision, keys, contentHash, stateHash, directories };
+  return { clusterId, slot, revision, compactRevision, keys, hasTokens, contentHash, stateHash, directories };
 }
 
 /**

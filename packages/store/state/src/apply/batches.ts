@@ -25,6 +25,7 @@ import {
   versionOf,
   withoutTraceContext,
 } from '@kvd/protocol';
+import { deletedRangesOf } from '../kv/deletion-scope.js';
 import { decodeBatch, type LeaderBallot, NO_LEADER } from '@kvd/log-core';
 import { readsOfErasure } from '../erasure/erasure-reads.js';
 
@@ -110,13 +111,15 @@ export function rangeGroupsOf(
   command: PlainCommand | undefined,
   clusterVersion: number,
 ): readonly RangeGroup[] {
-  if (command?.type === 'delete-range') return [[command]];
+  if (command?.type === 'delete-range') return [deletedRangesOf(command, clusterVersion)];
   if (command?.type === 'erase')
     return [readsOfErasure(command.target, clusterVersion).ranges].filter(({ length }) => length > 0);
   if (command?.type !== 'txn') return [];
   const { ranges = [], success, failure } = command;
   if (ranges.length === 0 && !success.some(isRangeDelete) && !failure.some(isRangeDelete)) return [];
-  const groups = [ranges, success.filter(isRangeDelete), failure.filter(isRangeDelete)];
+  const deletedBy = (branch: readonly TxnOperation[]): RangeGroup =>
+    branch.filter(isRangeDelete).flatMap((deletion) => deletedRangesOf(deletion, clusterVersion));
+  const groups = [ranges, deletedBy(success), deletedBy(failure)];
   return groups.filter(({ length }) => length > 0);
 }
 

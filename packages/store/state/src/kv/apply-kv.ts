@@ -31,7 +31,15 @@ import { recordSequenceNumber } from '../journal/apply-journal.js';
 import { SequenceAllocator } from '../journal/sequence-allocator.js';
 import { type ExactlyOnce, mayModifyState } from '../session/exactly-once.js';
 import { largeBytesOf, type Session } from '../session/session-table.js';
-import { CommandTally, liveKeysIn, type PreparedRanges, type SlotTally } from './delete-ranges.js';
+import { isCompare } from '../apply/batches.js';
+import {
+  CommandTally,
+  joinDeletion,
+  liveKeysIn,
+  type PreparedRanges,
+  type SlotTally,
+} from './delete-ranges.js';
+import { deletedRangesOf } from './deletion-scope.js';
 import { DeleteSet } from './delete-set.js';
 import type { KeyRecordChange } from './kv-record.js';
 import { isFailure, type LiveKeysResolver, runTxn, type TxnEvaluationContext } from './txn.js';
@@ -181,7 +189,7 @@ export class KvCommands {
   liveKeysResolver(ranges: PreparedRanges, slotTally: SlotTally): LiveKeysResolver {
     const { model } = this;
     const tally = new CommandTally(slotTally);
-    return (range) => {
+    const resolve: LiveKeysResolver = (range) => {
       const loaded = ranges.disk.get(range);
       // S6 is the safety rule in PROTOCOL.md that slots are applied in order, without gaps, and once.
       if (loaded === undefined) throw new Error('S6: a range is read that was not prepared');
@@ -193,6 +201,14 @@ export class KvCommands {
       // Whether `live` has the keys' records depends on what this replica had flushed to disk. Newer clusters load the
       // missing ones, so that this cannot affect how the keys are deleted.
       return supports(model.slotClusterVersion, 'strict-queues') ? model.keySpace.withAllRecords(live) : live;
+    };
+    return (range) => {
+      if (isCompare(range)) return resolve(range);
+      const [lowerRange = range, upperRange] = deletedRangesOf(range, model.slotClusterVersion);
+      const lower = resolve(lowerRange);
+      if (upperRange === undefined || isFailure(lower)) return lower;
+      const upper = resolve(upperRange);
+      return isFailure(upper) ? upper : joinDeletion(lower, upper);
     };
   }
 

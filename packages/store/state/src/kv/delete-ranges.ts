@@ -164,6 +164,15 @@ export function liveKeysIn(
     const message = `a range that is compared has at most ${RANGE_COMPARE_KEYS_MAX} keys; nothing was changed`;
     return errorResult('KVD_TOO_LARGE', message);
   }
+  return withinDeletionLimits(live);
+}
+
+/** Returns the keys of one deletion that covers two ranges, or an error if there are too many. Both have all records. */
+export function joinDeletion(lower: DeleteSet, upper: DeleteSet): DeleteSet | ErrorResult {
+  return withinDeletionLimits(lower.with(upper.keys.map((key, i) => [key, upper.recordAt(i)])));
+}
+
+function withinDeletionLimits(live: DeleteSet): DeleteSet | ErrorResult {
   if (live.length > DELETE_RANGE_KEYS_MAX || live.bytes > DELETE_RANGE_BYTES_MAX) {
     const limit = `${DELETE_RANGE_KEYS_MAX} keys or ${DELETE_RANGE_BYTES_MAX} bytes`;
     return errorResult('KVD_TOO_LARGE', `the range has more than ${limit}: delete it in parts`);

@@ -20,6 +20,8 @@ interface Totals {
   readonly put: number;
   readonly deleted: number;
   readonly same: number;
+  /** Keys that are not restored, because their lease has ended. */
+  readonly withoutLease?: number;
   /** Keys that are not restored, because their expiry time has passed. */
   readonly expired?: number;
   /** Keys that are left as they are, because their past values were erased. Absent if there are none. */
@@ -141,10 +143,12 @@ function describeTotals(lines: readonly object[]): string {
   const totals = lines.find((line): line is Totals => 'put' in line && 'deleted' in line);
   if (totals === undefined) return plural(lines.length, 'change');
   const expired = totals.expired === undefined ? '' : `, ${totals.expired} expired and not restored`;
+  const leased =
+    totals.withoutLease === undefined ? '' : `, ${totals.withoutLease} skipped because their lease has ended`;
   const erased =
     totals.erased === undefined ? '' : `, ${totals.erased} skipped because their past was erased`;
   const system = totals.system === undefined ? '' : `, ${plural(totals.system, 'system key')} left alone`;
-  return `${plural(totals.put, 'key')} put, ${totals.deleted} deleted, ${totals.same} unchanged${expired}${erased}${system}`;
+  return `${plural(totals.put, 'key')} put, ${totals.deleted} deleted, ${totals.same} unchanged${expired}${leased}${erased}${system}`;
 }
 
 function operationOf(line: object): string {

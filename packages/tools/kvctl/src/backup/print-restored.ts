@@ -3,6 +3,11 @@ import type { JsonFields } from '@kvd/protocol';
 import type { BootstrappedCluster } from '@kvd/recovery';
 import type { Context } from '../context.js';
 
+/** A restore cannot know what has happened to the tokens since its source was written. */
+export const RESTORED_TOKENS_WARNING =
+  'kvctl: warning: tokens, passwords and permissions are as they were at the restored point. A token that was revoked ' +
+  'since then is valid again: check kvctl token list, and revoke it again before clients can reach this cluster';
+
 /**
  * Prints a restored cluster and the commands that start its replicas. `fields` and `lines` describe what it was
  * restored from.
@@ -19,6 +24,7 @@ export function printRestored(
     incarnation,
     path,
   }));
+  if (cluster.hasTokens) out.log(RESTORED_TOKENS_WARNING);
   return out.result(
     { clusterId, slot, revision, compactRevision, keys, stateHash, contentHash, directories, ...fields },
     [...lines, ...directories.map(({ id, path }) => `kvd --id ${id} --data ${path}`)].join('\n'),

@@ -8,12 +8,10 @@
  */
 import { type Entry, KvdError } from '@kvd/client';
 import {
-  crossesSystemKeyspace,
   isExpiredBy,
   type JsonFields,
   JsonObject,
   KEY_TTL_MS_MAX,
-  prefixEnd,
   REQUEST_BYTES_MAX,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
@@ -37,7 +35,6 @@ import { parseObject } from '../http.js';
 import { type Encoding, escaped, parseBytes, percentEncode } from '../io/bytes.js';
 import { entryFields, expiryColumn, timeOf, txnFields, txnText } from '../io/entries.js';
 import { readAll, readText } from '../io/input.js';
-import { deletesSystemKeys, SYSTEM_KEYS_WARNING } from '../io/system-keys-warning.js';
 import { requestCluster } from '../replicas.js';
 import { parseTxnText } from '../script/txn-text.js';
 import { pointOf } from './restore.js';
@@ -151,14 +148,10 @@ export const KEY_COMMANDS: CommandRows = {
       if (prefix !== undefined && ifRevision !== undefined)
         throw usage('--if-revision requires KEY, and cannot be combined with --prefix');
       // In a script, an empty prefix usually comes from an unset variable.
-      if (prefix === '') throw usage(`--prefix needs at least one byte; to delete every key: ${DELETE_ALL}`);
+      if (prefix === '')
+        throw usage(`--prefix needs at least one byte; to delete every key outside kvd/: ${DELETE_ALL}`);
       const target = key === undefined ? { prefix: context.bytes(prefix) } : context.key(key);
       await context.withClient(async (client) => {
-        if (
-          'prefix' in target &&
-          crossesSystemKeyspace({ from: target.prefix, to: prefixEnd(target.prefix) })
-        )
-          context.out.log(`kvctl: ${SYSTEM_KEYS_WARNING}`);
         const { revision, deleted } = await client.delete(target, {
           ...context.changeOptions,
           ...defined({ ifRevision }),
@@ -254,7 +247,6 @@ export const KEY_COMMANDS: CommandRows = {
       await context.withClient(async (client) => {
         const result = await client.transact(parts, context.changeOptions);
         await context.out.result(txnFields(result), txnText(result));
-        if (deletesSystemKeys(parts, result.succeeded)) context.out.log(`kvctl: ${SYSTEM_KEYS_WARNING}`);
         // Fail, so that a script does not continue as if the transaction had been applied.
         // `parts.failure` is the "else" branch.
         if (!result.succeeded && parts.failure.length === 0)

@@ -335,7 +335,7 @@ export async function queueClear(
 ): Promise<ExitCode> {
   if (all === (state !== undefined)) throw usage('specify either --state or --all');
   return queueCommand(async (queue, _, { out, changeOptions }) => {
-    const removed = await queue.clear({ state, ...changeOptions });
+    const removed = await queue.clear({ ...(state !== undefined && { state }), ...changeOptions });
     await out.result({ removed }, `removed ${removed}`);
   })(context, { name });
 }

@@ -8,6 +8,7 @@
  * Recovery also helps when a command in the log fails to apply and so stops the replicas: --skip leaves it out.
  */
 import type { Recovery } from '@kvd/recovery';
+import { RESTORED_TOKENS_WARNING } from '../backup/print-restored.js';
 import {
   erasuresOption,
   readErasuresFile,
@@ -95,10 +96,12 @@ export const RECOVER_COMMANDS: CommandRows = {
           clusterId,
           directories: createdDirectories,
           reapplied,
+          hasTokens,
           ...newState
         } = await recovery.bootstrap({ directory, members, revisionStep, deleteKeys, erasures });
         if (!nothingLost || skipped.length > 0 || erasures !== undefined)
           reportUnknownErasures(context, erasures);
+        if (hasTokens && (!nothingLost || skipped.length > 0)) context.out.log(RESTORED_TOKENS_WARNING);
         const erased = reappliedOutput(reapplied);
         // An incarnation is the identity of a data directory, like a member ID in etcd.
         const directories = createdDirectories.map(({ replicaId, incarnation, path }) => ({

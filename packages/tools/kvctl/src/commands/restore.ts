@@ -130,8 +130,8 @@ function selectKeys(
 }
 
 /**
- * Prints the summary line. The counts are of keys: `same` already had the old value, and `withoutLease` were restored
- * without their lease, which can no longer be used.
+ * Prints the summary line. The counts are of keys: `same` already had the old value, and `withoutLease` were left
+ * out, because their lease can no longer be used.
  */
 async function printResult(
   { out }: Context,
@@ -163,18 +163,21 @@ async function printResult(
       `kvctl: system keys left as they are: ${system}. Locks and workers are never restored, and jobs and journals only by a prefix that begins with kvd/`,
     );
   const erasedText = erased === 0 ? '' : `, ${erased} left as they are because their past was erased`;
-  const lostLeaseText = withoutLease === 0 ? '' : ` (${withoutLease} without their former lease)`;
+  const lostLeaseText =
+    withoutLease === 0
+      ? ''
+      : `, ${withoutLease} not restored because their lease has ended or belongs to another`;
   const expiredText = expired === 0 ? '' : `, ${expired} expired and not restored`;
   const transactionsText = transactions > 1 ? `, in ${transactions} transactions (--in-parts)` : '';
   if (dryRun)
     await out.result(
       { ...counts, transactions, ifUnchangedSince: comparedAtRevision },
-      `${put} to restore${lostLeaseText}, ${deleted} to delete, ${same} unchanged${expiredText}${erasedText}${transactionsText}; --if-unchanged-since ${comparedAtRevision} applies exactly these changes`,
+      `${put} to restore, ${deleted} to delete, ${same} unchanged${lostLeaseText}${expiredText}${erasedText}${transactionsText}; --if-unchanged-since ${comparedAtRevision} applies exactly these changes`,
     );
   else
     await out.result(
       { revision: result.revision, ...counts, ...(inParts && { transactions }) },
-      `${put} restored${lostLeaseText}, ${deleted} deleted, ${same} unchanged${expiredText}${erasedText}, revision ${result.revision}`,
+      `${put} restored, ${deleted} deleted, ${same} unchanged${lostLeaseText}${expiredText}${erasedText}, revision ${result.revision}`,
     );
 }
 
@@ -214,13 +217,9 @@ async function clusterIdOf(context: Context): Promise<string | undefined> {
 }
 
 /** Formats one line of a dry run. `past` is the entry to restore, or null if the key did not exist then. */
-function changeText(context: Context, { key, past, lostLease }: KeyToRestore): string {
+function changeText(context: Context, { key, past }: KeyToRestore): string {
   if (past === null) return `delete ${context.display(key)}`;
-  const lostLeaseText =
-    lostLease === 0
-      ? ''
-      : `\t(without lease ${lostLease}, which has ended or belongs to another token or cluster)`;
-  return `put    ${context.display(key)}\t${context.display(past.value)}${lostLeaseText}${expiryColumn(past)}`;
+  return `put    ${context.display(key)}\t${context.display(past.value)}${expiryColumn(past)}`;
 }
 
 /** All keys k with from <= k < to. An empty `to` means no upper bound. */

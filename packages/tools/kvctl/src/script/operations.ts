@@ -19,7 +19,6 @@ import { type Context, defined } from '../context.js';
 import { CliError, usage } from '../errors.js';
 import { type Encoding, parseBytes, plural, printable } from '../io/bytes.js';
 import { eventFields, eventText, txnFields, txnText } from '../io/entries.js';
-import { deletesSystemKeys, SYSTEM_KEYS_WARNING } from '../io/system-keys-warning.js';
 import { parseTxnText } from './txn-text.js';
 import { readWords, type Word } from './words.js';
 
@@ -176,10 +175,7 @@ export const OPERATIONS = new Map<string, OperationDefinition>(
       operands: { parts: transaction },
       run: async ({ parts }, { client, writeOptions }) => {
         const result = await client.transact(parts, writeOptions);
-        if (!deletesSystemKeys(parts, result.succeeded))
-          return scriptResult(txnFields(result), txnText(result));
-        const warning = SYSTEM_KEYS_WARNING;
-        return scriptResult({ ...txnFields(result), warning }, `${txnText(result)}\n  ${warning}`);
+        return scriptResult(txnFields(result), txnText(result));
       },
     }),
     WATCH: operation<{ prefix: Bytes; count: number }>({

@@ -197,7 +197,7 @@ export class ReferenceModel {
       if (clusterVersionOfCommand(bytes) > clusterVersion) return error('KVD_LEVEL_TOO_LOW');
       const { token, command: inner } = splitToken(bytes);
       const command = decodeCommand(inner);
-      const commandRanges = countRanges(command);
+      const commandRanges = countRanges(command, clusterVersion);
       slotRanges += commandRanges;
       const requester = this.auth.principalOfToken(token, wallMs);
       const refusal = this.auth.refusalOf(command, requester, clusterVersion);
@@ -366,7 +366,7 @@ export class ReferenceModel {
         return this.delete(versions.get(key) === null ? [] : [key], note);
       }
       case 'delete-range':
-        return this.delete(versions.keysIn(rangeOf(command)), note);
+        return this.delete(versions.keysDeletedBy(rangeOf(command), context.clusterVersion), note);
       case 'forget-erasures':
         throw new Error('simulated clients never remove erasure records');
       case 'erase':
@@ -737,16 +737,22 @@ export class ReferenceModel {
 }
 
 /** The number of key ranges that the command compares or deletes. */
-function countRanges(command: Command): number {
+function countRanges(command: Command, clusterVersion: number): number {
   if (command.type === 'keyed' || command.type === 'noted')
-    return countRanges(decodeCommand(command.command));
-  if (command.type === 'guarded') return countRanges(command.command);
-  if (command.type === 'delete-range') return 1;
+    return countRanges(decodeCommand(command.command), clusterVersion);
+  if (command.type === 'guarded') return countRanges(command.command, clusterVersion);
+  // A deletion that spares `kvd/` has a range on either side of it.
+  const sidesOf = ({ from, to }: ModelRange): number =>
+    supports(clusterVersion, 'scoped-deletion') && from < 'kvd/' && (to === '' || to > 'kvd0') ? 2 : 1;
+  if (command.type === 'delete-range') return sidesOf(rangeOf(command));
   // Of a job, only the steps are a range.
   if (command.type === 'erase') return ['prefix', 'job'].includes(command.target.type) ? 1 : 0;
   if (command.type !== 'txn') return 0;
   const { ranges = [], success, failure } = command;
-  return ranges.length + [...success, ...failure].filter(({ type }) => type === 'delete-range').length;
+  return [...success, ...failure].reduce(
+    (count, operation) => count + (operation.type === 'delete-range' ? sidesOf(rangeOf(operation)) : 0),
+    ranges.length,
+  );
 }
 
 /**

@@ -147,7 +147,7 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
       return { type: 'deleted', deleted: exists ? 1 : 0 };
     }
     case 'delete-range': {
-      const keys = versions.keysIn(rangeOf(operation));
+      const keys = versions.keysDeletedBy(rangeOf(operation), branch.context.clusterVersion);
       for (const key of keys) changed.set(key, null);
       return { type: 'deleted', deleted: keys.length };
     }

@@ -5,7 +5,7 @@
  * The reference model is the simulator's simple in-memory implementation of the store, against which the responses of
  * the real replicas are checked. It never compacts this history.
  */
-import type { RevisionNote } from '@kvd/protocol';
+import { type RevisionNote, supports } from '@kvd/protocol';
 
 /** One version of a key. Keys and values are latin1 strings, with one character per byte. `lease` 0 means no lease. */
 export interface ModelEntry {
@@ -134,6 +134,13 @@ export class MvccModel {
     return [...this.current.keys()]
       .filter((key) => rangeContains(range, key) && this.get(key) !== null)
       .sort();
+  }
+
+  /** Only a range that can hold no other keys deletes those below `kvd/`. */
+  keysDeletedBy(range: ModelRange, clusterVersion: number): string[] {
+    const isInside = range.from >= 'kvd/' && range.to !== '' && range.to <= 'kvd0';
+    const isSpared = !isInside && supports(clusterVersion, 'scoped-deletion');
+    return this.keysIn(range).filter((key) => !(isSpared && key.startsWith('kvd/')));
   }
 
   commit(events: readonly ModelEvent[], note: RevisionNote): number {

@@ -102,12 +102,12 @@ function withManyRanges(random: Random, parts: Required<TxnParts>): TxnParts {
 
 /**
  * Lets some transactions add jobs to queues and entries to journals (append-only streams), or delete everything under
- * `kvd/`, where both are stored. `index` is the transaction's number, which makes its values unique.
+ * `kvd/`, where both are stored, or a range around it. `index` is the transaction's number, which makes its values unique.
  */
 function withJobsAndJournals(random: Random, parts: TxnParts, index: number): TxnParts {
   if (random.chance(0.5)) return parts;
   const operations = random.chance(0.3)
-    ? [op.deleteRange({ prefix: 'kvd/' })]
+    ? [op.deleteRange(index % 3 === 0 ? { from: 'kv', to: 'kw' } : { prefix: 'kvd/' })]
     : times(random.integer(1, 3), (i) => drawAppendOrEnqueue(random, `${index}.${i}`));
   // The other operations are often rejected, which would reject these too.
   if (random.chance(0.5)) return unconditional(...operations);

@@ -23,7 +23,7 @@ import {
   TIMEOUT_HEADER,
   WRITE_HEADERS,
 } from '../openapi/parameters.js';
-import { EVENT, EVENT_DETAILS, EVENT_TYPE, leaseId, OK, WRITE_REVISION } from '../openapi/schemas/common.js';
+import { EVENT, EVENT_DETAILS, EVENT_TYPE, OK, WRITE_REVISION } from '../openapi/schemas/common.js';
 import { jsonBody } from '../request-body.js';
 import { type Routes, withBody } from '../route.js';
 import { getHistory, postCompact } from '../routes/kv/history-routes.js';
@@ -92,7 +92,9 @@ const RESTORE_COUNTS = {
   same: integer('The number of keys that are unchanged.'),
 };
 const OPTIONAL_RESTORE_COUNTS = {
-  withoutLease: integer('The number of keys that are restored without their lease.'),
+  withoutLease: integer(
+    'The number of keys that are not restored, because their lease can no longer be used.',
+  ),
   expired: integer('The number of keys that are not restored, because their expiry time has passed.'),
   erased: integer('The number of keys that are left as they are, because their past values were erased.'),
   system: integer('The number of keys of locks, workers or jobs that differ, but are left as they are.'),
@@ -109,10 +111,7 @@ const RESTORE_RESULT = component(
 const RESTORE_CHANGE = component(
   'RestoreChange',
   'A change that a restore would make.',
-  object(EVENT_TYPE, {
-    ...EVENT_DETAILS,
-    lostLease: leaseId('The former lease, which the key will not get back.'),
-  }),
+  object(EVENT_TYPE, EVENT_DETAILS),
 );
 const PLAN_FIELDS = {
   ...RESTORE_COUNTS,

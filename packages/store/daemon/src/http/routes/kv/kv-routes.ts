@@ -11,7 +11,9 @@ import {
   isExpiredBy,
   KEY_BYTES_MAX,
   KvdError,
+  type KeyRange,
   prefixEnd,
+  scopedRanges,
   resultJson,
   type Revision,
   type TxnOperation,
@@ -80,10 +82,11 @@ export async function deletePrefix(call: HttpCall): Promise<HttpResponse> {
   if (from === undefined || from.length === 0) {
     throw badRequest('DELETE /v1/kv needs a prefix of at least one byte');
   }
-  const limit = query.limit();
+  const limit = query.integer('limit');
+  if (limit === 0) throw badRequest('limit: must be at least 1; omit it to delete all keys with the prefix');
   const to = prefixEnd(from);
   const mutate = prepareMutation(call);
-  if (limit === 0) {
+  if (limit === undefined) {
     const response = await mutate({ type: 'delete-range', from, to });
     return response.status === ERRORS.KVD_TOO_LARGE.httpStatus
       ? httpErrorResponse('KVD_TOO_LARGE', TOO_MANY_KEYS)
@@ -93,15 +96,24 @@ export async function deletePrefix(call: HttpCall): Promise<HttpResponse> {
     // A retry would delete the next batch of keys.
     throw badRequest('a DELETE with a limit cannot have an Idempotency-Key: repeat it until "more" is false');
   }
-  // Count `limit` keys to find `next`, the first key to keep. It is null if no key remains.
-  const { next } = await call.read(
-    'page',
-    scanOf(call, { from, to, limit, keysOnly: true, countOnly: true }),
-  );
+  const next = await firstKeyToKeep(call, { from, to }, limit);
   return mutate({ type: 'delete-range', from, to: next ?? to }, (result) => {
     const { revision, deleted } = result as Extract<SuccessResult, { type: 'deleted' }>;
     return jsonResponse(200, { revision, deleted, more: next !== null });
   });
+}
+
+/** The key that follows the first `limit` keys that a deletion of the range covers (K1), or null if there is none. */
+async function firstKeyToKeep(call: HttpCall, range: KeyRange, limit: number): Promise<Uint8Array | null> {
+  let left = limit;
+  for (const { from, to } of scopedRanges(range)) {
+    const scan = scanOf(call, { from, to, limit: Math.max(1, left), keysOnly: true, countOnly: true });
+    const { count, next } = await call.read('page', scan);
+    if (left === 0 && count > 0) return from;
+    if (next !== null) return next;
+    left -= count;
+  }
+  return null;
 }
 
 const TOO_MANY_KEYS =

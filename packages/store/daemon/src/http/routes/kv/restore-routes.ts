@@ -78,6 +78,8 @@ async function readParams(call: HttpCall<RestoreRequest>): Promise<RestoreParams
   const { body } = call;
   const { at, ifUnchangedSince = 0, plan = false, parts = false } = body;
   const range = rangeOf(body);
+  if (body.ifUnchangedSince === 0)
+    rejectField('ifUnchangedSince', 'must be at least 1; omit it for no condition');
   if (at !== undefined && body.revision !== undefined) rejectField('at', 'cannot be combined with revision');
   const revision = at === undefined ? body.revision : await revisionAt(call, at);
   if (revision === undefined) rejectField('revision', 'is missing');
