@@ -92,7 +92,7 @@ t.test('data with fields that JSON would drop is refused', async (t) => {
 t.test('a replicated object refuses another command with a known id', async (t) => {
   const counter = await kv.replicate('counter', {
     version: 1,
-    initial: { sum: 0 },
+    initial: () => ({ sum: 0 }),
     apply: (state, amount: number) => (state.sum += amount),
   });
   t.teardown(() => counter.close());

@@ -10,7 +10,7 @@ import { type CallEntry, pendingWaitsOf } from './timeline.js';
 export const JOB_STATES = ['waiting', 'delayed', 'running', 'suspended', 'failed', 'done'] as const;
 export type JobState = (typeof JOB_STATES)[number];
 
-/** `data`, `progress`, `result` and `error` are JSON text. */
+/** `data`, `progress`, `result`, `resultError` and `error` are JSON text. */
 export interface Job extends JobRef {
   readonly state: JobState;
   readonly group: Bytes | undefined;
@@ -21,6 +21,8 @@ export interface Job extends JobRef {
   readonly data: string | undefined;
   readonly progress: string | undefined;
   readonly result: string | undefined;
+  /** Why the result could not be stored. */
+  readonly resultError: string | undefined;
   readonly error: string | undefined;
   readonly addedMs: number | undefined;
   /** When the job started or, if it is waiting, delayed or suspended, when it is due. */
@@ -48,6 +50,7 @@ export function parseJob(queue: Bytes, json: string): Job {
     data: record.json('data'),
     progress: record.json('progress'),
     result: record.json('result'),
+    resultError: record.json('resultError'),
     error: record.json('error'),
     addedMs: record.integer('addedMs'),
     startMs: record.integer('startMs'),

@@ -104,6 +104,7 @@ export function JobValues({ job }: { readonly job: Job }) {
       <JsonField name="data" json={job.data} />
       <JsonField name="progress" json={job.progress} />
       <JsonField name="result" json={job.result} />
+      <JsonField name="resultError" json={job.resultError} />
       <JsonField name="error" json={job.error} />
     </>
   );

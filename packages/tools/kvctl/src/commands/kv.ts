@@ -123,7 +123,7 @@ export const KEY_COMMANDS: CommandRows = {
         const when = pastRevision === undefined ? '' : ` at revision ${pastRevision}`;
         let exitCode: ExitCode = EXIT.done;
         for (const key of wanted) {
-          const entry = await client.get(key, defined({ revision }));
+          const entry = revision === 0 ? undefined : await client.get(key, defined({ revision }));
           if (entry !== undefined && !isExpiredBy(entry, expiredMs)) await showValue(context, entry, raw);
           // negative() prints the message to stderr and returns exit code 1.
           else

@@ -47,7 +47,8 @@ export class FailoverClient implements DrillClient {
         return { outcome: 'ok', value: null, ...(entry && toEntryRead(entry)) };
       }
       const entries = [];
-      for await (const entry of kv.scan({ prefix: call.prefix, revision })) entries.push(toEntryRead(entry));
+      const range = { prefix: call.prefix, ...(revision !== 0 && { revision }) };
+      for await (const entry of kv.scan(range)) entries.push(toEntryRead(entry));
       return { outcome: 'ok', entries };
     } catch (error) {
       return failureOf(error);
