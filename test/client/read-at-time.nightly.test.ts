@@ -1,6 +1,5 @@
 /** Reads with the option `at`, on a real replica. */
 import { op } from '@kvd/client';
-import { once } from 'node:events';
 import path from 'node:path';
 import { test } from 'tap';
 import { jsonLines, kvctlBin, runProgram, startCluster } from '../support/cluster.js';
@@ -31,9 +30,9 @@ test('reads as of a time see that state, and nothing before the first write', as
     await t.rejects(kv.get('p/a', options), { code: 'KVD_BAD_REQUEST' });
     await t.rejects(kv.list(options), { code: 'KVD_BAD_REQUEST' });
   }
-  const warned = once(process, 'warning');
-  await kv.get('p/a', { revision: (await kv.revisionAt(0)).revision });
-  t.match(await warned, [{ message: /pass 'at'/ }]);
+  await t.rejects(kv.get('p/a', { revision: (await kv.revisionAt(0)).revision }), {
+    code: 'KVD_BAD_REQUEST',
+  });
   await kv.compact(await kv.revision());
   await t.rejects(kv.count({ at: 0 }), { code: 'KVD_COMPACTED' });
 });

@@ -30,7 +30,7 @@ const comparing = (async () => {
     const mine = view(mirror.entries());
     try {
       const theirs = [];
-      for await (const entry of kv.scan({ prefix, revision })) theirs.push(entry);
+      if (revision > 0) for await (const entry of kv.scan({ prefix, revision })) theirs.push(entry);
       if (JSON.stringify(mine) !== JSON.stringify(view(theirs)))
         tell({ event: 'wrong', revision, mine, theirs: view(theirs) });
       compared += 1;

@@ -384,7 +384,7 @@ export class KvdClient {
    * Revision 0 means that nothing had been stored yet. `madeMs` is when the revision was created, in ms since 1970.
    *
    * Use it to start a watch or history() at the following revision. To read keys as of a time, pass `at` to the read
-   * instead, because a read with `revision: 0` is refused once anything has been written.
+   * instead, because a read with `revision: 0` is refused if its keys exist by now.
    *
    * @throws KvdError KVD_COMPACTED: the history does not go back that far. KVD_BAD_REQUEST: the time is ambiguous; the
    *   message lists the candidate revisions

@@ -197,7 +197,7 @@ export interface ReadOptions extends OperationOptions {
 export interface GetOptions extends ReadOptions {
   /**
    * Read the state as it was after this revision, which must not be compacted. Default: the current state. Revision 0 is that of
-   * an empty store, and is refused once anything has been written.
+   * an empty store, so a read at 0 is refused if its keys exist by now.
    *
    * A stale read at a revision returns the same result as a linearizable one. If its replica has not reached the
    * revision, it fails with KVD_FUTURE_REVISION, unless this client has already seen that revision.

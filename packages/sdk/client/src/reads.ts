@@ -111,14 +111,9 @@ export class Reads {
 
   get(key: Bytes, options: GetOptions | undefined): Promise<Entry | undefined> {
     if (hasTime(options)) return this.getAtTime(ownedBytes(key), options);
-    if (options?.revision === 0) return this.getFromEmptyStore(ownedBytes(key), options);
-    return this.getAtRevision(key, checkRevision('revision', options?.revision), options);
-  }
-
-  private async getFromEmptyStore(key: Uint8Array, options: GetOptions): Promise<undefined> {
-    checkKey(key);
-    checkOptions(options, GET_OPTIONS);
-    await this.checkStoreIsEmpty(options);
+    const found = this.getAtRevision(key, checkRevision('revision', options?.revision), options);
+    if (options?.revision !== 0) return found;
+    return found.then((entry) => (entry === undefined ? undefined : refuseRevisionZero()));
   }
 
   private async getAtTime(key: Uint8Array, options: TimeOptions): Promise<Entry | undefined> {
@@ -178,22 +173,6 @@ export class Reads {
     options: ReadOptions | undefined,
   ): Promise<{ revision: number; madeMs: number }> {
     return this.lookUpTime(checkTime(time), options);
-  }
-
-  /** Revision 0 is the empty store, but means the present in etcd. A read is answered only while the two are the same. */
-  private async checkStoreIsEmpty(options: GetOptions): Promise<void> {
-    const consistency = this.caller.consistency(options);
-    if ((await this.revision({ ...commonOptionsOf(options), consistency })) > 0)
-      throw badRequest(
-        'revision: nothing had been stored yet at revision 0; omit the option to read the current state',
-      );
-  }
-
-  /** For a read at a time, or at revision 0. Returns null if nothing had been stored yet. */
-  private async pastCursor(options: ScanOptions): Promise<ScanCursor | null> {
-    if (hasTime(options)) return this.cursorAtTime(options);
-    await this.checkStoreIsEmpty(options);
-    return null;
   }
 
   /** Resolves the option `at`. */
@@ -264,12 +243,12 @@ export class Reads {
     checkOptions(options, SCAN_OPTIONS);
     let remaining = options.limit === undefined ? Number.POSITIVE_INFINITY : checkLimit(options.limit);
     const { keysOnly = false, reverse = false } = options;
-    const cursor =
-      hasTime(options) || options.revision === 0 ? await this.pastCursor(options) : this.newCursor(options);
+    const cursor = hasTime(options) ? await this.cursorAtTime(options) : this.newCursor(options);
     if (cursor === null) return;
     let limit = Math.min(remaining, SCAN_PAGE_ENTRIES);
     while (remaining > 0 && !isEmptyRange(cursor.range)) {
       const read = await this.readPage(cursor, options, { limit, keysOnly, countOnly: false, reverse });
+      if (options.revision === 0 && read.entries.length > 0) refuseRevisionZero();
       const page = withoutExpired(read, cursor.expiredMs, remaining);
       yield { entries: page.entries.map((entry) => new Entry(entry)), revision: page.revision };
       remaining -= page.entries.length;
@@ -281,8 +260,7 @@ export class Reads {
 
   async count(options: CountOptions): Promise<number> {
     checkOptions(options, COUNT_OPTIONS);
-    const cursor =
-      hasTime(options) || options.revision === 0 ? await this.pastCursor(options) : this.newCursor(options);
+    const cursor = hasTime(options) ? await this.cursorAtTime(options) : this.newCursor(options);
     if (cursor === null) return 0;
     let count = 0;
     // Only the entries tell which keys had expired. A limit of 0 means no limit.
@@ -298,7 +276,7 @@ export class Reads {
       count += page.count;
       if (page.next === null) break;
     }
-    return count;
+    return options.revision === 0 && count > 0 ? refuseRevisionZero() : count;
   }
 
   /** Counts the keys of a range up to `keysMax`. `next` is the first key that was not counted. */
@@ -494,4 +472,14 @@ function toHistoryRevision({ revision, note, events }: HistoryPage['revisions'][
     reason,
     events: events.map((event) => new WatchEvent(event)),
   };
+}
+
+/**
+ * Revision 0 is that of the empty store, but on the wire it means the present, as in etcd. A read at 0 is therefore
+ * answered only if it finds nothing, which is right in both senses.
+ */
+function refuseRevisionZero(): never {
+  throw badRequest(
+    'revision: nothing had been stored yet at revision 0; omit the option to read the current state',
+  );
 }

@@ -113,7 +113,7 @@ export class Remote {
   }
 }
 
-/** The revision of a cluster that was never written to. The client refuses to read it after the first write. */
+/** The revision of a cluster that was never written to. The client refuses to read it once the keys exist. */
 const EMPTY_REVISION = 0;
 
 function revisionOf(at: ReadRevision): { revision?: number } {
