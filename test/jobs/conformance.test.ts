@@ -101,7 +101,7 @@ const CASES = {
   },
 
   'a job that completes without a result is deleted at once': async (t, { add }) => {
-    const job = await add(['finish']);
+    const job = await add(['finish'], { keepMs: 0 });
     t.equal(await job.result(), undefined);
     t.equal(await job.view(), undefined);
   },
@@ -216,8 +216,8 @@ const CASES = {
     t.equal(await job.view(), undefined);
   },
 
-  'keepMs retains a finished job and its id': async (t, { add, queue }) => {
-    const job = await add(['finish'], { keepMs: HOUR_MS });
+  'a finished job and its id are retained for an hour': async (t, { add, queue }) => {
+    const job = await add(['finish']);
     await job.reaches('done');
     await advance(HOUR_MS - 1);
     t.match(await queue.add('finish', { id: job.id }), { added: false });

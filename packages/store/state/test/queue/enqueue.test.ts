@@ -46,14 +46,18 @@ const valueOf = (state: KvState, key: string): string | null => {
 test('a job is stored with its position in the queue', async (t) => {
   const state = await stateAt(5);
   const added = { type: 'enqueued', id: 'one', added: true };
-  t.same(await done(state, op.enqueue('q', { to: 'ä' }, { id: 'one' })), [added]);
+  t.same(await done(state, op.enqueue('q', { to: 'ä' }, { id: 'one', keepMs: 0 })), [added]);
   t.equal(valueOf(state, `${QUEUE}job/one`), '{"data":{"to":"ä"},"attempts":3,"backoffMs":1000}');
   t.equal(valueOf(state, `${QUEUE}ready/${digits(1)}`), 'one');
   const { revision } = state;
-  t.same(await done(state, op.enqueue('q', 2, { id: 'one' })), [{ ...added, added: false }]);
+  t.same(await done(state, op.enqueue('q', 2, { id: 'one', keepMs: 0 })), [{ ...added, added: false }]);
   t.equal(state.revision, revision, 'a second job with its id changes nothing');
   t.same(
-    await done(state, op.enqueue('q', 2, { id: 'two' }), op.enqueue('q', 3, { id: 'two' })),
+    await done(
+      state,
+      op.enqueue('q', 2, { id: 'two', keepMs: 0 }),
+      op.enqueue('q', 3, { id: 'two', keepMs: 0 }),
+    ),
     [true, false].map((isNew) => ({ type: 'enqueued', id: 'two', added: isNew })),
   );
   t.equal(valueOf(state, `${QUEUE}ready/${digits(2)}`), 'two', 'numbers have no gap');
@@ -61,7 +65,7 @@ test('a job is stored with its position in the queue', async (t) => {
 
 test("a delayed job's start time is computed from the wall clock in the log", async (t) => {
   const state = await stateAt(5);
-  const command = txn(op.enqueue('q', null, { id: 'a', delayMs: 500 }));
+  const command = txn(op.enqueue('q', null, { id: 'a', delayMs: 500, keepMs: 0 }));
   const ballot = { counter: 1, replicaId: 1 };
   const commands = [encodeCommand(command)];
   const wallMs = 1_700_000_000_000;
@@ -81,18 +85,20 @@ test('job ids are generated from the log position, and are not numeric from clus
       ids.map((id) => ({ type: 'enqueued', id, added: true })),
     );
     t.equal(valueOf(state, `${QUEUE}ready/${digits(2)}`), ids[1]);
-    t.match(await done(state, op.enqueue('q', 4, { id: `${position}` })), [{ added: level === 6 }]);
+    t.match(await done(state, op.enqueue('q', 4, { id: `${position}`, keepMs: 0 })), [
+      { added: level === 6 },
+    ]);
   }
 });
 
 test('a job may be deleted and enqueued again with the same id in one transaction', async (t) => {
   const state = await stateAt(5);
-  await done(state, op.enqueue('q', 'first', { id: 'daily' }));
+  await done(state, op.enqueue('q', 'first', { id: 'daily', keepMs: 0 }));
   const again = await done(
     state,
     op.delete(`${QUEUE}job/daily`),
     op.delete(`${QUEUE}ready/${digits(1)}`),
-    op.enqueue('q', 'second', { id: 'daily' }),
+    op.enqueue('q', 'second', { id: 'daily', keepMs: 0 }),
     op.get(`${QUEUE}job/daily`),
   );
   t.match(again, [{ deleted: 1 }, { deleted: 1 }, { added: true }, { entry: { version: 2 } }]);
@@ -127,7 +133,8 @@ test('these operations are rejected without effect at an older cluster version',
 test('at an older cluster version, a delayed job is promoted only if a worker of the current release is registered', async (t) => {
   const late = { clusterMs: 0, wallMs: 2_000_000_000_000 };
   const [old, recent] = [await stateAt(5), await stateAt(6)];
-  for (const state of [old, recent]) await done(state, op.enqueue('q', null, { id: 'a', delayMs: 500 }));
+  for (const state of [old, recent])
+    await done(state, op.enqueue('q', null, { id: 'a', delayMs: 500, keepMs: 0 }));
   t.same(recent.dueQueueWork(late).queues, ['q']);
   t.same(old.dueQueueWork(late).queues, []);
   const [granted] = await run(old, [{ type: 'lease-grant', origin: NO_ORIGIN, ttlMs: 10_000 }]);

@@ -38,6 +38,7 @@ export function scheduleOperations(
   const { group, maxBackoffMs } = record;
   const job = op.enqueue(queue, null, {
     id: `${id}@${new Date(atMs).toISOString()}`,
+    keepMs: 0,
     ...(hasGroups && isLabel(group) && { group: Buffer.from(group, 'latin1').toString() }),
     ...(hasGroups && typeof maxBackoffMs === 'number' && { maxBackoffMs }),
   });

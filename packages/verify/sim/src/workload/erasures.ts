@@ -30,7 +30,11 @@ export const ERASURE_OPERATIONS = {
   },
   'erase-job': (task) => {
     const id = `erasable-${task.index}`;
-    const enqueue = op.enqueue(QUEUE, markerOf(task, 'data'), { id, delayMs: task.random.pick([0, 0, 700]) });
+    const enqueue = op.enqueue(QUEUE, markerOf(task, 'data'), {
+      id,
+      keepMs: 0,
+      delayMs: task.random.pick([0, 0, 700]),
+    });
     const progress = op.put(`kvd/queue/${QUEUE}/notes/${id}`, JSON.stringify(markerOf(task, 'progress')));
     const eraseJob = (): void => erase(task, { type: 'job', queue: QUEUE, id }, [], task.done);
     send(task, enqueue, () => send(task, progress, () => pause(task, eraseJob)));

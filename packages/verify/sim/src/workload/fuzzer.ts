@@ -112,7 +112,7 @@ function drawOperation(random: Random, lease: number): TxnOperation {
     put(`${PREFIX}worker/${worker}`, '{"room":2}'),
     put(`${PREFIX}worker/${worker}`, `{"room":1,"more":${nested(8_000)}}`),
     // Jobs with bad data, or with a bad result or error. It is set afterward, because the builders write valid JSON.
-    { ...op.enqueue(FUZZ_QUEUE, null, { id }), data: value },
+    { ...op.enqueue(FUZZ_QUEUE, null, { id, keepMs: 0 }), data: value },
     { ...op.enqueue(FUZZ_QUEUE, null, { delayMs: 100 }), data: value },
     { ...op.moveJob(FUZZ_QUEUE, id, newState), value },
     // Bad queue-wide records: the rate limit, its list of recent starts (`begun`), a schedule, a schedule's job data

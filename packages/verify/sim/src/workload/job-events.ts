@@ -58,7 +58,7 @@ export function runJobEvents(caller: WorkloadClient, lease: number, pauseMs: num
       backoffMs: random.pick([0, 200]),
       jitter: random.pick([0, 0.5]),
       attemptTimeoutMs: random.pick([0, 150]),
-      keepMs: random.pick([0, 0, 500]),
+      keepMs: random.pick([0, 0, 0, 0, 500, 500, undefined]),
       keepFailedMs: random.pick([undefined, 800]),
       group: random.pick([undefined, undefined, 'g']),
     });
@@ -96,7 +96,7 @@ export function runJobEvents(caller: WorkloadClient, lease: number, pauseMs: num
       );
     const operations = random.pick<readonly TxnOperation[]>([
       [attemptEnd.complete(attempt, random.pick(['', '', '7']))],
-      [attemptEnd.complete(attempt, '', 0, 'too large')],
+      [attemptEnd.complete(attempt, '', random.pick([0, 0, 0, 7_200_000]), 'too large')],
       [attemptEnd.complete(attempt, ''), newJob(id)],
       [attemptEnd.fail(attempt, 'error', random.chance(0.2))],
       [attemptEnd.release(attempt, random.pick([0, 100]))],

@@ -87,7 +87,7 @@ export function runWorker(caller: WorkloadClient, lease: number, pauseMs: number
     // (`checkSequenceNumbers`) would mistake two equal job records for one job that was added twice.
     const reenqueue =
       nextState === 'done' && random.chance(0.3)
-        ? [op.enqueue(QUEUE, `${id} after ${claim}`, { id, attempts: 2 })]
+        ? [op.enqueue(QUEUE, `${id} after ${claim}`, { id, attempts: 2, keepMs: 0 })]
         : [];
     send([op.moveJob(QUEUE, id, nextState, { claim, value: result, delayMs }), ...reenqueue]);
   }

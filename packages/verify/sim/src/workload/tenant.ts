@@ -118,7 +118,7 @@ function drawWrite(random: Random, unique: string, lease: number): Command {
     () => txn(op.deleteRange({ prefix: 'own/' }), op.put('shared/0', value)),
     // Appends to the journal that has the same name as the queue.
     () => txn(op.append(QUEUE, value)),
-    () => txn(op.enqueue(QUEUE, value, { id: job, delayMs: random.pick([0, 0, 300]) })),
+    () => txn(op.enqueue(QUEUE, value, { id: job, keepMs: 0, delayMs: random.pick([0, 0, 300]) })),
     // Registers a queue worker with concurrency (`room`) 2, so that jobs are dispatched.
     () => txn(op.put(`${QUEUE_PREFIX}worker/${lease.toString(16)}`, '{"room":2}', { lease })),
     () => txn(op.moveJob(QUEUE, job, random.pick(['done', 'failed', 'waiting']), { value })),

@@ -62,11 +62,11 @@ export function drawWorkflowFuzzOperation(random: Random, lease: number): TxnOpe
   const child = JSON.stringify({ queue: QUEUE, id: otherId });
   const ordinary: readonly TxnOperation[] = [
     put(`worker/${worker}`, '{"room":2}'),
-    op.enqueue(QUEUE, null, { id, group }),
+    op.enqueue(QUEUE, null, { id, group, keepMs: 0 }),
     op.enqueue(QUEUE, null, { id, group }),
     { ...op.signal(QUEUE, id, 's'), data: bytes(value) },
     op.wait(target, { signal: 's', timeoutMs: 200 }),
-    op.call(target, op.enqueue(QUEUE, null, { id: otherId, group })),
+    op.call(target, op.enqueue(QUEUE, null, { id: otherId, group, keepMs: 0 })),
     { ...op.moveJob(QUEUE, id, random.pick(['done', 'failed'])), value: bytes(value) },
     op.moveJob(QUEUE, id, random.pick(['suspended', 'suspended', 'waiting'])),
     op.cancel(QUEUE, id),

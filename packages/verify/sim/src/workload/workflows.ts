@@ -109,6 +109,7 @@ function produce(task: WorkloadTask): void {
     };
     const enqueue = op.enqueue(WORKFLOW_QUEUE, data, {
       id,
+      keepMs: 0,
       attempts: ATTEMPTS,
       group: random.pick(['a', 'a', 'b', 'b', 'ç', undefined]),
       priority: random.pick([0, 0, 0, 5]),
@@ -309,7 +310,9 @@ class WorkflowWorker {
     return [
       ...losers.map((name) => this.withdrawalOf(job, name)),
       op.complete(queue, id, { claim, ifSignalsRead: task.random.chance(0.2) }),
-      ...(task.random.chance(0.6) ? [op.enqueue(queue, successor, { id, attempts: ATTEMPTS })] : []),
+      ...(task.random.chance(0.6)
+        ? [op.enqueue(queue, successor, { id, attempts: ATTEMPTS, keepMs: 0 })]
+        : []),
     ];
   }
 
