@@ -734,5 +734,5 @@ t.test('a token that may only write the queue can use it, also when its quota is
   await until(() => failures.length === 3, 'the retry');
   await commit(client, op.complete('own', 'outside', { result: 1 }));
   t.equal(await queue.clear({ state: 'failed' }), 2);
-  t.equal(await queue.clear(), 2);
+  t.equal(await queue.clear(), 3);
 });

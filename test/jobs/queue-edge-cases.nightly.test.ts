@@ -281,13 +281,13 @@ t.test('a 0.3.0 client and a current client share a queue', async (t) => {
   const JOBS = 120;
   await Promise.all(
     Array.from({ length: JOBS }, (_, n) => {
-      const options = { id: `${n}`, backoffMs: 10, delayMs: n % 5 === 0 ? 200 : 0 };
+      const options = { id: `${n}`, keepMs: 0, backoffMs: 10, delayMs: n % 5 === 0 ? 200 : 0 };
       return queues[n % 2]?.add(n, n % 2 === 0 ? options : { ...options, priority: (n % 3) - 1 });
     }),
   );
   await until('all jobs', async () => (await kv.count({ prefix: 'mixed/' })) === JOBS);
   await workers[1]?.close();
-  await kv.queue('mixed').add(1, { id: 'last', priority: 5 });
+  await kv.queue('mixed').add(1, { id: 'last', keepMs: 0, priority: 5 });
   t.equal(await kv.queue('mixed').result('last'), undefined, 'an old worker ends it, too');
   await workers[0]?.close();
   t.equal((finished[0] ?? 0) + (finished[1] ?? 0), JOBS + 1, `each once: ${finished.join(' + ')}`);

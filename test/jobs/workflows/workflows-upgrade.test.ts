@@ -194,7 +194,11 @@ t.test('groups and workflows with release 0.4.0', async (t) => {
           plans.set(id, plan);
           expected.get(group)?.push(...(plan === 'finish' ? [number] : [number, number]));
           // Within a group, a higher priority does not overtake.
-          return op.enqueue('mixed', { group, number }, { id, group, backoffMs: 1, priority: number % 3 });
+          return op.enqueue(
+            'mixed',
+            { group, number },
+            { id, group, keepMs: 0, backoffMs: 1, priority: number % 3 },
+          );
         }),
       );
       await kv
