@@ -158,6 +158,34 @@ test('a contest goes on without the replica that differs, also after a restart',
   });
 });
 
+class BusyCounter extends Counter {
+  hash(): number {
+    throw new Error('the database is busy');
+  }
+}
+
+for (const [name, Machine] of Object.entries({ throws: BusyCounter, 'is missing': Counter }))
+  test(`a contest goes on while hash() ${name} at the replicas that differ`, async (t) => {
+    const { open, first, second } = await contest(t, 'after');
+    await Promise.all([first, second].map((log) => log.close()));
+    const logs = await Promise.all([1, 2].map((id) => open(new Machine(), id)));
+    for (const log of logs)
+      await until(async () => /hash\(\) fails or is missing/.test((await log.status()).reason));
+    const read = (log: Log<number, number>) => log.read(() => undefined, { timeoutMs: 2_000 });
+    await Promise.all(logs.map((log) => t.rejects(read(log), { message: /states of the replicas differ/ })));
+  });
+
+test('a hash() that has failed once is tried again, and decides a contest in an idle cluster', async (t) => {
+  const { open, machines, first, total } = await contest(t, 'before');
+  const machine = new HashedCounter();
+  const hash = (): number => {
+    if (machine.hashes++ === 0) throw new Error('the database is busy');
+    return machine.state.total;
+  };
+  await open(Object.assign(machine, { hash }), 3);
+  t.equal(await first.read(() => machines[0].state.total, PATIENT), total);
+});
+
 test('a copy of a state on which the majority had agreed decides, and the repair is counted', async (t) => {
   const { open, machines, first, total } = await contest(t, 'before');
   await open(new HashedCounter(), 3);
@@ -195,7 +223,7 @@ test('without a majority, all replicas stop and say where they parted', async (t
   for (const [error] of await Promise.all(errors))
     t.match(error, {
       code: 'KVD_STATE_DIVERGED',
-      message: /between index [01] and index 2,.*hash\(\).*rename it/,
+      message: /between index [01] and index 2,.*hash\(\) returns different values/,
     });
 });
 

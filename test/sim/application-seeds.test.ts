@@ -87,14 +87,18 @@ test('a wiped replica that is asked for a snapshot still replays no dropped vers
   t.equal((await runApplication(upgrading(IN_MEMORY), 9950638)).violation, null);
 });
 
+/** The seeds whose runs corrupt one state while another replica is down. */
+const CONTESTS = { first: 9, step: 10 };
+
 function finds(
   name: string,
   expected: RegExp,
   overrides: ReplicaOverrides,
   application: Application | 'restored directories' = IN_MEMORY,
+  { first, step } = { first: 1, step: 1 },
 ): void {
   test(`a planted bug is found: ${name}`, async (t) => {
-    for (let seed = 1; seed <= SEEDS_PER_BUG_MAX; seed++) {
+    for (let seed = first; seed < first + SEEDS_PER_BUG_MAX * step; seed += step) {
       const { violation } = await (application === 'restored directories'
         ? runRestoredDirectories(seed, { overrides })
         : runApplication(application, seed, { overrides }));
@@ -283,30 +287,55 @@ finds(
 finds(
   'hash() is not compared',
   /state whose hash differs/,
-  inState((state) => wrap(state, 'hashContents', () => () => null)),
+  inState((state) => wrap(state, 'hashContents', () => () => ({ type: 'none' }))),
   HOLDING,
 );
 finds(
   'a copy of a state votes',
   /^S12: .* has the right state, and is overruled/,
-  inReplica(({ log }) => wrap(log.internals.stateManager.divergence, 'markAsCopy', () => () => undefined)),
+  inReplica(({ log }) =>
+    wrap(log.internals.stateManager.divergence.provenance, 'markAsCopy', () => () => undefined),
+  ),
   HOLDING_STORED,
+  CONTESTS,
 );
 finds(
   'every snapshot counts as agreed',
   /^S12: .* has the right state, and is overruled/,
   inReplica(({ log }) =>
-    Object.defineProperty(log.internals.stateManager.divergence, 'agreedThrough', {
+    Object.defineProperty(log.internals.stateManager.divergence.provenance, 'agreedThrough', {
       get: () => Number.POSITIVE_INFINITY,
       set() {},
     }),
   ),
   HOLDING_STORED,
+  CONTESTS,
+);
+finds(
+  'agreement on the history ends a contest about the contents',
+  /^S12: .* serves its corrupt state again/,
+  inReplica(({ log }) =>
+    wrap(log.internals.stateManager.divergence.confirmation, 'isDecisive', () => () => true),
+  ),
+  HOLDING_STORED,
+  CONTESTS,
+);
+finds(
+  'a restart forgets that a contest is about the contents',
+  /^S12: .* serves its corrupt state again/,
+  inReplica(({ log: { internals } }) => {
+    const { contest } = internals.stateManager.divergence.confirmation;
+    if (contest !== null) Object.assign(contest, { isAboutContents: false });
+  }),
+  HOLDING_STORED,
+  CONTESTS,
 );
 finds(
   'a copy never votes again',
   /still counts as a copy/,
-  inReplica(({ log }) => wrap(log.internals.stateManager.divergence, 'onAgreed', () => () => undefined)),
+  inReplica(({ log }) =>
+    wrap(log.internals.stateManager.divergence.provenance, 'onAgreed', () => () => undefined),
+  ),
 );
 finds(
   'a migration is missed',

@@ -145,6 +145,8 @@ const CAPABILITIES = {
   'retained-children': 11,
 
   // Release 0.10.0
+  /** A leader tells its followers that a contest between states is about their contents (S12). */
+  'contested-contents': 12,
   /** A job whose history a worker cannot replay is postponed, and uses no attempt. */
   'postponed-jobs': 12,
   /** A worker's `keepMs` can extend the hour for which a job reserves its id by default. */

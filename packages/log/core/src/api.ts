@@ -86,11 +86,6 @@ export interface LogOptions {
    * simulator uses it to emulate older releases.
    */
   readonly supportedVersion?: number;
-  /**
-   * Without capability `confirmed-history`, replicas compare hashes of their states at slots that are multiples of this.
-   * All replicas need the same value. Defaults to DIGEST_SLOTS.
-   */
-  readonly digestSlots?: number;
   /** A snapshot is taken when a change to the state reaches this age. Defaults to SNAPSHOT_INTERVAL_MS. */
   readonly snapshotIntervalMs?: number;
   /** A follower without clients applies up to this many slots together. Defaults to APPLY_BATCH_SLOTS. */

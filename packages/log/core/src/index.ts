@@ -21,7 +21,6 @@ export * from './wire/peer-messages.js';
 export * from './live-trace/step.js';
 export { ApplyError, type ApplyFailure } from './state/apply-failure.js';
 export type { Divergence } from './state/digest-voting.js';
-export { DIGEST_SLOTS } from './state/divergence-detector.js';
 export * from './wire/batch.js';
 export * from './wire/log-codec.js';
 export * from './wire/peer-codec.js';

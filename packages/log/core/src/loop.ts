@@ -77,7 +77,7 @@ export class MainLoop {
       for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.execute(ready);
       this.isApplyDeferred = policy === 'may-defer-apply' && this.mayDeferApply;
       if (!this.isApplyDeferred) stateManager.applier.pump(node.chosenThrough);
-      stateManager.divergence.pump();
+      stateManager.divergence.poller.pump();
       service.publishChanges?.();
       requests.pump();
       service.resumeQueuedWork();

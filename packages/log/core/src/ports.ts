@@ -151,10 +151,10 @@ export interface ApplyPacing {
 /** Helps to find and describe a state that differs from those of other replicas. */
 export interface DivergenceDetails {
   /**
-   * For a state whose `stateHash` does not cover its contents: a hash of those, 16 hex digits, or null if there is none
-   * now. It is called about once a second while the log grows.
+   * For a state whose `stateHash` does not cover its contents: a hash of those. It is called about once a second, between
+   * two slots. `isLatestSlot`: the log knows no later slot to be chosen.
    */
-  hashContents?(): string | null;
+  hashContents?(isLatestSlot: boolean): ContentHash;
   /** The service's own number for the state, by which it describes a divergence. */
   readonly index?: number;
 }
@@ -184,8 +184,9 @@ export interface SnapshotInstaller {
  * What comparisons of states (S12) must remember across a restart:
  * - `state-copied`: the state is a copy of a peer's, on which no majority has agreed yet.
  * - `state-contested`: states differ, and no majority has decided yet.
+ * - `contents-contested`: only hashes of the contents can decide that contest.
  */
-export type StateFlag = 'state-copied' | 'state-contested';
+export type StateFlag = 'state-copied' | 'state-contested' | 'contents-contested';
 
 export interface StateFlags {
   has(flag: StateFlag): boolean;
@@ -306,3 +307,11 @@ export interface Recorder {
 
 /** Returns numbers from 0 (inclusive) to 1. The host seeds the generator. */
 export type Random = () => number;
+
+export type ContentHash =
+  /** `hex` has 16 digits. */
+  | { readonly type: 'computed'; readonly hex: string }
+  /** The state has no such hash. */
+  | { readonly type: 'none' }
+  /** The state has one, which has failed or cannot be computed now. */
+  | { readonly type: 'unavailable' };

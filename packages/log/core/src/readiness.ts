@@ -50,11 +50,12 @@ export function whyNotReady(deps: ReadinessSources, roleReason: string): string 
     return 'it was just elected, and is learning what earlier leaders have committed';
   if (node.leader !== identity.replicaId && !neighbors.has(node.leader))
     return `the leader, replica ${node.leader}, is not responding`;
-  const { contestedSlot, isCopy } = deps.stateManager.divergence;
-  if (contestedSlot !== null)
+  const { confirmation, provenance, lacksContentHash } = deps.stateManager.divergence;
+  if (confirmation.contest !== null)
     return sentences(
-      `the states of the replicas differ after slot ${contestedSlot}, and no majority of the voters has decided which is right`,
-      isCopy ? "this replica's state is a mere copy of a peer's, so it does not count" : '',
+      `the states of the replicas differ after slot ${confirmation.contest.slot}, and no majority of the voters has decided which is right`,
+      lacksContentHash ? "this replica's hash() fails or is missing, so it does not count" : '',
+      provenance.isCopy ? "this replica's state is a mere copy of a peer's, so it does not count" : '',
       'if a voter is down, start it with the same program, and otherwise recover the cluster from the replica that you trust',
     );
   return deps.serving.isConfirmed ? '' : 'it is waiting for the other replicas to confirm its history';

@@ -522,7 +522,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.neighbors.onConnected(from, address, supportedVersion, holdsUpgrade);
     this.sites.onConnected();
     this.membership.onConnected(from);
-    this.stateManager.divergence.onPeerConnected();
+    this.stateManager.divergence.poller.onPeerConnected();
     if (clusterId !== '') this.node.onClusterExists(clusterId);
     this.notifier.updatePeers();
     this.notifier.notifyHost();
@@ -549,7 +549,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     if (this.node.leader === from.replicaId)
       this.steps.setCampaignReason(`the connection to the leader, replica ${from.replicaId}, closed`);
     this.node.step({ type: 'disconnected', peer: from.replicaId });
-    this.stateManager.divergence.onPeerDisconnected(from.replicaId);
+    this.stateManager.divergence.poller.onPeerDisconnected(from.replicaId);
     this.requests.onForwardsLost(from.replicaId, 'the connection to the leader closed');
     this.loop.drain();
     this.notifier.notifyHost();

@@ -141,7 +141,7 @@ export class ServingStatus {
 
   /** False until the other replicas have confirmed this one's history (S12). Until then, it serves only stale reads. */
   get isConfirmed(): boolean {
-    return this.deps.stateManager.divergence.isConfirmed;
+    return this.deps.stateManager.divergence.confirmation.isConfirmed;
   }
 }
 

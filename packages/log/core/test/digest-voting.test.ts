@@ -8,7 +8,7 @@ function verdictOf(voters: number, ...digests: string[]): string {
     digests.flatMap((text) => decodeVote(text) ?? []),
     voters,
   );
-  return result.type === 'majority' ? encodeVerdict(result) : result.type;
+  return result.type === 'majority' ? encodeVerdict(result, true) : result.type;
 }
 
 test('the majority of all voters decides, whichever responds first', async (t) => {
@@ -43,15 +43,20 @@ test('a copy overrules nothing, and counts only if all voters agree', async (t) 
   t.equal(verdictOf(3, 'a:x', '=a:x', '=a:x'), 'a:x');
 });
 
-test('verdicts survive the wire, and that of an older leader is a majority', async (t) => {
+test('verdicts survive the wire, and 0.9.0 gets only those that it knows', async (t) => {
   const digest = { history: 'a', contents: 'x' };
   const verdicts: Verdict[] = [
     { type: 'undecided' },
     { type: 'split' },
     { type: 'majority', digest },
-    { type: 'contested' },
+    { type: 'contested', isAboutContents: false },
+    { type: 'contested', isAboutContents: true },
     { type: 'uncontested', digest },
   ];
-  t.strictSame(verdicts.map(encodeVerdict).map(decodeVerdict), verdicts);
+  t.strictSame(
+    verdicts.map((verdict) => decodeVerdict(encodeVerdict(verdict, true))),
+    verdicts,
+  );
+  t.equal(encodeVerdict({ type: 'contested', isAboutContents: true }, false), 'contested');
   t.strictSame(decodeVerdict('00ff'), { type: 'majority', digest: { history: '00ff', contents: null } });
 });

@@ -22,6 +22,7 @@ export type StorePart = 'log' | 'state';
  *     state-condemned    why the next startup must drop the state
  *     state-copied       exists while the state is a copy of a peer's, on which no majority has agreed
  *     state-contested    exists while states differ, and no majority has decided
+ *     contents-contested exists while only hashes of the contents can decide that
  *     log-condemned      why the next startup must quarantine everything
  *     removed            records that the replica was removed from the cluster
  *     set-aside          the quarantine for damaged parts
@@ -40,6 +41,7 @@ export type DataDirectoryPart =
   | 'state-condemned'
   | 'state-copied'
   | 'state-contested'
+  | 'contents-contested'
   | 'log-condemned'
   | 'removed'
   | 'state-dropped'

@@ -400,7 +400,14 @@ async function formatDirectory<State>(context: OpenContext<State>): Promise<Dire
   };
   disk.writeText('formatting', '');
   // Remove these files, because they referred to the old log and state.
-  disk.remove(['state-condemned', 'state-copied', 'state-contested', 'log-condemned', 'purged']);
+  disk.remove([
+    'state-condemned',
+    'state-copied',
+    'state-contested',
+    'contents-contested',
+    'log-condemned',
+    'purged',
+  ]);
   const logStore = await openDatabase(disk, () => disk.openLog(true));
   const loadedLog = emptyLog({ replicaId, incarnation });
   try {

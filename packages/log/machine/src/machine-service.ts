@@ -136,7 +136,7 @@ export class MachineService implements MachineMode {
       return;
     }
     const causes = this.deps.state.driver.hasHash
-      ? "Either apply() is not deterministic, or the machine's method hash() returns different values for equal states: rename it if it has another purpose. Correct that"
+      ? "Either apply() is not deterministic, or the machine's method hash() returns different values for equal states. Correct that"
       : 'Make apply() deterministic';
     const advice = `${causes}, and open the replicas again. If they still differ, keep copies of all directories, and continue from the replica that you trust with recoverLog()`;
     const message = `the replicas have diverged ${where}, and no state has a majority. ${advice}`;

@@ -109,7 +109,7 @@ export class PeerInbox {
       steps.setCampaignReason(`replica ${from.replicaId} handed over to it`, 'transfer');
     stateManager.onPeerMessage(from.replicaId, message);
     steps.onMessage(from.replicaId, message);
-    const screened = stateManager.divergence.screen(message);
+    const screened = stateManager.divergence.poller.screen(message);
     if (screened === null) return;
     node.step({ type: 'message', from, writeNumber, message: screened });
     if (message.type === 'heartbeat') {

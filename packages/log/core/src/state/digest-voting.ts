@@ -2,7 +2,7 @@
  * Decides from the voters' digests which state is the right one (safety rule S12 of PROTOCOL.md), and encodes digests
  * and verdicts for heartbeats and their responses.
  */
-import { majorityOf, type Slot } from '@kvd/paxos';
+import { type Digest, majorityOf, type Slot } from '@kvd/paxos';
 
 /** The hashes of a state after some slot. */
 export interface StateDigest {
@@ -21,7 +21,7 @@ export type Verdict =
   /** Too few voters have responded. */
   | { readonly type: 'undecided' }
   /** Voters disagree, and the others have yet to decide. */
-  | { readonly type: 'contested' }
+  | { readonly type: 'contested'; readonly isAboutContents: boolean }
   /** The leader's digest, which no voter contradicts. It can confirm a state, but never overrules one. */
   | { readonly type: 'uncontested'; readonly digest: StateDigest }
   | { readonly type: 'majority'; readonly digest: StateDigest }
@@ -39,6 +39,7 @@ export interface Divergence {
 }
 
 export const UNDECIDED = { type: 'undecided' } as const;
+export const NO_DIGEST: Digest = { slot: 0, hash: '' };
 
 export function conflict(a: StateDigest, b: StateDigest): boolean {
   return a.history !== b.history || (a.contents !== null && b.contents !== null && a.contents !== b.contents);
@@ -59,12 +60,15 @@ export function tally(votes: readonly Vote[], voters: number): Tally {
     voters,
   );
   if (computed.type !== 'undecided') return computed;
-  if (votes.some((a) => votes.some((b) => conflict(a, b)))) return { type: 'contested' };
+  if (votes.some((a) => votes.some((b) => conflict(a, b)))) return contestAmong(votes);
   const isUnanimous = votes.length === voters && new Set(votes.map(({ contents }) => contents)).size === 1;
   return isUnanimous ? tallyDigests(votes, voters) : UNDECIDED;
 }
 
-/** A replica whose program has no hash of the contents yet, as during a deployment, votes only on the history. */
+/**
+ * A replica without a hash of its contents, as during a deployment that adds one, votes only on the history. The majority's
+ * digest may then have no contents, and ends no contest about them (confirmation.ts).
+ */
 function tallyDigests(digests: readonly StateDigest[], voters: number): Tally {
   const histories = digests.map((digest) => digest.history);
   const history = majorityIn(histories, voters);
@@ -78,7 +82,12 @@ function tallyDigests(digests: readonly StateDigest[], voters: number): Tally {
   const hasEveryVote =
     digests.length === voters &&
     digests.every((digest) => digest.history !== history || digest.contents !== null);
-  return { type: hasEveryVote ? 'split' : 'contested' };
+  return hasEveryVote ? { type: 'split' } : contestAmong(digests);
+}
+
+function contestAmong(digests: readonly StateDigest[]): Tally {
+  const isAboutContents = digests.some((a) => digests.some((b) => a.history === b.history && conflict(a, b)));
+  return { type: 'contested', isAboutContents };
 }
 
 function majorityIn(hashes: readonly string[], voters: number): string | null {
@@ -90,6 +99,7 @@ function majorityIn(hashes: readonly string[], voters: number): string | null {
 const UNCONTESTED_PREFIX = '?';
 const COPY_PREFIX = '=';
 const SEPARATOR = ':';
+const CONTESTED_CONTENTS = 'contested-contents';
 
 function encodeDigest(digest: StateDigest | null): string {
   if (digest === null) return '';
@@ -112,7 +122,8 @@ export function decodeVote(text: string): Vote | null {
   return digest && { ...digest, isCopy };
 }
 
-export function encodeVerdict(verdict: Verdict): string {
+/** @param namesContents true if all members understand that a contest is about the contents */
+export function encodeVerdict(verdict: Verdict, namesContents: boolean): string {
   switch (verdict.type) {
     case 'undecided':
       return '';
@@ -121,13 +132,16 @@ export function encodeVerdict(verdict: Verdict): string {
     case 'majority':
       return encodeDigest(verdict.digest);
     case 'contested':
+      return verdict.isAboutContents && namesContents ? CONTESTED_CONTENTS : verdict.type;
     case 'split':
       return verdict.type;
   }
 }
 
 export function decodeVerdict(text: string): Verdict {
-  if (text === 'contested' || text === 'split') return { type: text };
+  if (text === 'split') return { type: text };
+  if (text === 'contested' || text === CONTESTED_CONTENTS)
+    return { type: 'contested', isAboutContents: text === CONTESTED_CONTENTS };
   const isUncontested = text.startsWith(UNCONTESTED_PREFIX);
   const digest = decodeDigest(isUncontested ? text.slice(UNCONTESTED_PREFIX.length) : text);
   return digest === null ? UNDECIDED : { type: isUncontested ? 'uncontested' : 'majority', digest };

@@ -161,7 +161,8 @@ export class StateManager {
       send,
       (error) => this.onSnapshotUnreadable(error),
       this.retention,
-      (slot, to) => slot <= this.divergence.agreedThrough && deps.neighbors.supports(to, 'copied-states'),
+      (slot, to) =>
+        slot <= this.divergence.provenance.agreedThrough && deps.neighbors.supports(to, 'copied-states'),
     );
     this.receiver = new SnapshotReceiver(
       { createInstaller: () => service.createInstaller?.() ?? state.createInstaller() },
@@ -234,7 +235,7 @@ export class StateManager {
 
   /** True while this replica's history may differ from that of the others (S12). */
   get isDisputed(): boolean {
-    return this.divergedAt > 0 || this.divergence.contestedSlot !== null;
+    return this.divergedAt > 0 || this.divergence.confirmation.contest !== null;
   }
 
   /** Through this slot the replica has every chosen value on its disk. */
@@ -325,7 +326,7 @@ export class StateManager {
         return this.divergence.onHeartbeat(message.digest);
       case 'heartbeat-answer':
       case 'eager-answer':
-        return this.divergence.onResponse(from, message.digest);
+        return this.divergence.poller.onResponse(from, message.digest);
       default:
     }
   }
@@ -384,7 +385,7 @@ export class StateManager {
     const refusal = this.whyNotInstallable(slot);
     if (refusal !== '') return refusal;
     try {
-      this.divergence.markAsCopy();
+      if (this.options.witness !== true) this.divergence.provenance.markAsCopy();
     } catch (error) {
       return messageOf(error);
     }
@@ -409,11 +410,8 @@ export class StateManager {
   private onSnapshotInstalled(slot: Slot, isAgreed: boolean): void {
     this.tracer.event('info', 'snapshot-installed', { slot, stateHash: this.ports.state.stateHash });
     this.unloadedSnapshot = Number.POSITIVE_INFINITY;
-    this.divergence.onStateReplaced();
-    if (isAgreed) this.divergence.onAgreed(slot);
+    this.divergence.onSnapshotInstalled(slot, { isAgreed, hadDiverged: this.divergedAt > 0 });
     this.retention.onSnapshot();
-    // The log above the snapshot is still this replica's own.
-    if (this.divergedAt > 0) this.divergence.requireConfirmation();
     this.divergedAt = 0;
     this.deps.onSkipped(slot);
     this.resumeTrusted('snapshot');

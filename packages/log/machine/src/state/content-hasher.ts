@@ -1,4 +1,5 @@
 /** Asks the application's machine for the hash of its contents, which the replicas compare (S12). */
+import type { ContentHash } from '@kvd/log-core';
 import { messageOf } from '@kvd/protocol/base';
 import type { MachinePorts } from '../ports.js';
 import type { MachineDriver } from './machine-driver.js';
@@ -12,20 +13,23 @@ export class ContentHasher {
     private readonly ports: Pick<MachinePorts, 'onWarning' | 'trace'>,
   ) {}
 
-  /** The machine must be at `head`. Returns null if there is nothing to compare. */
-  hash({ index, version, preparedVersion }: Head): string | null {
-    // A machine with its own storage may have been migrated already, in an earlier process.
-    if (version === 0 || preparedVersion > version) return null;
+  /** The machine must be at `head`. */
+  hash({ index, version, preparedVersion }: Head, isLatestSlot: boolean): ContentHash {
+    if (version === 0) return { type: 'none' };
+    // In an earlier process, a later slot may have migrated a machine with its own storage.
+    if (preparedVersion > version && !isLatestSlot) return { type: 'unavailable' };
     try {
-      const hash = this.driver.hash({ index, version });
+      const hex = this.driver.hash({ index, version });
       this.hasFailed = false;
-      return hash;
+      return hex === null ? { type: 'none' } : { type: 'computed', hex };
     } catch (error) {
       // All replicas call it at the same index, and must not stop together for it.
-      if (!this.hasFailed) this.ports.onWarning?.(`${messageOf(error)}; the state is not compared`);
-      this.ports.trace.event('error', 'hash-failed', { error: messageOf(error) });
+      if (!this.hasFailed) {
+        this.ports.onWarning?.(`${messageOf(error)}; the state is not compared`);
+        this.ports.trace.event('error', 'hash-failed', { error: messageOf(error) });
+      }
       this.hasFailed = true;
-      return null;
+      return { type: 'unavailable' };
     }
   }
 }

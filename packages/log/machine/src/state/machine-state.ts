@@ -2,7 +2,14 @@
  * Presents an application's machine to the log as its StateMachine port. The state has two parts: the metadata, and the
  * machine. This class applies slots to both, and leaves snapshots to snapshot-writer.ts and snapshot-loader.ts.
  */
-import type { Done, LeaderBallot, SnapshotInstaller, SnapshotReader, StateMachine } from '@kvd/log-core';
+import type {
+  ContentHash,
+  Done,
+  LeaderBallot,
+  SnapshotInstaller,
+  SnapshotReader,
+  StateMachine,
+} from '@kvd/log-core';
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
 import type { ClusterMs } from '@kvd/protocol/base';
 import type { SentGroups } from '../calls/sent-groups.js';
@@ -132,8 +139,11 @@ export class MachineState implements StateMachine, StateParts {
     return this.metadata.history?.toString() ?? this.index.toString(16).padStart(16, '0');
   }
 
-  hashContents(): string | null {
-    return this.isAtSlotBoundary ? this.hasher.hash(this.metadata.head) : null;
+  hashContents(isLatestSlot: boolean): ContentHash {
+    if (!this.driver.hasHash) return { type: 'none' };
+    return this.isAtSlotBoundary
+      ? this.hasher.hash(this.metadata.head, isLatestSlot)
+      : { type: 'unavailable' };
   }
 
   nextTimer(): EncodedTimer | null {

@@ -10,7 +10,7 @@ import { CheckedMachine, type Checks } from './checked-machine.js';
 import type { CommandChecker, NumberedCommand } from './command-checker.js';
 import { HostedMachine } from './hosted-machine.js';
 import { MachineHost } from './machine-host.js';
-import type { ApplicationPlan } from './plan.js';
+import type { ApplicationPlan, HashOutage } from './plan.js';
 
 /** The mean virtual time that the application's asynchronous work takes. */
 const WORK_MS = 10;
@@ -48,10 +48,23 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
       storage,
       checks,
       commands,
+      hasHash: !this.hasHashOutage('absent') || !this.disk.memory.texts.has('state-contested'),
+      isHashFailing: () => this.hasHashOutage('throws'),
       guard: (run) => world.guard(run),
       perform: (work) => this.perform(processNumber, work),
     });
     return this.machine;
+  }
+
+  private hasHashOutage(kind: HashOutage['kind']): boolean {
+    const { plan, clock } = this.world;
+    return (plan.hashOutages ?? []).some(
+      (outage) =>
+        outage.kind === kind &&
+        outage.replica === this.id &&
+        clock.nowMs >= outage.fromMs &&
+        clock.nowMs < outage.untilMs,
+    );
   }
 
   protected override machineOptions(): Partial<MachineOptions> {

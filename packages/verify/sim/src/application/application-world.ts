@@ -66,6 +66,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
       this.network.flush();
       this.guard(() => this.time.check());
       this.corruption.observe();
+      if (this.plan.hashOutages !== undefined) this.guard(() => this.corruption.checkContest());
       if (this.clock.nowMs > this.plan.faultsEndMs + UNDECIDED_MS && this.corruption.lacksMajority) break;
       if (this.pendingWork.length > 0) await this.finishWork();
       if (!this.hasUpgraded && this.commands.appliedVersion === this.checks.application.upgradesTo)

@@ -1,6 +1,7 @@
 /**
  * Knows which machines have the state that a fault has corrupted, and checks the promise of S12: a right state is never
- * replaced by a wrong one, and replicas go on differing only if no majority of the voters can decide.
+ * replaced by a wrong one, a wrong one that has been noticed is not served again, and replicas go on differing only if no
+ * majority of the voters can decide.
  */
 import { majorityOf, type Member } from '@kvd/paxos';
 import { safety } from '../checkers/violation.js';
@@ -12,6 +13,8 @@ export class CorruptionChecker {
   private readonly isCorruptByHost = new Map<ApplicationHost, boolean>();
   /** True once every voter has had the corrupt state. Nothing then shows that it is wrong. */
   private isEstablished = false;
+  /** The corrupt machines whose replicas have learned that states differ. */
+  private readonly noticed = new Set<ApplicationHost>();
 
   constructor(private readonly world: LogCluster<ApplicationHost>) {}
 
@@ -24,6 +27,22 @@ export class CorruptionChecker {
     if (isCorruptByHost.size === 0) return;
     const corrupted = new Set([...isCorruptByHost.keys()].map(({ id }) => id));
     this.isEstablished ||= this.voters.every(({ replicaId }) => corrupted.has(replicaId));
+  }
+
+  /** Called after each event, in runs in which no disk loses what it has synced. */
+  checkContest(): void {
+    const { noticed, world } = this;
+    const corrupt = world.hosts.filter((host) => this.isCorrupt(host));
+    for (const host of noticed) if (!corrupt.includes(host)) noticed.delete(host);
+    if (corrupt.length === 0 || this.isEstablished) return;
+    const hasMajority = corrupt.filter((host) => !isCopy(host)).length >= majorityOf(this.voters.length);
+    for (const host of corrupt) {
+      const internals = host.replica?.log.internals;
+      if (internals === undefined) continue;
+      if (internals.stateManager.isDisputed) noticed.add(host);
+      else if (noticed.has(host) && internals.serving.isConfirmed && !hasMajority)
+        throw safety('S12', `${host.name} serves its corrupt state again, although no majority has it`);
+    }
   }
 
   isCorrupt(host: ApplicationHost): boolean {

@@ -27,6 +27,9 @@ export interface HostingProcess {
   readonly storage: Map<string, unknown>;
   readonly checks: Checks;
   readonly commands: CommandChecker;
+  /** False if this process's program lacks the application's hash(). */
+  readonly hasHash: boolean;
+  isHashFailing(): boolean;
   guard(run: () => void): void;
   /** Runs `work` between two events, a little later. Never settles if the process ends first, or the work fails. */
   perform<T>(work: () => Promise<T>): Promise<T>;
@@ -56,8 +59,9 @@ export class HostedMachine implements Machine<NumberedCommand> {
       };
     if (typeof machine.upgrade === 'function')
       this.upgrade = (position) => process.guard(() => checked.upgrade(position));
-    if (typeof machine.hash === 'function')
+    if (typeof machine.hash === 'function' && process.hasHash)
       this.hash = (position) => {
+        if (process.isHashFailing()) throw new Error('the database is busy');
         const hash = this.call(() => hashOf(machine, position, process.name) ?? undefined);
         return this.isCorrupt ? `corrupt ${hash}` : hash;
       };

@@ -37,6 +37,15 @@ export interface ApplicationPlan extends Plan {
   /** It is short, so that sessions are forgotten during a suspension. */
   readonly sessionIdleMs: number;
   readonly retainBytes: number;
+  /** While a replica's hash() throws, or is missing from the program of a process that starts with a disputed state. */
+  readonly hashOutages?: readonly HashOutage[];
+}
+
+export interface HashOutage {
+  readonly kind: 'throws' | 'absent';
+  readonly replica: number;
+  readonly fromMs: number;
+  readonly untilMs: number;
 }
 
 export function applicationPlan(
@@ -135,13 +144,28 @@ function withContestedState(
     crash(random.initialMember(), 1, random.writes(), null, FAULTS_END_MS + random.between(0, 2000)),
   ];
   const faultsEndMs = FAULTS_END_MS + 2000;
+  const snapshotSlots = random.pick([2, 8]);
+  const hashOutages = random.chance(0.5) ? drawHashOutages(random) : [];
+  const restarts = hashOutages.flatMap(({ kind, replica, fromMs, untilMs }) =>
+    (kind === 'absent' ? [fromMs, untilMs] : [fromMs]).map((atMs) => crash(replica, 1, 'all', null, atMs)),
+  );
   return {
     ...base,
-    snapshotSlots: random.pick([2, 8]),
+    snapshotSlots,
     faultsEndMs,
     newProgramMs: [],
-    faults: sortedByTime(faults),
+    hashOutages,
+    faults: sortedByTime([...faults, ...restarts]),
   };
+}
+
+function drawHashOutages(random: FaultRandom): HashOutage[] {
+  return random.sample(random.ids, random.integer(1, 3)).map((replica) => ({
+    kind: random.pick(['throws', 'absent'] as const),
+    replica,
+    fromMs: random.between(3000, 5500),
+    untilMs: random.between(6500, FAULTS_END_MS + 1900),
+  }));
 }
 
 /**

@@ -5,7 +5,7 @@ import { type HostClock, Replica, type ReplySink } from '@kvd/store-service';
 import { StoreError } from '@kvd/storage';
 import { KvState } from '@kvd/state';
 import { type OpenedDirectory, openMemoryDirectory } from '@kvd/data-directory';
-import { compareAtFixedSlots } from '../bugs/fixed-comparisons.js';
+import { disableComparisons } from '../bugs/no-comparisons.js';
 import { wallClockMsAt } from '../run/clock.js';
 import { Random } from '../run/random.js';
 import { stateOptions } from './state-options.js';
@@ -83,8 +83,7 @@ export class Host extends LogHost<MachineContext> {
     });
     this.replica = replica;
     // As in prepareLog(): the seed that a bug names must not depend on the heartbeats of comparisons.
-    if ('seed' in world.overrides || world.plan.comparesAtFixedSlots === true)
-      compareAtFixedSlots(replica.log);
+    if ('seed' in world.overrides || world.plan.skipsComparisons === true) disableComparisons(replica.log);
     world.overrides.replica?.(replica, context);
     replica.start();
     const agreedClock = this.createAgreedClock();

@@ -81,7 +81,6 @@ export function replicaOptions(
     // The number of log entries in one page of a Paxos promise.
     promiseEntries: plan.promiseEntries,
     // Replicas compare their state hashes once in this many slots.
-    digestSlots: plan.digestSlots,
     // Most runs are short, so flush often enough for crashes to coincide with flushes.
     snapshotIntervalMs: plan.seed % 4 === 0 ? 1000 : 100,
     // Simulated slots are small, so only a low limit makes a replica yield while it applies a backlog.

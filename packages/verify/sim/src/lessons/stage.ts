@@ -302,7 +302,7 @@ export function lastWith(
 export function lessonPlan(seed: number): Plan {
   return {
     seed,
-    comparesAtFixedSlots: true,
+    skipsComparisons: true,
     scenario: 'lesson',
     replicas: REPLICAS.length,
     spares: 0,
@@ -318,7 +318,6 @@ export function lessonPlan(seed: number): Plan {
     batchCommands: 16,
     snapshotSlots: 10_000,
     promiseEntries: 1024,
-    digestSlots: 1024,
     lateFrames: false,
     hasSeparateWriteQueues: false,
     clockRates: REPLICAS.map(() => 1),

@@ -108,14 +108,21 @@ export function drawShape(random: Random, replicas: number, limits: Random): Pla
       responseDelayMs: random.chance(0.1) ? random.between(30, 150) : 0,
       stickiness: random.pick([0.2, 0.9]),
     })),
-    // These limits are often much lower than in production, so that short runs with small values reach them.
-    // `promiseEntries` is the page size of a Paxos promise. A membership change fills alpha slots, so the page size is
-    // at least alpha / 8: a candidate that had to fetch many more pages would time out and never be elected.
-    promiseEntries: Math.max(limits.pick([1024, 1024, 1024, 1, 2, 3, 8]), Math.ceil(alpha / 8)),
-    digestSlots: limits.pick([1024, 64, 16, 4, 1]),
-    lateFrames: limits.chance(0.25),
-    hasSeparateWriteQueues: limits.chance(0.25),
+    ...drawLimits(limits, alpha),
   };
+}
+
+/** These limits are often much lower than in production, so that short runs with small values reach them. */
+function drawLimits(
+  limits: Random,
+  alpha: number,
+): Pick<PlanShape, 'promiseEntries' | 'lateFrames' | 'hasSeparateWriteQueues'> {
+  // `promiseEntries` is the page size of a Paxos promise. A membership change fills alpha slots, so the page size is
+  // at least alpha / 8: a candidate that had to fetch many more pages would time out and never be elected.
+  const promiseEntries = Math.max(limits.pick([1024, 1024, 1024, 1, 2, 3, 8]), Math.ceil(alpha / 8));
+  // One number is skipped, so that the seeds which are recorded with a bug keep their plans.
+  limits.next();
+  return { promiseEntries, lateFrames: limits.chance(0.25), hasSeparateWriteQueues: limits.chance(0.25) };
 }
 
 /**

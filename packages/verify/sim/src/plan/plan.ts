@@ -308,8 +308,8 @@ export interface Plan {
   readonly upgradedMs?: readonly number[];
   /** If true, the current release is started with --hold-upgrade. Default: false. */
   readonly holdsUpgrade?: boolean;
-  /** True if replicas compare their states without heartbeats of their own, which would distract from a lesson. */
-  readonly comparesAtFixedSlots?: boolean;
+  /** True if replicas do not compare their states, because the heartbeats for that would distract from a lesson. */
+  readonly skipsComparisons?: boolean;
   /** A period in which one upgraded replica starts with the old release again. Requires `holdsUpgrade`. */
   readonly downgrade?: { readonly replica: number; readonly fromMs: number; readonly untilMs: number };
   /**
@@ -345,8 +345,6 @@ export interface Plan {
   readonly scrubIntervalMs?: number;
   /** A Paxos promise reports accepted entries in pages. This is the number of entries in one page. */
   readonly promiseEntries: number;
-  /** Replicas compare their state hashes once in this many slots. */
-  readonly digestSlots: number;
   /** True when frames can arrive after their connection has ended. */
   readonly lateFrames: boolean;
   /** True if log writes and state writes can be reordered relative to each other. */

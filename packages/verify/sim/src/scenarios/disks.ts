@@ -196,8 +196,7 @@ export const DISKS: readonly Scenario[] = [
   {
     name: 'state-diverges',
     title: 'the state of a replica diverges: the replica distrusts it and rebuilds it (S12)',
-    // Replicas compare state hashes every `digestSlots` slots, to enforce safety rule S12: equal logs, equal states.
-    shape: (plan) => ({ ...defaultTiming(plan), digestSlots: 2 ** (plan.seed % 3) }),
+    shape: defaultTiming,
     faults: spacedOut((random) => ({ kind: 'diverge', replica: random.anyReplica() })),
     expect: ({ states }) => {
       const [replica] = states.unrepaired;

@@ -6,7 +6,7 @@
  * scenario.ts and plan/plan.ts describe the fields of a scenario, and the faults.
  */
 import { CLUSTER_VERSION } from '@kvd/protocol';
-import { DIGEST_SLOTS, LEADER_HOLD_DOWN_MS } from '@kvd/log-core';
+import { LEADER_HOLD_DOWN_MS } from '@kvd/log-core';
 import { liveness } from '../checkers/violation.js';
 import { crash, memberChange } from '../plan/fault-random.js';
 import { loseSite, machinesAt, sitesOf } from '../plan/generate-sites.js';
@@ -71,7 +71,6 @@ function threeSites(plan: Plan, faultsEndMs: number, periodMs: number): Partial<
     alpha: 32,
     snapshotSlots: 10_000,
     promiseEntries: 1024,
-    digestSlots: DIGEST_SLOTS,
     lateFrames: false,
     hasSteadyClocks: true,
     sites,
