@@ -193,7 +193,7 @@ t.test('erasing a job says when compaction may have hidden its children', async 
   ];
   t.teardown(() => Promise.all(workers.map((worker) => worker.close())));
   const run = async (id: string): Promise<void> => {
-    await parents.add(null, { id });
+    await parents.add(null, { id, keepMs: 0 });
     await until(async () => (await parents.get(id)) === undefined, `the end of ${id}`);
   };
   const erasers = {
