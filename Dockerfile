@@ -22,6 +22,7 @@ COPY data/scripts data/scripts
 
 FROM node:26-bookworm-slim
 WORKDIR /app
+# With this address, kvd starts only with TLS (KVD_TLS_CERT, KVD_TLS_KEY, KVD_TLS_CA) or with KVD_INSECURE=true.
 ENV NODE_ENV=production PATH=/app/bin:$PATH KVD_DATA=/data KVD_LISTEN=0.0.0.0:15000
 # Or the C library keeps several times the memory that large values need.
 ENV MALLOC_ARENA_MAX=2 MALLOC_MMAP_THRESHOLD_=131072

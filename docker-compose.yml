@@ -18,6 +18,8 @@ x-replica: &replica
 
 x-environment: &environment
   KVD_PEERS: 1=kvd1:15000,2=kvd2:15000,3=kvd3:15000,4=kvd4:15000,5=kvd5:15000
+  # The ports are published on loopback only. To add TLS and tokens, see docs/deploy/docker-tls.yaml.
+  KVD_INSECURE: "true"
   # Set on the host to try chaos: KVD_CHAOS_FAIL_RATE=0.05 docker compose up
   KVD_CHAOS_FAIL_RATE: ${KVD_CHAOS_FAIL_RATE:-}
   KVD_CHAOS_ROLES: ${KVD_CHAOS_ROLES:-}

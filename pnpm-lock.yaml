@@ -578,6 +578,9 @@ importers:
       '@kvd/recovery':
         specifier: workspace:*
         version: link:../../store/recovery
+      '@kvd/socket':
+        specifier: workspace:*
+        version: link:../../common/socket
       '@kvd/state':
         specifier: workspace:*
         version: link:../../store/state

@@ -18,6 +18,10 @@ x-tls: &tls
     KVD_TLS_CERT: /tls/kvd1.pem
     KVD_TLS_KEY: /tls/kvd1.key
     KVD_TLS_CA: /tls/ca.pem
+    KVD_INSECURE: "false"
     KVCTL_TLS_CA: /tls/ca.pem
+    # Until authentication is enabled, the replicas serve other containers only if they have a certificate.
+    KVCTL_TLS_CERT: /tls/kvd1.pem
+    KVCTL_TLS_KEY: /tls/kvd1.key
   volumes: ["./tls:/tls:ro"]
 services: { kvd1: *tls, kvd2: *tls, kvd3: *tls, kvd4: *tls, kvd5: *tls, client: *tls }

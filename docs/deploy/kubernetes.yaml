@@ -5,9 +5,12 @@
 #   kubectl create secret generic kvd-tls \
 #     --from-file=ca/ca.pem --from-file=ca/kvd.pem --from-file=ca/kvd.key
 #   kubectl apply -f kubernetes.yaml
+#   kubectl wait statefulset/kvd --for=jsonpath='{.status.readyReplicas}'=3 --timeout=10m
+#   kubectl exec kvd-0 -- kvctl -e kvd:15000 --tls-ca /tls/ca.pem --tls-cert /tls/kvd.pem --tls-key /tls/kvd.key \
+#     auth enable > admin.token
 #
-# Keep ca/ca.key secret: it issues certificates. Enable authentication (docs/guide/SECURITY.md): TLS alone lets every
-# client in.
+# Keep ca/ca.key secret: it issues certificates. Until the last command, the replicas serve only the holders of a
+# certificate. Afterward, clients need a token (docs/guide/SECURITY.md).
 apiVersion: v1
 kind: Service
 metadata:

@@ -138,7 +138,7 @@ test('a replica that is exposed to unauthenticated clients warns at every start 
   const data = join(t.testdir({}), 'data');
   const port = first(await freePorts(1));
   for (const start of ['first', 'second']) {
-    const kvd = await new KvdProcess(t, one(port, data, '--listen', `0.0.0.0:${port}`)).ready();
+    const kvd = await new KvdProcess(t, one(port, data, '--listen', `0.0.0.0:${port}`, '--insecure')).ready();
     const { exposure } = await status(port);
     t.match(exposure, /without TLS or tokens.* firewall/, `the ${start} start`);
     await until(() => kvd.stderr.includes('"event":"exposed"'), 'the warning');

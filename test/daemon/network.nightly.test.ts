@@ -141,6 +141,7 @@ test('the health check of the Docker image probes the configured port for livene
     KVD_ID: '1',
     KVD_PEERS: `1=127.0.0.1:${port},2=127.0.0.1:${absent}`,
     KVD_LISTEN: `0.0.0.0:${port}`,
+    KVD_INSECURE: 'true',
     KVD_DATA: join(t.testdir({}), 'data'),
   };
   const check = (...path: string[]): Promise<Ended> =>

@@ -1,4 +1,5 @@
 /** TLS and tokens together: as the manual's recipe sets them up, and in a local cluster with --secure. */
+import { IN_OWN_NETWORK } from './support/own-network.js';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -35,9 +36,7 @@ async function startReplica(t: Test, command: string, cwd: string): Promise<void
   t.match(line.toString(), /^kvd ready/);
 }
 
-test('the recipe for three machines works as written', {
-  skip: process.platform === 'linux' ? false : 'other systems have one loopback address',
-}, async (t) => {
+test('the recipe for three machines works as written', IN_OWN_NETWORK, async (t) => {
   const directory = t.testdir({});
   symlinkSync(path.join(root, 'bin'), path.join(directory, 'bin'));
   const [port = 0] = await freePorts(1);
@@ -45,10 +44,7 @@ test('the recipe for three machines works as written', {
     (block) => block.language === 'json' || block.test === 'test/security/secure.test.ts',
   );
   const blocks = runnable.map(({ code }) =>
-    code
-      .replaceAll('10.0.0.', '127.0.0.')
-      .replaceAll(':15000', `:${port}`)
-      .replace(/^kvctl/gm, 'bin/kvctl'),
+    code.replaceAll(':15000', `:${port}`).replace(/^kvctl/gm, 'bin/kvctl'),
   );
   const [certificates = '', configuration = '', ...use] = blocks;
   await run(t, certificates, directory);
@@ -56,7 +52,7 @@ test('the recipe for three machines works as written', {
     [1, 2, 3].map((id) => {
       const own = configuration
         .replace('"id": 1', `"id": ${id}`)
-        .replaceAll('/etc/kvd/127.0.0.1.', `/etc/kvd/127.0.0.${id}.`)
+        .replaceAll('/etc/kvd/10.0.0.1.', `/etc/kvd/10.0.0.${id}.`)
         .replaceAll('/etc/kvd', path.join(directory, 'tls'));
       writeFileSync(path.join(directory, `kvd-${id}.json`), own);
       return startReplica(t, `bin/kvd --config kvd-${id}.json --data data-${id}`, directory);
@@ -65,13 +61,14 @@ test('the recipe for three machines works as written', {
   t.match(await run(t, use.join(''), directory), /revision 1[^]*app/);
 
   t.comment('a certificate stands for the token of its name');
-  const kvctl = `bin/kvctl -e 127.0.0.1:${port} --tls-ca tls/ca.pem`;
+  const kvctl = `bin/kvctl -e 10.0.0.1:${port} --tls-ca tls/ca.pem`;
   const shown = await run(
     t,
     `bin/kvctl cert create --dir tls --client app
 ${kvctl} --tls-cert tls/app.pem --tls-key tls/app.key put orders/2 open
 ${kvctl} --tls-cert tls/app.pem --tls-key tls/app.key auth status
 ! ${kvctl} --tls-cert tls/app.pem --tls-key tls/app.key put prices/1 0
+! ${kvctl} --tls-cert tls/setup.pem --tls-key tls/setup.key get orders/1
 ! ${kvctl} get orders/1`,
     directory,
   );

@@ -10,7 +10,7 @@ export function spawnWithLog(
   logFile: string,
   options: SpawnOptions,
 ): ChildProcess {
-  const log = openSync(logFile, 'a');
+  const log = openSync(logFile, 'a', 0o600);
   try {
     return spawn(command, args, { ...options, stdio: ['ignore', log, log] });
   } finally {

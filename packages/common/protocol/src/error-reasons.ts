@@ -11,6 +11,7 @@ export const REASON_TEXTS = {
   'quota-exceeded': 'quota exceeded',
   'unread-signals': 'has unread signals',
   'token-required': 'this cluster asks for a token',
+  'protected-mode': 'this replica is in protected mode',
 } as const;
 
 const MATCHERS = {
@@ -21,6 +22,7 @@ const MATCHERS = {
     new RegExp(`${REASON_TEXTS['unread-signals']}; nothing was changed$`),
   ],
   'token-required': ['KVD_UNAUTHENTICATED', new RegExp(REASON_TEXTS['token-required'])],
+  'protected-mode': ['KVD_UNAUTHENTICATED', new RegExp(REASON_TEXTS['protected-mode'])],
   'unknown-member-change': ['KVD_BAD_REQUEST', /type: must be one of/],
   // Only a release without erasure says this.
   'unknown-permission': [

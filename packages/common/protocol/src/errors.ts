@@ -177,7 +177,8 @@ export const ERRORS = {
   KVD_FORBIDDEN: meaning(403, 4, 'not-done', false),
   /**
    * The client or the replica failed to authenticate. If the cluster `asks for a token`, the token is missing, expired,
-   * revoked or rotated. If the replica `requires a client certificate`, give the client one from the cluster's CA. If
+   * revoked or rotated. If the replica is in `protected mode`, enable authentication (docs/guide/SECURITY.md).
+   * If the replica `requires a client certificate`, give the client one from the cluster's CA. If
    * the client rejects the replica's certificate, inspect it with `kvctl cert show HOST:PORT`. It must be unexpired,
    * come from the CA that the client trusts, and name the host that the client connects to.
    */

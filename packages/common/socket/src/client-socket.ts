@@ -35,6 +35,7 @@ import type { TlsDialler } from './client-tls.js';
 import { type CheckedConnection, LivenessCheck, type LivenessLimits } from './liveness.js';
 import { DialDeadline } from './dialing.js';
 import { FrameCoalescer } from './frame-coalescer.js';
+import { loopbackOnly, PlaintextCredentialsError } from './loopback.js';
 import { asBytes, clientOptions, CLOSE, dialWebSocket } from './ws-conventions.js';
 import { clearTimeout, setImmediate, setTimeout } from './timers.js';
 
@@ -45,6 +46,8 @@ export interface ClientSocketOptions {
   readonly name: string;
   /** The token to authenticate with. If absent or empty, none is sent. */
   readonly token?: string;
+  /** Allows the token to go to another machine without TLS. Default: such a connection fails with KVD_BAD_REQUEST. */
+  readonly insecure?: boolean;
   /** The timeout from dialing to the welcome, in ms. It starts once the address is resolved. */
   readonly handshakeTimeoutMs: number;
   /** Asks for extended welcomes. A replica of release 0.4.0 sends basic ones nevertheless. */
@@ -86,6 +89,9 @@ const CLOSE_TIMEOUT_MS = 250;
 const PLACEHOLDER_ADDRESS = '127.0.0.1:1';
 /** The payload that distinguishes the pong for ping() from other pongs. */
 const PING_PAYLOAD = Buffer.from('rtt');
+
+const TOKEN_NEEDS_TLS =
+  'the token was not sent, because it would leave this machine unencrypted: use TLS, or set the option insecure';
 
 export class ClientSocket implements ServerFrameHandler {
   private readonly coalescer = new FrameCoalescer(CLIENT_FRAME_BYTES_MAX, (frame) => this.ws?.send(frame));
@@ -175,20 +181,25 @@ export class ClientSocket implements ServerFrameHandler {
 
   private dial(): WebSocket | null {
     let ws: WebSocket;
-    const { pipe } = this.options;
+    const { pipe, tls, token = '', insecure = false } = this.options;
+    const mustStayLocal = token !== '' && tls === undefined && pipe === undefined && !insecure;
     try {
       const options = {
         ...clientOptions(CLIENT_FRAME_BYTES_MAX, this.deadline),
         closeTimeout: CLOSE_TIMEOUT_MS,
         headers: {
-          ...tokenHeaders(this.options.token ?? ''),
+          ...tokenHeaders(token),
           ...(this.options.wantsExtendedWelcome && { [EXTENDED_WELCOME_HEADER]: '1' }),
         },
         ...(pipe !== undefined && { createConnection: () => connect(pipe) }),
+        ...(mustStayLocal && { lookup: loopbackOnly(this.address, TOKEN_NEEDS_TLS, this.deadline.lookup) }),
       };
-      ws = dialWebSocket(this.address, '/client', options, this.options.tls?.() ?? null);
+      ws = dialWebSocket(this.address, '/client', options, tls?.() ?? null);
     } catch (error) {
-      const message = `${this.address} is not a valid address: ${String(error)}`;
+      const message =
+        error instanceof PlaintextCredentialsError
+          ? `${this.address}: ${error.message}`
+          : `${this.address} is not a valid address: ${String(error)}`;
       setImmediate(() => this.fail(new KvdError('KVD_BAD_REQUEST', message)));
       return null;
     }
@@ -222,6 +233,8 @@ export class ClientSocket implements ServerFrameHandler {
       });
     });
     ws.on('error', (error) => {
+      if (error instanceof PlaintextCredentialsError)
+        return this.fail(new KvdError(error.code, `${this.address}: ${error.message}`));
       const code = isBadCertificate(error) ? 'KVD_UNAUTHENTICATED' : 'KVD_UNAVAILABLE';
       // For a host with several addresses, Node.js gives an AggregateError without a message.
       this.fail(

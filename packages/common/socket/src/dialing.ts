@@ -17,9 +17,14 @@ const CACHE_FALLBACK_MS = 500;
 /** The cache is emptied when it would hold more host names than this. */
 const NAMES_MAX = 1_000;
 /** Deno 2.3 rejects a request with the `lookup` option, so Deno is left to resolve names itself. */
-const HAS_LOOKUP_OPTION = process.versions['deno'] === undefined;
+export const HAS_LOOKUP_OPTION = process.versions['deno'] === undefined;
 
 type LookupCallback = (error: NodeJS.ErrnoException | null, addresses: readonly LookupAddress[]) => void;
+
+/** HOST:PORT without the port, and without the brackets of an IPv6 address. */
+export function hostOf(address: string): string {
+  return address.slice(0, address.lastIndexOf(':')).replace(/^\[|\]$/g, '');
+}
 
 class DnsCache {
   private readonly addresses = new Map<string, readonly LookupAddress[]>();
@@ -76,9 +81,7 @@ export class DialDeadline {
   constructor(address: string, timeoutMs: number, onTimeout: (reason: string) => void) {
     this.timeoutMs = timeoutMs;
     this.onTimeout = onTimeout;
-    // Strip the port, and the brackets of an IPv6 address.
-    const host = address.slice(0, address.lastIndexOf(':')).replace(/^\[|\]$/g, '');
-    this.isLookingUp = HAS_LOOKUP_OPTION && isIP(host) === 0;
+    this.isLookingUp = HAS_LOOKUP_OPTION && isIP(hostOf(address)) === 0;
     this.timer = this.isLookingUp
       ? setTimeout(() => onTimeout(`could not be resolved within ${LOOKUP_MS_MAX} ms`), LOOKUP_MS_MAX)
       : this.startConnectTimer();

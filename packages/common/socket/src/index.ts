@@ -2,6 +2,7 @@
 export * from './client-socket.js';
 export { type TlsDialler, tlsDialer, type TlsOptions } from './client-tls.js';
 export * from './liveness.js';
+export * from './loopback.js';
 export { DialDeadline } from './dialing.js';
 export { FrameCoalescer } from './frame-coalescer.js';
 export { exactSteadyMs, steadyMs } from './steady-clock.js';

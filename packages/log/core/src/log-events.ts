@@ -51,7 +51,7 @@ export type LogEvent =
    */
   | 'directory-formatted'
   /**
-   * All users of the machine can access the data directory. Run `chmod 700` on it.
+   * Other users of the machine can read the data, and kvd cannot change the permissions. Correct the owner or the mount.
    * @levels warn
    * @fields reason
    */
@@ -75,7 +75,7 @@ export type LogEvent =
    */
   | 'disk-waits'
   /**
-   * The replica listens beyond loopback without full protection by TLS and authentication. See
+   * With `--insecure`, the replica listens beyond loopback without full protection by TLS and authentication. See
    * docs/guide/DEPLOY.md, "Network exposure".
    * @levels warn
    * @fields host, port, reason

@@ -52,6 +52,7 @@ const MIB = 1024 * 1024;
 const PRIVATE_MODE = 0o700;
 /** Permissions of parent directories that have to be created. */
 const DEFAULT_MODE = 0o777;
+const STICKY_BIT = 0o1000;
 /**
  * The size of the reserve, a ballast file that is deleted when the disk is full. LevelDB needs that space to open,
  * because it first writes its WAL files out as tables.
@@ -64,6 +65,8 @@ const KNOWN_DIRECTORIES = new Set(['kept-log', 'set-aside', 'state-dropped', 'lo
 /** Holds the lock of a replica that several programs share. It is created before the data directory is opened. */
 export const SHARED_DIRECTORY = '.shared';
 const STORES = new Set(['log', 'state', 'values']);
+/** The subdirectories that hold commands, keys or values. */
+const DATA_DIRECTORIES = [...STORES, 'snapshots', 'kept-log', 'set-aside', 'state-dropped'];
 
 // Entries are written once and read only by replicas that are catching up, so compression would not pay off. The
 // write buffer absorbs the writes that arrive while the state is being compacted, because all databases of a process
@@ -97,12 +100,12 @@ export async function openWhenResponsive<Opened extends Closable>(
   for (;;) {
     try {
       await waitUntilDiskResponds(disk.name, disk.diskWait);
-      const isUnused = isEmptyOwnedAndWorldReadable(disk.name);
       makeDirectory(disk.name);
       // That it is the wrong directory says more than that it is in use.
       refuseOtherOwner(disk, owner.service, owner.replicaId);
       const opened = await openWithLock(disk.name, open);
-      if (isUnused) restrictToOwner(disk.name);
+      // Only now is it certain that the directory is this replica's.
+      restrictToOwner(disk.name);
       // Null tells the listener that the wait for the disk is over.
       disk.diskWait.onWait?.(null);
       return opened;
@@ -183,7 +186,7 @@ export class LogFileDisk implements DirectoryDisk {
 
   quarantine(parts: readonly DataDirectoryPart[], label: string, reason: string): string {
     const quarantineRoot = this.path('set-aside');
-    mkdirSync(quarantineRoot, { recursive: true });
+    mkdirSync(quarantineRoot, { recursive: true, mode: PRIVATE_MODE });
     const numbers = readdirSync(quarantineRoot).map((name) => Number.parseInt(name, 10) || 0);
     const quarantinePath = join(quarantineRoot, `${Math.max(0, ...numbers) + 1}-${label}`);
     mkdirSync(quarantinePath);
@@ -279,23 +282,19 @@ export class LogFileDisk implements DirectoryDisk {
 }
 
 /**
- * True for an empty directory that this user owns and that other users can read. kvd makes such a directory private
- * when it first uses it. A world-writable directory, such as /tmp, is shared with others and does not count.
+ * Takes all permissions on a data directory away from other users. The subdirectories are restricted too, because they
+ * may be links to other disks, and because the directory itself may be the root of a volume that another user owns.
  */
-function isEmptyOwnedAndWorldReadable(path: string): boolean {
-  const found = statSync(path, { throwIfNoEntry: false });
-  if (found === undefined || !found.isDirectory() || found.uid !== process.getuid?.()) return false;
-  const isWorldReadable = (found.mode & 0o005) !== 0 && (found.mode & 0o002) === 0;
-  return (
-    isWorldReadable && readdirSync(path).every((name) => name === 'lost+found' || name === SHARED_DIRECTORY)
-  );
-}
-
-function restrictToOwner(path: string): void {
-  try {
-    chmodSync(path, PRIVATE_MODE);
-  } catch {
-    // Some file systems have the same permissions for all directories.
+export function restrictToOwner(directory: string): void {
+  for (const path of [directory, ...DATA_DIRECTORIES.map((name) => join(directory, name))]) {
+    try {
+      const mode = statSync(path, { throwIfNoEntry: false })?.mode ?? 0;
+      // The sticky bit marks a directory that is shared with others, such as /tmp.
+      const isShared = path === directory && (mode & STICKY_BIT) !== 0;
+      if ((mode & 0o077) !== 0 && !isShared) chmodSync(path, mode & 0o7700);
+    } catch {
+      // It belongs to another user, or the file system has the same permissions for all directories.
+    }
   }
 }
 

@@ -1,4 +1,5 @@
 /** @kvd/host: what the daemon and kvd/log both need to run a log on a real machine. It knows nothing about keys. */
+export { isLoopback } from '@kvd/socket';
 export * from './start-error.js';
 export * from './build-version.js';
 export * from './http/health.js';
@@ -10,7 +11,7 @@ export * from './network/bind-port.js';
 export * from './network/discovery.js';
 export * from './network/http-get.js';
 export * from './network/listen.js';
-export * from './network/loopback.js';
+export * from './network/protected-mode.js';
 export * from './network/rival-cluster-detector.js';
 export * from './network/services.js';
 export * from './options/addresses.js';

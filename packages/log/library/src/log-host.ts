@@ -9,6 +9,7 @@ import {
   NO_ADDRESS,
   ownHostNames,
   parseAddress,
+  type ProtectedMode,
   type ReplicaDirectory,
   ReplicaHost,
 } from '@kvd/host';
@@ -39,6 +40,7 @@ export interface HostContext {
   readonly directory: ReplicaDirectory<MachineDirectory>;
   readonly asker: Asker;
   readonly trace: EventOutput;
+  readonly protectedMode: ProtectedMode;
 }
 
 export class LogHost<Command, Result> {
@@ -79,6 +81,7 @@ export class LogHost<Command, Result> {
     this.#port = new PeerPort({
       mesh: this.#host.mesh,
       certificates: asker.certificates,
+      protectedMode: context.protectedMode,
       trace,
       admin: options.admin ? this.#adminPorts() : null,
       cluster: () => this.#cluster(),

@@ -180,7 +180,7 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    * Read the stream to its end, or destroy it. It fails with KVD_CLOSED if the log closes first.
    *
    * @example
-   * await pipeline(await log.backup(), fs.createWriteStream('ledger.backup', { flush: true }));
+   * await pipeline(await log.backup(), fs.createWriteStream('ledger.backup', { mode: 0o600, flush: true }));
    *
    * @throws KvdError KVD_TIMEOUT: no quorum confirmed the call in time, this replica did not catch up, or no snapshot can
    *   be written. KVD_BAD_REQUEST: this replica is a witness.

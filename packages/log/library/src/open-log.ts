@@ -6,13 +6,15 @@ import {
   type Asker,
   badUsage,
   Certificates,
+  givenListenAddressOf,
   type JoinWaitListener,
   openReplicaDirectory,
+  ProtectedMode,
   queryAll,
   requireReplicaPlatform,
 } from '@kvd/host';
 import { LOG_VERIFIER } from '@kvd/log-directory';
-import type { Machine } from '@kvd/machine';
+import { type Machine, untilAborted } from '@kvd/machine';
 import { KvdError, withCause } from '@kvd/protocol/base';
 import { requireRealTimers } from '@kvd/socket';
 import { asKvdError } from './errors.js';
@@ -46,7 +48,8 @@ const directoryByMachine = new WeakMap<object, string>();
  * });
  * await log.submit(5);
  *
- * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid. KVD_STORAGE: the directory is in use, is unusable,
+ * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid, or the port is beyond loopback and has neither TLS
+ *   nor `insecure`. KVD_STORAGE: the directory is in use, is unusable,
  *   or belongs to the key-value store or to another replica or cluster. KVD_WRONG_CLUSTER: `join` names a replica of
  *   the key-value store.
  *   KVD_UNAVAILABLE: the port is in use, or the replica was removed from its cluster. KVD_CLOSED: `signal` fired. If the
@@ -119,6 +122,9 @@ async function openContext<Command, Result>(
       `${LOG_VERIFIER} is missing; if this program is bundled, mark the package kvd as external`,
     );
   const options = await readOptions(given);
+  const protectedMode = new ProtectedMode(options);
+  // Binding checks this too, but by then the directory has been created.
+  await untilAborted(protectedMode.checkAddress(givenListenAddressOf(options)), signal);
   const certificates = options.tls === null ? null : new Certificates(options.tls, options.nameOf);
   await certificates?.loadRevocations();
   const asker: Asker = { service: 'kvd/log', certificates, signal };
@@ -130,7 +136,7 @@ async function openContext<Command, Result>(
       onJoinWait,
       open: (request) => openMachineDirectory(options.dataDirectory, request, { signal }),
     });
-    const context = { options, directory, asker, trace };
+    const context = { options, directory, asker, trace, protectedMode };
     await refuseOtherCluster(context);
     return context;
   } catch (error) {

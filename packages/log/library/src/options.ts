@@ -36,14 +36,14 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
   /**
    * Whether the port also serves `/healthz`, `/readyz`, `/metrics`, and the commands `kvctl status`, `kvctl member` and
    * `kvctl snapshot save`. With TLS, those commands need a certificate that would be accepted from a replica. Without TLS,
-   * anyone who can reach the port can use them. It needs a port. Default: false.
+   * they are open to loopback, and with `insecure` to anyone. It needs a port. Default: false.
    */
   readonly admin?: boolean | undefined;
   /** Overrides the addresses of other replicas, for example to go through a proxy or a tunnel. */
   readonly dial?: Readonly<Record<number, string>> | string | undefined;
   /**
-   * This replica's certificate, which must name its advertised host. Enables mutual TLS. Without it, anyone who can
-   * reach the port can act as a replica. TLS files are reloaded when they change.
+   * This replica's certificate, which must name its advertised host. Enables mutual TLS. Without it or `insecure`, the
+   * port must be on loopback. TLS files are reloaded when they change.
    */
   readonly tlsCert?: Pem | undefined;
   /** The private key of the certificate. */
@@ -52,9 +52,14 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
   readonly tlsCa?: Pem | undefined;
   /** A certificate revocation list (CRL). */
   readonly tlsCrl?: Pem | undefined;
-  /** `accept` also allows connections without TLS, for migrating a cluster. Default: `require`, with a certificate. */
+  /** `accept` also allows connections without TLS, for migrating a cluster, and so needs `insecure` beyond loopback. Default: `require`, with a certificate. */
   readonly tls?: 'require' | 'accept' | undefined;
-  /** Whether reading the list of members or `/metrics` from the port needs a certificate. Peers and `kvctl` always need one. Default: `required`. */
+  /**
+   * Allows a port beyond loopback without TLS. Anyone who can reach it can then act as a replica, and so read and change
+   * the state. Default: false, with which `openLog()` fails with KVD_BAD_REQUEST for such a port.
+   */
+  readonly insecure?: boolean | undefined;
+  /** Whether reading `/metrics` from the port needs a certificate. Peers and `kvctl` always need one. Default: `required`. */
   readonly tlsClients?: 'optional' | 'required' | undefined;
   /**
    * Run as a witness, which votes, but never calls its machine and never leads. Takes effect only when the directory is

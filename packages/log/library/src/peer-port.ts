@@ -19,6 +19,7 @@ import {
   type HostPort,
   listen,
   type Pems,
+  type ProtectedMode,
   SERVICE_PATHS,
   TlsPort,
   withTimeout,
@@ -50,6 +51,7 @@ const WITHOUT_ADMIN = {
 interface PeerPortOptions {
   readonly mesh: PeerMesh;
   readonly certificates: Certificates | null;
+  readonly protectedMode: ProtectedMode;
   readonly trace: Trace;
   /** Null without `admin: true`. */
   readonly admin: AdminPorts | null;
@@ -84,6 +86,7 @@ export class PeerPort {
             refuse: (socket, message) => respond(socket, 400, { message }),
           });
     this.#tls?.attachTo(this.#server);
+    options.protectedMode.attachTo(this.#server);
     this.#server.on('connection', (socket: Socket) => {
       this.#sockets.add(socket);
       socket.once('close', () => this.#sockets.delete(socket));
@@ -94,7 +97,7 @@ export class PeerPort {
   async listen(address: HostPort, options: BindOptions): Promise<void> {
     // Without `exclusive`, workers of node:cluster would share the port, and each would get some of the peers.
     const server = { listen: () => listen(this.#server, { ...address, exclusive: true }) };
-    await bindPort(server, address, this.#options.trace, options);
+    await bindPort(server, address, this.#options.protectedMode, this.#options.trace, options);
     this.#server.on('error', (error) =>
       this.#options.trace.event('error', 'server-socket-failed', { reason: error.message }),
     );
@@ -118,6 +121,8 @@ export class PeerPort {
     if (refusal) return respond(socket, 401, { message: refusal.message });
     if (isAdminRequest(request)) return respond(socket, 404, WITHOUT_ADMIN);
     if (method !== 'GET' || url !== PATHS.status) return respond(socket, 404, NOT_THE_STORE);
+    if (!this.#options.protectedMode.trusts(socket))
+      return respond(socket, 401, { message: 'the list of members needs a certificate' });
     const cluster = this.#options.cluster();
     if (cluster === null) respond(socket, 503, { message: 'the replica is starting' });
     else respond(socket, 200, cluster);

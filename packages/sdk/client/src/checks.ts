@@ -35,6 +35,7 @@ export interface ClientSettings {
   /** Returns the current auth token, or '' for none. */
   readonly token: () => string;
   readonly tokenWaitMs: number;
+  readonly insecure: boolean;
   /** Limits on the operations that have been sent and await a response. */
   readonly inFlightMax: number;
   readonly inFlightBytesMax: number;
@@ -56,6 +57,7 @@ const CONNECT_OPTION_NAMES: Readonly<Record<keyof ConnectOptions, true>> = {
   principal: true,
   token: true,
   tokenWaitMs: true,
+  insecure: true,
   inFlightMax: true,
   inFlightBytesMax: true,
   queueMax: true,
@@ -101,6 +103,7 @@ export function toSettings(options: ConnectOptions): ClientSettings {
     principal: checkText('principal', options.principal ?? '', PRINCIPAL_BYTES_MAX),
     token: checkToken(options.token ?? ''),
     tokenWaitMs: options.tokenWaitMs ?? 0,
+    insecure: checkFlag('insecure', options.insecure),
     inFlightMax: checkCount('inFlightMax', options.inFlightMax ?? 16_384),
     inFlightBytesMax: checkCount('inFlightBytesMax', options.inFlightBytesMax ?? 32 * 1024 * 1024),
     queueMax: checkCount('queueMax', options.queueMax ?? 65_536),

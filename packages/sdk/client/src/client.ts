@@ -170,11 +170,10 @@ export class KvdClient {
     requireRealTimers();
     const settings = toSettings(options);
     const handshakeTimeoutMs = Math.min(HANDSHAKE_MS, settings.connectTimeoutMs);
-    const { tls } = settings;
-    const open: OpenSocket =
-      tls === null
-        ? openSocket
-        : (address, socketOptions, events) => openSocket(address, { ...socketOptions, tls }, events);
+    const { tls, insecure } = settings;
+    const transport = tls === null ? { insecure } : { tls };
+    const open: OpenSocket = (address, socketOptions, events) =>
+      openSocket(address, { ...socketOptions, ...transport }, events);
     const driver = new SenderDriver({ ...settings, handshakeTimeoutMs, openSocket: open, random });
     try {
       await driver.connect({
@@ -600,7 +599,8 @@ export class KvdClient {
  *     await kv.close();
  *
  * @throws KvdError KVD_UNAVAILABLE: no endpoint responded in time; the message gives the result for each.
- *   KVD_BAD_REQUEST: an option is invalid, or every endpoint requires TLS. KVD_UNAUTHENTICATED, KVD_WRONG_CLUSTER,
+ *   KVD_BAD_REQUEST: an option is invalid, or TLS is needed: every endpoint requires it, or the token would cross
+ *   the network. KVD_UNAUTHENTICATED, KVD_WRONG_CLUSTER,
  *   KVD_PROTOCOL_VERSION: every endpoint rejected the client.
  */
 export function connect(options: ConnectOptions): Promise<KvdClient> {

@@ -65,6 +65,12 @@ export interface ConnectOptions {
    */
   readonly token?: string | (() => string);
   /**
+   * Sends the token to other machines even without TLS, so that anyone on the network can read it. Otherwise such
+   * addresses are not dialed, and fail with KVD_BAD_REQUEST. It never turns off the verification of a certificate.
+   * Default: false.
+   */
+  readonly insecure?: boolean;
+  /**
    * @internal If the cluster stops accepting the token, the client stays disconnected until the function `token`
    * returns another one. After this many ms it closes, with KVD_UNAUTHENTICATED. Default: 0, which does not wait.
    */

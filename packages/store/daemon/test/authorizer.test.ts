@@ -3,6 +3,7 @@
  * state.
  */
 import { ADMIN, ANY_TOKEN, type AuthReport, type Refusal, type Response } from '@kvd/protocol';
+import { Socket } from 'node:net';
 import { test } from 'tap';
 import { Authorizer } from '../src/auth/authorizer.js';
 
@@ -14,10 +15,13 @@ const BUSY: Response = { type: 'error', code: 'KVD_OVERLOADED', message: 'busy',
 const OLD: Response = { ...BUSY, code: 'KVD_LEVEL_TOO_LOW' };
 const REFUSED: Refusal = { code: 'KVD_FORBIDDEN', message: 'as of here' };
 
+const TRUSTS_NOBODY = { trusts: () => false };
+
 interface World {
   leader: AuthReport | Response | 'silent' | null;
   here: Refusal | null;
   isStuck?: boolean;
+  isEnabledHere?: boolean;
 }
 
 function doorOf(isWitness: boolean, world: World, isNewWithTls = false): Authorizer {
@@ -25,6 +29,8 @@ function doorOf(isWitness: boolean, world: World, isNewWithTls = false): Authori
     isWitness,
     startedEmpty: isNewWithTls,
     hasTls: isNewWithTls,
+    protectedMode: TRUSTS_NOBODY,
+    isAuthEnabled: () => world.isEnabledHere ?? false,
     hasLeader: () => world.leader !== null,
     refusalOf: () => world.here,
     isStuck: () => world.isStuck ?? false,
@@ -118,6 +124,8 @@ test('a flood of unauthenticated requests causes only a bounded number of querie
     isWitness: false,
     startedEmpty: false,
     hasTls: true,
+    protectedMode: TRUSTS_NOBODY,
+    isAuthEnabled: () => true,
     hasLeader: () => true,
     refusalOf: () => REFUSED,
     queryLeader: async () => {
@@ -142,6 +150,8 @@ test('invalid tokens cannot crowd out the leader queries for valid tokens', asyn
     isWitness: false,
     startedEmpty: false,
     hasTls: true,
+    protectedMode: TRUSTS_NOBODY,
+    isAuthEnabled: () => true,
     hasLeader: () => true,
     refusalOf: (_needs, token) => (token === 'root' || token === 'small' ? null : REFUSED),
     queryLeader: (token) =>
@@ -168,4 +178,15 @@ test('a new replica with TLS that is stuck on an apply failure authorizes from i
   t.equal(await door.refusalOf(ANY_TOKEN, 'a'), null);
   world.here = REFUSED;
   t.equal(await door.refusalOf(ANY_TOKEN, 'b'), REFUSED);
+});
+
+test('protected mode follows the leader when the local state is stale', async (t) => {
+  const refused = { code: 'KVD_UNAUTHENTICATED', message: /protected mode/ };
+  const check = (world: World, isWitness = false): Promise<Refusal | null> | null =>
+    doorOf(isWitness, world).refusalOf(ANY_TOKEN, 'a', new Socket());
+  t.match(await check({ leader: OFF, here: REFUSED, isEnabledHere: true }), refused, 'just disabled');
+  t.equal(await check({ leader: ANN, here: null }), null, 'just enabled');
+  for (const leader of [OFF, OLD, BUSY, null]) t.match(await check({ leader, here: null }), refused);
+  t.match(await check({ leader: OFF, here: null }, true), refused, 'at a witness');
+  t.equal(await check({ leader: ANN, here: null }, true), null, 'at a witness, with a valid token');
 });

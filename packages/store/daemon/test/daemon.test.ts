@@ -1,10 +1,9 @@
-import { chmodSync } from 'node:fs';
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 import type { Trace } from '@kvd/store-service';
 import { test } from 'tap';
-import { bindPort } from '@kvd/host';
+import { asFlag, bindPort, ProtectedMode } from '@kvd/host';
 import { freePorts } from '@kvd/processes';
 import { createLog } from '../src/logging/log.js';
 import { startDaemon } from '../src/daemon/daemon.js';
@@ -61,22 +60,6 @@ test('a write waiting for a leader is dropped when its client disconnects, while
   t.match(waiting, { bytesRead: 0, readyState: 'open' }, 'it got no response');
 });
 
-test('a world-readable data directory causes a warning', async (t) => {
-  const [port] = await freePorts(1);
-  const data = join(t.testdir({}), 'data');
-  const warningsWith = async (mode?: number): Promise<unknown[]> => {
-    if (mode !== undefined) chmodSync(data, mode);
-    const warnings: unknown[] = [];
-    const log = await createLog('warn', {});
-    log.logger.warn = (fields: unknown) => void warnings.push(fields);
-    await (await startDaemon(await optionsOf(1, `1=127.0.0.1:${port}`, data), { ...ports, log })).stop();
-    return warnings.filter((fields) => (fields as { event: string }).event === 'directory-open');
-  };
-  t.strictSame(await warningsWith(), [], 'as kvd makes it');
-  t.match(await warningsWith(0o755), [{ reason: /data has mode 755.*chmod 700/ }]);
-  t.strictSame(await warningsWith(0o750), [], 'shared with a group');
-});
-
 test('a daemon whose port is in use releases its data directory', async (t) => {
   const data = join(t.testdir({}), 'data');
   const blocker = createServer().listen(0, '127.0.0.1');
@@ -98,15 +81,16 @@ test('binding is retried while the address is not yet assigned to the machine', 
   const events: string[] = [];
   const trace = { event: (_level: string, event: string) => events.push(event) } as unknown as Trace;
   const where = { host: '192.0.2.1', port: 1 };
+  const mode = new ProtectedMode({ insecure: true, tls: null, nameOf: asFlag });
   const missing = Object.assign(new Error('listen EADDRNOTAVAIL'), { code: 'EADDRNOTAVAIL' });
   const listen = async () => {
     if (events.length === 0) throw missing;
     return where;
   };
-  t.same(await bindPort({ listen }, where, trace), where);
+  t.same(await bindPort({ listen }, where, mode, trace), where);
   t.same(events, ['own-address-missing']);
   const taken = Object.assign(new Error('listen EADDRINUSE'), { code: 'EADDRINUSE' });
-  await t.rejects(bindPort({ listen: () => Promise.reject(taken) }, where, trace), {
+  await t.rejects(bindPort({ listen: () => Promise.reject(taken) }, where, mode, trace), {
     message: '192.0.2.1:1 is already in use by another process',
   });
 });

@@ -7,7 +7,7 @@ const REQUIRED = { mode: 'require', clients: 'required' } as const;
 test('a replica warns when it is exposed to unauthenticated clients, and explains how to secure it', async (t) => {
   t.match(exposureWarningOf(BEYOND, null, false), /without TLS or tokens.* firewall/);
   t.match(exposureWarningOf(BEYOND, { ...REQUIRED, mode: 'accept' }, false), /--tls accept/);
-  t.match(exposureWarningOf(BEYOND, { ...REQUIRED, clients: 'optional' }, false), /--tls-clients required/);
+  t.match(exposureWarningOf(BEYOND, { ...REQUIRED, clients: 'optional' }, false), /remove --insecure/);
   t.equal(exposureWarningOf(BEYOND, REQUIRED, false), '');
   for (const host of ['127.0.0.1', '::1'])
     t.equal(exposureWarningOf({ host, port: 1 }, null, false), '', host);

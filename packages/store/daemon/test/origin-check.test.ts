@@ -1,6 +1,6 @@
 /**
  * Tests the origin check (CSRF and DNS rebinding protection): which requests are accepted from non-browser clients,
- * from web pages, and over loopback depending on their Host header.
+ * from web pages, and depending on their Host header.
  */
 import { once } from 'node:events';
 import { request as httpRequest } from 'node:http';
@@ -21,11 +21,11 @@ const RULES = createOriginRules(
   () => ['DB1.example.com:15000', 'db2.example.com:15000', '127.0.0.1:15002'],
 );
 
-/** A request from a non-browser client on the same machine. */
+/** A request from a non-browser client. */
 const PROGRAM: RequestOrigin = {
   method: 'PUT',
   path: '/v1/kv/a',
-  overLoopback: true,
+  overTls: false,
   host: '127.0.0.1:15000',
   origin: undefined,
   site: undefined,
@@ -65,12 +65,12 @@ const CASES: readonly (readonly [what: string, visit: Partial<RequestOrigin>, ex
     ['a name below localhost', { host: 'localhost.evil.example' }, /--allow-host/],
     ['no host', { host: 'a b' }, /"a b" is not a valid host/],
     ['an address and a name', { host: '127.0.0.1@evil.example' }, /is not a valid host/],
-    ['a program at /client', { method: 'GET', path: '/client', host: 'evil.example' }, /--allow-host/],
+    ['a program at /client', { method: 'GET', path: '/client', host: 'db.example' }, 'taken'],
     ['a peer through a tunnel', { method: 'GET', path: '/peer', host: 'tunnel.example' }, 'taken'],
     ['a supervisor', { method: 'GET', path: '/livez', host: 'health.example' }, 'taken'],
     ['a probe', { method: 'GET', path: '/readyz', host: 'health.example' }, 'taken'],
-    ['a probe from elsewhere', { path: '/readyz', overLoopback: false, host: '10.0.0.7:15000' }, 'taken'],
-    ['any name from another machine', { overLoopback: false, host: 'db.corp.example:15000' }, 'taken'],
+    ['a scraper', { method: 'GET', path: '/metrics', host: 'metrics.example' }, 'taken'],
+    ['any name with TLS', { overTls: true, host: 'db.corp.example:15000' }, 'taken'],
 
     ['a page of this replica', { origin: 'http://127.0.0.1:15000', site: 'same-origin' }, 'taken'],
     ['the same in a browser without Sec-Fetch-Site', { origin: 'http://127.0.0.1:15000' }, 'taken'],
@@ -95,7 +95,7 @@ const CASES: readonly (readonly [what: string, visit: Partial<RequestOrigin>, ex
       { origin: 'https://evil.example' },
       /--allow-origin https:\/\/evil\.example$/,
     ],
-    ['the same, from elsewhere', { overLoopback: false, origin: 'https://evil.example' }, /--allow-origin/],
+    ['the same with TLS', { overTls: true, origin: 'https://evil.example' }, /--allow-origin/],
     [
       'another port of this machine',
       { origin: 'http://127.0.0.1:3000', site: 'same-site' },

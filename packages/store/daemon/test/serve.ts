@@ -1,7 +1,7 @@
 /** Starts an HTTP server with a FakeReplica. It is closed when the test ends. */
 import type { PeerStats } from '@kvd/transport';
 import type { Test } from 'tap';
-import { LogMetrics, systemClock, type Certificates } from '@kvd/host';
+import { asFlag, LogMetrics, ProtectedMode, systemClock, type Certificates } from '@kvd/host';
 import { LogReaders } from '../src/archive/log-readers.js';
 import { Chaos } from '../src/faults/chaos.js';
 import { DEFAULT_HTTP_LIMITS, type HttpLimits } from '../src/http/http-limits.js';
@@ -103,6 +103,7 @@ export async function serve(
         replica,
         requesters,
         authorizer: { refusalOf: () => null },
+        protectedMode: new ProtectedMode({ insecure: false, tls: null, nameOf: asFlag }),
         requiresTls: false,
         watches: new WatchStreams(replica),
         snapshots: new SnapshotStreams({

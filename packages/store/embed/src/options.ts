@@ -37,7 +37,7 @@ export interface KvdSettings {
   readonly etcdAdvertise?: string;
   /** Overrides the addresses used to connect to other replicas, for example to go through a proxy or a tunnel. */
   readonly dial?: ByReplica;
-  /** Additional host names that browsers and programs on this machine may use for the replica. */
+  /** Additional host names by which browsers and HTTP clients may call the replica without TLS. */
   readonly allowHost?: List;
   /** Origins (URLs) of web pages that may use this replica from a browser (CORS). */
   readonly allowOrigin?: List;
@@ -56,6 +56,11 @@ export interface KvdSettings {
   readonly tls?: 'require' | 'accept';
   /** Whether clients must present a certificate issued by the CA (mutual TLS). Default: `optional`. */
   readonly tlsClients?: 'optional' | 'required';
+  /**
+   * Serves other machines without TLS, or without a token or certificate. Anyone who can reach the port then has full
+   * access. Default: false, with which a port beyond loopback needs TLS.
+   */
+  readonly insecure?: boolean;
   /**
    * Run as a witness, which votes but stores no keys and never leads. Takes effect only when the data directory is
    * created. Default: false.

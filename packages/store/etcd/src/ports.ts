@@ -86,10 +86,10 @@ export interface EtcdPorts {
    */
   checkOrigin(request: IncomingMessage, response: ServerResponse): boolean;
   /**
-   * Checks a user id. Returns null at once if it is known to be valid or none is required. Otherwise returns a
+   * Checks a user id and its connection. Returns null at once if it is known to be valid or none is required. Otherwise returns a
    * promise of the reason for rejecting it, or of null if it turns out to be valid.
    */
-  refusalOf(userId: TokenId): Promise<Refusal | null> | null;
+  refusalOf(userId: TokenId, socket: Socket): Promise<Refusal | null> | null;
   /** Like `refusalOf()`, for admin-only operations. */
   adminRefusalOf(userId: TokenId): Promise<Refusal | null> | null;
   /** Called when the client of this connection has authenticated as a valid user, or does not need to. */

@@ -22,7 +22,7 @@ import { splitAddress } from './http.js';
 import { type Encoding, parseBytes, printableAs } from './io/bytes.js';
 import { type OutputFormat, Output } from './io/output.js';
 import { fetchReplicaReports, type ReplicaReport } from './replicas.js';
-import { getToken, loadTokenFrom, mayTokenChange, tokenSource } from './auth/current-token.js';
+import { getToken, loadTokenFrom, mayTokenChange, setInsecure, tokenSource } from './auth/current-token.js';
 import { type StopHandler, stoppable } from './stop.js';
 
 /** Global options as yargs parses them. */
@@ -32,6 +32,7 @@ export interface GlobalArgs {
   readonly tlsCa?: string | undefined;
   readonly tlsCert?: string | undefined;
   readonly tlsKey?: string | undefined;
+  readonly insecure?: boolean | undefined;
   readonly output: OutputFormat;
   readonly tokenFile?: string | undefined;
   readonly timeout?: number | undefined;
@@ -96,6 +97,7 @@ export class Context {
         '--max-staleness applies to stale reads, and cannot be combined with --consistency linearizable',
       );
     if (args.tokenFile !== undefined) loadTokenFrom(args.tokenFile);
+    setInsecure(args.insecure === true);
     this.out = out;
     this.timeoutMs = args.timeout ?? DEFAULT_TIMEOUT_MS;
     this.hasExplicitTimeout = args.timeout !== undefined;
@@ -230,6 +232,7 @@ export class Context {
       principal,
       tlsOptions,
       getToken(),
+      this.args.insecure,
     ]);
   }
 
@@ -242,6 +245,7 @@ export class Context {
       principal,
       name: `kvctl-${process.pid}`,
       token: tokenSource(),
+      insecure: this.args.insecure === true,
       tokenWaitMs: mayTokenChange() ? (this.args.timeout ?? TOKEN_WAIT_MS) : 0,
     };
     // The client would keep retrying a refused connection. If it has not connected after a short delay, check whether

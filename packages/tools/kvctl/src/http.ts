@@ -5,11 +5,12 @@
  */
 import type { TlsDialler } from '@kvd/client';
 import { errorMessage, type JsonFields, tokenHeaders, describeWrongEndpoint } from '@kvd/protocol';
+import { loopbackOnly, PlaintextCredentialsError } from '@kvd/socket';
 import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
 import { isIP } from 'node:net';
-import { getToken } from './auth/current-token.js';
+import { allowsPlaintextCredentials, getToken } from './auth/current-token.js';
 
 export type Method = 'GET' | 'PUT' | 'POST';
 
@@ -21,6 +22,9 @@ export interface HttpCallResponse {
 const BODY_BYTES_MAX = 1024 * 1024;
 /** Timeout for the DNS lookup. A resolver whose first name server is down takes 5 s or more. */
 const LOOKUP_MS_MAX = 30_000;
+
+const TOKEN_NEEDS_TLS =
+  'the token was not sent, because it would leave this machine unencrypted: use --tls-ca, or --insecure';
 
 /** No complete response was received. `message` gives the reason, without the address, which the caller adds. */
 export class HttpError extends Error {
@@ -61,11 +65,12 @@ export async function httpCall(
   const abortIn = (ms: number): NodeJS.Timeout => setTimeout(() => timedOut.abort(), ms);
   const signal = stop === undefined ? timedOut.signal : AbortSignal.any([timedOut.signal, stop]);
   const contentType = body !== undefined && { 'content-type': 'application/json' };
-  const request = openRequest(address, path, tls, {
-    method,
-    headers: { ...contentType, ...headers },
-    signal,
-  });
+  let request: http.ClientRequest;
+  try {
+    request = openRequest(address, path, tls, { method, headers: { ...contentType, ...headers }, signal });
+  } catch (error) {
+    throw error instanceof PlaintextCredentialsError ? new HttpError(error.message, true) : error;
+  }
   // For a host name, the timer first limits the DNS lookup, and is restarted with `timeoutMs` once that is done.
   const isHostName = isIP(splitAddress(address).host) === 0;
   let timer = abortIn(isHostName ? LOOKUP_MS_MAX : timeoutMs);
@@ -81,7 +86,7 @@ export async function httpCall(
   } catch (thrown) {
     const error = thrown as NodeJS.ErrnoException;
     if (!signal.aborted) {
-      const isRefused = error.code === 'ECONNREFUSED';
+      const isRefused = error.code === 'ECONNREFUSED' || thrown instanceof PlaintextCredentialsError;
       throw new HttpError(describeWrongEndpoint(error) ?? connectionErrorText(error, address), isRefused);
     }
     const waitedMs = timedOut.signal.aborted ? timeoutMs : Math.round(performance.now() - startMs);
@@ -91,7 +96,10 @@ export async function httpCall(
   }
 }
 
-/** Starts a request with kvctl's token. Its errors surface in the code that awaits or reads the response. */
+/**
+ * Starts a request with kvctl's token. Its errors surface in the code that awaits or reads the response.
+ * @throws PlaintextCredentialsError
+ */
 export function openRequest(
   address: string,
   path: string,
@@ -99,11 +107,13 @@ export function openRequest(
   options: http.RequestOptions,
 ): http.ClientRequest {
   const headers = Object.assign({}, tokenHeaders(getToken()), options.headers);
+  const mustStayLocal = !tls && Boolean(headers['authorization']) && !allowsPlaintextCredentials();
   return (tls ? https : http)
     .request(`${tls ? 'https' : 'http'}://${address}${path}`, {
       ...options,
       headers,
       agent: false,
+      ...(mustStayLocal && { lookup: loopbackOnly(address, TOKEN_NEEDS_TLS) }),
       // `tls` is a function that returns the TLS options for a new connection.
       ...tls?.(),
     })

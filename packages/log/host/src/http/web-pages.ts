@@ -9,13 +9,19 @@
 import type { IncomingMessage } from 'node:http';
 import { isIPv4 } from 'node:net';
 import { hostname } from 'node:os';
-import { isLoopback } from '../network/loopback.js';
+import { TLSSocket } from 'node:tls';
 import { type HostPort, parseAddress } from '../options/addresses.js';
+
+/**
+ * The paths that a program may call by any host name. Probes and metrics reveal no keys or values, and a supervisor
+ * whose probe was rejected would restart the replica. The others are WebSockets, which a page cannot open without
+ * sending `Origin`.
+ */
+const ANY_HOST_PATHS = new Set(['/livez', '/readyz', '/healthz', '/health', '/metrics', '/peer', '/client']);
 
 /** Where a request comes from. A header that was not sent is undefined. */
 export interface RequestSource {
-  /** Whether the connection comes from this machine. */
-  readonly overLoopback: boolean;
+  readonly overTls: boolean;
   readonly host: string | undefined;
   readonly origin: string | undefined;
   /** The header `Sec-Fetch-Site`. */
@@ -24,7 +30,7 @@ export interface RequestSource {
 
 export function requestSourceOf({ headers, socket }: IncomingMessage): RequestSource {
   return {
-    overLoopback: isLoopback(socket.remoteAddress ?? ''),
+    overTls: socket instanceof TLSSocket,
     host: headers.host,
     origin: headers.origin,
     site: headers['sec-fetch-site']?.toString(),
@@ -41,17 +47,24 @@ export function ownHostNames(address: string, listen: HostPort | null): string[]
 }
 
 /**
- * Returns why a request with this `Host` is rejected, or null. HTTP/1.0 clients may omit `Host`; browsers never do.
+ * The check against DNS rebinding. Returns why a request is rejected for its `Host`, or null. The address of the caller
+ * does not matter, because a browser on this machine reaches a port that Docker has published through a bridge.
  * @param remedyFor says what to do about a name that is not among `ownNames`
  */
 export function hostRefusalOf(
-  host: string | undefined,
+  source: RequestSource,
+  path: string,
   ownNames: ReadonlySet<string>,
   remedyFor: (name: string) => string,
 ): string | null {
+  const { host, overTls } = source;
+  // With TLS, the browser itself defeats DNS rebinding, because the certificate does not have the page's name.
+  if (overTls || (ANY_HOST_PATHS.has(path) && !isFromBrowser(source))) return null;
+  // HTTP/1.0 clients may omit `Host`; browsers never do.
   if (host === undefined || host === '') return null;
-  // Fast path: most requests name an IPv4 address, and parsing a URL is slower.
-  if (isIPv4(host.slice(0, host.indexOf(':')))) return null;
+  // Fast path for the usual forms, because parsing a URL is slower.
+  const beforePort = host.slice(0, Math.max(0, host.indexOf(':')));
+  if (isIPv4(beforePort) || ownNames.has(beforePort)) return null;
   const name = hostIn(host);
   if (name === null) return `${JSON.stringify(host)} is not a valid host`;
   const isAddress = name.startsWith('[') || isIPv4(name);

@@ -3,6 +3,7 @@ import { sleep } from '@kvd/socket';
 import { badUsage, StartError } from '../start-error.js';
 import { formatAddress, type HostPort } from '../options/addresses.js';
 import type { HostTrace } from '../warn.js';
+import type { ProtectedMode } from './protected-mode.js';
 
 const RETRY_DELAY_MS = 500;
 /** The errors that may pass by themselves. */
@@ -17,17 +18,19 @@ export interface BindOptions {
 
 /**
  * A machine's address may come up after its replica does, and so may the name of a pod. This waits for them.
- * @throws StartError if the address cannot be bound
+ * @throws StartError if the address cannot be bound, or protected mode forbids it
  */
 export async function bindPort<Bound>(
   server: { listen(address: HostPort): Promise<Bound> },
   listenAddress: HostPort,
+  protectedMode: ProtectedMode,
   trace: HostTrace,
   { signal, onWait = (reason) => trace.printWarning?.(reason) }: BindOptions = {},
 ): Promise<Bound> {
   const { host } = listenAddress;
   const address = formatAddress(listenAddress);
   for (let attempt = 0; ; attempt += 1) {
+    await protectedMode.checkAddress(listenAddress);
     signal?.throwIfAborted();
     try {
       return await server.listen(listenAddress);

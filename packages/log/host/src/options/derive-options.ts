@@ -54,6 +54,7 @@ export function toHostOptions(
     witness: witnessOf(values, peers, id),
     dataDirectory: withoutDetours(required(values, 'data')),
     tls: tlsOf(values, nameOf),
+    insecure: required(values, 'insecure'),
     tickMs: values['tick-ms'] ?? fractionOf(heartbeatMs, 2, TICK_MS),
     electionTimeoutMs,
     heartbeatMs,

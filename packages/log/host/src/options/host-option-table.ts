@@ -111,6 +111,9 @@ export const HOST_OPTION_TABLE = {
     ['optional', 'required'],
     { defaultDescription: 'optional' },
   ),
+  insecure: booleanOption(
+    'serve other machines without TLS, or without a token or certificate; anyone who can reach the port then has full access',
+  ),
   witness: booleanOption(
     'vote, but store no keys and never lead; takes effect only when the data directory is created',
   ),

@@ -31,6 +31,8 @@ export interface HostOptions {
   readonly dataDirectory: string;
   /** Null without TLS. */
   readonly tls: TlsSettings | null;
+  /** Turns off protected mode. */
+  readonly insecure: boolean;
   /** The period of the timer that drives heartbeats and timeouts. */
   readonly tickMs: number;
   readonly electionTimeoutMs: number;

@@ -6,6 +6,7 @@ import type { IncomingMessage } from 'node:http';
 import { TLSSocket } from 'node:tls';
 import { type Certificates, hostRefusalOf, isFromBrowser, requestSourceOf, type TlsPort } from '@kvd/host';
 import { KvdError } from '@kvd/protocol/base';
+import { pathOf } from './request.js';
 
 /**
  * - `anyone`: supervisors, which have no certificate.
@@ -46,12 +47,10 @@ function refuseWebPage(request: IncomingMessage, caller: Caller, { ownHostNames 
   const isTypedByUser = source.site === 'none' && source.origin === undefined;
   if (isFromBrowser(source) && (caller === 'peer' || !isTypedByUser))
     throw new KvdError('KVD_FORBIDDEN', 'web pages may not use a replica of kvd/log');
-  // With TLS, the browser itself defeats DNS rebinding, because the certificate does not have the page's name.
-  if (caller === 'anyone' || request.socket instanceof TLSSocket) return;
-  // As at the daemon, a monitoring system on another machine may use any name.
-  if (caller === 'client' && !source.overLoopback) return;
+  if (caller !== 'peer') return;
   const refusal = hostRefusalOf(
-    source.host,
+    source,
+    pathOf(request),
     ownHostNames,
     () => 'without TLS, call kvd/log by its advertised host or its IP address',
   );

@@ -1,7 +1,7 @@
 /** Creates a log's directory from a backup. */
 import { existsSync, readdirSync, rmdirSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { lockDirectory, LogFileDisk, makeDirectory } from '@kvd/log-directory';
+import { lockDirectory, LogFileDisk, makeDirectory, restrictToOwner } from '@kvd/log-directory';
 import { createFromBackup } from '@kvd/machine';
 import { checkOptionNames, KvdError, REPLICA_ID_MAX } from '@kvd/protocol/base';
 import { LOG_SUBDIRECTORY, refuseReplicaDirectory } from '../machine-directory.js';
@@ -48,6 +48,7 @@ async function restore(from: RestoreLogOptions['from'], data: string, id: number
   const lock = await lockDirectory(disk.name);
   try {
     refuseLog(disk);
+    restrictToOwner(disk.name);
     try {
       const index = await stageClusterOfOne(disk, id, (replica) => createFromBackup(from, replica));
       new Replacement(disk).settle();

@@ -10,7 +10,7 @@ const PERMANENT_REJECTIONS: readonly (ErrorCode | undefined)[] = [
   'KVD_WRONG_CLUSTER',
   'KVD_PROTOCOL_VERSION',
   'KVD_UNAUTHENTICATED',
-  // The port requires TLS.
+  // The port requires TLS, or the token does.
   'KVD_BAD_REQUEST',
 ];
 

@@ -8,26 +8,34 @@
  * admin permissions are granted. A witness always consults it. The leader responds with an AuthReport: whether
  * authentication is enabled, and the token's name (empty if it is invalid) and permissions. If the leader does not
  * respond, the local state decides, or on a witness the last report.
+ *
+ * While authentication is disabled, every token passes. Protected mode then rejects the connections that it does not
+ * trust. One state or report decides both questions, so a client cannot slip in while authentication is being disabled.
  */
+import type { Socket } from 'node:net';
 import {
   ADMIN,
   ANY_TOKEN,
   type AuthReport,
   NO_TOKEN,
   principalOf,
+  REASON_TEXTS,
   type Refusal,
   refusalOf,
   type RequiredPermission,
   type Response,
   type TokenId,
 } from '@kvd/protocol';
-import { withTimeout } from '@kvd/host';
+import { type ProtectedMode, withTimeout } from '@kvd/host';
 import { CapacityLimiter } from '../flow-control/capacity-limiter.js';
 
 interface AuthorizerPorts {
   readonly isWitness: boolean;
   /** Matters while it is unknown whether authentication is enabled: without TLS, it is assumed to be disabled. */
   readonly hasTls: boolean;
+  readonly protectedMode: Pick<ProtectedMode, 'trusts'>;
+  /** According to this replica's state. */
+  readonly isAuthEnabled: () => boolean;
   readonly hasLeader: () => boolean;
   /** Authorizes against this replica's state. Returns the error to respond with, or null if the token is authorized. */
   readonly refusalOf: (requiredPermissions: readonly RequiredPermission[], token: TokenId) => Refusal | null;
@@ -73,6 +81,13 @@ const AUTH_STATE_UNKNOWN: Refusal = {
   message: 'cannot determine whether a token is required: this replica has not reached a leader yet',
 };
 
+const PROTECTED: Refusal = {
+  code: 'KVD_UNAUTHENTICATED',
+  message:
+    `${REASON_TEXTS['protected-mode']}: while authentication is disabled, it serves other machines only if they have a ` +
+    'client certificate; run kvctl auth enable with one or over loopback, or start the replica with --insecure',
+};
+
 export class Authorizer {
   readonly #ports: AuthorizerPorts;
   /** The leader's last response for each token. Filled only on a witness. */
@@ -98,14 +113,23 @@ export class Authorizer {
   /** The number of in-flight queries about all other tokens. */
   #unverifiedTokenQueries = 0;
 
+  /** The open connections that protected mode has admitted only for their token. */
+  readonly #tokenConnections = new Set<Socket>();
+
   constructor(ports: AuthorizerPorts) {
     this.#ports = ports;
     this.#lacksAuthState = ports.isWitness || (ports.startedEmpty && ports.hasTls);
   }
 
-  /** Whether a witness knows that authentication is enabled. */
+  /** Whether this replica knows that authentication is enabled. */
   get isAuthEnabled(): boolean {
-    return this.#isAuthEnabled === true;
+    return this.#ports.isWitness ? this.#isAuthEnabled === true : this.#ports.isAuthEnabled();
+  }
+
+  /** Call it periodically. Once authentication is disabled, connections that were admitted for a token have no limits. */
+  closeUnprotectedConnections(): void {
+    if (this.isAuthEnabled) return;
+    for (const socket of this.#tokenConnections) socket.destroy();
   }
 
   /** Makes a witness find out whether authentication is enabled while there still is a leader. */
@@ -116,29 +140,56 @@ export class Authorizer {
   /**
    * Returns why the token lacks these permissions. Null, returned directly or through the promise, means that it is
    * authorized.
+   * @param connection must be given for the first check of a request, so that protected mode applies
    */
   refusalOf(
     requiredPermissions: readonly RequiredPermission[],
     token: TokenId,
+    connection?: Socket,
   ): Promise<Refusal | null> | null {
     if (requiredPermissions.length === 0) return null;
-    const { refusalOf: authorizeLocally } = this.#ports;
+    if (connection === undefined || this.#ports.protectedMode.trusts(connection))
+      return this.#check(requiredPermissions, token, null);
+    const admit = (refusal: Refusal | null): Refusal | null => {
+      if (refusal === null) this.#trackTokenConnection(connection);
+      return refusal;
+    };
+    const pendingRefusal = this.#check(requiredPermissions, token, PROTECTED);
+    if (pendingRefusal === null) admit(null);
+    return pendingRefusal?.then(admit) ?? null;
+  }
+
+  #trackTokenConnection(socket: Socket): void {
+    if (socket.destroyed || this.#tokenConnections.has(socket)) return;
+    this.#tokenConnections.add(socket);
+    socket.once('close', () => this.#tokenConnections.delete(socket));
+  }
+
+  /** `ifDisabled` is the decision for the case that authentication is disabled. */
+  #check(
+    requiredPermissions: readonly RequiredPermission[],
+    token: TokenId,
+    ifDisabled: Refusal | null,
+  ): Promise<Refusal | null> | null {
+    const { refusalOf: authorizeLocally, isAuthEnabled } = this.#ports;
     // A cluster that is stuck on a log entry that it cannot apply has no leader to consult. The local state then
     // applies, as it would after a restart.
     if (this.#lacksAuthState && this.#ports.isStuck?.() !== true)
-      return this.#checkWithLeader(requiredPermissions, token, () =>
-        this.#authorizeFromCache(requiredPermissions, token),
+      return this.#checkWithLeader(requiredPermissions, token, ifDisabled, () =>
+        this.#authorizeFromCache(requiredPermissions, token, ifDisabled),
       );
-    const localRefusal = authorizeLocally(requiredPermissions, token);
+    const localRefusal =
+      authorizeLocally(requiredPermissions, token) ?? (isAuthEnabled() ? null : ifDisabled);
     return localRefusal === null && !requiresAdmin(requiredPermissions)
       ? null
-      : this.#checkWithLeader(requiredPermissions, token, () => localRefusal);
+      : this.#checkWithLeader(requiredPermissions, token, ifDisabled, () => localRefusal);
   }
 
   /** `fallback` gives the local decision, which applies if the leader is not asked or does not respond. */
   async #checkWithLeader(
     requiredPermissions: readonly RequiredPermission[],
     token: TokenId,
+    ifDisabled: Refusal | null,
     fallback: () => Refusal | null,
   ): Promise<Refusal | null> {
     const fallbackRefusal = fallback();
@@ -154,10 +205,10 @@ export class Authorizer {
     const timeoutMs = leaderTimeoutMsFor(fallbackRefusal);
     const response = await withTimeout(timeoutMs, this.#ports.queryLeader(token, timeoutMs)).finally(release);
     // KVD_LEVEL_TOO_LOW: the cluster version is too old for tokens, so authentication cannot have been enabled.
-    if (response?.type === 'error' && response.code === 'KVD_LEVEL_TOO_LOW') return null;
+    if (response?.type === 'error' && response.code === 'KVD_LEVEL_TOO_LOW') return ifDisabled;
     if (response?.type !== 'auth') return fallback();
     this.#cacheReport(token, response.report);
-    return authorize(requiredPermissions, response.report);
+    return authorize(requiredPermissions, response.report, ifDisabled);
   }
 
   /** False if the local decision (`fallbackRefusal`) is to be used without a query to the leader. */
@@ -206,12 +257,18 @@ export class Authorizer {
   }
 
   /** Authorizes from the leader's last response. With TLS, nothing is allowed before the first response. */
-  #authorizeFromCache(requiredPermissions: readonly RequiredPermission[], token: TokenId): Refusal | null {
+  #authorizeFromCache(
+    requiredPermissions: readonly RequiredPermission[],
+    token: TokenId,
+    ifDisabled: Refusal | null,
+  ): Refusal | null {
     const cached = this.#reportCache.get(token);
-    if (cached !== undefined) return authorize(requiredPermissions, cached.report);
+    if (cached !== undefined) return authorize(requiredPermissions, cached.report, ifDisabled);
     if (this.#isAuthEnabled === null)
-      return this.#ports.hasTls || requiresAdmin(requiredPermissions) ? AUTH_STATE_UNKNOWN : null;
-    return this.#isAuthEnabled ? authorize(requiredPermissions, INVALID_TOKEN_REPORT) : null;
+      return this.#ports.hasTls || requiresAdmin(requiredPermissions) ? AUTH_STATE_UNKNOWN : ifDisabled;
+    return this.#isAuthEnabled
+      ? authorize(requiredPermissions, INVALID_TOKEN_REPORT, ifDisabled)
+      : ifDisabled;
   }
 }
 
@@ -235,8 +292,9 @@ function requiresAdmin(requiredPermissions: readonly RequiredPermission[]): bool
 function authorize(
   requiredPermissions: readonly RequiredPermission[],
   { enabled, name, admin, tokens, roles: allRoles = [] }: AuthReport,
+  ifDisabled: Refusal | null,
 ): Refusal | null {
-  if (!enabled) return null;
+  if (!enabled) return ifDisabled;
   const ownToken = tokens.find((token) => token.name === name);
   // `more` holds a token's roles and range permissions, and `rights` its prefix permissions.
   const { roles = [], ranges = [] } = ownToken?.more ?? {};

@@ -4,7 +4,7 @@
  */
 import type { HostClock, Trace } from '@kvd/store-service';
 import type { KvState } from '@kvd/state';
-import type { DiscoveredCluster, HostPort, Certificates } from '@kvd/host';
+import type { DiscoveredCluster, HostPort, Certificates, ProtectedMode } from '@kvd/host';
 import type { ExitCode } from '../process/exit-codes.js';
 import type { EtcdListener } from '../etcd/etcd-listener.js';
 import type { DaemonInfo } from '../http/routes/admin-routes.js';
@@ -19,6 +19,7 @@ export interface DaemonContext {
   readonly state: KvState | null;
   /** Null without TLS. */
   readonly certificates: Certificates | null;
+  readonly protectedMode: ProtectedMode;
   readonly trace: Trace;
   /** Writes a log line. Short for `trace.event`; unrelated to the Paxos log. */
   readonly log: Trace['event'];

@@ -64,7 +64,7 @@ function createConnectionLimiter({ options, log }: DaemonContext): ConnectionLim
 }
 
 function createAuthorizer(
-  { directory, state, certificates }: DaemonContext,
+  { directory, state, certificates, protectedMode }: DaemonContext,
   replica: Replica,
   requesters: RequesterCache,
 ): Authorizer {
@@ -72,6 +72,8 @@ function createAuthorizer(
     // A witness votes but keeps no state.
     isWitness: state === null,
     hasTls: certificates !== null,
+    protectedMode,
+    isAuthEnabled: () => replica.requests.isAuthEnabled,
     startedEmpty: directory.opened.state.appliedThrough === 0,
     hasLeader: () => replica.status().leader !== 0,
     isStuck: () => replica.status().applyFailure !== undefined,

@@ -7,7 +7,7 @@ import type { DaemonContext } from './context.js';
 /** @throws StartError if its port cannot be bound */
 export function openEtcdListener(
   etcd: EtcdOptions,
-  { options, state, certificates, trace }: DaemonContext,
+  { options, state, certificates, protectedMode, trace }: DaemonContext,
   { replica, access, host, metrics }: Components,
 ): Promise<EtcdListener> {
   return EtcdListener.open(etcd, {
@@ -15,6 +15,7 @@ export function openEtcdListener(
     requesters: access.requesters,
     auditLog: access.auditLog,
     certificates,
+    protectedMode,
     trace,
     dataDirectory: options.dataDirectory,
     state,

@@ -52,7 +52,7 @@ export function createHttpServer(context: DaemonContext, dependencies: HttpDepen
 
 /** Collects the objects that the route handlers call. */
 function createRouteTargets(
-  { options, state, certificates, lifecycle }: DaemonContext,
+  { options, state, certificates, protectedMode, lifecycle }: DaemonContext,
   { meters, replica, archive, monitors, access, chaos, metrics, localRoutes }: HttpDependencies,
 ): HttpServerPorts['targets'] {
   const { requesters, authorizer, auditLog } = access;
@@ -66,6 +66,7 @@ function createRouteTargets(
     replica,
     requesters,
     authorizer,
+    protectedMode,
     requiresTls: certificates?.acceptsPlain === false,
     auditLog,
     watches: new WatchStreams(replica),

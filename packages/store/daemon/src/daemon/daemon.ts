@@ -17,10 +17,12 @@ import {
   badUsage,
   bindPort,
   Certificates,
+  givenListenAddressOf,
   type HostPort,
   isLoopback,
   NO_ADDRESS,
   parseAddress,
+  ProtectedMode,
   startupPeersOf,
   systemClock,
   type Timer,
@@ -44,6 +46,7 @@ import type { KvdOptions } from '../options/kvd-options.js';
 import { scheduleGarbageCollection } from '../process/gc-scheduler.js';
 import { globalPackageOf } from '../process/global-installation.js';
 import { type DataDirectory, openDataDirectory } from '../storage/daemon-directory.js';
+import { every } from '../time/every.js';
 import { type Components, createComponents } from './components.js';
 import type { DaemonContext, Lifecycle } from './context.js';
 import type { Daemon, DaemonPorts } from './daemon-types.js';
@@ -51,6 +54,9 @@ import { openEtcdListener } from './create-etcd-listener.js';
 
 /** The placeholder listen address of a replica that has no port. */
 const NOT_LISTENING: HostPort = { host: '127.0.0.1', port: 0 };
+
+/** How long a connection that was admitted for its token stays open after authentication has been disabled. */
+const PROTECTION_SWEEP_MS = 1_000;
 
 /** Timeouts of the shutdown steps. */
 const LEADERSHIP_TRANSFER_MS = 2_000;
@@ -66,6 +72,10 @@ const CLOSE_STORES_MS = 1_500;
  */
 export async function startDaemon(options: KvdOptions, ports: DaemonPorts): Promise<Daemon> {
   const trace = traceTo(ports.log.logger);
+  const protectedMode = new ProtectedMode(options);
+  // Binding checks these too, but by then the directory has been created.
+  await protectedMode.checkAddress(givenListenAddressOf(options));
+  await protectedMode.checkAddress(options.etcd?.listen ?? null);
   const certificates = options.tls === null ? null : new Certificates(options.tls);
   await certificates?.loadRevocations();
   // Opening may take long, so a temporary listener responds on the port meanwhile. It is closed even if opening fails.
@@ -81,7 +91,7 @@ export async function startDaemon(options: KvdOptions, ports: DaemonPorts): Prom
     const reason = `${options.dataDirectory} belongs to an embedded replica, which has no address yet`;
     throw badUsage(`${reason}: specify --listen`);
   }
-  const daemon = new RunningDaemon(options, ports, directory, trace, certificates);
+  const daemon = new RunningDaemon(options, ports, directory, trace, certificates, protectedMode);
   await daemon.run(listenAddress);
   return daemon;
 }
@@ -112,6 +122,7 @@ class RunningDaemon implements Daemon {
     directory: DataDirectory,
     trace: Trace,
     certificates: Certificates | null,
+    protectedMode: ProtectedMode,
   ) {
     this.address = directory.address;
     this.ended = new Promise((resolve) => {
@@ -124,6 +135,7 @@ class RunningDaemon implements Daemon {
       // Null for a witness, which votes but keeps no keys.
       state: state instanceof KvState ? state : null,
       certificates,
+      protectedMode,
       trace,
       log: (level, event, fields) => trace.event(level, event, fields),
       version,
@@ -184,10 +196,11 @@ class RunningDaemon implements Daemon {
    * @throws StartError if the address cannot be bound
    */
   async run(listenAddress: HostPort | null): Promise<void> {
-    const { options, trace, log } = this.#context;
+    const { options, protectedMode, trace, log } = this.#context;
     const { http, host, archive, monitors, access, replica, stateScrubber, tableScrubber } = this.#components;
     try {
-      this.listening = listenAddress === null ? NOT_LISTENING : await bindPort(http, listenAddress, trace);
+      this.listening =
+        listenAddress === null ? NOT_LISTENING : await bindPort(http, listenAddress, protectedMode, trace);
       // Enable peer connections only after binding: if this machine is a clone of another and cannot bind the address,
       // it must not vote in place of the original.
       host.mesh.start();
@@ -209,6 +222,7 @@ class RunningDaemon implements Daemon {
     this.#periodicTasks.push(
       watchOpenFiles(systemClock, (fields) => log('warn', 'open-files-run-out', fields)),
       scheduleGarbageCollection(systemClock),
+      every(systemClock, PROTECTION_SWEEP_MS, () => access.authorizer.closeUnprotectedConnections()),
       watchAdminRecovery(dataDirectory, access.requesters.forToken(INTERNAL_TOKEN), trace),
     );
     // Periodically closes the connections of tokens that are no longer valid.
@@ -249,7 +263,8 @@ class RunningDaemon implements Daemon {
 
   /** Why unauthenticated clients can use one of the ports, or an empty string. */
   #exposure(): string {
-    const needsToken = this.status().needsToken || this.#components.access.authorizer.isAuthEnabled;
+    if (!this.#context.options.insecure) return '';
+    const needsToken = this.#components.access.authorizer.isAuthEnabled;
     const tls = this.#context.certificates?.settings ?? null;
     const boundAddresses = [this.listening, ...(this.#etcd === null ? [] : [this.#etcd.listening])];
     return (

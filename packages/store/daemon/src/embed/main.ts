@@ -13,7 +13,12 @@ import { EXIT, type ExitCode, exitCodeOf } from '../process/exit-codes.js';
 import type { Daemon } from '../daemon/daemon-types.js';
 import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
 import { createLog } from '../logging/log.js';
-import { exitOnUncaughtError, configureHeapGrowth, STOP_DEADLINE_MS } from '../process/process-setup.js';
+import {
+  exitOnUncaughtError,
+  configureHeapGrowth,
+  restrictNewFiles,
+  STOP_DEADLINE_MS,
+} from '../process/process-setup.js';
 import { EphemeralData } from '../storage/ephemeral-data.js';
 import { AttachedHosts } from './attached-hosts.js';
 import { flagsToCamelCase, readEmbeddedOptions } from './embedded-options.js';
@@ -155,6 +160,7 @@ async function run(start: StartMessage): Promise<void> {
 }
 
 configureHeapGrowth();
+restrictNewFiles();
 process.stderr.on('error', () => undefined);
 // Terminals, systemd and nodemon send these signals to all of a program's processes. Ignore them: the host program
 // decides when the replica stops.

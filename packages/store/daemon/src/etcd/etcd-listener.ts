@@ -19,6 +19,7 @@ import {
   freeBytes,
   type Certificates,
   type Pems,
+  type ProtectedMode,
   TlsPort,
   DirectorySize,
 } from '@kvd/host';
@@ -51,6 +52,7 @@ export interface EtcdListenerPorts {
   readonly auditLog: ReadAuditLog | null;
   /** Null without TLS. */
   readonly certificates: Certificates | null;
+  readonly protectedMode: ProtectedMode;
   /** The process's structured log. */
   readonly trace: Trace;
   readonly dataDirectory: string;
@@ -143,13 +145,19 @@ export class EtcdListener {
     const tcpServer = server.server;
     tcpServer.maxConnections = ports.connections.acceptedMax;
     tls?.attachTo(tcpServer);
+    ports.protectedMode.attachTo(tcpServer);
     const listener = new EtcdListener(server, tls, addresses, fullDisks, logins);
     tcpServer.on('connection', (socket: Socket) => {
       ports.connections.add(socket);
       listener.bytes.add(socket);
     });
     try {
-      await bindPort({ listen: (hostPort) => listenOn(tcpServer, hostPort) }, listen, trace);
+      await bindPort(
+        { listen: (hostPort) => listenOn(tcpServer, hostPort) },
+        listen,
+        ports.protectedMode,
+        trace,
+      );
     } catch (error) {
       await listener.close(0);
       throw error;
@@ -203,7 +211,7 @@ function authDependencies(ports: EtcdListenerPorts, logins: LoginManager, tls: T
       refusal: tls?.certificateRefusalOf(socket)?.message ?? null,
     }),
     // The first argument is the required permission. ANY_TOKEN: any valid token will do.
-    refusalOf: (token) => ports.authorizer.refusalOf(ANY_TOKEN, token),
+    refusalOf: (token, socket) => ports.authorizer.refusalOf(ANY_TOKEN, token, socket),
     adminRefusalOf: (token) => ports.authorizer.refusalOf(ADMIN, token),
     onRefused: createRefusalLogger(ports),
     onAuthenticated: (socket, token) => ports.connections.markAuthenticated(socket, token),

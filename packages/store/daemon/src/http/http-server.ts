@@ -132,6 +132,7 @@ export class HttpServer {
     this.#server.on('clientError', (error, socket) => this.#refuseBadHttp(error, socket as Socket));
     this.#tls = this.#createTls(ports.certificates ?? null);
     this.#tls?.attachTo(this.#server);
+    ports.targets.protectedMode.attachTo(this.#server);
     this.#server.on('connection', (socket: Socket) => ports.connections?.add(socket));
   }
 
@@ -348,7 +349,11 @@ export class HttpServer {
    * returns a promise of the error to send, or of null if the token turns out to be valid.
    */
   #authenticateClient(request: IncomingMessage): Promise<RawHttpError | null> | null {
-    const pendingRefusal = this.#ports.targets.authorizer.refusalOf(ANY_TOKEN, tokenOf(request));
+    const pendingRefusal = this.#ports.targets.authorizer.refusalOf(
+      ANY_TOKEN,
+      tokenOf(request),
+      request.socket,
+    );
     if (pendingRefusal === null) return null;
     return pendingRefusal.then((refusal) => {
       if (refusal === null) return null;

@@ -50,14 +50,6 @@ export type OriginDecision =
   | { readonly type: 'refused'; readonly message: string };
 
 /**
- * The paths for which a non-browser client may send any `Host`, even over loopback. Other replicas that connect to
- * /peer through a tunnel send the tunnel's host name. A supervisor whose health check was rejected would restart the
- * replica. A malicious page gains nothing: it cannot open a WebSocket without sending `Origin`, and health checks
- * reveal nothing about the data.
- */
-const ANY_HOST_PATHS = new Set(['/peer', '/livez', '/readyz']);
-
-/**
  * The web console's page, which itself reveals nothing about the cluster. Other pages may link to it, as the consoles
  * of other replicas do. The requests that it then makes come from this replica's own origin.
  */
@@ -104,17 +96,15 @@ function originsOf(scheme: string, address: string): readonly (string | null)[] 
 }
 
 export function checkOrigin(request: RequestOrigin, rules: OriginRules): OriginDecision {
-  const { method, host, origin, preflightMethod } = request;
-  const isFromPage = isFromBrowser(request);
-  if (request.overLoopback && (isFromPage || !ANY_HOST_PATHS.has(request.path))) {
-    const message = hostRefusalOf(
-      host,
-      rules.hosts,
-      (name) => `to use it, start kvd with --allow-host ${name}`,
-    );
-    if (message !== null) return { type: 'refused', message };
-  }
-  if (!isFromPage) return { type: 'taken' };
+  const { method, path, origin, preflightMethod } = request;
+  const message = hostRefusalOf(
+    request,
+    path,
+    rules.hosts,
+    (name) => `to use it, start kvd with --allow-host ${name}`,
+  );
+  if (message !== null) return { type: 'refused', message };
+  if (!isFromBrowser(request)) return { type: 'taken' };
   // The normalized origin of the requesting page, or '' if `Origin` is missing or invalid.
   const pageOrigin = originIn(origin ?? '') ?? '';
   const isMemberOrigin = rules.isMemberOrigin?.(pageOrigin) === true && !isSameOrigin(request);
@@ -122,7 +112,7 @@ export function checkOrigin(request: RequestOrigin, rules: OriginRules): OriginD
     if (method === 'OPTIONS' && preflightMethod !== undefined) return { type: 'preflight', origin };
     return { type: 'shared', origin, isMemberOrigin };
   }
-  const isLinkToConsole = request.path === CONSOLE_PATH && method === 'GET' && origin === undefined;
+  const isLinkToConsole = path === CONSOLE_PATH && method === 'GET' && origin === undefined;
   if (isLinkToConsole || isSameOrigin(request)) return { type: 'taken' };
   return { type: 'refused', message: crossOriginMessage(origin) };
 }

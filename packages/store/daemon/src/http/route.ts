@@ -8,8 +8,8 @@
  * The "replica" is the part of this process that runs Paxos and serves reads and writes. The "daemon" is the rest.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import type { HttpResponse } from '@kvd/host';
-import type { RequiredPermission, TokenId } from '@kvd/protocol';
+import type { HttpResponse, ProtectedMode } from '@kvd/host';
+import type { Refusal, RequiredPermission, TokenId } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/store-service';
 import type { Authorizer } from '../auth/authorizer.js';
 import type { ReadAuditLog } from '../auth/read-audit-log.js';
@@ -76,6 +76,7 @@ export interface Route<Parsed = unknown> {
     request: IncomingMessage,
     token: TokenId,
     targets: RouteTargets,
+    refusal: Refusal,
   ) => HttpResponse | null;
   /** Health probes have no client certificate, and need none. The response must reveal nothing about the data. */
   readonly isHealthCheck?: true;
@@ -122,6 +123,7 @@ export interface RouteTargets {
   /** Provides, for each token, an object that sends requests to the replica with that token's permissions. */
   readonly requesters: RequesterCache;
   readonly authorizer: Pick<Authorizer, 'refusalOf'>;
+  readonly protectedMode: ProtectedMode;
   /** Whether this replica requires TLS. */
   readonly requiresTls: boolean;
   /** The audit log of reads, or null if it is disabled. */

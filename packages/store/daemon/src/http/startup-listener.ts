@@ -8,12 +8,10 @@ import type { DiskWaitListener } from '@kvd/data-directory';
 import type { Trace } from '@kvd/store-service';
 import {
   type Certificates,
-  type HostPort,
+  givenListenAddressOf,
   type HttpResponse,
   jsonResponse,
-  NO_ADDRESS,
   OK,
-  parseAddress,
   sendResponse,
   TlsPort,
 } from '@kvd/host';
@@ -65,7 +63,7 @@ export class StartupListener {
         refuse: refusePlaintext,
       });
     this.#tls?.attachTo(server);
-    const listenAddress = listenAddressOf(options);
+    const listenAddress = givenListenAddressOf(options);
     if (listenAddress === null) return;
     this.#timer = setTimeout(() => {
       this.#binding = new Promise((resolve) => {
@@ -113,10 +111,4 @@ export class StartupListener {
     const seconds = Math.round((performance.now() - sinceMs) / 1_000);
     return `this replica is starting, and has waited for its disk for ${seconds} s: ${reason}`;
   }
-}
-
-/** Returns null if the replica has no port, or if its address is stored only in the data directory. */
-function listenAddressOf({ listen, address }: KvdOptions): HostPort | null {
-  if (listen !== null) return listen;
-  return address === null || address === NO_ADDRESS ? null : parseAddress(address);
 }

@@ -1,9 +1,10 @@
 /** Security warnings: determines whether unauthenticated clients can use a replica or read its data. */
 import { statSync } from 'node:fs';
+import { join } from 'node:path';
 import { type HostPort, isLoopback, type TlsSettings } from '@kvd/host';
 
 /**
- * Returns a warning about the address that a replica is bound to, or an empty string. "It" in the warning is the
+ * Returns a warning about the address that a replica with --insecure is bound to, or an empty string. "It" in the warning is the
  * replica. `needsToken` means that authentication is enabled. `tls` is null without TLS; its mode `accept` also allows
  * plaintext connections.
  */
@@ -28,13 +29,17 @@ export function exposureWarningOf(
   if (tls.mode === 'accept')
     return `it accepts connections without TLS, so ${consequence}: remove --tls accept once all clients use TLS`;
   if (tls.clients === 'optional')
-    return `it accepts clients without a certificate or a token, so ${consequence}: enable authentication, or start it with --tls-clients required`;
+    return `it accepts clients without a certificate or a token, so ${consequence}: enable authentication, and remove --insecure`;
   return '';
 }
 
-/** Returns a warning if the directory is accessible to all users of the machine, or an empty string. */
+/**
+ * Returns a warning if other users can reach the log, or an empty string. Opening the directory has restricted it, so
+ * this happens only where kvd cannot change permissions.
+ */
 export function worldAccessWarning(directory: string): string {
-  const mode = statSync(directory).mode & 0o777;
-  if ((mode & 0o007) === 0) return '';
-  return `${directory} has mode ${mode.toString(8)}, so all users of this machine can read the data: run chmod 700 on it`;
+  const isOpen = (path: string): boolean =>
+    ((statSync(path, { throwIfNoEntry: false })?.mode ?? 0) & 0o077) !== 0;
+  if (!isOpen(directory) || !isOpen(join(directory, 'log'))) return '';
+  return `other users of this machine can read ${directory}, and kvd cannot change its permissions: make this user its owner, or restrict the options of the mount`;
 }

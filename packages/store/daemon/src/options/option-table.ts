@@ -55,7 +55,7 @@ export const OPTION_TABLE = {
   'etcd-advertise': advertisedOption('advertise this HOST:PORT to clients of the etcd API', '--etcd'),
   ...hostOptions('dial'),
   'allow-host': listOption(
-    'also accept requests on a loopback address whose Host header has this name; may be repeated',
+    'also accept requests without TLS whose Host header has this name; may be repeated',
     'the name of a host',
     parseHostName,
   ),
@@ -64,7 +64,8 @@ export const OPTION_TABLE = {
     'the URL of a page',
     parseOrigin,
   ),
-  ...hostOptions('tls-cert', 'tls-key', 'tls-ca', 'tls-crl', 'tls', 'tls-clients', 'witness', 'site'),
+  ...hostOptions('tls-cert', 'tls-key', 'tls-ca', 'tls-crl', 'tls', 'tls-clients', 'insecure'),
+  ...hostOptions('witness', 'site'),
   'hold-upgrade': booleanOption(
     'keep the cluster version until kvctl upgrade finalize, so that replicas can return to the previous release',
   ),

@@ -17,6 +17,11 @@ export function configureHeapGrowth(): void {
   setFlagsFromString(`--heap-growing-percent=${HEAP_GROWING_PERCENT}`);
 }
 
+/** Keeps all new files private, also in a data directory whose own permissions this user cannot change. */
+export function restrictNewFiles(): void {
+  process.umask(0o077);
+}
+
 /** Logs any uncaught error and exits the process. */
 export function exitOnUncaughtError(log: DaemonLog): void {
   const onFault = (error: unknown): void => {

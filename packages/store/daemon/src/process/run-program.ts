@@ -13,7 +13,12 @@ import { startWhenUnlocked } from '../daemon/start-when-unlocked.js';
 import { createLog, type DaemonLog } from '../logging/log.js';
 import type { KvdOptions } from '../options/kvd-options.js';
 import { parseCommandLine } from '../options/options.js';
-import { exitOnUncaughtError, configureHeapGrowth, STOP_DEADLINE_MS } from './process-setup.js';
+import {
+  exitOnUncaughtError,
+  configureHeapGrowth,
+  restrictNewFiles,
+  STOP_DEADLINE_MS,
+} from './process-setup.js';
 import { EphemeralData } from '../storage/ephemeral-data.js';
 
 /** Prints one line on stderr and exits. */
@@ -102,6 +107,7 @@ async function run(options: KvdOptions, version: string, manualClock?: ManualClo
 /** `manualClock` is given only by the program for test clusters (manual-clock/main.ts). */
 export async function runProgram(args: string[], manualClock?: ManualClockPort): Promise<void> {
   configureHeapGrowth();
+  restrictNewFiles();
 
   // The reader of the output may be gone. That is no reason to stop.
   process.stdout.on('error', () => undefined);

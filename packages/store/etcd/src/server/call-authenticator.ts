@@ -50,7 +50,7 @@ export class CallAuthenticator {
    * unauthenticated clients cannot make this process buffer large messages.
    */
   refusalOf(socket: Socket, userId: TokenId): Promise<StatusError | null> | null {
-    const pendingRefusal = this.#ports.refusalOf(userId);
+    const pendingRefusal = this.#ports.refusalOf(userId, socket);
     if (pendingRefusal === null) {
       this.#markAuthenticated(socket, userId);
       return null;

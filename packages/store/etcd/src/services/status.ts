@@ -2,7 +2,15 @@
  * Maps errors to the form that etcd's clients expect: gRPC status codes, and the messages of etcd's rpctypes, which
  * clients match exactly.
  */
-import { type ErrorCode, isOverQuota, KvdError, messageOf, NO_TOKEN, type TokenId } from '@kvd/protocol';
+import {
+  type ErrorCode,
+  isOverQuota,
+  KvdError,
+  messageOf,
+  NO_TOKEN,
+  reasonOf,
+  type TokenId,
+} from '@kvd/protocol';
 import { ProtoError } from '../codec/proto-reader.js';
 
 /** The status codes of gRPC. */
@@ -139,6 +147,9 @@ export function statusOf(
     error.refusedUserId = userId;
     return error;
   }
+  // A login would not help, so etcd's errors would mislead.
+  if (reasonOf({ code, message }) === 'protected-mode')
+    return new StatusError(CODE.unauthenticated, message, message);
   const refusal = code === 'KVD_UNAUTHENTICATED' ? message : null;
   if (code === 'KVD_UNAUTHENTICATED' && userId === NO_TOKEN) return status('userEmpty', refusal);
   const name = STATUS_BY_ERROR_CODE[code];

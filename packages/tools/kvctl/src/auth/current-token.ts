@@ -8,6 +8,7 @@ import { fsErrorReason, usage } from '../errors.js';
 const environmentToken = process.env.KVCTL_TOKEN?.trim() ?? '';
 let currentSource = (): string => environmentToken;
 let isRereadable = false;
+let isInsecure = false;
 
 /**
  * The file is read again whenever the token is needed, so that a long-running command follows a rotation.
@@ -35,6 +36,16 @@ export function getToken(): string {
 /** Returns a function like getToken() that keeps its file, even if a later command of the shell names another one. */
 export function tokenSource(): () => string {
   return currentSource;
+}
+
+/** Records --insecure for the current command. */
+export function setInsecure(insecure: boolean): void {
+  isInsecure = insecure;
+}
+
+/** True if credentials may go to other machines without TLS. */
+export function allowsPlaintextCredentials(): boolean {
+  return isInsecure;
 }
 
 /** True if the token comes from a file that a rotation can replace. */

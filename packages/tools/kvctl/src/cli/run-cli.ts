@@ -155,7 +155,7 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
         'Exit codes: 0 success, 1 negative result, 2 usage error, 3 unavailable,\n' +
         '4 refused, 5 outcome unknown.\n\n' +
         'Environment: KVCTL_ENDPOINTS, KVCTL_TLS_CA, KVCTL_TLS_CERT, KVCTL_TLS_KEY,\n' +
-        'KVCTL_TOKEN, KVCTL_PRINCIPAL, KVCTL_HISTORY.\n\n' +
+        'KVCTL_TOKEN, KVCTL_INSECURE, KVCTL_PRINCIPAL, KVCTL_HISTORY.\n\n' +
         'See docs/guide/TOOLS.md and docs/reference/COMMANDS.md.',
     )
     // The final `true` runs this middleware before validation, so that the handler in fail() has the words.

@@ -131,6 +131,7 @@ const UNUSED_OPTION_REASONS: Readonly<Record<GlobalOption, string>> = {
   'tls-ca': 'does not connect to a cluster',
   'tls-cert': 'does not connect to a cluster',
   'tls-key': 'does not connect to a cluster',
+  insecure: 'does not connect to a cluster',
   timeout: 'does not wait for a cluster',
   consistency: 'reads nothing that could be stale',
   'max-staleness': 'reads nothing that could be stale',
@@ -141,7 +142,13 @@ const UNUSED_OPTION_REASONS: Readonly<Record<GlobalOption, string>> = {
 };
 
 /** The global options that a command accepts even if it does not use them. */
-const ACCEPTED_WHEN_UNUSED: readonly GlobalOption[] = ['endpoints', ...TLS_OPTIONS, 'timeout', 'principal'];
+const ACCEPTED_WHEN_UNUSED: readonly GlobalOption[] = [
+  'endpoints',
+  ...TLS_OPTIONS,
+  'insecure',
+  'timeout',
+  'principal',
+];
 
 /**
  * True when an option is accepted by a command that does not use it. --endpoints is not accepted by `kvctl

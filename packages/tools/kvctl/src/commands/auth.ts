@@ -98,7 +98,7 @@ export const AUTH_COMMANDS: CommandRows = {
       await changeAuth(context, { disable: true });
       await context.out.result(
         { enabled: false },
-        'authentication is disabled: every client has full access',
+        'authentication is disabled: every client that the replicas admit has full access',
       );
     },
   }),

@@ -234,7 +234,7 @@ function globalArguments(args: GlobalArgs, typed: readonly string[]): string[] {
   const hasOwnEncoding = typed.includes('hex') || typed.includes('base64');
   const consistencyOptions = ['consistency', 'max-staleness'];
   const hasOwnConsistency = consistencyOptions.some((name) => typed.includes(name));
-  return [...(hasOwnEncoding ? VALUE_OPTIONS : GLOBAL_OPTIONS), 'output'].flatMap((name) => {
+  return [...(hasOwnEncoding ? [...VALUE_OPTIONS, 'insecure'] : GLOBAL_OPTIONS), 'output'].flatMap((name) => {
     if (hasOwnConsistency && consistencyOptions.includes(name)) return [];
     const value = Reflect.get(args, name) as string | number | boolean | undefined;
     return value === undefined ? [] : `--${name}=${value}`;

@@ -4,10 +4,12 @@
  * omits fields that are zero or empty.
  */
 import { errorMessage, type JsonFields, LEASE_TTL_MS_MAX, parseBase64, prefixEnd } from '@kvd/protocol';
+import { loopbackOnly } from '@kvd/socket';
 import { once } from 'node:events';
 import http from 'node:http';
 import https from 'node:https';
 import { text as textOfStream } from 'node:stream/consumers';
+import { allowsPlaintextCredentials } from '../auth/current-token.js';
 import { CliError, refused, unavailable, usage } from '../errors.js';
 import { objectsIn, parseObject } from '../http.js';
 
@@ -40,6 +42,8 @@ interface EtcdLease {
   readonly leftMs: number;
 }
 
+const PASSWORD_NEEDS_TLS =
+  'the password was not sent, because it would leave this machine unencrypted: use https:// in --from, or --insecure';
 const TIMEOUT_MS = 30_000;
 /** A zero byte. As `range_end` it means no upper bound, and as `key` it is the smallest possible key. */
 const NO_END = Buffer.of(0);
@@ -50,7 +54,7 @@ export class EtcdGateway {
   private readonly agent: http.Agent;
   private token = '';
 
-  /** @throws CliError usage if the URL is invalid */
+  /** @throws CliError usage if the URL is invalid; PlaintextCredentialsError */
   constructor(
     private readonly access: EtcdAccess,
     private readonly stop?: AbortSignal,
@@ -60,7 +64,12 @@ export class EtcdGateway {
       throw usage(`--from: '${access.url}' is not http://HOST:PORT or https://HOST:PORT`);
     this.url = url;
     this.name = `the etcd at ${url.host}`;
-    const options = { keepAlive: true, maxSockets: 16 };
+    const mustStayLocal = url.protocol === 'http:' && access.user !== '' && !allowsPlaintextCredentials();
+    const options = {
+      keepAlive: true,
+      maxSockets: 16,
+      ...(mustStayLocal && { lookup: loopbackOnly(`${url.hostname}:${url.port}`, PASSWORD_NEEDS_TLS) }),
+    };
     this.agent =
       url.protocol === 'https:' ? new https.Agent({ ...options, ...access.tls }) : new http.Agent(options);
   }

@@ -143,9 +143,9 @@ async function copyAsWritable(from: string, to: string): Promise<void> {
   const info = await stat(from);
   if (!info.isDirectory()) {
     await copyFile(from, to);
-    return chmod(to, info.mode | 0o600);
+    return chmod(to, 0o600);
   }
-  await mkdir(to, { mode: info.mode | 0o700 });
+  await mkdir(to, { mode: 0o700 });
   for (const name of await readdir(from))
     if (name !== 'reserve' && name !== 'set-aside') await copyAsWritable(join(from, name), join(to, name));
 }

@@ -1,17 +1,23 @@
 /** Declares the routes that report on one replica. */
 import { jsonResponse, livenessResponse, metricsResponse, readinessResponse } from '@kvd/host';
-import { ADMIN, ANY_TOKEN, NO_PERMISSIONS, NO_TOKEN } from '@kvd/protocol';
+import { ADMIN, ANY_TOKEN, NO_PERMISSIONS, NO_TOKEN, reasonOf } from '@kvd/protocol';
 import { mayJoin } from '../../auth/identity.js';
+import type { HttpCall } from '../call.js';
 import { json } from '../openapi/content.js';
 import { OK } from '../openapi/schemas/common.js';
 import { REPLICA_STATUS } from '../openapi/schemas/status.js';
-import type { Routes } from '../route.js';
+import type { Routes, RouteTargets } from '../route.js';
 import {
   anonymousMetrics,
   anonymousStatus,
   statusJson,
   withoutAdminDetails,
 } from '../routes/admin-routes.js';
+
+/** Probes need no credentials, and the reason of a failure may name members. */
+function withholdsReasons({ request }: HttpCall, { replica, protectedMode }: RouteTargets): boolean {
+  return replica.status().needsToken === true || !protectedMode.trusts(request.socket);
+}
 
 export const REPLICA_ROUTES: Routes = {
   'GET /livez': {
@@ -23,8 +29,7 @@ export const REPLICA_ROUTES: Routes = {
     requiredPermissions: NO_PERMISSIONS,
     isHealthCheck: true,
     ignoresQuery: true,
-    handler: (_, { replica, daemonInfo }) =>
-      livenessResponse(daemonInfo(), replica.status().needsToken === true),
+    handler: (call, targets) => livenessResponse(targets.daemonInfo(), withholdsReasons(call, targets)),
   },
   'GET /readyz': {
     operationId: 'checkReadiness',
@@ -37,10 +42,8 @@ export const REPLICA_ROUTES: Routes = {
     requiredPermissions: NO_PERMISSIONS,
     isHealthCheck: true,
     ignoresQuery: true,
-    handler: (_, { replica, daemonInfo }) => {
-      const status = replica.status();
-      return readinessResponse(status, daemonInfo(), status.needsToken === true);
-    },
+    handler: (call, targets) =>
+      readinessResponse(targets.replica.status(), targets.daemonInfo(), withholdsReasons(call, targets)),
   },
   'GET /v1/status': {
     operationId: 'getStatus',
@@ -49,8 +52,10 @@ export const REPLICA_ROUTES: Routes = {
     responses: { 200: json('The status.', REPLICA_STATUS) },
     requiredPermissions: ANY_TOKEN,
     // mayJoin(): the client could join as a replica, so it may see the members' addresses.
-    reducedResponse: (request, token, { replica, requiresTls }) =>
-      token === NO_TOKEN ? anonymousStatus(replica.status(), mayJoin(request, requiresTls)) : null,
+    reducedResponse: (request, token, { replica, requiresTls }, refusal) =>
+      token === NO_TOKEN && reasonOf(refusal) !== 'protected-mode'
+        ? anonymousStatus(replica.status(), mayJoin(request, requiresTls))
+        : null,
     ignoresQuery: true,
     handler: ({ token }, { replica, daemonInfo }) => {
       const status = replica.status();
@@ -62,7 +67,8 @@ export const REPLICA_ROUTES: Routes = {
     operationId: 'getMetrics',
     tag: 'replica',
     summary: 'Get Prometheus metrics',
-    description: 'If authentication is enabled, a client without a token gets only `kvd_ready`.',
+    description:
+      'If authentication is enabled or protected mode applies, a client without a token gets only `kvd_ready`.',
     responses: {
       200: { description: 'The metrics.', content: { 'text/plain': { schema: { type: 'string' } } } },
     },

@@ -12,7 +12,7 @@ export const ERROR = component(
     { code: { ...string('Such as `KVD_NOT_FOUND`.'), pattern: '^KVD_[A-Z_]+$' }, message: string() },
     {
       reason: string(
-        'Tells apart some errors with the same code: `quota-exceeded`, `token-required`, `unread-signals` or ' +
+        'Tells apart some errors with the same code: `protected-mode`, `quota-exceeded`, `token-required`, `unread-signals` or ' +
           '`unknown-member-change`. It is stable.',
       ),
       resumeRevision: integer('For a watch: the first revision from which a new watch can start.'),

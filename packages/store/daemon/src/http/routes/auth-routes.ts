@@ -29,10 +29,12 @@
  */
 import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
+  ANY_TOKEN,
   type AuthReport,
   bytesField,
   type Grant,
   type ExtendedPermissions,
+  KvdError,
   prefixEnd,
   type QuotaUpdate,
   rejectField,
@@ -51,6 +53,7 @@ import type { HttpCall } from '../call.js';
 import { type BytesField, bytesOf } from '../check-json.js';
 import { type Mutation, prepareMutation } from '../mutations.js';
 import { badRequest } from '../query.js';
+import type { RouteTargets } from '../route.js';
 
 interface TokenSecret {
   readonly name: string;
@@ -81,9 +84,12 @@ interface AuthChange {
 
 const PERMISSION_FIELDS = ['admin', 'read', 'write', 'erase', 'ranges', 'roles'];
 
-export async function getAuth(call: HttpCall): Promise<HttpResponse> {
+export async function getAuth(call: HttpCall, { authorizer }: RouteTargets): Promise<HttpResponse> {
   const { query } = call;
   const list = query.flag('tokens');
+  // The route is open to all, but protected mode applies to the list.
+  const refusal = list ? await authorizer.refusalOf(ANY_TOKEN, call.token, call.request.socket) : null;
+  if (refusal !== null) throw new KvdError(refusal.code, refusal.message);
   const { report } = await call.read('auth', { type: 'auth', ...query.consistency(), list });
   return jsonResponse(200, reportJson(report, list));
 }

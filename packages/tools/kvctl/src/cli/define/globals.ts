@@ -12,7 +12,7 @@ const GROUP = 'Global options:';
 
 export const TLS_OPTIONS = ['tls-ca', 'tls-cert', 'tls-key'] as const;
 const ENCODING_OPTIONS = ['hex', 'base64'] as const;
-/** The global options that take a value, unlike the boolean --hex and --base64. */
+/** The global options that take a value, unlike the boolean --hex, --base64 and --insecure. */
 export const VALUE_OPTIONS = [
   'endpoints',
   ...TLS_OPTIONS,
@@ -23,11 +23,16 @@ export const VALUE_OPTIONS = [
   'reason',
 ] as const;
 /** The options that a command may or may not use. --output and --token-file apply to all, so they are not listed. */
-export const GLOBAL_OPTIONS = [...VALUE_OPTIONS, ...ENCODING_OPTIONS] as const;
+export const GLOBAL_OPTIONS = [...VALUE_OPTIONS, ...ENCODING_OPTIONS, 'insecure'] as const;
 export type GlobalOption = (typeof GLOBAL_OPTIONS)[number];
 
 /** Sets for commands to declare. Every command that connects to replicas uses this one. */
-export const CONNECTION_OPTIONS: readonly GlobalOption[] = ['endpoints', ...TLS_OPTIONS, 'timeout'];
+export const CONNECTION_OPTIONS: readonly GlobalOption[] = [
+  'endpoints',
+  ...TLS_OPTIONS,
+  'insecure',
+  'timeout',
+];
 export const READ_OPTIONS: readonly GlobalOption[] = [...CONNECTION_OPTIONS, 'consistency', 'max-staleness'];
 export const WRITE_OPTIONS: readonly GlobalOption[] = [...CONNECTION_OPTIONS, 'principal', 'reason'];
 /** The KEY_ sets add --hex and --base64, for commands that take keys or values. */
@@ -65,6 +70,11 @@ export const globalOptionDefinitions = (): Readonly<
     'private key file of the client certificate [KVCTL_TLS_KEY]',
     process.env.KVCTL_TLS_KEY,
   ),
+  insecure: {
+    type: 'boolean',
+    default: process.env.KVCTL_INSECURE === 'true' || undefined,
+    describe: 'send a token or password to other machines without TLS [KVCTL_INSECURE=true]',
+  },
   output: {
     ...stringOption('output format: text, or json with one object per line [text]', 'text'),
     alias: 'o',
