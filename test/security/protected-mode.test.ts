@@ -1,5 +1,5 @@
 /** Who gets in from another machine, and what a client sends there. */
-import { IN_OWN_NETWORK } from './support/own-network.js';
+import { inOwnNetwork } from './support/own-network.js';
 import { once } from 'node:events';
 import { existsSync, readFileSync } from 'node:fs';
 import http from 'node:http';
@@ -54,7 +54,7 @@ const MACHINE: OpenLogOptions['machine'] = {
   restore: async () => undefined,
 };
 
-test('without TLS or insecure, no port is opened beyond loopback', IN_OWN_NETWORK, async (t) => {
+test('without TLS or insecure, no port is opened beyond loopback', inOwnNetwork(), async (t) => {
   const directory = t.testdir({});
   const data = path.join(directory, 'data');
   const { flags } = await certificatesIn(path.join(directory, 'tls'));
@@ -76,7 +76,6 @@ test('without TLS or insecure, no port is opened beyond loopback', IN_OWN_NETWOR
 
   t.comment('the same holds for an address that only the data directory has');
   const replica = await startReplica({ data, listen: '10.0.0.1:15000', insecure: true });
-  await replica.ready();
   t.match(await request('http://10.0.0.1:15000/v1/kv/a', { method: 'PUT' }, '1'), /^200/);
   await replica.stop();
   const kvd = new KvdProcess(t, ['--id', '1', '--data', data]);
@@ -89,7 +88,7 @@ test('without TLS or insecure, no port is opened beyond loopback', IN_OWN_NETWOR
   await t.rejects(openLog({ ...log, machine: { ...MACHINE } }), refusal);
 });
 
-test('with TLS, another machine needs a certificate or a token', IN_OWN_NETWORK, async (t) => {
+test('with TLS, another machine needs a certificate or a token', inOwnNetwork(), async (t) => {
   const directory = t.testdir({});
   const { flags, ca, client, clientFlags } = await certificatesIn(path.join(directory, 'tls'));
   const listen = ['--listen', '0.0.0.0:15001', '--etcd', '0.0.0.0:2379'];
@@ -158,7 +157,7 @@ test('with TLS, another machine needs a certificate or a token', IN_OWN_NETWORK,
   await assertClosed(token);
 });
 
-test('a log with TLS gives a caller without a certificate no state', IN_OWN_NETWORK, async (t) => {
+test('a log with TLS gives a caller without a certificate no state', inOwnNetwork(), async (t) => {
   const directory = t.testdir({});
   const { replica, ca } = await certificatesIn(path.join(directory, 'tls'));
   const options = { data: path.join(directory, 'data'), listen: '10.0.0.1:17001', admin: true, ...replica };
@@ -171,7 +170,7 @@ test('a log with TLS gives a caller without a certificate no state', IN_OWN_NETW
 
 test(
   'a foreign host name is refused from any address, except for probes and metrics',
-  IN_OWN_NETWORK,
+  inOwnNetwork(),
   async (t) => {
     const directory = t.testdir({});
     const flags = ['--insecure', '--etcd', '10.0.0.1:2380', '--allow-host', 'kvd.example'];
@@ -197,7 +196,7 @@ test(
   },
 );
 
-test('credentials leave the machine without TLS only with insecure', IN_OWN_NETWORK, async (t) => {
+test('credentials leave the machine without TLS only with insecure', inOwnNetwork(), async (t) => {
   const directory = t.testdir({});
   // The replica advertises the address of a forwarder, which records what crosses the network.
   const [local, remote] = ['127.0.0.1:15003', '10.0.0.1:15004'];
@@ -211,7 +210,7 @@ test('credentials leave the machine without TLS only with insecure', IN_OWN_NETW
   await once(forwarder.listen(15_004, '10.0.0.1').unref(), 'listening');
   const token = 'kvd_secret';
   const env = { KVCTL_TOKEN: token, KVCTL_FROM_PASSWORD: token };
-  const notSent = /was not sent.*insecure/;
+  const notSent = /was not sent[^]*insecure/;
 
   for (const source of [token, (): string => token])
     await t.rejects(connect({ endpoints: remote, token: source }), {

@@ -1,5 +1,5 @@
 /** The container recipes and the way from release 0.9.0 to a closed cluster, with processes in place of containers. */
-import { IN_OWN_NETWORK } from './support/own-network.js';
+import { inOwnNetwork } from './support/own-network.js';
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
@@ -63,7 +63,7 @@ async function assertClosed(t: Test, ca: string): Promise<void> {
 for (const override of [null, 'docs/deploy/docker-tls.yaml'])
   test(
     `the services of ${override ?? 'docker-compose.yml'} run with their settings`,
-    IN_OWN_NETWORK,
+    inOwnNetwork(),
     async (t) => {
       const directory = t.testdir({});
       const ca = override === null ? null : `${directory}/ca.pem`;
@@ -93,7 +93,7 @@ for (const override of [null, 'docs/deploy/docker-tls.yaml'])
     },
   );
 
-test('the Kubernetes recipe is closed before and after its last step', IN_OWN_NETWORK, async (t) => {
+test('the Kubernetes recipe is closed before and after its last step', inOwnNetwork(), async (t) => {
   const directory = t.testdir({});
   const localize = (command = 'false'): string =>
     command
@@ -120,7 +120,7 @@ test('the Kubernetes recipe is closed before and after its last step', IN_OWN_NE
 
 test(
   'an open cluster of release 0.9.0 is upgraded and then closed without downtime',
-  IN_OWN_NETWORK,
+  inOwnNetwork(),
   async (t) => {
     const directory = t.testdir({});
     const ids = [1, 2, 3];

@@ -1,5 +1,5 @@
 /** TLS and tokens together: as the manual's recipe sets them up, and in a local cluster with --secure. */
-import { IN_OWN_NETWORK } from './support/own-network.js';
+import { inOwnNetwork } from './support/own-network.js';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
@@ -36,7 +36,7 @@ async function startReplica(t: Test, command: string, cwd: string): Promise<void
   t.match(line.toString(), /^kvd ready/);
 }
 
-test('the recipe for three machines works as written', IN_OWN_NETWORK, async (t) => {
+test('the recipe for three machines works as written', inOwnNetwork(), async (t) => {
   const directory = t.testdir({});
   symlinkSync(path.join(root, 'bin'), path.join(directory, 'bin'));
   const [port = 0] = await freePorts(1);

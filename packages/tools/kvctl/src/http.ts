@@ -107,17 +107,41 @@ export function openRequest(
   options: http.RequestOptions,
 ): http.ClientRequest {
   const headers = Object.assign({}, tokenHeaders(getToken()), options.headers);
-  const mustStayLocal = !tls && Boolean(headers['authorization']) && !allowsPlaintextCredentials();
   return (tls ? https : http)
     .request(`${tls ? 'https' : 'http'}://${address}${path}`, {
       ...options,
       headers,
       agent: false,
-      ...(mustStayLocal && { lookup: loopbackOnly(address, TOKEN_NEEDS_TLS) }),
+      ...(mustStayLocal(tls, headers['authorization']) && { lookup: loopbackOnly(address, TOKEN_NEEDS_TLS) }),
       // `tls` is a function that returns the TLS options for a new connection.
       ...tls?.(),
     })
     .on('error', () => undefined);
+}
+
+/**
+ * For commands that retry until a replica responds, which none would.
+ * @throws PlaintextCredentialsError if kvctl's token may be sent to none of the endpoints
+ */
+export async function checkTokenCanBeSent(
+  endpoints: readonly string[],
+  tls: CallOptions['tls'],
+): Promise<void> {
+  if (!mustStayLocal(tls, getToken())) return;
+  const refusals = await Promise.all(
+    endpoints.map((address) =>
+      new Promise((resolve) => {
+        const lookup = loopbackOnly(address, TOKEN_NEEDS_TLS);
+        if (lookup === undefined) resolve(null);
+        else lookup(splitAddress(address).host, {}, resolve);
+      }).catch((error: unknown) => error),
+    ),
+  );
+  if (refusals.every((refusal) => refusal instanceof PlaintextCredentialsError)) throw refusals[0];
+}
+
+function mustStayLocal(tls: CallOptions['tls'], credentials: unknown): boolean {
+  return !tls && Boolean(credentials) && !allowsPlaintextCredentials();
 }
 
 /** @throws Error if the body is too long or incomplete */

@@ -23,6 +23,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { fetchBytes } from '../backup/fetch-bytes.js';
 import type { RecoveryModule } from '../backup/with-recovery.js';
 import { fsErrorReason, refused, unavailable } from '../errors.js';
+import { checkTokenCanBeSent } from '../http.js';
 import type { ClusterAccess } from '../replicas.js';
 import { Acknowledger } from './acknowledger.js';
 import { LogWriter } from './log-writer.js';
@@ -126,6 +127,7 @@ export class ArchiveFollower {
     directory: ArchiveDirectory,
     options: FollowerOptions,
   ): Promise<ArchiveFollower> {
+    await checkTokenCanBeSent(options.endpoints, options.tls);
     await directory.removeUnfinished();
     const clusterId = (await directory.clusterId()) ?? '';
     const lastWindow =

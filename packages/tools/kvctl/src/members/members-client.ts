@@ -15,7 +15,7 @@ import {
 } from '@kvd/protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { unavailable } from '../errors.js';
-import { type HttpCallResponse, HttpError, httpCall, notKvdMessage } from '../http.js';
+import { checkTokenCanBeSent, type HttpCallResponse, HttpError, httpCall, notKvdMessage } from '../http.js';
 
 /**
  * Each attempt gets a third of the total timeout, but at least a second, because a paused replica accepts the
@@ -66,6 +66,7 @@ export class MembersClient {
 
   /** Tries the replicas in turn until one succeeds or the time is up. A null `query` only lists the members. */
   private async exchange(query: MembersQuery | null): Promise<MembersReport> {
+    await checkTokenCanBeSent(this.addresses, this.tls);
     const deadlineMs = performance.now() + this.timeoutMs;
     let errorToReport: unknown = unavailable('no replica was contacted');
     let attemptCount = 0;
