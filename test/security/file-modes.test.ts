@@ -59,11 +59,15 @@ test('a replica makes an existing directory private, and its backups are private
   t.match(await runProgram(kvctlBin, restore), { code: 0 });
   const archive = path.join(output, 'archive');
   const archiver = spawn(kvctlBin, [...endpoint, 'archive', 'run', archive], { stdio: 'ignore' });
-  await until(() => readdirSync(archive).length > 2, 'the files of the archive').finally(() =>
+  await until(() => readdirSync(archive).length > 3, 'the files of the archive').finally(() =>
     archiver.kill(),
   );
   await once(archiver, 'exit');
-  t.same(readableFiles(output), []);
+  // The archive's lock is an empty database.
+  t.same(
+    readableFiles(output).filter((file) => !file.startsWith(path.join(archive, 'lock'))),
+    [],
+  );
 });
 
 test('a log makes its own directory private, and leaves the parent to the application', async (t) => {
