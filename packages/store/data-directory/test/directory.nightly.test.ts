@@ -175,7 +175,7 @@ test('a nonexistent directory is formatted and may bootstrap a cluster', async (
   await again.close();
 });
 
-test('a new directory is readable only by its owner, and one already in use keeps its file permissions', async (t) => {
+test('a directory is readable only by its owner, whatever its mode was', async (t) => {
   const rightsOf = (path: string): string => (statSync(path).mode & 0o777).toString(8);
   const place = scratch(t);
   const create = async (name: string, mode?: number): Promise<string> => {
@@ -195,10 +195,10 @@ test('a new directory is readable only by its owner, and one already in use keep
     'its parent is an ordinary one',
   );
   t.equal(rightsOf(await create('made-for-kvd', 0o755)), '700');
-  t.equal(rightsOf(await create('shared-with-a-group', 0o750)), '750');
-  t.equal(rightsOf(await create('for-all', 0o777)), '777');
+  t.equal(rightsOf(await create('shared-with-a-group', 0o750)), '700');
+  t.equal(rightsOf(await create('for-all', 0o777)), '700');
   chmodSync(path, 0o755);
-  t.equal(rightsOf(await create('parent/made-by-kvd')), '755', 'somebody has opened it');
+  t.equal(rightsOf(await create('parent/made-by-kvd')), '700', 'somebody has opened it');
 });
 
 test('promises and accepted, chosen and applied slots survive a restart', async (t) => {

@@ -36,6 +36,7 @@ const GLOBALS = [
   'tls-ca',
   'tls-cert',
   'tls-key',
+  'insecure',
   'timeout',
   'consistency',
   'max-staleness',
@@ -526,6 +527,8 @@ t.test(
       'tls-ca': ['--tls-ca', '/does/not/exist'],
       'tls-cert': ['--tls-cert', '/does/not/exist'],
       'tls-key': ['--tls-key', '/does/not/exist'],
+      // test/security/protected-mode.test.ts covers its effect.
+      insecure: ['--insecure'],
       timeout: ['--timeout', '60'],
       consistency: ['--consistency', 'stale'],
       'max-staleness': ['--max-staleness', '500'],
