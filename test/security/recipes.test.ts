@@ -159,7 +159,11 @@ test(
           await sleep(20);
         }
       };
-      await Promise.all([write(), steps().finally(() => (isDone = true))]).finally(() => kv.close());
+      try {
+        await Promise.all([write(), steps().finally(() => (isDone = true))]);
+      } finally {
+        await kv.close();
+      }
     };
 
     for (const id of ids) await untilReady(id, null);

@@ -5,7 +5,6 @@ import type { Trace } from '@kvd/store-service';
 import { test } from 'tap';
 import { asFlag, bindPort, ProtectedMode } from '@kvd/host';
 import { freePorts } from '@kvd/processes';
-import { createLog } from '../src/logging/log.js';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { readEmbeddedOptions } from '../src/embed/embedded-options.js';
 import { optionsFrom, optionsOf, ports, untilReady } from './daemons.js';

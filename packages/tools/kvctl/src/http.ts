@@ -137,7 +137,8 @@ export async function checkTokenCanBeSent(
       }).catch((error: unknown) => error),
     ),
   );
-  if (refusals.every((refusal) => refusal instanceof PlaintextCredentialsError)) throw refusals[0];
+  if (refusals.every((refusal) => refusal instanceof PlaintextCredentialsError))
+    throw new PlaintextCredentialsError(TOKEN_NEEDS_TLS);
 }
 
 function mustStayLocal(tls: CallOptions['tls'], credentials: unknown): boolean {
