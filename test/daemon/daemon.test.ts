@@ -214,7 +214,10 @@ test('the path of the data directory may pass through a directory that does not 
 
 test('kvd waits for an address that its machine does not have yet, and can be stopped meanwhile', async (t) => {
   const port = first(await freePorts(1));
-  const kvd = new KvdProcess(t, one(port, join(t.testdir({}), 'data'), '--listen', '203.0.113.1:1'));
+  const kvd = new KvdProcess(
+    t,
+    one(port, join(t.testdir({}), 'data'), '--listen', '203.0.113.1:1', '--insecure'),
+  );
   await until(() => kvd.stderr.includes('own-address-missing'), 'the warning');
   t.equal(await kvd.kill('SIGTERM'), 0);
   t.equal(kvd.stdout, '');

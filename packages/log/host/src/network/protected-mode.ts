@@ -6,7 +6,7 @@
  *   (peer-handshake.ts). A client there is either trusted for its certificate, or must present a token, which the
  *   service checks. A service that has no tokens, or has not enabled them, refuses that client.
  */
-import { lookup } from 'node:dns/promises';
+import dns from 'node:dns';
 import type { Server, Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import { isLoopback } from '@kvd/socket';
@@ -36,8 +36,11 @@ export class ProtectedMode {
    */
   async checkAddress(address: HostPort | null): Promise<void> {
     if (address === null || !this.#isLoopbackOnly) return;
-    const found = await lookup(address.host).catch(() => null);
-    if (found === null || isLoopback(found.address)) return;
+    // Server.listen() resolves the name with the same call.
+    const ip = await new Promise<string | null>((resolve) =>
+      dns.lookup(address.host, {}, (error, found) => resolve(error === null ? found : null)),
+    );
+    if (ip === null || isLoopback(ip)) return;
     const { tls, nameOf } = this.#options;
     const tlsRemedy =
       tls === null
