@@ -96,7 +96,7 @@ export class PeerPort {
   /** @throws StartError */
   async listen(address: HostPort, options: BindOptions): Promise<void> {
     // Without `exclusive`, workers of node:cluster would share the port, and each would get some of the peers.
-    const server = { listen: () => listen(this.#server, { ...address, exclusive: true }) };
+    const server = { listen: (resolved: HostPort) => listen(this.#server, { ...resolved, exclusive: true }) };
     await bindPort(server, address, this.#options.protectedMode, this.#options.trace, options);
     this.#server.on('error', (error) =>
       this.#options.trace.event('error', 'server-socket-failed', { reason: error.message }),

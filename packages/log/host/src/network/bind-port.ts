@@ -30,11 +30,13 @@ export async function bindPort<Bound>(
   const { host } = listenAddress;
   const address = formatAddress(listenAddress);
   for (let attempt = 0; ; attempt += 1) {
-    await protectedMode.checkAddress(listenAddress);
     signal?.throwIfAborted();
     try {
-      return await server.listen(listenAddress);
+      const addressToBind = await protectedMode.addressToBind(listenAddress);
+      signal?.throwIfAborted();
+      return await server.listen(addressToBind);
     } catch (cause) {
+      if (cause instanceof StartError || signal?.aborted) throw cause;
       const code = cause instanceof Error && 'code' in cause ? String(cause.code) : '';
       if (code === 'EADDRINUSE')
         throw new StartError('portTaken', `${address} is already in use by another process`);

@@ -12,7 +12,7 @@ import { TLSSocket } from 'node:tls';
 import { isLoopback } from '@kvd/socket';
 import { formatAddress, type HostPort, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import type { HostOptions } from '../options/host-options.js';
-import { badUsage } from '../start-error.js';
+import { badUsage, StartError } from '../start-error.js';
 
 type ProtectionOptions = Pick<HostOptions, 'insecure' | 'tls' | 'nameOf'>;
 
@@ -31,16 +31,27 @@ export class ProtectedMode {
   }
 
   /**
-   * Checks an address before it is bound. A name that does not resolve passes, because it cannot be bound either.
-   * @throws StartError if other machines could connect there without authenticating
+   * Checks an address early, before anything is written. A name that does not resolve yet passes.
+   * @throws StartError as addressToBind() does
    */
   async checkAddress(address: HostPort | null): Promise<void> {
-    if (address === null || !this.#isLoopbackOnly) return;
-    // Server.listen() resolves the name with the same call.
-    const ip = await new Promise<string | null>((resolve) =>
-      dns.lookup(address.host, {}, (error, found) => resolve(error === null ? found : null)),
+    try {
+      if (address !== null) await this.addressToBind(address);
+    } catch (error) {
+      if (error instanceof StartError) throw error;
+    }
+  }
+
+  /**
+   * If only loopback may be bound, a name is replaced by its IP address, so that it cannot change after the check.
+   * @throws StartError if other machines could connect there without authenticating; the error of the lookup
+   */
+  async addressToBind(address: HostPort): Promise<HostPort> {
+    if (!this.#isLoopbackOnly) return address;
+    const host = await new Promise<string>((resolve, reject) =>
+      dns.lookup(address.host, {}, (error, ip) => (error === null ? resolve(ip) : reject(error))),
     );
-    if (ip === null || isLoopback(ip)) return;
+    if (isLoopback(host)) return { ...address, host };
     const { tls, nameOf } = this.#options;
     const tlsRemedy =
       tls === null
