@@ -331,11 +331,11 @@ test('the operator of a sole founder is told to use --join, which survives the l
   for (const kvd of start.all()) t.notMatch(kvd.stderr, /second cluster/);
 
   await Promise.all(start.all().map((kvd) => kvd.kill('SIGTERM')));
-  const founder = await start.one(1);
+  const founder = start.process(1);
   const advice = ['--join', addresses.slice(1).join(), '--advertise', addresses[0] ?? ''];
-  await until(async () => founder.stderr.includes(`replace --peers with ${advice.join(' ')}`), 'the warning');
+  t.equal(await founder.ended, 2, 'its first command line is refused');
+  t.match(founder.stderr, `replace --peers with ${advice.join(' ')}`);
 
-  await founder.kill('SIGTERM');
   rmSync(data(1), { recursive: true });
   const advised = new KvdProcess(t, ['--id', '1', '--data', data(1), ...advice]);
   await until(async () => advised.stderr.includes('join-waits'), 'it to wait for the others');

@@ -61,6 +61,13 @@ t.test('kvctl cluster starts, pauses, kills, extends and stops a local cluster',
   const added = await member('add', '2');
   t.match(added, { code: 0, stdout: /^replica 2 is a voter\ntolerates the crash of 0/ }, added.stderr);
   t.match(jsonLines(await cluster('restart', '2')), [{ id: 2, state: 'running' }]);
+  await cluster('kill', '1');
+  const firstFlags = ['--id', '1', '--peers', `1=127.0.0.1:${port}`, '--data', path.join(dir, 'replica-1')];
+  t.match(await runProgram(path.join(root, 'bin/kvd'), firstFlags), {
+    code: 2,
+    stderr: /would found a second cluster if it lost its disk: replace --peers with --join/,
+  });
+  t.match(jsonLines(await cluster('restart', '1')), [{ id: 1, state: 'running' }], 'with other flags');
   const removed = await member('remove', '2');
   t.match(removed, { code: 0, stdout: /^replica 2 is no longer a member\n/ }, removed.stderr);
   t.match(await member('remove', '9'), {

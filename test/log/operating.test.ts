@@ -46,7 +46,7 @@ test('a learner serves calls, survives restarts and a lost disk, and is promoted
   learner = await logs.open('learner', learnerOptions);
   t.match(await learner.status(), { role: 'learner', ready: false, index: 3 });
   await learner.close();
-  voter = await logs.open('voter', voterOptions);
+  voter = await logs.open('voter', { ...voterOptions, join: learnerOptions.listen });
   t.equal(await voter.submit(1), 4, 'the voter needs no learner');
 
   rmSync(logs.path('learner'), { recursive: true });

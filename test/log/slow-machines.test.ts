@@ -32,7 +32,8 @@ class HeldCounter extends Counter {
 
   override async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
     await super.restore(chunks);
-    await this.#wait();
+    // A start restores the initial state.
+    if (this.state.index > 0) await this.#wait();
   }
 }
 

@@ -10,7 +10,7 @@ test('replicas take their snapshots at different indexes', async (t) => {
     apply: () => undefined,
     restore: () => undefined,
     snapshot({ index }: StatePosition) {
-      indexes.push(index);
+      if (index > 0) indexes.push(index);
       return [];
     },
   }));

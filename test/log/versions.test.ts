@@ -86,7 +86,9 @@ test('upgrade() migrates every replica before the first read of its version', as
   for (const [at, log] of logs.entries()) {
     await until(async () => (await log.status()).version === 2);
     t.equal(await log.read(() => machines[at]?.state.total, PATIENT), 300);
-    t.strictSame([...new Set(machines[at]?.calls)], ['snapshot of 1 at 1', 'upgrade to 2 at 1']);
+    // A replica that was closed early takes its initial snapshot only now.
+    const calls = machines[at]?.calls.filter((call) => call !== 'snapshot of 1 at 0');
+    t.strictSame([...new Set(calls)], ['snapshot of 1 at 1', 'upgrade to 2 at 1']);
   }
 
   t.comment('a restart replays the migration, and a new disk gets a snapshot from after it');
@@ -101,7 +103,7 @@ test('upgrade() migrates every replica before the first read of its version', as
 test('a cluster that begins with a later version is migrated before anything else', async (t) => {
   const machine = new Migrating();
   await (await logCluster(t, 1)).open(machine);
-  t.strictSame(machine.calls, ['upgrade to 2 at 0']);
+  t.strictSame(machine.calls, ['upgrade to 2 at 0', 'snapshot of 2 at 0']);
 });
 
 test('a version takes effect although a snapshot blocks its replica for several election timeouts', async (t) => {

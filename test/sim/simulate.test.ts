@@ -170,12 +170,15 @@ finds(
 );
 
 const lazyLedger = ledger({
-  *snapshot() {
-    yield* encode([...this.balances]);
+  snapshot() {
+    const readBalances = () => [...this.balances];
+    return (function* () {
+      yield* encode(readBalances());
+    })();
   },
 });
-finds('a generator as snapshot()', [LATE_SNAPSHOT], lazyLedger);
-finds('a generator as snapshot(), with `state`', [LATE_SNAPSHOT], {
+finds('a snapshot that reads the state late', [LATE_SNAPSHOT], lazyLedger);
+finds('a snapshot that reads the state late, with `state`', [LATE_SNAPSHOT], {
   ...lazyLedger,
   state: ({ balances }) => balances,
 });

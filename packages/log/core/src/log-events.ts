@@ -274,7 +274,6 @@ export type LogEvent =
   | 'open-files-run-out'
   /**
    * `--alpha` or `--accept-quorum` was ignored, because it applies only when a cluster is founded. Remove the flag.
-   * The event also warns if `--peers` lists only this replica, although the cluster has grown. Use `--join` instead.
    * @levels warn
    * @fields option, given, reason
    */

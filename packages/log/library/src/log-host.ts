@@ -34,6 +34,9 @@ const REPLAY_MS_MAX = 3_600_000;
 /** How long a shutdown waits for a snapshot() or restore() that is running. */
 const MACHINE_WAIT_MS = 3_000;
 
+/** The machines of the logs that are open in this process. */
+const machinesInUse = new WeakSet<object>();
+
 /** What is open before the host is created. The host closes it. */
 export interface HostContext {
   readonly options: LibraryOptions;
@@ -55,6 +58,7 @@ export class LogHost<Command, Result> {
   #replica: MachineReplica<Command, Result> | null = null;
   /** The first reason for which the replica stopped by itself. */
   #stopReason: KvdError | null = null;
+  #claimedMachine: object | null = null;
   #isRemoved = false;
   /** The cluster that this replica really belongs to, if it has bootstrapped another by mistake. */
   #rival: DiscoveredCluster | null = null;
@@ -157,6 +161,8 @@ export class LogHost<Command, Result> {
         `${problem}; its files were moved to kvd-log/set-aside: restore a backup with restoreLog()`,
       );
     }
+    // A witness never calls its machine.
+    if (!opened.isWitness) this.#claim(machine);
     this.#replica = await MachineReplica.open(
       machine,
       { ...logOptionsOf(options, directory), hasLostLog: hasLostLog(opened) },
@@ -170,6 +176,15 @@ export class LogHost<Command, Result> {
     await Promise.race([this.#replica.start(), this.ended]).finally(() =>
       asker.signal?.removeEventListener('abort', cancel),
     );
+  }
+
+  #claim(machine: object): void {
+    if (machinesInUse.has(machine))
+      throw badUsage(
+        'machine belongs to a log that is still open, and would get the commands of both: give each log a machine of its own',
+      );
+    machinesInUse.add(machine);
+    this.#claimedMachine = machine;
   }
 
   /**
@@ -291,6 +306,7 @@ export class LogHost<Command, Result> {
     if (this.#rival !== null) this.#host.markers.yieldToCluster(this.#rival);
     this.#host.close();
     await Promise.allSettled([this.#port.close(), directory.opened.close()]);
+    if (this.#claimedMachine !== null) machinesInUse.delete(this.#claimedMachine);
     trace.close();
     return this.#isRemoved ? null : this.#stopReason;
   }

@@ -1,7 +1,6 @@
 /** The entry point of `kvd/log`. */
 import { addAbortListener } from 'node:events';
 import { existsSync } from 'node:fs';
-import { isGeneratorFunction } from 'node:util/types';
 import {
   type Asker,
   badUsage,
@@ -14,7 +13,7 @@ import {
   requireReplicaPlatform,
 } from '@kvd/host';
 import { LOG_VERIFIER } from '@kvd/log-directory';
-import { type Machine, untilAborted } from '@kvd/machine';
+import { untilAborted } from '@kvd/machine';
 import { KvdError, withCause } from '@kvd/protocol/base';
 import { requireRealTimers } from '@kvd/socket';
 import { asKvdError } from './errors.js';
@@ -24,9 +23,6 @@ import { Log } from './log.js';
 import { openMachineDirectory } from './machine-directory.js';
 import type { OpenLogOptions } from './options.js';
 import { readOptions } from './read-options.js';
-
-/** Where each machine without storage of its own was last opened. */
-const directoryByMachine = new WeakMap<object, string>();
 
 /**
  * Starts a replica of a replicated log in this process. It keeps the process alive until it is closed.
@@ -48,8 +44,9 @@ const directoryByMachine = new WeakMap<object, string>();
  * });
  * await log.submit(5);
  *
- * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid, or the port is beyond loopback and has neither TLS
- *   nor `insecure`. KVD_STORAGE: the directory is in use, is unusable,
+ * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid, `peers` or `join` does not fit the members, the
+ *   machine belongs to another log, or the port is beyond loopback and has neither TLS nor `insecure`.
+ *   KVD_STORAGE: the directory is in use, is unusable,
  *   or belongs to the key-value store or to another replica or cluster. KVD_WRONG_CLUSTER: `join` names a replica of
  *   the key-value store.
  *   KVD_UNAVAILABLE: the port is in use, or the replica was removed from its cluster. KVD_CLOSED: `signal` fired. If the
@@ -75,7 +72,6 @@ export async function openLog<Command = unknown, Result = unknown>(
       waits.set('', `; it was ${reason}`);
       process.emitWarning(`openLog() is ${reason}`, { code: 'KVD_UNAVAILABLE' });
     });
-    warnOfMistakes(options.machine, context.options.dataDirectory);
     return new Log(host);
   } catch (error) {
     // JavaScript callers may pass no options at all.
@@ -91,22 +87,6 @@ export async function openLog<Command = unknown, Result = unknown>(
   } finally {
     link?.[Symbol.dispose]();
   }
-}
-
-/** These are not errors: a generator may yield constant data, and the application may have reset the machine. */
-function warnOfMistakes(machine: Machine<never>, directory: string): void {
-  if (isGeneratorFunction(Reflect.get(machine, 'snapshot')))
-    process.emitWarning(
-      'snapshot() is a generator function, whose body runs after later commands. Copy the state in a plain function, and return a generator over that copy',
-      { code: 'KVD_BAD_REQUEST' },
-    );
-  if (machine.durableIndex !== undefined) return;
-  if (directoryByMachine.get(machine) === directory)
-    process.emitWarning(
-      'openLog() was given the same machine again. Unless it was reset, the replay has applied its commands twice: pass a new machine',
-      { code: 'KVD_BAD_REQUEST' },
-    );
-  directoryByMachine.set(machine, directory);
 }
 
 async function openContext<Command, Result>(

@@ -19,6 +19,7 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
    * The initial members, which bootstrap a cluster together: `{ 1: '10.0.0.1:17000', 2: … }`, or
    * `'1=10.0.0.1:17000,2=…'`. The address of a witness ends in `/witness`. Once the cluster is
    * bootstrapped, later starts use only the addresses, so the list may also name former and future members.
+   * A cluster that began as one replica is the exception: the list must name others if, and only if, it has grown.
    */
   readonly peers?: Readonly<Record<number, string>> | string | undefined;
   /**

@@ -49,7 +49,8 @@ export async function readOptions<Command, Result>(
   const isLaterStart = belongsToCluster(join(values.data ?? '', LOG_SUBDIRECTORY));
   const options = toHostOptions(values, sourceOf, isLaterStart ? 'addresses' : 'members', asProperty);
   // The application may change its working directory later.
-  return { ...options, admin, retainBytes, idRetentionMs, dataDirectory: resolve(options.dataDirectory) };
+  const dataDirectory = resolve(options.dataDirectory);
+  return { ...options, foundsByDefault: true, admin, retainBytes, idRetentionMs, dataDirectory };
 }
 
 function checkInteger(name: string, value: number | undefined, min: number): void {

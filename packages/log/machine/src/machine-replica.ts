@@ -89,7 +89,9 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       // Without the log that it came from, nothing shows that the machine's state is a part of the cluster's history.
       if (options.hasLostLog === true && state.driver.index > 0) await state.driver.discard();
     } catch (error) {
-      throw error instanceof MachineError
+      const isAboutMachine =
+        error instanceof MachineError || (error instanceof KvdError && error.code === 'KVD_BAD_REQUEST');
+      throw isAboutMachine
         ? error
         : withCause(new KvdError('KVD_STORAGE', `the snapshot cannot be read: ${messageOf(error)}`), error);
     } finally {

@@ -38,7 +38,8 @@ export type SnapshotChunks = Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
 
 /**
  * An application's state machine. Its initial state, at index 0, must be the same on every replica: import existing data
- * through commands. Unless it has `durableIndex()`, it must be in that state when the log is opened.
+ * through commands. It must be in that state when a directory is first opened. Later starts restore it from a snapshot, unless
+ * it has `durableIndex()`. One machine serves one open log.
  */
 export interface Machine<Command = unknown, Result = unknown> {
   /**
@@ -50,7 +51,8 @@ export interface Machine<Command = unknown, Result = unknown> {
   apply(command: Command, context: ApplyContext): Result;
   /**
    * Captures the state at the call. The chunks are read later, while `apply()` goes on, and must not reflect later
-   * commands. Note that the body of a generator function does not run at the call.
+   * commands. A generator function is refused, because its body does not run at the call. Unless the machine has
+   * `durableIndex()`, the first snapshot is that of index 0.
    *
    * `position` is what `restore()` will be told. Write a format that every program of that version can read. If this fails,
    * the replica goes on, reports the error in `status()`, and tries again in 5 s.

@@ -156,8 +156,33 @@ function problemOf(value: unknown): string | null {
   if (isDate(value)) return problemOfDate(value);
   // The encoder would turn a Map, a Set or an Error into an empty object.
   const tag = Object.prototype.toString.call(value);
-  return tag === '[object Object]' ? null : `an instance of ${tag.slice('[object '.length, -1)}`;
+  if (tag !== '[object Object]') return `an instance of ${tag.slice('[object '.length, -1)}`;
+  return Object.getPrototypeOf(value) === Object.prototype ? null : problemOfInstance(value);
 }
+
+/**
+ * Only the enumerable fields of an instance are encoded. Private fields cannot be seen, but it takes a method or a getter
+ * to use them. So an instance passes if it has such fields and nothing else.
+ */
+function problemOfInstance(instance: object): string | null {
+  const prototypes: object[] = [];
+  for (let next = prototypeOf(instance); next !== null; next = prototypeOf(next)) {
+    // This is Object.prototype, in any realm.
+    if (Object.hasOwn(next, 'isPrototypeOf')) break;
+    prototypes.push(next);
+  }
+  const members = prototypes.flatMap((prototype) => Reflect.ownKeys(prototype));
+  if (members.length === 0) return null;
+  const fields = Object.keys(instance).length;
+  const isOnlyData =
+    members.every((name) => name === 'constructor') &&
+    fields > 0 &&
+    fields === Reflect.ownKeys(instance).length;
+  if (isOnlyData) return null;
+  return `an instance of ${instance.constructor?.name || 'a class'} that is more than its public fields`;
+}
+
+const prototypeOf = (value: object): object | null => Object.getPrototypeOf(value) as object | null;
 
 function problemOfArray(array: readonly unknown[]): string | null {
   if (!isBuiltIn(array, 'length')) return 'a subclass of Array';

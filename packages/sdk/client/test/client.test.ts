@@ -2,10 +2,9 @@
  * Tests the client over real sockets against fake replicas with injected faults: what it sends, where and how often,
  * and how its promises settle.
  */
-import { compare, connect, KvdClient, KvdError, op, parseEndpoints, tlsFor } from '@kvd/client';
+import { compare, connect, KvdClient, op, parseEndpoints, tlsFor } from '@kvd/client';
 import { type Response, SESSION_IN_FLIGHT_MAX } from '@kvd/protocol';
 import path from 'node:path';
-import { setImmediate as nextTurn } from 'node:timers/promises';
 import { freePorts } from '@kvd/processes';
 import t from 'tap';
 import { openSocket } from '../src/connection/link.js';
@@ -69,39 +68,36 @@ t.test('a leader of another cluster is not used, even if it responds late', asyn
 });
 
 /**
- * The error or warning of this kind that a connection to the endpoints causes. The client gives the other endpoints only
- * a short time to respond, which a busy machine may exceed, so there are several attempts.
+ * The error with which a connection to the endpoints fails. The client gives the other endpoints only a short time to
+ * respond, which a busy machine may exceed, so there are several attempts.
  */
-async function objectionTo(endpoints: readonly string[], kind: typeof Error | typeof KvdError) {
-  const objections: unknown[] = [];
-  const add = (objection: unknown): void => void objections.push(objection);
-  const find = (): unknown => objections.find((objection) => objection instanceof kind);
-  process.on('warning', add);
-  for (let attempt = 0; attempt < 20 && find() === undefined; attempt += 1) {
-    await connect({ endpoints }).then((kv) => kv.close(), add);
-    // A warning is emitted later.
-    await nextTurn();
+async function objectionTo(endpoints: readonly string[]): Promise<unknown> {
+  for (let attempt = 0; attempt < 20; attempt += 1) {
+    const error = await connect({ endpoints }).then(
+      (kv) => kv.close(),
+      (reason: unknown) => reason,
+    );
+    if (error !== undefined) return error;
   }
-  process.off('warning', add);
-  return find();
+  return undefined;
 }
 
-t.test(
-  'endpoints from two clusters are rejected, unless the foreign ones are few and unrelated to this cluster',
-  async (t) => {
-    const [ours, other] = await Promise.all([FakeCluster.start(1), FakeCluster.start(2)]);
-    t.teardown(() => Promise.all([ours.close(), other.close()]));
-    other.clusterId = 'd'.repeat(32);
-    const [home = ''] = ours.endpoints;
-    const [first = '', second = ''] = other.endpoints;
-    const refused = { code: 'KVD_WRONG_CLUSTER', message: /belongs to a different cluster than / };
-    t.match(await objectionTo([home, first, second], KvdError), refused, 'most belong to the other one');
-    t.match(await objectionTo([home, first], Error), { name: 'Warning', message: refused.message });
-    other.replica(2).address = home;
-    t.match(await objectionTo([home, first], KvdError), refused, 'a member of it should be at our address');
-    await (await connect({ endpoints: [home, '127.0.0.1:1'] })).close();
-  },
-);
+t.test('endpoints from two clusters are rejected, in any order and proportion', async (t) => {
+  const [ours, other] = await Promise.all([FakeCluster.start(1), FakeCluster.start(2)]);
+  t.teardown(() => Promise.all([ours.close(), other.close()]));
+  other.clusterId = 'd'.repeat(32);
+  const [home = ''] = ours.endpoints;
+  const [first = '', second = ''] = other.endpoints;
+  const refused = { code: 'KVD_WRONG_CLUSTER', message: /belongs to a different cluster than / };
+  for (const endpoints of [
+    [home, first],
+    [first, home],
+    [home, first, second],
+    [first, second, home],
+  ])
+    t.match(await objectionTo(endpoints), refused);
+  await (await connect({ endpoints: [home, '127.0.0.1:1'] })).close();
+});
 
 t.test('put, get, count, scan and delete', async (t) => {
   const { kv } = await setUp(t, 1);

@@ -152,6 +152,7 @@ test('the defaults suit a LAN, and chaos is off', async (t) => {
       { id: 3, address: '127.0.0.1:15002', role: 'voter' },
     ],
     join: null,
+    foundsByDefault: false,
     listen: null,
     address: '127.0.0.1:15000',
     etcd: null,

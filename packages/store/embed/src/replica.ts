@@ -74,7 +74,7 @@ export async function startReplica(options: ReplicaOptions): Promise<Replica> {
   const log = openLog(target);
   try {
     const cwd = process.cwd();
-    warnIfInBuildOutput(hostOptions, cwd);
+    refuseBuildOutput(hostOptions, cwd);
     const start: StartRun = (each) =>
       shared ? new SharedReplica(each, cwd, log) : new ReplicaProcess(each, cwd, log);
     const firstProcess = start(hostOptions);
@@ -86,13 +86,13 @@ export async function startReplica(options: ReplicaOptions): Promise<Replica> {
 }
 
 /** A standalone server of Next.js changes into its build output, so that is where a relative path leads. */
-function warnIfInBuildOutput({ data, ephemeral }: EmbeddedOptions, cwd: string): void {
+function refuseBuildOutput({ data, ephemeral }: EmbeddedOptions, cwd: string): void {
   if (typeof data !== 'string' || ephemeral === true) return;
   const directory = path.resolve(cwd, data);
   if (!directory.split(path.sep).includes('.next')) return;
-  process.emitWarning(
+  throw new KvdError(
+    'KVD_BAD_REQUEST',
     `the data directory ${directory} is inside .next, which the next build deletes: move it, and pass its absolute path`,
-    'KvdWarning',
   );
 }
 

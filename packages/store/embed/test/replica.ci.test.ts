@@ -179,13 +179,27 @@ for (const shared of [false, true])
     t.match(warnings[0], /^KvdWarning: the replica is waiting for the cluster to join: 127\.0\.0\.1:\d+: \w/);
   });
 
-test('a data directory in the build output of Next.js causes a warning', async (t) => {
+test('the founder of a cluster that has grown needs join', async (t) => {
   const folder = t.testdir({});
-  const warnings = collectWarnings(t);
-  for (const data of ['my.next/data', '.next/standalone/data', '.next/standalone/../../data'])
+  const [one = '', two = ''] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
+  const founder = { listen: one, data: path.join(folder, '1') };
+  const first = await start(t, founder);
+  await start(t, { id: 2, listen: two, join: one, data: path.join(folder, '2') });
+  await promisify(execFile)(kvctlBin, ['-e', one, '--timeout', '60000', 'member', 'add', '2']);
+  await first.stop();
+  for (const options of [founder, { ...founder, peers: { 1: one } }])
+    await t.rejects(startReplica(options), { code: 'KVD_BAD_REQUEST', message: /second cluster.* join 127/ });
+  await start(t, { ...founder, join: two });
+});
+
+test('a data directory in the build output of Next.js is refused', async (t) => {
+  const folder = t.testdir({});
+  await t.rejects(startReplica({ data: `${folder}/.next/standalone/data` }), {
+    code: 'KVD_BAD_REQUEST',
+    message: /\.next\/standalone\/data is inside \.next/,
+  });
+  for (const data of ['my.next/data', '.next/standalone/../../data'])
     await (await startReplica({ data: `${folder}/${data}` })).stop();
-  t.equal(warnings.length, 1);
-  t.match(warnings[0], /^KvdWarning: .*\.next\/standalone\/data is inside \.next/);
 });
 
 test('a failed start reports the reason', async (t) => {

@@ -48,6 +48,7 @@ export function toHostOptions(
     peers,
     peerAddresses: values.peers ?? [],
     join: values.join?.filter((other) => other !== address) ?? null,
+    foundsByDefault: false,
     listen,
     address,
     dialOverrides: values.dial ?? [],

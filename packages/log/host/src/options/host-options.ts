@@ -20,6 +20,8 @@ export interface HostOptions {
    * cluster or does not need discovery.
    */
   readonly join: readonly string[] | null;
+  /** True if an empty directory becomes a cluster of one without `peers` and `join`, as in a program. The daemon refuses it. */
+  readonly foundsByDefault: boolean;
   /** The address to bind, or null for this replica's own address. */
   readonly listen: HostPort | null;
   /** This replica's HOST:PORT as given at this start, or null to use the stored one. */

@@ -27,6 +27,7 @@ import {
 import { formatPeers, NO_ADDRESS, parseAddress, parsePeers, type PeerAddress } from '../options/addresses.js';
 import type { HostOptions } from '../options/host-options.js';
 import { connectableAddressOf } from '../options/derive-options.js';
+import { refuseSecondCluster } from '../options/second-cluster.js';
 import { type FailureKind, StartError } from '../start-error.js';
 
 export interface ReplicaDirectory<Opened extends LogDirectory = LogDirectory> {
@@ -128,7 +129,7 @@ async function resolveMembership<Opened extends LogDirectory>(
   const initialMembers =
     storedInitialMembers?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
   warnAboutIgnoredOptions(options, configuration, trace);
-  warnAboutSoleFounder(options, address, membersInLog, trace);
+  refuseSecondCluster(options, { address, initialMembers: storedInitialMembers, members: membersInLog });
   warnAboutOldAddress(options, address, trace);
   // An incarnation identifies one data directory. If the log lists this one as a member, no discovery is needed.
   const isMember = ownMember?.incarnation === identity.incarnation;
@@ -213,26 +214,6 @@ function warnAboutIgnoredOptions(
       `replica ${options.id}: ${reason}`,
     );
   }
-}
-
-/**
- * Warns if --peers lists only this replica, although the cluster has grown. On an empty disk, that command line cannot be
- * told from a first start, so the operator has to change it while the disk still works.
- */
-function warnAboutSoleFounder(
-  { id, peerAddresses, nameOf }: HostOptions,
-  address: string,
-  members: readonly PeerAddress[],
-  trace: HostTrace,
-): void {
-  const others = members.filter((member) => member.id !== id).map((member) => member.address);
-  if (peerAddresses.length !== 1 || peerAddresses[0]?.id !== id || others.length === 0) return;
-  const reason = `${nameOf('peers')} lists only this replica, so it could found a second cluster if it loses its disk: replace ${nameOf('peers')} with ${nameOf('join')} ${others.join()} ${nameOf('advertise')} ${address}`;
-  trace.event('warn', 'option-ignored', {
-    option: 'peers',
-    given: `${id}=${peerAddresses[0].address}`,
-    reason,
-  });
 }
 
 /**

@@ -94,7 +94,8 @@ async function restore(driver: MachineDriver, base: ReplayBase): Promise<Metadat
   const { snapshot, head } = base;
   const { index, version } = head;
   driver.requireVersion(version);
-  if (snapshot !== null)
+  if (snapshot === null) driver.requireUnused();
+  else
     await withFile(snapshot.files, snapshot.name, (file) =>
       driver.restore(readMachineBytes(file), { index, version }),
     );

@@ -25,6 +25,9 @@ const UNKNOWN_INDEX = -1;
 /** No state precedes it, so there is nothing to migrate. */
 const FIRST_VERSION = 1;
 
+/** The machines that this process may have changed. */
+const usedMachines = new WeakSet<object>();
+
 export interface EncodedTimer {
   readonly atMs: number;
   readonly bytes: Uint8Array;
@@ -47,6 +50,11 @@ export function checkMachine(machine: Machine<never>): void {
     refuse('machine must be an object with apply(), snapshot() and restore()');
   for (const name of ['apply', 'snapshot', 'restore'] as const)
     if (typeof machine[name] !== 'function') refuse(`machine.${name} must be a function`);
+  // The tag also reveals a generator function that was bound.
+  if (Object.prototype.toString.call(Reflect.get(machine, 'snapshot')).endsWith('GeneratorFunction]'))
+    refuse(
+      'machine.snapshot must not be a generator function: its body would run after later commands, which a restart would then apply twice. Copy the state in a plain function, and return a generator over that copy',
+    );
   if (!['undefined', 'function'].includes(typeof machine.durableIndex))
     refuse('machine.durableIndex must be a function');
   const { version = 1, oldestVersion = 1 } = machine;
@@ -106,6 +114,15 @@ export class MachineDriver {
     }
   }
 
+  /** Called if no snapshot can replace the machine's state. @throws KvdError KVD_BAD_REQUEST */
+  requireUnused(): void {
+    if (!this.hasOwnStorage && usedMachines.has(this.machine))
+      throw new KvdError(
+        'KVD_BAD_REQUEST',
+        'machine has been used by a log before, and there is no snapshot that could replace its state; it was not changed: pass a new machine',
+      );
+  }
+
   /** @throws MachineError if the version in effect is newer than this program */
   requireVersion(version: number): void {
     if (version > this.version)
@@ -135,6 +152,8 @@ export class MachineDriver {
   /** Called where a version takes effect. A machine that has a later command has been through this. @throws MachineError */
   upgrade(position: StatePosition): void {
     this.requireVersion(position.version);
+    // Every command follows this call or a restore.
+    usedMachines.add(this.machine);
     if (!this.hasMigrations || position.version === FIRST_VERSION || this.index > position.index) return;
     if (position.version <= this.migratedVersion) return;
     this.migratedVersion = position.version;
@@ -195,6 +214,7 @@ export class MachineDriver {
   /** @throws MachineError, or the error with which `chunks` has failed */
   async restore(chunks: AsyncIterable<Uint8Array>, context: RestoreContext): Promise<void> {
     await this.discard();
+    usedMachines.add(this.machine);
     // The first error decides whether the disk or the machine has failed, whatever the machine does with it.
     const errors: unknown[] = [];
     async function* observed(): AsyncGenerator<Uint8Array> {

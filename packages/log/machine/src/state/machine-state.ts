@@ -18,6 +18,7 @@ import type { MachineOptions, MachinePorts } from '../ports.js';
 import { CommandIndex } from './command-index.js';
 import { ContentHasher } from './content-hasher.js';
 import type { IdTable } from './id-table.js';
+import { InitialSnapshot } from './initial-snapshot.js';
 import { type EncodedTimer, MachineDriver, MachineError } from './machine-driver.js';
 import { Metadata } from './metadata.js';
 import { OutcomeJournal } from './outcome-journal.js';
@@ -46,6 +47,7 @@ export class MachineState implements StateMachine, StateParts {
   readonly writer: SnapshotWriter;
   readonly loader: SnapshotLoader;
   readonly sessionIdleMs: number;
+  private readonly initial: InitialSnapshot;
   private readonly hasher: ContentHasher;
   private readonly pacer = new ScavengePacer();
   private applier: SlotApplier;
@@ -89,15 +91,22 @@ export class MachineState implements StateMachine, StateParts {
       options.snapshotBlockBytes,
     );
     this.loader = new SnapshotLoader(this, this.writer, (metadata) => this.onLoaded(metadata));
+    this.initial = new InitialSnapshot(this, this.loader, this.writer.abandoned.signal);
     this.hasher = new ContentHasher(this.driver, ports);
     this.applier = this.createApplier();
   }
 
   async open(): Promise<void> {
     await this.driver.recover();
-    if (this.driver.hasOwnStorage) await this.journal.recover();
-    // A machine need not store the index of a rejected command, and a start must not restore it for that.
-    await this.loader.load(this.driver.hasOwnStorage ? 'changedIndex' : 'index');
+    if (this.driver.hasOwnStorage) {
+      await this.journal.recover();
+      // A machine need not store the index of a rejected command, and a start must not restore it for that.
+      await this.loader.load('changedIndex');
+    } else {
+      // Nothing tells which state such a machine is in.
+      await this.loader.load('always');
+      if (this.snapshots.latest === null) await this.initial.restore();
+    }
     if (this.isStoredBeforeJoining) this.guard.base = 'snapshot-before-joining';
   }
 
@@ -266,6 +275,7 @@ export class MachineState implements StateMachine, StateParts {
       journal,
       earlierIds,
       listenerOf: (group) => this.sent.listenerOf(group),
+      onVersion: (version) => this.initial.capture(version),
       shouldYield: () => this.ports.monotonicMs() >= this.sliceEndMs,
     });
   }

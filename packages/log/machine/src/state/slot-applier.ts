@@ -27,6 +27,8 @@ export interface SlotApplierDependencies {
   readonly earlierIds: IdTable[];
   /** Returns null unless this process waits for the group. */
   readonly listenerOf: (group: Group) => OutcomeListener | null;
+  /** Called where a version has taken effect, after its migration. */
+  readonly onVersion?: (version: number) => void;
   readonly shouldYield: () => boolean;
 }
 
@@ -176,6 +178,7 @@ export class SlotApplier {
     if (head.version > 0 && !isPrepared) return false;
     this.deps.driver.upgrade({ index: head.index, version: entry.version });
     head.version = entry.version;
+    this.deps.onVersion?.(entry.version);
     return true;
   }
 }

@@ -43,9 +43,9 @@ export class SnapshotLoader {
 
   /**
    * Continues from the latest snapshot, or from the beginning if there is none or it is damaged. The machine is restored
-   * if it is behind the snapshot's `required`.
+   * if it is behind the snapshot's `required`, or with 'always' in any case.
    */
-  async load(required: 'index' | 'changedIndex' = 'index'): Promise<void> {
+  async load(required: 'index' | 'changedIndex' | 'always' = 'index'): Promise<void> {
     const { ports, driver, commands, snapshots } = this.parts;
     const name = await snapshots.findLatest();
     if (name === null) return this.adopt(new Metadata(), 'nothing');
@@ -55,7 +55,8 @@ export class SnapshotLoader {
       const { head } = metadata;
       driver.requireVersion(head.version);
       const chain = await commands.readChain(head.slot);
-      if (driver.index < head[required] || (driver.index <= head.index && driver.mayJustHaveMigrated(head)))
+      const isBehind = required === 'always' || driver.index < head[required];
+      if (isBehind || (driver.index <= head.index && driver.mayJustHaveMigrated(head)))
         await this.restore(file, end, head);
       this.adopt(metadata, 'snapshot', chain);
       snapshots.onStored(name, { ...head }, file.size);
@@ -69,7 +70,8 @@ export class SnapshotLoader {
     }
   }
 
-  private async restore(file: ReadableFile, from: BlockPosition, { index, version }: Head): Promise<void> {
+  /** Gives the machine the bytes that begin at `from`. @throws MachineError, StoreError */
+  async restore(file: ReadableFile, from: BlockPosition, { index, version }: Head): Promise<void> {
     const { driver, queue } = this.parts;
     // The first pass only verifies, so that a damaged snapshot leaves the machine as it is.
     const blocks = queue.untilCanceled(readBlocks(file, from));

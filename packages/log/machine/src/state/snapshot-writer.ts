@@ -104,6 +104,6 @@ export class SnapshotWriter {
 }
 
 /** Ends the iteration of a snapshot early. It is begun first, because the `finally` of a generator runs only then. */
-async function release({ machineBlocks }: CapturedSnapshot): Promise<void> {
+export async function release({ machineBlocks }: Pick<CapturedSnapshot, 'machineBlocks'>): Promise<void> {
   await Promise.allSettled([machineBlocks.next(), machineBlocks.return?.()]);
 }

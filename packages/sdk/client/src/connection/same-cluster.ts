@@ -12,32 +12,38 @@ const OTHER_ENDPOINT_TIMEOUT_MS = 300;
  * Checks that the endpoints given to a new client belong to one cluster. A replica that lost its disk may have
  * bootstrapped a new cluster at the address of a member.
  *
- * Contacts only the endpoints that are not members of the active replica's cluster; usually there are none. An endpoint
- * that merely belongs to another cluster causes a warning.
+ * Contacts only the endpoints that are not members of the active replica's cluster; usually there are none.
  *
- * @throws KvdError KVD_WRONG_CLUSTER: another cluster lists the active replica's address as a member, or most of the
- *   endpoints belong to another cluster
+ * @throws KvdError KVD_WRONG_CLUSTER
  */
 export async function checkSameCluster({ current, options: connectorOptions }: Connector): Promise<void> {
   if (!current?.welcome) return;
-  const { address, token } = current;
-  const { clusterId, members } = current.welcome;
+  const { address, token, welcome } = current;
   const { endpoints, openSocket, name, handshakeTimeoutMs } = connectorOptions;
   const options = { name, handshakeTimeoutMs, token };
+  // An empty cluster id means that the replica does not belong to a cluster yet.
+  const members = welcome.clusterId === '' ? [] : welcome.members;
   const known = new Set([address, ...members.map((member) => member.address)]);
-  // An empty cluster id means that the replica does not belong to a cluster yet. Undefined: it did not answer.
-  const nonMembers = clusterId === '' ? [] : endpoints.filter((endpoint) => !known.has(endpoint));
-  const welcomes = await Promise.all(nonMembers.map((endpoint) => welcomeOf(endpoint, openSocket, options)));
-  const others = nonMembers.filter((_, i) => ![undefined, '', clusterId].includes(welcomes[i]?.clusterId));
-  if (others.length === 0) return;
-  const message = `${others.join(', ')}: belongs to a different cluster than ${address}; specify the endpoints of only one cluster`;
-  const isListedByOtherCluster = welcomes.some(
-    (welcome) =>
-      welcome?.clusterId !== clusterId && welcome?.members.some((member) => member.address === address),
+  const answers = await Promise.all(
+    endpoints
+      .filter((endpoint) => !known.has(endpoint))
+      .map(async (endpoint) => ({
+        endpoint,
+        clusterId: (await welcomeOf(endpoint, openSocket, options))?.clusterId ?? '',
+      })),
   );
-  if (isListedByOtherCluster || others.length * 2 > endpoints.length)
-    throw new KvdError('KVD_WRONG_CLUSTER', message);
-  process.emitWarning(message);
+  const [first, ...rest] = [{ endpoint: address, clusterId: welcome.clusterId }, ...answers].filter(
+    ({ clusterId }) => clusterId !== '',
+  );
+  const others = rest
+    .filter(({ clusterId }) => clusterId !== first?.clusterId)
+    .map(({ endpoint }) => endpoint);
+  if (others.length > 0)
+    throw new KvdError(
+      'KVD_WRONG_CLUSTER',
+      `${others.join(', ')}: belongs to a different cluster than ${first?.endpoint}; specify the endpoints of only one cluster`,
+      'not-done',
+    );
 }
 
 /** Resolves with the endpoint's welcome message, or with undefined if none arrives. */

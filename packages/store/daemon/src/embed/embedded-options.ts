@@ -21,7 +21,8 @@ export async function readEmbeddedOptions(
   given: EmbeddedOptions,
   waitOptions: DiskWaitOptions = {},
 ): Promise<KvdOptions> {
-  return readOptions(await programOptionSources(START_REPLICA, given, waitOptions));
+  const options = await readOptions(await programOptionSources(START_REPLICA, given, waitOptions));
+  return { ...options, foundsByDefault: true };
 }
 
 /** Turns `--tls-cert` into `tlsCert` in a message. */

@@ -349,11 +349,11 @@ export class LocalCluster {
 
   private spawn(id: number): void {
     makeDirectory(this.dir);
-    const extraFlags =
-      this.findJoinedReplica(id) === undefined
-        ? this.layout.flags
-        : withoutBootstrapOptions(this.layout.flags);
-    const identityFlags = ['--id', String(id), ...this.peerFlags(id), '--data', this.pathOf(id)];
+    const peerFlags = this.peerFlags(id);
+    const extraFlags = peerFlags.includes('--peers')
+      ? this.layout.flags
+      : withoutBootstrapOptions(this.layout.flags);
+    const identityFlags = ['--id', String(id), ...peerFlags, '--data', this.pathOf(id)];
     const site = siteOf(this.layout, id);
     if (site !== undefined) identityFlags.push('--site', site);
     // Port 0 means that the cluster has no etcd API.
@@ -379,12 +379,20 @@ export class LocalCluster {
   /** The flags by which a replica finds its peers. */
   private peerFlags(id: number): string[] {
     const joined = this.findJoinedReplica(id);
-    if (joined === undefined) {
+    const others = this.ids.filter((other) => other !== id);
+    const isUsed = (each: number): boolean => existsSync(path.join(this.pathOf(each), 'identity.json'));
+    // Once the cluster has grown, a sole founder refuses its --peers. Only its directory knows if the others are members yet.
+    const mayHaveGrown = joined === undefined && this.layout.replicas === 1 && this.layout.joined.length > 0;
+    if (mayHaveGrown && isUsed(id)) return ['--advertise', this.addressOf(id)];
+    if (joined === undefined && !(mayHaveGrown && others.some(isUsed)))
       return ['--peers', this.initialMembers.map((peer) => `${peer}=${this.addressOf(peer)}`).join(',')];
-    }
-    const others = this.ids.filter((other) => other !== id).map((other) => this.addressOf(other));
-    const join = ['--join', others.join(','), '--listen', this.addressOf(id)];
-    return joined.witness ? [...join, '--witness'] : join;
+    const join = [
+      '--join',
+      others.map((other) => this.addressOf(other)).join(','),
+      '--listen',
+      this.addressOf(id),
+    ];
+    return joined?.witness === true ? [...join, '--witness'] : join;
   }
 
   private async checkPort(id: number): Promise<void> {
