@@ -117,7 +117,8 @@ test('a replica whose own host name resolves to loopback warns that other machin
   const start = (id: number, data: string, peers: string): KvdProcess =>
     new KvdProcess(t, ['--id', `${id}`, '--data', join(directory, data), '--peers', peers], {
       ...named(0),
-      KVD_TEST_NAMES_AWAY: '2',
+      // The first lookup is that of protected mode, before the directory is opened.
+      KVD_TEST_NAMES_AWAY: '3',
     });
   const alone = await start(1, 'alone', `1=db1.test:${one}`).ready();
   // It has waited for the name service.
