@@ -170,6 +170,16 @@ groups:
           summary: "Jobs in the queue {{ $labels.queue }} have failed and will not be retried. `kvctl queue failed` shows their errors."
           description: "A job has failed for good in the last 15 minutes. Attempts that will be retried do not count."
           remedy: "Read the errors with `kvctl queue failed NAME`, fix the cause, and run `kvctl queue retry NAME --all`."
+      - alert: KvdJobsPostponed
+        # A postponed job is offered again at least once a minute.
+        expr: max by (queue) (increase(kvd_queue_postponed_total[5m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "No worker of the queue {{ $labels.queue }} can replay some of its jobs. `kvctl queue list` shows why."
+          description: "Workers keep postponing jobs, because their code does not match the histories."
+          remedy: "Complete the deployment, or start a worker with the code that has begun those jobs."
+          manual: "docs/guide/TROUBLESHOOTING.md#a-job-is-postponed"
       - alert: KvdQueueMetricsRefused
         expr: max(kvd_queues_omitted{reason="permission"}) > 0
         for: 5m

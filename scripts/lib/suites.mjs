@@ -8,17 +8,11 @@ import { packageFolders } from './workspace.mjs';
 const WORKFLOW_ENGINE = [
   'test/jobs/workflows/catch-up-property.test.ts',
   'test/jobs/workflows/client-workflows.test.ts',
-  'test/jobs/workflows/hidden-waits.test.ts',
   'test/jobs/workflows/host-process.test.ts',
-  'test/jobs/workflows/replay-property.test.ts',
   'test/jobs/workflows/simultaneous-events.test.ts',
-  'test/jobs/workflows/strict-cancellation.test.ts',
   'test/jobs/workflows/structured-property.test.ts',
   'test/jobs/workflows/workflow-cancellation.test.ts',
-  'test/jobs/workflows/workflow-compensations.test.ts',
   'test/jobs/workflows/workflow-engine.test.ts',
-  'test/jobs/workflows/workflow-races.test.ts',
-  'test/jobs/workflows/workflow-receivers.test.ts',
   'test/jobs/workflows/workflow-scopes.test.ts',
 ];
 
@@ -35,7 +29,6 @@ const TIMED = [
 const BACKGROUND = [
   'test/sim',
   'packages/verify/checker/test/transactions.nightly.test.ts',
-  'test/jobs/workflows/replay-seeds.nightly.test.ts',
   'test/jobs/workflows/structured-seeds.nightly.test.ts',
 ];
 /** Long files that also run on the other version of Node.js, because signals, terminals, promises, HTTP and garbage collection differ. */

@@ -184,7 +184,7 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
             await job.step('charge', () => Promise.reject(new PermanentError('declined')));
           await job.waitFor('confirmed');
         } catch (error) {
-          await job.step('release', () => undefined);
+          await job.step('release', () => undefined, { cancelable: false });
           throw error;
         }
       },

@@ -4,7 +4,7 @@
  */
 import { once } from 'node:events';
 import { runInNewContext } from 'node:vm';
-import type { Job, Worker } from '@kvd/client';
+import type { Job, Worker, WorkOptions } from '@kvd/client';
 import t from 'tap';
 import { startCluster } from '../support/cluster.js';
 
@@ -34,9 +34,9 @@ const down = (): never => {
 let queues = 0;
 
 /** Runs one job with three attempts, and resolves with the job's final state in the queue. */
-async function runJob(handler: (job: Job) => unknown) {
+async function runJob(handler: (job: Job) => unknown, options: WorkOptions = {}) {
   const queue = kv.queue(`job-${(queues += 1)}`, { keepMs: 60_000 });
-  const worker = queue.work(handler, silent);
+  const worker = queue.work(handler, { ...silent, ...options });
   await queue.add(null, { id: 'a/1', backoffMs: 0 });
   await queue.result('a/1').catch(() => undefined);
   await worker.close();
@@ -51,19 +51,6 @@ async function warning(pattern: RegExp): Promise<string> {
   }
 }
 
-t.test('steps with the same name are numbered in call order, in a loop and in parallel', async (t) => {
-  const sent: string[] = [];
-  const view = await runJob(async (job) => {
-    const send = (name: string, to: string) =>
-      job.step(name, () => (to === 'eve' && job.attempt === 1 ? down() : (sent.push(to), to)));
-    const results = [await send('send', 'ann'), await send('send#2', 'bob'), await send('send', 'cyd')];
-    const parallel = await Promise.allSettled(['dee', 'eve', 'fay'].map((to) => send('__proto__', to)));
-    return [...results, ...parallel.map((each) => (each.status === 'fulfilled' ? each.value : down()))];
-  });
-  t.strictSame(view?.result, ['ann', 'bob', 'cyd', 'dee', 'eve', 'fay']);
-  t.strictSame(sent, ['ann', 'bob', 'cyd', 'dee', 'fay', 'eve']);
-});
-
 t.test('steps inside a finished step do not shift the numbers of later ones', async (t) => {
   const calls: string[] = [];
   const view = await runJob(async (job) => {
@@ -71,7 +58,7 @@ t.test('steps inside a finished step do not shift the numbers of later ones', as
     const results = [];
     for (const page of ['a', 'b'])
       results.push(
-        await job.step('import', async () => {
+        await job.step(`import ${page}`, async () => {
           await kv.get('other');
           const text = await fetchPage(page);
           return page === 'b' && job.attempt === 1 ? down() : text;
@@ -84,38 +71,23 @@ t.test('steps inside a finished step do not shift the numbers of later ones', as
   t.strictSame(calls, ['a', 'b', 'c']);
 });
 
-t.test('a loop that skips an item after an error gets the same results in each attempt', async (t) => {
-  const sent: string[] = [];
-  const attempts: unknown[] = [];
-  await runJob(async (job) => {
-    const results = [];
-    for (const to of ['ann', 'bob', 'cyd'])
-      results.push(
-        await job
-          .step('send', () => (to === 'ann' ? down() : (sent.push(to), to)))
-          .catch(({ message, status }: Error & { status: number }) => `${status} ${message}`),
-      );
-    if (attempts.push(results) === 1) down();
-  });
-  const expected = ['503 the service is down', 'bob', 'cyd'];
-  t.strictSame(attempts, [expected, expected]);
-  t.strictSame(sent, ['bob', 'cyd']);
-});
-
 t.test(
   'a step that succeeded on a retry is not run again, whichever errors the handler retries',
   async (t) => {
     class Busy extends Error {}
     for (const isRetried of [() => true, (error: unknown) => error instanceof Busy]) {
       let calls = 0;
-      const view = await runJob(async (job) => {
-        const charge = (): Promise<number> =>
-          job
-            .step('charge', () => ((calls += 1) < 3 ? Promise.reject(new Busy()) : calls))
-            .catch((error: unknown) => (isRetried(error) ? charge() : Promise.reject(error)));
-        const receipt = await charge();
-        return job.attempt === 1 ? down() : receipt;
-      });
+      const view = await runJob(
+        async (job) => {
+          const charge = (): Promise<number> =>
+            job
+              .step('charge', () => ((calls += 1) < 3 ? Promise.reject(new Busy()) : calls))
+              .catch((error: unknown) => (isRetried(error) ? charge() : Promise.reject(error)));
+          const receipt = await charge();
+          return job.attempt === 1 ? down() : receipt;
+        },
+        { errorClasses: { Busy } },
+      );
       t.match(view, { state: 'done', result: 3, attempt: 2 });
       t.equal(calls, 3);
     }
@@ -185,7 +157,7 @@ t.test('each step is written once, and steps totaling more than 1 MiB are resume
   const view = await runJob(async (job) => {
     const lengths = [];
     for (const letter of 'abc') {
-      lengths.push((await job.step('part', () => ((calls += 1), letter.repeat(400_000)))).length);
+      lengths.push((await job.step(letter, () => ((calls += 1), letter.repeat(400_000)))).length);
       await job.setProgress(letter);
     }
     return job.attempt === 1 ? down() : lengths;

@@ -54,13 +54,11 @@ t.test('steps run only once across releases', async (t) => {
   await t.rejects(flows.schedule('s', { everyMs: 1_000 }, null, { group: 'g' }), tooLow);
   await t.rejects(flows.jobs({ state: 'suspended' }).next(), tooLow);
   t.equal((await flows.jobs().next()).done, true, 'listing all states still works');
-  const worker = flows.work((job) => (job.id === 'sleep' ? job.sleep('nap', 0) : job.transact('t')), {
+  const worker = flows.work((job) => job.transact('t'), {
     onFailed: () => undefined,
   });
-  for (const id of ['sleep', 'transact']) {
-    await flows.add(null, { id, attempts: 1 });
-    await t.rejects(flows.result(id), { message: /needs cluster version 7/ });
-  }
+  await flows.add(null, { id: 'a', attempts: 1 });
+  await t.rejects(flows.result('a'), { message: /needs cluster version 7/ });
   await worker.close();
 
   await cluster.kill(1);

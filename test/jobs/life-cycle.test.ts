@@ -55,13 +55,22 @@ const fail = (): never => {
 };
 
 /** Starts a worker that ends with the test. `failures` lists the jobs for which it has called `onFailed`. */
-function work(t: Test, queue: Queue, handler: (job: Job) => unknown, concurrency = 1) {
+function work(
+  t: Test,
+  queue: Queue,
+  handler: (job: Job) => unknown,
+  concurrency = 1,
+  method: 'work' | 'workflow' = 'work',
+) {
   const failures: string[] = [];
   const onFailed = ({ id }: Job, error: unknown) => failures.push(`${id}: ${(error as Error).message}`);
-  const worker = queue.work(handler, { concurrency, ttlMs: HOUR_MS, onFailed });
+  const worker = queue[method](handler, { concurrency, ttlMs: HOUR_MS, onFailed });
   t.teardown(() => worker.close({ timeoutMs: 1 }));
   return { worker, failures };
 }
+
+const workflow = (t: Test, queue: Queue, handler: (job: Job) => unknown, concurrency = 1) =>
+  work(t, queue, handler, concurrency, 'workflow');
 
 async function reaches(queue: Queue, id: string, state: JobState): Promise<JobView> {
   let view: JobView | undefined;
@@ -128,7 +137,7 @@ t.test(
       running: hang,
       suspended: (job) => job.waitFor('never'),
     };
-    work(t, queue, (job) => handlers[String(job.data)]?.(job));
+    workflow(t, queue, (job) => handlers[String(job.data)]?.(job));
     for (const state of ['delayed', 'running', 'suspended', 'waiting'] as const) {
       if (state === 'waiting') await queue.pause();
       const errors: string[] = [];
@@ -234,7 +243,7 @@ t.test('finishWith() commits a result together with operations, or neither', asy
 t.test('a result that cannot be stored rejects result() and the call of a parent', async (t) => {
   const [checks, payments] = [kv.queue('checks'), kv.queue('payments')];
   work(t, checks, (job) => (job.data === 'large' ? 'x'.repeat(1_100_000) : new Map()));
-  work(t, payments, (job) => job.call('check', 'checks', job.data));
+  workflow(t, payments, (job) => job.call('check', 'checks', job.data));
   for (const id of ['large', 'instance']) {
     await checks.add(id, { id });
     t.match(await reaches(checks, id, 'done'), { attempt: 1, resultError: /cannot be stored/ });
@@ -357,7 +366,7 @@ t.test('a suspect that has run until it was suspended resumes beside other jobs'
   const queue = kv.queue('resumed');
   await queue.add('poison', { id: 'workflow', attempts: 2 });
   await runUntilCrash(t, kv, follower, [queue.name]);
-  work(t, queue, (job) => (job.id === 'long' ? hang(job) : job.waitFor('go')), 10);
+  workflow(t, queue, (job) => (job.id === 'long' ? hang(job) : job.waitFor('go')), 10);
   await reaches(queue, 'workflow', 'suspended');
   await queue.add(null, { id: 'long' });
   await reaches(queue, 'long', 'running');
@@ -407,7 +416,7 @@ t.test(
       await job.step('begin', () => 1);
       await job.call('child', children);
     };
-    const { worker } = work(t, queue, parent, 50);
+    const { worker } = workflow(t, queue, parent, 50);
     await addMany(50, () => queue.add(null));
     await until(async () => (await queue.status()).suspended === 50, 'the parents');
     await worker.close();
@@ -441,7 +450,7 @@ t.test(
 // https://github.com/taskforcesh/bullmq/issues/4311
 t.test("clearing a child's queue rejects the parent's call, and frees the child's id", async (t) => {
   const [parents, children] = [kv.queue('parents'), kv.queue('children')];
-  work(t, parents, (job) => job.call('child', children, null, { id: 'child' }));
+  workflow(t, parents, (job) => job.call('child', children, null, { id: 'child' }));
   await parents.add(null, { id: 'parent' });
   await reaches(parents, 'parent', 'suspended');
   t.equal(await children.clear(), 1);
@@ -579,7 +588,7 @@ t.test('jitter and keepFailedMs apply to queue defaults, schedules and child cal
   };
   const call = async (child: Queue, options: object): Promise<void> => {
     const parents = manual.queue(`${child.name}-parents`);
-    work(t, parents, (job) => job.call('child', child, null, options));
+    workflow(t, parents, (job) => job.call('child', child, null, options));
     for (const id of ids) await parents.add(null, { id });
   };
   const sources: Record<string, (name: string) => Promise<unknown>> = {
@@ -624,7 +633,7 @@ t.test('keepFailedMs also deletes a job that has crashed out, but not one that w
 t.test('with keepFailedMs: 0, onFailed and a parent still learn of the failure', async (t) => {
   const [queue, parents] = [kv.queue('unkept', { keepFailedMs: 0 }), kv.queue('unkept-parents')];
   const { failures } = work(t, queue, fail);
-  work(t, parents, (job) => job.call('child', queue, null, { id: 'child', attempts: 1 }));
+  workflow(t, parents, (job) => job.call('child', queue, null, { id: 'child', attempts: 1 }));
   t.match(await errorOf(parents, (await parents.add(null)).id), /out of paper/);
   await until(async () => failures.length > 0 && (await queue.get('child')) === undefined, 'the deletion');
   t.strictSame(failures, ['child: out of paper']);
@@ -673,7 +682,6 @@ t.test('a cluster that is held at version 7 refuses the new features, or falls b
 
   const { failures } = work(t, queue, (job) => {
     if (job.data === 'hang') return hang(job);
-    if (job.data === 'call') return job.call('child', 'other', null, { jitter: 0.5 });
     return job.attempt === 1 ? fail() : job.finishWith(job.attempt, op.put('done', ''));
   });
   await queue.add(null, { id: 'retried', backoffMs: 1 });
@@ -682,8 +690,6 @@ t.test('a cluster that is held at version 7 refuses the new features, or falls b
   await until(() => failures.length === 1, 'the timeout');
   t.equal(await queue.retryAll(), 1);
   await until(() => failures.length === 2, 'the second timeout');
-  await queue.add('call', { id: 'parent', attempts: 1 });
-  t.match(await errorOf(queue, 'parent'), /version/, 'a child with jitter');
   await commit(client, op.cancel('held', 'a'));
   await t.rejects(queue.result('a', DEADLINE), CANCELED);
 });

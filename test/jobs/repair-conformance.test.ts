@@ -42,7 +42,7 @@ async function compensating(job: Job, action: () => Promise<unknown>): Promise<u
   try {
     return await action();
   } catch (error) {
-    await step(job, 'release');
+    await job.nonCancelable((job) => step(job, 'release'));
     throw error;
   }
 }

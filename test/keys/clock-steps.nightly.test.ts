@@ -1,4 +1,5 @@
 /** TTLs, stale reads and workflows on real replicas whose clocks are all set forward or backward. */
+import type { Job } from '@kvd/client';
 import { renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
@@ -65,11 +66,16 @@ test('a workflow receives a backlog of signals in order, although each has an ea
     setClocks(-(index + 1) * HOUR_MS);
   }
   const worker = queue.workflow(async (job) => {
-    const deadline = job.sleep('deadline', 1).then(() => 'closed');
     const received: unknown[] = [];
-    while (received.at(-1) !== 'closed')
-      received.push(await Promise.race([job.waitFor('no'), job.waitFor('yes'), deadline]));
-    return received;
+    const listen = (name: string) => async (job: Job) => {
+      for (;;) received.push(await job.waitFor(name));
+    };
+    const { key } = await job.race({
+      no: listen('no'),
+      yes: listen('yes'),
+      closed: (job) => job.sleep('deadline', 1),
+    });
+    return [...received, key];
   });
   const received = await queue.result('a', { timeoutMs: 60_000 });
   await worker.close();

@@ -122,12 +122,12 @@ t.test('erasing a job erases its descendants, and the copy of its result', async
   const roots = kv.queue<string>('roots');
   const children = kv.queue<string>('children');
   const workers = [
-    roots.work(async (job) => {
+    roots.workflow(async (job) => {
       const outcome = await job.call('child', children, job.data, { id: job.id }).then(() => 'done', String);
       await job.waitFor('end');
       return outcome;
     }),
-    children.work(async (job) => `${String(await job.call('leaf', 'leaves', job.data))}-result`),
+    children.workflow(async (job) => `${String(await job.call('leaf', 'leaves', job.data))}-result`),
     kv.queue<string>('leaves').work((job) => job.data),
   ];
   t.teardown(() => Promise.all(workers.map((worker) => worker.close())));
@@ -177,7 +177,7 @@ t.test('erasing a job erases a retried child, but no later job with its id', asy
   const parents = kv.queue<string>('retrying');
   const children = kv.queue<string>('retried');
   const workers = [
-    parents.work(async (job) => {
+    parents.workflow(async (job) => {
       await job.call('child', children, job.data, { id: job.id, attempts: 1 }).catch(String);
       await job.waitFor('end');
     }),

@@ -142,6 +142,10 @@ const CASES: Readonly<Record<string, Cases>> = {
       'attempts are retried': { [FAILURES]: NO, 'kvd_queue_failed_attempts_total 1 queue="mail"': '0+1x20' },
     },
   },
+  KvdJobsPostponed: {
+    fires: { 'a job is postponed every minute': { 'kvd_queue_postponed_total 1 queue="mail"': '0+1x20' } },
+    quiet: { 'a deployment has ended': { 'kvd_queue_postponed_total 1 queue="mail"': '0+1x5 5x15' } },
+  },
   KvdQueueMetricsRefused: simply('kvd_queues_omitted 1 reason="permission"', always(2), NO, {
     'kvd_queues_omitted 1 reason="limit"': always(7),
   }),

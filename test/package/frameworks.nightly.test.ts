@@ -55,7 +55,7 @@ const USE_TIMERS = `async function useTimers(data) {
       // Under Jest, these come from another realm.
       const fields = structuredClone({ at: new Date(5), ids: new Set([1]), names: new Map([[1, 2]]) });
       const error = await job.step('fail', () => Promise.reject(Object.assign(new Error(), fields)), { attempts: 1 }).catch((error) => error);
-      await Promise.race([job.sleep('longer than the lease', 3_500), job.waitFor('never')]);
+      await job.race({ slept: (job) => job.sleep('longer than the lease', 3_500), never: (job) => job.waitFor('never') });
       return [error.at.getTime(), error.ids.size, error.names.size];
     });
     await queue.add({}, { id: 'a', attempts: 1 });

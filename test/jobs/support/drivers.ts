@@ -98,6 +98,7 @@ async function follow(log: string[], queue: string, job: Job): Promise<unknown> 
   }
 }
 
+/** Like an HTTP worker, the client's workers here both wait and retry the job as a whole. */
 const WORK_OPTIONS = { ttlMs: TTL_MS, onFailed: () => undefined };
 
 function clientOperations(kv: KvdClient, name: string, log: readonly string[]): Omit<Driver, 'stop'> {
@@ -109,14 +110,14 @@ function clientOperations(kv: KvdClient, name: string, log: readonly string[]): 
     retry: (id) => queue.retry(id),
     retryAll: () => queue.retryAll(),
     cancel: (id) => queue.cancel(id),
-    clear: (state) => queue.clear({ state }),
+    clear: (state) => queue.clear(state && { state }),
     log: () => log,
   };
 }
 
 export function clientDriver({ kv }: Target): Driver {
   const log: string[] = [];
-  const worker = kv.queue('client').work((job) => follow(log, 'client', job), WORK_OPTIONS);
+  const worker = kv.queue('client').workWithWaits((job) => follow(log, 'client', job), WORK_OPTIONS);
   return { ...clientOperations(kv, 'client', log), stop: () => worker.close({ timeoutMs: 1_000 }) };
 }
 
@@ -127,7 +128,7 @@ export function closingWorkerDriver({ kv }: Target): Driver {
   const takesNoJobs = async (): Promise<boolean> =>
     (await kv.list({ prefix: 'kvd/queue/closing/worker/' })).every((key) => key.text().includes('"room":0'));
   const startWorker = () =>
-    kv.queue('closing').work(async (job) => {
+    kv.queue('closing').workWithWaits(async (job) => {
       // As in a signal handler, the call comes from outside the job, so it waits for the job.
       setImmediate(() => void replaceWorker());
       await until(takesNoJobs, 'the worker to take no more jobs');

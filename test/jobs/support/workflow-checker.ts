@@ -24,7 +24,7 @@ export interface Workflow {
 
 /** What a job reports when it completes. */
 export interface WorkflowEnd {
-  readonly attempt: number;
+  readonly pid: number;
   /** Whether the timeout won the race with the second signal. */
   readonly timedOut: boolean;
 }

@@ -45,8 +45,10 @@ async function runWorkflow(job) {
   await job.transact('record', trace(job.id, 'record', { signals, results }), op.add('total', 1));
   await injectFault(job, 3);
 
-  if (throwsOnce && job.attempt === 1) throw new Error('the first attempt fails');
-  await job.finish(trace(job.id, 'end', { attempt: job.attempt, timedOut: inTime === undefined }));
+  await job.step('check', ({ attempt }) => {
+    if (throwsOnce && attempt === 1) throw new Error('the first attempt fails');
+  });
+  await job.finish(trace(job.id, 'end', { pid: process.pid, timedOut: inTime === undefined }));
 }
 
 async function runChild(job) {
@@ -56,8 +58,8 @@ async function runChild(job) {
 }
 
 const workers = [
-  kv.queue('workflows').work(runWorkflow, OPTIONS),
-  kv.queue('children').workflow(runChild, OPTIONS),
+  kv.queue('workflows').workflow(runWorkflow, OPTIONS),
+  kv.queue('children').work(runChild, OPTIONS),
 ];
 const exitWithError = ({ target }) => {
   console.error(target.reason);

@@ -1,6 +1,6 @@
 /** The child of a canceled branch does not hold up its parent with further attempts (docs/internals/JOBS.md, J12). */
 import { once } from 'node:events';
-import type { EnqueueOptions, Job, Queue, WorkOptions } from '@kvd/client';
+import type { EnqueueOptions, Job, Queue } from '@kvd/client';
 import t, { type Test } from 'tap';
 import { until } from '../../support/kvd-process.js';
 import { newLatch, resultOf } from './support/signal-races.js';
@@ -15,18 +15,15 @@ async function race(
   t: Test,
   handler: (job: Job) => unknown,
   options: EnqueueOptions = {},
-  worker: WorkOptions = {},
+  method: 'work' | 'workflow' = 'work',
 ) {
   const children = newQueue();
   const attempts: number[] = [];
   const startWorker = (): void => {
-    const started = children[worker.structured ? 'workflow' : 'work'](
-      (job) => {
-        attempts.push(job.attempt);
-        return handler(job);
-      },
-      { ...QUIET, ...worker },
-    );
+    const started = children[method]((job) => {
+      attempts.push(job.attempt);
+      return handler(job);
+    }, QUIET);
     t.teardown(() => started.close({ timeoutMs: 0 }));
   };
   startWorker();
@@ -131,55 +128,10 @@ t.test('one whose worker is lost does not start again', async (t) => {
   t.strictSame([await lost, attempts, await isCanceled(children)], ['KVD_JOB_CANCELED', [1], true]);
 });
 
-t.test(
-  'a child of work() with a step leaves its backoff at once, and compensates with all its attempts',
-  async (t) => {
-    const seen: unknown[] = [];
-    const { children, lose } = await race(t, async (job) => {
-      await job.step('reserve', String);
-      if (job.attempt === 1) unavailable();
-      await job.waitFor('confirmed').catch(() =>
-        job.nonCancelable((job) =>
-          job.step('release', () => {
-            seen.push(job.signal.aborted);
-            return job.attempt === 2 ? unavailable() : null;
-          }),
-        ),
-      );
-      return 'released';
-    });
-    await reaches(children, 'delayed', 'k');
-    const lost = lose();
-    await until(
-      async () => seen.length === 1 && (await children.get('k'))?.state === 'delayed',
-      'the backoff of the compensation',
-    );
-    await children.runNow('k');
-    t.strictSame([await lost, seen], ['released', [false, false]]);
-  },
-);
-
-t.test('one that fails before its first call is tried again, and compensates', async (t) => {
-  const { children, attempts, lose } = await race(t, async (job) => {
-    if (job.attempt === 2) unavailable();
-    await job.step('reserve', String);
-    if (job.attempt === 1) unavailable();
-    return job.waitFor('confirmed').catch(() => 'released');
-  });
-  await reaches(children, 'delayed', 'k');
-  const lost = lose();
-  await until(
-    async () => attempts.length === 2 && (await children.get('k'))?.state === 'delayed',
-    'the second backoff',
-  );
-  await children.runNow('k');
-  t.equal(await lost, 'released');
-});
-
-t.test('one that fails again before it receives the cancellation stays failed', async (t) => {
+t.test('a child of work() with a step starts no new attempt either', async (t) => {
   const { children, attempts, lose } = await race(t, (job) => job.step('prepare', String).then(unavailable));
   await reaches(children, 'delayed', 'k');
-  t.strictSame([await lose(), attempts, await isCanceled(children)], ['KVD_JOB_CANCELED', [1, 2], true]);
+  t.strictSame([await lose(), attempts, await isCanceled(children)], ['KVD_JOB_CANCELED', [1], true]);
 });
 
 t.test(
@@ -189,7 +141,7 @@ t.test(
       t,
       (job) => job.step('reserve', ({ signal }) => aborted(signal).then(() => 'room 12')),
       { attemptTimeoutMs: 3_000 },
-      { structured: true },
+      'workflow',
     );
     await reaches(children, 'delayed', 'k');
     t.equal(await lose(), 'room 12');
@@ -211,12 +163,3 @@ for (const how of ['requestCancel', 'cancel'] as const)
     await parents.retry('a');
     await reaches(children, 'suspended', 'k');
   });
-
-t.test('an ordinary request leaves a plain job its signal and its attempts', async (t) => {
-  const queue = newQueue();
-  await queue.add(null, { id: 'a', backoffMs: 1 });
-  await queue.requestCancel('a');
-  const worker = queue.work((job) => (job.attempt === 1 ? unavailable() : job.signal.aborted), QUIET);
-  t.teardown(() => worker.close());
-  t.equal(await resultOf(queue), false);
-});

@@ -9,7 +9,7 @@ import t from 'tap';
 import { WaitOrder } from '../../../packages/sdk/client/src/jobs/replay/wait-order.js';
 import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 import { pick, seededRandom, testRuns, testSeed } from '../../support/random.js';
-import { JOB_OPTIONS } from './support/interpreter.js';
+import { JOB_OPTIONS } from './support/environment.js';
 import { MemoryCluster } from './support/memory-cluster.js';
 
 /** The time between two events, in which a worker that is present has reacted. */
@@ -18,9 +18,9 @@ const TRIAL_MS_MAX = 200_000;
 const LOSSES_MAX = 8;
 
 interface Scenario {
-  /** Each branch is a sequence of races, each race a list of events. A race without events stands for a step. */
+  /** Each branch is a sequence of races, each race a list of signals. A race without signals stands for a step. */
   readonly branches: readonly (readonly (readonly string[])[])[];
-  /** Signals, and the ends of the sleeps and children, which the handler begins at its start. */
+  /** Signals, and the ends of the sleeps and children, each of which has a branch of its own. */
   readonly timeline: readonly string[];
 }
 
@@ -47,9 +47,8 @@ function generate(seed: number): { readonly scenario: Scenario; readonly outages
   const signals = several(2, 5, (index) => `signal${index}`);
   const branchCount = between(1, 3);
   // A step runs in the present, so only a single branch can have steps and a fixed order.
-  const stepRate = branchCount === 1 ? 0.3 : 0;
-  const race = (): string[] =>
-    random() < stepRate ? [] : pick(random, [...signals, ...begun], between(1, 3));
+  const stepRate = branchCount === 1 && begun.length === 0 ? 0.3 : 0;
+  const race = (): string[] => (random() < stepRate ? [] : pick(random, signals, between(1, 2)));
   const loop = (): string[][] => {
     const body = several(1, 2, race);
     return several(1, 3, () => body).flat();
@@ -67,22 +66,24 @@ function generate(seed: number): { readonly scenario: Scenario; readonly outages
 }
 
 async function handle(job: Job, { branches, timeline }: Scenario, observed: string[]): Promise<void> {
-  const begun = new Map<string, Promise<unknown>>();
-  for (const [index, name] of timeline.entries()) {
+  const timed = timeline.flatMap((name, index) => {
     const ms = (index + 1) * INTERVAL_MS;
-    if (name.startsWith('sleep')) begun.set(name, job.sleep(name, ms));
-    if (name.startsWith('child')) begun.set(name, job.call(name, 'children', ms));
-  }
-  const waitFor = (name: string): Promise<string> =>
-    (begun.get(name) ?? job.waitFor(name)).then((value) => `${name}=${String(value)}`);
-  const running = branches.map(async (races, index) => {
-    for (const race of races) {
-      const outcome = race.length > 0 ? Promise.race(race.map(waitFor)) : job.step('step', () => 'step');
-      observed.push(`branch ${index}: ${await outcome}`);
+    const wait = (job: Job): Promise<unknown> =>
+      name.startsWith('sleep') ? job.sleep(name, ms) : job.call(name, 'children', ms);
+    return name.startsWith('signal') ? [] : (job: Job) => wait(job).then(() => observed.push(name));
+  });
+  const race = (job: Job, names: readonly string[]): Promise<unknown> =>
+    job.race(Object.fromEntries(names.map((name) => [name, (job: Job) => job.waitFor(name)])));
+  const racing = branches.map((races, index) => async (job: Job) => {
+    for (const names of races) {
+      const outcome = await (names.length > 0 ? race(job, names) : job.step('step', () => 'step'));
+      observed.push(`branch ${index}: ${JSON.stringify(outcome)}`);
     }
   });
-  const end = job.waitFor('end');
-  await Promise.race([end, Promise.all([end, ...running])]);
+  await job.race({
+    end: (job) => job.waitFor('end'),
+    events: (job) => job.all([...timed, ...racing]).then(() => job.waitFor('never')),
+  });
 }
 
 /** Returns what each run of the handler has observed. The last run replays the whole history. */

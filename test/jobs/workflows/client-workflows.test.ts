@@ -24,8 +24,9 @@ function serve(
   handler: (job: Job) => unknown,
   options: WorkOptions = {},
   queue = newQueue(),
+  method: 'workflow' | 'work' = 'workflow',
 ): Queue {
-  const worker = queue.work(handler, { ttlMs: 600_000, onFailed: () => undefined, ...options });
+  const worker = queue[method](handler, { ttlMs: 600_000, onFailed: () => undefined, ...options });
   t.teardown(() => worker.close({ timeoutMs: 0 }));
   return queue;
 }
@@ -77,7 +78,7 @@ t.test('a suspension runs neither catch nor finally, frees the worker and uses n
 t.test('the calls of an evicted handler have no effect, and close() does not wait for it', async (t) => {
   const queue = newQueue();
   let abandoned!: Job;
-  const worker = queue.work((job) => (abandoned = job).waitFor('never'));
+  const worker = queue.workflow((job) => (abandoned = job).waitFor('never'));
   await queue.add(null, { id: 'a' });
   await reaches(queue, 'suspended');
   await worker.close();
@@ -110,39 +111,24 @@ t.test('signals are kept and received in order, and a timeout gives undefined', 
   t.strictSame(await queue.result('a'), ['{"n":1}', 'null', 'undefined', 'undefined']);
 });
 
-t.test('a wait ends while a sibling step runs, and a replay finds the same winner', async (t) => {
-  const winners: unknown[] = [];
-  const handler = async (job: Job): Promise<void> => {
-    const branch = async (name: string): Promise<string> => {
-      await job.waitFor(name);
-      if (name === 'z') await job.step('slow', () => until(async () => winners.length > 0, 'a winner'));
-      return name;
-    };
-    winners.push(await Promise.race([branch('a'), branch('z')]));
-    await job.waitFor('end');
-  };
-  const queue = await start(t, handler, { maxCachedJobs: 0 });
-  await reaches(queue, 'suspended');
-  await queue.pause();
-  for (const name of ['z', 'a']) await queue.signal('a', name);
-  await queue.resume();
-  await reaches(queue, 'suspended');
-  await queue.signal('a', 'end');
-  await queue.result('a');
-  t.strictSame(winners, ['a', 'a']);
-});
-
 t.test('a race of steps keeps its winner, also if that has several steps', async (t) => {
   const winners: unknown[] = [];
-  const queue = await start(t, async (job) => {
-    const slow = job.step('slow', () => until(async () => winners.length > 0, 'a winner').then(() => 'slow'));
-    const fast = job.step('first', () => 1).then(() => job.step('second', () => 'fast'));
-    winners.push(await Promise.race([slow, fast]));
-    await job.sleep('nap', 1);
-    if (job.attempt === 1) throw new Error('once more');
-  });
+  const queue = await start(
+    t,
+    async (job) => {
+      const slow = job.step('slow', () =>
+        until(async () => winners.length > 0, 'a winner').then(() => 'slow'),
+      );
+      const fast = job.step('first', () => 1).then(() => job.step('second', () => 'fast'));
+      winners.push(await Promise.race([slow, fast]));
+      await job.sleep('nap', 1);
+      await slow;
+      await job.sleep('replay', 1);
+    },
+    { alwaysReplay: true },
+  );
   await queue.result('a');
-  t.strictSame(winners, ['fast', 'fast']);
+  t.ok(winners.length > 1 && winners.every((winner) => winner === 'fast'));
 });
 
 t.test('retrying all failed jobs keeps the order of a group', async (t) => {
@@ -162,21 +148,6 @@ t.test('retrying all failed jobs keeps the order of a group', async (t) => {
   }
 });
 
-t.test('a wait that has lost a race, or is not awaited, does not suspend the job', async (t) => {
-  const children = newQueue();
-  const queue = await start(t, async (job) => {
-    void job.call('ignored', children, 1, { id: 'first' }).catch(() => undefined);
-    await Promise.race([job.waitFor('never'), job.sleep('nap', 0)]);
-    await otherWork();
-    await Promise.any([job.waitFor('never').then(() => 'signal'), job.sleep('nap', 0).then(() => 'nap')]);
-    await otherWork();
-    void job.call('last', children, 2, { id: 'last' });
-    return 'done';
-  });
-  t.equal(await queue.result('a'), 'done');
-  t.match(await children.status(), { waiting: 2 });
-});
-
 t.test('a chain of then() calls suspends the job, also if it is long or ends in catch()', async (t) => {
   const queue = await start(t, async (job) => {
     await new Promise((resolve, reject) => void job.sleep('nap', 0).then(resolve).catch(reject));
@@ -187,27 +158,24 @@ t.test('a chain of then() calls suspends the job, also if it is long or ends in 
   t.equal(await queue.result('a', { timeoutMs: 20_000 }), 10_000);
 });
 
-t.test(
-  'a step error that is rethrown after a wait fails the attempt, and a retry runs the step',
-  async (t) => {
-    let charges = 0;
-    const queue = serve(t, async (job) => {
-      try {
-        return await job.step('charge', () =>
-          ++charges === 1 ? Promise.reject(new Error('declined')) : 'paid',
-        );
-      } catch (error) {
-        await job.sleep('undo', 0);
-        throw error;
-      }
-    });
-    await queue.add(null, { id: 'a', attempts: 1 });
-    await t.rejects(queue.result('a'), { message: /declined/ });
-    t.equal(charges, 1);
-    await queue.retry('a');
-    t.strictSame([await queue.result('a'), charges], ['paid', 2]);
-  },
-);
+t.test('a step error that is rethrown after a wait fails the job, and a retry runs the step', async (t) => {
+  let charges = 0;
+  const queue = serve(t, async (job) => {
+    try {
+      return await job.step('charge', () =>
+        ++charges === 1 ? Promise.reject(new Error('declined')) : 'paid',
+      );
+    } catch (error) {
+      await job.sleep('undo', 0);
+      throw error;
+    }
+  });
+  await queue.add(null, { id: 'a', attempts: 1 });
+  await t.rejects(queue.result('a'), { message: /declined/ });
+  t.equal(charges, 1);
+  await queue.retry('a');
+  t.strictSame([await queue.result('a'), charges], ['paid', 2]);
+});
 
 t.test('a step error that was caught is replayed after a suspension, and not repeated', async (t) => {
   let polls = 0;
@@ -216,7 +184,7 @@ t.test('a step error that was caught is replayed after a suspension, and not rep
       if (++polls <= 104) throw Object.assign(new Error('not ready'), { code: 'NOT_READY' });
     };
     for (let failures = 0; ; failures += 1) {
-      const error: unknown = await job.step('poll', poll).catch((thrown: unknown) => thrown);
+      const error: unknown = await job.step('poll', poll, { attempts: 1 }).catch((thrown: unknown) => thrown);
       if (error === null) return failures;
       t.equal((error as KvdError).code, 'NOT_READY');
       if (failures === 0 || failures > 101) await job.sleep('retry', 0);
@@ -286,13 +254,16 @@ t.test('result() tells a cancellation without a reason from a completion', async
 });
 
 t.test('transactions and calls keep their order, and are skipped on replay', async (t) => {
-  const queue = await start(t, async (job) => {
-    void job.transact('add', op.add('order/total', 1), op.put('order/first', ''));
-    void job.call('child', 'order', null, { id: 'c' });
-    await job.transact('add', op.add('order/total', 10), op.signal('order', 'c', 'hello'));
-    await job.sleep('nap', 0);
-    if (job.attempt === 1) throw new Error('once more');
-  });
+  const queue = await start(
+    t,
+    async (job) => {
+      void job.transact('add', op.add('order/total', 1), op.put('order/first', ''));
+      void job.call('child', 'order', null, { id: 'c' });
+      await job.transact('add', op.add('order/total', 10), op.signal('order', 'c', 'hello'));
+      await job.sleep('nap', 0);
+    },
+    { alwaysReplay: true },
+  );
   await queue.result('a');
   t.equal(await textOf('order/total'), '11');
   const [first, child] = await Promise.all(
@@ -304,11 +275,13 @@ t.test('transactions and calls keep their order, and are skipped on replay', asy
 
 t.test('a transaction that fails on the stored data applies nothing, and is retried', async (t) => {
   await kv.put('stock', 'none');
-  const queue = await start(t, async (job) => {
+  const handler = async (job: Job): Promise<number> => {
     if (job.attempt === 2) await kv.put('stock', '5');
     await job.transact('sell', op.add('sold', 1), op.add('stock', -1));
     return job.attempt;
-  });
+  };
+  const queue = serve(t, handler, {}, newQueue(), 'work');
+  await queue.add(null, { id: 'a', backoffMs: 0 });
   t.equal(await queue.result('a'), 2);
   t.strictSame([await textOf('sold'), await textOf('stock')], ['1', '4']);
 });
@@ -336,7 +309,7 @@ t.test('a transaction whose outcome cannot be found out is applied once', async 
     await charge().catch(charge);
     return job.attempt;
   };
-  const queue = serve(t, handler, {}, client.queue('lost'));
+  const queue = serve(t, handler, {}, client.queue('lost'), 'work');
   await queue.add(null, { id: 'a', backoffMs: 0 });
   t.strictSame([await queue.result('a'), await textOf('charged')], [2, '1']);
 });
@@ -349,25 +322,12 @@ t.test('misuse fails the job in its first attempt, even if the handler catches t
     waitOption: [(job) => job.waitFor('go', { timeout: 5 } as never), /no option 'timeout'/],
     callOption: [(job) => job.call('c', 'other', 1, { timeoutMs: 5 } as never), /timeoutMs/],
     notJson: [(job) => job.call('c', 'other', new Map()), /Map/],
-    tooLarge: [(job) => job.call('c', 'other', 'x'.repeat(1_100_000)), /not retried/],
+    tooLarge: [(job) => job.call('c', 'other', 'x'.repeat(1_100_000)), /cannot wait for 'c'/],
     ownGroup: [(job) => job.call('c', 'misuse', 1, { group: job.group }), /wait for the parent forever/],
     array: [(job) => job.transact('t', [op.put('a', '')] as never), /a name and operations/],
     sameKey: [(job) => job.transact('t', op.put('a', ''), op.put('a', '')), /was refused/],
     insideStep: [(job) => job.step('s', () => job.sleep('nap', 0)), /inside job.step/],
-    awaitedInStep: [
-      (job) => {
-        const nap = job.sleep('nap', 0);
-        return job.step('s', async () => {
-          await nap;
-        });
-      },
-      /inside job.step/,
-    ],
-    changedKind: [
-      async (job) =>
-        (await textOf(`kvd/queue/misuse/wait/${job.id}/x`)) ? job.waitFor('x') : job.sleep('x', 0),
-      /earlier run used this name/,
-    ],
+    background: [(job) => job.waitFor('go', { background: true } as never), /make the listener a branch/],
   };
   const queue = serve(
     t,
@@ -406,7 +366,7 @@ t.test(
       if (job.data === 3 && job.attempt === 1) throw new Error('once more');
       seen.push(job.data);
     };
-    await serve(t, handler, { concurrency: 5 }, kv.queue('ordered')).result('39');
+    await serve(t, handler, { concurrency: 5 }, kv.queue('ordered'), 'work').result('39');
     t.strictSame(seen, numbers);
   },
 );
@@ -469,5 +429,6 @@ t.test('a call that the token may not make fails the job, even if it is not awai
   await queue.setConcurrency({ total: 1 });
   for (const id of ['allowed', 'returns', 'finishes']) await queue.add(null, { id });
   await queue.result('allowed');
-  for (const id of ['returns', 'finishes']) await t.rejects(queue.result(id), { message: /not retried/ }, id);
+  for (const id of ['returns', 'finishes'])
+    await t.rejects(queue.result(id), { message: /cannot wait for 'c'/ }, id);
 });

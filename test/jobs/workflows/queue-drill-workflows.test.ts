@@ -98,7 +98,11 @@ t.test('under faults groups keep their order, and each step, signal and child co
     }
     await finishRound();
     const victim = await cluster.waitFor('the victim of the fault', () => victims.get(trigger.id));
-    t.ok((checker.ends.get(trigger.id)?.attempt ?? 0) > 1, `${trigger.id} lost its worker to ${fault}`);
+    t.not(
+      checker.ends.get(trigger.id)?.pid ?? victim.pid,
+      victim.pid,
+      `${trigger.id} lost its worker to ${fault}`,
+    );
     if (fault === 'SIGSTOP') {
       // Its handlers continue with jobs that other workers have completed. None of their writes may be applied.
       victim.kill('SIGCONT');
@@ -152,11 +156,8 @@ t.test('under faults groups keep their order, and each step, signal and child co
   t.same(await queueKeys(kv), [], 'no key is left behind');
   await cluster.waitSameState();
 
-  const retried = ends.filter(({ attempt }) => attempt > 1).length;
   const timedOut = ends.filter((end) => end.timedOut).length;
-  t.comment(
-    `${JOBS} jobs in ${GROUPS} groups, ${ROUNDS} faults, ${retried} jobs retried, ${timedOut} timeouts won`,
-  );
+  t.comment(`${JOBS} jobs in ${GROUPS} groups, ${ROUNDS} faults, ${timedOut} timeouts won`);
 });
 
 /** Adds the jobs in order, each together with its first signal. */

@@ -20,42 +20,38 @@ const TIMELINES = [
 let lastQueue = 0;
 
 for (const timeline of TIMELINES)
-  for (const hasStep of [false, true])
-    t.test(
-      `a backlog of ${timeline.join(', ')} is read in order, ${hasStep ? 'with' : 'without'} steps`,
-      async (t) => {
-        for (const options of WORKERS) {
-          const [queue, children] = [kv.queue(`q${++lastQueue}`), kv.queue(`q${++lastQueue}`)];
-          const handler = async (job: Job): Promise<unknown[]> => {
-            const ends = [job.call('child', children), job.waitFor('stop')];
-            for (const events = []; ; ) {
-              events.push(await Promise.race([job.waitFor('note'), ...ends]));
-              if (events.at(-1) !== 'note') return events;
-              if (hasStep) await job.step('acknowledge', () => undefined);
-            }
-          };
-          const worker = queue.workflow(handler, { ttlMs: 600_000, ...options });
-          t.teardown(() => worker.close());
-          await queue.add(null, { id: 'a' });
-          await until(async () => (await queue.get('a'))?.state === 'suspended', 'the suspension');
+  t.test(`a backlog of ${timeline.join(', ')} is read in order`, async (t) => {
+    for (const options of WORKERS) {
+      const [queue, children] = [kv.queue(`q${++lastQueue}`), kv.queue(`q${++lastQueue}`)];
+      const handler = async (job: Job): Promise<unknown[]> => {
+        const events: unknown[] = [];
+        const { value } = await job.race({
+          notes: async (job) => {
+            for (;;) events.push(await job.waitFor('note'));
+          },
+          child: (job) => job.call('child', children),
+          stop: (job) => job.waitFor('stop'),
+        });
+        return [...events, value];
+      };
+      const worker = queue.workflow(handler, { ttlMs: 600_000, ...options });
+      t.teardown(() => worker.close());
+      await queue.add(null, { id: 'a' });
+      await until(async () => (await queue.get('a'))?.state === 'suspended', 'the suspension');
 
-          await queue.pause();
-          for (const event of timeline) {
-            if (event !== 'child') {
-              await queue.signal('a', event, event);
-              continue;
-            }
-            const childWorker = children.work(() => event, { ttlMs: 600_000 });
-            await until(
-              async () => (await queue.get('a'))?.waits?.['child']?.outcome === 'done',
-              'the child',
-            );
-            await childWorker.close();
-          }
-          await queue.resume();
-
-          const expected = timeline.slice(0, timeline.findIndex((event) => event !== 'note') + 1);
-          t.strictSame(await queue.result('a'), expected, JSON.stringify(options));
+      await queue.pause();
+      for (const event of timeline) {
+        if (event !== 'child') {
+          await queue.signal('a', event, event);
+          continue;
         }
-      },
-    );
+        const childWorker = children.work(() => event, { ttlMs: 600_000 });
+        await until(async () => (await queue.get('a'))?.waits?.['child']?.outcome === 'done', 'the child');
+        await childWorker.close();
+      }
+      await queue.resume();
+
+      const expected = timeline.slice(0, timeline.findIndex((event) => event !== 'note') + 1);
+      t.strictSame(await queue.result('a'), expected, JSON.stringify(options));
+    }
+  });

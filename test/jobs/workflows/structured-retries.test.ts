@@ -189,8 +189,3 @@ t.test('a retry with from is refused until a running child has ended', async (t)
   await until(async () => effects.length === 3, 'the new child');
   t.strictSame(effects, ['reserve', 'release', 'reserve']);
 });
-
-t.test('it is not refused for a handler that is not structured', async (t) => {
-  const { parents } = await failBesideChild(t, {});
-  await t.resolves(parents.retry('a', { from: 'pay' }));
-});

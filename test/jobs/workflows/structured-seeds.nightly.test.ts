@@ -2,4 +2,4 @@
 import { scaled } from '../../support/scale.js';
 import { testSeeds } from './support/seeds.js';
 
-testSeeds('structured handlers', scaled(300, 10_000));
+testSeeds(scaled(300, 10_000));

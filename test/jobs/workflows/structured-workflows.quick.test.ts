@@ -227,25 +227,6 @@ t.test('a request to cancel reaches the child of a replay whose data takes long 
   t.equal(await children.get('a'), undefined);
 });
 
-t.test(
-  'a job that waits in Promise.race() continues in a structured handler with the same calls',
-  async (t) => {
-    const queue = newQueue();
-    const worker = queue.workflow(async (job) => {
-      for (;;) await Promise.race([job.waitFor('x'), job.waitFor('y')]);
-    });
-    await queue.add(null, { id: 'a' });
-    await send(queue, 'y');
-    await waitsFor(queue, 'x#2');
-    await worker.close();
-    const round = async (job: Job): Promise<string> =>
-      (await job.race({ x: (job) => job.waitFor('x'), y: (job) => job.waitFor('y') })).key;
-    await start(t, async (job) => [await round(job), await round(job)], STRUCTURED, queue);
-    await send(queue, 'x');
-    t.strictSame(await resultOf(queue), ['y', 'x']);
-  },
-);
-
 t.test('a canceled branch can neither complete nor release the job', async (t) => {
   for (const method of ['finish', 'finishIfSignalsRead', 'release', 'finishWith'] as const) {
     const end = (job: Job): Promise<unknown> =>
@@ -429,12 +410,9 @@ t.test('invalid arguments and options are refused', async (t) => {
     [/cannot be called inside a step/, (job) => job.step('outer', () => job.all([]))],
   ];
   for (const [message, handler] of mistakes) await t.rejects(resultOf(await begin(t, handler)), message);
-  for (const other of [start, startWork])
-    await t.rejects(resultOf(await other(t, (job) => job.all([]))), /needs .*structured: true/);
+  await t.rejects(resultOf(await startWork(t, (job) => job.all([]))), /needs a worker of queue\.workflow/);
   t.throws(() => newQueue().work(String, STRUCTURED), /only queue\.workflow\(\)/);
-  t.throws(() => newQueue().workflow(String, { structured: 1 as never }), /structured: expected true/);
-  t.throws(
-    () => newQueue().workflow(String, { ...STRUCTURED, strictCancellation: false }),
-    /cannot be turned off/,
-  );
+  const removed = { structured: /job\.race/, strictCancellation: /Remove it/, strictSignals: /Remove it/ };
+  for (const [name, advice] of Object.entries(removed))
+    t.throws(() => newQueue().workflow(String, { [name]: false }), advice);
 });

@@ -16,46 +16,51 @@ import {
   waitsFor,
 } from './support/workflow-cluster.js';
 
+/** Resolves with the result of `task`, or with 'deadline' if the sleep of this name ends first. */
+async function beforeDeadline(job: Job, name: string, task: (job: Job) => unknown): Promise<unknown> {
+  return (await job.race({ task, deadline: (job) => job.sleep(name, DAY_MS).then(() => 'deadline') })).value;
+}
+
+async function listen(job: Job, name: string, received: unknown[] = []): Promise<never> {
+  for (;;) received.push(await job.waitFor(name));
+}
+
 for (const [mode, options] of MODES)
   for (const [branches, bytes] of [
     [1, 70_000],
     [20, 1],
   ] as const)
-    t.test(
-      `a deadline that is raced only later follows earlier signals: ${branches} of ${bytes} bytes (${mode})`,
-      async (t) => {
-        const claims = Array.from({ length: branches }, (_, claim) => claim);
-        const settle = async (job: Job, claim: number): Promise<unknown> => {
-          const deadline = job.sleep(`end ${claim}`, DAY_MS).then(() => 'deadline');
-          await job.waitFor(`order ${claim}`);
-          await job.waitFor(`document ${claim}`);
-          return Promise.race([job.waitFor(`approval ${claim}`).then(() => 'approved'), deadline]);
-        };
-        const queue = await start(
-          t,
-          (job) => Promise.all(claims.map((claim) => settle(job, claim))),
-          options,
-        );
-        await waitsFor(queue, 'order 0');
-        await queue.pause();
-        for (const claim of claims)
-          for (const name of ['order', 'document', 'approval'])
-            await queue.signal('a', `${name} ${claim}`, 'x'.repeat(bytes));
-        await Promise.all(claims.map((claim) => passDeadline(queue, `end ${claim}`)));
-        await queue.resume();
-        t.strictSame(
-          await queue.result('a'),
-          claims.map(() => 'approved'),
-        );
-      },
-    );
+    t.test(`a deadline follows earlier signals: ${branches} of ${bytes} bytes (${mode})`, async (t) => {
+      const claims = Array.from({ length: branches }, (_, claim) => claim);
+      const settle = (claim: number) => (job: Job) =>
+        beforeDeadline(job, `end ${claim}`, async (job) => {
+          for (const name of ['order', 'document', 'approval']) await job.waitFor(`${name} ${claim}`);
+          return 'approved';
+        });
+      const queue = await start(t, (job) => job.all(claims.map(settle)), options);
+      await waitsFor(queue, 'order 0');
+      await queue.pause();
+      for (const claim of claims)
+        for (const name of ['order', 'document', 'approval'])
+          await queue.signal('a', `${name} ${claim}`, 'x'.repeat(bytes));
+      await Promise.all(claims.map((claim) => passDeadline(queue, `end ${claim}`)));
+      await queue.resume();
+      t.strictSame(
+        await queue.result('a'),
+        claims.map(() => 'approved'),
+      );
+    });
 
 t.test('a deadline separates the signals of more branches than one transaction holds', async (t) => {
   const lots = Array.from({ length: 520 }, (_, lot) => `bid ${lot}`);
-  const queue = await start(t, (job) => {
-    const closing = job.sleep('end', DAY_MS);
-    const bidOn = (lot: string): Promise<unknown> => Promise.race([job.waitFor(lot), closing]);
-    return Promise.all(lots.map((lot) => bidOn(lot).then(async () => (await bidOn(lot)) ?? null)));
+  const queue = await start(t, async (job) => {
+    const seconds: unknown[] = lots.map(() => null);
+    const bidOn = (lot: string, index: number) => async (job: Job) => {
+      await job.waitFor(lot);
+      seconds[index] = await job.waitFor(lot);
+    };
+    await beforeDeadline(job, 'end', (job) => job.all(lots.map(bidOn)));
+    return seconds;
   });
   const bid = (names: string[], data: string): Promise<unknown> =>
     kv
@@ -86,12 +91,9 @@ t.test('children with large results follow the signals that were sent before the
   const children = newQueue();
   const queue = await start(t, async (job) => {
     const events: unknown[] = [];
-    const listen = async (): Promise<void> => {
-      for (;;) events.push(await job.waitFor('note'));
-    };
-    const call = async (part: number): Promise<unknown> =>
+    const call = (part: number) => async (job: Job) =>
       events.push((await job.call(`part ${part}`, children, part)) === result);
-    await Promise.race([listen(), Promise.all(parts.map(call))]);
+    await job.race({ notes: (job) => listen(job, 'note', events), parts: (job) => job.all(parts.map(call)) });
     return events;
   });
   await waitsFor(queue, 'note');
@@ -113,11 +115,14 @@ for (const [mode, options] of MODES)
   t.test(`a backlog of signals precedes a large value, which is not rewritten (${mode})`, async (t) => {
     const notes = Array.from({ length: 100 }, (_, note) => note);
     const handler = async (job: Job): Promise<unknown> => {
-      const attachment = job.waitFor('attachment').then(() => 'attachment');
-      const received = [];
-      for (const _note of notes) received.push(await job.waitFor('note'));
-      received.push(await Promise.race([job.waitFor('approval'), attachment]));
-      await attachment;
+      const received: unknown[] = [];
+      await job.all([
+        async (job) => received.push(await job.waitFor('attachment').then(() => 'attachment')),
+        async (job) => {
+          for (const _note of notes) received.push(await job.waitFor('note'));
+          received.push(await job.waitFor('approval'));
+        },
+      ]);
       await job.step('record', () => undefined);
       await job.waitFor('end');
       return received;
@@ -137,17 +142,17 @@ for (const [mode, options] of MODES)
       ['approval', 'attachment', 'record'],
     );
     await queue.signal('a', 'end');
-    t.strictSame(await queue.result('a'), [...notes, 'approved']);
+    t.strictSame(await queue.result('a'), [...notes, 'approved', 'attachment']);
   });
 
 t.test('interleaved signals of many branches arrive in order, with one move for each', async (t) => {
   const branches = Array.from({ length: 300 }, (_, branch) => [`order ${branch}`, `payment ${branch}`]);
   const queue = await start(t, async (job) => {
     const received: unknown[] = [];
-    const listen = async (names: string[]): Promise<void> => {
+    const receive = (names: string[]) => async (job: Job) => {
       for (const name of names) received.push(await job.waitFor(name));
     };
-    await Promise.all(branches.map(listen));
+    await job.all(branches.map(receive));
     return received;
   });
   await waitsFor(queue, 'order 0');
@@ -160,17 +165,19 @@ t.test('interleaved signals of many branches arrive in order, with one move for 
   await queue.resume();
   t.strictSame(await queue.result('a'), names);
   let writes = 0;
-  for await (const { version } of kv.scan({ prefix: `kvd/queue/${queue.name}/wait/a/` })) writes += version;
+  for await (const { key, version } of kv.scan({ prefix: `kvd/queue/${queue.name}/wait/a/` }))
+    if (!key.includes('/kvd:calls/')) writes += version;
   t.ok(writes >= names.length && writes <= 3 * names.length, `${writes} writes`);
 });
 
 t.test('a late signal of the largest size precedes a deadline', async (t) => {
   const data = 'x'.repeat(JOB_DATA_BYTES_MAX - 2);
-  const queue = await start(t, async (job) => {
-    const deadline = job.sleep('end', DAY_MS).then(() => 'deadline');
-    await job.waitFor('order');
-    return Promise.race([job.waitFor('document').then((document) => document === data), deadline]);
-  });
+  const queue = await start(t, (job) =>
+    beforeDeadline(job, 'end', async (job) => {
+      await job.waitFor('order');
+      return (await job.waitFor('document')) === data;
+    }),
+  );
   await waitsFor(queue, 'order');
   await queue.pause();
   await queue.signal('a', 'order');
@@ -180,16 +187,22 @@ t.test('a late signal of the largest size precedes a deadline', async (t) => {
   t.equal(await queue.result('a'), true);
 });
 
+/** The second is too large to be moved ahead, so the waits that have ended before it is received are moved behind it. */
+async function sendNotes(queue: Queue): Promise<void> {
+  for (const note of ['first', 'x'.repeat(JOB_DATA_BYTES_MAX - 2)]) await queue.signal('a', 'note', note);
+}
+
 t.test('erasing a parent spares a later job with the id of a child whose wait was moved', async (t) => {
   const reviews = newQueue();
   const queue = await start(t, async (job) => {
-    const calls = ['kept', 'reused'].map((id) => job.call(id, reviews, 'child', { id }));
-    while ((await Promise.race([job.waitFor('note'), ...calls])) === 'note')
-      await job.step('file', () => undefined);
+    await job.race({
+      notes: (job) => listen(job, 'note'),
+      calls: (job) => Promise.all(['kept', 'reused'].map((id) => job.call(id, reviews, 'child', { id }))),
+    });
   });
   await waitsFor(queue, 'note');
   await queue.pause();
-  for (let note = 0; note < 3; note += 1) await queue.signal('a', 'note', 'note');
+  await sendNotes(queue);
   const worker = reviews.work(() => undefined, QUIET);
   t.teardown(() => worker.close());
   for (const id of ['kept', 'reused']) await reviews.result(id);
@@ -207,13 +220,14 @@ t.test('erasing a parent spares a later job with the id of a child whose wait wa
 t.test('erasing a parent still erases its child after a load has rewritten the moved wait', async (t) => {
   const reviews = newQueue();
   const queue = await start(t, async (job) => {
-    const review = job.call('review', reviews, 'secret', { id: 'r' });
-    while ((await Promise.race([job.waitFor('note'), review])) === 'note')
-      await job.step('file', () => undefined);
+    await job.race({
+      notes: (job) => listen(job, 'note'),
+      review: (job) => job.call('review', reviews, 'secret', { id: 'r' }),
+    });
   });
   await waitsFor(queue, 'note');
   await queue.pause();
-  for (let note = 0; note < 3; note += 1) await queue.signal('a', 'note', 'note');
+  await sendNotes(queue);
   await endChild(t, queue, 'review', reviews);
   await queue.resume();
   await queue.result('a');
@@ -234,9 +248,9 @@ t.test('erasing a parent still erases its child after a load has rewritten the m
 
 t.test('a malformed signal does not stall a replay', async (t) => {
   const handler = async (job: Job): Promise<unknown> => {
-    const last = job.waitFor('last').then(() => 'done');
-    await Promise.race([job.waitFor('loser'), job.waitFor('winner')]);
-    return last;
+    const race = (job: Job): unknown =>
+      job.race({ loser: (job) => job.waitFor('loser'), winner: (job) => job.waitFor('winner') });
+    return (await job.all([(job) => job.waitFor('last').then(() => 'done'), race]))[0];
   };
   const queue = await start(t, handler, { alwaysReplay: true });
   await waitsFor(queue, 'winner');
@@ -250,11 +264,13 @@ t.test('a malformed signal does not stall a replay', async (t) => {
 t.test('erasing a child does not change the race that it has won', async (t) => {
   const reviews = newQueue();
   const handler = async (job: Job): Promise<unknown> => {
-    const deadline = job.sleep('end', DAY_MS).then(() => 'deadline');
-    const review = job.call('review', reviews, null, { id: 'r' }).catch(() => undefined);
-    const winner = await Promise.race([review.then(() => 'child'), deadline]);
-    await deadline;
-    return [winner, await job.waitFor(`after ${winner}`)];
+    const winner = await beforeDeadline(job, 'end', (job) =>
+      job
+        .call('review', reviews, null, { id: 'r' })
+        .catch(() => undefined)
+        .then(() => 'child'),
+    );
+    return [winner, await job.waitFor(`after ${String(winner)}`)];
   };
   const queue = await start(t, handler, { maxCachedJobs: 0 });
   await waitsFor(queue, 'end');
@@ -268,11 +284,7 @@ t.test('erasing a child does not change the race that it has won', async (t) => 
 });
 
 t.test('a wait whose record cannot be moved does not stall its job', async (t) => {
-  const queue = await start(t, async (job) => {
-    const closing = job.sleep('end', DAY_MS);
-    while (await Promise.race([job.waitFor('bid'), closing]));
-    return 'closed';
-  });
+  const queue = await start(t, (job) => beforeDeadline(job, 'end', (job) => listen(job, 'bid')));
   await waitsFor(queue, 'bid');
   await queue.pause();
   for (const bid of [1, 2]) await queue.signal('a', 'bid', bid);
@@ -281,5 +293,5 @@ t.test('a wait whose record cannot be moved does not stall its job', async (t) =
   const { endMs, ...fields } = JSON.parse((await kv.get(key))?.text() ?? '');
   await kv.put(key, JSON.stringify({ endMs, unexpected: true, ...fields }));
   await queue.resume();
-  t.equal(await queue.result('a'), 'closed');
+  t.equal(await queue.result('a'), 'deadline');
 });

@@ -30,10 +30,14 @@ async function listJobs(queue: Queue): Promise<JobView[]> {
 }
 
 /** Starts a worker that takes one job. Resolves when the handler has ended and the worker has closed. */
-async function runOneJob(queue: Queue, handler: (job: Job) => unknown): Promise<void> {
+async function runOneJob(
+  queue: Queue,
+  handler: (job: Job) => unknown,
+  method: 'work' | 'workflow' = 'workflow',
+): Promise<void> {
   let closed: Promise<void> | undefined;
   await new Promise<void>((resolve) => {
-    const worker = queue.work((job) => {
+    const worker = queue[method]((job) => {
       closed = worker.close();
       resolve();
       return handler(job);
@@ -110,20 +114,20 @@ t.test('groups and workflows with release 0.4.0', async (t) => {
     t.match(await queue.status(), { waiting: 1, delayed: 1, running: 0, failed: 0 });
 
     const handlers: Record<string, (job: Job) => Promise<unknown>> = {
-      sleep: (job) => job.sleep('nap', 1),
-      waitFor: (job) => job.waitFor('go', { timeoutMs: 1 }),
-      call: (job) => job.call('child', 'held-children', null),
       transact: (job) => job.transact('write', op.put('other', '')),
     };
     const workflows = kv.queue('held-workflows');
     for (const [id, use] of Object.entries(handlers)) {
       await workflows.add(null, { id, attempts: 1 });
       let error: unknown;
-      await runOneJob(workflows, (job) =>
-        use(job).catch((thrown: unknown) => {
-          error = thrown;
-          throw thrown;
-        }),
+      await runOneJob(
+        workflows,
+        (job) =>
+          use(job).catch((thrown: unknown) => {
+            error = thrown;
+            throw thrown;
+          }),
+        'work',
       );
       t.match(error, TOO_LOW, `job.${id}()`);
       t.match(
@@ -285,7 +289,7 @@ t.test('groups and workflows with release 0.4.0', async (t) => {
     const queue = kv.queue('resumed');
     const oldQueue = old.queue('resumed');
     const workflow = (job: Job): Promise<unknown> =>
-      Promise.all([job.waitFor('go'), job.call('child', 'resumed-children', null)]);
+      job.all([(job) => job.waitFor('go'), (job) => job.call('child', 'resumed-children', null)]);
     await queue.add(null, { id: 'a', group: 'g', attempts: 2, backoffMs: 0 });
     await runOneJob(queue, workflow);
     await untilState(queue, 'a', 'suspended');
@@ -295,7 +299,7 @@ t.test('groups and workflows with release 0.4.0', async (t) => {
       const entries: string[] = [];
       for (const kind of ['wait', 'signal'])
         for await (const entry of kv.scan({ prefix: `kvd/queue/resumed/${kind}/` }))
-          entries.push(`${entry.key} ${entry.text()}`);
+          if (!entry.key.includes('/kvd:calls/')) entries.push(`${entry.key} ${entry.text()}`);
       return entries;
     };
     const before = await waits();
@@ -316,7 +320,7 @@ t.test('groups and workflows with release 0.4.0', async (t) => {
     t.same(await waits(), before, 'after a release, a failed attempt and the last attempt');
 
     await oldQueue.retry('a');
-    await runOneJob(old.queue('resumed-children'), () => 'from an old worker');
+    await runOneJob(old.queue('resumed-children'), () => 'from an old worker', 'work');
     await runOneJob(queue, workflow);
     t.same(await queue.result('a'), ['first', 'from an old worker']);
     t.equal((await listJobs(kv.queue('resumed-children'))).length, 1, 'the child was added once');

@@ -147,7 +147,7 @@ const CAPABILITIES = {
   // Release 0.10.0
   /** A leader tells its followers that a contest between states is about their contents (S12). */
   'contested-contents': 12,
-  /** A job whose history a worker cannot replay is postponed, and uses no attempt. */
+  /** A postponed job can be passed to another worker even if a step of it may have been cut off. */
   'postponed-jobs': 12,
   /** A worker's `keepMs` can extend the hour for which a job reserves its id by default. */
   'extended-id-retention': 12,

@@ -198,8 +198,8 @@ export const ERRORS = {
    */
   KVD_JOB_CANCELED: meaning(409, 1, 'not-done', false),
   /**
-   * A replay of the job's handler has made other calls than its history records, so the job fails. Correct the handler,
-   * and retry the job. See docs/guide/WORKFLOWS.md.
+   * A replay of the job's handler has made other calls than its history records, so the job is postponed. It continues
+   * on a worker whose code fits. See docs/guide/WORKFLOWS.md.
    */
   KVD_NONDETERMINISTIC: meaning(409, 1, 'not-done', false),
   /**

@@ -9,7 +9,7 @@ export const DAY = 24 * 60 * 60 * 1000;
 export function startEnrollment(kv, mail) {
   const events = kv.queue('patient-events');
   events.work((job) => job.transact('apply', operationOf(job.group, job.data)), { concurrency: 10 });
-  kv.queue('enroll').workflow(enroll, { structured: true, concurrency: 10 });
+  kv.queue('enroll').workflow(enroll, { concurrency: 10 });
   kv.queue('randomizer').work(() => (Math.random() < 0.5 ? 'treatment' : 'placebo'));
 
   async function enroll(job) {

@@ -14,15 +14,15 @@ export interface Failure extends Violation {
 /** Without a part of the program, the same seed gives another timing. So shrinking tries several. */
 const SHRINK_TIMINGS = 4;
 
-/** A structured handler always loses its worker at every position. Only each fourth also has a calm run. */
-function interruptionsOf({ structured }: Program, seed: number): readonly Interruptions[] {
-  return structured && seed % 4 !== 0 ? ['at every position'] : INTERRUPTIONS;
+/** A handler always loses its worker at every position. Only each fourth also has a calm run. */
+function interruptionsOf(seed: number): readonly Interruptions[] {
+  return seed % 4 !== 0 ? ['at every position'] : INTERRUPTIONS;
 }
 
 /** Tries `timings` seeds, beginning with `firstSeed`. */
 export async function check(program: Program, firstSeed: number, timings = 1): Promise<Failure | undefined> {
   for (let seed = firstSeed; seed < firstSeed + timings; seed += 1)
-    for (const interruptions of interruptionsOf(program, seed)) {
+    for (const interruptions of interruptionsOf(seed)) {
       const { violation, trace } = await runTrial(program, seed, interruptions);
       if (violation !== undefined) return { ...violation, program, seed, interruptions, trace };
     }

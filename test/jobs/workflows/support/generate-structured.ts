@@ -1,8 +1,14 @@
 /** Generates structured handlers: nested `job.race()` and `job.all()`, compensations, and requests to cancel. */
 import { seededRandom } from '../../../support/random.js';
 import { ERROR_KINDS } from './errors.js';
-import { DURATION_MS_MAX } from './generate.js';
-import { type Call, OVERLAPS, type Program, SIGNAL_NAMES, type Statement } from './program.js';
+import {
+  type Call,
+  DURATION_MS_MAX,
+  OVERLAPS,
+  type Program,
+  SIGNAL_NAMES,
+  type Statement,
+} from './program.js';
 
 const DEPTH_MAX = 3;
 /** After this many calls, only the statements that have begun are completed. The time of a trial grows with the square of its calls. */
@@ -69,8 +75,6 @@ export function generateStructuredProgram(seed: number): Program {
   const last: Statement =
     random() < 0.08 ? { type: 'overlap', how: oneOf(OVERLAPS), parts: [] } : statement(DEPTH_MAX - 1, true);
   return {
-    method: 'workflow',
-    structured: true,
     body: { type: 'finally', parts: [first, last] },
     signals: Array.from({ length: below(5) }, () => ({
       name: oneOf(SIGNAL_NAMES),

@@ -17,7 +17,6 @@ export type Rule =
   | 'scope-is-protected'
   | 'scope-ends'
   | 'ends'
-  // Those of structured-interpreter.ts:
   | 'first-decides'
   | 'branches-end'
   | 'pool'
@@ -79,10 +78,7 @@ export class Oracle {
   private readonly sent: string[] = [];
   private lastNumber = 0;
 
-  constructor(
-    private readonly queue: Queue,
-    readonly isStrict: boolean,
-  ) {}
+  constructor(private readonly queue: Queue) {}
 
   report(rule: Rule, message: string): void {
     this.violation ??= { rule, message };
@@ -127,7 +123,7 @@ export class Oracle {
       },
       onScope: (path) => {
         // After a cancellation, the other branches may get to their compensations only after the end of the handler.
-        const isAwaited = !hasEnded || (isCanceled && this.isStrict);
+        const isAwaited = !hasEnded || isCanceled;
         if (isAwaited && !isGivenUp) job.scopes.set(path, job.scopes.get(path) ?? false);
         return () => isGivenUp || job.scopes.set(path, true);
       },

@@ -1,9 +1,9 @@
-/** A handler as data, so that it can be generated, printed and shrunk. interpreter.ts runs it. */
+/** A handler as data, so that it can be generated, printed and shrunk. structured-interpreter.ts runs it. */
 import type { ErrorKind } from './errors.js';
 
 export const SIGNAL_NAMES = ['approve', 'reject'] as const;
-/** A wait that is awaited only later takes its signal at once, so the handler may see these signals in another order. */
-export const DEFERRED_SIGNAL = 'deferred';
+/** The longest that a step, a sleep or a timeout takes. */
+export const DURATION_MS_MAX = 30;
 
 export type Call =
   | {
@@ -23,13 +23,6 @@ export type Call =
   | { readonly type: 'signal'; readonly name: string; readonly timeoutMs?: number }
   | { readonly type: 'child'; readonly parts: readonly Statement[] };
 
-export interface Combinator {
-  readonly type: 'all' | 'allSettled' | 'race' | 'any';
-  /** A call is passed as it is, or after then() if `isChained`. Anything else becomes an async function. */
-  readonly parts: readonly Statement[];
-  readonly isChained?: boolean;
-}
-
 export interface Branches {
   readonly type: 'job.race' | 'job.all';
   readonly parts: readonly Statement[];
@@ -47,43 +40,29 @@ export const OVERLAPS = [
 
 export type Statement =
   | Branches
-  /** The mistake that a structured workflow refuses. */
+  /** The mistake that a workflow refuses. */
   | {
       readonly type: 'overlap';
       readonly how: (typeof OVERLAPS)[number];
       readonly parts: readonly Statement[];
     }
   | Call
-  | Combinator
+  /** The parts run in `Promise.all()`. */
+  | { readonly type: 'all'; readonly parts: readonly Statement[] }
   | { readonly type: 'sequence'; readonly parts: readonly Statement[] }
   | { readonly type: 'loop'; readonly rounds: number; readonly parts: readonly Statement[] }
-  /** Two async functions take the rounds from a shared list. */
-  | { readonly type: 'pool'; readonly rounds: number; readonly parts: readonly Statement[] }
   /** The first part is the `try` block, and the others are the second block. */
   | { readonly type: 'catch' | 'finally'; readonly parts: readonly Statement[] }
-  /** `call` begins before the parts, and is awaited after them. */
-  | { readonly type: 'defer'; readonly call: Call; readonly parts: readonly Statement[] }
   /** The parts run in `job.nonCancelable()`. */
   | { readonly type: 'scope'; readonly parts: readonly Statement[] }
   /** Awaits a report of progress, which a replay does not repeat. */
-  | { readonly type: 'progress'; readonly parts: readonly Statement[] }
-  /** `wait` races a sleep. Each time that it loses, the parts run. After the last round, it is awaited by itself. */
-  | {
-      readonly type: 'remind';
-      readonly wait: Call;
-      readonly ms: number;
-      readonly rounds: number;
-      readonly parts: readonly Statement[];
-    };
+  | { readonly type: 'progress'; readonly parts: readonly Statement[] };
 
 export interface Program {
-  readonly method: 'workflow' | 'work';
   readonly body: Statement;
   /** Further signals are sent whenever the job is idle. */
   readonly signals?: readonly { readonly name: string; readonly atMs: number }[];
   readonly cancelAtMs?: number;
-  readonly structured?: boolean;
-  readonly strictCancellation?: boolean;
 }
 
 export function isCall(statement: Statement): statement is Call {

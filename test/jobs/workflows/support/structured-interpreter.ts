@@ -11,7 +11,7 @@ import {
   type JobData,
   NOT_A_COUNTER,
   QUEUE,
-} from './interpreter.js';
+} from './environment.js';
 import { isCancellation, type Rule, type RunObserver } from './oracle.js';
 import { type Branches, type Call, isCall, type OVERLAPS, type Statement } from './program.js';
 
@@ -110,8 +110,6 @@ export class StructuredInterpreter {
         return this.branch(statement, path, (inner, part, index) => inner.execute(part, `${path}/${index}`));
       case 'overlap':
         return this.overlap(statement.how, path);
-      default:
-        throw new Error(`a structured program has no '${statement.type}'`);
     }
   }
 

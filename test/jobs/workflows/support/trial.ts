@@ -1,13 +1,12 @@
 /** Runs one program as a job in a new cluster, from its beginning to its end, and interrupts it. */
 import type { Job, KvdClient, Queue, Worker } from '@kvd/client';
-import { errorMessage, NO_ORIGIN, op } from '@kvd/protocol';
+import { NO_ORIGIN, op, POSTPONEMENT_RECORD } from '@kvd/protocol';
 import { pick, seededRandom } from '../../../support/random.js';
 import { CardDeclined } from './errors.js';
-import { DURATION_MS_MAX } from './generate.js';
-import { COUNTERS, type Environment, Interpreter, JOB_OPTIONS, NOT_A_COUNTER, QUEUE } from './interpreter.js';
+import { COUNTERS, type Environment, JOB_OPTIONS, NOT_A_COUNTER, QUEUE } from './environment.js';
 import { MemoryCluster } from './memory-cluster.js';
 import { Oracle, type Violation } from './oracle.js';
-import { DEFERRED_SIGNAL, type Program, SIGNAL_NAMES } from './program.js';
+import { DURATION_MS_MAX, type Program, SIGNAL_NAMES } from './program.js';
 import { StructuredInterpreter } from './structured-interpreter.js';
 
 /**
@@ -76,7 +75,7 @@ class Trial {
     private readonly kv: KvdClient,
   ) {
     this.queue = kv.queue(QUEUE);
-    this.oracle = new Oracle(this.queue, program.strictCancellation === true);
+    this.oracle = new Oracle(this.queue);
     this.worker = this.startWorker();
   }
 
@@ -101,7 +100,6 @@ class Trial {
   private startWorker(): Trial['worker'] {
     const { program, random, cluster, oracle } = this;
     const environment: Environment = {
-      method: program.method,
       oracle,
       isLost: false,
       delay: (ms) => cluster.delay(ms),
@@ -110,19 +108,13 @@ class Trial {
     const eviction = [{ alwaysReplay: true }, { maxCachedJobs: 0 }][Math.floor(random() * 8)];
     oracle.trace.push(`a worker starts with ${JSON.stringify(eviction ?? {})}`);
     const handler = (job: Job): Promise<string> =>
-      program.structured
-        ? StructuredInterpreter.handle(job, environment, program.cancelAtMs !== undefined)
-        : new Interpreter(job, environment).handle();
-    const worker = this.queue[program.method](handler, {
+      StructuredInterpreter.handle(job, environment, program.cancelAtMs !== undefined);
+    const worker = this.queue.workflow(handler, {
       concurrency: 16,
       ttlMs: 600_000,
       errorClasses: [CardDeclined],
-      ...(program.structured ? { structured: true } : { strictCancellation: oracle.isStrict }),
       ...eviction,
-      onFailed: (_job, error) => {
-        if ((error as { code?: string }).code === 'KVD_NONDETERMINISTIC')
-          oracle.report('ends', errorMessage(error));
-      },
+      onFailed: () => undefined,
     });
     return { worker, environment };
   }
@@ -142,6 +134,8 @@ class Trial {
     if (traced === undefined) return;
     this.oracle.trace.push(`    ${traced} ${value ?? 'is deleted'}`);
     this.changedMs = this.cluster.nowMs;
+    if (key.endsWith(POSTPONEMENT_RECORD))
+      this.oracle.report('same-observations', `a job is postponed: ${value}`);
     if (traced === `/done/${ID}` || traced === `/failed/${ID}`)
       this.cluster.after(INTERRUPTION_DELAY_MS_MAX, this.onEnded);
     if (!POSITION.test(key) || this.isInterrupting) return;
@@ -184,7 +178,6 @@ class Trial {
       progress = oracle.progress;
       this.changedMs = cluster.nowMs;
       const burst: string[] = pick(this.random, [...SIGNAL_NAMES, ...SIGNAL_NAMES], 3);
-      if (JSON.stringify(this.program).includes(DEFERRED_SIGNAL)) burst.push(DEFERRED_SIGNAL);
       for (const name of burst) this.requests.push(oracle.sendSignal(ID, name));
     }
     oracle.report('ends', 'the job is stuck');

@@ -81,34 +81,6 @@ export const raise = (error: unknown): never => {
   throw error;
 };
 
-/** Runs one task at a time. */
-export function newLimiter(): <T>(task: () => Promise<T>) => Promise<T> {
-  let last: Promise<unknown> = Promise.resolve();
-  return (task) => {
-    const result = last.then(task);
-    last = result.catch(() => undefined);
-    return result;
-  };
-}
-
-/** Unlike newLimiter(), it lets the worker see what is inside it. */
-export function newMutex(): <T>(task: () => Promise<T>) => Promise<T> {
-  let unlocked = Promise.resolve();
-  return async (task) => {
-    const previous = unlocked;
-    let unlock!: () => void;
-    unlocked = new Promise((resolve) => {
-      unlock = resolve;
-    });
-    await previous;
-    try {
-      return await task();
-    } finally {
-      unlock();
-    }
-  };
-}
-
 export const MODES = [
   ['in memory', {}],
   ['with alwaysReplay', { alwaysReplay: true }],

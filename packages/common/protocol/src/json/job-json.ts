@@ -61,6 +61,14 @@ export function isIsolated(job: Attempt): boolean {
   return job.attempt > 1 && crashesOf(job).isolatedAttempt === job.attempt;
 }
 
+/** A worker of release 0.9.0 that continues a postponed job leaves its record behind, so that counts only until the job gets further. */
+function postponementReasonOf({ state, attempt }: StoredJob, record = ''): string | undefined {
+  const fields = jsonMembers(record);
+  const isPostponed =
+    (state === 'delayed' || state === 'waiting') && fields.get('attempt') === String(attempt + 1);
+  return isPostponed ? ifString(fields.get('reason')) : undefined;
+}
+
 /**
  * Returns the job as one line of JSON.
  * @param extraFields additional fields to include
@@ -85,6 +93,7 @@ export function jobJson(job: StoredJob, extraFields: object = {}): string {
     progress: notes.get('progress'),
     waits: notes.get('waits'),
     cancelRequested: state !== 'done' && notes.get('cancelRequested') === 'true' ? 'true' : undefined,
+    postponed: postponementReasonOf(job, notes.get('postponed')),
     result: validJson(job.result),
     resultError: state === 'done' ? notes.get('resultError') : undefined,
     unreadSignals: state === 'done' ? ifNonNegativeInteger(notes.get('unreadSignals')) : undefined,

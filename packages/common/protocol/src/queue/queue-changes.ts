@@ -75,6 +75,7 @@ type QueueKeyKind =
   | 'later'
   | 'running'
   | 'suspended'
+  | 'resume'
   | 'failed'
   | 'done'
   | 'tries'

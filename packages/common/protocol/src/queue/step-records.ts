@@ -20,6 +20,8 @@ export interface CallEvent {
   readonly backoff?: string | undefined;
   /** Set on the error of a step whose branch `job.race()` or `job.all()` had canceled. */
   readonly lost?: true | undefined;
+  /** Set if the job has only ever had structured handlers (rule H17). Releases up to 0.9.0 do not store it. */
+  readonly structured?: true | undefined;
 }
 
 /** What a retry has to reopen. The worker stores it when an attempt fails, because only it knows what the handler saw. */

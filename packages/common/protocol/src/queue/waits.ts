@@ -88,8 +88,10 @@ export const CANCEL_REQUEST = 'kvd:cancel';
  */
 export const CALL_RECORD_PREFIX = 'kvd:calls/';
 
-/** The empty call record with which a structured workflow asks the cluster to keep its failed children (rule J15). */
+/** The empty call record with which a workflow asks the cluster to keep its failed children (rule J15). */
 export const PARENT_RECORD = `${CALL_RECORD_PREFIX}children`;
+/** The call record that says why, and how often, a job has been postponed (rule H14). */
+export const POSTPONEMENT_RECORD = `${CALL_RECORD_PREFIX}postponed`;
 /** This many call records do not count as waits. That is enough for three times the steps and waits that a job can have. */
 export const CALL_RECORDS_MAX = 1_000;
 

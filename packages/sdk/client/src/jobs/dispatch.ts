@@ -29,13 +29,15 @@ import {
   parseStoredWait,
   type QueueKeys,
   type QueueOptions,
+  POSTPONEMENT_RECORD,
   stateAfter,
   supports,
   type TxnOperation,
+  waitKey,
   writeJson,
 } from '@kvd/protocol';
 import { performance } from '@kvd/socket';
-import type { OperationDone, TxnResult } from '../txn.js';
+import { op, type OperationDone, type TxnResult } from '../txn.js';
 import type { ClusterVersionCache } from './cluster-version.js';
 import { type AssignedJob, transitionOperations } from './legacy/claiming.js';
 import { commit, type QueueClient } from './operations.js';
@@ -81,6 +83,8 @@ export interface JobNotes {
   readonly hasParent: boolean;
   /** True if the job had a step or a wait when it was dispatched, other than a request to cancel. */
   readonly hasHistory: boolean;
+  /** True if the job has the record of a postponement (postponement.ts). */
+  wasPostponed: boolean;
   /** The claim under which this worker suspended the job, or 0. */
   readonly resumes: number;
 }
@@ -110,7 +114,9 @@ export class Dispatch {
   readonly notes: JobNotes;
   /** The announcements of ended waits that the handler's execution has not taken yet, as JSON. */
   readonly endedWaits: string[] = [];
-  /** True once it is known that a structured parent has canceled the job (rule J12). */
+  /** True once it is known that the job was asked to cancel. */
+  isCancelRequested: boolean;
+  /** True once it is known that its parent has canceled the job (rule J12). */
   isCancelFinal: boolean;
   /** True once a handler has replayed the attempt that a retry is about to reopen (rule H13). */
   hasReplayedFailure = false;
@@ -130,6 +136,7 @@ export class Dispatch {
     const text = notes.length === 0 ? '' : Buffer.from(notes).toString();
     const fields = jsonMembers(text);
     const waits = jsonMembers(fields.has('cancelRequested') ? (fields.get('waits') ?? '') : '');
+    this.isCancelRequested = fields.has('cancelRequested');
     this.isCancelFinal = hasFinalRequest(waits);
     this.notes = {
       text,
@@ -140,6 +147,7 @@ export class Dispatch {
       hasHistory:
         ['storedSteps', 'steps', 'waitsOmitted'].some((name) => fields.has(name)) ||
         (fields.has('waits') && !(waits.size === 1 && waits.has(CANCEL_REQUEST))),
+      wasPostponed: fields.has('postponed'),
       resumes: Number(fields.get('resumes') ?? 0),
     };
     this.addEndedWaits(fields);
@@ -155,7 +163,10 @@ export class Dispatch {
     const json = fields.get('endedWaits');
     if (json === undefined) return;
     this.endedWaits.push(json);
-    this.isCancelFinal ||= this.notes.hasParent && hasFinalRequest(jsonMembers(json));
+    if (!json.includes(CANCEL_REQUEST)) return;
+    const waits = jsonMembers(json);
+    this.isCancelRequested ||= waits.has(CANCEL_REQUEST);
+    this.isCancelFinal ||= this.notes.hasParent && hasFinalRequest(waits);
   }
 
   /** Rule J7. */
@@ -191,7 +202,7 @@ export class Dispatch {
    * Completes the job after its handler has returned, retrying until that is confirmed. If the result cannot be stored, the
    * job completes with the reason in its place.
    */
-  async complete(returned: unknown, structured = false): Promise<void> {
+  async complete(returned: unknown, isWorkflow = false): Promise<void> {
     if (await this.waitForTransition()) return;
     const { session, warnOnce } = this.context;
     const completeWithout = async (reason: unknown): Promise<void> => {
@@ -201,7 +212,7 @@ export class Dispatch {
     };
     let result: string;
     try {
-      result = resultJsonOf(returned, structured);
+      result = resultJsonOf(returned, isWorkflow);
     } catch (error) {
       return completeWithout(error);
     }
@@ -270,10 +281,22 @@ export class Dispatch {
     if (!(await this.waitForTransition())) await this.transitionWith(operations, end);
   }
 
+  get postponementKey(): string {
+    return this.context.keys.prefix + waitKey(this.reference.id, POSTPONEMENT_RECORD);
+  }
+
+  /** A job is postponed until an attempt ends in another way. The record of a completed job is ignored. */
+  private endingPostponement(operations: readonly TxnOperation[]): readonly TxnOperation[] {
+    return this.notes.wasPostponed ? [op.delete(this.postponementKey), ...operations] : operations;
+  }
+
   private async transitionWith(operations: readonly TxnOperation[], end: AttemptEnd): Promise<Transitioned> {
     const { signal } = this.context.session;
     try {
-      return await retryTransient(() => this.transition(end, operations, 'before'), signal);
+      return await retryTransient(
+        () => this.transition(end, this.endingPostponement(operations), 'before'),
+        signal,
+      );
     } catch (error) {
       const hasCause = end.type === 'fail-job' && end.cause !== '';
       if (!isRefusal(error) || (operations.length === 0 && !hasCause)) throw error;
@@ -284,7 +307,10 @@ export class Dispatch {
   /** Applies the operations and suspends the job. With `cached`, the job keeps running if it has an unseen outcome. */
   async suspend(operations: readonly TxnOperation[], cached: CachedHandler | null): Promise<number> {
     const end = attemptEnd.suspend(this.reference, cached);
-    await retryTransient(() => this.transition(end, operations, 'before'), this.context.session.signal);
+    await retryTransient(
+      () => this.transition(end, this.endingPostponement(operations), 'before'),
+      this.context.session.signal,
+    );
     return this.lastWriteRevision;
   }
 
@@ -435,13 +461,13 @@ function causeJsonOf(error: unknown): string {
 }
 
 /**
- * Returns a result as JSON, or the empty string for none. In that of a structured workflow, `undefined` in an array becomes
+ * Returns a result as JSON, or the empty string for none. In that of a workflow, `undefined` in an array becomes
  * null, because `job.all()` yields it for a branch without a result.
  * @throws KvdError: the value is not JSON, or is too large
  */
-export function resultJsonOf(returned: unknown, structured = false): string {
+export function resultJsonOf(returned: unknown, isWorkflow = false): string {
   if (returned === undefined) return '';
-  const text = writeJson(returned, 'the result', structured ? null : undefined);
+  const text = writeJson(returned, 'the result', isWorkflow ? null : undefined);
   if (Buffer.byteLength(text) <= JOB_DATA_BYTES_MAX) return text;
   throw new KvdError('KVD_TOO_LARGE', `the result has more than ${JOB_DATA_BYTES_MAX} bytes`);
 }

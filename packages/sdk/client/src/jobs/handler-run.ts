@@ -2,20 +2,17 @@
  * One call of a job's handler, from its start until it ends or the worker gives it up. While the job is suspended, the run
  * stays in the worker's cache, and the next dispatch continues it. A `Job` is the handler's view of its run.
  *
- * Rule: the waits of a run that has been given up settle only to end a deadlock (evicted-handlers.ts).
- *   Its steps reject, a little later each time.
+ * Rule: the waits of a run that has been given up never settle. Its steps reject, a little later each time.
  * Why: a rejected wait would run `catch` blocks although nothing has failed. A step may be inside a limiter that other jobs
  *   share, so it has to settle. The delay keeps a loop that catches every error from spinning.
  */
 import {
-  CANCEL_REQUEST,
   currentInstrumentation,
   errorMessage,
   type HandlerSpans,
   JOB_STEPS_MAX,
   KvdError,
   parseTraceContext,
-  type RetryEvent,
   type TxnOperation,
   withCause,
 } from '@kvd/protocol';
@@ -23,14 +20,11 @@ import { clearTimeout, performance, setTimeout } from '@kvd/socket';
 import type { TaskRunner } from '../awaiters.js';
 import { TIMER_MS_MAX } from '../timeouts.js';
 import { attemptTimeoutError, type Dispatch, type DispatchListener, jobLostError } from './dispatch.js';
-import { dropEvicted, keepEvicted, type WatchedHandler, watchForDeadlock } from './evicted-handlers.js';
 import { isPermanent } from './permanent-error.js';
-import { cancelRequestError, type Failure, type JobScope } from './replay/call.js';
-import type { ExecutionHost, ReplayOptions, SkippedErrors } from './replay/context.js';
-import type { ScopeTask } from './replay/control-flow.js';
-import { Execution, type NewControlFlow } from './replay/execution.js';
+import { cancelRequestError, type Failure, type JobScope, type ScopeTask } from './replay/call.js';
+import type { ExecutionHost, ReplayOptions } from './replay/context.js';
+import { Execution } from './replay/execution.js';
 import { ignoreIfUnhandled } from './replay/unhandled.js';
-import { warn } from './warn.js';
 
 /** How a dispatch ends for the handler. `replay`: another run must start from the beginning, under the same dispatch. */
 export type RunEnd =
@@ -41,20 +35,17 @@ export type RunEnd =
       readonly isPermanent: boolean;
       readonly operations: readonly TxnOperation[];
     }
-  | { readonly type: 'suspended' | 'handed-over' }
-  | { readonly type: 'replay'; readonly skipped: SkippedErrors };
+  | { readonly type: 'postponed'; readonly reason: KvdError }
+  | { readonly type: 'suspended' | 'handed-over' | 'replay' };
 
 type Settlement = { readonly how: 'returned' | 'threw'; readonly value: unknown };
 
-export const NO_SKIPPED_ERRORS: SkippedErrors = { storedIds: new Set(), names: new Map() };
 /** What the calls get that a handler has left behind. All jobs share it, because an error is slow to create. */
 const HANDLER_ENDED = new KvdError('KVD_LOCK_LOST', "the job's handler has ended", 'not-done');
-const EVICTED_HOLDER_ADVICE =
-  'if it needs a limiter or a lock, an evicted handler may be holding that across a wait. Release it when job.signal fires';
 /** After this many rejections, the delay of the next one grows by 1 ms. */
 const REJECTIONS_PER_MS = 100;
 
-export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandler {
+export class HandlerRun implements ExecutionHost, DispatchListener {
   /** Set once the worker has given the run up. `isStopped`: its job was lost, canceled or timed out, or cannot go on. */
   abandonment: { readonly reason: unknown; readonly isStopped: boolean } | undefined;
   private controller: AbortController | undefined;
@@ -64,21 +55,14 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   private settlement: Settlement | undefined;
   private endDispatch: ((end: RunEnd) => void) | undefined;
   private hasRequestedResume = false;
-  private hasWarnedOfBlock = false;
   private hasScopes = false;
   private rejections = 0;
   private spans: HandlerSpans | undefined;
-  private dispatchedAtMs = 0;
   private timeoutAtMs = Infinity;
-  /** True if the job had waits when it was dispatched. */
-  private hadWaits = false;
-  private longestDispatchMs = 0;
 
   constructor(
     public dispatch: Dispatch,
     readonly options: ReplayOptions,
-    private readonly newFlow: NewControlFlow,
-    readonly skipped: SkippedErrors,
     readonly shouldHandOver: (longestStepMs: number) => boolean,
     /**
      * Runs the handler in a named function. `worker.close()` looks for that name in the async stack trace, to avoid waiting
@@ -99,17 +83,10 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     return this.controller.signal;
   }
 
-  /** In work(), it is created by the first step, wait or progress report. */
+  /** In work(), it is created by the first step or progress report. */
   get execution(): Execution {
-    this.current ??= new Execution(this, this.newFlow);
+    this.current ??= new Execution(this);
     return this.current;
-  }
-
-  get activity(): WatchedHandler['activity'] {
-    const activity = this.settlement === undefined ? (this.current?.activity ?? 'blocked') : 'busy';
-    // Unless it is replaying waits, a handler of work() may do any amount of work outside of steps.
-    const mayBeWorking = !this.options.isWorkflow && (!this.hadWaits || this.current?.isPastHistory === true);
-    return activity === 'blocked' && mayBeWorking ? 'unknown' : activity;
   }
 
   /** True if the handler has completed or released its job. */
@@ -168,14 +145,11 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
   }
 
   private untilEnd(): Promise<RunEnd> {
-    const { timeLeftMs, record, notes } = this.dispatch;
+    const { timeLeftMs, record } = this.dispatch;
     const end = new Promise<RunEnd>((resolve) => {
       this.endDispatch = resolve;
     });
-    this.dispatchedAtMs = performance.now();
-    this.timeoutAtMs = this.dispatchedAtMs + (timeLeftMs ?? Infinity);
-    this.hadWaits = notes.hasWaits;
-    if (!this.options.structured) void end.then(watchForDeadlock(this));
+    this.timeoutAtMs = performance.now() + (timeLeftMs ?? Infinity);
     if (timeLeftMs === undefined) return end;
     // The cluster times the attempt too. This timer stops the handler on time, and also without a connection.
     const timer = setTimeout(
@@ -201,25 +175,20 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
 
   private conclude({ how, value }: Settlement): void {
     const execution = this.dispatch.isEnded ? undefined : this.current;
-    const unrecognized = how === 'threw' ? execution?.afterUnrecognizedError(value) : undefined;
-    if (unrecognized !== undefined && !(unrecognized instanceof KvdError))
-      return this.giveUp({ type: 'replay', skipped: unrecognized });
-    const mismatch = unrecognized ?? execution?.check.omittedCall();
+    const mismatch = execution?.check.omittedCall();
     if (mismatch !== undefined) {
-      if (how === 'returned') return this.failJob(mismatch);
-      return this.failJob(
+      if (how === 'returned') return this.postpone(mismatch);
+      return this.postpone(
         withCause(new KvdError(mismatch.code, `${mismatch.message} (${errorMessage(value)})`), value),
       );
     }
     if (how === 'returned') {
-      const { context, reference, notes, endedWaits } = this.dispatch;
-      const isRequest = (json: string): boolean => json.includes(`"${CANCEL_REQUEST}":`);
-      const { current } = this;
-      if (current?.isUsed ? current.hasIgnoredCancellation : [notes.text, ...endedWaits].some(isRequest))
+      const { context, reference, isCancelRequested } = this.dispatch;
+      if (isCancelRequested && !this.current?.isCanceled)
         context.warnOnce(
           'cancellation',
           `job '${reference.id}' of queue '${reference.queue}' completes, although it was asked to cancel`,
-          `it has made no further call that can be canceled${this.options.strictCancellation ? '' : '. After a call has failed, only a sleep or a waitFor() can'}`,
+          'it has made no further call that can be canceled',
         );
       return this.giveUp({ type: 'returned', value });
     }
@@ -230,9 +199,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
 
   onEnd(how: 'drained' | 'suspended' | 'handed-over' | 'replay'): void {
     if (how === 'drained') return this.conclude(this.settlement as Settlement);
-    this.longestDispatchMs = Math.max(this.longestDispatchMs, performance.now() - this.dispatchedAtMs);
-    if (how === 'replay') return this.giveUp({ type: 'replay', skipped: this.skipped });
-    if (how === 'handed-over') return this.giveUp({ type: how });
+    if (how !== 'suspended') return this.giveUp({ type: how });
     this.endDispatch?.({ type: how });
   }
 
@@ -285,7 +252,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     const action = async (): Promise<T> => {
       const mismatch =
         isCompletion && this.abandonment === undefined ? execution?.check.omittedCall() : undefined;
-      if (mismatch !== undefined) this.failJob(mismatch);
+      if (mismatch !== undefined) this.postpone(mismatch);
       // If a step or a wait could not be stored, the job must not complete without it.
       if (isCompletion && this.abandonment !== undefined && execution !== undefined)
         throw this.abandonment.reason;
@@ -320,13 +287,9 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     this.controller?.abort(this.cancellation);
   }
 
-  /** Rule J12: after a final request to cancel, only an attempt that may have been compensating is repeated. */
+  /** Rule J12: a canceled job of work() starts no new attempt. */
   private isPermanentFailure(error: unknown): boolean {
-    const { isCancelFinal, notes } = this.dispatch;
-    // An attempt that fails before the end of its history has not got as far as the cancellation.
-    const mayCompensate =
-      this.current?.isCanceled || (notes.hasHistory && !this.current?.hasRepeatedItsCalls);
-    return (isCancelFinal && !this.options.isWorkflow && !mayCompensate) || isPermanent(error);
+    return (this.dispatch.isCancelRequested && !this.options.mayWait) || isPermanent(error);
   }
 
   onWaitsEnded(): void {
@@ -336,32 +299,6 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
 
   onLost(reason: KvdError): void {
     this.failAttempt(reason);
-  }
-
-  onDeadlock(blockedMs: number): void {
-    const silence = `has made no call for ${Math.round(blockedMs / 1_000)} s`;
-    // A long job looks the same, and a released program may have those.
-    if (this.activity === 'unknown')
-      return this.warnOfBlock(`${silence}, and may just be slow`, EVICTED_HOLDER_ADVICE);
-    const message = `the handler ${silence}, and is probably deadlocked: ${EVICTED_HOLDER_ADVICE}`;
-    this.failAttempt(new KvdError('KVD_TIMEOUT', message, 'not-done'));
-  }
-
-  /** Unlike a worker's other warnings, this one names every job, because each may need an operator. */
-  warnOfBlock(what: string, advice: string): void {
-    const { id, queue } = this.dispatch.reference;
-    if (!this.hasWarnedOfBlock) warn(`job '${id}' of queue '${queue}' ${what}`, advice, 'KVD_BAD_REQUEST');
-    this.hasWarnedOfBlock = true;
-  }
-
-  onRetry({ reactions }: RetryEvent): void {
-    const { context, reference } = this.dispatch;
-    if (reactions.length === 0 || this.options.isWorkflow) return;
-    context.warnOnce(
-      'reactions',
-      `job '${reference.id}' of queue '${reference.queue}' runs a failed step again, although '${reactions.join("', '")}' ran in reaction to its error`,
-      'if those are a compensation or a fallback, use queue.workflow(), which retries the step instead of the job',
-    );
   }
 
   requestResume(): void {
@@ -379,6 +316,10 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
 
   failJob(error: KvdError): void {
     this.giveUp({ type: 'failed', error, isPermanent: true, operations: [] }, error);
+  }
+
+  postpone(reason: KvdError): void {
+    this.giveUp({ type: 'postponed', reason }, reason);
   }
 
   failAttempt(error: unknown): void {
@@ -405,21 +346,8 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
         this.hasRequestedResume = true;
       this.current?.close(reason);
       if (this.controller !== undefined) void this.signal;
-      if (this.settlement === undefined && this.current?.waits.outstanding.size)
-        this.keepForUnwinding(() => this.current?.waits.unwind(ignoreIfUnhandled(reason)));
     }
     this.endDispatch?.(end);
-  }
-
-  /** In work(), a `catch` block may have side effects, so the waits are never rejected. Nor are those of a structured workflow. */
-  private keepForUnwinding(unwind: () => void): void {
-    if (this.options.structured) return;
-    if (!this.options.isWorkflow) return dropEvicted(this.longestDispatchMs);
-    keepEvicted(() => {
-      // The handler goes on because of this, and not by itself.
-      this.hasRequestedResume = true;
-      unwind();
-    }, this.longestDispatchMs);
   }
 
   private evictionError(): KvdError {
@@ -446,10 +374,11 @@ export class HandlerRun implements ExecutionHost, DispatchListener, WatchedHandl
     const { reason = error ?? jobLostError(this.dispatch.reference.id), isStopped = false } =
       this.abandonment ?? {};
     const rejection = new Promise<never>((_, reject) => {
-      if (this.rejections > JOB_STEPS_MAX) return;
-      const rejectQuietly = (): void => reject(ignoreIfUnhandled(reason));
-      if (isWait && !isStopped) return this.keepForUnwinding(rejectQuietly);
-      setTimeout(rejectQuietly, Math.floor(this.rejections / REJECTIONS_PER_MS)).unref();
+      if (this.rejections > JOB_STEPS_MAX || (isWait && !isStopped)) return;
+      setTimeout(
+        () => reject(ignoreIfUnhandled(reason)),
+        Math.floor(this.rejections / REJECTIONS_PER_MS),
+      ).unref();
     });
     rejection.catch(() => undefined);
     return rejection;

@@ -48,6 +48,8 @@ export interface JobView<Data = unknown, Result = unknown> {
   readonly waits?: Readonly<Record<string, WaitRecord>>;
   /** True if the job was asked to cancel and is not done. A failed job then counts as canceled. Otherwise missing. */
   readonly cancelRequested?: true;
+  /** Why a worker could not replay the job, while it waits to be offered again. Missing unless the job is postponed. */
+  readonly postponed?: string;
   /** What the worker reported with setProgress(). */
   readonly progress?: unknown;
   /** What the handler returned. */

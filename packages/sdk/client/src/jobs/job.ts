@@ -20,9 +20,8 @@ import type { OperationDone } from '../txn.js';
 import { resultJsonOf } from './dispatch.js';
 import type { HandlerRun } from './handler-run.js';
 import type { Jsonified, StepResult } from './json-types.js';
-import { isPermanent, markPermanent } from './permanent-error.js';
-import { FINISH_STEP, type JobScope } from './replay/call.js';
-import type { ScopeTask } from './replay/control-flow.js';
+import { markPermanent } from './permanent-error.js';
+import { FINISH_STEP, type JobScope, NAME_SHOWN_MAX, type ScopeTask } from './replay/call.js';
 import { checkSize } from './replay/history-store.js';
 import { checkStepOptions, type StepContext, type StepOptions } from './replay/step-options.js';
 import type { StructuredFlow } from './replay/structured/structured-flow.js';
@@ -99,7 +98,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Fires when the job was canceled, the attempt timed out, another worker may have taken the job over, or the worker
    * has stopped waiting for this handler, as when it evicts a waiting handler from memory. In `queue.work()`, it also fires
-   * when a structured parent cancels a job that has no step or wait. That job can still complete.
+   * when its parent cancels a job that has no step. That job can still complete.
    */
   get signal(): AbortSignal {
     return this.#run.signal;
@@ -113,9 +112,13 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Runs a durable step: a part of the job whose outcome is stored, so that a replay does not repeat it. The result is
    * stored as JSON, and every run gets its own copy of it: a `Date` becomes a string, and `undefined` becomes `null`.
-   * Calls with the same name are numbered in call order. In a structured workflow, each branch keeps its own. In `queue.workflow()`, a step that throws is retried, and the call
-   * rejects only with its last error. `task` may run again if the process died before its result was stored, so pass its
-   * `idempotencyKey` to other systems.
+   * `task` may run again if the process died before its result was stored, so pass its `idempotencyKey` to other systems.
+   *
+   * In `queue.workflow()`, calls with the same name are numbered in each branch. A step that throws is retried, and the call
+   * rejects only with its last error.
+   *
+   * In `queue.work()`, a name is used once in an attempt, or the job fails. Only the code that catches a step's error may call it
+   * again, before it awaits anything else. The next attempt repeats a failed step, unless a later step has begun: its error is then final.
    *
    * A step may contain other steps, which are numbered within it. The backoff between its attempts is durable, and
    * occupies no worker.
@@ -143,7 +146,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     // A released program may pass a function with optional parameters of its own.
     const call = isWorkflow || options !== undefined ? task : () => (task as () => T)();
     // A release rejects the steps of all branches. Their compensations must not run, because the job goes on.
-    if (run.options.structured && run.dispatch.isReleased) return run.refuseCall(false);
+    if (isWorkflow && run.dispatch.isReleased) return run.refuseCall(false);
     if (run.hasEndedItself) return handled(this.#runUnrecorded(call));
     // An async stack trace ends at a promise with two listeners. Run the step with the runner again, so that a
     // worker.close() inside the step still finds that name in its stack trace.
@@ -188,12 +191,12 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Sleeps durably for `ms`, up to 366 days, counted from the first time that the handler gets here. Awaiting it
    * suspends the job, which frees the worker and uses no attempt. Afterward the handler continues in memory, or is
-   * replayed. Names are numbered like those of steps. See docs/guide/WORKFLOWS.md.
+   * replayed. Names are numbered like those of steps. It needs a worker of `queue.workflow()`, as do `waitFor()` and `call()`.
    *
    * A fraction of a millisecond is rounded up, and a negative duration counts as 0. The deadline goes by the leader's
    * clock. A suspended job does not count toward the queue's rate limit.
    *
-   * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE, KVD_FORBIDDEN: an argument is invalid, the call is inside a step,
+   * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE, KVD_FORBIDDEN: an argument is invalid, the call is inside a step or in `queue.work()`,
    *   or it exceeds a limit or the token's permissions. The job then fails without further attempts.
    *   KVD_LEVEL_TOO_LOW: it requires cluster version 7. The attempt fails. KVD_JOB_CANCELED: see `queue.requestCancel()`.
    */
@@ -205,7 +208,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Waits durably for the signal `name`, which `queue.signal()` or `op.signal()` sends. Resolves with its data, or with
    * undefined after `timeoutMs`. Each call receives one signal, which may have been sent earlier. It suspends the job,
-   * and rejects, as sleep() does. In a structured workflow, the job fails if it overlaps another call on this job object or on
+   * and rejects, as sleep() does. The job fails if it overlaps another call on this job object or on
    * an enclosing one: give it a branch of `race()` or `all()`.
    *
    * With `timeoutMs: 0`, it takes only a signal that has already arrived. Of several waits for one name, the oldest
@@ -276,7 +279,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    *
    * A branch that awaits a promise of your own cannot be canceled, and holds up the race.
    *
-   * @throws KvdError KVD_BAD_REQUEST: the worker lacks `structured: true`, there is no branch, or the call is inside a step
+   * @throws KvdError KVD_BAD_REQUEST: the worker is not one of `queue.workflow()`, there is no branch, or the call is inside a step
    */
   race<Branches extends Record<string, Branch<Data, Result, Parsed>>>(
     branches: Branches,
@@ -297,7 +300,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    *
    * If the handler returns the array of results, `undefined` in it is stored as `null`.
    *
-   * @throws KvdError KVD_BAD_REQUEST: the worker lacks `structured: true`, an argument is invalid, or the call is inside a step
+   * @throws KvdError KVD_BAD_REQUEST: the worker is not one of `queue.workflow()`, an argument is invalid, or the call is inside a step
    */
   all<Branches extends readonly Branch<Data, Result, Parsed>[] | []>(
     branches: Branches,
@@ -318,19 +321,45 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     return this.#fork('all', (flow) => flow.all(this.#scope, tasks, concurrency));
   }
 
+  /**
+   * Lets a handler change while jobs are under way: `if (await job.patched('insurance')) await job.step('insurance', …)`. Resolves with
+   * true in a job that first reaches this point under code that has the call, and with false in a job that has passed it without.
+   * All calls with this name get the same answer in a job, in every replay.
+   *
+   * True is stored in the history as `kvd:patch:NAME`. A worker whose code lacks the call postpones such a job, so leave the call in place.
+   *
+   * @throws KvdError KVD_BAD_REQUEST: the worker is not one of `queue.workflow()`, the name is empty or has more than 200 characters,
+   *   or the call is inside a step
+   */
+  patched(name: string): Promise<boolean> {
+    const run = this.#run;
+    checkNoOptions('patched', arguments[1]);
+    if (typeof name !== 'string' || name === '' || name.length > NAME_SHOWN_MAX)
+      throw badRequest(
+        `patched takes a name of up to ${NAME_SHOWN_MAX} characters: await job.patched('insurance')`,
+      );
+    if (!run.options.isWorkflow)
+      throw markPermanent(badRequest('job.patched() needs a worker of queue.workflow()'));
+    if (run.isInsideStep)
+      throw markPermanent(
+        badRequest('job.patched() cannot be called inside a step, whose code may change freely'),
+      );
+    if (!run.acceptsCalls) return run.refuseCall(true);
+    if (run.hasEndedItself) return this.#rejectAsEnded();
+    return run.execution.patched(name);
+  }
+
   #fork<T>(method: 'race' | 'all', start: (flow: StructuredFlow) => Promise<unknown>): Promise<T> {
     const run = this.#run;
-    if (!run.options.structured)
-      throw markPermanent(
-        badRequest(`job.${method}() needs a worker of queue.workflow(handler, { structured: true })`),
-      );
+    if (!run.options.mayWait)
+      throw markPermanent(badRequest(`job.${method}() needs a worker of queue.workflow()`));
     if (run.isInsideStep)
       throw markPermanent(
         badRequest(`job.${method}() cannot be called inside a step; use Promise.${method}() there`),
       );
     if (!run.acceptsCalls) return run.refuseCall(true);
     if (run.hasEndedItself) return this.#rejectAsEnded();
-    return start(run.execution.useFlow() as StructuredFlow) as Promise<T>;
+    return start(run.execution.useFlow()) as Promise<T>;
   }
 
   #inScope(task: Branch<Data, Result, Parsed>): ScopeTask {
@@ -415,7 +444,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     result: Result,
     ...operations: readonly TxnOperation[]
   ): Promise<readonly OperationDone[]> {
-    const json = resultJsonOf(result, this.#run.options.structured);
+    const json = resultJsonOf(result, this.#run.options.isWorkflow);
     return this.#run.afterCompensations(this.#scope, () => this.#finish(json, operations, false));
   }
 
@@ -429,7 +458,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     let isFinished = false;
     const tryToFinish = async (): Promise<boolean> => {
       try {
-        await this.#finish(resultJsonOf(result, this.#run.options.structured), operations, true);
+        await this.#finish(resultJsonOf(result, this.#run.options.isWorkflow), operations, true);
         isFinished = true;
       } catch (error) {
         if (reasonOf(error) !== 'unread-signals') throw error;
@@ -465,7 +494,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /**
    * Returns the job to the queue. This attempt does not count, and completed steps stay completed. The job restarts
-   * immediately, or after `delayMs`. A child skips the delay if its structured parent has canceled it during this attempt.
+   * immediately, or after `delayMs`. A child skips the delay if its parent has canceled it during this attempt.
    *
    * @throws KvdError KVD_LEVEL_TOO_LOW: `delayMs` requires cluster version 7. KVD_JOB_CANCELED: as in `finish()`.
    *   This worker still holds the job.
@@ -483,28 +512,6 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       (dispatch, reopen) => dispatch.release(attemptEnd.release(dispatch.reference, delayMs), reopen),
       this.#scope,
     );
-  }
-
-  /** @internal Completes the job with this result. */
-  async complete(result: unknown): Promise<void> {
-    if (!this.#run.hasEndedItself) await this.#run.endItself(true, (dispatch) => dispatch.complete(result));
-  }
-
-  /** @internal Records a failed attempt. Returns true if it was the last one. */
-  async fail(error: unknown): Promise<boolean> {
-    const run = this.#run;
-    if (run.hasEndedItself || run.abandonment?.isStopped === false) return false;
-    return run.endItself(false, (dispatch, reopen) => dispatch.fail(error, isPermanent(error), reopen));
-  }
-
-  /** @internal The worker no longer holds the job. */
-  get isEnded(): boolean {
-    return this.#run.dispatch.isEnded;
-  }
-
-  /** @internal The same as `signal.aborted`. */
-  get isStopped(): boolean {
-    return this.signal.aborted;
   }
 }
 

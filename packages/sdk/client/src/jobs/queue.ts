@@ -282,9 +282,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Like `work()`, but retries steps instead of the job. Each step has its own attempts and backoff, and the handler sees
    * only its last error. If the handler throws, the job fails and is not run again by itself. The handler must be
-   * deterministic: side effects, and anything that can differ between runs, go into steps. New handlers should have the
-   * option `structured: true` (docs/guide/WORKFLOWS.md). Below
-   * cluster version 8, the worker emits a process warning and takes no jobs.
+   * deterministic: side effects, and anything that can differ between runs, go into steps. It can sleep, wait for signals and
+   * call child jobs (docs/guide/WORKFLOWS.md).
    *
    * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid
    */
@@ -292,12 +291,18 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     return this.startWorker('workflow', handler, options);
   }
 
+  /** @internal For `kvctl queue work --workflow`: a deterministic handler that may wait, and whose job is retried as in `work()`. */
+  workWithWaits(handler: Handler<Data, Result, Parsed>, options: WorkOptions<Data, Parsed>): Worker<Data> {
+    return this.startWorker('work', handler, options, { mayWait: true, wasStructured: true });
+  }
+
   private startWorker(
     method: 'work' | 'workflow',
     handler: Handler<Data, Result, Parsed>,
     options: WorkOptions<Data, Parsed>,
+    overrides: Partial<WorkerSettings<Data>> = {},
   ): Worker<Data> {
-    const settings = workerSettingsOf(method, options as WorkOptions<Data>);
+    const settings = { ...workerSettingsOf(method, options as WorkOptions<Data>), ...overrides };
     const { signal } = options;
     if (typeof handler !== 'function') throw badRequest(`${method}: expected a function`);
     const { kv, queryJobs, keys, resources, defaults, versionCache } = this;
@@ -398,7 +403,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Asks a job to cancel itself. Its handler receives KVD_JOB_CANCELED from the wait that it awaits or from its next
    * step or wait, and can then compensate (see `job.nonCancelable()`). Returns false if there is no such job, or if it has ended.
    *
-   * A job that makes no further call does not notice the request: it runs to its end, with all its attempts. If it
+   * A handler that makes no further call does not notice the request, and runs to its end. A job of `work()` starts no new attempt. If it
    * fails, `retryAll()` leaves it alone. The
    * history records the request as `kvd:cancel`. If the request keeps steps, transactions or children from starting, a
    * final entry `kvd:skipped` names them.

@@ -41,21 +41,10 @@ export interface WorkOptions<Data = unknown, Parsed = Jsonified<Data>> {
   /** For tests: whenever a wait ends and no step is running, the handler is discarded and replayed. Default: false. */
   readonly alwaysReplay?: boolean;
   /**
-   * For `queue.workflow()`: the handler states its branches with `job.race()` and `job.all()`, and a `job.waitFor()` that overlaps
-   * another call fails the job. It implies `strictCancellation`, and `strictSignals` has no effect. Recommended. Default: false.
+   * For `queue.workflow()`, and needed only for jobs that a release before 0.10.0 has begun: it says that their handler had this option
+   * then. Without it, such a job is postponed if a cancellation would reject a call that may be an unprotected compensation.
    */
   readonly structured?: boolean;
-  /**
-   * After `queue.requestCancel()`, every step, transaction and wait rejects with KVD_JOB_CANCELED, except those of
-   * `job.nonCancelable()` and steps with `cancelable: false`. The call of a child that already exists waits for its end, and
-   * resolves if the child completes. Without this option, calls work again after that error. Default: false.
-   */
-  readonly strictCancellation?: boolean;
-  /**
-   * Fails a job if the worker cannot see that its handler awaits a `waitFor()`, unless that has `background: true`. Such a wait
-   * may have lost a race, and would take the signal of a later one. It requires the async stack traces of V8. Default: false.
-   */
-  readonly strictSignals?: boolean;
   /**
    * The classes that a step's error keeps when it is stored and replayed, besides the built-in ones. The keys of an object identify
    * them in stored errors. In an array their own names do, which a minifier changes.
@@ -78,6 +67,14 @@ export interface WorkerSettings<Data> extends ReplayOptions, Pick<WorkOptions<Da
 const DEFAULT_WORKER_TTL_MS = 10_000;
 const DEFAULT_CACHED_JOBS = 1_000;
 
+const REMOVED_OPTIONS: ReadonlyMap<string, string> = new Map([
+  ['strictCancellation', 'Remove it, because every cancellation is strict now'],
+  [
+    'strictSignals',
+    'Remove it, and give each waitFor() that overlaps another call a branch of job.race() or job.all()',
+  ],
+]);
+
 /** @throws KvdError KVD_BAD_REQUEST */
 export function workerSettingsOf<Data>(
   method: 'work' | 'workflow',
@@ -88,26 +85,28 @@ export function workerSettingsOf<Data>(
     ttlMs = DEFAULT_WORKER_TTL_MS,
     maxCachedJobs = DEFAULT_CACHED_JOBS,
     alwaysReplay = false,
-    structured = false,
-    strictCancellation = structured,
-    strictSignals = false,
+    structured,
     errorClasses = [],
     onFailed,
     signal,
     ...unknownOptions
   } = checkObject('options', options);
   checkSignal(signal);
-  for (const name of Object.keys(unknownOptions)) throw badRequest(`${method} has no option '${name}'`);
+  for (const name of Object.keys(unknownOptions)) {
+    const advice = REMOVED_OPTIONS.get(name);
+    throw badRequest(`${method} has no option '${name}'${advice === undefined ? '' : `. ${advice}`}`);
+  }
   if (onFailed !== undefined && typeof onFailed !== 'function')
     throw badRequest('onFailed: expected a function');
   checkInteger('concurrency', concurrency, 1, WORKER_CONCURRENCY_MAX);
   checkInteger('ttlMs', ttlMs, LEASE_TTL_MS_MIN, LEASE_TTL_MS_MAX);
   checkInteger('maxCachedJobs', maxCachedJobs, 0, Number.MAX_SAFE_INTEGER);
-  for (const [name, value] of Object.entries({ alwaysReplay, structured, strictCancellation, strictSignals }))
-    if (typeof value !== 'boolean') throw badRequest(`${name}: expected true or false`);
+  if (typeof alwaysReplay !== 'boolean') throw badRequest('alwaysReplay: expected true or false');
+  if (structured !== undefined && structured !== true)
+    throw badRequest(
+      'structured: every workflow is structured. Remove the option, replace Promise.race() and Promise.all() over waits with job.race() and job.all(), and put compensations into job.nonCancelable()',
+    );
   if (structured && method === 'work') throw badRequest('structured: only queue.workflow() has this option');
-  if (structured && !strictCancellation)
-    throw badRequest('strictCancellation: it cannot be turned off in a structured workflow');
   const decoder = new ErrorDecoder(registerErrorClasses(errorClasses));
   const isWorkflow = method === 'workflow';
   return {
@@ -115,11 +114,10 @@ export function workerSettingsOf<Data>(
     ttlMs,
     maxCachedJobs,
     alwaysReplay,
-    structured,
-    strictCancellation,
-    strictSignals,
+    wasStructured: structured === true,
     decoder,
     isWorkflow,
+    mayWait: isWorkflow,
     ...(onFailed && { onFailed }),
   };
 }

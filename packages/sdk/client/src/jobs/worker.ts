@@ -38,19 +38,17 @@ import { announceRegistration } from './announce-registration.js';
 import type { ClusterVersionCache } from './cluster-version.js';
 import { attemptTimeoutError, Dispatch, type WorkerContext } from './dispatch.js';
 import { HandlerCache } from './handler-cache.js';
-import { HandlerRun, NO_SKIPPED_ERRORS, type RunEnd } from './handler-run.js';
+import { HandlerRun, type RunEnd } from './handler-run.js';
 import { runSuspect } from './isolation.js';
 import { parseRecord } from './job-view.js';
 import { Job } from './job.js';
 import type { Jsonified } from './json-types.js';
 import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy/claiming.js';
 import type { QueryJobs, QueueClient } from './operations.js';
-import { cancelRequestError } from './replay/call.js';
-import type { NewControlFlow } from './replay/execution.js';
-import { LegacyHandlers } from './replay/legacy/legacy-handlers.js';
-import { StructuredFlow } from './replay/structured/structured-flow.js';
+import { postpone } from './postponement.js';
 import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
 import { StartGate } from './start-gate.js';
+import { checkStart } from './work-start.js';
 import { WorkerSession } from './worker-session.js';
 import { TransactionBatcher } from './transaction-batcher.js';
 import { warn } from './warn.js';
@@ -179,8 +177,6 @@ export class Worker<Data = unknown> {
   private readonly closedError = new KvdError('KVD_CLOSED', 'the worker is closed', 'unknown');
   /** The ids of the jobs that were running when this worker's lease last expired, and the error that reported it. */
   private lastLeaseExpiry: { readonly ids: ReadonlySet<string>; readonly reason: KvdError } | undefined;
-  private readonly legacy: LegacyHandlers | undefined;
-  private readonly newFlow: NewControlFlow;
   private readonly startGate: StartGate;
   private readonly warnedSubjects = new Set<string>();
   /** Settles when the main loop, run(), has returned. */
@@ -198,10 +194,7 @@ export class Worker<Data = unknown> {
     const unregister = queue.resources.add(() => this.shutDown(performance.now(), undefined));
     const workers = workersByClient.get(queue.resources) ?? new Set();
     workersByClient.set(queue.resources, workers.add(this));
-    this.legacy = options.structured ? undefined : new LegacyHandlers(options);
-    this.newFlow = this.legacy?.newFlow ?? ((context, turns) => new StructuredFlow(context, turns));
     this.mainLoopDone = untraced(() => this.run()).finally(() => {
-      this.legacy?.close();
       workers.delete(this);
       unregister();
     });
@@ -536,11 +529,10 @@ export class Worker<Data = unknown> {
     if (assigned === undefined || context.session.signal.aborted) return;
     const { lastLeaseExpiry } = this;
     const earlierLoss = lastLeaseExpiry?.ids.has(assigned.id) ? lastLeaseExpiry.reason : undefined;
-    const { record, problem: ownProblem } = readJob(assigned, earlierLoss);
+    const { record, problem } = readJob(assigned, earlierLoss);
     const dispatch = new Dispatch(context, assigned, record);
     task.dispatch = dispatch;
     for (const notes of task.earlyNotes) dispatch.onNotes(notes);
-    const problem = ownProblem ?? this.cancellationOf(dispatch);
     // The dispatch can arrive before the response to the suspension that it ends.
     const { resumes } = dispatch.notes;
     if (resumes > 0) await this.tasks.get(taskKeyOf({ id: assigned.id, claim: resumes }))?.done;
@@ -559,26 +551,8 @@ export class Worker<Data = unknown> {
     await this.endDispatch(dispatch, task, end);
   }
 
-  /** Rule J12. The cluster requeues such a job after a crash, because a workflow has to find out what its first step did. */
-  private cancellationOf({ isCancelFinal, notes, assigned }: Dispatch): KvdError | undefined {
-    return isCancelFinal && !this.options.isWorkflow && !notes.hasHistory
-      ? cancelRequestError(assigned.id)
-      : undefined;
-  }
-
-  private newHandler(
-    dispatch: Dispatch,
-    task: JobTask<Data>,
-    skipped = NO_SKIPPED_ERRORS,
-  ): RunningHandler<Data> {
-    const run = new HandlerRun(
-      dispatch,
-      this.options,
-      this.newFlow,
-      skipped,
-      this.shouldHandOver,
-      task.runner,
-    );
+  private newHandler(dispatch: Dispatch, task: JobTask<Data>): RunningHandler<Data> {
+    const run = new HandlerRun(dispatch, this.options, this.shouldHandOver, task.runner);
     return { run, job: new Job<Data>(run) };
   }
 
@@ -593,6 +567,10 @@ export class Worker<Data = unknown> {
   private async runAttempt(dispatch: Dispatch, task: JobTask<Data>, isCached: boolean): Promise<RunEnd> {
     const { assigned } = dispatch;
     const { run } = task.handler as RunningHandler<Data>;
+    if (!this.options.mayWait && (dispatch.notes.hasWaits || dispatch.isCancelRequested)) {
+      const end = await checkStart(dispatch);
+      if (end !== undefined) return end;
+    }
     const start = (): Promise<RunEnd> => this.runWithinConcurrency(dispatch, task, isCached);
     if (isIsolated(assigned) && !isCached)
       this.warnOnce(
@@ -610,16 +588,17 @@ export class Worker<Data = unknown> {
     }
   }
 
-  /** Completes, fails or releases the job according to how its handler has ended, or keeps a waiting handler. */
+  /** Completes, fails, postpones or releases the job according to how its handler has ended, or keeps a waiting handler. */
   private async endDispatch(dispatch: Dispatch, task: JobTask<Data>, end: RunEnd): Promise<void> {
     const handler = task.handler as RunningHandler<Data>;
-    if (end.type === 'returned') return dispatch.complete(end.value, this.options.structured);
+    if (end.type === 'returned') return dispatch.complete(end.value, this.options.isWorkflow);
     if (end.type === 'suspended') {
       const { session } = dispatch.context;
       task.isCached = session.isCurrent && !session.signal.aborted && !this.closing.signal.aborted;
       return task.isCached ? this.cache.add(handler) : handler.run.evict();
     }
     await handler.run.flush();
+    if (end.type === 'postponed') return postpone(dispatch, end.reason, handler.run.releaseOperations());
     // A job that was interrupted by close() has not failed: it goes back to the queue.
     if (end.type !== 'failed' || end.error === this.closedError)
       return dispatch.release(undefined, handler.run.releaseOperations());
@@ -642,7 +621,6 @@ export class Worker<Data = unknown> {
       if (session.isCurrent && !dispatch.needsStartReport) await this.startGate.wait();
       else if (!context.isLegacyCluster && supports(context.clusterVersion, 'strict-queues'))
         await session.starts.report(reference.claim).catch((error: unknown) => session.end(error));
-      if (this.legacy?.isActive && !isCached) await this.legacy.beforeStart();
       let { run, job } = task.handler as RunningHandler<Data>;
       if (run.abandonment !== undefined) throw this.closedError;
       const { handler } = this;
@@ -654,7 +632,7 @@ export class Worker<Data = unknown> {
         // The notes that came with the job no longer say what its history has.
         Object.assign(dispatch.notes, { hasStepKeys: true, hasWaits: true });
         run.runner = null;
-        task.handler = this.newHandler(dispatch, task, end.skipped);
+        task.handler = this.newHandler(dispatch, task);
         ({ run, job } = task.handler);
         end = await start(job);
       }

@@ -73,6 +73,11 @@ export const QUEUE_METRICS = defineMetrics<ScrapedQueues>([
     byQueue((queue) => queue.outcomes.failedAttempts),
   ],
   [
+    'kvd_queue_postponed_total queue',
+    'How often a worker has postponed a job, because its code could not replay the history',
+    byQueue((queue) => queue.outcomes.postponed),
+  ],
+  [
     'kvd_queues_omitted reason',
     `Queues without series, because of the limit of ${QUEUES_MAX} queues or because the token lacks permission`,
     ({ omitted }) => omitted,

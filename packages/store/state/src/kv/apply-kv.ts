@@ -143,7 +143,10 @@ export class KvCommands {
     }
     const note = clientNote(model, command.origin, commandContext, session);
     const revision = this.committer.commit(changes, note, { replaced, endedAttempts });
-    for (const { queue, to } of endedAttempts) model.queues.outcomes.record(queue.name, to, revision);
+    for (const { queue, to, isPostponed } of endedAttempts) {
+      if (isPostponed) model.queues.outcomes.recordPostponement(queue.name, revision);
+      else model.queues.outcomes.record(queue.name, to, revision);
+    }
     return { type: 'txn', revision, succeeded, results };
   }
 

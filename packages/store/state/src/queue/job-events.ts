@@ -9,6 +9,7 @@ import {
   type JobChanged,
   type JobEventOperation,
   type MoveJob,
+  POSTPONEMENT_RECORD,
   REASON_TEXTS,
   VALUE_BYTES_MAX,
   waitKey,
@@ -51,6 +52,8 @@ export interface EndedAttempt {
   readonly isDeleted: boolean;
   /** False if the worker may not know of it. */
   readonly isByWorker: boolean;
+  /** True if the job was released together with the record of a postponement (rule H14). */
+  readonly isPostponed: boolean;
 }
 
 type Operation = JobEventOperation | CancelJob | MoveJob;
@@ -76,7 +79,11 @@ function isError(applied: Applied): applied is ErrorResult {
 /** False if an attempt is running, or has ended without reaching a suspension. */
 function isIdle(queue: QueueIndex, { id, state }: IndexedJob): boolean {
   if (state === 'running') return false;
-  return state === 'suspended' || queue.suspensionOf(id) !== undefined || !wasCutOff(queue, id);
+  // The key `resume/ID` of a postponed job only names its next worker.
+  const isPostponed = queue.rules.postponesJobs && queue.waits.hasPostponement(id);
+  return (
+    state === 'suspended' || (queue.suspensionOf(id) !== undefined && !isPostponed) || !wasCutOff(queue, id)
+  );
 }
 
 /** True if an attempt has failed or lost its worker, and so may have left a step unfinished. */
@@ -206,6 +213,10 @@ export class JobEvents {
     return this.jobs.write(target, [[key, request && cancelRequestValue(wait, request)]]);
   }
 
+  private hasPut(key: string): boolean {
+    return this.branch.hasChanged(key) && this.branch.exists(key);
+  }
+
   private storedValueOf(key: string): Uint8Array | null {
     const record = this.branch.storedRecordOf(key);
     return record && valueOf(record);
@@ -275,7 +286,16 @@ export class JobEvents {
         operation.type === 'move-job'
           ? mayBeByReleasedWorker(operation, queue.workers.get(job.worker))
           : 'byWorker' in operation && operation.byWorker;
-      this.endedAttempts.push({ queue, job, to: move.to, isDeleted: deletesJob(move, isLinked), isByWorker });
+      const isPostponed =
+        operation.type === 'release-job' && this.hasPut(prefix + waitKey(id, POSTPONEMENT_RECORD));
+      this.endedAttempts.push({
+        queue,
+        job,
+        to: move.to,
+        isDeleted: deletesJob(move, isLinked),
+        isByWorker,
+        isPostponed,
+      });
     }
     return (
       this.jobs.write(target, changes) ?? (move.to === 'waiting' && move.delayMs > 0 ? 'delayed' : move.to)

@@ -11,13 +11,21 @@
  *     resumes         the claim under which this worker suspended the job. The steps and waits are then omitted
  *     endedWaits      the waits that have ended since then, or null if they were too large to include
  *     cancelRequested true if the job was asked to cancel. A listing has this field too
+ *     postponed       the record of the job's latest postponement. A listing has this field too
  *     parent          the job's parent, from the key `parent/ID`
  *     crashes         how often the job's worker was lost, from the key `crashes/ID`
  *
  * Release 0.4.0 stored `steps` inside `notes/ID`. They are delivered in the same place, so that a worker of that
  * release does not repeat them. `jsonMembers()` splits a JSON object into a map from field name to unparsed JSON text.
  */
-import { joinJsonMembers, jsonMembers, parseRecordJson, VALUE_BYTES_MAX, waitKey } from '@kvd/protocol';
+import {
+  joinJsonMembers,
+  jsonMembers,
+  parseRecordJson,
+  POSTPONEMENT_RECORD,
+  VALUE_BYTES_MAX,
+  waitKey,
+} from '@kvd/protocol';
 import { asBuffer } from '@kvd/storage';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString } from './queue-keys.js';
@@ -38,6 +46,7 @@ const COMPUTED_FIELDS = [
   'endedWaits',
   'unreadSignals',
   'cancelRequested',
+  'postponed',
 ] as const;
 
 /**
@@ -60,6 +69,7 @@ export function notesForWorker(
   for (const name of COMPUTED_FIELDS) fields.delete(name);
   if (crashes !== null) fields.set('crashes', JSON.stringify(crashes));
   if (queue.cancelRequestOf(id) !== undefined) fields.set('cancelRequested', 'true');
+  if (queue.waits.hasPostponement(id)) fields.set('postponed', postponementJson(id, valueOf));
   const parent = queue.waits.parentOf(id);
   if (parent !== undefined)
     fields.set(
@@ -135,6 +145,23 @@ export function notesOfDone(
 /** Adds to the notes of a listed job that it was asked to cancel. */
 export function withCancelRequest(notes: Uint8Array): Uint8Array {
   return encodeIfFits(jsonMembers(asBuffer(notes).toString()).set('cancelRequested', 'true')) ?? notes;
+}
+
+/** Adds the record of its postponement to the notes of a listed job. */
+export function withPostponement(
+  notes: Uint8Array,
+  id: string,
+  valueOf: (key: string) => Uint8Array,
+): Uint8Array {
+  return (
+    encodeIfFits(jsonMembers(asBuffer(notes).toString()).set('postponed', postponementJson(id, valueOf))) ??
+    notes
+  );
+}
+
+/** A client can store any bytes in the record. */
+function postponementJson(id: string, valueOf: (key: string) => Uint8Array): string {
+  return joinJsonMembers(jsonMembers(asBuffer(valueOf(waitKey(id, POSTPONEMENT_RECORD))).toString()));
 }
 
 /** The notes of a suspended job in a listing: its progress, and the waits that are pending. */

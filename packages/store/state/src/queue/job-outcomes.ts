@@ -10,7 +10,9 @@ export interface JobOutcomeCounts {
   failed: number;
   /** Attempts that have failed or timed out, including a job's last one. */
   failedAttempts: number;
-  /** The revision of the latest final failure, or 0. */
+  /** How often a worker has postponed a job, because it could not replay it. */
+  postponed: number;
+  /** The revision of the latest final failure or postponement, or 0. */
   lastFailure: Revision;
 }
 
@@ -35,6 +37,12 @@ export class JobOutcomes {
     }
   }
 
+  recordPostponement(queue: string, revision: Revision): void {
+    const counts = this.countsOf(queue);
+    counts.postponed += 1;
+    counts.lastFailure = revision;
+  }
+
   private countsOf(name: string): JobOutcomeCounts {
     let counts = this.byQueue.get(name);
     if (counts !== undefined) return counts;
@@ -42,7 +50,7 @@ export class JobOutcomes {
     if (this.byQueue.size >= 2 * this.queues.size + FORMER_QUEUES_MAX) {
       for (const other of this.byQueue.keys()) if (!this.queues.has(other)) this.byQueue.delete(other);
     }
-    counts = { completed: 0, failed: 0, failedAttempts: 0, lastFailure: 0 };
+    counts = { completed: 0, failed: 0, failedAttempts: 0, postponed: 0, lastFailure: 0 };
     this.byQueue.set(name, counts);
     return counts;
   }

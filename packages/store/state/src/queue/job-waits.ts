@@ -14,6 +14,7 @@ import {
   JOB_SIGNALS_MAX,
   JOB_WAITS_MAX,
   PARENT_RECORD,
+  POSTPONEMENT_RECORD,
   signalKey,
   waitKey,
 } from '@kvd/protocol';
@@ -132,6 +133,11 @@ export class JobWaits {
   /** How many of the job's waits count toward JOB_WAITS_MAX. */
   countTowardLimit(id: string): number {
     return this.waitCount(id) - this.exemptCount(id);
+  }
+
+  /** Rule H14. */
+  hasPostponement(id: string): boolean {
+    return this.withdrawn.size > 0 && this.withdrawn.get({ id, name: POSTPONEMENT_RECORD }) !== undefined;
   }
 
   /** Rule J15. */

@@ -39,6 +39,7 @@ import {
   notesOfSuspended,
   withCancelRequest,
   withoutCopiedWaits,
+  withPostponement,
 } from './job-notes.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, toKeyString, isId, prefixOf } from './queue-keys.js';
@@ -248,11 +249,11 @@ class JobReader {
           resultErrorOfDone(readValue(`done/${id}`)),
           queue.waits.signalCount(id),
         );
-      const notes =
+      let notes =
         state === 'suspended' ? notesOfSuspended(queue, id, storedNotes(), readValue) : storedNotes();
-      return detail === 'no contents' || queue.cancelRequestOf(id) === undefined
-        ? notes
-        : withCancelRequest(notes);
+      if (detail === 'no contents') return notes;
+      if (queue.waits.hasPostponement(id)) notes = withPostponement(notes, id, readValue);
+      return queue.cancelRequestOf(id) === undefined ? notes : withCancelRequest(notes);
     };
     const hasSteps = detail === 'with steps' || detail === 'for its worker';
     const resumes = detail === 'for its worker' && indexed.state === 'running' ? indexed.resumes : 0;

@@ -89,6 +89,8 @@ export const CURRENT_RULES = {
   hasCallRecords: true,
   /** Rule J15: a child that has ended stays linked to its parent. */
   retainsChildren: true,
+  /** Rule H14: the key `resume/ID` of a postponed job does not mean that it has reached a suspension. */
+  postponesJobs: true,
 } as const;
 
 export type QueueRules = { readonly [Rule in keyof typeof CURRENT_RULES]: boolean };

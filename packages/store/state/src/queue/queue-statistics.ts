@@ -22,7 +22,13 @@ export interface QueueStatistics {
   readonly overdueSinceMs: number | null;
 }
 
-const NO_OUTCOMES: JobOutcomeCounts = { completed: 0, failed: 0, failedAttempts: 0, lastFailure: 0 };
+const NO_OUTCOMES: JobOutcomeCounts = {
+  completed: 0,
+  failed: 0,
+  failedAttempts: 0,
+  postponed: 0,
+  lastFailure: 0,
+};
 
 /** Includes the queues that have no keys left, as long as their outcomes are remembered. */
 export function queueStatistics({ queues: table, keySpace }: StateModel, wallMs: number): QueueStatistics[] {

@@ -115,7 +115,7 @@ test('only the moves that happen are counted, and the counts outlive the queue',
   await commit(op.moveJob('q', 'a', 'delayed', { value: 'once' }));
   await commit(op.moveJob('q', 'a', 'failed', { value: 'twice' }));
   await commit(op.moveJob('q', 'b', 'done'));
-  const outcomes = { completed: 1, failed: 1, failedAttempts: 2 };
+  const outcomes = { completed: 1, failed: 1, failedAttempts: 2, postponed: 0 };
   t.has(statistics(), { jobs: { failed: 1 }, outcomes });
   await commit(op.delete('kvd/queue/q/job/a'), op.delete('kvd/queue/q/worker/w'));
   t.has(statistics(), { jobs: { failed: 0 }, outcomes });

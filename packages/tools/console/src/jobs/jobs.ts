@@ -32,6 +32,8 @@ export interface Job extends JobRef {
   readonly maySleep: boolean;
   readonly pendingWaits: readonly CallEntry[];
   readonly isCancelRequested: boolean;
+  /** Why a worker could not replay the job, as JSON. Undefined unless it is postponed. */
+  readonly postponed: string | undefined;
 }
 
 export function parseJob(queue: Bytes, json: string): Job {
@@ -58,6 +60,7 @@ export function parseJob(queue: Bytes, json: string): Job {
     maySleep: waits.length === 0 || waits.some(isPendingSleep),
     pendingWaits: pendingWaitsOf(record.record('waits')),
     isCancelRequested: record.json('cancelRequested') === 'true',
+    postponed: record.json('postponed'),
   };
 }
 

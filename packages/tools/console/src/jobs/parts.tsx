@@ -83,6 +83,11 @@ export function JobSummary({ job }: { readonly job: Job }) {
           <span class="badge warning">{state === 'failed' ? 'canceled' : 'canceling'}</span>{' '}
         </>
       )}
+      {job.postponed !== undefined && (
+        <>
+          <span class="badge warning">postponed</span>{' '}
+        </>
+      )}
       {group !== undefined && `group ${escapeForDisplay(group)}, `}
       {failedStep !== undefined &&
         `step ${escapeForDisplay(failedStep.name)} failed after ${plural(failedStep.attempt ?? 1, 'attempt')}; job: `}
@@ -106,6 +111,7 @@ export function JobValues({ job }: { readonly job: Job }) {
       <JsonField name="result" json={job.result} />
       <JsonField name="resultError" json={job.resultError} />
       <JsonField name="error" json={job.error} />
+      <JsonField name="postponed" json={job.postponed} />
     </>
   );
 }

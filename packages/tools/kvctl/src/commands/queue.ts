@@ -152,7 +152,7 @@ export async function queueWork(context: Context, args: QueueWorkArgs): Promise<
         logFailure(message);
         throw exitCode === permanentExitCode ? new PermanentError(message) : new Error(message);
       };
-      const worker = client.queue(name).work(handle, {
+      const worker = client.queue(name)[workflow ? 'workWithWaits' : 'work'](handle, {
         concurrency,
         ttlMs,
         // `handle` has already printed the failure.
@@ -237,7 +237,7 @@ const listJobs = queueCommand(async (queue, { state }: { readonly state: JobStat
       `${job.attempt}/${job.attempts}`,
       progress,
       data,
-      errorLine(job.error),
+      job.postponed === undefined ? errorLine(job.error) : `postponed: ${errorLine(job.postponed)}`,
       job.state === 'suspended' ? pendingWaitsText(job.waits) : '',
       job.cancelRequested ? (job.state === 'failed' ? 'canceled' : 'canceling') : '',
     ];

@@ -52,7 +52,7 @@ export async function runWorkflow(
       if (end !== undefined) return end;
       // A worker was lost after the last round, and its result with it, so that round runs again.
       if (requests === NO_REQUESTS) continue;
-      await Promise.all(parseJobRequests(requests).map((request) => waitFor(job, request)));
+      await job.all(parseJobRequests(requests).map((request) => (branch: Job) => waitFor(branch, request)));
       round += 1;
     }
   } catch (error) {

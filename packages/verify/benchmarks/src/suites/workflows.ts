@@ -180,6 +180,7 @@ async function processJobs(
   concurrency: number,
   count: number,
   handler: (job: Job) => unknown = () => undefined,
+  method: 'work' | 'workflow' = 'work',
 ): Promise<number> {
   if (count <= 0) return 0;
   let started = 0;
@@ -187,7 +188,7 @@ async function processJobs(
   const enough = new Promise<void>((resolve) => {
     onEnough = resolve;
   });
-  const worker = queue.work(
+  const worker = queue[method](
     (job) => {
       if (++started === count) onEnough();
       return handler(job);
@@ -204,14 +205,20 @@ async function addSleepingJobs(queue: Queue, concurrency: number, count: number)
   await addJobs(queue, 0, 0, count);
   const bytesBefore = liveBytes();
   let started = 0;
-  await processJobs(queue, concurrency, count, (job) => {
-    started += 1;
-    if (started === Math.ceil(count / 10) || started === count) {
-      const mebibytes = formatNumber((liveBytes() - bytesBefore) / 2 ** 20);
-      console.log(`the worker's memory with ${formatNumber(started)} sleeping jobs: ${mebibytes} MiB\n`);
-    }
-    return job.sleep('a day', SLEEP_MS);
-  });
+  await processJobs(
+    queue,
+    concurrency,
+    count,
+    (job) => {
+      started += 1;
+      if (started === Math.ceil(count / 10) || started === count) {
+        const mebibytes = formatNumber((liveBytes() - bytesBefore) / 2 ** 20);
+        console.log(`the worker's memory with ${formatNumber(started)} sleeping jobs: ${mebibytes} MiB\n`);
+      }
+      return job.sleep('a day', SLEEP_MS);
+    },
+    'workflow',
+  );
 }
 
 /**

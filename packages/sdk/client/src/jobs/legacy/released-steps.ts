@@ -24,11 +24,7 @@ export class ReleasedSteps {
   private readonly inline = new Set<string>();
   private readonly nestedNames = new Set<string>();
 
-  /** @param skipped the steps whose errors are not replayed */
-  constructor(
-    private readonly decoder: ErrorDecoder,
-    private readonly skipped: ReadonlySet<string>,
-  ) {}
+  constructor(private readonly decoder: ErrorDecoder) {}
 
   add({ name, result }: StepRecord, isInline = false): void {
     this.results.set(name, result);
@@ -42,7 +38,7 @@ export class ReleasedSteps {
   /** The error that a call throws after `count` earlier ones with its `storedId` have thrown, if it has one. */
   errorOf(storedId: string, count: number): { readonly error: unknown } | undefined {
     const json = this.results.get(storedId + ERRORS_SUFFIX);
-    const list: unknown = json === undefined || this.skipped.has(storedId) ? undefined : JSON.parse(json);
+    const list: unknown = json === undefined ? undefined : JSON.parse(json);
     if (!Array.isArray(list) || count >= Math.min(list.length, ERRORS_MAX) + (Number(list[ERRORS_MAX]) || 0))
       return undefined;
     const listed = list[Math.min(count, ERRORS_MAX - 1)] as ListedError | null;

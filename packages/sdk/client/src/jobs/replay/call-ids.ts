@@ -1,5 +1,5 @@
 /**
- * Keeps the id of each call of a structured workflow, such as `page#2`, with that call. No I/O.
+ * Keeps the id of each call of a handler, such as `page#2`, with that call. No I/O.
  *
  * A call is identified by its scope, its name, and its number within that scope. Its id is numbered across the job, in the order in which
  * the calls were first made. The id names the call's outcome, wait and child, and gives a step its idempotency key.
@@ -19,7 +19,7 @@ import {
   jsonMembers,
   type StoredHistory,
 } from '@kvd/protocol';
-import { type Call, SKIPPED_STEP } from './call.js';
+import { type Call, PATCH_STEP_PREFIX, SKIPPED_STEP } from './call.js';
 
 /** A record is rewritten until it is full, so it has to be small. */
 const ENTRIES_PER_RECORD = 64;
@@ -52,7 +52,8 @@ export class CallIds {
   /** The calls that were made before the history was loaded. Null afterward. */
   private early: Identified[] | null = [];
   private lastRecord = { number: 0, entries: [] as Entry[] };
-  private hasParentRecord = false;
+  /** The names of the call records that are stored, or about to be. */
+  private readonly recordNames = new Set<string>();
   /** The records that have changed, by name. */
   private readonly unsaved = new Map<string, Entry[]>();
   /** The entries that no record has yet. */
@@ -60,7 +61,7 @@ export class CallIds {
 
   /** Takes every withdrawn wait of the history, and keeps the call records. A client can store any bytes there. */
   addRecord(name: string, record: string): void {
-    this.hasParentRecord ||= name === PARENT_RECORD;
+    if (name.startsWith(CALL_RECORD_PREFIX)) this.recordNames.add(name);
     const number = Number(name.slice(CALL_RECORD_PREFIX.length));
     if (!name.startsWith(CALL_RECORD_PREFIX) || !Number.isSafeInteger(number)) return;
     const calls: unknown = JSON.parse(jsonMembers(record).get('calls') ?? '[]');
@@ -88,8 +89,7 @@ export class CallIds {
   assign(identified: Identified): void {
     if (this.early !== null) return void this.early.push(identified);
     const { call, scopeId, numberInScope, needsEntry } = identified;
-    if (call.type === 'child' && !this.hasParentRecord) this.unsaved.set(PARENT_RECORD, []);
-    this.hasParentRecord ||= call.type === 'child';
+    if (call.type === 'child') this.setFlag(PARENT_RECORD);
     const kind = kindOf(call);
     const proposed = kind === 'step' ? call.id : call.storedId;
     if (!needsEntry && this.owned.size === 0) return void this.given.add(`${kind} ${proposed}`);
@@ -122,6 +122,16 @@ export class CallIds {
     while (isUsed(`step ${idOf(name, number)}`) || isUsed(`wait ${idOf(name, number)}`)) number += 1;
     this.nextUnused.set(name, number + 1);
     return number;
+  }
+
+  /** A flag is an empty call record. It is stored before the next step starts, or with the next write. */
+  setFlag(name: string): void {
+    if (!this.recordNames.has(name)) this.unsaved.set(name, []);
+    this.recordNames.add(name);
+  }
+
+  hasFlag(name: string): boolean {
+    return this.recordNames.has(name);
   }
 
   /** Has the last record stored, even if it is empty. */
@@ -167,14 +177,16 @@ function idOf(name: string, number: number): string {
 /** The ids of the handler's own calls, each after its kind. */
 function idsIn({ steps, waits }: StoredHistory): string[] {
   const backoffs = backoffWaitsOf(steps);
-  const stepIds = steps.flatMap((step) => callEventOf(step)?.call ?? []).filter((id) => id !== SKIPPED_STEP);
+  const stepIds = steps
+    .flatMap((step) => callEventOf(step)?.call ?? [])
+    .filter((id) => id !== SKIPPED_STEP && !id.startsWith(PATCH_STEP_PREFIX));
   const waitIds = waits
     .map(({ name }) => name)
     .filter((name) => name !== CANCEL_REQUEST && !backoffs.has(name));
   return [...stepIds.map((id) => `step ${id}`), ...waitIds.map((id) => `wait ${id}`)];
 }
 
-function hashOf(text: string): string {
+export function hashOf(text: string): string {
   return createHash('sha256').update(text).digest('base64url').slice(0, HASH_LENGTH);
 }
 

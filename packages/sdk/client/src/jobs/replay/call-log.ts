@@ -1,6 +1,5 @@
 /** The calls of a handler in the order in which it has made them, and what a retry of the job has to know about them. No I/O. */
 import type { Call } from './call.js';
-import type { CallContext } from './context.js';
 
 export class CallLog {
   /** True from a failure until the next sleep or signal of any branch. */
@@ -11,8 +10,6 @@ export class CallLog {
   /** The names that concurrent calls have shared, and how many calls with each name are outstanding. */
   readonly sharedNames = new Set<string>();
   private readonly outstandingByName = new Map<string, number>();
-
-  constructor(private readonly context: CallContext) {}
 
   get length(): number {
     return this.calls.length;
@@ -42,18 +39,5 @@ export class CallLog {
   /** Requires `hasUnmatched`. */
   takeUnmatched(): Call {
     return this.calls[this.matched++] as Call;
-  }
-
-  /** True if the handler has made such a call since its last outcome. */
-  hasJustBegun(isSelected: (call: Call) => boolean): boolean {
-    const { calls, context } = this;
-    for (let i = calls.length - 1; calls[i]?.begunAt === context.clock; i -= 1)
-      if (isSelected(calls[i] as Call)) return true;
-    return false;
-  }
-
-  /** The call that has been rejected with this error, if that was the handler's last outcome. */
-  justRejectedWith(error: unknown): Call | undefined {
-    return this.calls.find((call) => call.failure?.error === error && call.settledAt === this.context.clock);
   }
 }

@@ -1,12 +1,14 @@
 /** A call that a handler has made outside of any step: a step, a transaction or a wait. */
 import { errorMessage, JOB_STEPS_MAX, JOB_WAITS_MAX, KvdError, withCause } from '@kvd/protocol';
-import type { Deferred } from './deferred.js';
+import { deferred } from './deferred.js';
 import { markPermanent } from '../permanent-error.js';
 
 /** The maximum number of characters of a call's name quoted in a message. */
 export const NAME_SHOWN_MAX = 200;
 /** The record that skipped-calls.ts writes. */
 export const SKIPPED_STEP = 'kvd:skipped';
+/** The names of the records that patches.ts writes begin with this text. */
+export const PATCH_STEP_PREFIX = 'kvd:patch:';
 /** More canceled calls than a job can have come from a loop that catches every error. */
 export const CANCELED_CALLS_MAX = JOB_STEPS_MAX + JOB_WAITS_MAX;
 /** The step in which `job.finishIfSignalsRead()` runs. */
@@ -30,20 +32,8 @@ export function protectorsOf(scope: JobScope | undefined): JobScope[] {
     : [...(scope.isNonCancelable ? [scope] : []), ...protectorsOf(scope.parent)];
 }
 
-/**
- * What the handler needs of a call. In a structured workflow, it is one of the first two.
- * - `awaited`: it receives its outcome, and the job may be suspended for it.
- * - `lost`: a wait is withdrawn, and a step gets no further attempt. `abandoned`: the same, but the job's end waits for such a step.
- * - `incidental`: it receives its outcome, but the job is not suspended for it. `none`: a wait keeps its outcome for later.
- */
-export type Demand = 'awaited' | 'lost' | 'abandoned' | 'incidental' | 'none';
-
-/** The part of a control flow (control-flow.ts) that a call uses. */
-export interface CallOwner {
-  /** Rejecting it must not cause an unhandled rejection, because a handler may stop awaiting its calls after one has failed. */
-  newPromise(call: Call): Deferred<unknown>;
-  demandOf(call: Call): Demand;
-}
+/** Runs a function of the handler with the job object of this scope. It does not throw. */
+export type ScopeTask = (scope: JobScope) => Promise<unknown>;
 
 /** Why `job.race()` or `job.all()` has canceled a branch. */
 export interface BranchLoss {
@@ -70,7 +60,7 @@ export interface CallIdentity {
 
 export abstract class Call {
   readonly name: string;
-  /** In a structured workflow, these two are final once the history is loaded (call-ids.ts). */
+  /** These two are final once the history is loaded (call-ids.ts). */
   id: string;
   storedId: string;
   readonly begunAt: number;
@@ -93,27 +83,15 @@ export abstract class Call {
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
 
-  constructor(
-    { name, id, storedId, begunAt }: CallIdentity,
-    private readonly owner: CallOwner,
-  ) {
+  constructor({ name, id, storedId, begunAt }: CallIdentity) {
     this.name = name;
     this.id = id;
     this.storedId = storedId;
     this.begunAt = begunAt;
-    const { promise, resolve, reject } = owner.newPromise(this);
+    const { promise, resolve, reject } = deferred<unknown>();
     this.promise = promise;
     this.resolve = resolve;
     this.reject = reject;
-  }
-
-  get demand(): Demand {
-    return this.owner.demandOf(this);
-  }
-
-  get hasLost(): boolean {
-    const { demand } = this;
-    return demand === 'lost' || demand === 'abandoned';
   }
 
   /** True if it was made on the job that `job.nonCancelable()` has passed to its function. */

@@ -1,36 +1,30 @@
 /** What the parts of an execution share (execution.ts). */
-import type { JobRecord, KvdError, RetryEvent, WaitTarget } from '@kvd/protocol';
+import type { JobRecord, KvdError, WaitTarget } from '@kvd/protocol';
 import type { Dispatch } from '../dispatch.js';
 import type { Call, CallIdentity } from './call.js';
-import type { ControlFlow } from './control-flow.js';
 import type { ErrorDecoder } from './error-codec.js';
+import type { HistoryOrigin } from './history-origin.js';
 import type { HistoryStore } from './history-store.js';
 import type { ReplayOrder } from './replay-order.js';
 import type { StepScope } from './step-scope.js';
+import type { StructuredFlow } from './structured/structured-flow.js';
 import type { WriteQueue } from './write-queue.js';
 
 /** How a worker runs its handlers. */
 export interface ReplayOptions {
   /** True for `queue.workflow()`, which retries steps and requires an exact replay. */
   readonly isWorkflow: boolean;
-  readonly structured: boolean;
+  /** True if the handler may sleep, wait for signals, call children and open branches. */
+  readonly mayWait: boolean;
+  /** True if the handler followed today's rules of cancellation in earlier releases too (history-origin.ts). */
+  readonly wasStructured: boolean;
   readonly alwaysReplay: boolean;
-  readonly strictCancellation: boolean;
-  readonly strictSignals: boolean;
   readonly decoder: ErrorDecoder;
-}
-
-/** The steps whose errors a handler has let escape in a replay, although an earlier run caught them (failed-attempt.ts). */
-export interface SkippedErrors {
-  readonly storedIds: ReadonlySet<string>;
-  /** The names of those steps, each with whether a further call with that name could get the wrong outcome. */
-  readonly names: ReadonlyMap<string, 'unsafe' | 'safe'>;
 }
 
 /** What an execution needs from the run that it belongs to (handler-run.ts). */
 export interface ExecutionHost {
   readonly options: ReplayOptions;
-  readonly skipped: SkippedErrors;
   /** The latest dispatch of the job. It has ended while the job is suspended. */
   readonly dispatch: Dispatch;
   /** The time until the attempt times out, or infinity. */
@@ -39,23 +33,22 @@ export interface ExecutionHost {
   shouldHandOver(longestStepMs: number): boolean;
   /** The handler has continued by itself while the job is suspended. */
   requestResume(): void;
-  onRetry(retry: RetryEvent): void;
-  warnOfBlock(what: string, advice: string): void;
   /** `drained`: the handler has ended, and everything is stored. `replay`: the handler has to start again. */
   onEnd(how: 'drained' | 'suspended' | 'handed-over' | 'replay'): void;
   failJob(error: KvdError): void;
+  postpone(reason: KvdError): void;
   failAttempt(error: unknown): void;
 }
 
 export interface CallContext {
   readonly options: ReplayOptions;
   readonly record: JobRecord;
-  readonly skipped: SkippedErrors;
-  readonly flow: ControlFlow;
+  readonly flow: StructuredFlow;
   readonly scope: StepScope;
   readonly order: ReplayOrder;
   readonly writes: WriteQueue;
   readonly store: HistoryStore;
+  readonly origin: HistoryOrigin;
   /** The job and its current claim. */
   readonly target: Omit<WaitTarget, 'name'>;
   /** The number of the job's attempt. */
@@ -75,12 +68,14 @@ export interface CallContext {
   settle(call: Call, value?: unknown): void;
   /** Asks for another turn. */
   schedule(): void;
-  /** Warns that the job may be blocked for good. */
-  warnOfBlock(what: string, advice: string): void;
   /** Warns of something that has happened in the job, once for each worker and `subject`. */
   warnOnce(subject: string, what: string, advice: string): void;
   /** Fails the job without further attempts. */
   failJob(error: KvdError): void;
+  /** Leaves the job to a worker with other code, because this handler cannot replay it (rule H14). */
+  postpone(reason: KvdError): void;
+  /** The handler has made a call that it may not make. Fails the job, or postpones it if an earlier run was allowed to. */
+  forbid(error: KvdError): void;
   /** Fails this attempt, even if the handler catches the error. */
   failAttempt(error: unknown): void;
 }

@@ -13,27 +13,27 @@ import {
   type WaitTarget,
 } from '@kvd/protocol';
 import { nextTick, queueMicrotask } from '@kvd/socket';
-import { type Call, type CallIdentity, type JobScope, SKIPPED_STEP } from './call.js';
+import { type Call, type CallIdentity, type JobScope, replayError, SKIPPED_STEP } from './call.js';
 import { CallIds } from './call-ids.js';
 import { CallLog } from './call-log.js';
-import type { ExecutionHost, ReplayOptions, SkippedErrors } from './context.js';
-import type { ControlFlow } from './control-flow.js';
+import type { ExecutionHost, ReplayOptions } from './context.js';
 import { retryEventOf } from './failed-attempt.js';
+import { HistoryOrigin } from './history-origin.js';
 import { HistoryStore } from './history-store.js';
+import { Patches } from './patches.js';
 import { Progress } from './progress.js';
 import { Rechecks } from './rechecks.js';
 import { ReplayCheck } from './replay-check.js';
 import { ReplayOrder } from './replay-order.js';
 import { SkippedCalls } from './skipped-calls.js';
 import { StepScope } from './step-scope.js';
-import { StepCall, type StepRequest, Steps } from './steps.js';
+import { type StepRequest, Steps } from './steps.js';
+import { StructuredFlow } from './structured/structured-flow.js';
 import { type TurnContext, Turns } from './turns.js';
 import { WaitCall } from './wait-call.js';
 import type { WaitCallType, WaitOperation } from './wait-requests.js';
 import { Waits } from './waits.js';
 import { WriteQueue } from './write-queue.js';
-
-export type NewControlFlow = (context: TurnContext, turns: Turns) => ControlFlow;
 
 export class Execution implements TurnContext {
   readonly scope = new StepScope();
@@ -48,32 +48,27 @@ export class Execution implements TurnContext {
   isUsed = false;
   readonly steps: Steps;
   readonly waits: Waits;
-  readonly flow: ControlFlow;
+  readonly flow: StructuredFlow;
   readonly skippedCalls = new SkippedCalls(this);
   readonly progress = new Progress();
-  readonly calls = new CallLog(this);
+  readonly calls = new CallLog();
+  readonly origin = new HistoryOrigin(this);
+  readonly patches = new Patches(this);
   readonly rechecks = new Rechecks();
   readonly turns: Turns;
+  /** The error of a forbidden call that was made before the history was loaded. */
+  forbiddenCall: KvdError | undefined;
 
-  constructor(
-    private readonly host: ExecutionHost,
-    newFlow: NewControlFlow,
-  ) {
+  constructor(private readonly host: ExecutionHost) {
     this.steps = new Steps(this);
     this.waits = new Waits(this);
     this.check = new ReplayCheck(this);
     this.turns = new Turns(this, host);
-    this.flow = newFlow(this, this.turns);
-    // A structured workflow receives nothing before its first call, however long the validation of its data takes.
-    if (!host.options.structured) this.react(() => undefined);
+    this.flow = new StructuredFlow(this, this.turns);
   }
 
   get options(): ReplayOptions {
     return this.host.options;
-  }
-
-  get skipped(): SkippedErrors {
-    return this.host.skipped;
   }
 
   get record(): JobRecord {
@@ -97,15 +92,6 @@ export class Execution implements TurnContext {
     return this.host.dispatch.context.session.isCurrent;
   }
 
-  get isPastHistory(): boolean {
-    return this.turns.phase !== 'unloaded' && !this.order.isReplaying;
-  }
-
-  /** True if the handler has made all the calls that its history requires. */
-  get hasRepeatedItsCalls(): boolean {
-    return this.turns.phase !== 'unloaded' && this.check.firstMissing === undefined;
-  }
-
   get isClosed(): boolean {
     return this.turns.phase === 'closed';
   }
@@ -117,12 +103,6 @@ export class Execution implements TurnContext {
   /** True if the handler is waiting for something that only the cluster can end. */
   get isWaiting(): boolean {
     return this.steps.isBackingOff || this.waits.isAnyPending;
-  }
-
-  /** `blocked`: the handler waits for something other than its calls, such as a limiter. */
-  get activity(): 'step' | 'busy' | 'blocked' {
-    if (this.steps.isRunning) return 'step';
-    return this.turns.loop.isBusy ? 'busy' : 'blocked';
   }
 
   step(name: string, request: StepRequest, jobScope: JobScope | undefined): Promise<unknown> {
@@ -145,9 +125,15 @@ export class Execution implements TurnContext {
   }
 
   /** The control flow, for a call that opens a scope. */
-  useFlow(): ControlFlow {
+  useFlow(): StructuredFlow {
     this.onFirstUse();
     return this.flow;
+  }
+
+  patched(name: string): Promise<boolean> {
+    this.onFirstUse();
+    this.schedule();
+    return this.patches.begin(name);
   }
 
   setProgress(json: string): Promise<void> {
@@ -192,8 +178,20 @@ export class Execution implements TurnContext {
     context.warnOnce(subject, `in job '${reference.id}' of queue '${reference.queue}', ${what}`, advice);
   }
 
-  warnOfBlock(what: string, advice: string): void {
-    this.host.warnOfBlock(what, advice);
+  postpone(reason: KvdError): void {
+    this.host.postpone(reason);
+  }
+
+  forbid(error: KvdError): void {
+    if (this.turns.phase === 'unloaded') {
+      if (this.host.dispatch.notes.hasHistory) this.forbiddenCall ??= error;
+      else this.failJob(error);
+    } else if (
+      this.origin.mayBeUnstructured ||
+      (this.options.isWorkflow && this.check.firstMissing !== undefined)
+    )
+      this.postpone(replayError(error.message));
+    else this.failJob(error);
   }
 
   failJob(error: KvdError): void {
@@ -222,7 +220,6 @@ export class Execution implements TurnContext {
   /** Lets the handler run. It has reacted when the microtasks are done, which is before the next tick. */
   react(action: () => void): void {
     this.isReacting = true;
-    this.flow.onReacting?.(true);
     queueMicrotask(() => nextTick(this.onReacted));
     this.schedule();
     action();
@@ -230,32 +227,18 @@ export class Execution implements TurnContext {
 
   private readonly onReacted = (): void => {
     this.isReacting = false;
-    this.flow.onReacting?.(false);
   };
-
-  /** If the handler has thrown the error of a step at once: how to replay without it, or why that is impossible. */
-  afterUnrecognizedError(thrown: unknown): SkippedErrors | KvdError | undefined {
-    const call = this.calls.justRejectedWith(thrown);
-    return call instanceof StepCall
-      ? this.check.afterEscapedError(call, this.steps.hasLaterResult(call))
-      : undefined;
-  }
 
   /** True if the handler has received KVD_JOB_CANCELED. */
   get isCanceled(): boolean {
     return Number.isFinite(this.flow.cancelRequest.raisedAt);
   }
 
-  /** True if the job was asked to cancel, and no call could receive that. */
-  get hasIgnoredCancellation(): boolean {
-    return this.flow.cancelRequest.error !== undefined && !this.isCanceled;
-  }
-
   /** The operations that tell the next attempt what to reopen. They belong in the transaction that ends this one. */
   retryOperations(thrown: unknown, isFinal: boolean, scope?: JobScope): TxnOperation[] {
     const { store, options, skippedCalls, calls: log } = this;
     const { cancelRequest } = this.flow;
-    const isRequested = options.structured && this.turns.feed.request !== undefined;
+    const isRequested = this.turns.feed.request !== undefined;
     try {
       const event = retryEventOf({ log, thrown, isFinal, scope, options, cancelRequest, isRequested });
       if (event === undefined || store.isInline) return [];

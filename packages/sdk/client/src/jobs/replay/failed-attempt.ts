@@ -8,9 +8,9 @@ import { CANCEL_REQUEST, isError, type RetryEvent } from '@kvd/protocol';
 import { type Call, type JobScope, protectorsOf } from './call.js';
 import type { CallLog } from './call-log.js';
 import type { ReplayOptions } from './context.js';
-import type { CancelRequest } from './control-flow.js';
 import { withCauses } from './error-causes.js';
 import { StepCall } from './steps.js';
+import type { CancelRequest } from './structured/structured-flow.js';
 import { isCancellation } from './unhandled.js';
 import { WaitCall } from './wait-call.js';
 
@@ -23,7 +23,7 @@ export interface FailedAttempt {
   readonly scope: JobScope | undefined;
   readonly options: ReplayOptions;
   readonly cancelRequest: CancelRequest;
-  /** True if a structured workflow was asked to cancel, even if its handler has ended before receiving that. */
+  /** True if the job was asked to cancel, even if its handler has ended before receiving that. */
   readonly isRequested: boolean;
 }
 
@@ -59,7 +59,7 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
   const effects = calls
     .filter((call) =>
       call instanceof StepCall
-        ? call.recordId !== undefined || call.isReplayed
+        ? call.recordId !== undefined || call.isReplayed || (!isWorkflow && call.running !== undefined)
         : call.type === 'child' && (call as WaitCall).stored === 'yes',
     )
     .toReversed();
@@ -75,9 +75,14 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
   }
   const hasNoReaction = (failure: Failure): boolean => reactionsTo(failure).next().done === true;
   const causes = causesOf(attempt, failures);
-  const needsFrom = isWorkflow && isFinal && !causes.every(hasNoReaction);
+  const needsFrom = isFinal && !causes.every(hasNoReaction);
   const unanswered = isFinal ? failures.filter(hasNoReaction) : [];
-  const unhandled = isWorkflow && isFinal ? [] : [...causes, ...notYetHandled(calls, failures)];
+  // Rule H16: in work(), a step's error is final once a later step has begun, because that may be its compensation.
+  const unhandled = !isWorkflow
+    ? failures.filter((failure) => failure.call instanceof StepCall && hasNoReaction(failure))
+    : isFinal
+      ? []
+      : [...causes, ...notYetHandled(calls, failures)];
   const reopened = new Set([...unanswered, ...unhandled.filter((failure) => !isSpared(failure, attempt))]);
 
   const isUndone = (clock: number, place: Pick<Failure, 'scope'>): boolean =>
@@ -122,7 +127,7 @@ function isSpared(failure: Failure, { log, scope, options }: FailedAttempt): boo
   const isActive = (call: Call): boolean => call.mayCompensate && !call.isSettled && !isBeside(failure, call);
   const compensates = (call: Call): boolean => (isInside(call) ? !isInside(failure.call) : isActive(call));
   const later = log.calls.filter(({ begunAt }) => begunAt >= failure.settledAt);
-  return options.structured && (isBeside(failure, { scope }) || later.some(compensates));
+  return options.isWorkflow && (isBeside(failure, { scope }) || later.some(compensates));
 }
 
 function isBeside({ call, scope = call?.scope }: Failure, other: Pick<Failure, 'scope'>): boolean {
@@ -168,7 +173,7 @@ function causesOf(
 }
 
 /**
- * The next attempt of work() runs a failed step again, as in 0.5.0, unless the handler has since waited, or has called the step
+ * After a release, a workflow runs a failed step again, unless the handler has since waited, or has called the step
  * again with success. That success would otherwise be repeated.
  */
 function notYetHandled(calls: readonly Call[], failures: readonly Failure[]): Failure[] {

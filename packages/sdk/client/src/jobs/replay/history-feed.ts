@@ -14,6 +14,7 @@ import {
 import { SKIPPED_STEP } from './call.js';
 import type { SkippedCalls } from './skipped-calls.js';
 import type { CallContext } from './context.js';
+import type { Patches } from './patches.js';
 import type { ReplayCheck } from './replay-check.js';
 import type { Steps } from './steps.js';
 import type { Waits } from './waits.js';
@@ -27,6 +28,7 @@ export class HistoryFeed {
     private readonly steps: Steps,
     private readonly waits: Waits,
     private readonly skippedCalls: SkippedCalls,
+    private readonly patches: Patches,
     private readonly check: ReplayCheck,
   ) {}
 
@@ -66,13 +68,13 @@ export class HistoryFeed {
   }
 
   private loadEntry(entry: HistoryEntry, isRequired: boolean, backoffs: ReadonlySet<string>): void {
-    const { order, store, flow } = this.context;
+    const { order, store } = this.context;
     if (entry.step?.name === SKIPPED_STEP) {
       this.skippedCalls.stored = entry.step.result;
       return;
     }
     if (entry.step !== undefined) {
-      if (flow.loadOwnStep?.(entry.step.name) || this.steps.load(entry.step, isRequired))
+      if (this.patches.load(entry.step, isRequired) || this.steps.load(entry.step, isRequired))
         order.stored.steps = order.length;
       return;
     }

@@ -72,6 +72,8 @@ export class HistoryStore {
   readonly withdrawals = new Map<string, number>();
   /** True if the history is that of the failed attempt, although the job has been retried. See readAndReopen(). */
   isRetryDeferred = false;
+  /** The retry that this run has carried out before its replay. */
+  appliedRetry: RetryEvent | undefined;
 
   /** @param dispatch returns the current one, while the job is running */
   constructor(
@@ -88,20 +90,16 @@ export class HistoryStore {
     return !supports(this.dispatch().context.clusterVersion, 'strict-queues') && this.lastStepNumber === 0;
   }
 
-  /** Returns the history at once if the job was delivered with all of it. `onRetry` learns what a retry reopens. */
-  load(isStructured: boolean, onRetry: (retry: RetryEvent) => void): StoredHistory | Promise<StoredHistory> {
+  /** Returns the history at once if the job was delivered with all of it. */
+  load(isWorkflow: boolean): StoredHistory | Promise<StoredHistory> {
     const dispatch = this.dispatch();
     const { hasStepKeys, hasWaits, text } = dispatch.notes;
     this.knownRevision = dispatch.lastWriteRevision;
     if (!hasStepKeys && !hasWaits) return this.remember({ steps: stepsInNotes(text), waits: [] });
-    return this.readAndReopen(dispatch, isStructured, onRetry).then((history) => this.remember(history));
+    return this.readAndReopen(dispatch, isWorkflow).then((history) => this.remember(history));
   }
 
-  private async readAndReopen(
-    dispatch: Dispatch,
-    isStructured: boolean,
-    onRetry: (retry: RetryEvent) => void,
-  ): Promise<StoredHistory> {
+  private async readAndReopen(dispatch: Dispatch, isWorkflow: boolean): Promise<StoredHistory> {
     const { reference, notes, context } = dispatch;
     const { queue, id, claim } = reference;
     const read = historyReader(context.kv, LINEARIZABLE);
@@ -122,11 +120,11 @@ export class HistoryStore {
     if (retry === undefined || retry.needsFrom) return history;
     // Rule H13: only a replay of the unchanged history shows which calls the outcomes without an entry belong to.
     this.isRetryDeferred =
-      isStructured &&
+      isWorkflow &&
       !dispatch.hasReplayedFailure &&
       this.ids.hasCallWithoutEntry(historyBehind(history, retry));
     if (this.isRetryDeferred) return history;
-    onRetry(retry);
+    this.appliedRetry = retry;
     for (const operations of applyRetry({ queue, id, claim }, history, retry))
       await dispatch.commit(operations);
     this.knownRevision = dispatch.lastWriteRevision;

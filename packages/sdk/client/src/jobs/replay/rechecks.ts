@@ -2,7 +2,7 @@
  * A *recheck* resumes a suspended job although none of its waits has ended. It is for a handler that also awaits something other
  * than its calls: if its worker is lost, no wait may ever resume the job. No I/O.
  */
-export const RECHECK_MS_MIN = 10_000;
+const RECHECK_MS_MIN = 10_000;
 const RECHECK_MS_MAX = 86_400_000;
 
 export class Rechecks {
@@ -22,7 +22,7 @@ export class Rechecks {
     return Math.min(Math.max(RECHECK_MS_MIN, 4 * this.idleMs(nowMs)), RECHECK_MS_MAX);
   }
 
-  idleMs(nowMs: number): number {
+  private idleMs(nowMs: number): number {
     return this.lastEventMs === 0 ? 0 : nowMs - this.lastEventMs;
   }
 }

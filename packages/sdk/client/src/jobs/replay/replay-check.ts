@@ -5,9 +5,8 @@
  */
 import { baseNameOf, type KvdError } from '@kvd/protocol';
 import { type Call, quoted, replayError } from './call.js';
-import type { CallContext, SkippedErrors } from './context.js';
+import type { CallContext } from './context.js';
 import type { Outcome } from './replay-order.js';
-import type { StepCall } from './steps.js';
 
 export class ReplayCheck {
   /** True if a replay must make exactly the calls of the history. */
@@ -27,7 +26,7 @@ export class ReplayCheck {
 
   /** The handler may test the class of the error, and take another path than before. */
   onRejected(call: Call, error: unknown): void {
-    if (call.isReplayed && !(call as StepCall).isOfReleasedWorker && this.lostClassOf(error) !== undefined)
+    if (call.isReplayed && this.context.options.decoder.lostClasses.has(error as object))
       this.isStrict = true;
   }
 
@@ -63,48 +62,29 @@ export class ReplayCheck {
 
   /** `instead` is the call that the handler has made, or the outcome that it wants. */
   missingCallError(outcome: Outcome, instead: string): KvdError {
-    const advice =
-      this.context.options.isWorkflow || !this.isStrict
-        ? ''
-        : '. If it tests the class of an error, add that to errorClasses';
     const change =
       outcome.name === instead
         ? 'has made another kind of call with that name'
         : `has gone on to ${quoted(instead)}`;
     return replayError(
-      `its history continues with ${quoted(outcome.name)}, but the handler ${change}${advice}`,
+      `its history continues with ${quoted(outcome.name)}, but the handler ${change}${this.advice}`,
     );
   }
 
-  /** After the handler has ended: the error to fail the job with, if the handler has left out a call of the history. */
+  /** After the handler has ended: why its job is postponed, if it has left out a call of the history. */
   omittedCall(): KvdError | undefined {
     const missing = this.isStrict ? this.firstMissing : undefined;
     return (
-      missing && replayError(`its history continues with ${quoted(missing.name)}, but the handler has ended`)
+      missing &&
+      replayError(
+        `its history continues with ${quoted(missing.name)}, but the handler has ended${this.advice}`,
+      )
     );
   }
 
-  /**
-   * The handler has let the error of this step escape at once. If that was replayed and has lost its class, the handler probably
-   * did not recognize it. Returns how to replay without the error, or why that is impossible, or undefined for any other error.
-   */
-  afterEscapedError(call: StepCall, hasLaterResult: boolean): SkippedErrors | KvdError | undefined {
-    const className = this.lostClassOf(call.failure?.error);
-    if (!call.isReplayed || className === undefined) return undefined;
-    if (this.context.options.isWorkflow && !call.isOfReleasedWorker) return undefined;
-    const name = baseNameOf(call.name);
-    const { storedIds, names } = this.context.skipped;
-    if (!storedIds.has(call.storedId) && (hasLaterResult || (call.isOfReleasedWorker && !names.has(name)))) {
-      const safety = names.get(name) ?? (call.isOfReleasedWorker ? 'safe' : 'unsafe');
-      return { storedIds: new Set(storedIds).add(call.storedId), names: new Map(names).set(name, safety) };
-    }
-    if (this.firstMissing === undefined) return undefined;
-    return replayError(
-      `an earlier run caught the error of step ${quoted(call.id)}, and this one did not. Add its class ${className} to errorClasses`,
-    );
-  }
-
-  private lostClassOf(error: unknown): string | undefined {
-    return this.context.options.decoder.lostClasses.get(error as object);
+  private get advice(): string {
+    return this.context.options.isWorkflow || !this.isStrict
+      ? ''
+      : '. If it tests the class of an error, add that to errorClasses';
   }
 }

@@ -10,7 +10,7 @@ import type { Call } from './call.js';
 export interface Receiver {
   /** Undefined for a request to cancel. */
   readonly call?: Call;
-  /** False while a wait has lost a race, or nothing uses it. `offer()` must be called again when that changes. */
+  /** False for a wait that is canceled, or is behind one. `offer()` must be called again when that changes. */
   isWanted(): boolean;
   receive(): void;
 }
@@ -48,11 +48,6 @@ export class ReplayOrder {
 
   get length(): number {
     return this.outcomes.length;
-  }
-
-  /** The outcome that follows the latest one that the handler has received, whether it is wanted or not. */
-  get following(): Outcome | undefined {
-    return this.outcomes[this.received];
   }
 
   append(name: string, type: Outcome['type'], isRequired: boolean): Outcome {
@@ -114,12 +109,6 @@ export class ReplayOrder {
     return undefined;
   }
 
-  /** `next`, and the outcomes that the handler would pass over to receive it. Empty if there is no `next`. */
-  throughNext(): Outcome[] {
-    const { next } = this;
-    return next === undefined ? [] : [...this.outcomes.slice(this.received, Math.max(next.index, 0)), next];
-  }
-
   /** `outcome` must be `next`. Only a wait passes over the outcomes before it for good, because a step may be a new one. */
   deliver(outcome: Outcome): void {
     this.offered.pop();
@@ -127,6 +116,11 @@ export class ReplayOrder {
     this.received = Math.max(this.received, outcome.index + 1);
     if (outcome.type === 'wait') this.passed = Math.max(this.passed, outcome.index);
     outcome.receiver?.receive();
+  }
+
+  /** True if an outcome that the handler has not passed over lacks its call. */
+  get hasUnclaimed(): boolean {
+    return this.outcomes.slice(this.received).some(({ receiver }) => receiver === undefined);
   }
 
   /** The first outcome before this index whose call the handler has not made, among those that `matters` selects. */

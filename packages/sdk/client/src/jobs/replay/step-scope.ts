@@ -3,8 +3,8 @@
  *
  * Within a scope, calls with the same name are numbered in call order: `send`, `send#2`, `send#3`. A call has two such
  * numbers. Its `id` is its own for good. Its `storedId` names its key, and is free again when the call throws, because
- * released workers take the next call with that name for its retry, and must be able to take over the job. In a
- * structured workflow, a call keeps the id that an earlier run has given it (call-ids.ts).
+ * released workers take the next call with that name for its retry, and must be able to take over the job. From the first
+ * branch on, a call keeps the id that an earlier run has given it (call-ids.ts).
  *
  * Rule: a step nested in another step is numbered in the scope of the outer step: `order#2 > send`.
  * Why: a replay skips the function of a finished step. The calls inside it must not shift the numbers of other calls.
@@ -87,6 +87,10 @@ export class StepScope {
     const errors = this.errors.get(storedId) ?? [];
     errors.push(error);
     this.errors.set(storedId, errors);
+  }
+
+  isFirstWithName(name: string, id: string): boolean {
+    return id === this.prefix + name;
   }
 
   hasCall(name: string): boolean {

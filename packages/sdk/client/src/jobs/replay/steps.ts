@@ -6,7 +6,6 @@ import { AsyncResource } from 'node:async_hooks';
 import { createHash } from 'node:crypto';
 import {
   APPLIED_RETRY,
-  baseNameOf,
   type CallEvent,
   callEventOf,
   currentInstrumentation,
@@ -21,14 +20,15 @@ import {
   writeJson,
 } from '@kvd/protocol';
 import { performance } from '@kvd/socket';
+import { badRequest } from '../../checks.js';
 import { op } from '../../txn.js';
 import { errorsRecord, ReleasedSteps, resultRecords } from '../legacy/released-steps.js';
 import { isPermanent } from '../permanent-error.js';
 import {
   Call,
   type CallIdentity,
-  type CallOwner,
   canceledError,
+  FINISH_STEP,
   isRefusal,
   quoted,
   refusalError,
@@ -70,15 +70,12 @@ export class StepCall extends Call {
   recordId: string | undefined;
   /** True if an interrupted attempt of the job may have run it. A cancellation then lets it run again, so that its outcome is known. */
   mayHaveRun = false;
-  /** True if a released worker stored its error. */
-  isOfReleasedWorker = false;
 
   constructor(
     identity: CallIdentity,
     readonly request: StepRequest,
-    owner: CallOwner,
   ) {
-    super(identity, owner);
+    super(identity);
     this.type = request.type;
   }
 
@@ -89,17 +86,6 @@ export class StepCall extends Call {
   /** A transaction is never interrupted once it has been sent. */
   get isCancelable(): boolean {
     return this.type === 'step' && !this.isProtected;
-  }
-
-  /** True if it has failed because of a cancellation. */
-  get isInterrupted(): boolean {
-    const { code } = (this.failure?.error ?? {}) as { readonly code?: unknown };
-    return this.cancellation !== undefined && code === 'KVD_JOB_CANCELED';
-  }
-
-  /** Its next attempt could otherwise follow its compensation. It gets that attempt if it is awaited again. */
-  get isOnHold(): boolean {
-    return this.attempt > 1 && this.cancellation === undefined && this.hasLost;
   }
 }
 
@@ -134,6 +120,8 @@ export class Steps {
   private readonly released: ReleasedSteps;
   private readonly releasedOutcomes = new Map<string, Outcome>();
   private readonly nestedWaiters = new Set<(reason: unknown) => void>();
+  /** In work(), the latest call with each name. */
+  private readonly lastByName = new Map<string, StepCall>();
   /** How often a retry has forgotten the success of each call. */
   repetitions: ReadonlyMap<string, number> = new Map();
   /** The calls that were running when the job was released. */
@@ -144,18 +132,16 @@ export class Steps {
   private runningAtClose: ReadonlySet<StepCall | undefined> | undefined;
 
   constructor(private readonly context: CallContext) {
-    this.released = new ReleasedSteps(context.options.decoder, context.skipped.storedIds);
+    this.released = new ReleasedSteps(context.options.decoder);
   }
 
   get isRunning(): boolean {
     return this.running.size > 0;
   }
 
-  /** The running calls whose results the handler may still use. */
-  get runningForHandler(): StepCall[] {
-    return [...this.running.values()].filter(
-      (call): call is StepCall => call !== undefined && call.demand !== 'lost',
-    );
+  /** True if the function of a step that is not nested is running. */
+  get hasRunningCall(): boolean {
+    return [...this.running.values()].some((call) => call !== undefined);
   }
 
   /** True if a step that is due races one that is running. */
@@ -171,24 +157,23 @@ export class Steps {
   }
 
   get isBackingOff(): boolean {
-    for (const call of this.backingOff.values()) if (!call.isOnHold) return true;
-    return false;
+    return this.backingOff.size > 0;
   }
 
-  get startable(): StepCall[] {
-    return this.due.filter((call) => !call.isOnHold);
+  get startable(): readonly StepCall[] {
+    return this.due;
   }
 
   /** Adds a stored step to the replay. Returns true if it is an outcome or an attempt of a call that the handler made itself. */
   load(step: StoredStep, isRequired: boolean): boolean {
-    const { order, skipped } = this.context;
+    const { order } = this.context;
     const event = callEventOf(step);
     if (step.event?.type === 'retry') return false;
     if (event?.backoff !== undefined) {
       this.lastAttempts.set(event.call, event);
       return true;
     }
-    if (event !== undefined && !skipped.names.has(baseNameOf(event.call))) {
+    if (event !== undefined) {
       if (!this.stored.has(event.call))
         this.stored.set(event.call, { step, outcome: order.append(event.call, 'step', isRequired) });
       return true;
@@ -199,26 +184,31 @@ export class Steps {
     return isResult && !step.name.includes(NESTED_STEP_SEPARATOR);
   }
 
+  /**
+   * Rule H15: in work(), a name is used once in an attempt, unless the code that catches a step's error calls it again at once.
+   * Why: plain code can make the calls of the next attempt in another order, and each would receive the result of another.
+   */
   begin(name: string, request: StepRequest): StepCall {
     const { context } = this;
-    const identity = context.identify(name);
-    const call = new StepCall(identity, request, context.flow);
+    const call = new StepCall(context.identify(name), request);
+    if (!context.options.mayWait && name !== FINISH_STEP) {
+      const earlier = this.lastByName.get(name);
+      const isRetry =
+        earlier?.failure !== undefined && earlier.settledAt === context.clock && context.isReacting;
+      if (earlier !== undefined && !isRetry) context.forbid(repeatedNameError(name));
+      this.lastByName.set(name, call);
+      if (this.closeReason !== undefined) call.reject(ignoreIfUnhandled(this.closeReason));
+    }
     this.outstanding.add(call);
     return call;
   }
 
   /** Finds the call's outcome in the history, or else prepares it to run. */
   match(call: StepCall): void {
-    const { context } = this;
     call.isReplayed = this.replay(call) || this.replayReleased(call);
-    if (call.isReplayed) return;
-    if (context.skipped.names.get(baseNameOf(call.name)) === 'unsafe')
-      return context.failJob(
-        replayError(
-          `the handler no longer catches an error of step ${quoted(call.name)}, so it may have received the wrong results. Add the class of that error to errorClasses`,
-        ),
-      );
     const { attempt = 0, backoff = '' } = this.lastAttempts.get(call.id) ?? {};
+    this.lastAttempts.delete(call.id);
+    if (call.isReplayed) return;
     call.isReplayed = attempt > 0;
     call.attempt = attempt + 1;
     call.backoff = backoff;
@@ -230,7 +220,7 @@ export class Steps {
 
   private mayHaveRun({ id, hasNewId }: StepCall): boolean {
     const { options, wasInterrupted } = this.context;
-    if (!options.structured) return (options.isWorkflow && wasInterrupted) || this.repetitions.has(id);
+    if (!options.isWorkflow) return false;
     return this.cutOff.has(id) || (wasInterrupted && !this.isPastInterruption && !hasNewId);
   }
 
@@ -245,7 +235,7 @@ export class Steps {
     if (step === undefined || outcome === undefined) return false;
     const { error, type } = step.event as CallEvent;
     if (type !== call.type && this.context.options.isWorkflow)
-      this.context.failJob(replayError(`${quoted(call.id)} was a ${type}, and is now a ${call.type}`));
+      this.context.postpone(replayError(`${quoted(call.id)} was a ${type}, and is now a ${call.type}`));
     if (error !== undefined) call.failure = { error: this.context.options.decoder.decode(error) };
     call.recordId = call.id;
     this.stored.delete(call.id);
@@ -259,7 +249,6 @@ export class Steps {
     const result = this.released.resultOf(storedId);
     call.failure = this.released.errorOf(storedId, scope.errorsOf(storedId).length);
     if (call.failure === undefined && result === undefined) return false;
-    call.isOfReleasedWorker = true;
     // Without its errors, a stored result would go to another call.
     call.recordId = result === undefined ? storedId + ERRORS_SUFFIX : undefined;
     const outcome = call.failure === undefined ? this.releasedOutcomes.get(storedId) : undefined;
@@ -267,15 +256,14 @@ export class Steps {
     return true;
   }
 
-  /** For a call that has not been matched with the history yet. */
-  hasStoredOutcome({ id }: StepCall): boolean {
-    return this.stored.has(id);
+  /** True if an earlier run has stored an outcome or an attempt for a call that has not been matched with the history yet. */
+  isStored({ id }: StepCall): boolean {
+    return this.stored.has(id) || this.lastAttempts.has(id);
   }
 
-  /** True if a later call with the name of this failed one has a stored result. */
-  hasLaterResult({ storedId }: StepCall): boolean {
-    const hasStored = [...this.stored.values()].some(({ step }) => step.name === storedId);
-    return hasStored || this.released.resultOf(storedId) !== undefined;
+  /** True if an earlier run has stored a failed attempt of a call that has no outcome, and that the handler has not made yet. */
+  get hasUnclaimedAttempt(): boolean {
+    return [...this.lastAttempts.keys()].some((id) => !this.stored.has(id));
   }
 
   private offer(call: StepCall, outcome: Outcome, result: string): void {
@@ -305,21 +293,9 @@ export class Steps {
     if (this.backingOff.delete(call.backoff)) this.due.push(call);
   }
 
-  /** The calls that have no history, and have not started. */
-  get unstarted(): StepCall[] {
-    return [...this.due, ...this.unsent].filter(({ attempt }) => attempt === 1);
-  }
-
   /** The transactions that have not been sent. */
   get unsent(): StepCall[] {
     return this.context.writes.newCalls.filter((call) => call instanceof StepCall);
-  }
-
-  /** These calls, which must be `unstarted`, will not start. */
-  takeBack(calls: ReadonlySet<StepCall>): void {
-    this.due = this.due.filter((call) => !calls.has(call));
-    this.context.writes.dropCalls(calls);
-    for (const call of calls) this.outstanding.delete(call);
   }
 
   /** These errors start the compensation, so they are stored after the outcomes of the other canceled steps (rule H4). */
@@ -332,9 +308,7 @@ export class Steps {
   }
 
   startAll(): void {
-    const { startable } = this;
-    this.due = this.due.filter((call) => call.isOnHold);
-    for (const call of startable) {
+    for (const call of this.due.splice(0)) {
       const { request, mayHaveRun } = call;
       call.mayHaveRun = false;
       if (call.cancellation !== undefined && !mayHaveRun) this.interrupted.set(call, call.cancellation);
@@ -378,7 +352,7 @@ export class Steps {
     const attempt = new StepAttempt();
     const argument = new AttemptContext(number, attempt, () => this.idempotencyKeyOf(id));
     this.running.set(attempt, call);
-    if (scope.attempt !== undefined && this.context.options.structured && options.cancelable !== false)
+    if (scope.attempt !== undefined && options.cancelable !== false)
       (scope.attempt.nested ??= new Set()).add(attempt);
     if (call !== undefined) call.running = attempt;
     const run = (): Promise<unknown> =>
@@ -390,8 +364,7 @@ export class Steps {
     try {
       const result = currentInstrumentation()?.traceStep(name, number, run) ?? run();
       // A canceled step runs again after the loss of a worker, and may end only when its signal fires.
-      if (call?.cancellation !== undefined && this.context.options.structured)
-        attempt.abort(call.cancellation);
+      if (call?.cancellation !== undefined) attempt.abort(call.cancellation);
       return await result;
     } finally {
       this.running.delete(attempt);
@@ -423,8 +396,15 @@ export class Steps {
   }
 
   private eventOf({ type, id, attempt }: StepCall): CallEvent {
-    const after = this.context.store.seenSequence;
-    return { type, call: id, after, attempt: attempt > 1 ? attempt : undefined };
+    const { store, origin } = this.context;
+    const structured = origin.mayBeUnstructured ? undefined : true;
+    return {
+      type,
+      call: id,
+      after: store.seenSequence,
+      attempt: attempt > 1 ? attempt : undefined,
+      structured,
+    };
   }
 
   /** A workflow that makes progress has recovered from the loss of its earlier workers. */
@@ -559,6 +539,11 @@ export class Steps {
     const { id, storedId } = scope.allocate(name);
     const { context, released } = this;
     try {
+      // A call that has thrown has freed its `storedId`.
+      if (!context.options.mayWait && !scope.isFirstWithName(name, storedId)) {
+        context.forbid(repeatedNameError(name));
+        throw this.closeReason;
+      }
       const failure = released.errorOf(storedId, scope.errorsOf(storedId).length);
       if (failure !== undefined) throw failure.error;
       let result = released.resultOf(storedId) ?? released.resultOfNested(name, context.scope.hasCall(name));
@@ -609,7 +594,7 @@ export class Steps {
     const { store, options } = this.context;
     const running = [...(this.runningAtClose ?? this.running.values())];
     const ids = running.flatMap((call) => call?.id ?? []).filter((id) => !caller?.isInside(id));
-    if (!options.structured || store.isFull || ids.every((id) => this.cutOff.has(id))) return [];
+    if (!options.isWorkflow || store.isFull || ids.every((id) => this.cutOff.has(id))) return [];
     const result = JSON.stringify(Object.fromEntries(ids.map((id) => [id, 0])));
     return store.operationsFor([{ name: REPETITIONS_STEP, result, event: APPLIED_RETRY }]);
   }
@@ -634,6 +619,13 @@ export class Steps {
     for (const call of this.outstanding) if (!stillRunning.has(call)) call.reject(ignoreIfUnhandled(reason));
     for (const attempt of this.running.keys()) attempt.abort(reason);
   }
+}
+
+function repeatedNameError(name: string): KvdError {
+  return badRequest(
+    `the step ${quoted(name)} was called twice in one attempt of queue.work(), so a retry could give each call the result of the other. ` +
+      'Give each call a name of its own, such as one with the id of its item, or use queue.workflow()',
+  );
 }
 
 function canceledBy(cancellation: KvdError, error: unknown): KvdError {

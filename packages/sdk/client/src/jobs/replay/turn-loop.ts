@@ -3,8 +3,6 @@ import { setImmediate } from '@kvd/socket';
 import { untraced } from '../../tracing.js';
 
 export class TurnLoop {
-  /** If set, a turn never shares its microtasks with other code, such as the callers of other requests that have just ended. */
-  isIsolated = false;
   private isScheduled = false;
   private isInFlight = false;
 
@@ -12,10 +10,6 @@ export class TurnLoop {
     private readonly takeTurn: () => void,
     private readonly onError: (error: unknown) => void,
   ) {}
-
-  get isBusy(): boolean {
-    return this.isScheduled || this.isInFlight;
-  }
 
   schedule(): void {
     if (this.isScheduled) return;
@@ -31,8 +25,7 @@ export class TurnLoop {
     this.isInFlight = true;
     void operation.catch(this.onError).then(() => {
       this.isInFlight = false;
-      if (this.isIsolated) this.schedule();
-      else if (!this.isScheduled) this.turn();
+      if (!this.isScheduled) this.turn();
     });
   }
 

@@ -5,13 +5,14 @@
  * Rule H2: the handler has reacted to an outcome before it receives the next, and receives none while a write is in flight.
  * Why: the order in which it receives outcomes is then the order in which they are stored, which a replay follows.
  */
-import type { CachedHandler, StoredHistory, StoredWait, TxnOperation } from '@kvd/protocol';
+import type { CachedHandler, KvdError, StoredHistory, StoredWait, TxnOperation } from '@kvd/protocol';
 import type { Dispatch } from '../dispatch.js';
 import { type Call, isRefusal, refusalError } from './call.js';
 import type { CallIds } from './call-ids.js';
 import type { CallLog } from './call-log.js';
 import type { CallContext, ExecutionHost } from './context.js';
 import { HistoryFeed } from './history-feed.js';
+import type { Patches } from './patches.js';
 import type { Progress } from './progress.js';
 import type { Rechecks } from './rechecks.js';
 import type { ReplayCheck } from './replay-check.js';
@@ -32,17 +33,19 @@ export interface TurnContext extends CallContext {
   readonly calls: CallLog;
   readonly ids: CallIds;
   readonly skippedCalls: SkippedCalls;
+  readonly patches: Patches;
   readonly progress: Progress;
   readonly check: ReplayCheck;
   readonly rechecks: Rechecks;
   readonly isWaiting: boolean;
   readonly isUsed: boolean;
+  readonly forbiddenCall: KvdError | undefined;
   clock: number;
   react(action: () => void): void;
 }
 
 /** How long a replay waits for a call that its history has. The handler may be waiting for a limiter, or for its own I/O. */
-export const MISSING_CALL_WAIT_MS = 5_000;
+const MISSING_CALL_WAIT_MS = 5_000;
 /** How long a handler that has ended waits for the steps that it has left running, which may never end. */
 const LEFTOVER_STEP_WAIT_MS = 10_000;
 /** How long to wait for the end of a wait that the cluster has announced. */
@@ -69,13 +72,8 @@ export class Turns {
     private readonly context: TurnContext,
     readonly host: ExecutionHost,
   ) {
-    const { steps, waits, skippedCalls, check } = context;
-    this.feed = new HistoryFeed(context, steps, waits, skippedCalls, check);
-  }
-
-  /** True while the handler is completing or releasing its job. */
-  get isEndingItself(): boolean {
-    return this.holds > 0;
+    const { steps, waits, skippedCalls, patches, check } = context;
+    this.feed = new HistoryFeed(context, steps, waits, skippedCalls, patches, check);
   }
 
   schedule(): void {
@@ -115,7 +113,7 @@ export class Turns {
   }
 
   private takeTurn(): void {
-    const { waits, calls, writes, flow } = this.context;
+    const { waits, calls, writes, flow, patches } = this.context;
     const { dispatch } = this.host;
     const { settleProgress } = this;
     this.settleProgress = undefined;
@@ -128,7 +126,8 @@ export class Turns {
     while (calls.hasUnmatched && this.phase === 'running') this.match(calls.takeUnmatched());
     if (this.phase !== 'running') return;
     if (waits.eventOrder.isExpectingEnds) return this.awaitExpectedEnds();
-    if (flow.takeTurn('matched')) return;
+    if (flow.takeTurn()) return;
+    if (patches.takeTurn()) return;
     if (this.handleProgress()) return;
     if (this.context.store.isRetryDeferred) return this.replayFailure(dispatch);
     const reordering = this.reordering();
@@ -138,7 +137,7 @@ export class Turns {
     if (missing !== undefined) return this.awaitMissingCall(missing.outcome, missing.call.id);
     // No step starts meanwhile, because its outcome would precede the waits that are about to be moved.
     if (reordering !== undefined) return this.commit(dispatch, writes.takeBatch());
-    if (!flow.takeTurn('delivered')) this.advance(dispatch);
+    this.advance(dispatch);
   }
 
   /** Rule H13. This run receives what is stored and starts nothing. It stores the ids of its calls, for the run that carries out the retry. */
@@ -156,9 +155,9 @@ export class Turns {
 
   /** Rule H6. An earlier run has received every outcome that a stored step follows. */
   private reordering(): Reordering | undefined {
-    const { waits, order, flow } = this.context;
+    const { waits, order } = this.context;
     const { next, received } = order;
-    if (next === undefined || this.handlerEnd !== undefined || flow.hasDueErrors) return undefined;
+    if (next === undefined || this.handlerEnd !== undefined) return undefined;
     return Math.max(next.index, received) >= order.stored.steps ? waits.reorderingBefore(next) : undefined;
   }
 
@@ -180,13 +179,14 @@ export class Turns {
   }
 
   private turnWhileSuspended(): void {
-    const { calls, order, writes, flow, progress } = this.context;
+    const { calls, order, writes, flow, patches, progress } = this.context;
     // A timer that keeps reporting progress is no reason to resume.
     progress.skip(false);
     const hasWork =
       this.handlerEnd !== undefined ||
       calls.hasUnmatched ||
       flow.hasWork ||
+      patches.hasUndecided ||
       order.next !== undefined ||
       !writes.isEmpty ||
       this.idleWaiters.length > 0;
@@ -195,9 +195,7 @@ export class Turns {
 
   /** Returns false if the history is being read. */
   private load(): boolean {
-    const history = this.context.store.load(this.context.options.structured, (retry) =>
-      this.host.onRetry(retry),
-    );
+    const history = this.context.store.load(this.context.options.isWorkflow);
     if ('then' in history) this.loop.waitFor(history.then((loaded) => this.onLoaded(loaded)));
     else this.onLoaded(history);
     return !('then' in history);
@@ -206,6 +204,7 @@ export class Turns {
   private onLoaded(history: StoredHistory): void {
     if (this.phase === 'closed') return;
     for (const { endMs, sinceMs } of history.waits) this.context.rechecks.onEvent(endMs ?? sinceMs ?? 0);
+    this.context.origin.onLoaded(history);
     this.context.ids.onLoaded(history);
     const { record, notes } = this.host.dispatch;
     // Rule J12: after a timeout in its first step, the parent would take a job without a history for one with nothing to undo.
@@ -218,6 +217,7 @@ export class Turns {
       this.context.ids.touch();
     this.feed.load(history);
     this.phase = 'running';
+    if (this.context.forbiddenCall !== undefined) this.context.forbid(this.context.forbiddenCall);
   }
 
   /** Returns false if the turn is over. */
@@ -247,9 +247,10 @@ export class Turns {
   }
 
   private match(call: Call): void {
-    const { steps, waits, check } = this.context;
+    const { steps, waits, check, origin } = this.context;
     if (call instanceof StepCall) steps.match(call);
     else if (call instanceof WaitCall) waits.match(call);
+    origin.onMatched(call);
     check.onMatched(call);
   }
 
@@ -279,10 +280,9 @@ export class Turns {
 
   /** Returns true if the turn is over. */
   private deliverNext(): boolean {
-    const { order, check, flow } = this.context;
-    if (flow.takeTurn('delivering')) return true;
+    const { order, check } = this.context;
     const outcome = order.next;
-    if (outcome === undefined || flow.withholds?.(outcome)) return false;
+    if (outcome === undefined) return false;
     const missing = check.missingBefore(outcome);
     if (missing !== undefined) {
       this.awaitMissingCall(missing, outcome.name);
@@ -294,20 +294,17 @@ export class Turns {
     return true;
   }
 
-  missingBeforeNewCall(): { readonly outcome: Outcome; readonly call: Call } | undefined {
+  private missingBeforeNewCall(): { readonly outcome: Outcome; readonly call: Call } | undefined {
     const { steps, order, writes, check } = this.context;
     if (!check.isStrict && (this.handlerEnd !== undefined || !order.isReplaying)) return undefined;
     return check.missingBeforeNewCall(() => [...steps.startable, ...writes.newCalls]);
   }
 
   private awaitMissingCall(outcome: Outcome, instead: string): void {
-    const { check, flow } = this.context;
-    if (this.handlerEnd === undefined) {
-      if (!this.timer.hasElapsed(`missing ${outcome.index}`, MISSING_CALL_WAIT_MS)) return;
-      this.timer.clear();
-      if (flow.takeTurn('stalled')) return this.schedule();
-    }
-    this.context.failJob(check.missingCallError(outcome, instead));
+    const mayCome =
+      this.handlerEnd === undefined &&
+      !this.timer.hasElapsed(`missing ${outcome.index}`, MISSING_CALL_WAIT_MS);
+    if (!mayCome) this.context.postpone(this.context.check.missingCallError(outcome, instead));
   }
 
   /** The handler has received all that it can. Starts its new steps, writes, and ends or suspends the job. */
@@ -328,7 +325,7 @@ export class Turns {
       // A function runs at once, and may have made further calls.
       return this.schedule();
     }
-    if (handlerEnd === undefined && flow.takeTurn('writing')) return;
+    if (handlerEnd === undefined) flow.beforeWrites();
     const versionCheck = writes.checkVersion(dispatch);
     if (versionCheck !== undefined) return this.loop.waitFor(versionCheck);
     const maySuspend = (): boolean =>
@@ -338,8 +335,7 @@ export class Turns {
       this.holds === 0 &&
       writes.isEmpty &&
       order.next === undefined &&
-      this.context.isWaiting &&
-      flow.preventsSuspension !== true;
+      this.context.isWaiting;
     const isLive = !order.isReplaying || handlerEnd !== undefined || this.holds > 0;
     if (writes.isEmpty && progress.isUnsaved && (isLive || maySuspend())) return this.saveProgress();
     const batch = writes.takeBatch();
@@ -364,10 +360,8 @@ export class Turns {
 
   /** After an error there is no limit, because the next attempt would repeat a step that is still running. */
   private awaitsLeftoverSteps(): boolean {
-    const { steps, flow } = this.context;
-    const calls = steps.runningForHandler;
-    if (calls.length === 0) return false;
-    if (this.handlerEnd === 'threw' && !calls.every((call) => flow.mayHaveLost?.(call))) return true;
+    if (!this.context.steps.hasRunningCall) return false;
+    if (this.handlerEnd === 'threw') return true;
     // The other half is for storing the end of the attempt.
     return !this.timer.hasElapsed(
       'leftover steps',
@@ -395,7 +389,7 @@ export class Turns {
   }
 
   private suspend(dispatch: Dispatch, batch: Batch): void {
-    const { writes, flow, rechecks } = this.context;
+    const { writes, rechecks } = this.context;
     this.timer.clear();
     const cached = this.context.hasEventHistory ? this.cachedHandler(dispatch) : null;
     const suspended = this.context.store.withCallRecords(batch.operations, (operations) =>
@@ -410,7 +404,6 @@ export class Turns {
           return;
         }
         rechecks.onSuspended(dispatch.assigned.startMs);
-        flow.onSuspended?.();
         this.host.onEnd('suspended');
       }),
     );

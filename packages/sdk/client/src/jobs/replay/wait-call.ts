@@ -1,6 +1,6 @@
 /** A call of `job.sleep()`, `job.waitFor()` or `job.call()`, and what the worker knows about its wait. No I/O. */
 import type { StoredWait } from '@kvd/protocol';
-import { Call, type CallIdentity, type CallOwner } from './call.js';
+import { Call, type CallIdentity } from './call.js';
 import type { Outcome } from './replay-order.js';
 import type { WaitCallType, WaitOperation } from './wait-requests.js';
 
@@ -19,12 +19,8 @@ export class WaitCall extends Call {
   wasWithdrawnEarlier = false;
   /** The wait ahead of it whose write is being committed, together with its own withdrawal. */
   withdrawnWith: WaitCall | undefined;
-  /** True if it has lost a race in this run, even if it is awaited again. */
-  hasEverLost = false;
   /** True if it receives KVD_JOB_CANCELED in place of an outcome. */
   isCanceled = false;
-  /** The option `background`. */
-  isBackground = false;
   operation!: WaitOperation;
 
   constructor(
@@ -32,9 +28,8 @@ export class WaitCall extends Call {
     readonly type: WaitCallType,
     /** Counts the waits of the handler. */
     readonly number: number,
-    owner: CallOwner,
   ) {
-    super(identity, owner);
+    super(identity);
   }
 
   get isAddedChild(): boolean {
@@ -43,7 +38,7 @@ export class WaitCall extends Call {
 
   /** True if it waits for a signal, and newer waits may have been added while the cluster did not have it. */
   get mayBeOvertaken(): boolean {
-    return this.type === 'signal' && this.stored === 'no' && (this.hasEverLost || this.withdrawnAt > 0);
+    return this.type === 'signal' && this.stored === 'no' && this.withdrawnAt > 0;
   }
 
   /** The place of its end in the history. An end that is not known yet follows all that are. */

@@ -31,11 +31,6 @@ import type { ErrorDecoder } from './error-codec.js';
 export interface WaitForOptions {
   /** How long to wait for the signal, in ms, up to 366 days. Default: no limit. */
   readonly timeoutMs?: number | undefined;
-  /**
-   * Declares that the wait is meant to receive its signal although the handler does not await it directly, as in a listener or inside
-   * a limiter. `strictSignals` then accepts it. It has no effect in a structured workflow. Default: false.
-   */
-  readonly background?: boolean | undefined;
 }
 
 /** The queue of a child job: its name, or the result of `kv.queue()`, whose types, schema and default options then apply. */
@@ -58,8 +53,6 @@ export type WaitCallType = keyof typeof WAIT_METHODS;
 export type WaitOperation = (AddWait | CallJob) & {
   /** Why the wait must not be added. It does not count if an earlier run has added it. */
   readonly refusal?: unknown;
-  /** The option `background`, which is not stored. */
-  readonly isBackground?: boolean;
 };
 
 /** What `job.call()` needs to know about the calling job. */
@@ -74,16 +67,15 @@ export function sleepOperation(target: WaitTarget, ms: number, options: unknown)
 }
 
 export function waitForOperation(target: WaitTarget, signal: string, options: WaitForOptions): WaitOperation {
-  const { timeoutMs = Infinity, background = false } = checkOptionNames('waitFor', options, [
-    'timeoutMs',
-    'background',
-  ]);
-  if (typeof background !== 'boolean') throw badRequest('background: expected true or false');
-  const wait = op.wait(target, {
+  if (Object.hasOwn(checkObject('options', options), 'background'))
+    throw badRequest(
+      "waitFor has no option 'background'. Remove it, and make the listener a branch of job.race() or job.all()",
+    );
+  const { timeoutMs = Infinity } = checkOptionNames('waitFor', options, ['timeoutMs']);
+  return op.wait(target, {
     signal,
     timeoutMs: timeoutMs === Infinity ? undefined : waitDurationOf('timeoutMs', timeoutMs),
   });
-  return { ...wait, isBackground: background };
 }
 
 export function callOperation(

@@ -2,13 +2,13 @@
  * The waits of a handler: sleeps, waits for signals, and child jobs. The cluster ends them. This file keeps the cluster's
  * waits in line with those that the handler wants, and hands their outcomes to the replay order.
  *
- * Rule H3: a wait that has lost a race receives no outcome, and is withdrawn. It is added again if it is awaited again.
+ * Rule H3: a wait whose scope is canceled receives no outcome, and is withdrawn.
  * Why: the cluster then gives back a signal that the wait has taken, so that a later wait receives it. The
- *   waits behind it, which may have taken later signals, are withdrawn with it and added again. So are the newer waits when it
- *   is added again. That keeps the order.
+ *   waits behind it, which may have taken later signals, are withdrawn with it and added again. That keeps the order.
  */
 import {
   CANCEL_REQUEST,
+  type KvdError,
   type StoredWait,
   type TxnOperation,
   typeOfWait,
@@ -61,17 +61,21 @@ export class Waits {
   /** `build` returns the wait's operation, or throws if the arguments are invalid. */
   begin(type: WaitCallType, name: string, build: (target: WaitTarget) => WaitOperation): WaitCall {
     const { context } = this;
-    const wait = new WaitCall(context.identify(String(name)), type, ++this.lastNumber, context.flow);
+    const wait = new WaitCall(context.identify(String(name)), type, ++this.lastNumber);
     try {
       if (typeof name !== 'string')
         throw badRequest(`the first argument of job.${WAIT_METHODS[type]}() is a name`);
+      if (!context.options.mayWait)
+        throw badRequest(
+          `job.${WAIT_METHODS[type]}() needs a worker of queue.workflow(), in place of queue.work()`,
+        );
       if (name === CANCEL_REQUEST) throw badRequest('this name is reserved');
       if (context.scope.current() !== context.scope) throw badRequest(INSIDE_STEP);
-      const { isBackground = false, ...operation } = build({ ...context.target, name: wait.storedId });
-      wait.operation = operation;
-      wait.isBackground = isBackground;
+      wait.operation = build({ ...context.target, name: wait.storedId });
     } catch (error) {
-      this.refuse(wait, error);
+      const refusal = cannotWait(wait, error);
+      context.forbid(refusal);
+      wait.reject(refusal);
     }
     this.track(wait);
     return wait;
@@ -79,7 +83,6 @@ export class Waits {
 
   private track(wait: WaitCall): void {
     this.outstanding.add(wait);
-    this.context.flow.onWaitChanged?.(wait, 'outstanding');
     if (wait.type !== 'signal') return;
     this.receivers.set(wait.name, (this.receivers.get(wait.name) ?? new Set()).add(wait));
   }
@@ -89,7 +92,6 @@ export class Waits {
     const receivers = this.receivers.get(wait.name);
     this.outstanding.delete(wait);
     this.eventOrder.forget(wait);
-    this.context.flow.onWaitChanged?.(wait, 'forgotten');
     // Until it is withdrawn, a canceled wait may have a signal that the waits behind it have to receive first.
     if (wait.isCanceled && this.changeOf(wait) === 'withdraw') return;
     if (receivers?.delete(wait) && receivers.size === 0) this.receivers.delete(wait.name);
@@ -110,9 +112,8 @@ export class Waits {
         ? this.isWanted(each) && (each.stored === 'yes' || this.queued.has(each))
         : each.end.outcome.receiver?.isWanted() === true;
     const { record } = wait.end;
-    const movesSignal = (each: WaitCall): boolean =>
-      this.passesSignalOn(each, record) || this.takesSignalBack(each, record);
-    const needsWrite = [...this.queued].some(movesSignal) || this.holdsUpWaitBefore(record);
+    const needsWrite =
+      [...this.queued].some((each) => this.passesSignalOn(each, record)) || this.holdsUpWaitBefore(record);
     const reordering: Reordering | undefined = needsWrite
       ? { type: 'write' }
       : this.eventOrder.reorderingBefore(wait, isWanted);
@@ -141,13 +142,6 @@ export class Waits {
     return [...names].some((name) => [...(this.receivers.get(name) ?? [])].some(isHeldUp));
   }
 
-  /** True if the wait is about to get its turn back from a wait whose signal is that of `next`, or precedes it. */
-  private takesSignalBack(wait: WaitCall, next: StoredWait): boolean {
-    return this.overtakersOf(wait).some(
-      ({ end }) => end !== undefined && (end.record === next || precedes(end.record, next)),
-    );
-  }
-
   /** True if an earlier run has gone further than this one since that wait ended. It has then received it in its present place. */
   private hasStoredCallAfter({ endMs = 0 }: StoredWait): boolean {
     for (const { record } of this.unclaimed.values())
@@ -161,10 +155,10 @@ export class Waits {
     return record !== undefined && !record.reopened;
   }
 
-  /** True if an earlier run has added a wait before this time, whose call the handler has not made yet. */
-  hasUnclaimed(beforeMs = Number.POSITIVE_INFINITY): boolean {
+  /** True if an earlier run has added a wait that is still pending, and whose call the handler has not made yet. */
+  get hasUnclaimedPending(): boolean {
     for (const { record } of this.unclaimed.values())
-      if (!record.reopened && record.name !== CANCEL_REQUEST && (record.sinceMs ?? 0) < beforeMs) return true;
+      if (!record.reopened && record.outcome === undefined) return true;
     return false;
   }
 
@@ -174,7 +168,11 @@ export class Waits {
   }
 
   isWanted(wait: WaitCall): boolean {
-    return !wait.isSettled && !wait.hasLost && !(wait.type === 'signal' && this.isReturningSignals);
+    return (
+      !wait.isSettled &&
+      !this.context.flow.hasLost(wait) &&
+      !(wait.type === 'signal' && this.isReturningSignals)
+    );
   }
 
   /** Finds the call in the history, or else has it added. */
@@ -182,8 +180,8 @@ export class Waits {
     const { record, outcome } = this.unclaimed.get(wait.storedId) ?? {};
     this.unclaimed.delete(wait.storedId);
     this.byName.set(wait.storedId, wait);
-    const problem = record && mismatchOf(wait, record, this.context.options.isWorkflow);
-    if (problem !== undefined) return this.context.failJob(replayError(`${quoted(wait.id)}: ${problem}`));
+    const problem = record && mismatchOf(wait, record);
+    if (problem !== undefined) return this.context.postpone(replayError(`${quoted(wait.id)}: ${problem}`));
     if (record === undefined && wait.operation.refusal !== undefined)
       return this.refuse(wait, wait.operation.refusal);
     wait.isReplayed = record !== undefined;
@@ -222,15 +220,12 @@ export class Waits {
     const error = wait.isCanceled ? undefined : errorOfWait(record, options.decoder);
     if (error !== undefined) wait.failure = { error };
     wait.end = end;
-    this.context.flow.onWaitChanged?.(wait, 'ended');
     if (!wait.isSettled) this.eventOrder.onEnded(wait);
     order.offer(outcome, {
       call: wait,
       // An older cluster cannot take the end back, so the handler receives it as it did in 0.5.0.
       isWanted: () =>
-        record.sequence === undefined
-          ? !wait.isSettled
-          : this.isWanted(wait) && wait.demand !== 'none' && !this.isBehindLoser(wait),
+        record.sequence === undefined ? !wait.isSettled : this.isWanted(wait) && !this.isBehindLoser(wait),
       receive: () => this.context.settle(wait, valueOfWait(record)),
     });
   }
@@ -256,29 +251,9 @@ export class Waits {
     return this.changeOf(rival) === undefined || rival.place < this.context.order.received;
   }
 
-  /** The newer waits that are ahead of a wait that is to be added again. One whose place is final stays there (H6). */
-  private overtakersOf(wait: WaitCall): WaitCall[] {
-    // A replay can add a wait that an earlier run has withdrawn before it finds that the wait has lost.
-    if (!wait.mayBeOvertaken || !wait.hasEverLost || this.changeOf(wait) !== 'add') return [];
-    const hasFinalPlace = ({ end, place }: WaitCall): boolean =>
-      end !== undefined &&
-      (end.record.outcome !== 'signal' ||
-        place < this.context.order.stored.steps ||
-        this.hasStoredCallAfter(end.record));
-    return this.rivalsOf(wait).filter(
-      (rival) =>
-        rival.number > wait.number &&
-        rival.stored === 'yes' &&
-        (rival.withdrawnWith ?? wait) === wait &&
-        this.canWithdraw(rival) &&
-        this.isWanted(rival) &&
-        !hasFinalPlace(rival),
-    );
-  }
-
   /** The waits that the write of this one has to withdraw. They are added again behind it. */
   private displacedBy(wait: WaitCall): WaitCall[] {
-    if (this.changeOf(wait) !== 'withdraw') return this.overtakersOf(wait);
+    if (this.changeOf(wait) !== 'withdraw') return [];
     return this.rivalsOf(wait).filter((rival) => this.isDisplacedBy(wait, rival));
   }
 
@@ -293,23 +268,17 @@ export class Waits {
     this.eventOrder.forget(wait);
   }
 
-  /** Must be called when the demand of a wait may have changed. `isUse`: the calling code begins to depend on it. */
-  onDemandChange(wait: WaitCall, isUse: boolean): void {
-    const { scope } = this.context;
+  /** Must be called when the scope of a wait has been canceled. */
+  onLost(wait: WaitCall): void {
     if (wait.isSettled || this.context.isClosed) return;
-    // A step that awaits a wait from outside would hold its worker for as long as that takes.
-    if (isUse && scope.current() !== scope) return this.refuse(wait, badRequest(INSIDE_STEP));
-    if (isUse || (!this.outstanding.has(wait) && !wait.hasLost)) this.track(wait);
     this.reconcile(wait);
     this.context.schedule();
   }
 
-  /** Queues a write for the wait. What it does is decided when its turn has come, because the demand may change again. */
+  /** Queues a write for the wait. What it does is decided when its turn has come, because the wait may be canceled meanwhile. */
   private reconcile(wait: WaitCall): void {
     if (wait.end !== undefined) this.context.order.offer(wait.end.outcome);
-    const hasLost = wait.stored !== 'unknown' && wait.hasLost;
-    wait.hasEverLost ||= hasLost;
-    if (wait.stored === 'no' && (hasLost || wait.isCanceled)) this.forget(wait);
+    if (wait.stored === 'no' && (this.context.flow.hasLost(wait) || wait.isCanceled)) this.forget(wait);
     const wanted = this.changeOf(wait);
     if (wanted === 'add') this.eventOrder.onAdding(wait);
     if (this.queued.has(wait) || wanted === undefined) return;
@@ -383,22 +352,10 @@ export class Waits {
     for (const receivers of this.receivers.values()) for (const wait of receivers) this.reconcile(wait);
   }
 
-  /** True if code takes the value of a wait that has not ended. */
+  /** True if the handler wants a wait that has not ended. */
   get isAnyPending(): boolean {
-    for (const wait of this.outstanding)
-      if (wait.end === undefined && wait.demand === 'awaited' && this.isWanted(wait)) return true;
+    for (const wait of this.outstanding) if (wait.end === undefined && this.isWanted(wait)) return true;
     return false;
-  }
-
-  /** In the order of their calls, including the withdrawn ones. */
-  get unsettled(): WaitCall[] {
-    const waits = new Set([...this.byName.values(), ...this.outstanding]);
-    return [...waits].filter(({ isSettled }) => !isSettled).sort((a, b) => a.number - b.number);
-  }
-
-  /** Rejects the waits of a handler that has been given up (evicted-handlers.ts). */
-  unwind(reason: unknown): void {
-    for (const wait of this.outstanding) wait.reject(reason);
   }
 
   /** The wait must have its `failure`. */
@@ -410,23 +367,23 @@ export class Waits {
 
   /** Fails the job permanently, because another attempt would make the same call. */
   private refuse(wait: WaitCall, cause: unknown): void {
-    const error = refusalError(`the job cannot wait for ${quoted(wait.id)}, and is not retried`, cause);
+    const error = cannotWait(wait, cause);
     this.context.failJob(error);
     wait.reject(error);
   }
 }
 
-/** In work(), the arguments of a wait may change while a job is suspended, and the stored ones apply. */
-function mismatchOf(
-  { type, operation }: WaitCall,
-  record: StoredWait,
-  isWorkflow: boolean,
-): string | undefined {
+function cannotWait({ id }: WaitCall, cause: unknown): KvdError {
+  return refusalError(`the job cannot wait for ${quoted(id)}`, cause);
+}
+
+/** The other arguments of a wait may change while a job is suspended, and the stored ones apply. */
+function mismatchOf({ type, operation }: WaitCall, record: StoredWait): string | undefined {
   const storedType = typeOfWait(record) as WaitCallType;
   if (storedType !== type)
     return `an earlier run used this name for job.${WAIT_METHODS[storedType]}(), and now it is used for job.${WAIT_METHODS[type]}()`;
   const { child } = record;
-  if (isWorkflow && operation.type === 'call-job' && child !== undefined && child.queue !== operation.queue)
+  if (operation.type === 'call-job' && child !== undefined && child.queue !== operation.queue)
     return `an earlier run called a job of queue '${child.queue}'`;
   return undefined;
 }

@@ -18,7 +18,7 @@ export const kvdEngine: Engine = {
   async serve([port]) {
     const client = await connect({ endpoints: [`127.0.0.1:${port}`], timeoutMs: 60_000 });
     const workflows = client.queue<WorkflowInput>('workflows');
-    client.queue('children').workflow(() => 1, { structured: true, concurrency: CONCURRENCY });
+    client.queue('children').workflow(() => 1, { concurrency: CONCURRENCY });
     workflows.workflow(
       (job) =>
         runWorkflow(

@@ -5,8 +5,7 @@
  *   settles when every branch that has started is over.
  * Why no record is needed: a branch ends in reaction to an outcome, and a replay receives the outcomes in the same order (H2).
  */
-import type { BranchLoss, Failure } from '../call.js';
-import type { ScopeTask } from '../control-flow.js';
+import type { BranchLoss, Failure, ScopeTask } from '../call.js';
 import { type Fork, Scope } from './scope.js';
 
 /** How a function has ended. */

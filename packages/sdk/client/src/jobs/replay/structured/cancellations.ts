@@ -136,7 +136,7 @@ export class Cancellations {
       if (!(call instanceof WaitCall)) continue;
       if (!call.isAddedChild) {
         this.hold(call);
-        waits.onDemandChange(call, false);
+        waits.onLost(call);
       } else if (mayRunAgain(call)) children.add(call.storedId);
     }
     return children;

@@ -1,6 +1,6 @@
 /**
- * The control flow of a structured workflow. Every call names its scope through the job object on which it is made, so nothing is
- * inferred (docs/internals/WORKFLOWS.md, "Structured workflows"). This file runs the scopes, and connects their rules to the engine.
+ * The control flow of a handler. Every call names its scope through the job object on which it is made, so nothing is
+ * inferred (docs/internals/WORKFLOWS.md, "Scopes"). This file runs the scopes, and connects their rules to the engine.
  */
 import { errorMessage, type KvdError } from '@kvd/protocol';
 import { badRequest } from '../../../checks.js';
@@ -9,15 +9,14 @@ import {
   type Call,
   canceledError,
   cancelRequestError,
-  type Demand,
   type Failure,
   FINISH_STEP,
   type JobScope,
+  type ScopeTask,
 } from '../call.js';
 import { kindOf } from '../call-ids.js';
 import { cancelChildren } from '../cancel-children.js';
-import type { ControlFlow, End, ScopeTask, TurnStage } from '../control-flow.js';
-import { type Deferred, deferred } from '../deferred.js';
+import { deferred } from '../deferred.js';
 import { withCauses } from '../error-causes.js';
 import type { TurnContext, Turns } from '../turns.js';
 import { ignoreIfUnhandled, isCancellation } from '../unhandled.js';
@@ -26,8 +25,24 @@ import { Cancellations } from './cancellations.js';
 import { describeCall, type Fork, Scope, scopeOf } from './scope.js';
 import { ScopeEnds } from './scope-ends.js';
 
-export class StructuredFlow implements ControlFlow, BranchRunner {
-  readonly cancelRequest = { error: undefined as KvdError | undefined, raisedAt: Number.POSITIVE_INFINITY };
+/** The handler has ended, or has called `job.finish()`. */
+interface End {
+  readonly how: 'finish' | 'returned' | 'threw';
+  /** What the handler has returned or thrown. */
+  readonly value?: unknown;
+  /** The scope on whose job `finish()` was called. */
+  readonly scope?: JobScope | undefined;
+}
+
+export interface CancelRequest {
+  /** Set once the job has been asked to cancel. */
+  error: KvdError | undefined;
+  /** The number of the outcome with which the handler received the error, or infinity. */
+  raisedAt: number;
+}
+
+export class StructuredFlow implements BranchRunner {
+  readonly cancelRequest: CancelRequest = { error: undefined, raisedAt: Number.POSITIVE_INFINITY };
   private readonly root = new Scope();
   private readonly cancellations: Cancellations;
   private readonly ends = new ScopeEnds(this.root);
@@ -46,40 +61,40 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     this.cancellations = new Cancellations(context);
   }
 
-  newPromise(): Deferred<unknown> {
-    return deferred();
+  /** True for a canceled sleep or wait for a signal, which receives no outcome (rule H3). */
+  hasLost(call: Call): boolean {
+    return call.isSleepOrSignal && this.cancellations.has(call);
   }
 
-  demandOf(call: Call): Demand {
-    return call.isSleepOrSignal && this.cancellations.has(call) ? 'lost' : 'awaited';
-  }
-
+  /** Must be called for every new call. If it returns false, the call does not begin. */
   admits(call: Call): boolean {
     call.scope ??= this.root;
     const scope = scopeOf(call);
     if (!this.enter(scope, call)) return false;
     const numberInScope = scope.nextNumber(`${kindOf(call)} ${call.name}`);
     const isHeld = this.cancellations.holds(call);
+    if (isHeld && scope === this.root) this.context.origin.onCanceled(call, true);
     if (!isHeld)
       this.context.ids.assign({ call, scopeId: scope.id, numberInScope, needsEntry: this.hasForked });
     if (isHeld || isProtectedStep(call)) this.ends.addCleanup(call);
     return !isHeld;
   }
 
-  /** Returns false if the job has failed instead (rule H7). */
+  /** Returns false if the job has ended instead (rule H7). */
   private enter(scope: Scope, call: Call | Fork): boolean {
     const other = scope.conflictOf(call);
     if (other === undefined) scope.add(call);
     else
-      this.context.failJob(
+      this.context.forbid(
         badRequest(
           `${describeCall(call)} was called while ${describeCall(other)} was pending, but a waitFor() must not overlap another call. ` +
-            'Give each a branch of job.race() or job.all(), and make it on the job that the branch receives. Then retry the job',
+            'Give each a branch of job.race() or job.all(), and make it on the job that the branch receives',
         ),
       );
     return other === undefined;
   }
 
+  /** If it returns false, the call rejects later with the error of its cancellation. */
   maySettle(call: Call): boolean {
     return !this.cancellations.holdsFailure(call);
   }
@@ -208,6 +223,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     for (const scope of scopes) this.cancel(scope, error, loss);
   }
 
+  /** Must be called at the request's place in the history. */
   onCancelRequest(): void {
     this.cancelRequest.error = cancelRequestError(this.context.target.id);
     this.cancel(this.root, this.cancelRequest.error);
@@ -216,7 +232,10 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
 
   private cancel(scope: Scope, error: KvdError, loss?: BranchLoss): void {
     this.lastError = error;
-    for (const call of this.cancellations.cancel(scope, error, loss)) this.ends.addCleanup(call);
+    for (const call of this.cancellations.cancel(scope, error, loss)) {
+      this.ends.addCleanup(call);
+      if (call.scope === this.root) this.context.origin.onCanceled(call, false);
+    }
   }
 
   /** Rule H10: a canceled branch does not decide the outcome of the job. */
@@ -228,6 +247,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     throw ignoreIfUnhandled(error);
   }
 
+  /** Returns false if the job may end at once. Otherwise it calls `proceed` later, with any failure of a compensation (rule H9). */
   defersEnd({ how, value, scope = this.root }: End, proceed: (failure?: Failure) => void): boolean {
     const { context, ends } = this;
     if (!this.mustWait(this.root)) return false;
@@ -253,11 +273,17 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     return this.cancellations.hasWork || this.ends.hasWork;
   }
 
-  /** Everything that follows from an outcome happens before the next one, and so at the same place in a replay. */
-  takeTurn(stage: TurnStage): boolean {
+  beforeWrites(): void {
+    this.cancellations.recordInterrupted();
+  }
+
+  /**
+   * Returns true if it has used up the turn. Everything that follows from an outcome happens before the next one, and so at the same
+   * place in a replay.
+   */
+  takeTurn(): boolean {
     const { context, turns, cancellations, ends } = this;
-    if (stage === 'writing') cancellations.recordInterrupted();
-    if (stage !== 'matched' || turns.handlerEnd !== undefined || !this.hasWork) return false;
+    if (turns.handlerEnd !== undefined || !this.hasWork) return false;
     const children = cancellations.interrupt();
     if (children.size > 0)
       turns.loop.waitFor(cancelChildren(turns.host.dispatch, children, { isFinal: true }));

@@ -127,6 +127,7 @@ export const JOB_DETAILS = {
   ),
   waitsOmitted: boolean('True if `waits` is incomplete, because the waits are too large for one response.'),
   ...CANCEL_REQUESTED,
+  postponed: string('Why a worker could not replay the job, while it waits to be offered again.'),
   ...UNREAD_SIGNALS,
   progress: anyJson('The progress that a worker last reported.'),
   result: anyJson('The result of a finished job.'),

@@ -1,0 +1,119 @@
+/**
+ * The calls of `job.patched()`. No I/O.
+ *
+ * Rule H18: a patch is false if the history shows that an earlier run has gone past this point without it, and otherwise true.
+ * Why it never changes: either answer is stored before anything that follows from it.
+ * Persists: true as the step `kvd:patch:NAME`, which a handler without the call cannot replay. False as a flag (call-ids.ts), which such
+ *   a handler ignores, so that it can still take the job.
+ */
+import { CALL_RECORD_PREFIX, type StoredStep } from '@kvd/protocol';
+import { isRefusal, PATCH_STEP_PREFIX, quoted, refusalError } from './call.js';
+import { hashOf } from './call-ids.js';
+import { type Deferred, deferred } from './deferred.js';
+import type { Outcome } from './replay-order.js';
+import { StepCall } from './steps.js';
+import type { TurnContext } from './turns.js';
+
+/** An upper bound for the size of the step. */
+const RECORD_BYTES = 4_096;
+
+export class Patches {
+  /** These three are by the name of the step. */
+  private readonly answers = new Map<string, Promise<boolean>>();
+  private readonly undecided = new Map<string, Deferred<boolean>>();
+  private readonly stored = new Map<string, Outcome>();
+
+  constructor(private readonly context: TurnContext) {}
+
+  get hasUndecided(): boolean {
+    return this.undecided.size > 0;
+  }
+
+  /** Returns false if the step is not that of a patch. */
+  load({ name }: StoredStep, isRequired: boolean): boolean {
+    if (!name.startsWith(PATCH_STEP_PREFIX)) return false;
+    if (!this.stored.has(name)) this.stored.set(name, this.context.order.append(name, 'step', isRequired));
+    return true;
+  }
+
+  begin(patch: string): Promise<boolean> {
+    const name = PATCH_STEP_PREFIX + patch;
+    const known = this.answers.get(name);
+    if (known !== undefined) return known;
+    const answer = deferred<boolean>();
+    this.answers.set(name, answer.promise);
+    this.undecided.set(name, answer);
+    return answer.promise;
+  }
+
+  /**
+   * Must be called when the handler has reacted, and its other calls have been looked up in the history. It receives false before its
+   * next outcome, because the run that had no such call went on at once. Returns true if that has used up the turn.
+   */
+  takeTurn(): boolean {
+    if (!this.hasUndecided) return false;
+    const { ids } = this.context;
+    for (const [name, answer] of this.undecided) {
+      const outcome = this.stored.get(name);
+      if (outcome === undefined) continue;
+      this.undecided.delete(name);
+      this.offer(outcome, answer);
+    }
+    const { hasEarlierRunGoneOn } = this;
+    const unpatched: Deferred<boolean>[] = [];
+    for (const [name, answer] of this.undecided) {
+      const flag = `${CALL_RECORD_PREFIX}unpatched/${hashOf(name)}`;
+      if (hasEarlierRunGoneOn) ids.setFlag(flag);
+      if (ids.hasFlag(flag)) unpatched.push(answer);
+      else this.store(name, answer);
+    }
+    this.undecided.clear();
+    if (unpatched.length > 0) this.context.react(() => unpatched.forEach(({ resolve }) => resolve(false)));
+    return unpatched.length > 0;
+  }
+
+  /**
+   * A step is stored only when its run has reacted to all earlier outcomes. A wait that has ended proves nothing, because no run may have
+   * received it, but a call that this run has yet to make does.
+   */
+  private get hasEarlierRunGoneOn(): boolean {
+    const { order, steps, waits, store, calls } = this.context;
+    // This run has repeated a step after a retry, so it is ahead of the earlier ones, whose other calls it may never make.
+    if (calls.calls.some((call) => call instanceof StepCall && call.isSettled && !call.isReplayed))
+      return false;
+    if (
+      order.isReplayingSteps ||
+      order.hasUnclaimed ||
+      steps.hasUnclaimedAttempt ||
+      waits.hasUnclaimedPending
+    )
+      return true;
+    // A retry has just forgotten these calls.
+    const { steps: stepIds = [], waits: waitIds = [] } = store.appliedRetry ?? {};
+    const made = new Set(calls.calls.flatMap(({ id, storedId }) => [id, storedId]));
+    return [...stepIds, ...waitIds].some((id) => !made.has(id) && !id.startsWith('kvd:'));
+  }
+
+  private store(name: string, answer: Deferred<boolean>): void {
+    const { context } = this;
+    const { store, order } = context;
+    context.writes.add({
+      bytes: RECORD_BYTES,
+      operations: () =>
+        store.operationsFor([
+          { name, result: 'true', event: { type: 'step', call: name, after: store.seenSequence } },
+        ]),
+      onCommitted: () => this.offer(order.append(name, 'step', true), answer),
+      onFailed: (error) =>
+        isRefusal(error)
+          ? context.failJob(
+              refusalError(`${quoted(name)} cannot be stored, so the job is not retried`, error),
+            )
+          : context.failAttempt(error),
+    });
+  }
+
+  private offer(outcome: Outcome, { resolve }: Deferred<boolean>): void {
+    this.context.order.offer(outcome, { isWanted: () => true, receive: () => resolve(true) });
+  }
+}

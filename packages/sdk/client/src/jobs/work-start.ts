@@ -1,0 +1,45 @@
+/**
+ * Decides whether a worker of `work()` calls the handler of a job that has waits or a request to cancel. Its code outside of steps runs
+ * again with every call, so this has to be known beforehand.
+ *
+ * Rule J12: a canceled job of work() starts no new attempt. Only a compensation that was cut off, or is retried, continues.
+ */
+import {
+  backoffWaitsOf,
+  callEventOf,
+  CANCEL_REQUEST,
+  hasLostWorker,
+  pendingRetryOf,
+  readHistory,
+} from '@kvd/protocol';
+import type { Dispatch } from './dispatch.js';
+import type { RunEnd } from './handler-run.js';
+import { cancelRequestError, quoted, replayError } from './replay/call.js';
+import { hasUnmarkedStep } from './replay/history-origin.js';
+import { historyReader } from './replay/history-store.js';
+import { LINEARIZABLE, retryTransient } from './retry.js';
+
+/** Returns undefined if the handler is to be called. */
+export async function checkStart({ context, reference, assigned }: Dispatch): Promise<RunEnd | undefined> {
+  const { kv, keys, session } = context;
+  const history = await retryTransient(
+    () => readHistory(historyReader(kv, LINEARIZABLE), keys, reference.id),
+    session.signal,
+  );
+  const { steps, waits } = history;
+  const backoffs = backoffWaitsOf(steps);
+  const wait = waits.find(({ name }) => name !== CANCEL_REQUEST && !backoffs.has(name));
+  if (wait !== undefined) {
+    const problem = `its history has the wait ${quoted(wait.name)}, which needs a worker of queue.workflow()`;
+    return { type: 'postponed', reason: replayError(problem) };
+  }
+  const request = waits.find(({ name, outcome }) => name === CANCEL_REQUEST && outcome !== undefined);
+  if (request === undefined || pendingRetryOf(history)?.waits.includes(CANCEL_REQUEST)) return undefined;
+  const hasBegunToCompensate =
+    steps.some((step) => (callEventOf(step)?.after ?? -1) >= (request.sequence ?? 0)) ||
+    // Rule H17: an earlier release stored nothing before the first step of a compensation had ended.
+    (hasLostWorker(assigned) && hasUnmarkedStep(steps));
+  return hasBegunToCompensate
+    ? undefined
+    : { type: 'failed', error: cancelRequestError(reference.id), isPermanent: true, operations: [] };
+}
