@@ -97,6 +97,10 @@ t.test('endpoints from two clusters are rejected, in any order and proportion', 
   ])
     t.match(await objectionTo(endpoints), refused);
   await (await connect({ endpoints: [home, '127.0.0.1:1'] })).close();
+  other.clusterId = '';
+  t.match(await objectionTo([home, first]), refused, 'the other cluster is still being founded');
+  t.match(await objectionTo([first, home]), refused);
+  await (await connect({ endpoints: [first, second] })).close();
 });
 
 t.test('put, get, count, scan and delete', async (t) => {

@@ -24,26 +24,28 @@ export async function checkSameCluster({ current, options: connectorOptions }: C
   // An empty cluster id means that the replica does not belong to a cluster yet.
   const members = welcome.clusterId === '' ? [] : welcome.members;
   const known = new Set([address, ...members.map((member) => member.address)]);
-  const answers = await Promise.all(
-    endpoints
-      .filter((endpoint) => !known.has(endpoint))
-      .map(async (endpoint) => ({
-        endpoint,
-        clusterId: (await welcomeOf(endpoint, openSocket, options))?.clusterId ?? '',
-      })),
-  );
-  const [first, ...rest] = [{ endpoint: address, clusterId: welcome.clusterId }, ...answers].filter(
-    ({ clusterId }) => clusterId !== '',
-  );
-  const others = rest
-    .filter(({ clusterId }) => clusterId !== first?.clusterId)
-    .map(({ endpoint }) => endpoint);
-  if (others.length > 0)
-    throw new KvdError(
-      'KVD_WRONG_CLUSTER',
-      `${others.join(', ')}: belongs to a different cluster than ${first?.endpoint}; specify the endpoints of only one cluster`,
-      'not-done',
-    );
+  const nonMembers = endpoints.filter((endpoint) => !known.has(endpoint));
+  const welcomes = await Promise.all(nonMembers.map((endpoint) => welcomeOf(endpoint, openSocket, options)));
+  const answers = new Map([[address, welcome]]);
+  for (const [at, endpoint] of nonMembers.entries()) {
+    const answer = welcomes[at];
+    if (answer === undefined) continue;
+    for (const [earlier, earlierAnswer] of answers)
+      if (areOfDifferentClusters(answer, earlierAnswer))
+        throw new KvdError(
+          'KVD_WRONG_CLUSTER',
+          `${endpoint}: belongs to a different cluster than ${earlier}; specify the endpoints of only one cluster`,
+          'not-done',
+        );
+    answers.set(endpoint, answer);
+  }
+}
+
+/** A replica without a cluster id lists the members with which it is about to form a cluster. */
+function areOfDifferentClusters(a: Welcome, b: Welcome): boolean {
+  if (a.clusterId !== '' && b.clusterId !== '') return a.clusterId !== b.clusterId;
+  if (a.members.length === 0 || b.members.length === 0) return false;
+  return !a.members.some(({ address }) => b.members.some((member) => member.address === address));
 }
 
 /** Resolves with the endpoint's welcome message, or with undefined if none arrives. */
