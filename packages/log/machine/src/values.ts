@@ -5,7 +5,7 @@
  * them apart: JSON begins with an ASCII character, and MessagePack does so only for small integers, which are JSON.
  */
 import { isDate, isUint8Array } from 'node:util/types';
-import { KvdError, MsgpackWriter, VALUE_BYTES_MAX } from '@kvd/protocol/base';
+import { hiddenFieldsOf, KvdError, MsgpackWriter, VALUE_BYTES_MAX } from '@kvd/protocol/base';
 import { Decoder, Encoder, ExtData } from '@msgpack/msgpack';
 
 const DEPTH_MAX = 100;
@@ -148,11 +148,9 @@ function problemOf(value: unknown): string | null {
     return Buffer.isBuffer(value) || isBuiltIn(value, 'BYTES_PER_ELEMENT')
       ? null
       : 'a subclass of Uint8Array';
-  if (
-    Object.getOwnPropertySymbols(value).some((key) => Object.prototype.propertyIsEnumerable.call(value, key))
-  )
-    return 'a field whose key is a symbol';
-  if (Array.isArray(value)) return problemOfArray(value);
+  const hidden = hiddenFieldsOf(value);
+  if (hidden !== null) return hidden;
+  if (Array.isArray(value)) return isSparse(value) ? 'a sparse array' : null;
   if (isDate(value)) return problemOfDate(value);
   // The encoder would turn a Map, a Set or an Error into an empty object.
   const tag = Object.prototype.toString.call(value);
@@ -184,12 +182,9 @@ function problemOfInstance(instance: object): string | null {
 
 const prototypeOf = (value: object): object | null => Object.getPrototypeOf(value) as object | null;
 
-function problemOfArray(array: readonly unknown[]): string | null {
-  if (!isBuiltIn(array, 'length')) return 'a subclass of Array';
-  // Indexes come first, in ascending order.
-  const keys = Object.keys(array);
-  if (array.length > 0 && keys[array.length - 1] !== String(array.length - 1)) return 'a sparse array';
-  return keys.length > array.length ? 'an array with named fields' : null;
+function isSparse(array: readonly unknown[]): boolean {
+  for (let i = 0; i < array.length; i += 1) if (!Object.hasOwn(array, i)) return true;
+  return false;
 }
 
 function problemOfDate(date: Date): string | null {
