@@ -28,7 +28,7 @@ test('an archive has every revision although the archiver is killed repeatedly u
   await runArchiveScenario(t, { seed: testSeed(), kills: 8, revisions: 10, writes: 400 });
 });
 
-const released = releasedProgram('0.2.0');
+const released = releasedProgram('0.9.0');
 
 test('archiving continues through a rolling upgrade under load', async (t) => {
   const upgraded = new Set<number>();
@@ -40,9 +40,6 @@ test('archiving continues through a rolling upgrade under load', async (t) => {
   const load = new MixedLoad(kv, random);
   const archiver = new Archiver(t, cluster.endpoints);
   archiver.start();
-  const waits = (): boolean =>
-    archiver.events('waiting').some(({ reason }) => /older than 0.3.0/.test(String(reason)));
-  await until(waits, 'word that the release is too old', () => archiver.stdout);
   const revisions: number[] = [];
   for (const id of cluster.ids) {
     await cluster.stop(id);

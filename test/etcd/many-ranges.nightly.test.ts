@@ -1,12 +1,8 @@
-/** Transactions with many ranges, through etcd's JSON API on real processes, before and after a rolling upgrade. */
-import { KvdError, op } from '@kvd/client';
+/** Transactions with many ranges, through etcd's JSON API on real processes. */
 import { freePorts } from '@kvd/processes';
-import { CLUSTER_VERSION } from '@kvd/protocol';
 import { test } from 'tap';
-import { kvdBin, startCluster } from '../support/cluster.js';
-import { releasedProgram } from '../support/released.js';
+import { startCluster } from '../support/cluster.js';
 
-const released = releasedProgram('0.2.0');
 const OPERATIONS = 128;
 
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
@@ -26,13 +22,11 @@ interface Answer {
   }[];
 }
 
-test('one transaction accepts 128 operations of any kind, once all replicas are upgraded', async (t) => {
+test('one transaction accepts 128 operations of any kind', async (t) => {
   const etcdPorts = await freePorts(3);
-  const upgraded = new Set<number>();
   const cluster = await startCluster({
     replicas: 3,
     flagsOf: (id) => ['--etcd', `127.0.0.1:${etcdPorts[id - 1]}`],
-    programOf: (id) => (upgraded.has(id) ? kvdBin : released.kvd),
   });
   t.teardown(() => cluster.close());
   const txn = async (id: number, success: readonly object[], compare: readonly object[] = []) => {
@@ -48,35 +42,6 @@ test('one transaction accepts 128 operations of any kind, once all replicas are 
     );
   const allByPrefix = Array.from({ length: OPERATIONS }, (_, i) => byPrefix(shelf(i)));
   await fill();
-
-  for (const id of cluster.ids.slice(0, 2)) {
-    await cluster.stop(id);
-    upgraded.add(id);
-    await cluster.restart(id);
-    t.match(await txn(id, allByPrefix), { message: 'etcdserver: not capable' });
-    // A client of this release may send its request to an older replica, which does not support the command.
-    for (const endpoint of cluster.endpoints) {
-      const client = await cluster.connect(endpoint);
-      const deletions = Array.from({ length: 20 }, (_, i) => op.deletePrefix(shelf(i)));
-      const refused = await client
-        .txn()
-        .then(...deletions)
-        .commit()
-        .catch((error: unknown) => error);
-      t.match(refused, new KvdError('KVD_LEVEL_TOO_LOW', ''), endpoint);
-      await client.close();
-    }
-    t.match(await cluster.waitSameState(), /^[0-9a-f]{16}$/, 'old and new replicas have the same state');
-  }
-  await cluster.stop(3);
-  upgraded.add(3);
-  await cluster.restart(3);
-  await cluster.waitFor('the level to rise', async () => {
-    const statuses = await cluster.statuses();
-    return statuses.length === 3 && statuses.every(({ level }) => level === CLUSTER_VERSION)
-      ? true
-      : undefined;
-  });
 
   for (const id of cluster.ids) {
     const { responses = [] } = await txn(id, allByPrefix);

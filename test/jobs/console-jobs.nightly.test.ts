@@ -4,11 +4,9 @@ import type { Locator, Page } from 'playwright-core';
 import t from 'tap';
 import { faultsOf } from '../console/support/accessibility.js';
 import { NO_BROWSER } from '../console/support/browser.js';
-import { jsonLines, kvctlBin, kvdBin, runProgram, startCluster } from '../support/cluster.js';
+import { jsonLines, kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 import { openBrowser, openConsole, pageErrors } from '../console/support/console.js';
-import { releasedProgram } from '../support/released.js';
 
-const released = releasedProgram('0.4.0');
 const DAY_MS = 24 * 3_600_000;
 const ORDER = 'eu/17 <b>%2F?#&=+é';
 const ORDER_PAGE = `jobs?queue=orders&job=${encodeURIComponent(ORDER)}`;
@@ -317,25 +315,4 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
     await page.close();
   });
   t.same(pageErrors, [], 'no error in the console of the browser');
-
-  await t.test('below cluster version 7, queues and steps are shown, and nothing newer', async (t) => {
-    const old = await startCluster({
-      replicas: 2,
-      programOf: (id) => (id === 1 ? kvdBin : released.kvd),
-    });
-    t.teardown(() => old.close());
-    const body = '"hello"';
-    for (const id of ['a', 'b'])
-      await fetch(`http://${old.address(1)}/v1/queues/mails?id=${id}`, { method: 'POST', body });
-    await (await take(old.address(1), 'mails'))('step', { name: 'render' }, '7');
-    const page = await openConsole(browser, portOf(old.address(1)), '#/jobs');
-    await page.getByText('1 waiting 0 delayed 1 running').waitFor();
-    await page.getByRole('link', { name: 'mails' }).click();
-    await page.getByRole('link', { name: 'running 1' }).click();
-    t.notMatch(await page.getByRole('main').innerText(), /suspended|concurrency/i);
-    await page.getByRole('link', { name: 'a', exact: true }).click();
-    t.match(await entriesOf(page, 'Timeline').innerText(), /time unknown\s+Step render\s+result\s+7/);
-    t.notMatch(await page.getByRole('main').innerText(), /signal/i);
-    await page.close();
-  });
 });

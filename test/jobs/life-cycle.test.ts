@@ -13,7 +13,7 @@ import { CLUSTER_VERSION, type TxnOperation } from '@kvd/protocol';
 import { startCluster as startTestCluster } from '@kvd/test';
 import t, { type Test } from 'tap';
 import { RoundTripCounter } from '../benchmarks/support/round-trip-counter.js';
-import { jsonLines, kvctlBin, kvdBin, root, runProgram, startCluster } from '../support/cluster.js';
+import { jsonLines, kvctlBin, root, runProgram, startCluster } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
 import { releasedProgram } from '../support/released.js';
 
@@ -650,48 +650,6 @@ t.test('the backoff stays within maxBackoffMs after more attempts than a number 
   t.match(await queue.get('a'), { state: 'failed', attempt: 70 });
   const delays = times.slice(1).map((ms, i) => ms - (times[i] as number));
   t.ok(Math.min(...delays) >= 900 && Math.max(...delays) <= 1_000, delays.join());
-});
-
-t.test('a cluster that is held at version 7 refuses the new features, or falls back', async (t) => {
-  let program = released.kvd;
-  const held = await startCluster({ replicas: 1, programOf: () => program });
-  t.teardown(() => held.close());
-  await until(async () => (await held.status(1))?.level === 7, 'cluster version 7');
-  await held.stop(1);
-  program = kvdBin;
-  await held.restart(1, ['--hold-upgrade']);
-  const client = await held.connect();
-  t.teardown(() => client.close());
-  const queue = client.queue('held');
-  await queue.add('wait', { id: 'a', delayMs: HOUR_MS });
-  const revision = await client.revision();
-  const features: Record<string, () => Promise<unknown>> = {
-    jitter: () => queue.add(null, { jitter: 0.5 }),
-    keepFailedMs: () => queue.add(null, { keepFailedMs: 0 }),
-    'a default': () => client.queue('held', { jitter: 0.5 }).add(null),
-    'a schedule': () => queue.schedule('s', { everyMs: HOUR_MS }, null, { keepFailedMs: 1 }),
-    clear: () => queue.clear(),
-  };
-  for (const name of ['complete', 'fail', 'release', 'retry', 'runNow'] as const)
-    features[`op.${name}`] = () => commit(client, op[name]('held', 'a'));
-  for (const [name, use] of Object.entries(features))
-    await t.rejects(use(), { code: 'KVD_LEVEL_TOO_LOW' }, name);
-  for (const route of ['held?jitter=0.5', 'held/clear'])
-    t.match(JSON.stringify((await post(held.address(1), route)).json), /KVD_LEVEL_TOO_LOW/, route);
-  t.equal(await client.revision(), revision, 'nothing has changed');
-
-  const { failures } = work(t, queue, (job) => {
-    if (job.data === 'hang') return hang(job);
-    return job.attempt === 1 ? fail() : job.finishWith(job.attempt, op.put('done', ''));
-  });
-  await queue.add(null, { id: 'retried', backoffMs: 1 });
-  t.equal(await queue.result('retried', DEADLINE), 2, 'backoff and finishWith()');
-  await queue.add('hang', { id: 'slow', attempts: 1, attemptTimeoutMs: 50 });
-  await until(() => failures.length === 1, 'the timeout');
-  t.equal(await queue.retryAll(), 1);
-  await until(() => failures.length === 2, 'the second timeout');
-  await commit(client, op.cancel('held', 'a'));
-  await t.rejects(queue.result('a', DEADLINE), CANCELED);
 });
 
 // It enables authentication, so it comes last.

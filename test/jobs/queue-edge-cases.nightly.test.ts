@@ -4,10 +4,9 @@ import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { type connect, type Job, op } from '@kvd/client';
+import { type Job, op } from '@kvd/client';
 import t from 'tap';
 import { root, runProgram, startCluster } from '../support/cluster.js';
-import { releasedProgram } from '../support/released.js';
 
 t.setTimeout(200_000);
 
@@ -258,38 +257,4 @@ t.test('the examples of the manual', async (t) => {
     t.same(await queue.result('a/1'), { words: 3 });
     await t.rejects(queue.result('b'), { code: 'KVD_JOB_FAILED', message: /KeyError/ });
   });
-});
-
-const before = releasedProgram('0.3.0');
-
-t.test('a 0.3.0 client and a current client share a queue', async (t) => {
-  const file = path.join(before.kvd, '../../packages/client/dist/index.js');
-  const old = await ((await import(file)) as { connect: typeof connect }).connect({ endpoints: follower });
-  t.teardown(() => old.close());
-  const queues = [old, kv].map((client) => client.queue<number>('mixed'));
-  const finished = [0, 0];
-  const work = (i: number) =>
-    queues[i]?.work(
-      async (job) => {
-        if (job.data % 7 === 0 && job.attempt === 1) throw new Error('once more');
-        await job.finish(op.add(`mixed/${job.id}`, 1));
-        finished[i] = (finished[i] ?? 0) + 1;
-      },
-      { concurrency: 4 },
-    );
-  const workers = [work(0), work(1)];
-  const JOBS = 120;
-  await Promise.all(
-    Array.from({ length: JOBS }, (_, n) => {
-      const options = { id: `${n}`, keepMs: 0, backoffMs: 10, delayMs: n % 5 === 0 ? 200 : 0 };
-      return queues[n % 2]?.add(n, n % 2 === 0 ? options : { ...options, priority: (n % 3) - 1 });
-    }),
-  );
-  await until('all jobs', async () => (await kv.count({ prefix: 'mixed/' })) === JOBS);
-  await workers[1]?.close();
-  await kv.queue('mixed').add(1, { id: 'last', keepMs: 0, priority: 5 });
-  t.equal(await kv.queue('mixed').result('last'), undefined, 'an old worker ends it, too');
-  await workers[0]?.close();
-  t.equal((finished[0] ?? 0) + (finished[1] ?? 0), JOBS + 1, `each once: ${finished.join(' + ')}`);
-  t.equal(await kv.count({ prefix: 'kvd/queue/mixed/' }), 0, 'nothing is left behind');
 });

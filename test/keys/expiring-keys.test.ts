@@ -1,15 +1,13 @@
-/** Keys with a TTL through every API: at a follower, with a restricted token, across an outage, and with release 0.4.0. */
+/** Keys with a TTL through every API: at a follower, with a restricted token, and across an outage. */
 import { renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { connect, type KvdClient, op, type Watch, type WatchEvent } from '@kvd/client';
 import t, { type Test } from 'tap';
 import { jsonLines, kvctlBin, runProgram, startCluster, type TestCluster } from '../support/cluster.js';
-import { releasedProgram } from '../support/released.js';
 
 t.setTimeout(200_000);
 
 const HOUR_MS = 3_600_000;
-const released = releasedProgram('0.4.0');
 
 async function connectTo(t: Test, endpoints: string, token = '', connectWith = connect): Promise<KvdClient> {
   const kv = await connectWith({ endpoints, token, timeoutMs: 60_000 });
@@ -118,24 +116,6 @@ t.test('keys with a TTL in a cluster of three', async (t) => {
     t.equal((await kv.get('s/long'))?.expiresMs, expiresMs);
   });
 
-  await t.test('a client of 0.4.0 reads and watches such keys', async (t) => {
-    const file = path.join(released.kvd, '../../packages/client/dist/index.js');
-    const old = await connectTo(
-      t,
-      follower,
-      token,
-      ((await import(file)) as { connect: typeof connect }).connect,
-    );
-    const watches = [old, kv].map((client) => client.watch({ key: 's/http', previous: true }));
-    await Promise.all(watches.map(({ started }) => started));
-    await kv.put('s/http', '3', { keepLease: true });
-    const [oldEvent, newEvent] = await Promise.all(watches.map(nextEvent));
-    t.strictSame([oldEvent?.text(), oldEvent?.previous?.text(), newEvent?.expiresMs], ['3', '2', expiresMs]);
-    t.equal((await old.get('s/http'))?.text(), '3');
-    t.equal((await old.list({ prefix: 's/' })).length, await kv.count({ prefix: 's/' }));
-    t.match(await old.txn().then(op.get('s/http')).commit(), { results: [{ entry: { key: 's/http' } }] });
-  });
-
   await t.test(
     'a key that expires during an outage is not returned afterward, nor from a backup',
     async (t) => {
@@ -172,14 +152,4 @@ t.test('keys with a TTL in a cluster of three', async (t) => {
       t.equal((await kv.get('s/long'))?.expiresMs, expiresMs);
     },
   );
-});
-
-t.test('a cluster of 0.4.0 refuses a TTL, and stores nothing', async (t) => {
-  const cluster = await startCluster({ replicas: 1, programOf: () => released.kvd });
-  t.teardown(() => cluster.close());
-  const kv = await connectTo(t, cluster.address(1));
-  await t.rejects(kv.put('a', '1', { ttlMs: HOUR_MS }), { code: 'KVD_LEVEL_TOO_LOW' });
-  await t.rejects(kv.put('a', '1', { expiresMs: Date.now() + HOUR_MS }), { code: 'KVD_LEVEL_TOO_LOW' });
-  await t.rejects(kv.now(), { code: 'KVD_LEVEL_TOO_LOW' });
-  t.equal(await kv.get('a'), undefined);
 });

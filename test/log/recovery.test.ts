@@ -1,11 +1,10 @@
 /** recoverLog(), after a cluster has lost its majority. */
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { pathToFileURL } from 'node:url';
 import { recoverLog } from '@kvd/log-library';
 import { test } from 'tap';
 import { until } from '../support/kvd-process.js';
-import { releasedProgram } from '../support/released.js';
+import { releasedLogLibrary } from '../support/released.js';
 import { Counter, Counters, freeAddress, PATIENT } from './support/counters.js';
 import { backupOf, runUntilKilled, StoredCounter } from './support/recovery.js';
 
@@ -27,13 +26,10 @@ function copy(logs: Counters, from: string, to: string): string {
   return logs.path(to);
 }
 
-const releasedLibrary = (): string =>
-  pathToFileURL(path.join(releasedProgram('0.7.0').kvd, '../../packages/open-log/dist/index.js')).href;
-
 for (const [name, snapshotSlots, library] of [
   ['with a snapshot', 20, () => '@kvd/log-library'],
   ['without a snapshot', 10_000, () => '@kvd/log-library'],
-  ['of release 0.7.0', 20, releasedLibrary],
+  ['of release 0.7.0', 20, () => releasedLogLibrary('0.7.0')],
 ] as const)
   test(`a follower ${name} keeps every acknowledged command, and grows back to three`, async (t) => {
     const logs = new Counters(t);

@@ -57,7 +57,7 @@ const NEEDED: readonly (readonly [string, string])[] = [
   ['the hashes of states are never compared', 'digest-never-speaks'],
   ['configurations left out of snapshots', 'snapshot-forgets-members'],
   ['configurations lost with a cut', 'cut-forgets-members'],
-  ['a command enters the log that a member cannot apply', 'levels-ignored'],
+  ['a command enters the log below the minimum cluster version', 'minimum-version-ignored'],
   ['a compare of a range that sees one key', 'range-compared-in-part'],
   ['two clients choose the same lease', 'lease-taken-over'],
   ['a journal gives a number twice', 'number-given-twice'],
@@ -97,7 +97,6 @@ const NEEDED: readonly (readonly [string, string])[] = [
   ['room of the write-ahead file is used again too early', 'room-reused-early'],
   ['reads of the log do not see the write-ahead file', 'reads-miss-the-file'],
   ['a log is verified without its write-ahead file', 'file-left-out'],
-  ['the write-ahead file closes the way back', 'file-before-level'],
   ['a write of an earlier round is taken for a new one', 'earlier-round-replayed'],
   ['room that is ready makes a full disk writable', 'file-hides-full-disk'],
 ];

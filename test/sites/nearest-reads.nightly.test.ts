@@ -7,7 +7,6 @@ import { decodeServerFrame, EXTENDED_WELCOME_HEADER, type Welcome } from '@kvd/p
 import { dialWebSocket } from '@kvd/socket';
 import { ClientNetwork } from './support/client-network.js';
 import { startCluster } from '../support/cluster.js';
-import { releasedProgram } from '../support/released.js';
 
 const SITES = ['berlin', 'paris', 'boston'];
 const STALE = { consistency: 'stale' } as const;
@@ -95,18 +94,4 @@ t.test('a client at a follower’s site', async (t) => {
     t.equal((await reader.get('count'))?.text(), '1');
     await t.rejects(reader.get('count', { maxStalenessMs: 0, timeoutMs: 300 }), 'a bound cannot be kept');
   });
-});
-
-const released = releasedProgram('0.4.0');
-
-t.test('a replica of 0.4.0 serves stale reads, and bounded ones linearizably', async (t) => {
-  const cluster = await startCluster({ replicas: 1, programOf: () => released.kvd });
-  t.teardown(() => cluster.close());
-  const network = await ClientNetwork.start(t, cluster.endpoints, [0]);
-  const kv = await network.connect([1], STALE);
-  await kv.put('a', '1');
-  t.equal((await kv.get('a'))?.text(), '1');
-  t.has(network.requests.at(-1)?.request, STALE);
-  t.equal((await kv.get('a', { maxStalenessMs: 500 }))?.text(), '1');
-  t.has(network.requests.at(-1)?.request, { consistency: 'linearizable' });
 });

@@ -14,6 +14,8 @@ import {
   writeFileSync,
 } from 'node:fs';
 import path from 'node:path';
+import { pathToFileURL } from 'node:url';
+import type * as client from '@kvd/client';
 import { buildSync } from 'esbuild';
 import { root } from './cluster.js';
 import { type WorkspacePackage, workspacePackages } from './workspace.js';
@@ -21,7 +23,7 @@ import { type WorkspacePackage, workspacePackages } from './workspace.js';
 const cache = path.join(root, 'node_modules/.cache/kvd-releases');
 
 /** The commit of each release. */
-const RELEASES = {
+export const RELEASES = {
   '0.1.0': '8ece245',
   '0.2.0': '293d463',
   '0.3.0': '3e21637',
@@ -33,8 +35,10 @@ const RELEASES = {
   '0.9.0': '0cb51422',
 } as const;
 
+export type Release = keyof typeof RELEASES;
+
 /** Paths of kvd and kvctl of a release. @throws Error if the git history does not contain it */
-export function releasedProgram(version: keyof typeof RELEASES): {
+export function releasedProgram(version: Release): {
   readonly kvd: string;
   readonly kvctl: string;
 } {
@@ -55,6 +59,24 @@ export function releasedProgram(version: keyof typeof RELEASES): {
     }
   }
   return { kvd: path.join(directory, 'bin/kvd'), kvctl: path.join(directory, 'bin/kvctl') };
+}
+
+/** The URL of a release's package, which may have had several names. */
+function releasedModule(version: Release, ...names: string[]): string {
+  const packages = workspacePackages(path.join(releasedProgram(version).kvd, '../../packages'));
+  const found = packages.find(({ name }) => names.includes(name));
+  if (found === undefined) throw new Error(`release ${version} has no package ${names.join(' or ')}`);
+  return pathToFileURL(path.join(found.directory, 'dist/index.js')).href;
+}
+
+/** A release's client. It has today's types, although it lacks what was added since. */
+export function releasedClient(version: Release): Promise<typeof client> {
+  return import(releasedModule(version, '@kvd/client'));
+}
+
+/** The URL of a release's `kvd/log`, which exists since 0.7.0. */
+export function releasedLogLibrary(version: Release): string {
+  return releasedModule(version, '@kvd/log-library', '@kvd/open-log');
 }
 
 function hasCommit(commit: string): boolean {

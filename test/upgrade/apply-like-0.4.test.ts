@@ -1,5 +1,5 @@
 /**
- * During a rolling upgrade, replicas of 0.4.0 and of the current release apply the same log. Here both state machines
+ * The current release replays the logs and archives of 0.4.0, and has to reach the same state. Here both state machines
  * get the same random queue commands, malformed records included, and must agree after each slot.
  */
 import path from 'node:path';
@@ -10,7 +10,7 @@ import { createMemoryState, type KvState } from '@kvd/state';
 import { test } from 'tap';
 import { startCluster, kvdBin } from '../support/cluster.js';
 import { seededRandom, testRuns, testSeed } from '../support/random.js';
-import { releasedProgram } from '../support/released.js';
+import { releasedClient, releasedProgram } from '../support/released.js';
 
 const released = releasedProgram('0.4.0');
 const RUNS = testRuns(30);
@@ -208,7 +208,10 @@ test('a cluster of 0.4.0 that is stuck on a nested schedule starts after the upg
     'version 6',
     async () => (await cluster.statuses()).every(({ level }) => level === 6) || undefined,
   );
-  const old = await cluster.connect();
+  const old = await (await releasedClient('0.4.0')).connect({
+    endpoints: cluster.endpoints,
+    timeoutMs: 60_000,
+  });
   await old.put('before', 'kept');
   await old.put('kvd/queue/team/schedule/nightly', `{"everyMs":60000,"n":${nested(20_000)}}`);
   await old.close();

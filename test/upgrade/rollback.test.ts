@@ -1,23 +1,18 @@
-/** Held upgrades: real processes of an old release are upgraded, rolled back, upgraded again and finalized, under load. */
+/** Held upgrades: real processes of the previous release are upgraded, rolled back, upgraded again and finalized, under load. */
 import path from 'node:path';
 import { CLUSTER_VERSION } from '@kvd/protocol';
-import { type Test, test } from 'tap';
+import { test } from 'tap';
 import { jsonLines, kvctlBin, kvdBin, runProgram, startCluster } from '../support/cluster.js';
 import { MixedWorkload } from './support/mixed-workload.js';
 import { releasedProgram } from '../support/released.js';
 import { assertNothingLost, Writers } from '../support/writers.js';
-import { IS_FULL_RUN } from '../support/scale.js';
 
 const HOLD = ['--hold-upgrade'];
 const TIMEOUT = ['--timeout', '60000'];
 
-test('a held upgrade from 0.8.0 can be rolled back with all data, until it is finalized', (t) =>
-  upgradeAndRollBack(t, '0.8.0', 10));
-
-if (IS_FULL_RUN) test('so can an upgrade that skips releases', (t) => upgradeAndRollBack(t, '0.4.0', 6));
-
-async function upgradeAndRollBack(t: Test, release: '0.4.0' | '0.8.0', oldVersion: number): Promise<void> {
-  const released = releasedProgram(release);
+test('a held upgrade from 0.9.0 can be rolled back with all data, until it is finalized', async (t) => {
+  const released = releasedProgram('0.9.0');
+  const oldVersion = 11;
   /** The flags of each replica that runs the current release. */
   const upgraded = new Map<number, readonly string[]>();
   const cluster = await startCluster({
@@ -66,12 +61,6 @@ async function upgradeAndRollBack(t: Test, release: '0.4.0' | '0.8.0', oldVersio
   };
 
   await workload.advance(1);
-  // Release 0.4.0 does not know the request.
-  if (release === '0.4.0')
-    t.match(await kvctlAt(1, 'upgrade', 'finalize'), {
-      code: 4,
-      stderr: /cannot be finalized: replica 1 runs an older release, replica 2 .*, replica 3 /,
-    });
 
   // Upgrade all replicas with the hold.
   await install(1, [...HOLD, '--site', 'berlin']);
@@ -85,7 +74,7 @@ async function upgradeAndRollBack(t: Test, release: '0.4.0' | '0.8.0', oldVersio
     members: [
       { ownLevel: CLUSTER_VERSION, dataLevel: oldVersion, holdsUpgrade: true },
       { ownLevel: CLUSTER_VERSION, dataLevel: oldVersion, holdsUpgrade: true },
-      { ownLevel: oldVersion, dataLevel: release === '0.4.0' ? null : oldVersion, holdsUpgrade: false },
+      { ownLevel: oldVersion, dataLevel: oldVersion, holdsUpgrade: false },
     ],
   });
   for (const result of await Promise.all([1, 3].map((id) => kvctlAt(id, 'upgrade', 'finalize'))))
@@ -144,7 +133,7 @@ async function upgradeAndRollBack(t: Test, release: '0.4.0' | '0.8.0', oldVersio
   upgraded.delete(3);
   await cluster.start(3);
   t.equal((await cluster.ended(3)).code, 3, 'the old release now refuses the directory');
-}
+});
 
 test('a new cluster has nothing to hold, and finalizing needs an admin token', async (t) => {
   const cluster = await startCluster({ replicas: 1, flags: HOLD });

@@ -1,244 +1,137 @@
-/** A rolling upgrade from release 0.1.0 under load, with real processes of both releases in one cluster. */
-import { once } from 'node:events';
+/** Real processes of this release beside those of the previous one, and of releases that it refuses. */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { type Job, KvdError, op } from '@kvd/client';
-import { freePorts } from '@kvd/processes';
-import { CLUSTER_VERSION, QueueKeys } from '@kvd/protocol';
-import { test } from 'tap';
-import { kvctlBin, kvdBin, runProgram, startCluster } from '../support/cluster.js';
-import { releasedProgram } from '../support/released.js';
+import { CLUSTER_VERSION, CLUSTER_VERSION_MIN } from '@kvd/protocol';
+import { type Test, test } from 'tap';
+import { kvctlBin, kvdBin, runProgram, startCluster, type TestCluster } from '../support/cluster.js';
+import { type Release, releasedClient, releasedProgram } from '../support/released.js';
 import { assertNothingLost, Writers } from '../support/writers.js';
 
-const released = releasedProgram('0.1.0');
+const HOLD = ['--hold-upgrade'];
+const TOO_OLD =
+  /runs a release before 0\.9\.0: upgrade through 0\.9\.0, or stop all replicas and upgrade them together/;
 
-test('0.1.0 and current replicas serve together, and new features are rejected until all are upgraded', async (t) => {
-  const upgraded = new Set<number>();
-  const cluster = await startCluster({
-    replicas: 3,
-    programOf: (id) => (upgraded.has(id) ? kvdBin : released.kvd),
-  });
+/** Starts three replicas of a release. A replica's next start runs the program that `programs` then has for it. */
+async function clusterOf(t: Test, release: Release) {
+  const { kvd } = releasedProgram(release);
+  const programs = new Map<number, string>();
+  const cluster = await startCluster({ replicas: 3, programOf: (id) => programs.get(id) ?? kvd });
   t.teardown(() => cluster.close());
-  const writers = new Writers(cluster, 4, 5);
-  const kv = await cluster.connect();
-  t.teardown(() => kv.close());
-  const lease = await kv.lease.grant({ ttlMs: 60_000 });
-  await kv.put('service', 'up', { lease: lease.id });
-  const keep = async (endpoint: string): Promise<string> => {
-    const client = await cluster.connect(endpoint);
-    try {
-      await client.put('service', 'busy', { keepLease: true });
-      return 'done';
-    } catch (error) {
-      return error instanceof KvdError ? `${error.code} ${error.outcome}` : String(error);
-    } finally {
-      await client.close();
-    }
-  };
-  const keepAll = (): Promise<string[]> => Promise.all(cluster.endpoints.map(keep));
-  const refused = 'KVD_LEVEL_TOO_LOW not-done';
-  t.same(await keepAll(), [refused, refused, refused], 'no replica knows keepLease yet');
+  return { cluster, programs };
+}
 
+function untilVersion(cluster: TestCluster, version: number, ids = cluster.ids): Promise<boolean> {
+  return cluster.waitFor(`cluster version ${version}`, async () => {
+    const statuses = await Promise.all(ids.map((id) => cluster.status(id)));
+    return statuses.every((status) => status?.level === version) || undefined;
+  });
+}
+
+async function putWith(release: Release, cluster: TestCluster, key: string, value: string): Promise<void> {
+  const { connect } = await releasedClient(release);
+  const kv = await connect({ endpoints: cluster.endpoints, timeoutMs: 60_000 });
+  await kv.put(key, value);
+  await kv.close();
+}
+
+test('0.9.0 and current replicas serve together, and the version rises when all are upgraded', async (t) => {
+  const { cluster, programs } = await clusterOf(t, '0.9.0');
+  await untilVersion(cluster, 11);
+  const writers = new Writers(cluster, 4, 5);
   for (const id of cluster.ids) {
+    t.equal((await cluster.status(id))?.level, 11);
     await cluster.stop(id);
-    upgraded.add(id);
+    programs.set(id, kvdBin);
     await cluster.restart(id);
-    if (upgraded.size === 3) break;
-    t.same(await keepAll(), [refused, refused, refused], `${upgraded.size} of 3 know it`);
-    t.equal((await cluster.status(id))?.level, 0);
+    await putWith('0.9.0', cluster, 'upgraded', `${id}`);
     t.match(await cluster.waitSameState(), /^[0-9a-f]{16}$/, 'old and new replicas have the same state');
   }
-
-  await cluster.waitFor('the level to rise', async () => {
-    const statuses = await cluster.statuses();
-    return statuses.length === 3 && statuses.every(({ level }) => level === CLUSTER_VERSION)
-      ? true
-      : undefined;
-  });
-  t.same(await keepAll(), ['done', 'done', 'done'], 'now all replicas know keepLease');
-  const entry = await kv.get('service');
-  t.same([entry?.text(), entry?.lease], ['busy', lease.id]);
+  await untilVersion(cluster, CLUSTER_VERSION);
   await assertNothingLost(t, cluster, writers);
   t.same(writers.errors, [], 'no writer saw an error');
 
   await cluster.stop(3);
   const identity = JSON.parse(readFileSync(path.join(cluster.dataDir(3), 'identity.json'), 'utf8')) as object;
   t.match(identity, { format: 7, level: CLUSTER_VERSION });
-  upgraded.delete(3);
+  programs.delete(3);
   await cluster.start(3);
-  await cluster.waitFor('the older program to end', () => (cluster.isRunning(3) ? undefined : true));
   t.equal((await cluster.ended(3)).code, 3, 'the older program refuses the directory');
-  t.match(cluster.log(3), /has format 7, this program knows formats 2 to 6/);
-  upgraded.add(3);
+  programs.set(3, kvdBin);
   await cluster.restart(3);
   t.match(await cluster.waitSameState(), /^[0-9a-f]{16}$/, 'the older program left the directory as it was');
 });
 
-test('a 0.1.0 replica cannot join a cluster with a newer cluster version', async (t) => {
+test('a 0.9.0 replica cannot join a cluster with a newer cluster version', async (t) => {
   let program = kvdBin;
   const cluster = await startCluster({ replicas: 1, programOf: () => program });
   t.teardown(() => cluster.close());
   t.match(
     await cluster.status(1),
-    { level: CLUSTER_VERSION, ownLevel: CLUSTER_VERSION },
-    'a new cluster has the newest level at once',
+    { level: CLUSTER_VERSION },
+    'a new cluster has the newest version at once',
   );
-  program = released.kvd;
+  program = releasedProgram('0.9.0').kvd;
   const id = await cluster.join();
-  await cluster.waitFor('the refusal in the log', () =>
-    cluster
-      .log(id)
-      .includes(`is too old: it supports cluster version 0, but the cluster is at version ${CLUSTER_VERSION}`)
-      ? true
-      : undefined,
-  );
-  const kv = await cluster.connect(cluster.address(1));
-  await kv.put('a', '1');
-  await kv.close();
+  await cluster.waitLogged(id, /is too old: it supports cluster version 11, but the cluster is at version/);
   t.match(await cluster.status(id), { appliedThrough: 0 }, 'it learns nothing');
 });
 
-test('the current kvctl restores a backup of release 0.1.0', async (t) => {
-  const cluster = await startCluster({ replicas: 1, programOf: () => released.kvd });
-  t.teardown(() => cluster.close());
-  const kv = await cluster.connect();
-  await kv.put('a', 'as it was');
-  await kv.close();
-  const file = path.join(cluster.dir, 'backup');
-  const env = { KVCTL_ENDPOINTS: cluster.address(1) };
-  t.equal((await runProgram(released.kvctl, ['snapshot', 'save', file], { env })).code, 0);
-  const [port = 0] = await freePorts(1);
-  const data = path.join(cluster.dir, 'restored');
-  const restore = ['snapshot', 'restore', file, '--data', data, '--peers', `1=127.0.0.1:${port}`];
-  t.match(await runProgram(kvctlBin, restore), { code: 0 });
-});
-
-const before = releasedProgram('0.3.0');
-
-test('jobs keep being processed while a 0.3.0 cluster is upgraded', async (t) => {
-  let program = before.kvd;
-  const cluster = await startCluster({ replicas: 1, programOf: () => program });
-  t.teardown(() => cluster.close());
-  const kv = await cluster.connect();
-  t.teardown(() => kv.close());
-  const queue = kv.queue<number>('q');
-  const attempts: string[] = [];
-  const worker = queue.work(
-    async (job) => {
-      if (job.data === 3) attempts.push(`${job.id} ${job.attempt}`);
-      if (job.data === 3 && job.attempt === 1) throw new Error('once more');
-      await job.finish(op.add(`done/${job.id}`, 1));
-    },
-    { concurrency: 2 },
-  );
-  const count = 12;
-  const allDone = (prefix: string) =>
-    cluster.waitFor(`the jobs ${prefix}`, async () =>
-      (await kv.count({ prefix: `done/${prefix}` })) === count ? true : undefined,
-    );
-  const add = (prefix: string) =>
-    Promise.all([...Array(count).keys()].map((i) => queue.add(i, { id: `${prefix}${i}`, backoffMs: 10 })));
-  await add('old-');
-  await allDone('old-');
-  await t.rejects(queue.add(1, { priority: 1 }), { code: 'KVD_LEVEL_TOO_LOW' });
-  await t.rejects(queue.pause(), { code: 'KVD_LEVEL_TOO_LOW' });
-  await cluster.stop(1);
-  program = kvdBin;
-  await cluster.restart(1);
-  await add('new-');
-  await allDone('new-');
-  t.same(attempts, ['old-3 1', 'old-3 2', 'new-3 1', 'new-3 2'], 'a failed attempt counts');
-  for await (const entry of kv.scan({ prefix: 'done/' })) t.equal(entry.text(), '1', entry.key);
-  await worker.close();
-  t.same(await queue.status(), { waiting: 0, delayed: 0, running: 0, suspended: 0, failed: 0 });
-});
-
-test('a worker survives the loss of its lease while a 0.3.0 cluster is down', async (t) => {
-  const cluster = await startCluster({ replicas: 1, programOf: () => before.kvd });
-  t.teardown(() => cluster.close());
-  const kv = await cluster.connect();
-  t.teardown(() => kv.close());
-  const queue = kv.queue('q');
-  const signals: AbortSignal[] = [];
-  const handler = async (job: Job): Promise<void> => {
-    if (signals.push(job.signal) === 1) await once(job.signal, 'abort');
-  };
-  const worker = queue.work(handler, { concurrency: 2, ttlMs: 3_000 });
-  await queue.add(null);
-  await cluster.waitFor('the job to start', () => signals[0]);
-  await cluster.kill(1);
-  await cluster.waitFor('the job to be lost', () => signals[0]?.aborted || undefined);
-  await cluster.restart(1);
-  await cluster.waitFor('the job to run again', () => signals[1] ?? (worker.signal.aborted || undefined));
-  t.equal(worker.signal.reason, undefined);
-});
-
-test('jobs that run while a 0.3.0 cluster is upgraded keep their attempts, steps and delays', async (t) => {
-  let program = before.kvd;
-  const cluster = await startCluster({ replicas: 1, programOf: () => program });
-  t.teardown(() => cluster.close());
-  const events: string[] = [];
-  const until = (event: string) => cluster.waitFor(event, () => events.includes(event) || undefined);
-  let onUpgraded = (): void => undefined;
-  const upgraded = new Promise<void>((resolve) => (onUpgraded = resolve));
-  /** Each worker has its own client, and thus notices the upgrade by itself. */
-  const startWorker = async (name: string, handler: (job: Job) => Promise<void>) => {
-    const kv = await cluster.connect();
-    t.teardown(() => kv.close());
-    const queue = kv.queue(name);
-    await queue.add(null, { id: 'a', backoffMs: 10 });
-    return { kv, queue, worker: queue.work(handler, { ttlMs: 60_000 }) };
-  };
-
-  const failing = await startWorker('failing', async (job) => {
-    events.push(`attempt ${job.attempt}`);
-    await job.step('before', () => events.push('step before'));
-    await upgraded;
-    await job.transact('after', op.add('count', 1));
-    if (job.attempt === 1) throw new Error('once more');
-    events.push('done');
-  });
-  await until('step before');
-  const releasing = await startWorker('releasing', async (job) => {
-    events.push('will release');
-    await upgraded;
-    await job.release({ delayMs: 3_600_000 });
-  });
-  await until('will release');
-  // A closing worker no longer checks the cluster version.
-  const closed = releasing.worker.close();
+test('replicas of 0.8.0 are refused, and a quorum of this release raises the version without them', async (t) => {
+  const { cluster, programs } = await clusterOf(t, '0.8.0');
+  await untilVersion(cluster, 10);
+  await putWith('0.8.0', cluster, 'before', 'kept');
+  await cluster.waitSameState();
 
   await cluster.stop(1);
-  program = kvdBin;
-  await cluster.restart(1, ['--hold-upgrade']);
-  const idle = await startWorker('idle', async (job) => {
-    events.push(`${job.id} has ${await job.step('stored', () => 'no step')}`);
-  });
-  await until('a has no step');
-  const finalize = ['upgrade', 'finalize', '-e', cluster.address(1), '--timeout', '60000'];
-  t.match(await runProgram(kvctlBin, finalize), { code: 0 });
+  programs.set(1, kvdBin);
+  await cluster.start(1, HOLD);
+  await Promise.all([cluster.waitLogged(1, TOO_OLD), cluster.waitLogged(2, TOO_OLD)]);
   await cluster.waitFor(
-    'the upgrade',
-    async () => (await cluster.status(1))?.level === CLUSTER_VERSION || undefined,
+    'the reason',
+    async () => TOO_OLD.test(JSON.stringify(await cluster.status(1))) || undefined,
   );
-  const storeStep = op.put(new QueueKeys('idle').step('b', 1), '{"name":"stored","result":"its step"}');
-  await idle.kv
-    .txn()
-    .then(op.enqueue('idle', null, { id: 'b' }), storeStep)
-    .commit();
-  await cluster.waitFor('job b', () => events.find((event) => event.startsWith('b has')));
-  onUpgraded();
-  await until('done');
-  await Promise.all([closed, failing.worker.close(), idle.worker.close()]);
-  t.same(events, [
-    'attempt 1',
-    'step before',
-    'will release',
-    'a has no step',
-    'b has its step',
-    'attempt 2',
-    'done',
-  ]);
-  t.equal((await failing.kv.get('count'))?.text(), '1');
-  t.match(await releasing.queue.get('a'), { state: 'delayed' });
+  const alone = `http://${cluster.address(1)}/v1/kv/before`;
+  t.equal(await (await fetch(`${alone}?consistency=stale`)).text(), 'kept', 'a lone replica can be read');
+  t.match(await cluster.status(1), { level: 10 });
+
+  await cluster.stop(2);
+  programs.set(2, kvdBin);
+  await cluster.start(2, HOLD);
+  const kv = await cluster.connect([cluster.address(1), cluster.address(2)]);
+  t.teardown(() => kv.close());
+  await kv.put('after', 'written', { ttlMs: 600_000 });
+  await untilVersion(cluster, CLUSTER_VERSION_MIN, [1, 2]);
+
+  await cluster.kill(3);
+  const remove = ['member', 'remove', '3', '-e', cluster.address(1), '--timeout', '60000'];
+  t.match(await runProgram(kvctlBin, remove), { code: 0 }, 'the dead member can be removed');
+  t.equal((await kv.get('before'))?.text(), 'kept');
+});
+
+test('beside 0.9.0 replicas that hold an earlier upgrade, a replica takes no writes until it leads', async (t) => {
+  const { cluster, programs } = await clusterOf(t, '0.8.0');
+  await untilVersion(cluster, 10);
+  await Promise.all(cluster.ids.map((id) => cluster.stop(id)));
+  for (const id of [2, 3]) programs.set(id, releasedProgram('0.9.0').kvd);
+  await Promise.all([2, 3].map((id) => cluster.restart(id, HOLD)));
+  programs.set(1, kvdBin);
+  await cluster.start(1, HOLD);
+  const reason = /the cluster version has yet to rise from 10 to 11; .* move the leadership/;
+  await cluster.waitFor(
+    'the reason',
+    async () => reason.test(JSON.stringify(await cluster.status(1))) || undefined,
+  );
+  const put = (timeoutMs: number) =>
+    fetch(`http://${cluster.address(1)}/v1/kv/a`, {
+      method: 'PUT',
+      body: '1',
+      headers: { 'Kvd-Timeout-Ms': `${timeoutMs}` },
+    });
+  t.match(await (await put(300)).json(), { code: 'KVD_UNAVAILABLE', message: /nothing was done/ });
+
+  const waiting = put(60_000);
+  const move = ['member', 'move-leader', '1', '-e', cluster.address(1), '--timeout', '60000'];
+  t.match(await runProgram(kvctlBin, move), { code: 0 });
+  t.equal((await waiting).status, 200);
+  await untilVersion(cluster, CLUSTER_VERSION_MIN);
 });

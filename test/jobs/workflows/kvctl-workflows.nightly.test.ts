@@ -10,10 +10,8 @@ import { Context } from '../../../packages/tools/kvctl/src/context.js';
 import { exitCodeOf } from '../../../packages/tools/kvctl/src/errors.js';
 import { Output } from '../../../packages/tools/kvctl/src/io/output.js';
 import { parseJobRequests } from '../../../packages/tools/kvctl/src/program/job-requests.js';
-import { kvdBin, startCluster } from '../../support/cluster.js';
 import { startDaemonCluster } from '../../support/daemon-cluster.js';
 import { until } from '../../support/kvd-process.js';
-import { releasedProgram } from '../../support/released.js';
 
 t.setTimeout(200_000);
 
@@ -207,55 +205,4 @@ t.test('grouped jobs that are copied while a worker is connected all run, in ord
   await kv.restore({ prefix, revision, inParts: true });
   await until(() => seen.length === 6, 'the restored jobs');
   t.strictSame(seen, [0, 1, 2, 0, 1, 2]);
-});
-
-const released = releasedProgram('0.4.0');
-
-t.test('while an upgrade is held, old features work and new ones are refused', async (t) => {
-  let program = released.kvd;
-  const held = await startCluster({ replicas: 1, programOf: () => program });
-  t.teardown(() => held.close());
-  const address = held.address(1);
-  t.equal(await kvctlAt(address, 'queue add q null --id a'), '0 a');
-  t.match(await kvctlAt(address, 'queue list q'), /^0 a\twaiting/);
-  for (const command of [
-    'add q 1 --group g',
-    'schedule q s 60s 1 --group g',
-    'concurrency q --total 1',
-    'signal q a go',
-  ])
-    t.match(await kvctlAt(address, `queue ${command}`), 'KVD_LEVEL_TOO_LOW', command);
-
-  await held.kill(1);
-  program = kvdBin;
-  await held.restart(1, ['--hold-upgrade']);
-  const send = async (request: string, body?: string) => {
-    const [method = '', rest] = request.split(' ');
-    const headers = { 'Kvd-Timeout-Ms': '60000' };
-    return (await fetch(`http://${address}/v1/${rest}`, { method, headers, body: body ?? null })).text();
-  };
-  t.match(await send('GET queues/q'), /^\{"id":"a","state":"waiting".*\n$/);
-  const { claim } = JSON.parse(await send('POST queues/q/take?wait_ms=60000&ttl_ms=600000')) as {
-    claim: string;
-  };
-  t.equal(await send(`POST queues/q/a/step?claim=${claim}&name=s`, '1'), '{"id":"a"}\n');
-  for (const request of [
-    'GET queues/q?state=suspended',
-    'POST queues/q?group=g',
-    'POST queues/q?max_backoff_ms=1',
-    'PUT schedules/q/s?every_ms=60000&group=g',
-    'POST queues/q/settings/concurrency?total=1',
-    'POST queues/q/a/signal?name=go',
-    'POST queues/q/a/run-now',
-    'POST queues/q/a/request-cancel',
-    'POST queues/q/a/retry?from=s',
-    `POST queues/q/a/step?claim=${claim}&name=f&failed`,
-    `POST queues/q/a/withdraw-wait?claim=${claim}&name=w`,
-    `POST queues/q/a/finish?claim=${claim}&if_signals_read`,
-    `POST queues/q/a/wait?claim=${claim}&name=w&timeout_ms=1`,
-    `POST queues/q/a/call?claim=${claim}&name=c&child_queue=q`,
-    `POST queues/q/a/suspend?claim=${claim}`,
-  ])
-    t.match(await send(request), 'KVD_LEVEL_TOO_LOW', request);
-  t.match(await send(`POST queues/q/a/transact?claim=${claim}&name=t`, '[]'), 'KVD_LEVEL_TOO_LOW');
 });

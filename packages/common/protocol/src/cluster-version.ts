@@ -4,6 +4,9 @@
  * recorded in the configuration. The configuration is the member list, which is stored in the log. A command that
  * requires a version enters the log only once a configuration with that version is in effect.
  *
+ * A release works with the replicas of the previous one, and opens the data of all. So it serves only at
+ * CLUSTER_VERSION_MIN or above. Capabilities up to that version gate only how old slots are applied and old data is read.
+ *
  * Every version gate is a named capability in the table below. Other code asks for it by name, and never compares a
  * cluster version with a number.
  */
@@ -159,6 +162,16 @@ export type Capability = keyof typeof CAPABILITIES;
 
 /** The highest cluster version that this release supports. */
 export const CLUSTER_VERSION: number = Math.max(...Object.values(CAPABILITIES));
+
+/** The oldest release whose replicas may connect. */
+export const OLDEST_PEER_RELEASE = '0.9.0';
+
+/** The cluster version of OLDEST_PEER_RELEASE. A cluster that is below it raises it before it serves requests. */
+export const CLUSTER_VERSION_MIN = 11;
+
+export function isBelowMinimum(clusterVersion: number): boolean {
+  return clusterVersion < CLUSTER_VERSION_MIN;
+}
 
 /** True if a cluster that runs at this version, or a replica that supports it, has the capability. */
 export function supports(clusterVersion: number, capability: Capability): boolean {

@@ -11,7 +11,16 @@ import { compareLeaders } from './wire/batch.js';
 
 export type ChangeNotifierDependencies = Pick<
   ReplicaComponents,
-  'ports' | 'tracer' | 'steps' | 'node' | 'logDriver' | 'neighbors' | 'membership' | 'requests' | 'serving'
+  | 'ports'
+  | 'tracer'
+  | 'steps'
+  | 'node'
+  | 'logDriver'
+  | 'neighbors'
+  | 'versions'
+  | 'membership'
+  | 'requests'
+  | 'serving'
 >;
 
 export class ChangeNotifier {
@@ -24,6 +33,7 @@ export class ChangeNotifier {
   private wasWritable = true;
   private wasFarBehind = true;
   private wasConfirmed = true;
+  private wasBelowMinimum = false;
 
   constructor(private readonly deps: ChangeNotifierDependencies) {}
 
@@ -35,6 +45,7 @@ export class ChangeNotifier {
     this.checkLog();
     this.checkLag();
     this.checkConfirmation();
+    this.checkClusterVersion();
   }
 
   /** Called when a configuration may have been chosen. */
@@ -119,6 +130,14 @@ export class ChangeNotifier {
     if (isConfirmed === this.wasConfirmed) return;
     this.wasConfirmed = isConfirmed;
     if (isConfirmed && this.deps.node.isLeading) this.deps.requests.onLeader();
+    this.notifyHost();
+  }
+
+  /** Readiness depends on whether the cluster is below the minimum version. */
+  private checkClusterVersion(): void {
+    const { isBelowMinimum } = this.deps.versions;
+    if (isBelowMinimum === this.wasBelowMinimum) return;
+    this.wasBelowMinimum = isBelowMinimum;
     this.notifyHost();
   }
 

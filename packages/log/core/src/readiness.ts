@@ -12,6 +12,7 @@ export type ReadinessSources = Pick<
   | 'node'
   | 'logDriver'
   | 'neighbors'
+  | 'versions'
   | 'membership'
   | 'isStopped'
   | 'stateManager'
@@ -50,6 +51,7 @@ export function whyNotReady(deps: ReadinessSources, roleReason: string): string 
     return 'it was just elected, and is learning what earlier leaders have committed';
   if (node.leader !== identity.replicaId && !neighbors.has(node.leader))
     return `the leader, replica ${node.leader}, is not responding`;
+  if (deps.versions.isBelowMinimum) return deps.versions.belowMinimumReason;
   const { confirmation, provenance, lacksContentHash } = deps.stateManager.divergence;
   if (confirmation.contest !== null)
     return sentences(

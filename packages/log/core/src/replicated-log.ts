@@ -320,6 +320,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
         ports,
         node,
         clock,
+        versions,
         sites,
         membership,
         serving,
@@ -341,6 +342,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       node,
       logDriver,
       neighbors,
+      versions,
       membership,
       serving,
       requests,
@@ -470,8 +472,9 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     const { leadingBallot } = this.node;
     if (leadingBallot !== null) {
       this.clock.startLeadership(leadingBallot, this.ports.state.clusterMs);
-      // An unconfirmed leader renews no lease, so it must not let one expire either.
-      if (this.serving.isConfirmed) this.clock.tick(this.node.confirmedRound);
+      // A leader that holds requests back renews no lease, so it must not let one expire either.
+      if (this.serving.isConfirmed && !this.versions.isBelowMinimum)
+        this.clock.tick(this.node.confirmedRound);
     }
     this.sites.tick();
     this.membership.tick();

@@ -15,6 +15,7 @@ import type { PeerMessage, ProgressReport } from '../src/wire/peer-messages.js';
 import { MembershipManager } from '../src/membership/membership.js';
 import { Neighbors } from '../src/peers/neighbors.js';
 import { PendingRequest } from '../src/requests/pending-request.js';
+import { CLUSTER_VERSION_MIN } from '@kvd/protocol/base';
 import { ClusterVersionManager } from '../src/membership/cluster-version-manager.js';
 import { SiteTracker } from '../src/sites/site-tracker.js';
 import { Tracer } from '../src/tracer.js';
@@ -48,7 +49,14 @@ function configurationOf(
     role: roles[id] ?? ('voter' as const),
     address: addressOf(id),
   }));
-  return { clusterId: 'c'.repeat(32), alpha: ALPHA, replaces: 0, members, acceptQuorum: 0 };
+  return {
+    clusterId: 'c'.repeat(32),
+    alpha: ALPHA,
+    replaces: 0,
+    members,
+    level: CLUSTER_VERSION_MIN,
+    acceptQuorum: 0,
+  };
 }
 
 /** Test fixture: replica 1 as an established leader, and the reports of its peers. */
@@ -81,7 +89,11 @@ class Stage {
   >();
 
   /** `level` is the cluster version that replica 1 supports. The peers announce theirs when they connect. */
-  constructor(configuration: Configuration, readmit: 'auto' | 'manual' = 'auto', level = 0) {
+  constructor(
+    configuration: Configuration,
+    readmit: 'auto' | 'manual' = 'auto',
+    level = CLUSTER_VERSION_MIN,
+  ) {
     this.latest = { slot: 1, configuration };
     this.membership = new MembershipManager(this.host(readmit, level));
     for (const { replicaId } of configuration.members) if (replicaId !== 1) this.speaks(identity(replicaId));
@@ -173,7 +185,7 @@ class Stage {
     this.speaking.set(id.incarnation, { id, durable, hears, witness, slowMs });
   }
 
-  connects(id: Identity, level = 0): void {
+  connects(id: Identity, level = CLUSTER_VERSION_MIN): void {
     this.neighbours.onConnected(id, addressOf(id.replicaId), level);
     this.membership.onConnected(id);
   }
@@ -803,28 +815,37 @@ test('S5: a replica periodically reports its write number to all peers, but only
 });
 
 test('the cluster version is raised once every configured member supports it', (t) => {
-  const stage = new Stage(configurationOf([1, 2, 3]), 'auto', 1);
+  const stage = new Stage(configurationOf([1, 2, 3]), 'auto', 12);
   const reconnects = (id: ReplicaId, level: number): void => {
     stage.neighbours.onDisconnected(identity(id));
     stage.connects(identity(id), level);
   };
   stage.run(LONG);
-  reconnects(2, 1);
+  reconnects(2, 12);
   stage.run(LONG);
   t.same(stage.proposed, [], 'replica 3 is of an older version');
   stage.neighbours.onDisconnected(identity(3));
   stage.run(LONG);
   t.same(stage.proposed, [], 'replica 3 is away, and may come back as it was');
-  stage.connects(identity(3), 2);
+  stage.connects(identity(3), 13);
   stage.run(REPORT_TICKS);
-  t.match(stage.proposed, [{ level: 1, replaces: 1, members: stage.latest.configuration.members }]);
+  t.match(stage.proposed, [{ level: 12, replaces: 1, members: stage.latest.configuration.members }]);
+  t.end();
+});
+
+test('the minimum cluster version waits for no member, and comes before a requested change', (t) => {
+  const stage = new Stage({ ...configurationOf([1, 2, 3]), level: 4 }, 'auto', 12);
+  stage.neighbours.onDisconnected(identity(3));
+  stage.ask({ type: 'remove', replicaId: 3 });
+  stage.run(LONG);
+  t.match(stage.proposed[0], { level: CLUSTER_VERSION_MIN, members: { length: 3 } });
   t.end();
 });
 
 test('a membership change preserves the cluster version', (t) => {
-  const stage = new Stage({ ...configurationOf([1, 2, 3]), level: 1 }, 'auto', 1);
+  const stage = new Stage(configurationOf([1, 2, 3]));
   stage.ask({ type: 'remove', replicaId: 3 });
   stage.run(LONG);
-  t.match(stage.proposed, [{ level: 1, members: [{ replicaId: 1 }, { replicaId: 2 }] }]);
+  t.match(stage.proposed, [{ level: CLUSTER_VERSION_MIN, members: [{ replicaId: 1 }, { replicaId: 2 }] }]);
   t.end();
 });

@@ -7,7 +7,7 @@
  * with which it bootstraps the cluster. `clusterId` and `founding` are compared only if neither end's is empty.
  */
 import type { IncomingHttpHeaders } from 'node:http';
-import { initialIdsAndRoles } from '@kvd/protocol/base';
+import { initialIdsAndRoles, isBelowMinimum, OLDEST_PEER_RELEASE } from '@kvd/protocol/base';
 import type { PeerHello } from '@kvd/log-core';
 import { CLOSE, type CloseCode } from '@kvd/socket';
 import type { Duplex } from 'node:stream';
@@ -56,6 +56,11 @@ export function checkPeerHello(
       code: CLOSE.wrongIdentity,
       reason: `expected replica ${dialedId} at this address, but found replica ${theirs.replicaId}`,
     };
+  }
+  if (isBelowMinimum(theirs.supportedVersion)) {
+    // The reason has to fit into a close frame.
+    const reason = `replica ${theirs.replicaId} runs a release before ${OLDEST_PEER_RELEASE}: upgrade through ${OLDEST_PEER_RELEASE}, or stop all replicas and upgrade them together`;
+    return { code: CLOSE.clusterVersionTooLow, reason };
   }
   if (theirs.supportedVersion < ours.clusterVersion) {
     const reason = `replica ${theirs.replicaId} is too old: it supports cluster version ${theirs.supportedVersion}, but the cluster is at version ${ours.clusterVersion}`;

@@ -1,6 +1,8 @@
 /**
  * Test harness for the transport: real servers, sockets and peer meshes on 127.0.0.1. All are closed when a test ends.
  */
+import { CLUSTER_VERSION_HEADER } from '@kvd/log-core';
+import { CLUSTER_VERSION } from '@kvd/protocol/base';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server } from 'node:http';
 import { type AddressInfo, connect, createServer as createTcpServer, type Socket } from 'node:net';
@@ -83,7 +85,8 @@ export class Stranger {
   status = 0;
 
   constructor(t: Test, url: string) {
-    this.ws = new WebSocket(url, { perMessageDeflate: false });
+    const headers = { [CLUSTER_VERSION_HEADER]: String(CLUSTER_VERSION) };
+    this.ws = new WebSocket(url, { perMessageDeflate: false, headers });
     this.ws.on('message', (data) => this.received.push(data as Buffer));
     this.ws.on('error', () => {});
     this.ws.on('unexpected-response', (request, response) => {
@@ -122,6 +125,7 @@ export async function bareUpgraded(t: Test, address: string, path: string): Prom
   await once(socket, 'connect');
   socket.write(
     `GET ${path} HTTP/1.1\r\nHost: ${address}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n` +
+      `${CLUSTER_VERSION_HEADER}: ${CLUSTER_VERSION}\r\n` +
       'Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n',
   );
   await once(socket, 'data');

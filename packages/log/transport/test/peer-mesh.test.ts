@@ -1,3 +1,5 @@
+import { CLUSTER_VERSION_HEADER } from '@kvd/log-core';
+import { CLUSTER_VERSION } from '@kvd/protocol/base';
 import { type Test, test } from 'tap';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { DEFAULT_PEER_LIMITS } from '../src/index.js';
@@ -44,6 +46,7 @@ async function stranger(t: Test, node: Node, bytes: Uint8Array): Promise<Strange
 /** A mock peer with id 2 that responds to the hello and then behaves as the test specifies. */
 async function fakePeer(t: Test, onConnection: (ws: WebSocket) => void) {
   const server = new WebSocketServer({ noServer: true });
+  server.on('headers', (headers) => headers.push(`${CLUSTER_VERSION_HEADER}: ${CLUSTER_VERSION}`));
   return listen(t, (request, socket, head) => {
     server.handleUpgrade(request, socket, head, onConnection);
   });
@@ -340,14 +343,6 @@ test('an urgent message overtakes large messages in flight', async (t) => {
   t.match(stats(b), { framesReceived: 11, bytesReceived: 1_000_001 });
 });
 
-test('a peer running an early release is sent no urgent messages out of order', async (t) => {
-  const [a, , gate] = await gated(t, { supportedVersion: 4 });
-  gate.set(false);
-  for (let i = 0; i < 10; i += 1) a.mesh.send(2, LONG);
-  t.equal(a.mesh.isBacklogged(2), false);
-  t.equal(a.mesh.sendPriority(2, URGENT), false);
-});
-
 test('urgent messages do not keep a peer alive when its main connection is dead', async (t) => {
   const [a, b, gate] = await gated(t);
   gate.set(false);
@@ -576,16 +571,23 @@ test('closing a mesh flushes queued messages, and nothing is sent afterwards', a
   t.equal(a.told.links.length, links);
 });
 
-test('peers exchange their supported cluster versions, and one that sends none has version 0', async (t) => {
-  const a = await startNode(t, 1, { supportedVersion: 3 });
-  const b = await startNode(t, 2, { supportedVersion: 2 });
+test('peers exchange their supported cluster versions', async (t) => {
+  const a = await startNode(t, 1, { supportedVersion: 13 });
+  const b = await startNode(t, 2, { supportedVersion: 11 });
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
   await until('both send', () => stats(a).connected && stats(b).connected);
-  t.same([a.told.levels, b.told.levels], [[2], [3]]);
-  const old = await Stranger.open(t, `ws://${a.address}/peer`);
-  old.ws.send(hello(3));
-  await until('it is heard', () => a.told.levels.length === 2);
-  t.equal(a.told.levels[1], 0);
+  t.same([a.told.levels, b.told.levels], [[11], [13]]);
+});
+
+test('a replica below the minimum version is refused, with the whole remedy', async (t) => {
+  const a = await startNode(t, 1);
+  const b = await startNode(t, 2, { supportedVersion: 10 });
+  for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
+  await until('it is refused', () => b.log.named('peer-refused-us').length > 0);
+  t.match(b.log.named('peer-refused-us')[0]?.fields, {
+    reason: /^replica 2 runs a release before 0\.9\.0: upgrade through 0\.9\.0, or .* together$/,
+  });
+  t.same(a.told.levels, []);
 });
 
 test('a replica learns which of its peers hold the upgrade', async (t) => {
@@ -597,14 +599,14 @@ test('a replica learns which of its peers hold the upgrade', async (t) => {
 });
 
 test('both ends reject a replica that does not support the cluster version', async (t) => {
-  const a = await startNode(t, 1, { supportedVersion: 1 });
-  const b = await startNode(t, 2, { supportedVersion: 0 });
+  const a = await startNode(t, 1, { supportedVersion: 12 });
+  const b = await startNode(t, 2, { supportedVersion: 11 });
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
   await until('both send', () => stats(a).connected && stats(b).connected);
-  a.mesh.setCluster(incarnation('c'), 1);
+  a.mesh.setCluster(incarnation('c'), 12);
   await until('they part', () => !stats(a).connected && !stats(b).connected);
   t.match(a.log.named('peer-refused')[0]?.fields, {
-    reason: /replica 2 is too old: it supports cluster version 0, but the cluster is at version 1/,
+    reason: /replica 2 is too old: it supports cluster version 11, but the cluster is at version 12/,
   });
   t.match(b.log.named('peer-refused-us')[0]?.fields, { reason: /replica 2 is too old/ });
 });

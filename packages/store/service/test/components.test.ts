@@ -1,14 +1,11 @@
 /** Unit tests of individual replica components: the cluster clock, state hashes, the log, and how requests complete. */
-import { ConfigurationHistory, type PaxosNode, type ReplicaId } from '@kvd/paxos';
+import { type ReplicaId } from '@kvd/paxos';
 import {
   decodeCommand,
   encodeCommand,
   errorResponse,
   KvdError,
-  CLUSTER_VERSION,
   type MemberChange,
-  NO_TOKEN,
-  INTERNAL_TOKEN,
   type Request,
   type Response,
   NO_ORIGIN,
@@ -18,10 +15,7 @@ import type { ReplySink } from '../src/api.js';
 import { LeaderMaintenance } from '../src/leadership/leader-maintenance.js';
 import { JournalTrimmer } from '../src/leadership/journal-trimmer.js';
 import { KvRequest } from '../src/requests/kv-request.js';
-import { ClusterVersionManager } from '../../../log/core/src/membership/cluster-version-manager.js';
-import { type VersionCheck, VersionGate } from '../src/requests/version-gate.js';
 import { createHandle, type HandleDependencies } from '../../../log/core/src/create-handle.js';
-import { Neighbors } from '../../../log/core/src/peers/neighbors.js';
 import { compactionTargets } from '../src/leadership/retention.js';
 import type { HistoryMark, KvStateMachine } from '../src/ports.js';
 import { type MessageOf, kvPeerCodec } from '../src/peer-protocol.js';
@@ -318,6 +312,7 @@ function requestsTo(leader: number) {
     steps: new StepTracer(1),
     toTicks: (ms: number) => ms / 20,
     serving: { refusal: null, isApplied: () => true },
+    versions: { isBelowMinimum: false },
     traffic: {
       send: (_to: ReplicaId, { forwardId, request }: MessageOf<'forward'>) =>
         forwards.push({ id: forwardId, request }) > 0,
@@ -469,63 +464,6 @@ test('a stopping replica does not report "nothing was done" for a request in fli
   server.request(onItsWay.pending.sink, 1, onItsWay.pending.request, false);
   requests.failAll('KVD_UNAVAILABLE', 'the replica is stopping');
   t.equal(codeOf(onItsWay.answers[0]), 'KVD_OUTCOME_UNKNOWN');
-  t.end();
-});
-
-test('an established leader, not a lagging replica, decides whether the cluster version supports tokens', (t) => {
-  const self = { replicaId: 1, incarnation: 'a' };
-  const members = [{ ...self, role: 'voter', address: 'one:1' }] as const;
-  const initialConfiguration = { clusterId: 'c', alpha: 8, replaces: 0, members, acceptQuorum: 0 };
-  // The replica has only the slots from before the cluster version was raised.
-  const history = new ConfigurationHistory([{ slot: 1, configuration: initialConfiguration }]);
-  const neighbours = new Neighbors(self, { address: 'a:1', initialMembers: null }, undefined);
-  neighbours.onConnected({ replicaId: 2, incarnation: 'b' }, 'two:2', 0);
-  neighbours.onConnected({ replicaId: 3, incarnation: 'c' }, 'three:3', CLUSTER_VERSION);
-  const auth: Request = { type: 'auth', timeoutMs: 100, consistency: 'linearizable', list: false };
-  const put: Request = {
-    type: 'mutate',
-    timeoutMs: 100,
-    command: encodeCommand({
-      type: 'put',
-      origin: { session: 0, sequence: 0, lowestUnanswered: 0 },
-      key: Buffer.from('a'),
-      value: Buffer.from('1'),
-    }),
-  };
-  const judge = (at: Partial<PaxosNode>, request: Request = auth, token = NO_TOKEN): VersionCheck => {
-    const node = { history, chosenThrough: 1, isLeading: false, isEstablished: false, leader: 0, ...at };
-    const levels = new ClusterVersionManager(
-      CLUSTER_VERSION,
-      { replicaId: 1, incarnation: 'a'.repeat(32) },
-      neighbours,
-      () => node as PaxosNode,
-    );
-    const components = { identity: self, options: {}, node, versions: levels, neighbors: neighbours };
-    return new VersionGate(createHandle(components as unknown as HandleDependencies)).checkRequest(
-      request,
-      token,
-    );
-  };
-  t.equal(judge({}).type, 'passed', 'without a leader the request waits for one');
-  t.equal(judge({ leader: 3 }).type, 'passed', 'the leader is asked');
-  t.match(
-    judge({ leader: 2 }),
-    { type: 'too-low', message: /requires cluster version 2, but the cluster is at version 0/ },
-    'it would not understand',
-  );
-  const leading = { isLeading: true, leader: 1 };
-  t.equal(judge(leading).type, 'undecided', 'a new leader first learns what was chosen');
-  t.match(judge({ ...leading, isEstablished: true }), {
-    type: 'too-low',
-    message: /requires cluster version 2/,
-  });
-  t.equal(judge(leading, put).type, 'passed', 'a put needs no level');
-  t.equal(
-    judge(leading, put, INTERNAL_TOKEN).type,
-    'undecided',
-    'but with a token it may have to be written with it',
-  );
-  t.equal(judge({ ...leading, isEstablished: true }, put, INTERNAL_TOKEN).type, 'passed');
   t.end();
 });
 

@@ -185,7 +185,6 @@ function doors() {
       fastestClockRate: 1,
       tickMs: 20,
       isInOrder: true,
-      runsOldRelease: () => false,
     }),
   };
 }

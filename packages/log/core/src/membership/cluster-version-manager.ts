@@ -3,7 +3,7 @@
  * member supports (PROTOCOL.md, "Cluster versions").
  */
 import { type Identity, clusterVersionOf, type Member, type PaxosNode, type ReplicaId } from '@kvd/paxos';
-import { supports } from '@kvd/protocol/base';
+import { CLUSTER_VERSION_MIN, isBelowMinimum, OLDEST_PEER_RELEASE, supports } from '@kvd/protocol/base';
 import type { Neighbors } from '../peers/neighbors.js';
 import type { InitialReplica } from '../api.js';
 
@@ -39,10 +39,21 @@ export class ClusterVersionManager {
     return history.isBootstrapped ? clusterVersionOf(history.at(chosenThrough + 1)) : 0;
   }
 
-  /** The highest cluster version that all initial members support, for bootstrap; 0 while one is not connected. */
+  /** True if this replica knows its cluster to be below the minimum version, as after an upgrade from an old release. */
+  get isBelowMinimum(): boolean {
+    return this.node().history.isBootstrapped && isBelowMinimum(this.current);
+  }
+
+  /** Why requests wait while `isBelowMinimum`. A leader of the previous release does not raise a version that is held. */
+  get belowMinimumReason(): string {
+    return `the cluster version has yet to rise from ${this.current} to ${CLUSTER_VERSION_MIN}; if the leader runs release ${OLDEST_PEER_RELEASE}, move the leadership to an upgraded replica`;
+  }
+
+  /** The highest cluster version that all initial members support, for bootstrap; the minimum while one is not connected. */
   ofInitialMembers(initialMembers: readonly InitialReplica[]): number {
     const others = initialMembers.filter(({ id }) => id !== this.self.replicaId);
-    return Math.min(this.supported, ...others.map(({ id }) => this.neighbors.versionOf(id) ?? 0));
+    const versions = others.map(({ id }) => this.neighbors.versionOf(id) ?? CLUSTER_VERSION_MIN);
+    return Math.min(this.supported, ...versions);
   }
 
   /**

@@ -41,7 +41,12 @@ import {
   withPromotion,
   ZERO_BALLOT,
 } from '@kvd/paxos';
-import { type MemberChange, type MembersQuery, supports } from '@kvd/protocol/base';
+import {
+  CLUSTER_VERSION_MIN,
+  isBelowMinimum,
+  type MemberChange,
+  type MembersQuery,
+} from '@kvd/protocol/base';
 import type { MessageOf, ProgressReport } from '../wire/peer-messages.js';
 import type { PendingRequest } from '../requests/pending-request.js';
 import { readmitted, type ChangePlan, planChange } from './change-planner.js';
@@ -289,6 +294,10 @@ export class MembershipManager {
     if (node.confirmedRound > this.lastCheckedRound) this.dismissNonMembers();
     this.lastCheckedRound = node.confirmedRound;
     if (this.proposed !== null || !this.isDone || !node.canPropose) return;
+    const { latest } = node.history;
+    // Requests wait for the minimum version, so it comes before any other change.
+    if (latest && isBelowMinimum(clusterVersionOf(latest.configuration)) && this.raiseClusterVersion(latest))
+      return;
     // Check canPropose again, because the requested change may have been a leadership transfer.
     if (!this.serveRequestedChange() && node.canPropose) this.makeAutomaticChange();
   }
@@ -447,7 +456,6 @@ export class MembershipManager {
   private recordSites(latest: ConfigurationAt): boolean {
     const { sites } = this.deps;
     const { configuration } = latest;
-    if (!supports(clusterVersionOf(configuration), 'sites')) return false;
     const placement = { sites: sites.sitesOf(configuration), preferredSites: sites.preferredSites };
     if (sameConfiguration(configuration, withPlacement(configuration, placement))) return false;
     const next = withPlacement(nextConfiguration(latest, configuration.members), placement);
@@ -455,16 +463,16 @@ export class MembershipManager {
   }
 
   /**
-   * Raises the cluster version.
+   * Raises the cluster version. Returns true if it proposed that.
    *
    * Rule: the cluster gets the highest version that every member supports. A member that is not connected counts as
-   *   version 0, because it may return with its old release. While any member holds the upgrade, only an operator
-   *   raises the version (settings-planner.ts).
+   *   the minimum version, because it may return with the previous release, and is refused with an older one. While any
+   *   member holds the upgrade, only an operator raises the version above the minimum (settings-planner.ts).
    * Why safe: a replica that does not support the version cannot decode this configuration, and learns no slot after
    *   it. Commands that need the version are proposed only where the configuration is in force, which is after it.
    *   (PROTOCOL, "Cluster versions")
    */
-  private raiseClusterVersion(latest: ConfigurationAt): void {
+  private raiseClusterVersion(latest: ConfigurationAt): boolean {
     const { members } = latest.configuration;
     const versions = members.map((member) => this.deps.versions.ofMember(member));
     const currentVersion = clusterVersionOf(latest.configuration);
@@ -475,10 +483,11 @@ export class MembershipManager {
           replicaId,
           `runs an older release: the cluster stays at version ${currentVersion}`,
         );
-    const clusterVersion = Math.min(...versions.map((version) => version ?? 0));
-    if (clusterVersion <= currentVersion || members.some((member) => this.deps.versions.isHeldBy(member)))
-      return;
-    this.propose(
+    const clusterVersion = members.some((member) => this.deps.versions.isHeldBy(member))
+      ? CLUSTER_VERSION_MIN
+      : Math.min(...versions.map((version) => version ?? CLUSTER_VERSION_MIN));
+    if (clusterVersion <= currentVersion) return false;
+    return this.propose(
       nextConfiguration(latest, members, latest.configuration.acceptQuorum, clusterVersion),
       `raise the cluster version to ${clusterVersion}`,
       null,

@@ -7,7 +7,7 @@
  * request gets a response, at the latest when it times out.
  */
 import type { Ballot, ChosenEntry, PaxosNode, Ready, ReplicaId, Slot } from '@kvd/paxos';
-import { type ErrorCode, type LogResponse, isErrorResponse } from '@kvd/protocol/base';
+import { type ErrorCode, type LogResponse, isErrorResponse, isMembersRequest } from '@kvd/protocol/base';
 import { Batcher } from './batcher.js';
 import { DeferredResponses } from './deferred-responses.js';
 import { type ForwardingDependencies, RequestForwarder } from './request-forwarder.js';
@@ -26,7 +26,7 @@ const SWEEP_TICKS = 5;
 
 export interface RequestRouterDependencies
   extends ForwardingDependencies,
-    Pick<ReplicaContext, 'ports' | 'node' | 'clock'> {
+    Pick<ReplicaContext, 'ports' | 'node' | 'clock' | 'versions'> {
   readonly sites: SiteTracker;
   readonly membership: Pick<MembershipManager, 'wantsProposalPause'>;
   readonly serving: ServingStatus;
@@ -97,6 +97,7 @@ export class RequestRouter {
     const refusal = serving.refusal;
     if (refusal !== null) return pending.fail(refusal.code, refusal.message);
     if (service.intercept?.(pending) === true) return;
+    if (this.mustWaitForVersion(pending)) return this.postpone(pending);
     if (this.node.isLeading) {
       if (!serving.isConfirmed) return this.postpone(pending);
       pending.attempts += 1;
@@ -104,6 +105,20 @@ export class RequestRouter {
     } else if (pending.forwarded)
       pending.fail('KVD_UNAVAILABLE', `replica ${identity.replicaId} is not the leader`);
     else this.forward(pending);
+  }
+
+  /**
+   * Rule: below the minimum cluster version, only requests about members reach the leader. The service has already
+   *   answered stale reads.
+   * Why it matters: services write their commands for the minimum version, without asking for its capabilities.
+   */
+  private mustWaitForVersion(pending: PendingRequest): boolean {
+    const { versions } = this.deps;
+    if (isMembersRequest(pending.request)) return false;
+    // A leader may have yet to learn the first configuration, which an older release may have proposed.
+    if (!versions.isBelowMinimum) return this.node.isLeading && !this.node.history.isBootstrapped;
+    pending.waitReason = versions.belowMinimumReason;
+    return true;
   }
 
   /** Routes the request again on the next tick. */

@@ -122,7 +122,7 @@ export class RequestServer {
 
   /** Deals with a stale read, or with a request that the cluster version does not allow. Returns false for any other. */
   intercept(pending: KvRequest): boolean {
-    const version = this.versionGate.checkRequest(pending.request, pending.token);
+    const version = this.versionGate.checkRequest(pending.request);
     // `undecided`: a new leader does not know the cluster version yet.
     if (version.type === 'undecided') this.deps.log.requests.postpone(pending);
     else if (version.type === 'too-low') pending.fail('KVD_LEVEL_TOO_LOW', version.message);

@@ -1,13 +1,5 @@
 /** Keeps requests out of the log until every member supports them (PROTOCOL.md, "Cluster versions"). */
-import {
-  type Request,
-  CLUSTER_VERSION,
-  NO_TOKEN,
-  type TokenId,
-  clusterVersionOfRequest,
-  isFinalization,
-  versionOf,
-} from '@kvd/protocol';
+import { type Request, CLUSTER_VERSION, CLUSTER_VERSION_MIN, clusterVersionOfRequest } from '@kvd/protocol';
 import type { ConnectedPeer, LogHandle } from '@kvd/log-core';
 import type { Identity, ReplicaId } from '@kvd/paxos';
 
@@ -30,23 +22,18 @@ export class VersionGate {
    *
    * Rule: an established leader (one that has learned everything chosen before its election) decides. Any other replica
    *   may lack the slots that raised the cluster version, and rejects only what its leader would not support.
-   * Why it matters: a cluster version that is too low for tokens also implies that no request needs one.
+   *
+   * What the minimum version supports always passes: the log holds requests back until the cluster has reached it.
    */
-  checkRequest(request: Request, token: TokenId): VersionCheck {
+  checkRequest(request: Request): VersionCheck {
     const { cluster, leadership } = this.log;
     const required = clusterVersionOfRequest(request);
+    if (required <= CLUSTER_VERSION_MIN || required <= cluster.version) return PASSED;
     const { isLeading, isEstablished, leader } = leadership;
-    // A write with an auth token needs capability `tokens` to be logged with it. In older clusters it is not refused,
-    // but logged without the token. So a new leader must first be sure of the version.
-    const hasToken = request.type === 'mutate' && token !== NO_TOKEN;
-    const requiredWithToken = hasToken ? Math.max(required, versionOf('tokens')) : required;
-    // The fast path: most requests need no particular cluster version.
-    if (requiredWithToken === 0 || requiredWithToken <= cluster.version) return PASSED;
     // A new cluster gets its version with its first configuration, which the first leader has yet to get chosen.
     if (cluster.members.length === 0) return isLeading ? UNDECIDED : PASSED;
     if (isLeading && !isEstablished) return UNDECIDED;
-    if (isLeading && isFinalization(request)) return PASSED;
-    if (required <= cluster.version || (!isLeading && this.isSupportedBy(leader, required))) return PASSED;
+    if (!isLeading && this.isSupportedBy(leader, required)) return PASSED;
     const { members } = cluster;
     const outdated = members.filter((member) => (this.processOf(member)?.supportedVersion ?? 0) < required);
     const problem = `this request requires cluster version ${required}, but the cluster is at version ${cluster.version}`;

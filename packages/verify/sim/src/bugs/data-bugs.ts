@@ -22,7 +22,7 @@ import {
 import { afterInstall } from '../host/observed-storage.js';
 import type { ReplicaOverrides } from '../overrides.js';
 import { type Bug, inClass } from './bug.js';
-import { wrap } from './patch.js';
+import { overrideProperty, wrap } from './patch.js';
 
 /** The scenario that exposes most of these bugs. */
 const scenario = 'data-model';
@@ -217,14 +217,10 @@ export const DATA_BUGS: readonly Bug[] = [
     }),
   },
   {
-    name: 'levels-ignored',
-    title: 'a command is proposed and applied although not every member supports it',
-    replicas: 3,
-    scenario: 'rolling-upgrade',
-    replica: ({ requests }) => {
-      requests.versionGate.checkRequest = () => ({ type: 'passed' });
-    },
-    ...inClass(StateModel, 'clusterVersionAt', (_, model) => () => model.supportedVersion),
+    name: 'minimum-version-ignored',
+    title: 'a command is proposed although the cluster is below the minimum version',
+    scenario: 'old-cluster',
+    replica: ({ log }) => overrideProperty(log.internals.versions, 'isBelowMinimum', () => false),
   },
   {
     name: 'judged-only-by-leader',

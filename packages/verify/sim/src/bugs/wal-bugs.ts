@@ -5,7 +5,6 @@
  * runs that expose it (bug.ts). `inClass()` and `wrap()` replace a method: their last argument has the form `(original,
  * instance) => replacement`.
  */
-import { versionOf } from '@kvd/protocol';
 import type { LogStore } from '@kvd/log-core';
 import {
   FIRST_FRAME_OFFSET,
@@ -54,13 +53,6 @@ export const WAL_BUGS: readonly Bug[] = [
     title: 'verification ignores the WAL',
     scenario: 'power-cut',
     ...inClass(WalReplay, 'completeFrames', () => () => []),
-  },
-  {
-    // Releases without capability `wal-segments` do not read them, so a downgrade would lose their writes.
-    name: 'file-before-level',
-    title: 'the WAL is used while a downgrade is still possible',
-    scenario: 'rolling-upgrade',
-    log: (log) => writeAsAtClusterVersion(log, versionOf('wal-segments')),
   },
   {
     name: 'earlier-round-replayed',

@@ -38,8 +38,6 @@ export interface MonotonicReadContext {
   /** The rate of the fastest replica's clock, where 1 is accurate. */
   readonly fastestClockRate: number;
   readonly tickMs: number;
-  /** True if a replica, or the cluster as a whole, still behaves as a release that cannot provide these guarantees. */
-  runsOldRelease(): boolean;
   /** False if messages between replicas may be reordered, which no real connection allows. */
   readonly isInOrder: boolean;
 }
@@ -62,10 +60,8 @@ export class MonotonicReadChecker {
 
   /** Called when a request reaches the replica. Returns a function that checks the response as it is sent. */
   onRequest(replica: Identity, request: Request): (response: Response) => void {
-    // Track commands even while the cluster runs an old release: the same command may be retried after the upgrade.
     const onResult =
       request.type === 'mutate' ? this.watchStarts.onCommand(replica.replicaId, request.command) : null;
-    if (this.context.runsOldRelease()) return () => undefined;
     const epoch = this.epochOf(replica);
     const readsSystemKeys = includesSystemKeys(request);
     const reportedBefore = this.reportedIn(epoch, readsSystemKeys);
@@ -87,7 +83,6 @@ export class MonotonicReadChecker {
    * Called when a watch is requested at the replica. Returns a function that checks each message sent to the watcher.
    */
   onWatch(replica: Identity, request: WatchRequest): (message: WatchMessage) => void {
-    if (this.context.runsOldRelease()) return () => undefined;
     const { fromRevision } = request;
     const epoch = this.epochOf(replica);
     const readsSystemKeys = includesSystemKeys(request);

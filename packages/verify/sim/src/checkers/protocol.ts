@@ -16,6 +16,8 @@
  * A field named `…Through` is the last slot of a prefix of the log: `chosenThrough` is like Raft's commit index. A
  * directory's `reportedBallot` is the highest ballot that it has sent in a promise or a vote.
  */
+import { clusterVersionOf } from '@kvd/paxos';
+import { isBelowMinimum } from '@kvd/protocol/base';
 import type {
   Ballot,
   Configuration,
@@ -333,7 +335,10 @@ export class ProtocolChecker {
       );
     proposal.voters.add(identity.incarnation);
     if (value.type === 'configuration') this.configurations.set(hash, value.configuration);
-    if (!isAcceptedBy(this.configurationFor(slot, value, identity), proposal.voters)) return;
+    const configuration = this.configurationFor(slot, value, identity);
+    if (value.type === 'batch' && isBelowMinimum(clusterVersionOf(configuration)))
+      throw safety('level', `slot ${slot} has commands, although the cluster is below the minimum version`);
+    if (!isAcceptedBy(configuration, proposal.voters)) return;
     const chosen = this.chosen.get(slot);
     if (chosen !== undefined && chosen !== hash)
       throw safety(

@@ -1,6 +1,6 @@
 /** A simulated machine whose process is kvd: the production Replica, with the key-value state. */
 import type { Identity } from '@kvd/paxos';
-import { CLUSTER_VERSION, type TokenId, supports } from '@kvd/protocol';
+import { CLUSTER_VERSION, type TokenId } from '@kvd/protocol';
 import { type HostClock, Replica, type ReplySink } from '@kvd/store-service';
 import { StoreError } from '@kvd/storage';
 import { KvState } from '@kvd/state';
@@ -77,9 +77,8 @@ export class Host extends LogHost<MachineContext> {
     const replica = new Replica(options, {
       ...ports,
       state,
-      ...(world.plan.hasSteadyClocks === true &&
-        supports(this.supportedVersion, 'bounded-reads') && { steadyMs: this.createSteadyClock() }),
-      ...(supports(this.supportedVersion, 'erasure') && { purger: this.createPurger(opened) }),
+      ...(world.plan.hasSteadyClocks === true && { steadyMs: this.createSteadyClock() }),
+      purger: this.createPurger(opened),
     });
     this.replica = replica;
     // As in prepareLog(): the seed that a bug names must not depend on the heartbeats of comparisons.

@@ -9,7 +9,7 @@
  * `world.awaitAsyncWork()` makes the simulator let pending promises run before its next event.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
-import { CLUSTER_VERSION, supports } from '@kvd/protocol';
+import { CLUSTER_VERSION, CLUSTER_VERSION_MIN } from '@kvd/protocol';
 import type { LogOptions, LogPorts, ReplicatedLog, StateMachine, TransportHandler } from '@kvd/log-core';
 import type { ReplicaPorts } from '@kvd/store-service';
 import type { LogDirectory, LogDirectoryOptions } from '@kvd/log-directory';
@@ -32,7 +32,7 @@ import { addressOf } from './founding.js';
 import { Inbox } from './inbox.js';
 import { observeLog, type StorageProcess } from './observed-storage.js';
 import type { Urgency } from '../network/network.js';
-import { batchesReplication, replicaOptions, startsOldRelease } from './replica-options.js';
+import { batchesReplication, coreFactory, replicaOptions, startsOldRelease } from './replica-options.js';
 import { SimStorageGuard } from './storage-guard.js';
 import type { LogContext } from './machine-context.js';
 
@@ -226,7 +226,9 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
     if (this.phase !== 'down' || this.downFaults > 0 || !this.isInstalled || this.isRemoved) return;
     const { world, id } = this;
     this.processNumber += 1;
-    this.supportedVersion = startsOldRelease(world.plan, id, world.clock.nowMs) ? 0 : CLUSTER_VERSION;
+    this.supportedVersion = startsOldRelease(world.plan, id, world.clock.nowMs)
+      ? CLUSTER_VERSION_MIN
+      : CLUSTER_VERSION;
     this.phase = 'opening';
     this.isDying = false;
     world.eventLog.mark(EVENT_KIND.start, id, this.processNumber);
@@ -434,8 +436,6 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
       if (!this.disk.isTampered)
         throw safety('false-alarm', `damage was reported on an intact disk: ${notice}`);
     }
-    if (!supports(this.supportedVersion, 'wal-segments') && this.disk.memory.wal !== undefined)
-      throw safety('older', `replica ${id} has WAL segments, which its release cannot read`);
     const { recovered } = opened.log;
     world.protocol.onOpened(recovered);
     world.rollbacks.onOpened(
@@ -505,7 +505,7 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
       }),
       random: this.random.fork(`life ${this.processNumber}`).next,
       endOfTurn: (task) => this.after(0, task),
-      ...(overrides.core && { createCore: overrides.core }),
+      createCore: coreFactory(world.plan, overrides.core),
       listeners: {
         onCluster: (clusterId) => opened.setClusterId(clusterId),
         onFailure: (failure) => {

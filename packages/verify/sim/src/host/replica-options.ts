@@ -2,8 +2,8 @@
  * Builds the options of a simulated replica. Most are copied from the plan, which holds the settings that the seed of a
  * simulator run determines. plan/plan.ts describes each of them.
  */
-import { supports } from '@kvd/protocol';
-import type { LogOptions } from '@kvd/log-core';
+import type { LogOptions, LogPorts } from '@kvd/log-core';
+import { PaxosNode } from '@kvd/paxos';
 import type { Plan } from '../plan/plan.js';
 import type { LogContext } from './machine-context.js';
 
@@ -31,10 +31,21 @@ export function batchesReplication({ seed }: Pick<LogContext['plan'], 'seed'>): 
   return seed % 3 === 0;
 }
 
-/** True if a process that the machine starts at `nowMs` runs the release that predates cluster versions. */
+/** True if a process that the machine starts at `nowMs` runs the previous release. */
 export function startsOldRelease({ upgradedMs, downgrade }: Plan, id: number, nowMs: number): boolean {
   const isDowngraded = downgrade?.replica === id && nowMs >= downgrade.fromMs && nowMs < downgrade.untilMs;
   return isDowngraded || nowMs < (upgradedMs?.[id - 1] ?? 0);
+}
+
+type CoreFactory = NonNullable<LogPorts['createCore']>;
+
+/** Creates the Paxos core, whose first configuration gets the plan's `initialClusterVersion`, if it has one. */
+export function coreFactory(
+  { initialClusterVersion }: Plan,
+  create: CoreFactory = (options, log) => new PaxosNode(options, log),
+): CoreFactory {
+  if (initialClusterVersion === undefined) return create;
+  return (options, log) => create({ ...options, initialClusterVersion: () => initialClusterVersion }, log);
 }
 
 export function replicaOptions(
@@ -61,11 +72,10 @@ export function replicaOptions(
     witness: isWitness,
     supportedVersion,
     holdUpgrade: holdsUpgrade,
-    ...(sites !== undefined &&
-      supports(supportedVersion, 'sites') && {
-        site: sites.names[sites.placement[id - 1] ?? 0] ?? '',
-        leaderHoldDownMs: sites.holdDownMs,
-      }),
+    ...(sites !== undefined && {
+      site: sites.names[sites.placement[id - 1] ?? 0] ?? '',
+      leaderHoldDownMs: sites.holdDownMs,
+    }),
     newClusterId,
     mayBootstrap,
     address,

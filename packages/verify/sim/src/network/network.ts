@@ -13,7 +13,6 @@
  * changes when that process restarts.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
-import { supports } from '@kvd/protocol';
 import { SEND_DELAY_MS } from '@kvd/log-core';
 import type { NetworkNode } from './network-node.js';
 import type { VirtualClock } from '../run/clock.js';
@@ -113,8 +112,6 @@ export class Network {
    * it.
    */
   isBacklogged(from: NetworkNode, to: NetworkNode): boolean {
-    // Older releases cannot send or receive urgent frames.
-    if (!supports(Math.min(from.supportedVersion, to.supportedVersion), 'priority-heartbeat')) return false;
     const end = this.byPair.get(pairKey(from.number, to.number))?.ends.find(({ node }) => node === from);
     return end !== undefined && end.open && end.bytesInFlight > LONG_BYTES;
   }

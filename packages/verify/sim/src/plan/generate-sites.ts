@@ -146,8 +146,6 @@ function withSites(random: Random, plan: Plan): Plan {
 
 /** Starts on the old release, upgrades each initial member with --hold-upgrade, and then finalizes the upgrade. */
 function withHeldUpgrade(random: Random, plan: Plan): Plan {
-  // The old release has no auth tokens.
-  if (plan.authEnabled === true) return plan;
   const { replicas, faultsEndMs, electionTimeoutMs } = plan;
   const upgradedMs = times(replicas, () => random.between(0.1, 0.4) * faultsEndMs);
   const restarts = upgradedMs.map(

@@ -302,10 +302,12 @@ export interface Plan {
   /** Who takes back a member that has lost its disk: the leader by itself (`auto`), or the operator. */
   readonly readmit: 'auto' | 'manual';
   /**
-   * For rolling upgrades: for each initial member, the time until which it runs the old release that predates cluster
-   * versions. If absent, all members run the current release.
+   * For rolling upgrades: for each initial member, the time until which it runs the previous release. If absent, all
+   * members run the current release.
    */
   readonly upgradedMs?: readonly number[];
+  /** The version of the first configuration, as after the restore of an old backup. Default: what the members support. */
+  readonly initialClusterVersion?: number;
   /** If true, the current release is started with --hold-upgrade. Default: false. */
   readonly holdsUpgrade?: boolean;
   /** True if replicas do not compare their states, because the heartbeats for that would distract from a lesson. */

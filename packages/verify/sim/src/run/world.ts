@@ -20,9 +20,8 @@ import {
   INTERNAL_TOKEN,
   type Revision,
   type TokenId,
-  supports,
 } from '@kvd/protocol';
-import { clusterVersionOf, type ReplicaId } from '@kvd/paxos';
+import { type ReplicaId } from '@kvd/paxos';
 import { PlantError } from '../bugs/patch.js';
 import { ErasureChecker } from '../checkers/erasures.js';
 import { HistoryChecker } from '../checkers/history.js';
@@ -102,7 +101,6 @@ export class World extends LogWorld<Host> {
     const time = { nowMs: () => clock.nowMs, fastestClockRate, tickMs: plan.tickMs };
     this.monotonicReads = new MonotonicReadChecker(this.states, {
       ...time,
-      runsOldRelease: () => !supports(this.lowestClusterVersion, 'chosen-notification'),
       isInOrder: deliversInOrder(plan),
     });
     this.guarantees = new GuaranteeChecker(this.reference, this.states, {
@@ -140,15 +138,6 @@ export class World extends LogWorld<Host> {
   /** True in a scenario from which the cluster is not expected to recover. */
   get isUnrecoverable(): boolean {
     return this.scenario?.isUnrecoverable === true;
-  }
-
-  /** The minimum of the cluster version in force and the versions that the machines' releases support. */
-  private get lowestClusterVersion(): number {
-    const configuration = this.protocol.chain.governing(this.states.appliedThrough + 1);
-    return Math.min(
-      configuration === null ? 0 : clusterVersionOf(configuration),
-      ...this.machines.map(({ supportedVersion }) => supportedVersion),
-    );
   }
 
   protected createHost(id: ReplicaId, number: number): Host {
@@ -272,7 +261,6 @@ export class World extends LogWorld<Host> {
   ): SimClient {
     const network = {
       replicaIds,
-      supportsBounds: (id: ReplicaId) => supports(this.hosts[id - 1]?.supportedVersion ?? 0, 'bounded-reads'),
       send: (client: SimClient, to: ReplicaId, frame: Uint8Array, token?: TokenId) =>
         this.connections.request(client, to, frame, token),
       watch: (client: SimClient, at: ReplicaId, fromRevision: Revision, random: Random) =>

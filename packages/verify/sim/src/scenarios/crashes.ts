@@ -11,7 +11,7 @@
  * - `atRandomTimes(min, max, fault)`: between `min` and `max` faults.
  * - `every(periodMs, count, fault)`: `count` faults at regular intervals.
  */
-import { CLUSTER_VERSION } from '@kvd/protocol';
+import { CLUSTER_VERSION, CLUSTER_VERSION_MIN } from '@kvd/protocol';
 import { liveness } from '../checkers/violation.js';
 import { crash, isolate } from '../plan/fault-random.js';
 import { rapidRestarts } from '../plan/generate-faults.js';
@@ -98,7 +98,7 @@ export const CRASHES: readonly Scenario[] = [
   },
   {
     name: 'rolling-upgrade',
-    title: 'founding members on an older release are upgraded one after the other, while leaders die',
+    title: 'founding members on the previous release are upgraded one after the other, while leaders die',
     replicasMin: 2,
     // `upgradedMs` is the time from which each replica runs the new release. The first generator restarts it then.
     shape: ({ replicas }) => ({ upgradedMs: times(replicas, (i) => 2000 + (i * 16_000) / replicas) }),
@@ -118,6 +118,32 @@ export const CRASHES: readonly Scenario[] = [
       const versions = initialHosts.map(({ replica }) => replica?.status().level);
       if (versions.some((level) => level !== CLUSTER_VERSION))
         throw liveness('level', `the cluster version was not raised: ${versions.join(', ')}`);
+    },
+  },
+  {
+    name: 'old-cluster',
+    title:
+      'a cluster starts below the minimum version, in every second run with a held upgrade, while leaders die',
+    shape: ({ seed }) => ({
+      initialClusterVersion: seed % CLUSTER_VERSION_MIN,
+      holdsUpgrade: seed % 2 === 1,
+    }),
+    faults: combine(
+      // The first crashes come while the version is being raised.
+      (random, { replicas, electionTimeoutMs }) =>
+        times(replicas, (i) => ({
+          kind: 'stop',
+          replica: i + 1,
+          downMs: random.pick([INSTANT_RESTART_MS, electionTimeoutMs]),
+          atMs: random.between(0, 4 * electionTimeoutMs),
+        })),
+      crashes('some', AT_ANY_MOMENT),
+    ),
+    expect: ({ initialHosts, plan }) => {
+      const expected = plan.holdsUpgrade === true ? CLUSTER_VERSION_MIN : CLUSTER_VERSION;
+      const versions = initialHosts.map(({ replica }) => replica?.status().level);
+      if (versions.some((level) => level !== expected))
+        throw liveness('level', `the cluster version is not ${expected}: ${versions.join(', ')}`);
     },
   },
   {

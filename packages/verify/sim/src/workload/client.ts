@@ -55,8 +55,6 @@ import { perform } from './perform.js';
 /** Carries a client's requests to the replicas, and their responses back. */
 export interface ClientNetwork {
   readonly replicaIds: readonly ReplicaId[];
-  /** False if the replica runs a release that does not know the bounds of stale reads. */
-  supportsBounds(id: ReplicaId): boolean;
   /** Returns false if the replica is not listening, which the client learns immediately. */
   send(client: SimClient, to: ReplicaId, frame: Uint8Array, token?: TokenId): boolean;
   /**
@@ -343,14 +341,11 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     if (call.retrySafe === false && (operation.uncertain || operation.outstanding > 1))
       throw new KvdError('KVD_OUTCOME_UNKNOWN', 'the request has no sequence number and must not be retried');
     const to = call.onlyReplica ?? connection.to;
-    const ignoresBounds = !this.network.supportsBounds(to);
-    const request = { ...operation.request(clock.nowMs, ignoresBounds), timeoutMs: plan.attemptMs };
+    const request = { ...operation.request(clock.nowMs, false), timeoutMs: plan.attemptMs };
     const sentMs = clock.nowMs;
     // A stale read gets a new id when it becomes linearizable. Responses to its earlier attempts must keep the old one.
     const { requestId } = operation;
     const deliver = (response: Response): void => {
-      // A call with `onlyReplica` may go to another replica than the connection's own.
-      connection.ignoresBounds = ignoresBounds;
       this.sender.onResponse(connection, requestId, response, clock.nowMs);
       this.startWaiting();
     };

@@ -232,10 +232,7 @@ export class Operator {
     }
     if (response.type !== 'error')
       throw safety('answers', `a membership request got the unexpected response ${response.type}`);
-    // These two changes need a cluster version that the cluster, or its leader, may not have yet.
-    const needsUpgrade = change.type === 'prefer-leader' || change.type === 'finalize-upgrade';
-    const isRefusal =
-      response.code === 'KVD_MEMBERS_REFUSED' || (needsUpgrade && response.code === 'KVD_LEVEL_TOO_LOW');
+    const isRefusal = response.code === 'KVD_MEMBERS_REFUSED';
     if (!isRefusal && !ERRORS[response.code].retry)
       throw safety(
         'answers',
