@@ -125,7 +125,6 @@ t.test('the documented type numbers of peer messages match the codec', async (t)
       senderId: 'a'.repeat(32),
       request: { type: 'mutate', timeoutMs: 1, command: putCommand },
     },
-    { type: 'forward-reply', forwardId: 1, response: { type: 'result', result: { type: 'done' } } },
     {
       type: 'forward-answer',
       forwardId: 1,

@@ -83,7 +83,7 @@ export interface LogOptions {
   readonly promiseEntries?: number;
   /**
    * The highest cluster version (feature level) that this replica supports. Defaults to `CLUSTER_VERSION`. The
-   * simulator uses it to emulate older releases.
+   * simulator uses it to emulate the previous release.
    */
   readonly supportedVersion?: number;
   /** A snapshot is taken when a change to the state reaches this age. Defaults to SNAPSHOT_INTERVAL_MS. */

@@ -170,7 +170,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       neighbors,
       toTicks,
       mayServe: () => !this.serving.isStateBehindLog,
-      wantsChosenNotice: () => service.slotUrgency() !== 'none' && versions.supportsNotices(this.node.leader),
+      wantsChosenNotice: () => service.slotUrgency() !== 'none',
       campaignDelayTicks: () => this.membership.preference.campaignDelayTicks,
       isQuorumDistant: () => this.sites.isQuorumDistant,
     });
@@ -184,10 +184,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       service.codec,
       logDriver,
       transport,
-      (peer) =>
-        versions.supportsNotices(peer)
-          ? { ballot: node.leadingBallot ?? ZERO_BALLOT, appliedThrough: state.appliedThrough }
-          : null,
+      () => ({ ballot: node.leadingBallot ?? ZERO_BALLOT, appliedThrough: state.appliedThrough }),
       (peer, type) => node.mayDelay(peer, type),
     );
     this.clock = new ClusterClock(tickMs, electionTimeoutMs);
@@ -199,7 +196,6 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       node,
       logDriver,
       neighbors,
-      versions,
       tracer,
       toTicks,
       isStopped,
@@ -230,7 +226,6 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       options,
       ports,
       node,
-      neighbors,
       traffic,
       isConfirmed: () => this.serving.isConfirmed,
     });
@@ -301,7 +296,6 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       node,
       logDriver,
       neighbors,
-      versions,
       traffic,
       toTicks,
       receiver: stateManager.receiver,
@@ -582,7 +576,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
   }
 
   sendToHost(to: ReplicaId, topic: string, body: Uint8Array): boolean {
-    if (this.stopped || !this.neighbors.supports(to, 'host-messages')) return false;
+    if (this.stopped || !this.neighbors.has(to)) return false;
     return this.traffic.send(to, { type: 'owner-message', topic, body });
   }
 

@@ -69,8 +69,8 @@ export interface LogService {
   intercept?(pending: PendingRequest): boolean;
   /** False if the leader would refuse whatever this replica forwards, so that retrying is pointless. */
   mayForward?(): boolean;
-  /** An id of the sender that is forwarded to that peer with the request, or undefined to forward it anonymously. */
-  senderIdOf?(pending: PendingRequest, to: ReplicaId): string | undefined;
+  /** An id of the sender that is forwarded with the request, or undefined to forward it anonymously. */
+  senderIdOf?(pending: PendingRequest): string | undefined;
   /** Who has sent the request, for log lines, or ''. */
   senderNameOf?(pending: PendingRequest): string;
   /** Without one, requests are served in the order of their arrival. */

@@ -48,7 +48,7 @@ function startTraffic(isLate: boolean) {
       codec,
       driver,
       transport as Transport,
-      () => null,
+      () => ({ ballot: { counter: 0, replicaId: 0, incarnation: '' }, appliedThrough: 0 }),
       () => false,
     ),
     sent,

@@ -8,7 +8,6 @@
  */
 import { AgreedClock, CLOCK_POLL_MS, ClockPoller, type LogHandle, type ReplicatedLog } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
-import { supports } from '@kvd/protocol/base';
 import type { MachinePorts } from './ports.js';
 
 const SLEW_RATE = 0.9;
@@ -36,8 +35,7 @@ export class LogClock {
     const clocks = { wallMs: ports.wallMs, monotonicMs: ports.steadyMs };
     this.poller = new ClockPoller({
       clocks,
-      peers: () =>
-        this.otherMembers.filter((id) => supports(log.handle.peers.versionOf(id) ?? 0, 'agreed-log-time')),
+      peers: () => this.otherMembers.filter((id) => log.handle.peers.versionOf(id) !== null),
       sendToHost: (to, topic, body) => log.sendToHost(to, topic, body),
     });
     this.agreed = new AgreedClock(this.poller, clocks);
@@ -90,14 +88,11 @@ export class LogClock {
     return this.agreed.trust !== 'confirmed' && this.poller.lacksSamples;
   }
 
-  /** A sole voter has to do without other clocks, and so has a replica whose peers run an older release. */
+  /** A sole voter has to do without other clocks. */
   private get isUnchecked(): boolean {
     if (this.agreed.trust !== 'unchecked') return false;
     const { members } = this.log.cluster;
-    return (
-      members.filter(({ role }) => role !== 'learner').length > 1 &&
-      supports(this.log.cluster.version, 'agreed-log-time')
-    );
+    return members.filter(({ role }) => role !== 'learner').length > 1;
   }
 
   private get otherMembers(): ReplicaId[] {

@@ -1,7 +1,7 @@
 /** The components that work on an application's machine, and the hooks that drive them while it is in use. */
 import type { Divergence, LogHandle } from '@kvd/log-core';
 import type { Identity, Member } from '@kvd/paxos';
-import { IDEMPOTENCY_TTL_MS, KvdError, supports } from '@kvd/protocol/base';
+import { IDEMPOTENCY_TTL_MS, KvdError } from '@kvd/protocol/base';
 import { EntryReader } from './calls/entry-reader.js';
 import { OutcomeFinder } from './calls/outcome-finder.js';
 import { Reader } from './calls/reader.js';
@@ -180,7 +180,7 @@ export class MachineService implements MachineMode {
     const { log, state, options } = this.deps;
     const { idRetentionMs: retentionMs = IDEMPOTENCY_TTL_MS } = options;
     if (retentionMs === state.metadata.ids.retentionMs || this.isProposingRetention) return;
-    if (this.leaderTerm.current === 0 || !supports(log.cluster.version, 'id-retention')) return;
+    if (this.leaderTerm.current === 0) return;
     this.isProposingRetention = true;
     proposeHere(log, { type: 'set-id-retention', retentionMs }, () => {
       this.isProposingRetention = false;

@@ -65,14 +65,16 @@ const commands = list('commands', GROUP_COMMANDS_MAX, commandCodec);
 const seenMs = uint('cluster time');
 
 const ENTRIES = {
-  /** Commands that one process has submitted together. To the log, they are one command (sessions.ts). */
+  /** A group without `seenMs`, as in the logs of release 0.7.0. It is only read. */
   group: [1, { ...groupHeader, commands }],
   /** The two steps of a change of version (version-manager.ts). */
   'prepare-version': [2, { version }],
   'set-version': [3, { version, preparedSlot: uint('slot') }],
-  /** A group that was not applied before the cluster time `seenMs`. Requires the capability `stamped-groups`. */
+  /**
+   * Commands that one process has submitted together. To the log, they are one command (sessions.ts). They were not
+   * applied before the cluster time `seenMs`.
+   */
   'stamped-group': [4, { ...groupHeader, commands, seenMs }],
-  /** Requires the capability `id-retention`. */
   'set-id-retention': [5, { retentionMs: uint('retention') }],
 } as const;
 
@@ -93,7 +95,6 @@ const encodedCommands: Codec<{ readonly count: number; readonly bytes: Uint8Arra
 );
 
 const ENCODED_GROUPS = {
-  group: [ENTRIES.group[0], { ...groupHeader, commands: encodedCommands }],
   'stamped-group': [ENTRIES['stamped-group'][0], { ...groupHeader, commands: encodedCommands, seenMs }],
 } as const;
 

@@ -205,7 +205,7 @@ export class Leadership {
     this.respondedMembers.set(peer, incarnation);
   }
 
-  /** The member may reconnect with an older release, which does not support notices. */
+  /** The member may return as a new process, which asks for notices again if it wants them. */
   onDisconnected(peer: ReplicaId): void {
     this.noticeSubscribers.delete(peer);
   }

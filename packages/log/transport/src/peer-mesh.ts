@@ -16,13 +16,7 @@
 import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
 import type { ClusterId, Identity, Incarnation, ReplicaId } from '@kvd/paxos';
-import {
-  KvdError,
-  CLUSTER_VERSION,
-  PEER_FRAME_BYTES_MAX,
-  PROTOCOL_VERSION,
-  supports,
-} from '@kvd/protocol/base';
+import { CLUSTER_VERSION, PEER_FRAME_BYTES_MAX, PROTOCOL_VERSION } from '@kvd/protocol/base';
 import {
   CLUSTER_VERSION_HEADER,
   type PeerAddresses,
@@ -154,12 +148,9 @@ export class PeerMesh implements Transport {
     return this.links.get(to)?.send(bytes, SEND_DELAY_MS) ?? false;
   }
 
-  /** True if new messages to the peer must queue, and both releases support sendPriority() to bypass that queue. */
+  /** True if new messages to the peer must queue. sendPriority() bypasses that queue. */
   isBacklogged(to: ReplicaId): boolean {
-    const link = this.links.get(to);
-    if (link?.isBacklogged !== true) return false;
-    const commonVersion = Math.min(link.peer?.supportedVersion ?? 0, this.host.hello().supportedVersion);
-    return supports(commonVersion, 'priority-heartbeat');
+    return this.links.get(to)?.isBacklogged ?? false;
   }
 
   /**
@@ -344,9 +335,7 @@ export class PeerMesh implements Transport {
       onEstablished: (inbound, peer, theirs) => this.onEstablished(inbound, peer, theirs),
       onFrame: (peer, bytes) => this.onFrame(peer, bytes),
       // A frame that the peer's sendPriority() sent backward over our outbound link.
-      onPriorityFrame: ({ replicaId, incarnation, supportedVersion }, bytes) => {
-        if (!supports(supportedVersion, 'priority-heartbeat'))
-          throw new KvdError('KVD_BAD_FRAME', 'the peer sent a message on a connection that only we send on');
+      onPriorityFrame: ({ replicaId, incarnation }, bytes) => {
         // Drop the message if the peer's normal connection to us is dead, or the peer would still look healthy.
         const inbound = this.inboundsOf(replicaId).get(incarnation);
         if (inbound?.isAlive() && !inbound.isMuted) this.onFrame({ replicaId, incarnation }, bytes);

@@ -18,7 +18,6 @@ const PURGE_TEXT_BYTES_MAX = 256;
 /** The most quarantined directories that a replica names in its purge status. */
 export const QUARANTINED_MAX = 16;
 
-/** Sent only to replicas that support cluster version 7 or higher. */
 const PURGE_MESSAGES = {
   /** Asks a replica to purge the erasures through `erasureId`, and its log through `slot`. 0 asks only for its status. */
   purge: [32, { erasureId: uint('erasure id'), slot: uint('slot') }],

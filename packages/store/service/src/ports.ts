@@ -239,10 +239,7 @@ export interface DueSchedule extends Omit<ScheduleTime, 'nextMs'> {
 
 export type ScheduleFilter = (schedule: DueSchedule) => boolean;
 
-/**
- * The presence of a job worker. `absent` means that it takes no jobs in any case, or that the cluster version is too
- * low to mark it as offline.
- */
+/** The presence of a job worker. `absent` means that it takes no jobs in any case. */
 export type WorkerPresenceState = 'online' | 'offline' | 'absent';
 
 /** A sample of the history's position and size at a point in time. Retention is computed from these. */

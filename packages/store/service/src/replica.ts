@@ -13,6 +13,8 @@ import {
   type TokenId,
   type WatchRequest,
   errorResponse,
+  NO_TOKEN,
+  wireIdOf,
 } from '@kvd/protocol';
 import type { ClusterId, Identity, ReplicaId, Slot } from '@kvd/paxos';
 import {
@@ -86,7 +88,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       scheduler,
       readStale: (pending) => this.serverFor(pending)?.readStale(pending),
     });
-    this.internalRequests = new InternalRequests({ log, requests: this.requests });
+    this.internalRequests = new InternalRequests({ requests: this.requests });
     this.purger = new ReplicaPurger({
       log,
       ports,
@@ -136,7 +138,7 @@ export class Replica implements ReplicaApi, TransportHandler {
       truncateThrough: () => this.purger.truncateThrough,
       intercept: (pending: KvRequest) => this.requests.intercept(pending),
       mayForward: () => this.requests.mayForward,
-      senderIdOf: (pending: KvRequest, to) => this.requests.forwardedTokenOf(pending, to),
+      senderIdOf: ({ token }: KvRequest) => (token === NO_TOKEN ? undefined : wireIdOf(token)),
       senderNameOf: ({ token }: KvRequest) => this.requests.nameOf(token),
       scheduler: logSchedulerOf(this.scheduler),
       createInstaller: () => this.ports.state.createInstaller(this.purger.purgedRevision),

@@ -2,6 +2,7 @@
  * The components that work on the key-value state: its request server, watches, and the leader's background work. A
  * witness has none of them.
  */
+import { isBelowMinimum } from '@kvd/protocol';
 import type { LogHandle } from '@kvd/log-core';
 import type { Trace } from './log-events.js';
 import type { KvStateMachine } from './ports.js';
@@ -60,7 +61,6 @@ export class Store {
   }: StoreDependencies) {
     const { tickMs, electionTimeoutMs } = options;
     const { propose } = internalRequests;
-    const clusterVersion = (): number => log.cluster.version;
     const onReadFailure = (error: Error): void => log.state.onReadFailure(error);
     this.log = log;
     this.state = state;
@@ -81,13 +81,12 @@ export class Store {
       onStateFailure: onReadFailure,
     });
     this.watchAuthorizer = new WatchAuthorizer(state, this.watches, tracer, tickMs);
-    this.maintenance = new LeaderMaintenance(state, tickMs, propose, clusterVersion, options.history);
+    this.maintenance = new LeaderMaintenance(state, tickMs, propose, options.history);
     this.journalTrimmer = new JournalTrimmer(state, tickMs, propose);
     this.keyExpirer = new KeyExpirer({
       state,
       tickMs,
       clock: this.server.leaderClock,
-      clusterVersion,
       hasWaitingReads: () => this.server.expiryBarrier.hasWaitingReads,
       isLeading: () => log.loop.phase !== 'stopped' && log.leadership.isEstablished,
       propose,
@@ -110,15 +109,18 @@ export class Store {
     });
   }
 
-  /** Does nothing unless this replica leads, knows everything that older ballots have chosen, and is confirmed (S12). */
+  /**
+   * Does nothing unless this replica leads, knows everything that older ballots have chosen, and is confirmed (S12), and
+   * the cluster has the minimum version.
+   */
   tickAsLeader(agreedMs: number): void {
     const { leadership, serving, cluster } = this.log;
-    if (!leadership.isEstablished || !serving.isConfirmed) return;
+    if (!leadership.isEstablished || !serving.isConfirmed || isBelowMinimum(cluster.version)) return;
     const clusterMs = leadership.clusterMs();
     this.maintenance.tick(clusterMs);
     this.journalTrimmer.tick(clusterMs);
     this.keyExpirer.tick();
-    this.queueTimers.tick({ clusterMs, wallMs: agreedMs }, cluster.version);
+    this.queueTimers.tick({ clusterMs, wallMs: agreedMs });
   }
 
   tick(wallMs: number): void {
@@ -155,7 +157,7 @@ export class Store {
     this.server.setAgreedTime(wallMs, clock);
     if (!log.leadership.isEstablished) return false;
     this.keyExpirer.startRound();
-    this.queueTimers.tick({ clusterMs: log.leadership.clusterMs(), wallMs }, log.cluster.version);
+    this.queueTimers.tick({ clusterMs: log.leadership.clusterMs(), wallMs });
     const isBusy = this.keyExpirer.isBusy || this.queueTimers.isBusy;
     log.loop.drain();
     return isBusy;

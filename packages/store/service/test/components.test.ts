@@ -43,12 +43,7 @@ test('a lease granted just before a tick lives for its full TTL', (t) => {
   const authState = { nextExpiryMs: null };
   const state = { dueLeases, authState, retention: KEEP_ALL, ...NOT_COMPACTED };
   let nowMs = 0;
-  const housekeeper = new LeaderMaintenance(
-    state as unknown as KvStateMachine,
-    50,
-    () => ended.push(nowMs),
-    () => 0,
-  );
+  const housekeeper = new LeaderMaintenance(state as unknown as KvStateMachine, 50, () => ended.push(nowMs));
   while (ended.length === 0) housekeeper.tick((nowMs += 50));
   t.ok((ended[0] ?? 0) >= 1_050, `${ended[0]} ms by the clock may be 50 ms less`);
   t.end();
@@ -67,17 +62,12 @@ test('the cluster time is proposed only while there are leases and no writes, an
   };
   const told: number[] = [];
   let nowMs = 0;
-  const housekeeper = new LeaderMaintenance(
-    state as unknown as KvStateMachine,
-    50,
-    (command, done) => {
-      t.match(decodeCommand(command), { type: 'expire-leases', leases: [] });
-      told.push(nowMs);
-      state.clusterMs = nowMs;
-      done();
-    },
-    () => 0,
-  );
+  const housekeeper = new LeaderMaintenance(state as unknown as KvStateMachine, 50, (command, done) => {
+    t.match(decodeCommand(command), { type: 'expire-leases', leases: [] });
+    told.push(nowMs);
+    state.clusterMs = nowMs;
+    done();
+  });
   const run = (ms: number): void => {
     for (const endMs = nowMs + ms; nowMs < endMs; ) housekeeper.tick((nowMs += 50));
   };
@@ -116,12 +106,11 @@ test('history is retained as configured, by default for a week within a size lim
     return state as unknown as KvStateMachine;
   };
   const usual = [100_000, 300_000] as const;
-  const at = (state: KvStateMachine, level = 6, bounds = { ms: 168 * HOUR, bytes: 512 * MiB }) =>
-    compactionTargets(state, 240 * HOUR, level, bounds);
+  const at = (state: KvStateMachine, bounds = { ms: 168 * HOUR, bytes: 512 * MiB }) =>
+    compactionTargets(state, 240 * HOUR, bounds);
   t.same(at(stateOf(...usual)), { all: 72_000, system: 140_000 }, 'a week, and 100,000 revisions');
   t.same(at(stateOf(...usual, 8)), { all: 176_000, system: 176_000 }, 'what fits into 512 MiB');
   t.same(at(stateOf(...usual, 1_000)), { all: 239_000, system: 239_000 }, 'the latest change always stays');
-  t.same(at(stateOf(...usual), 5), { all: 140_000, system: 0 }, 'older members go on as they did');
   t.same(at(stateOf(50_000, 0, 1_000)), { all: 190_000, system: 0 }, 'an old policy has no size limit');
   const limited = (state: KvStateMachine) => at(Object.assign(state, { isRetentionSizeLimited: true }));
   t.same(limited(stateOf(0, 720 * HOUR, 8)), { all: 176_000, system: 176_000 }, 'a new one has');

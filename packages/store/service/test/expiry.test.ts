@@ -9,7 +9,6 @@ import { refusalOfCommand } from '../src/requests/client-commands.js';
 const LEADING = {
   tickMs: 100,
   clock: { nowMs: 1_000, trust: 'confirmed' },
-  clusterVersion: () => 8,
   isLeading: () => true,
   hasWaitingReads: () => false,
   drain: () => undefined,
@@ -29,7 +28,6 @@ test('the leader proposes, and accepts a TTL, only as far as its clock can be tr
   const clock = new LeaderClock({
     state,
     leadership,
-    clusterVersion: () => 7,
     isOnlyVoter: () => facts.isOnlyVoter,
   });
   const tick = (trust: ClockTrust, disputedMs = 0): void =>
@@ -63,7 +61,6 @@ test('the leader proposes, and accepts a TTL, only as far as its clock can be tr
 test('an expiry clock that is ahead is set back, after the keys that it has expired are deleted', async (t) => {
   const expired = [Buffer.from('a')];
   const proposed: string[] = [];
-  let clusterVersion = 8;
   const expirer = new KeyExpirer({
     state: {
       hasExpiringKeys: true,
@@ -72,7 +69,6 @@ test('an expiry clock that is ahead is set back, after the keys that it has expi
       expiredKeys: (_nowMs, _max, done) => done(null, expired.splice(0)),
     },
     ...LEADING,
-    clusterVersion: () => clusterVersion,
     propose: (bytes, done) => {
       proposed.push(decodeCommand(bytes).type);
       done({ type: 'result', result: { type: 'done' } });
@@ -80,8 +76,6 @@ test('an expiry clock that is ahead is set back, after the keys that it has expi
     onReadFailure: (error) => t.error(error),
   });
   expirer.tick();
-  expirer.tick();
-  clusterVersion = 7;
   expirer.tick();
   t.same(proposed, ['expire-keys', 'rewind-expiry-clock']);
 });

@@ -112,7 +112,6 @@ export const message: fc.Arbitrary<Message> = fc.oneof(
 export const peerMessage: fc.Arbitrary<PeerMessage> = fc.oneof(
   { weight: 6, arbitrary: message },
   { weight: 1, arbitrary: record({ type: ofType('forward'), forwardId: uint, request }) },
-  { weight: 1, arbitrary: record({ type: ofType('forward-reply'), forwardId: uint, response }) },
   {
     weight: 1,
     arbitrary: record({

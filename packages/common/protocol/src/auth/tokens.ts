@@ -4,7 +4,6 @@
  * instead. Sessions and leases refer to it by an *owner* string, built from its name.
  */
 import { createHash } from 'node:crypto';
-import { supports } from '../cluster-version.js';
 import { TOKEN_NAME_BYTES_MAX } from '../limits.js';
 import type { Token } from './token-records.js';
 
@@ -73,14 +72,10 @@ export function datedCertificateIdOf(name: string, validFromMs: number): TokenId
 
 /**
  * Shortens a 44-digit certificate id to the 32 digits that are sent to other replicas: 20 digits of the name's hash,
- * then the date. Clusters without capability `token-identity` do not support the date, and get the whole hash instead.
- * Other ids are returned unchanged.
+ * then the date. Other ids are returned unchanged.
  */
-export function wireIdOf(id: TokenId, clusterVersion: number): TokenId {
-  if (id.length <= ID_DIGITS) return id;
-  return supports(clusterVersion, 'token-identity')
-    ? id.slice(0, NAME_DIGITS) + id.slice(ID_DIGITS)
-    : id.slice(0, ID_DIGITS);
+export function wireIdOf(id: TokenId): TokenId {
+  return id.length <= ID_DIGITS ? id : id.slice(0, NAME_DIGITS) + id.slice(ID_DIGITS);
 }
 
 /** Splits an id that was sent with a date into the same id with the date zeroed (1970), and the date. */

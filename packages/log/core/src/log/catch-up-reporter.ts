@@ -3,14 +3,13 @@
  * that it still needs (lagging-peers.ts). All of them must know, because it may fetch its next page from any.
  */
 import type { Slot } from '@kvd/paxos';
-import { supports } from '@kvd/protocol/base';
 import type { ReplicaContext } from '../replica-context.js';
 import type { SnapshotReceiver } from '../state/snapshot-receiver.js';
 
 const REPORT_INTERVAL_MS = 1_000;
 
 export interface CatchUpReporterDependencies
-  extends Pick<ReplicaContext, 'node' | 'logDriver' | 'neighbors' | 'versions' | 'traffic' | 'toTicks'> {
+  extends Pick<ReplicaContext, 'node' | 'logDriver' | 'neighbors' | 'traffic' | 'toTicks'> {
   readonly receiver: Pick<SnapshotReceiver, 'progress'>;
 }
 
@@ -46,14 +45,10 @@ export class CatchUpReporter {
   }
 
   private report(isBehind: boolean): void {
-    const { node, logDriver, receiver, neighbors, versions, traffic } = this.deps;
-    // A replica with an empty disk does not know the cluster version until it has installed its snapshot.
-    if (!supports(node.history.isBootstrapped ? versions.current : versions.supported, 'follower-status'))
-      return;
+    const { logDriver, receiver, neighbors, traffic } = this.deps;
     const slot = Math.max(logDriver.chosenThrough, receiver.progress?.slot ?? 0);
     const snapshotBytes = receiver.progress?.bytes ?? 0;
     for (const id of neighbors.ids)
-      if (neighbors.supports(id, 'follower-status'))
-        traffic.send(id, { type: 'catch-up-progress', slot, snapshotBytes, isBehind });
+      traffic.send(id, { type: 'catch-up-progress', slot, snapshotBytes, isBehind });
   }
 }

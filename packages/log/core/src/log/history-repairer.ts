@@ -8,7 +8,7 @@
  *   waits until Paxos allows it (S9).
  */
 import { type SlotEntry, type ReplicaId, RetransmitTimer, type Slot } from '@kvd/paxos';
-import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, supports } from '@kvd/protocol/base';
+import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX } from '@kvd/protocol/base';
 import type { DamagedSlot, Done, LogHistory } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
 import { checksumOfValue } from '../wire/log-codec.js';
@@ -65,7 +65,6 @@ export interface HistoryRepairerDependencies
     | 'node'
     | 'logDriver'
     | 'neighbors'
-    | 'versions'
     | 'traffic'
     | 'tracer'
     | 'toTicks'
@@ -108,9 +107,7 @@ export class HistoryRepairer {
       ports.log.read(fromSlot, throughSlot, bytesMax, (error, entries) =>
         error === null ? done(null, entries) : onError(error),
       );
-    // A member of an earlier release never answers, so a reader would wait until that one is upgraded.
-    const mayWait = (): boolean => supports(this.deps.versions.current, 'history-repair');
-    const fail = (error: Error): void => done((mayWait() && this.unrepairedAt(fromSlot)?.error) || error, []);
+    const fail = (error: Error): void => done(this.unrepairedAt(fromSlot)?.error ?? error, []);
     const repair = (error: Error): void => {
       if (ports.log.history === undefined || logDriver.hasFailed || this.awaitsRepair(fromSlot)) fail(error);
       // A failing disk may damage the copy too.
@@ -268,7 +265,7 @@ export class HistoryRepairer {
       const round: Round = {
         missing: page.damaged,
         repaired: [],
-        unasked: neighbors.ids.filter((id) => neighbors.supports(id, 'history-repair')),
+        unasked: neighbors.ids,
         answered: [],
         request: null,
         done: () => {

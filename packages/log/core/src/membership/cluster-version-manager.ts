@@ -2,8 +2,8 @@
  * Tracks the cluster version, which gates new features during a rolling upgrade: the log may contain only what every
  * member supports (PROTOCOL.md, "Cluster versions").
  */
-import { type Identity, clusterVersionOf, type Member, type PaxosNode, type ReplicaId } from '@kvd/paxos';
-import { CLUSTER_VERSION_MIN, isBelowMinimum, OLDEST_PEER_RELEASE, supports } from '@kvd/protocol/base';
+import { type Identity, clusterVersionOf, type Member, type PaxosNode } from '@kvd/paxos';
+import { CLUSTER_VERSION_MIN, isBelowMinimum, OLDEST_PEER_RELEASE } from '@kvd/protocol/base';
 import type { Neighbors } from '../peers/neighbors.js';
 import type { InitialReplica } from '../api.js';
 
@@ -54,13 +54,5 @@ export class ClusterVersionManager {
     const others = initialMembers.filter(({ id }) => id !== this.self.replicaId);
     const versions = others.map(({ id }) => this.neighbors.versionOf(id) ?? CLUSTER_VERSION_MIN);
     return Math.min(this.supported, ...versions);
-  }
-
-  /**
-   * Does the peer support the messages `notice` (a slot was chosen) and `forward-answer` (a response with the applied
-   * slot)? For a peer that is not connected, the cluster version decides.
-   */
-  supportsNotices(peer: ReplicaId): boolean {
-    return supports(this.neighbors.versionOf(peer) ?? this.current, 'chosen-notification');
   }
 }

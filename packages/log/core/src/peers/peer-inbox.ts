@@ -37,7 +37,7 @@ export class PeerInbox {
    * The messages are described in wire/peer-messages.ts. `writeNumber` is the number of the sender's last synced write.
    */
   dispatch(from: Identity, writeNumber: WriteNumber, message: PeerMessage | ServiceMessage): void {
-    const { requests, stateManager, node, membership, sites, freshness, service, traffic } = this.deps;
+    const { stateManager, node, membership, sites, freshness, service, traffic } = this.deps;
     if (!service.codec.isLogMessage(message)) return service.onPeerMessage(from, message);
     switch (message.type) {
       // A client's request that a follower passes on to the leader. `forward-asked` also names its sender.
@@ -45,10 +45,6 @@ export class PeerInbox {
       case 'forward-asked':
         if (this.forwardDeduplicator.recordIfNew(from.replicaId, message.forwardId))
           service.onForwarded(from, message, traffic.forwardSink(from.replicaId));
-        return;
-      // The leader's response. Older releases send `forward-reply`, without the slot that it depends on (hence 0).
-      case 'forward-reply':
-        requests.onForwardReply(from.replicaId, message.forwardId, message.response, 0);
         return;
       case 'forward-answer':
         this.onForwardResponse(from, writeNumber, message);

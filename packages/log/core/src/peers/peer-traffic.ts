@@ -24,13 +24,8 @@ export class PeerTraffic {
     private readonly codec: PeerCodec,
     private readonly driver: LogDriver,
     private readonly transport: Transport,
-    /**
-     * Returns this replica's progress, to include in a response to a peer, or null if the peer's release does not
-     * support such responses.
-     */
-    private readonly progressFor: (
-      peer: ReplicaId,
-    ) => Pick<MessageOf<'forward-answer'>, 'ballot' | 'appliedThrough'> | null,
+    /** Returns this replica's progress, to include in a response to a peer. */
+    private readonly progress: () => Pick<MessageOf<'forward-answer'>, 'ballot' | 'appliedThrough'>,
     private readonly mayDelay: (peer: ReplicaId, type: Message['type']) => boolean,
   ) {}
 
@@ -77,12 +72,8 @@ export class PeerTraffic {
     if (!sink) {
       sink = {
         from: to,
-        reply: (forwardId, response) => {
-          const progress = this.progressFor(to);
-          // `forward-reply` is the older wire format, without the progress.
-          if (progress === null) this.send(to, { type: 'forward-reply', forwardId, response });
-          else this.send(to, { type: 'forward-answer', forwardId, response, ...progress });
-        },
+        reply: (forwardId, response) =>
+          void this.send(to, { type: 'forward-answer', forwardId, response, ...this.progress() }),
       };
       this.forwardSinks.set(to, sink);
     }

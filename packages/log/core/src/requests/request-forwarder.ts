@@ -63,7 +63,7 @@ export class RequestForwarder {
 
   private transmit(to: ReplicaId, forwardId: number, request: LogRequest, pending: PendingRequest): boolean {
     const { traffic, service } = this.deps;
-    const senderId = service.senderIdOf?.(pending, to);
+    const senderId = service.senderIdOf?.(pending);
     if (senderId === undefined) return traffic.send(to, { type: 'forward', forwardId, request });
     return traffic.send(to, { type: 'forward-asked', forwardId, senderId, request });
   }

@@ -255,10 +255,7 @@ export class RequestRouter {
     this.retryAll(this.batcher.takeRetryable(), 'no longer the leader');
   }
 
-  /**
-   * @param appliedThrough the slot that the response depends on; 0 from a leader of an older release, which does not
-   *   report it
-   */
+  /** @param appliedThrough the slot that the response depends on */
   onForwardReply(from: ReplicaId, forwardId: number, response: LogResponse, appliedThrough: Slot): void {
     const pending = this.forwarder.takeForResponse(from, forwardId, response);
     if (pending === null) return;

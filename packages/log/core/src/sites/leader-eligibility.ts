@@ -12,7 +12,6 @@ import {
   isPhase2Quorum,
   memberOf,
 } from '@kvd/paxos';
-import { supports } from '@kvd/protocol/base';
 import type { ReplicaContext } from '../replica-context.js';
 import type { SiteTracker } from './site-tracker.js';
 
@@ -36,10 +35,7 @@ export function reachesQuorums(
 }
 
 export interface LeaderEligibilityDependencies
-  extends Pick<
-    ReplicaContext,
-    'identity' | 'options' | 'node' | 'neighbors' | 'versions' | 'traffic' | 'toTicks'
-  > {
+  extends Pick<ReplicaContext, 'identity' | 'options' | 'node' | 'neighbors' | 'traffic' | 'toTicks'> {
   readonly sites: Pick<SiteTracker, 'isInUse'>;
   /** True if this replica could serve as the leader now. */
   readonly canLead: () => boolean;
@@ -76,12 +72,11 @@ export class LeaderEligibility {
   }
 
   private notifyPeers(): void {
-    const { identity, node, versions, neighbors, traffic } = this.deps;
+    const { identity, node, neighbors, traffic } = this.deps;
     const configuration = node.history.latest?.configuration;
     const isVoter = configuration !== undefined && memberOf(configuration, identity)?.role === 'voter';
-    if (!isVoter || !supports(versions.current, 'follower-status')) return;
+    if (!isVoter) return;
     this.nextNoticeTick = this.ticks + this.intervalTicks;
-    for (const id of neighbors.ids)
-      if (neighbors.supports(id, 'follower-status')) traffic.send(id, { type: 'cannot-lead' });
+    for (const id of neighbors.ids) traffic.send(id, { type: 'cannot-lead' });
   }
 }

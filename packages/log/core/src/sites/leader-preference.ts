@@ -98,9 +98,8 @@ export class LeaderPreference {
 
   /** Called before an operator's `move-leader` is carried out, so that the successor does not undo it. */
   announceManualTransfer(successor: ReplicaId): void {
-    const { sites, neighbors, traffic } = this.deps;
-    if (sites.preferredSites.length > 0 && neighbors.supports(successor, 'sites'))
-      traffic.send(successor, { type: 'manual-transfer' });
+    const { sites, traffic } = this.deps;
+    if (sites.preferredSites.length > 0) traffic.send(successor, { type: 'manual-transfer' });
   }
 
   onManualTransfer(): void {

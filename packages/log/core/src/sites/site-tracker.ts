@@ -174,7 +174,7 @@ export class SiteTracker {
       syncMicroseconds: Math.round(this.syncMsOf(identity.replicaId) * MICROSECONDS_PER_MS),
       roundTrips,
     } as const;
-    for (const id of neighbors.ids) if (neighbors.supports(id, 'sites')) traffic.send(id, ping);
+    for (const id of neighbors.ids) traffic.send(id, ping);
   }
 
   private heardFrom(id: ReplicaId): PeerMeasurements {

@@ -27,7 +27,7 @@ const REQUEST_SPACING = 0.75;
 const URGENT_MS = 10_000;
 
 export interface FreshnessDependencies
-  extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'neighbors' | 'traffic'> {
+  extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'traffic'> {
   /** A proof says nothing about a state whose history may be another than the leader's. */
   readonly isConfirmed: () => boolean;
 }
@@ -68,8 +68,7 @@ export class FreshnessTracker {
 
   /** The request travels together with the response to the heartbeat. */
   onHeartbeat(leader: ReplicaId): void {
-    const { options, neighbors } = this.deps;
-    if (!options.witness && neighbors.supports(leader, 'bounded-reads')) this.requestProof(leader);
+    if (!this.deps.options.witness) this.requestProof(leader);
   }
 
   onProof({ id, slot }: MessageOf<'freshness-proof'>): void {

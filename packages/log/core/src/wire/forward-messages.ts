@@ -10,17 +10,12 @@ export function forwardMessages<Request, Response>(requestCodec: Codec<Request>,
   return {
     /** A request that is forwarded to the leader. The leader forwards it no further. */
     forward: [15, { forwardId, request }],
-    /** The response to a forwarded request, in the older format. 'forward-answer' below is the newer one. */
-    'forward-reply': [16, { forwardId, response }],
-    /**
-     * Like `forward`, plus the id of the request's sender, which is opaque to the log. Sent only to
-     * members that support cluster version 2 or higher.
-     */
+    // The number 16 is no longer used.
+    /** Like `forward`, plus the id of the request's sender, which is opaque to the log. */
     'forward-asked': [22, { forwardId, senderId: identifier('sender id'), request }],
     /**
-     * The response to a forwarded request, in the newer format: 'forward-reply' plus the leader's progress. The receiver
-     * relays the response only after it has applied the slots that the response depends on. Sent only to members that
-     * support cluster version 5 or higher.
+     * The response to a forwarded request, with the leader's progress. The receiver relays the response only after it
+     * has applied the slots that the response depends on.
      */
     'forward-answer': [
       26,

@@ -107,7 +107,6 @@ function bytesHint(message: PeerMessage, protocol: SizeHints): number {
     case 'forward':
     case 'forward-asked':
       return OVERHEAD_BYTES + protocol.requestBytesHint(message.request);
-    case 'forward-reply':
     case 'forward-answer':
       return OVERHEAD_BYTES + protocol.responseBytesHint(message.response);
     case 'owner-message':

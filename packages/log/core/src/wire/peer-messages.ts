@@ -81,12 +81,9 @@ export interface PeerHello {
   readonly founding: string;
 }
 
-/**
- * The HTTP header with the cluster version that the sender supports, in the upgrade request and in its response. It is
- * not in the hello because release 0.1.0 rejects a hello with an extra field, but ignores unknown headers.
- */
+/** The HTTP header with the cluster version that the sender supports, in the upgrade request and in its response. */
 export const CLUSTER_VERSION_HEADER = 'kvd-level';
-/** `1` in the upgrade request of a replica that was started with --hold-upgrade. Releases before 0.5.0 ignore it. */
+/** `1` in the upgrade request of a replica that was started with --hold-upgrade. */
 export const HOLD_UPGRADE_HEADER = 'kvd-hold-upgrade';
 /** The id of the replica that the sender expects at this address. */
 export const DIALED_HEADER = 'kvd-dialled';
@@ -170,9 +167,7 @@ const digest: Codec<Digest> = codec(
 );
 const chosenEntry: Codec<ChosenEntry> = record('chosen entry', { slot, value: valueCodec });
 
-/**
- * The value of `slowMs` which means that the log accepts no writes. Older releases interpret it as a very slow disk.
- */
+/** The value of `slowMs` which means that the log accepts no writes. */
 const NOT_WRITABLE_MS = 2 ** 32 - 1;
 
 const reportFields = packed<Omit<ProgressReport, 'type' | 'slowMs'> & { readonly slowMs: number }>(

@@ -4,7 +4,7 @@
  * happen at most once (sessions.ts).
  */
 import type { LogHandle } from '@kvd/log-core';
-import { type ClusterMs, encodeAs, IDEMPOTENCY_KEY_BYTES_MAX, KvdError, supports } from '@kvd/protocol/base';
+import { type ClusterMs, encodeAs, IDEMPOTENCY_KEY_BYTES_MAX, KvdError } from '@kvd/protocol/base';
 import type { SubmitOptions } from '../api.js';
 import type { MachinePorts } from '../ports.js';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
@@ -123,10 +123,10 @@ export class Submitter {
 
   private send(group: SentGroup, after: number): void {
     const { sequence, encoded } = group;
-    const type = supports(this.log.cluster.version, 'stamped-groups') ? 'stamped-group' : 'group';
     const commands = { count: encoded.submissions.length, bytes: encoded.bytes };
     const { seenMs } = this;
-    const entry = { type, session: this.sent.session, sequence, after, commands, seenMs } as const;
+    const { session } = this.sent;
+    const entry = { type: 'stamped-group', session, sequence, after, commands, seenMs } as const;
     group.phase = 'sent';
     const request = {
       type: 'mutate' as const,

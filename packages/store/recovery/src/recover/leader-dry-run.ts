@@ -3,7 +3,6 @@
  * and keys, and trims journals. Their cause is in the state, so skipping one that fails does not keep the next leader
  * from proposing it again (APPLY-FAILURES, "Failures outside a client's command").
  */
-import { clusterVersionOf } from '@kvd/paxos';
 import { decodeCommand, encodeCommand, EXPIRE_KEYS_MAX, EXPIRE_LEASES_MAX, nextTime } from '@kvd/protocol';
 import { ApplyError } from '@kvd/log-core';
 import { journalTrimCommand, LeaderQueueTimers } from '@kvd/store-service';
@@ -78,7 +77,7 @@ async function dueCommands(state: KvState): Promise<Uint8Array[]> {
       throw error;
     },
   );
-  timers.tick(now, clusterVersionOf(state.configurations.at(-1)?.configuration));
+  timers.tick(now);
   return commands;
 }
 

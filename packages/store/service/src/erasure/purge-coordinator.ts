@@ -6,7 +6,7 @@
  * A new leader starts without reports, and asks again.
  */
 import type { Identity, Incarnation, Member, Slot } from '@kvd/paxos';
-import { encodeCommand, type ErasureId, type PurgeProgress, supports } from '@kvd/protocol';
+import { encodeCommand, type ErasureId, type PurgeProgress } from '@kvd/protocol';
 import type { LogHandle } from '@kvd/log-core';
 import type { PurgeTarget, KvStateMachine } from '../ports.js';
 import type { MessageOf } from '../peer-protocol.js';
@@ -97,9 +97,7 @@ export class PurgeCoordinator {
 
   /** Includes replicas that are not members yet, since they have copied the log too. */
   private get peers(): readonly Identity[] {
-    return this.deps.log.peers.all
-      .filter(({ supportedVersion }) => supports(supportedVersion, 'erasure'))
-      .map(({ identity }) => identity);
+    return this.deps.log.peers.all.map(({ identity }) => identity);
   }
 
   private statusOf({ incarnation }: Identity): MessageOf<'purge-status'> | undefined {

@@ -20,7 +20,7 @@ const ARCHIVE_WAIT_MS_MAX = 10 * 60_000;
 const RETRY_MS = 5_000;
 /**
  * After sending a snapshot, the log is kept for this long, so that the receiver can fetch the slots that follow it.
- * This covers a receiver that has not reported its progress yet, or whose cluster version has no such reports.
+ * This covers a receiver that has not reported its progress yet.
  */
 const SNAPSHOT_GRACE_MS = 10_000;
 

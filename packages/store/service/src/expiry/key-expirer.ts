@@ -5,7 +5,7 @@
  * Rule: one command of bounded size is in flight at a time. (X1 in EXPIRY.md)
  * Why: other writes then get their turn between any two, however many keys expire at once.
  */
-import { encodeCommand, errorIn, EXPIRE_KEYS_MAX, KvdError, type Response, supports } from '@kvd/protocol';
+import { encodeCommand, errorIn, EXPIRE_KEYS_MAX, KvdError, type Response } from '@kvd/protocol';
 import type { KvStateMachine } from '../ports.js';
 import { CLOCK_TOLERANCE_MS, type LeaderClock } from './leader-clock.js';
 
@@ -20,7 +20,6 @@ export interface KeyExpirerDependencies {
   >;
   readonly tickMs: number;
   readonly clock: Pick<LeaderClock, 'nowMs' | 'trust'>;
-  readonly clusterVersion: () => number;
   /** True while reads wait for keys to expire. */
   readonly hasWaitingReads: () => boolean;
   /** Runs the main loop. */
@@ -63,10 +62,9 @@ export class KeyExpirer {
 
   /** Must be called only if no stored key has expired by the expiry clock, because such a key would come back. */
   private rewindIfAhead(): void {
-    const { state, clock, clusterVersion, propose } = this.deps;
+    const { state, clock, propose } = this.deps;
     const fromMs = state.expiryClockMs;
     if (clock.trust !== 'confirmed' || fromMs - clock.nowMs <= CLOCK_TOLERANCE_MS) return;
-    if (!supports(clusterVersion(), 'expiry-clock-rewind')) return;
     this.isBusy = true;
     propose(encodeCommand({ type: 'rewind-expiry-clock', fromMs }), () => {
       this.isBusy = false;

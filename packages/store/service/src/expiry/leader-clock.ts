@@ -15,7 +15,6 @@ const TTL_ERROR_MAX = 0.05;
 export interface LeaderClockDependencies {
   readonly state: Pick<KvStateMachine, 'hasExpiringKeys' | 'hasQueues' | 'expiryClockMs'>;
   readonly leadership: Pick<LogLeadership, 'isEstablished' | 'term'>;
-  readonly clusterVersion: () => number;
   /** True if this replica is the only voter, so that it has to do without other clocks. */
   readonly isOnlyVoter: () => boolean;
 }
@@ -61,9 +60,7 @@ export class LeaderClock {
    */
   get mayPropose(): boolean {
     if (this.trust !== 'unchecked') return true;
-    const { leadership, state, clusterVersion } = this.deps;
-    if (leadership.isEstablished && !supports(clusterVersion(), 'expiring-keys')) return true;
-    return this.hasAppliedInheritedSlots() && !state.hasExpiringKeys;
+    return this.hasAppliedInheritedSlots() && !this.deps.state.hasExpiringKeys;
   }
 
   /** False if the command sets a TTL, and an earlier leader may have moved the expiry clock further than is known. */

@@ -40,7 +40,6 @@ export class LeaderMaintenance {
     private readonly state: KvStateMachine,
     private readonly tickMs: number,
     private readonly propose: (command: Uint8Array, done: () => void) => void,
-    private readonly clusterVersion: () => number,
     private readonly bounds: HistoryBounds = DEFAULT_HISTORY_BOUNDS,
   ) {}
 
@@ -93,7 +92,7 @@ export class LeaderMaintenance {
     if (this.pendingCompactions > 0) return;
     const { state } = this;
     // `all` is the revision to compact all keys through. `system` is the same for kvd's own keys, below `kvd/`.
-    const { all, system } = compactionTargets(state, nowMs, this.clusterVersion(), this.bounds);
+    const { all, system } = compactionTargets(state, nowMs, this.bounds);
     // A retention policy can advance `all` at every check, which must not keep the system keys above their size limit.
     if (system > Math.max(all, state.compactRevisionOf(SYSTEM_KEYSPACE_RANGE)))
       this.proposeCompaction('compact-programs', system);

@@ -7,14 +7,7 @@
  * Rule: each queue gets a command of its own.
  * Why: each command has its own limit on the jobs that it may move, and one that fails affects no other queue.
  */
-import {
-  encodeCommand,
-  errorIn,
-  type NextTime,
-  type Response,
-  type ScheduleTime,
-  supports,
-} from '@kvd/protocol';
+import { encodeCommand, errorIn, type NextTime, type Response, type ScheduleTime } from '@kvd/protocol';
 import type { ClockReading, DueQueueWork, DueSchedule, KvStateMachine } from '../ports.js';
 import type { Trace } from '../log-events.js';
 
@@ -62,8 +55,8 @@ export class LeaderQueueTimers {
   }
 
   /** Called on every tick of a leader. */
-  tick(now: ClockReading, clusterVersion: number): void {
-    if (this.commandsInFlight > 0 || !supports(clusterVersion, 'jobs')) return;
+  tick(now: ClockReading): void {
+    if (this.commandsInFlight > 0) return;
     for (const [queue, untilMs] of this.backoffUntilMs)
       if (untilMs <= now.clusterMs) this.backoffUntilMs.delete(queue);
     const work = this.workByQueue(now);

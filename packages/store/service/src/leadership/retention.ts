@@ -16,7 +16,6 @@ import {
   DEFAULT_KEEP_REVISIONS,
   rangeOfKey,
   type Revision,
-  supports,
 } from '@kvd/protocol';
 import type { HistoryMark, KvStateMachine } from '../ports.js';
 
@@ -65,12 +64,9 @@ const SLACK_MARKS = 4;
 export function compactionTargets(
   state: KvStateMachine,
   nowMs: ClusterMs,
-  clusterVersion: number,
   bounds: HistoryBounds,
 ): CompactionTargets {
-  // Clusters without capability `system-history` cannot compact system keys separately.
-  if (!isSizeLimited(state) || !supports(clusterVersion, 'system-history'))
-    return { all: targetByRetention(state, nowMs), system: 0 };
+  if (!isSizeLimited(state)) return { all: targetByRetention(state, nowMs), system: 0 };
   const { user, system } = state.marks;
   if (hasCustomRetention(state)) {
     const sizeOnly = { ...bounds, ms: Number.POSITIVE_INFINITY };

@@ -12,7 +12,6 @@ import {
   wireIdOf,
   splitToken,
   type TokenId,
-  supports,
 } from '@kvd/protocol';
 
 interface BadRequest {
@@ -49,14 +48,13 @@ export function refusalOfCommand(request: Request): BadRequest | null {
 }
 
 /**
- * The command as it is written to the log: wrapped in an `asked` command, which carries the client's auth token. In
- * clusters without capability `tokens` authentication cannot be enabled, and the token is omitted.
+ * The command as it is written to the log: wrapped in an `asked` command, which carries the client's auth token.
  *
  * @throws KvdError KVD_TOO_LARGE: the command is too large to add the token
  */
-export function commandWithToken(command: Uint8Array, token: TokenId, clusterVersion: number): Uint8Array {
-  if (token === NO_TOKEN || !supports(clusterVersion, 'tokens')) return command;
-  return encodeCommand({ type: 'asked', token: wireIdOf(token, clusterVersion), command });
+export function commandWithToken(command: Uint8Array, token: TokenId): Uint8Array {
+  if (token === NO_TOKEN) return command;
+  return encodeCommand({ type: 'asked', token: wireIdOf(token), command });
 }
 
 /** The operations in both branches of a transaction, or the command itself if it is not a transaction. */

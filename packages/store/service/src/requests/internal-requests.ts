@@ -1,6 +1,5 @@
 /** Internal requests, which a replica sends to the cluster on its own behalf, for instance to expire leases. */
-import { NO_TOKEN, INTERNAL_TOKEN, type Response, supports } from '@kvd/protocol';
-import type { LogHandle } from '@kvd/log-core';
+import { NO_TOKEN, INTERNAL_TOKEN, type Response } from '@kvd/protocol';
 import type { CurrentRevisionResult } from '../watches/watch-starts.js';
 import type { KvRequest } from './kv-request.js';
 import type { RequestServer } from './request-server.js';
@@ -9,7 +8,6 @@ import type { RequestServer } from './request-server.js';
 const COMMAND_TIMEOUT_MS = 2_000;
 
 export interface InternalRequestDependencies {
-  readonly log: LogHandle;
   readonly requests: Pick<RequestServer, 'request' | 'isAuthEnabled'>;
 }
 
@@ -34,31 +32,24 @@ export class InternalRequests {
     this.deps.requests.request({ reply, token }, 0, request, isLocal);
   }
 
-  /**
-   * Asks the leader for the cluster's current revision (a `now` request), at which a new watch starts. A leader of an
-   * older release does not support that. The result is then `not-asked`, and the caller uses this replica's own
-   * revision.
-   */
+  /** Asks the leader for the cluster's current revision (a `now` request), at which a new watch starts. */
   requestCurrentRevision(timeoutMs: number, callback: (now: CurrentRevisionResult) => void): void {
-    const { log, requests } = this.deps;
-    const { isLeading, leader } = log.leadership;
-    // The release that introduced chosen-slot notices also introduced the `now` request.
-    const leaderVersion = log.peers.versionOf(leader) ?? log.cluster.version;
-    if (!isLeading && leader !== 0 && !supports(leaderVersion, 'chosen-notification'))
-      return callback({ type: 'not-asked' });
     let pending: KvRequest | null = null;
     const reply = (_: number, response: Response): void => {
       if (response.type === 'entry')
         callback({ type: 'revision', revision: response.revision, wasRetried: (pending?.attempts ?? 1) > 1 });
       else if (response.type !== 'error')
         throw new Error(`unexpected response to a request for the current revision: ${response.type}`);
-      // KVD_LEVEL_TOO_LOW: the cluster version is too old for this request.
-      else if (response.code === 'KVD_LEVEL_TOO_LOW') callback({ type: 'not-asked' });
       else {
         const code = response.code === 'KVD_TIMEOUT' ? 'KVD_UNAVAILABLE' : response.code;
         callback({ type: 'unknown', code, message: response.message });
       }
     };
-    pending = requests.request({ reply, token: INTERNAL_TOKEN }, 0, { type: 'now', timeoutMs }, false);
+    pending = this.deps.requests.request(
+      { reply, token: INTERNAL_TOKEN },
+      0,
+      { type: 'now', timeoutMs },
+      false,
+    );
   }
 }

@@ -10,11 +10,9 @@ import {
   errorIn,
   errorResponse,
   requestSummary,
-  supports,
-  wireIdOf,
 } from '@kvd/protocol';
 import type { ForwardedRequest, LogHandle, RequestSummarizer } from '@kvd/log-core';
-import type { Identity, ReplicaId } from '@kvd/paxos';
+import type { Identity } from '@kvd/paxos';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';
 import { KvRequest } from './kv-request.js';
 import type { KvStateMachine } from '../ports.js';
@@ -110,14 +108,6 @@ export class RequestServer {
     const { members } = cluster;
     const member = members.find(({ replicaId }) => replicaId === identity.replicaId);
     return !this.isAuthEnabled || members.length === 0 || member?.incarnation === identity.incarnation;
-  }
-
-  /** The token is omitted for a leader that is too old to support tokens; authentication cannot be enabled then. */
-  forwardedTokenOf({ token }: KvRequest, to: ReplicaId): TokenId | undefined {
-    const { cluster, peers } = this.deps.log;
-    if (token === NO_TOKEN) return undefined;
-    const version = peers.versionOf(to);
-    return version === null || supports(version, 'tokens') ? wireIdOf(token, cluster.version) : undefined;
   }
 
   /** Deals with a stale read, or with a request that the cluster version does not allow. Returns false for any other. */

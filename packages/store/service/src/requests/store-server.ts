@@ -16,7 +16,6 @@ import {
   newKeyPermission,
   queuePrefix,
   requiredPermissionsOfRequest,
-  supports,
 } from '@kvd/protocol';
 import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
@@ -65,7 +64,6 @@ export class StoreServer {
     this.leaderClock = new LeaderClock({
       state,
       leadership: log.leadership,
-      clusterVersion: () => log.cluster.version,
       isOnlyVoter: () => this.isOnlyVoter,
     });
     this.expiryBarrier = new ExpiryBarrier({
@@ -91,10 +89,8 @@ export class StoreServer {
   /** Handles a mutation or a linearizable read as the leader. */
   handleAsLeader(pending: KvRequest): void {
     const { request } = pending;
-    // A membership change may skip the read round only if no permissions can apply. Reads need the round.
-    if (request.type === 'members' && pending.isChange && !this.mayRequireAuth)
-      this.log.cluster.handleMembersRequest(pending, request);
-    else if (request.type !== 'mutate') this.log.requests.confirm(pending);
+    // A write is authorized again when it is applied. Any other request needs an up-to-date state for that.
+    if (request.type !== 'mutate') this.log.requests.confirm(pending);
     // A write that looks forbidden is checked again on an up-to-date state, rather than proposed: unauthorized clients
     // must not be able to fill the log.
     else if (this.refusalOf(pending) !== null) this.log.requests.confirm(pending);
@@ -129,14 +125,6 @@ export class StoreServer {
     );
   }
 
-  /**
-   * True if authentication may be enabled; a new leader may not have applied the command that enabled it yet. Writes
-   * are authorized again when they are applied, but membership changes are not, so they wait for a read round.
-   */
-  private get mayRequireAuth(): boolean {
-    return this.state.authState.enabled || supports(this.log.cluster.version, 'tokens');
-  }
-
   private enqueue(pending: KvRequest, command: Uint8Array): void {
     const clockProblem = this.leaderClock.admit(command);
     if (clockProblem !== null) return pending.fail('KVD_UNAVAILABLE', clockProblem);
@@ -150,7 +138,7 @@ export class StoreServer {
    */
   private commandToLog(pending: KvRequest, command: Uint8Array): Uint8Array | null {
     try {
-      return commandWithToken(command, pending.token, this.log.cluster.version);
+      return commandWithToken(command, pending.token);
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;
       pending.fail(error.code, error.message);

@@ -120,7 +120,8 @@ export class WatchHub {
       tickMs = 20,
       watchesMax = WATCHES_MAX,
       leaderlessMs = Number.POSITIVE_INFINITY,
-      requestCurrentRevision = (callback) => callback({ type: 'not-asked' }),
+      requestCurrentRevision = (callback) =>
+        callback({ type: 'revision', revision: state.revision, wasRetried: false }),
       onStateFailure = () => {},
     }: WatchHubOptions = {},
   ) {

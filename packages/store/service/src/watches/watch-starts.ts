@@ -23,11 +23,6 @@ import type { Watcher } from './watcher.js';
 export type CurrentRevisionResult =
   /** The leader responded. `wasRetried` is true if the request had to be retried. */
   | { readonly type: 'revision'; readonly revision: Revision; readonly wasRetried: boolean }
-  /**
-   * The leader was not asked, because some member's release does not support the request. The watch starts after the
-   * revision that this replica had when the watch arrived.
-   */
-  | { readonly type: 'not-asked' }
   /** The request failed, and the watches end with this error. */
   | { readonly type: 'unknown'; readonly code: ErrorCode; readonly message: string };
 
@@ -110,7 +105,6 @@ export class WatchStarts {
   private onResponse(group: StartGroup, result: CurrentRevisionResult): void {
     if (this.openGroup === group) this.openGroup = null;
     if (result.type === 'unknown') return this.resolveGroup(group, result);
-    if (result.type === 'not-asked') return this.resolveGroup(group, group.revisionAtOpen);
     if (!result.wasRetried) return this.resolveGroup(group, result.revision);
     group.currentRevision = result.revision;
     this.startIfReady(group);

@@ -161,7 +161,7 @@ export class AuthTable extends Table {
    * certificate was issued for an earlier token of the same name, which has been revoked.
    */
   private find(presentedId: TokenId): TokenEntry | undefined {
-    const id = wireIdOf(presentedId, versionOf('token-identity'));
+    const id = wireIdOf(presentedId);
     const tokenEntry = this.byId.get(id);
     if (tokenEntry === undefined) return this.findByDatedCertificate(id);
     const { token } = tokenEntry;

@@ -14,7 +14,6 @@ import {
   ROOT_ROLE,
   wireIdOf,
   type TokenId,
-  versionOf,
 } from '@kvd/protocol';
 import type { RoleTable } from './roles.js';
 import type { StoredToken } from './auth-records.js';
@@ -54,12 +53,7 @@ export class TokenEntry {
  */
 export function idsOf({ name, id, password: storedPassword }: StoredToken): readonly TokenId[] {
   const logins = storedPassword === null ? [] : [storedPassword.login];
-  return [
-    id,
-    ...logins,
-    certificateIdOf(name),
-    wireIdOf(datedCertificateIdOf(name, 0), versionOf('token-identity')),
-  ];
+  return [id, ...logins, certificateIdOf(name), wireIdOf(datedCertificateIdOf(name, 0))];
 }
 
 /**

@@ -92,8 +92,7 @@ test('a token that revokes itself ends the session in which it does so', async (
 
 test('a certificate issued before its name was revoked is rejected', async (t) => {
   const cluster = await Cluster.start();
-  const of = (validFromMs: number): TokenId =>
-    wireIdOf(datedCertificateIdOf('app', validFromMs), versionOf('token-identity'));
+  const of = (validFromMs: number): TokenId => wireIdOf(datedCertificateIdOf('app', validFromMs));
   await cluster.as('root', create('app'));
   t.match(await cluster.as(of(WALL - DAY), put('a', '1')), { type: 'put' }, 'it may be older than the token');
   cluster.wallMs += DAY;

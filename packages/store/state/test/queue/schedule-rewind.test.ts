@@ -26,7 +26,7 @@ async function withSchedule(timetable: Timetable, version = versionOf('schedule-
           throw error;
         },
       );
-      timers.tick(cluster, version);
+      timers.tick(cluster);
       if (commands.length === 0)
         return JSON.parse(text(cluster.state.get(bytes(KEY))?.value ?? bytes(''))).nextMs;
       for (const command of commands) await cluster.as('', decodeCommand(command));

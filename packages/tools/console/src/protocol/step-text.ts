@@ -74,7 +74,6 @@ const MESSAGES: Readonly<Record<string, string>> = {
   chosen: 'sends chosen values',
   'take-over': 'transfers leadership',
   forward: 'forwards a client request',
-  'forward-reply': 'responds to the forwarded request',
   report: 'reports its status',
 };
 

@@ -285,8 +285,9 @@ export const DATA_BUGS: readonly Bug[] = [
     name: 'now-of-its-own',
     title: 'a watch from the current revision starts at the local revision of the replica',
     replicas: 3,
-    replica: ({ internalRequests }) => {
-      internalRequests.requestCurrentRevision = (_, answer) => answer({ type: 'not-asked' });
+    replica: (replica) => {
+      replica.internalRequests.requestCurrentRevision = (_, answer) =>
+        answer({ type: 'revision', revision: replica.status().revision, wasRetried: false });
     },
   },
 ];

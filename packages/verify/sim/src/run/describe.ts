@@ -67,8 +67,6 @@ function describeMessage(message: PeerMessage): string {
     case 'forward':
     case 'forward-asked':
       return `forward ${message.forwardId} ${message.request.type}`;
-    case 'forward-reply':
-      return `forward-reply ${message.forwardId} ${message.response.type}`;
     case 'forward-answer':
       return `forward-answer ${message.forwardId} ${message.response.type}, applied through ${message.appliedThrough}`;
     case 'snapshot-fetch':
