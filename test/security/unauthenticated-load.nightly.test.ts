@@ -11,6 +11,7 @@ import {
   encodeClientHello,
   encodeCommand,
   encodeRequest,
+  EXTENDED_WELCOME_HEADER,
   PROTOCOL_VERSION,
   type Response,
 } from '@kvd/protocol';
@@ -113,7 +114,7 @@ t.test('a read-only token cannot exhaust the sessions of other tokens', async (t
 
 /** Opens sessions as a client does before its first write. Returns the error codes. */
 async function openSessions(token: string, count: number): Promise<string[]> {
-  const headers = { authorization: `Bearer ${token}` };
+  const headers = { authorization: `Bearer ${token}`, [EXTENDED_WELCOME_HEADER]: '1' };
   const socket = dialWebSocket(cluster.address(1), '/client', { headers }, null);
   await once(socket, 'open');
   const codes: string[] = [];

@@ -44,7 +44,7 @@ t.test('a client at a follower’s site', async (t) => {
       onResponse: ignore,
       onWatchMessage: ignore,
     });
-    t.has(welcomes, [{ supportsBounds: true, members: SITES.map((site) => ({ site, role: 'voter' })) }]);
+    t.has(welcomes, [{ members: SITES.map((site) => ({ site, role: 'voter' })) }]);
   });
 
   await t.test('reads, watches and mirrors locally from the start, and sees its own writes', async (t) => {

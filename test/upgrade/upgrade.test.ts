@@ -135,3 +135,15 @@ test('beside 0.9.0 replicas that hold an earlier upgrade, a replica takes no wri
   t.equal((await waiting).status, 200);
   await untilVersion(cluster, CLUSTER_VERSION_MIN);
 });
+
+test('a client of 0.4.0 is refused, and so is a replica of 0.4.0 by the current client', async (t) => {
+  const current = await startCluster({ replicas: 1 });
+  t.teardown(() => current.close());
+  await t.rejects(putWith('0.4.0', current, 'a', '1'), {
+    code: 'KVD_PROTOCOL_VERSION',
+    message: /this client is too old: upgrade it to release 0\.9\.0 or later/,
+  });
+  const old = await startCluster({ replicas: 1, programOf: () => releasedProgram('0.4.0').kvd });
+  t.teardown(() => old.close());
+  await t.rejects(old.connect(), { code: 'KVD_PROTOCOL_VERSION', message: /upgrade it/ });
+});

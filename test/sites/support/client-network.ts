@@ -13,8 +13,6 @@ export class ClientNetwork {
   readonly dialed: number[] = [];
   readonly requests: { readonly id: number; readonly request: Request }[] = [];
   readonly watched: number[] = [];
-  /** True makes the replicas greet the client as release 0.4.0 does. */
-  hidesExtendedWelcome = false;
   /** The sockets that the client has not closed, with their replicas' ids. */
   private readonly sockets = new Map<ClientSocket, number>();
 
@@ -74,13 +72,7 @@ export class ClientNetwork {
       (address, socketOptions, events) => {
         const id = this.addresses.indexOf(address) + 1;
         this.dialed.push(id);
-        const wantsExtendedWelcome =
-          !this.hidesExtendedWelcome && socketOptions.wantsExtendedWelcome === true;
-        const socket = new ClientSocket(
-          this.proxy(id).address,
-          { ...socketOptions, wantsExtendedWelcome },
-          events,
-        );
+        const socket = new ClientSocket(this.proxy(id).address, socketOptions, events);
         this.sockets.set(socket, id);
         const close = socket.close.bind(socket);
         socket.close = () => {

@@ -384,5 +384,14 @@ export const welcome = record({
   clusterId: fc.oneof(fc.constant(''), identifier),
   replicaId: id,
   leaderId: fc.nat(9),
-  members: fc.array(record({ id, address: text }), { maxLength: 9 }),
+  members: fc.array(
+    record({
+      id,
+      address: text,
+      role: fc.constantFrom(...(['voter', 'learner', 'witness'] as const)),
+      site: fc.constantFrom('', 'berlin'),
+    }),
+    { maxLength: 9 },
+  ),
+  isCatchingUp: fc.boolean(),
 });

@@ -2,7 +2,6 @@
 import t from 'tap';
 import type { Entry } from '../src/commands/base-types.js';
 import { decodeResult, encodeResult } from '../src/commands/result-codec.js';
-import { encodeResponse } from '../src/requests/frame-codec.js';
 import { emptyRestoreCounts, restoreParts } from '../src/restore/restore.js';
 
 function entryOf(key: string, expiresMs?: number): Entry {
@@ -14,18 +13,11 @@ async function* inOrder(...entries: readonly Entry[]): AsyncGenerator<Entry> {
   yield* entries;
 }
 
-t.test(
-  'a stored result keeps the expiry time, and a legacy client gets the bytes of a plain entry',
-  async (t) => {
-    const results = [{ type: 'entry', entry: entryOf('a', 2 ** 41) }] as const;
-    const stored = encodeResult({ type: 'txn', revision: 1, succeeded: true, results });
-    t.match(decodeResult(stored), { results: [{ entry: { expiresMs: 2 ** 41 } }] });
-    const encode = (entry: Entry, isLegacyClient: boolean): Uint8Array =>
-      encodeResponse(1, { type: 'entry', entry, revision: 1 }, isLegacyClient);
-    t.strictSame(encode(entryOf('a', 5), true), encode(entryOf('a'), false));
-    t.strictNotSame(encode(entryOf('a', 5), false), encode(entryOf('a'), false));
-  },
-);
+t.test('a stored result keeps the expiry time', async (t) => {
+  const results = [{ type: 'entry', entry: entryOf('a', 2 ** 41) }] as const;
+  const stored = encodeResult({ type: 'txn', revision: 1, succeeded: true, results });
+  t.match(decodeResult(stored), { results: [{ entry: { expiresMs: 2 ** 41 } }] });
+});
 
 t.test('a restore keeps expiry times, omits an expired key, and expires no renewed key', async (t) => {
   const source = {

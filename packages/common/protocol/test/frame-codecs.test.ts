@@ -273,7 +273,7 @@ t.test('malformed frames are rejected', async (t) => {
 
 t.test('a different protocol version is detected, whatever follows the version number', async (t) => {
   t.throws(() => clientItems(unhex('93 01 02 c0')), { code: 'KVD_PROTOCOL_VERSION' });
-  t.throws(() => serverItems(unhex('93 01 07 c0')), { code: 'KVD_PROTOCOL_VERSION' });
+  t.throws(() => serverItems(unhex('93 05 07 c0')), { code: 'KVD_PROTOCOL_VERSION' });
 });
 
 t.test('a long name in a hello is truncated at a character boundary', async (t) => {

@@ -1,5 +1,5 @@
 /**
- * A client's connection to one replica: performs the handshake (a `hello`, answered by a `welcome`), sends requests and
+ * A client's connection to one replica: performs the handshake (it sends a `hello`, and gets a `welcome`), sends requests and
  * watches, and receives responses and events. Everything sent in one turn of the event loop is coalesced into one
  * WebSocket message. It never reconnects or retransmits; @kvd/client does that.
  */
@@ -50,8 +50,6 @@ export interface ClientSocketOptions {
   readonly insecure?: boolean;
   /** The timeout from dialing to the welcome, in ms. It starts once the address is resolved. */
   readonly handshakeTimeoutMs: number;
-  /** Asks for extended welcomes. A replica of release 0.4.0 sends basic ones nevertheless. */
-  readonly wantsExtendedWelcome?: boolean;
   /** Connects over TLS. Default: plaintext. */
   readonly tls?: TlsDialler;
   /** Path of a Unix socket or a named pipe to connect to. The address is then only a name for messages. */
@@ -189,7 +187,7 @@ export class ClientSocket implements ServerFrameHandler {
         closeTimeout: CLOSE_TIMEOUT_MS,
         headers: {
           ...tokenHeaders(token),
-          ...(this.options.wantsExtendedWelcome && { [EXTENDED_WELCOME_HEADER]: '1' }),
+          [EXTENDED_WELCOME_HEADER]: '1',
         },
         ...(pipe !== undefined && { createConnection: () => connect(pipe) }),
         ...(mustStayLocal && { lookup: loopbackOnly(this.address, TOKEN_NEEDS_TLS, this.deadline.lookup) }),

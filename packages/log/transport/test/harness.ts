@@ -2,13 +2,12 @@
  * Test harness for the transport: real servers, sockets and peer meshes on 127.0.0.1. All are closed when a test ends.
  */
 import { CLUSTER_VERSION_HEADER } from '@kvd/log-core';
-import { CLUSTER_VERSION } from '@kvd/protocol/base';
 import { once } from 'node:events';
 import { createServer, type IncomingMessage, type Server } from 'node:http';
 import { type AddressInfo, connect, createServer as createTcpServer, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
-import { KvdError } from '@kvd/protocol';
+import { CLUSTER_VERSION, EXTENDED_WELCOME_HEADER, KvdError } from '@kvd/protocol';
 import { encodePeerHello, type PeerHello, type Trace } from '@kvd/log-core';
 import type { Test } from 'tap';
 import { WebSocket } from 'ws';
@@ -85,7 +84,7 @@ export class Stranger {
   status = 0;
 
   constructor(t: Test, url: string) {
-    const headers = { [CLUSTER_VERSION_HEADER]: String(CLUSTER_VERSION) };
+    const headers = { [CLUSTER_VERSION_HEADER]: String(CLUSTER_VERSION), [EXTENDED_WELCOME_HEADER]: '1' };
     this.ws = new WebSocket(url, { perMessageDeflate: false, headers });
     this.ws.on('message', (data) => this.received.push(data as Buffer));
     this.ws.on('error', () => {});
@@ -125,7 +124,7 @@ export async function bareUpgraded(t: Test, address: string, path: string): Prom
   await once(socket, 'connect');
   socket.write(
     `GET ${path} HTTP/1.1\r\nHost: ${address}\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n` +
-      `${CLUSTER_VERSION_HEADER}: ${CLUSTER_VERSION}\r\n` +
+      `${CLUSTER_VERSION_HEADER}: ${CLUSTER_VERSION}\r\n${EXTENDED_WELCOME_HEADER}: 1\r\n` +
       'Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n',
   );
   await once(socket, 'data');

@@ -72,29 +72,6 @@ test('a watch event raises the revision that stale reads must see', async (t) =>
   t.equal(cluster.replica(1).requests.at(-1)?.bounds?.minRevision, 9);
 });
 
-test('the client keeps the bounds itself if the replica does not know them', async (t) => {
-  const { cluster, network } = await setUp(t, ['', 0]);
-  network.hidesExtendedWelcome = true;
-  const kv = await network.connect([1]);
-  await kv.put('a', '1');
-  const consistencies = () =>
-    network.requests
-      .splice(0)
-      .flatMap(({ request }) => (request.type === 'get' ? [request.consistency] : []));
-  await kv.get('a', STALE);
-  t.same(consistencies(), ['stale']);
-  await kv.get('a', { maxStalenessMs: 500 });
-  t.same(consistencies(), ['linearizable']);
-  cluster.replica(1).misbehave = (request, reply) => {
-    if (request.type !== 'get' || request.consistency !== 'stale') return false;
-    reply({ type: 'entry', entry: null, revision: 0 });
-    return true;
-  };
-  t.equal((await kv.get('a', STALE))?.text(), '1', 'an older response is not returned');
-  t.same(consistencies(), ['stale', 'linearizable']);
-  t.notOk(cluster.replica(1).requests.some(({ bounds }) => bounds !== undefined));
-});
-
 test('a client probes nothing until it reads stale, and then finds a replica that it was not given', async (t) => {
   const { cluster, network, readUntilAt } = await setUp(t, ['a', FAR_MS], ['b', 0], ['b', 0], ['c', FAR_MS]);
   cluster.replica(2).role = 'witness';

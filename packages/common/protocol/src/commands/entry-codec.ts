@@ -9,12 +9,12 @@ const OVERHEAD_BYTES = 64;
 /**
  * A handwritten codec, for speed: scans have thousands of entries. `lease` is a 53-bit number. If the lease's id is
  * longer than that (lease-id.ts), the full id follows as a seventh field, which is not sent to clients. An entry that
- * expires has eight fields: that id or nil, and `expiresMs`. Clients of 0.4.0 and earlier get the first six only.
+ * expires has eight fields: that id or nil, and `expiresMs`.
  */
 export const entryCodec: Codec<Entry> = codec(
   (out, { key, value, createRevision, modRevision, version, lease, leaseId, expiresMs }) => {
     const hasLeaseId = leaseId !== undefined && !out.isForClients;
-    const hasExpiry = expiresMs !== undefined && !out.isForLegacyClients;
+    const hasExpiry = expiresMs !== undefined;
     if (hasExpiry) out.array(8);
     else out.array(hasLeaseId ? 7 : 6);
     out.bin(key);

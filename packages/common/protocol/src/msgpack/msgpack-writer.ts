@@ -26,14 +26,8 @@ export class MsgpackWriter {
   /** The payloads of the current message, which are not in the slab, and how many of its bytes there precede each. */
   private payloads: { readonly offset: number; readonly bytes: Uint8Array }[] | null = null;
 
-  /**
-   * @param isForClients tells codecs to omit the fields that only replicas exchange
-   * @param isForLegacyClients tells codecs to also omit the fields that clients of 0.4.0 and earlier would reject
-   */
-  constructor(
-    readonly isForClients = false,
-    readonly isForLegacyClients = false,
-  ) {}
+  /** @param isForClients tells codecs to omit the fields that only replicas exchange */
+  constructor(readonly isForClients = false) {}
 
   /**
    * Begins a message. `bytesHint`: about how many bytes it will take, so that a long one is not copied while

@@ -164,9 +164,3 @@ export function labelCodec(what: string, bytesMax: number): Codec<string> {
     },
   );
 }
-
-/**
- * The cursor that starts a listing of the delayed jobs followed by the suspended ones, for clients that know no state
- * `suspended`. It sorts before the cursor of every job, so a replica of 0.4.0 just starts at the first delayed job.
- */
-export const WITH_SUSPENDED_CURSOR = '+';

@@ -6,17 +6,16 @@
  *
  *     [1, protocolVersion, clusterId, name]              client-hello: the first item, sent once
  *     [2, requestId, request]                            requestId: from 1 on, chosen by the client
- *     [2, requestId, request, minRevision, maxStalenessMs]     a stale read with bounds; only after an extended welcome
+ *     [2, requestId, request, minRevision, maxStalenessMs]     a stale read with bounds
  *     [3, watchId, from, to, fromRevision, previous]     watch; watchId: from 1 on, chosen by the client
  *     [4, watchId]                                       unwatch
  *
  * Replica to client:
  *
- *     [1, protocolVersion, clusterId, replicaId, leaderId, [[id, address], …]]     welcome
  *     [2, requestId, response]                           requestId 0: an error that ends the connection
  *     [3, watchId, message]                              message to a watch
  *     [5, protocolVersion, clusterId, replicaId, leaderId, [[id, address, role, site], …], isCatchingUp]
- *                                                        extended welcome; only after EXTENDED_WELCOME_HEADER
+ *                                                        welcome: the first item, sent without waiting for the hello
  *
  * If the content of a request is invalid, it is reported to the handler as invalid and the rest of the WebSocket
  * message is still read. Bytes that do not match the formats above end the connection with KVD_BAD_FRAME. The first two
@@ -61,19 +60,17 @@ import { SITE_BYTES_MAX } from '../membership/sites.js';
 import { readHello } from './log-requests.js';
 
 /**
- * The type numbers of items. Both directions share them: a hello is answered by a welcome, a request by a response, a
- * watch by messages.
+ * The type numbers of items. Both directions share them: a request is answered by a response, a watch by messages.
  */
 const HELLO = 1;
 const REQUEST = 2;
 const WATCH = 3;
 const UNWATCH = 4;
-const EXTENDED_WELCOME = 5;
+const WELCOME = 5;
 
 /**
- * The header of the upgrade request with which a client asks for extended welcomes. It is a header because release
- * 0.4.0 ignores unknown headers, but rejects unknown items and fields. A client that does not send it is a legacy
- * client, and gets entries without `expiresMs`.
+ * The header that a client must send in its upgrade request. Clients before release 0.5.0 do not, and could not decode
+ * what a replica sends. Nothing in the handshake distinguishes the clients of later releases.
  */
 export const EXTENDED_WELCOME_HEADER = 'kvd-extended-welcome';
 
@@ -92,7 +89,7 @@ export interface ClientHello {
   readonly name: string;
 }
 
-/** The replica's response to the hello. Sent again whenever the leader or the membership changes. */
+/** The replica's view of the cluster. Sent again whenever the leader or the membership changes. */
 export interface Welcome {
   readonly type: 'welcome';
   readonly protocolVersion: number;
@@ -101,13 +98,10 @@ export interface Welcome {
   /** 0: the leader is not known. */
   readonly leaderId: ReplicaId;
   readonly members: readonly WelcomeMember[];
-  /** True if the replica's state is far behind the leader's. Only in an extended welcome. */
+  /** True if the replica's state is far behind the leader's. */
   readonly isCatchingUp?: boolean;
-  /** Set by the decoder for an extended welcome: the replica accepts requests with `bounds`. */
-  readonly supportsBounds?: boolean;
 }
 
-/** Only an extended welcome has `role` and `site`. */
 export interface WelcomeMember {
   readonly id: ReplicaId;
   readonly address: string;
@@ -121,12 +115,6 @@ export interface WelcomeMember {
  * as an example: a number is the maximum allowed, and '' stands for text.
  */
 const clientHello = packed('client-hello', CLIENT_NAME_BYTES_MAX, { clusterId: ID_OR_NONE, name: '' });
-const welcomeFields = packed<Omit<Welcome, 'type' | 'protocolVersion'>>('welcome', ADDRESS_BYTES_MAX, {
-  clusterId: ID_OR_NONE,
-  replicaId: REPLICA_ID_MAX,
-  leaderId: REPLICA_ID_MAX,
-  members: [{ id: REPLICA_ID_MAX, address: '' }],
-});
 const welcomeHead = packed('welcome', 0, {
   clusterId: ID_OR_NONE,
   replicaId: REPLICA_ID_MAX,
@@ -145,7 +133,7 @@ const welcomeTail = fields({
   ),
   isCatchingUp: bool('catching up'),
 });
-const extendedWelcome: Codec<Omit<Welcome, 'type' | 'protocolVersion'>> = codec(
+const welcomeFields: Codec<Omit<Welcome, 'type' | 'protocolVersion'>> = codec(
   (out, welcome) => {
     welcomeHead.write(out, welcome);
     const members = welcome.members.map(({ id, address, role = 'voter', site = '' }) => ({
@@ -156,7 +144,7 @@ const extendedWelcome: Codec<Omit<Welcome, 'type' | 'protocolVersion'>> = codec(
     }));
     welcomeTail.write(out, { members, isCatchingUp: welcome.isCatchingUp ?? false });
   },
-  (reader) => ({ ...welcomeHead.read(reader), ...welcomeTail.read(reader), supportsBounds: true }),
+  (reader) => ({ ...welcomeHead.read(reader), ...welcomeTail.read(reader) }),
   welcomeHead.width + welcomeTail.width,
 );
 const readBounds = fields<ReadBounds>({
@@ -201,9 +189,8 @@ export interface ServerFrameHandler {
   onWatchMessage(watchId: number, message: WatchMessage): void;
 }
 
-/** `true` omits the fields that only replicas exchange, which clients of earlier releases would reject. */
+/** `true` omits the fields that only replicas exchange. */
 const clientWriter = new MsgpackWriter(true);
-const legacyClientWriter = new MsgpackWriter(true, true);
 
 export function encodeClientHello(hello: ClientHello): Uint8Array {
   return encodeItem(HELLO, hello.protocolVersion, clientHello, hello);
@@ -222,27 +209,17 @@ export function encodeUnwatch(watchId: number): Uint8Array {
   return encodeItem(UNWATCH, watchId, noFields, {});
 }
 
-export function encodeWatchMessage(
-  watchId: number,
-  message: WatchMessage,
-  isLegacyClient = false,
-): Uint8Array {
-  const writer = isLegacyClient ? legacyClientWriter : clientWriter;
-  return encodeItem(WATCH, watchId, watchMessageCodec, message, watchMessageBytesHint(message), writer);
+export function encodeWatchMessage(watchId: number, message: WatchMessage): Uint8Array {
+  return encodeItem(WATCH, watchId, watchMessageCodec, message, watchMessageBytesHint(message));
 }
 
 export function encodeWelcome(welcome: Welcome): Uint8Array {
-  return encodeItem(HELLO, welcome.protocolVersion, welcomeFields, welcome);
-}
-
-export function encodeExtendedWelcome(welcome: Welcome): Uint8Array {
-  return encodeItem(EXTENDED_WELCOME, welcome.protocolVersion, extendedWelcome, welcome);
+  return encodeItem(WELCOME, welcome.protocolVersion, welcomeFields, welcome);
 }
 
 /** `requestId` 0: an error that ends the connection. */
-export function encodeResponse(requestId: number, response: Response, isLegacyClient = false): Uint8Array {
-  const writer = isLegacyClient ? legacyClientWriter : clientWriter;
-  return encodeItem(REQUEST, requestId, responseCodec, response, responseBytesHint(response), writer);
+export function encodeResponse(requestId: number, response: Response): Uint8Array {
+  return encodeItem(REQUEST, requestId, responseCodec, response, responseBytesHint(response));
 }
 
 /** Encodes an item: its type number, then `idOrVersion` (an id or the protocol version), then the content. */
@@ -313,10 +290,10 @@ export function decodeServerFrame(bytes: Uint8Array, handler: ServerFrameHandler
     } else if (type === WATCH && length === 3) {
       const watchId = readId(reader, 'watch id');
       handler.onWatchMessage(watchId, watchMessageCodec.read(reader));
-    } else if (type === HELLO)
+    } else if (type === WELCOME)
       handler.onWelcome({ type: 'welcome', ...readHello(reader, length, welcomeFields, 'welcome') });
-    else if (type === EXTENDED_WELCOME)
-      handler.onWelcome({ type: 'welcome', ...readHello(reader, length, extendedWelcome, 'welcome') });
+    else if (type === HELLO)
+      throw new KvdError('KVD_PROTOCOL_VERSION', 'the replica runs a release before 0.5.0; upgrade it');
     else reader.refuse(`unexpected item from a replica: type ${type} with ${length} fields`);
   }
 }

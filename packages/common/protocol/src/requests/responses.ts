@@ -166,12 +166,7 @@ const journalState = record('journal', {
  */
 export type JournalState = Decoded<typeof journalState>;
 
-const anyJobState = stringEnum<JobState>('state of a job', JOB_STATES);
-/** Clients of release 0.4.0 and earlier would reject the state `suspended`, so they see such a job as delayed. */
-const jobState: Codec<JobState> = codec(
-  (out, state) => anyJobState.write(out, state === 'suspended' && out.isForLegacyClients ? 'delayed' : state),
-  (reader) => anyJobState.read(reader),
-);
+const jobState = stringEnum<JobState>('state of a job', JOB_STATES);
 
 /** A job as the state machine stores it. Byte fields are JSON, or empty. */
 const storedJob = record('job', {
@@ -365,7 +360,7 @@ function bytesIn(value: unknown): number {
  * marker field is one of the added fields; if it is set in a value, that value uses the extension.
  *
  * The encoder writes the original fields, and then the extensions up to the last one that the value uses. It writes no
- * extensions for clients, because clients of earlier releases do not support them. The decoder tells from the array's
+ * extensions for clients, because clients do not decode them. The decoder tells from the array's
  * length which extensions are present.
  */
 function extensibleRecord<T extends object>(

@@ -366,7 +366,6 @@ export class Connector implements SenderHost<Link> {
       name,
       handshakeTimeoutMs,
       token,
-      wantsExtendedWelcome: true,
     };
     link.attach(
       openSocket(address, socketOptions, {

@@ -171,10 +171,6 @@ export class Link implements SenderLink, Distance {
     return this.leaderlessSinceMs !== null && nowMs - this.leaderlessSinceMs >= LEADERLESS_MS;
   }
 
-  get ignoresBounds(): boolean {
-    return this.welcome?.supportsBounds !== true;
-  }
-
   send(operation: Operation, nowMs: number): void {
     // The sender has already added this operation, so it is the only one. Silence counts from now, because no response
     // was expected before.
@@ -182,7 +178,7 @@ export class Link implements SenderLink, Distance {
       this.lastReceivedMs = nowMs;
       this.lastProgressMs = nowMs;
     }
-    this.socket?.send(operation.requestId, operation.request(nowMs, this.ignoresBounds));
+    this.socket?.send(operation.requestId, operation.request(nowMs));
   }
 
   watch(watchId: number, request: WatchRequest, target: WatchTarget): void {

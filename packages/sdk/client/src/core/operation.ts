@@ -23,7 +23,7 @@ import {
   withCause,
   withOrigin,
 } from '@kvd/protocol';
-import { canClientCheck, isBelowFloor, type RevisionFloor } from './revision-floor.js';
+import type { RevisionFloor } from './revision-floor.js';
 import type { SequenceNumber } from './session.js';
 import type { IdempotentTask, ReadTask, SequencedTask, Task } from './task.js';
 
@@ -96,16 +96,6 @@ export class Operation {
     if ('bounds' in task && task.bounds !== undefined) this.bounds = floor.boundsOf(task, task.bounds);
   }
 
-  /** Makes a stale read linearizable if `response` is older than its bounds allow. Returns whether it did. */
-  escalateIfTooOld(response: Response): boolean {
-    const { task, bounds } = this;
-    if (bounds === null || !('consistency' in task) || !isBelowFloor(task, bounds, response)) return false;
-    const { bounds: _, ...read } = task;
-    this.task = { ...read, consistency: 'linearizable' };
-    this.bounds = null;
-    return true;
-  }
-
   /** Copies the caller's buffers, which the caller may modify before they are sent. */
   copyBuffers(): void {
     const task = this.task;
@@ -114,10 +104,10 @@ export class Operation {
   }
 
   /**
-   * Builds the request for an attempt that is made now. `ignoresBounds`: the replica is too old to know read bounds.
+   * Builds the request for an attempt that is made now.
    * @throws KvdError KVD_TOO_LARGE: with its sequence number, the command is too large
    */
-  request(nowMs: number, ignoresBounds = false): Request {
+  request(nowMs: number): Request {
     const remainingMs = Math.max(1, this.deadlineMs - nowMs);
     const marginMs = Math.min(
       Math.max(remainingMs * RESPONSE_MARGIN_FRACTION, RESPONSE_MARGIN_MS_MIN),
@@ -135,9 +125,7 @@ export class Operation {
     if ('bounds' in task && 'consistency' in task) {
       const { bounds: requested, ...read } = task;
       const bounds = this.bounds ?? requested;
-      if (bounds !== undefined && !ignoresBounds) return { ...read, timeoutMs, bounds };
-      const mayBeStale = bounds === undefined || canClientCheck(task, bounds);
-      return { ...read, timeoutMs, consistency: mayBeStale ? task.consistency : 'linearizable' };
+      return bounds === undefined ? { ...read, timeoutMs } : { ...read, timeoutMs, bounds };
     }
     if (task.type === 'get') {
       const { consistency, key, revision } = task;

@@ -4,8 +4,7 @@
  * Rule: a stale read sees at least the *floor*: the highest revision that its client had written, read or seen in a
  *   watch event when the read began.
  * Why safe: all replicas apply the same revisions in the same order, so a state at or above the floor includes all that
- *   the client has seen. A replica enforces `minRevision` itself. If it is too old to know bounds, the client checks
- *   the revision of the response, and repeats the read linearizably if that is too low.
+ *   the client has seen. A replica enforces `minRevision` itself.
  */
 import type { CommandResult, ReadBounds, Response, Revision } from '@kvd/protocol';
 import type { ReadTask } from './task.js';
@@ -30,20 +29,6 @@ export class RevisionFloor {
     if (requested > 0 && requested <= this.revision) return { minRevision: requested, maxStalenessMs: null };
     return { minRevision: Math.max(minRevision, this.revision), maxStalenessMs };
   }
-}
-
-/** Whether the response alone shows that a read has kept its bounds. */
-export function canClientCheck(task: ReadTask, { minRevision, maxStalenessMs }: ReadBounds): boolean {
-  // The response to `revision-at` has the revision that was looked up, not that of the state.
-  return maxStalenessMs === null && (minRevision === 0 || task.type !== 'revision-at');
-}
-
-/** Whether the response comes from a state below the read's `minRevision`. */
-export function isBelowFloor(task: ReadTask, { minRevision }: ReadBounds, response: Response): boolean {
-  const requested = requestedRevisionOf(task);
-  if (requested > 0)
-    return requested <= minRevision && response.type === 'error' && response.code === 'KVD_FUTURE_REVISION';
-  return response.type !== 'revision-at' && 'revision' in response && response.revision < minRevision;
 }
 
 /** The past revision that a read asks for, or 0 if it reads the current state. */

@@ -36,8 +36,6 @@ import { type SequenceNumber, Session } from './session.js';
 export interface SenderLink {
   /** The operations awaiting a response on this link, by request id. The sender maintains it. */
   readonly outstanding: Map<number, Operation>;
-  /** True if the replica is too old to know read bounds, so that the sender must check its responses. */
-  readonly ignoresBounds?: boolean;
   /** Sends `operation.request(nowMs)`. An exception fails the operation. */
   send(operation: Operation, nowMs: number): void;
 }
@@ -236,11 +234,7 @@ export class Sender<L extends SenderLink> {
     if (operation === undefined) return;
     removeOutstanding(link, operation);
     const error = errorIn(response);
-    if (link.ignoresBounds && operation.escalateIfTooOld(response)) {
-      // A new request id makes the sender ignore the responses to other stale attempts.
-      this.release(operation);
-      this.admit(operation);
-    } else if (error === null) {
+    if (error === null) {
       this.floor.observe(response);
       this.sessionOf(operation)?.recordUse(operation.startedMs);
       this.host.onProgress(link, nowMs);

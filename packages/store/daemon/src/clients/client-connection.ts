@@ -1,7 +1,7 @@
 /**
- * The replica's end of one client's WebSocket connection. The client first sends a `hello`, and the replica answers
- * with a `welcome`, its view of the cluster. A client that asks for extended welcomes gets the first one without waiting
- * for its hello, which saves a round trip. Then the client sends requests and opens watches, each with an id. This
+ * The replica's end of one client's WebSocket connection. The replica first sends a `welcome`, its view of the
+ * cluster. It does not wait for the client's `hello`, which saves a round trip.
+ * Then the client sends requests and opens watches, each with an id. This
  * class passes them to the replica's handler, along with itself as the "sink" to which the handler sends responses
  * (`reply()`) and watch events (`notify()`). Small outgoing messages are coalesced into one WebSocket frame.
  *
@@ -18,10 +18,11 @@ import {
   type ClientFrameHandler,
   type ClientHello,
   decodeClientFrame,
-  encodeExtendedWelcome,
   encodeResponse,
   encodeWatchMessage,
   encodeWelcome,
+  EXTENDED_WELCOME_HEADER,
+  OLDEST_PEER_RELEASE,
   type ErrorCode,
   errorIn,
   errorResponse,
@@ -33,7 +34,6 @@ import {
   type WatchMessage,
   type WatchRequest,
   type Welcome,
-  WITH_SUSPENDED_CURSOR,
 } from '@kvd/protocol';
 import type { LogEvent, ReplySink, WatchSink } from '@kvd/store-service';
 import { WebSocket } from 'ws';
@@ -143,7 +143,8 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     readonly remoteAddress: string,
     /** The token that the client presented. */
     readonly token: TokenId,
-    private readonly wantsExtendedWelcome: boolean,
+    /** True if the client did not send EXTENDED_WELCOME_HEADER. Its hello is refused. */
+    private readonly isTooOld: boolean,
   ) {
     this.liveness = listener.liveness.add(ws, socket, (reason) => this.terminate(reason));
     this.deadline = setTimeout(() => {
@@ -152,12 +153,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     ws.on('message', (data, isBinary) => this.onMessage(asBytes(data), isBinary));
     ws.on('error', (error) => this.onSocketError(error.message));
     ws.on('close', () => this.onClosed('closed'));
-    if (wantsExtendedWelcome) this.sendFrame(encodeExtendedWelcome(listener.welcome()));
-  }
-
-  /** True for a client of release 0.4.0 or earlier, which rejects the fields that were added since. */
-  private get isLegacyClient(): boolean {
-    return !this.wantsExtendedWelcome;
+    if (!isTooOld) this.sendFrame(encodeWelcome(listener.welcome()));
   }
 
   get unansweredRequests(): number {
@@ -189,19 +185,21 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
   notify(watchId: number, message: WatchMessage): void {
     if (!this.watches.has(watchId)) return;
     if (message.type === 'ended') this.watches.delete(watchId);
-    if (this.maySend()) this.coalescer.push(encodeWatchMessage(watchId, message, this.isLegacyClient));
+    if (this.maySend()) this.coalescer.push(encodeWatchMessage(watchId, message));
   }
 
-  /** Sends an updated welcome, in the encoding that the client understands. */
-  sendWelcome(basic: Uint8Array, extended: Uint8Array): void {
-    if (this.isEnded()) return;
-    if (this.wantsExtendedWelcome) this.coalescer.push(extended);
-    else if (this.phase === 'open') this.coalescer.push(basic);
+  /** Sends an updated welcome. */
+  sendWelcome(welcome: Uint8Array): void {
+    if (!this.isEnded() && !this.isTooOld) this.coalescer.push(welcome);
   }
 
   onHello(hello: ClientHello): void {
     if (this.isEnded()) return;
     if (this.phase === 'open') throw new KvdError('KVD_BAD_FRAME', 'unexpected second hello');
+    if (this.isTooOld) {
+      const message = `this client is too old: upgrade it to release ${OLDEST_PEER_RELEASE} or later. A client of your own must send the header ${EXTENDED_WELCOME_HEADER}`;
+      throw new KvdError('KVD_PROTOCOL_VERSION', message);
+    }
     const welcome = this.listener.welcome();
     // An empty cluster id means that this end does not know the id yet.
     if (hello.clusterId !== '' && welcome.clusterId !== '' && hello.clusterId !== welcome.clusterId) {
@@ -210,7 +208,6 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.name = hello.name;
     this.phase = 'open';
     clearTimeout(this.deadline);
-    if (!this.wantsExtendedWelcome) this.coalescer.push(encodeWelcome(welcome));
   }
 
   onRequest(requestId: number, request: Request): void {
@@ -226,11 +223,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     }
     this.unanswered.set(requestId, bytes);
     this.unansweredBytes += bytes;
-    this.listener.handler.onRequest(
-      this,
-      requestId,
-      this.isLegacyClient ? forLegacyClient(request) : request,
-    );
+    this.listener.handler.onRequest(this, requestId, request);
   }
 
   onInvalidRequest(requestId: number, error: KvdError): void {
@@ -339,7 +332,7 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     if (!this.maySend()) return;
     const { bufferedHardBytes } = this.listener.limits;
     const buffered = this.bufferedBytes;
-    let bytes = encodeResponse(requestId, response, this.isLegacyClient);
+    let bytes = encodeResponse(requestId, response);
     // 'result' is the response to a write.
     const isRead = response.type !== 'result' && response.type !== 'error';
     if (isRead && buffered + bytes.length > bufferedHardBytes) {
@@ -405,10 +398,4 @@ export class ClientConnection implements ReplySink, WatchSink, ClientFrameHandle
     this.listener.logConnection('debug', 'client-closed', this, reason);
     this.listener.remove(this);
   }
-}
-
-/** A legacy client sees a suspended job as delayed, so its listing of delayed jobs must include the suspended ones. */
-function forLegacyClient(request: Request): Request {
-  const startsListing = request.type === 'jobs' && request.of === 'delayed' && request.name === '';
-  return startsListing ? { ...request, name: WITH_SUSPENDED_CURSOR } : request;
 }

@@ -6,7 +6,6 @@ import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
 import {
   CLIENT_FRAME_BYTES_MAX,
-  encodeExtendedWelcome,
   encodeWelcome,
   EXTENDED_WELCOME_HEADER,
   type TokenId,
@@ -92,21 +91,17 @@ export class ClientListener implements ClientConnectionHost {
       return;
     }
     const token = this.options.tokenOf(request);
-    const wantsExtendedWelcome = request.headers[EXTENDED_WELCOME_HEADER] !== undefined;
+    const isTooOld = request.headers[EXTENDED_WELCOME_HEADER] === undefined;
     this.server.handleUpgrade(request, socket, head, (ws) => {
       this.accepted += 1;
-      this.connections.add(
-        new ClientConnection(this, ws, socket, remoteAddressOf(request), token, wantsExtendedWelcome),
-      );
+      this.connections.add(new ClientConnection(this, ws, socket, remoteAddressOf(request), token, isTooOld));
     });
   }
 
   /** Notifies all clients of a new leader or of changed members. */
   broadcastWelcome(): void {
-    const welcome = this.welcome();
-    const basic = encodeWelcome(welcome);
-    const extended = encodeExtendedWelcome(welcome);
-    for (const connection of this.connections) connection.sendWelcome(basic, extended);
+    const welcome = encodeWelcome(this.welcome());
+    for (const connection of this.connections) connection.sendWelcome(welcome);
   }
 
   stats(): ClientListenerStats {

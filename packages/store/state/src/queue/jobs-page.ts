@@ -30,7 +30,7 @@ import { asBuffer } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { valueOf } from '../kv/kv-record.js';
 import { type IndexedJob, type RunningJob, stateKeyOf } from './indexed-job.js';
-import { listingOf } from './job-cursor.js';
+import { cursorOf, jobsFrom } from './job-cursor.js';
 import { byPosition } from './job-lists.js';
 import {
   notesForWorker,
@@ -160,13 +160,12 @@ function listJobs(
   // A limit of 0 means that the client set none.
   const jobsMax = Math.min(limit || JOB_PAGE_MAX, JOB_PAGE_MAX);
   let bytes = 0;
-  const listing = listingOf(queue, state, cursor);
-  for (const indexed of listing.jobs) {
+  for (const indexed of jobsFrom(queue, state, cursor)) {
     const job = reader.read(indexed.id, 'without steps');
     if (job === null) continue;
     bytes += bytesOf(job);
     const isFull = jobs.length === jobsMax || (jobs.length > 0 && bytes > PAGE_BYTES_MAX);
-    if (isFull) return { jobs, next: fromKeyString(listing.cursorOf(indexed)) };
+    if (isFull) return { jobs, next: fromKeyString(cursorOf(indexed)) };
     jobs.push(job);
   }
   return { jobs, next: null };

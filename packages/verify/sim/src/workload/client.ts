@@ -67,7 +67,6 @@ export interface ClientNetwork {
 /** A connection to one replica. */
 interface SimConnection extends SenderLink {
   readonly to: ReplicaId;
-  ignoresBounds?: boolean;
 }
 
 /** The workload's options and bookkeeping for a request. The Sender's internal requests have none. */
@@ -341,9 +340,8 @@ export class SimClient implements WorkloadClient, SenderHost<SimConnection> {
     if (call.retrySafe === false && (operation.uncertain || operation.outstanding > 1))
       throw new KvdError('KVD_OUTCOME_UNKNOWN', 'the request has no sequence number and must not be retried');
     const to = call.onlyReplica ?? connection.to;
-    const request = { ...operation.request(clock.nowMs, false), timeoutMs: plan.attemptMs };
+    const request = { ...operation.request(clock.nowMs), timeoutMs: plan.attemptMs };
     const sentMs = clock.nowMs;
-    // A stale read gets a new id when it becomes linearizable. Responses to its earlier attempts must keep the old one.
     const { requestId } = operation;
     const deliver = (response: Response): void => {
       this.sender.onResponse(connection, requestId, response, clock.nowMs);
