@@ -63,14 +63,14 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
   await order('wait', { name: 'delivery', signal: 'at/door', timeout_ms: String(14 * DAY_MS) });
   await order('suspend');
 
-  const page = await openConsole(browser, portOf(address), '#/coordination?queue=orders&state=suspended');
+  const page = await openConsole(browser, portOf(address), '#/jobs?queue=orders&state=suspended');
   page.on('dialog', (dialog) => void dialog.accept());
   await (await browser.newCDPSession(page)).send('Emulation.setTimezoneOverride', {
     timezoneId: 'Asia/Tokyo',
   });
   const timeline = entriesOf(page, 'Timeline');
 
-  await t.test('a link of release 0.4.0 opens the queue, and the keyboard leads to a timeline', async (t) => {
+  await t.test('a link opens the queue, and the keyboard leads to a timeline', async (t) => {
     await page.locator('[aria-current=page]', { hasText: 'Jobs' }).waitFor();
     await page.getByRole('link', { name: 'suspended 1' }).waitFor();
     await page.getByRole('link', { name: 'waiting 1' }).waitFor();

@@ -14,8 +14,8 @@ const ARGUMENTS = String.raw`\((?:[^()]|\([^()]*\))*\)`;
 const NAME = String.raw`\b(?:\w*[vV]ersion(?:Of\w*|At|Max|\.value)?|level|targetLevel|versions\.current|known)\b`;
 const VERSION = String.raw`(?:${NAME}(?:${ARGUMENTS})?(?: \?\? 0\))?|\(\.\.\.versions\))`;
 const OPERATOR = String.raw`\s(?:[<>]=?|[=!]==)\s+`;
-/** Neither 0, which means that no version is recorded, nor CLUSTER_VERSION, the limit of this release, is a gate. */
-const CONSTANT = String.raw`\b(?!CLUSTER_VERSION\b)(?:[1-9]\d*|[A-Z][A-Z\d_]+)\b`;
+/** Neither 0, which means that no version is recorded, nor the limits of this release are a gate. */
+const CONSTANT = String.raw`\b(?!CLUSTER_VERSION(?:_MIN)?\b)(?:[1-9]\d*|[A-Z][A-Z\d_]+)\b`;
 const LOOKUP = String.raw`\bversionOf\('[\w-]+'\)`;
 const COMPARISON = new RegExp(
   [

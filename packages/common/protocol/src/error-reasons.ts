@@ -1,8 +1,8 @@
 /**
  * Reasons tell apart errors that have the same code. Code branches on reasonOf(), never on a message.
  *
- * HTTP errors carry their reason. Those of older releases do not, and neither does the binary protocol, whose errors every
- * released client must decode. This file is the only place that recognizes a reason by its message.
+ * HTTP errors carry their reason. Those of the binary protocol have no field for it.
+ * This file is the only place that recognizes a reason by its message.
  */
 import type { ErrorCode } from './errors.js';
 
@@ -24,11 +24,6 @@ const MATCHERS = {
   'token-required': ['KVD_UNAUTHENTICATED', new RegExp(REASON_TEXTS['token-required'])],
   'protected-mode': ['KVD_UNAUTHENTICATED', new RegExp(REASON_TEXTS['protected-mode'])],
   'unknown-member-change': ['KVD_BAD_REQUEST', /type: must be one of/],
-  // Only a release without erasure says this.
-  'unknown-permission': [
-    'KVD_BAD_REQUEST',
-    /(create|update)\.erase: unknown field|\.access: must be read, write or write-only/,
-  ],
 } as const satisfies Record<string, readonly [ErrorCode, RegExp]>;
 
 export type ErrorReason = keyof typeof MATCHERS;

@@ -10,7 +10,6 @@ t.test('the messages of released servers have their reasons', async (t) => {
       'token-required',
     ],
     ['KVD_CONDITION_FALSE', "job 'a' of queue 'q' has unread signals; nothing was changed", 'unread-signals'],
-    ['KVD_BAD_REQUEST', 'create.erase: unknown field; expected one of: name', 'unknown-permission'],
   ])
     t.equal(reasonOf({ code, message }), reason);
 });

@@ -142,7 +142,7 @@ export class KvdClient {
   private constructor(caller: Caller) {
     this.caller = caller;
     this.clusterVersion = new ClusterVersionCache(caller);
-    this.erasureRecords = new ErasureRecords(caller, this.clusterVersion);
+    this.erasureRecords = new ErasureRecords(caller);
     this.reads = new Reads(caller);
     this.deletedJobs = new DeletedJobs(this.reads);
     this.writes = new Writes(caller, this.reads);
@@ -245,8 +245,7 @@ export class KvdClient {
    *
    * @throws KvdError KVD_TOO_LARGE: there are more keys than one range deletion allows. Delete them with `inParts` first,
    *   and then erase the prefix. KVD_BAD_REQUEST: the target is a part of a replicated object.
-   *   KVD_FORBIDDEN: the token lacks the permission to erase. KVD_LEVEL_TOO_LOW: the cluster version is
-   *   below 7. If the error has an `erasureId`, the erasure was applied, and only `wait` failed, as with KVD_TIMEOUT.
+   *   KVD_FORBIDDEN: the token lacks the permission to erase. If the error has an `erasureId`, the erasure was applied, and only `wait` failed, as with KVD_TIMEOUT.
    */
   async erase(target: EraseTarget, options: EraseOptions = {}): Promise<EraseResult> {
     return erase(this.caller, toErasureTarget(target), options);
@@ -371,8 +370,6 @@ export class KvdClient {
    * If only two replicas have been reachable since they started, and their clocks disagree, the earlier clock counts. A
    * put with a TTL then fails with KVD_UNAVAILABLE if the clocks are more than a second apart and also more than 5% of
    * the TTL. `kvctl status` reports the clocks.
-   *
-   * @throws KvdError KVD_LEVEL_TOO_LOW: the cluster version is too low for this call
    */
   async now(options?: OperationOptions): Promise<number> {
     return this.reads.now(options);
@@ -522,8 +519,6 @@ export class KvdClient {
   /**
    * Lists the queues that this client may read, in name order, with the number of jobs in each state. A queue is listed
    * while it has a job, a worker, a schedule or a setting.
-   *
-   * @throws KvdError KVD_LEVEL_TOO_LOW: the cluster version is below 7
    */
   async queues(options?: ReadOptions): Promise<QueueSummary[]> {
     return listQueues(this.caller, options);

@@ -1,22 +1,12 @@
 /** What restores, imports and kvctl need from the cluster's erasure table besides its list. Not part of the public API. */
 import type { ErasedKeysRequest, Response, ResponseOf } from '@kvd/protocol';
-import type { ClusterVersionCache } from './jobs/cluster-version.js';
 import type { OperationOptions } from './options.js';
-import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from './requests/caller.js';
+import { type Caller, unexpectedResponse } from './requests/caller.js';
 import { asDone } from './results.js';
 
 /** @internal */
 export class ErasureRecords {
-  constructor(
-    private readonly caller: Caller,
-    private readonly versionCache: ClusterVersionCache,
-  ) {}
-
-  /** The cluster version, or 0 if it is too low for erasures. The other methods need the capability `erasure-guards`. */
-  async clusterVersion(options: OperationOptions = {}): Promise<number> {
-    await this.versionCache.refresh(options);
-    return this.versionCache.known;
-  }
+  constructor(private readonly caller: Caller) {}
 
   /** Tells which versions have been erased. Without any, it only describes the table. */
   check(
@@ -24,7 +14,7 @@ export class ErasureRecords {
     options: OperationOptions = {},
   ): Promise<ResponseOf<'erased-keys'>> {
     const request = { type: 'erased-keys', access, versions, copiedMs } as const;
-    return this.caller.submit(request, asErasedKeys, options).catch(rethrowAsVersionTooLow);
+    return this.caller.submit(request, asErasedKeys, options);
   }
 
   /** Removes the oldest records, up to and including `through`, as far as rule E6 allows. */

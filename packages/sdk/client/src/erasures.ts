@@ -20,7 +20,7 @@ import { type Bytes, toBytes } from './bytes.js';
 import { badRequest, checkFlag, checkNonNegativeInteger, checkSignal, checkTimeout } from './checks.js';
 import { isTransientError, pause } from './jobs/retry.js';
 import type { MutationOptions, OperationOptions } from './options.js';
-import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from './requests/caller.js';
+import { type Caller, unexpectedResponse } from './requests/caller.js';
 
 /** What `kv.erase()` erases: one key, or all keys that begin with a prefix, which must not be empty. */
 export type EraseTarget = { readonly key: Bytes } | { readonly prefix: Bytes };
@@ -172,7 +172,7 @@ function readPage(
   limit: number,
   options: OperationOptions,
 ): Promise<ErasuresPage> {
-  return caller.submit({ type: 'erasures', after, limit }, asPage, options).catch(rethrowAsVersionTooLow);
+  return caller.submit({ type: 'erasures', after, limit }, asPage, options);
 }
 
 function asPage(response: Response): ErasuresPage {

@@ -138,8 +138,7 @@ export interface PutOptions extends MutationOptions, Conditions {
    */
   readonly lease?: number;
   /**
-   * Keeps the key's current lease or expiry time, if it has one. Default: false. Rejected with KVD_LEVEL_TOO_LOW if the
-   * cluster version is too low for this option.
+   * Keeps the key's current lease or expiry time, if it has one. Default: false.
    *
    * It does not renew the lease. An absent or expired key is created without a TTL, so add `ifRevision` to update a key
    * only while it exists.
@@ -148,7 +147,7 @@ export interface PutOptions extends MutationOptions, Conditions {
   /**
    * The key's time to live (TTL), from 1 ms to 100 years. No read returns the key after that time. Default: none, even
    * if the key had a TTL before. It cannot be combined with `lease`, `keepLease` or `expiresMs`, nor be used below
-   * `kvd/`. Rejected with KVD_LEVEL_TOO_LOW if the cluster version is too low for this option.
+   * `kvd/`.
    *
    * The leader deletes expired keys in batches, and quotas count them until then. The history keeps
    * the value, and records the deletion with the reason `expired`.

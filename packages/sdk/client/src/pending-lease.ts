@@ -83,10 +83,7 @@ export class PendingLease {
 
   private async grant(options: GrantOptions): Promise<Lease> {
     try {
-      this.lease = await this.leases.grant({ ...options, id: this.chosenId }).catch((error: unknown) => {
-        if (!hasCode(error, 'KVD_LEVEL_TOO_LOW')) throw error;
-        return this.leases.grant(options);
-      });
+      this.lease = await this.leases.grant({ ...options, id: this.chosenId });
     } catch (error) {
       this.isRejected = error instanceof KvdError && error.outcome === 'not-done';
       throw error;

@@ -30,7 +30,7 @@ import {
   toRange,
   utf8,
 } from './bytes.js';
-import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from './requests/caller.js';
+import { type Caller, unexpectedResponse } from './requests/caller.js';
 import { Entry } from './entry.js';
 import type {
   CountOptions,
@@ -164,7 +164,7 @@ export class Reads {
       if (response.type !== 'cluster-version') throw unexpectedResponse(response, 'not-done');
       return { nowMs: response.nowMs, isManual: response.isClockManual };
     };
-    return this.caller.submit({ type: 'cluster-version' }, interpret, options).catch(rethrowAsVersionTooLow);
+    return this.caller.submit({ type: 'cluster-version' }, interpret, options);
   }
 
   /** Finds the revision that was current at a wall-clock time. `madeMs` is when that revision was written. */

@@ -18,7 +18,6 @@ import {
   type RestoreCounts,
   restoreParts,
   restoreReason,
-  supports,
 } from '@kvd/protocol';
 import { type Bytes, toKeys, utf8 } from './bytes.js';
 import { badRequest, checkFlag, checkRevision, commonOptionsOf } from './checks.js';
@@ -150,10 +149,6 @@ export async function restoreWith(
     const own = await kv.get(key, { ...requestOptions, revision: oldest }).catch(ignoreMissingRevision);
     return own?.lease === lease && own.modRevision === modRevision;
   };
-  const isGuarded = supports(
-    await kv.erasureRecords.clusterVersion(commonOptionsOf(options)),
-    'erasure-guards',
-  );
   const findErased = async (keys: readonly PastOfKey[]): Promise<readonly boolean[]> => {
     const versions = keys.map(({ key, past }) => ({ key, revision: past?.modRevision ?? pastRevision }));
     return (await kv.erasureRecords.check({ versions, copiedMs }, commonOptionsOf(options))).erased;
@@ -171,9 +166,9 @@ export async function restoreWith(
     hasExpiredSince: suppliedEntries === undefined ? expiredKeyFinder(changesAfterPast()) : undefined,
     readTimeMs: () => kv.now(commonOptionsOf(options)),
     isPastErased: suppliedEntries === undefined ? erasedPastFinder(changesAfterPast()) : undefined,
-    guard: isGuarded ? { copiedMs } : undefined,
+    copiedMs,
     // A scan of the history omits erased values by itself.
-    findErased: isGuarded && suppliedEntries !== undefined ? findErased : undefined,
+    findErased: suppliedEntries === undefined ? undefined : findErased,
     isSkipped,
   };
   const reason = options.reason ?? restoreReason(pastRevision);

@@ -21,7 +21,7 @@ import { LAG_SLOTS_MAX } from './replica-findings.js';
 
 export function checkSites(replicas: readonly ReplicaHealth[]): Finding[] {
   const leader = replicas.find((replica) => roleOf(replica) === 'leader');
-  // The leader's status has no layout if it runs 0.4.0, or if the console has derived it from a follower's status.
+  // The leader's status has no layout if the console has derived it from a follower's status.
   const { status = {} } = [leader, ...replicas].find((each) => each && 'layout' in each.status) ?? {};
   return [
     ...checkSitesDown(status, replicas),

@@ -31,7 +31,7 @@ export function updatedQuota(before: Quota, update: QuotaUpdate | undefined): Qu
 export const storageUsageCodec = record('use', { keys: uint('keys'), bytes: uint('bytes') });
 export type TokenStorageUsage = Decoded<typeof storageUsageCodec>;
 
-/** True if `thrown` is a quota error. Its code is KVD_FORBIDDEN, because 0.3.0 clients cannot decode a new code. */
+/** True if `thrown` is a quota error. Its code is KVD_FORBIDDEN. */
 export function isQuotaError(thrown: unknown): boolean {
   return thrown instanceof KvdError && isOverQuota(thrown);
 }

@@ -94,7 +94,7 @@ export interface MemberReport {
    * nothing is wrong.
    */
   readonly note: string;
-  /** The member's site, or empty if it has none. This field and the next three are absent if the leader runs 0.4.0. */
+  /** The member's site, or empty if it has none. */
   readonly site?: string;
   /** The round trip between the leader and the member. Null if it is not measured, as in a cluster without sites. */
   readonly roundTripMs?: number | null;
@@ -150,7 +150,7 @@ export interface MembersReport {
   readonly steps: readonly PlanStep[];
   /** A human-readable result of the requested change. */
   readonly message: string;
-  /** The cluster version of the latest configuration. This field and the next two are absent if the leader runs 0.4.0. */
+  /** The cluster version of the latest configuration. */
   readonly level?: number;
   /** The sites at which the leader should be, best first. */
   readonly preferredSites?: readonly string[];

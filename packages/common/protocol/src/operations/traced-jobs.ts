@@ -25,7 +25,7 @@ export function withoutTraceContext(operation: TxnOperation): TxnOperation {
   return terms !== undefined && Object.values(terms).some((value) => value !== 0) ? { ...base, terms } : base;
 }
 
-/** True if the transaction should be sent again without trace contexts. An older replica calls them a bad request. */
+/** True if the transaction should be sent again without trace contexts. They add to its size. */
 export function mayBeDueToTraceContext({ code, outcome }: Pick<KvdError, 'code' | 'outcome'>): boolean {
-  return outcome === 'not-done' && ['KVD_LEVEL_TOO_LOW', 'KVD_BAD_REQUEST', 'KVD_TOO_LARGE'].includes(code);
+  return outcome === 'not-done' && code === 'KVD_TOO_LARGE';
 }

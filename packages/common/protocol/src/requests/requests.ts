@@ -246,7 +246,7 @@ const REQUESTS = {
     () => ANY_TOKEN,
     versionOf('time-index'),
   ),
-  /** Asks the leader for the cluster version. A cluster below version 7 refuses with KVD_LEVEL_TOO_LOW. */
+  /** Asks the leader for the cluster version. */
   'cluster-version': defineRequest(14, { timeoutMs }, () => ANY_TOKEN, versionOf('version-query')),
   /**
    * Asks the leader for one page of the erasures with ids above `after`, and for how far each member has purged its

@@ -46,8 +46,8 @@ export interface RestoreSource {
   readonly readTimeMs: () => Promise<number>;
   /** Whether `past` may lack this key because it was erased. Such a key is left as it is. Default: none was erased. */
   readonly isPastErased?: ((key: Uint8Array) => Promise<boolean>) | undefined;
-  /** Makes each put a checked copy, with this `copiedMs` (put.ts). Absent without the capability `erasure-guards`. */
-  readonly guard?: { readonly copiedMs: number | null } | undefined;
+  /** Each put is a checked copy, with this `copiedMs` (put.ts). Default: null. */
+  readonly copiedMs?: number | null;
   /** Tells which changes an erasure forbids. Only a source that may still contain erased values needs it. */
   readonly findErased?: ((keys: readonly PastOfKey[]) => Promise<readonly boolean[]>) | undefined;
   /** Whether a list of erasures covers a key, given its past entry. It is then left as it is. Default: no. */
@@ -226,7 +226,7 @@ function tooLarge({ put, deleted }: RestoreCounts, bytes: number): KvdError {
   return new KvdError('KVD_TOO_LARGE', message, 'not-done');
 }
 
-function partOf(keys: readonly KeyToRestore[], { guard }: RestoreSource): RestorePart {
+function partOf(keys: readonly KeyToRestore[], { copiedMs = null }: RestoreSource): RestorePart {
   const compares = keys.map(
     ({ key, present }): Compare => ({
       key,
@@ -244,7 +244,7 @@ function partOf(keys: readonly KeyToRestore[], { guard }: RestoreSource): Restor
       value,
       lease,
       ...(expiresMs !== undefined && { expiresMs }),
-      ...(guard && { copyOf: { revision: past.modRevision, ...guard } }),
+      copyOf: { revision: past.modRevision, copiedMs },
     };
   });
   return { keys, txn: { compares, success, failure: [] } };

@@ -14,7 +14,7 @@ import {
 } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
 import { badRequest, checkFields, checkId, checkObject, checkNonNegativeInteger } from '../checks.js';
-import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from '../requests/caller.js';
+import { type Caller, unexpectedResponse } from '../requests/caller.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';
 import { erase, type EraseOptions, type EraseResult } from '../erasures.js';
@@ -183,7 +183,7 @@ export class Journal {
   private page(from: number, limit: number, options: ReadOptions): Promise<JournalPage> {
     const consistency = this.caller.consistency(options);
     const task = { type: 'journal', consistency, journal: this.name, from, limit } as const;
-    return this.caller.submit(task, asPage, options).catch(rethrowAsVersionTooLow);
+    return this.caller.submit(task, asPage, options);
   }
 }
 

@@ -1,6 +1,6 @@
 /** Implements `kv.journals()`: lists the journals (append-only logs) in name order, page by page. */
 import type { JournalsPage, JournalState, Response } from '@kvd/protocol';
-import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from '../requests/caller.js';
+import { type Caller, unexpectedResponse } from '../requests/caller.js';
 import type { ReadOptions } from '../options.js';
 
 export type { JournalState };
@@ -12,7 +12,7 @@ export async function* listJournals(
   const consistency = caller.consistency(options);
   for (let after = ''; ; ) {
     const task = { type: 'journals', consistency, after } as const;
-    const { journals, more } = await caller.submit(task, asPage, options).catch(rethrowAsVersionTooLow);
+    const { journals, more } = await caller.submit(task, asPage, options);
     yield* journals;
     after = journals.at(-1)?.name ?? '';
     if (!more || after === '') return;

@@ -10,8 +10,8 @@
  * Rule: a contender is admitted without reading the queue only if the transaction that created its key found no key
  *   under the prefix. Its fencing token is the revision of that transaction.
  * Why it is safe: the range is compared and the key is created in one step of the state machine, so the contender is
- *   the head of the queue, which is always admitted (wait-queue.ts). Both branches write the keys that clients of
- *   earlier releases write, so all clients see the same queue, and nobody overtakes a waiter. The compare needs the
+ *   the head of the queue, which is always admitted (wait-queue.ts). Both branches write the same keys,
+ *   so nobody overtakes a waiter. The compare needs the
  *   permission to read the prefix, as reading the queue does. A retry after a lost response gets the stored result,
  *   which may be old: the lease is therefore checked, and the key is watched from the revision that created it.
  */
@@ -79,8 +79,6 @@ const POSITION_LOST_CODES: ReadonlySet<string> = new Set([
   'KVD_SESSION_EXPIRED',
   'KVD_FENCED',
 ]);
-/** Errors that mean that the cluster cannot compare the queue's range: it is too old, or the queue is too long. */
-const NO_RANGE_COMPARE_CODES: ReadonlySet<string> = new Set(['KVD_LEVEL_TOO_LOW', 'KVD_TOO_LARGE']);
 /** The size limit of the value that an owner stores under its key. */
 const OWNER_BYTES_MAX = 32 * 1024;
 
@@ -235,7 +233,8 @@ class Contender {
       const { succeeded, revision } = await join([isEmpty]);
       return { wasEmpty: succeeded, revision };
     } catch (error) {
-      if (!(error instanceof KvdError && NO_RANGE_COMPARE_CODES.has(error.code))) throw error;
+      // The queue is too long to be compared.
+      if (!(error instanceof KvdError && error.code === 'KVD_TOO_LARGE')) throw error;
       return { wasEmpty: false, revision: (await join([])).revision };
     }
   }

@@ -12,6 +12,7 @@ import {
   type Consistency,
   encodeCommand,
   KvdError,
+  CLUSTER_VERSION_MIN,
   clusterVersionOfCommand,
   NO_ORIGIN,
   type Origin,
@@ -102,8 +103,10 @@ export class Caller {
     // 'numbered': the task gets its sequence number when it is sent. `note`: the author and reason for the history.
     const task = { type: 'numbered', command: bytes, note: noteOf(options) } as const;
     const result = this.submit(task, interpret, options, NO_EXTRA_OPTIONS, command.type);
-    // Every release knows the commands of cluster version 0. An old replica may not know the others.
-    return clusterVersionOfCommand(bytes) === 0 ? result : result.catch(rethrowAsVersionTooLow);
+    // A replica of the previous release does not know the commands that need more than the minimum cluster version.
+    return clusterVersionOfCommand(bytes) > CLUSTER_VERSION_MIN
+      ? result.catch(rethrowAsVersionTooLow)
+      : result;
   }
 
   /**
@@ -126,9 +129,7 @@ export class Caller {
         : encodeOrReject({ type: 'noted', principal, reason, command: plain });
     const keyed = encodeOrReject({ type: 'keyed', idempotencyKey: toBytes(id, 'id'), command: noted });
     const task = { type: 'repeatable', command: keyed, isKeyed: true } as const;
-    return this.submit(task, interpret, options, NO_EXTRA_OPTIONS, command.type).catch(
-      rethrowAsVersionTooLow,
-    );
+    return this.submit(task, interpret, options, NO_EXTRA_OPTIONS, command.type);
   }
 
   submitIdempotent<T>(

@@ -59,12 +59,9 @@ async function recoverAdminToken({ id }: AdminRecoveryRequest, requester: Reques
   return outcomeOf(await requester.request(idempotentWrite(Buffer.from(`recover ${id}`), enable)));
 }
 
-/** KVD_LEVEL_TOO_LOW (the cluster version is too old) and a rejected command are final. Other errors are retried. */
+/** A rejected command is final. Other errors are retried. */
 function outcomeOf(response: Response): Outcome {
-  if (response.type === 'error')
-    return response.code === 'KVD_LEVEL_TOO_LOW'
-      ? { type: 'refused', reason: response.message }
-      : { type: 'pending' };
+  if (response.type === 'error') return { type: 'pending' };
   if (response.type === 'result' && response.result.type === 'error')
     return { type: 'refused', reason: response.result.message };
   return { type: 'done' };

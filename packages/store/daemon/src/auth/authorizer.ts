@@ -204,8 +204,6 @@ export class Authorizer {
       : this.#acquireUnverifiedTokenQuery();
     const timeoutMs = leaderTimeoutMsFor(fallbackRefusal);
     const response = await withTimeout(timeoutMs, this.#ports.queryLeader(token, timeoutMs)).finally(release);
-    // KVD_LEVEL_TOO_LOW: the cluster version is too old for tokens, so authentication cannot have been enabled.
-    if (response?.type === 'error' && response.code === 'KVD_LEVEL_TOO_LOW') return ifDisabled;
     if (response?.type !== 'auth') return fallback();
     this.#cacheReport(token, response.report);
     return authorize(requiredPermissions, response.report, ifDisabled);

@@ -79,14 +79,10 @@ export class HttpCall<Body = unknown> {
     return createHash('sha256').update(head).update(rawBody).digest();
   }
 
-  /** The cluster version, or 0 if it is too old to report it. It is read once for each request. */
+  /** The cluster version. It is read once for each request. */
   clusterVersion(): Promise<number> {
     this.#clusterVersion ??= this.read('cluster-version', { type: 'cluster-version' }).then(
       ({ version }) => version,
-      (error: unknown) => {
-        if (error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW') return 0;
-        throw error;
-      },
     );
     return this.#clusterVersion;
   }

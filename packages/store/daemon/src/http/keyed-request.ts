@@ -9,7 +9,7 @@
  * A stored response must contain no values of users, because an erasure would not find them.
  */
 import { type HttpResponse, OK } from '@kvd/host';
-import { encodeCommand, ERRORS, KvdError, supports, type TxnParts } from '@kvd/protocol';
+import { encodeCommand, ERRORS, KvdError, type TxnParts } from '@kvd/protocol';
 import type { HttpCall } from './call.js';
 import {
   type CommandKey,
@@ -28,11 +28,10 @@ export class KeyedRequest {
     private readonly key: CommandKey,
   ) {}
 
-  /** Undefined if the request has no key, or the cluster is too old to store it. */
-  static async of(call: HttpCall): Promise<KeyedRequest | undefined> {
+  /** Undefined if the request has no key. */
+  static of(call: HttpCall): KeyedRequest | undefined {
     const { idempotencyKey } = call.headers;
-    if (idempotencyKey === undefined || !supports(await call.clusterVersion(), 'keyed-requests'))
-      return undefined;
+    if (idempotencyKey === undefined) return undefined;
     return new KeyedRequest(call, { idempotencyKey, fingerprint: call.fingerprint() });
   }
 
@@ -73,7 +72,7 @@ export async function once(
   handler: (keyed: KeyedRequest | undefined) => Promise<HttpResponse>,
   respond?: (result: TxnResult) => Promise<HttpResponse> | HttpResponse,
 ): Promise<HttpResponse> {
-  const keyed = await KeyedRequest.of(call);
+  const keyed = KeyedRequest.of(call);
   if (keyed === undefined) return handler(undefined);
   const responseOf = (held: SuccessResult): Promise<HttpResponse> | HttpResponse => {
     if (held.type === 'response') return { ...OK, body: held.text };

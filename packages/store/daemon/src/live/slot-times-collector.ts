@@ -29,8 +29,7 @@ interface SlotTimesRequest {
 interface SlotTimesResponse {
   /** For each requested slot, its times as an array in the order of STAGES. */
   readonly times: readonly (readonly (number | null)[] | null)[];
-  /** Absent in responses from release 0.1.0. */
-  readonly votes?: readonly (readonly number[] | null)[];
+  readonly votes: readonly (readonly number[] | null)[];
   /** The slot that produced the requested revision. Null if unknown, or if no revision was requested. */
   readonly slot: number | null;
 }

@@ -7,7 +7,7 @@
  * txn.ts then sends the writes under those conditions, and starts over if one fails (optimistic concurrency).
  */
 import type { Consistency, Entry, Compare as KvdCompare, RangeCompare, Revision } from '@kvd/protocol';
-import type { Compare, PutRequest, RangeRequest, TxnRequest } from '../codec/kv-messages.js';
+import type { Compare, RangeRequest, TxnRequest } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { kvdRevision } from '../services/id-mapping.js';
 import { isStatus, status, StatusError } from '../services/status.js';
@@ -16,7 +16,6 @@ import { findRange } from './range.js';
 import { isSingleKey, rangeOf } from './ranges.js';
 import { type RangeResult, readKey, readRange } from './reads.js';
 import type { TxnPath, TxnStep } from './txn-responses.js';
-import { mustReadBeforePut } from './txn-writes.js';
 
 /** A revision that the client specified has been compacted, so a retry would fail too. */
 export class RequestedRevisionCompacted extends StatusError {
@@ -32,10 +31,6 @@ export class ConditionEvaluator {
   readonly #consistency: Consistency;
   readonly compares: KvdCompare[] = [];
   readonly ranges: RangeCompare[] = [];
-  /**
-   * The current values of the keys of puts with `ignore_value` or `ignore_lease`, in clusters too old to apply those.
-   */
-  readonly preservedValues = new Map<PutRequest, Uint8Array>();
   /** The results of reads at past revisions. */
   readonly pastReads = new Map<RangeRequest, RangeResult>();
 
@@ -55,9 +50,8 @@ export class ConditionEvaluator {
     }
     const steps: TxnStep[] = [];
     for (const operation of succeeded ? request.success : request.failure) {
-      const { request_txn: nestedTxn, request_put: put, request_range: range } = operation;
+      const { request_txn: nestedTxn, request_range: range } = operation;
       if (range !== null && range.revision !== 0) this.pastReads.set(range, await this.#readPast(range));
-      if (put !== null && mustReadBeforePut(this.#caller, put)) await this.#readPreservedValue(put);
       steps.push(nestedTxn === null ? { operation } : { operation, inner: await this.pathOf(nestedTxn) });
     }
     return { succeeded, steps };
@@ -87,12 +81,6 @@ export class ConditionEvaluator {
     } catch (error) {
       throw isStatus(error, 'compacted') ? new RequestedRevisionCompacted() : error;
     }
-  }
-
-  async #readPreservedValue(put: PutRequest): Promise<void> {
-    const entry = await this.#readKey(put.key);
-    if (entry === null) throw status('keyNotFound');
-    this.preservedValues.set(put, entry.value);
   }
 
   async #readKey(key: Uint8Array): Promise<Entry | null> {

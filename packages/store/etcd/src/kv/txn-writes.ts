@@ -4,23 +4,13 @@
  * etcd allows deletions to overlap, but kvd allows only one change per key. So keys covered by an earlier deletion are
  * cut out of later ones: after deleting [b, c), a deletion of [a, d) becomes two operations, [a, b) and [c, d).
  */
-import { scopedRanges, type TxnOperation, type TxnOperationResult, supports } from '@kvd/protocol';
+import { scopedRanges, type TxnOperation, type TxnOperationResult } from '@kvd/protocol';
 import type { DeleteRangeRequest, PutRequest, RequestOp } from '../codec/kv-messages.js';
-import type { Caller } from '../ports.js';
 import { leaseNumberOf } from '../services/id-mapping.js';
 import { isEmpty, isSingleKey, type KeyRange, rangeOf, subtractRange } from './ranges.js';
 
 export function preservesValueOrLease(put: PutRequest): boolean {
   return put.ignore_value || put.ignore_lease;
-}
-
-/**
- * True if the put has `ignore_value` or `ignore_lease`, and the cluster version is too low to support those flags. The
- * key must then be read first.
- */
-export function mustReadBeforePut({ ports }: Caller, put: PutRequest): boolean {
-  // `level` is the cluster version.
-  return preservesValueOrLease(put) && !supports(ports.replica.status().level, 'etcd-compat');
 }
 
 /** In `deletionIndexes`: the operation is a put. */
@@ -35,18 +25,15 @@ interface TxnWrites {
   };
 }
 
-/** Translates one branch. `preservedValues` holds the values that were read for `mustReadBeforePut()` puts. */
-export function writesOf(
-  requests: readonly RequestOp[],
-  preservedValues?: ReadonlyMap<PutRequest, Uint8Array>,
-): TxnWrites {
+/** Translates one branch. */
+export function writesOf(requests: readonly RequestOp[]): TxnWrites {
   const operations: TxnOperation[] = [];
   /** For each operation: which etcd deletion it belongs to (0 for the first), or NOT_A_DELETION. */
   const deletionIndexes: number[] = [];
   const deletions = new DisjointDeletions();
   for (const { request_put: put, request_delete_range: deletion } of requests) {
     if (put !== null) {
-      operations.push(putOf(put, preservedValues?.get(put)));
+      operations.push(putOf(put));
       deletionIndexes.push(NOT_A_DELETION);
     } else if (deletion !== null) {
       const deletionIndex = deletions.count;
@@ -105,17 +92,9 @@ class DisjointDeletions {
   }
 }
 
-function putOf(put: PutRequest, preservedValue: Uint8Array | undefined): TxnOperation {
+function putOf(put: PutRequest): TxnOperation {
   const { key, value, ignore_value: keepsValue, ignore_lease: keepsLease } = put;
   const operation = { type: 'put', key, value, lease: leaseNumberOf(put.lease) } as const;
-  // Without capability `etcd-compat` the key was read first, and its value is written again. From that version on, the
-  // state machine keeps the value or the lease itself, as the field `keeps` tells it to.
-  if (preservedValue !== undefined)
-    return {
-      ...operation,
-      ...(keepsValue && { value: preservedValue }),
-      ...(keepsLease && { keepLease: true }),
-    };
   return preservesValueOrLease(put)
     ? { ...operation, keeps: { value: keepsValue, lease: keepsLease } }
     : operation;

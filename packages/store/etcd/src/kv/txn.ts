@@ -10,9 +10,6 @@
  *   nothing that was read has changed. Otherwise the attempt is repeated. An unreadable past revision is thus detected
  *   before anything is written.
  *
- * In clusters without capability `etcd-compat`, a put with `ignore_value` or `ignore_lease` also uses the
- * optimistic strategy, and so requires read permission.
- *
  * A transaction's `path` lists the branches that it took, including those of nested transactions, with their
  * operations. `caller` is the context of the client's call.
  */
@@ -26,7 +23,7 @@ import { type KeyRange, rangeOf } from './ranges.js';
 import { checkReadable, currentRevision, retryIfCompacted } from './reads.js';
 import { operationsOf, type TxnOutcome, TxnResponseBuilder } from './txn-responses.js';
 import { checkTxn } from './txn-validation.js';
-import { mustReadBeforePut, writesOf } from './txn-writes.js';
+import { writesOf } from './txn-writes.js';
 import { readAfterChange, transact } from './writes.js';
 
 export async function txn(caller: Caller, request: TxnRequest): Promise<TxnResponseDraft> {
@@ -68,14 +65,8 @@ async function readOnly(caller: Caller, request: TxnRequest): Promise<TxnOutcome
 async function write(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
   const operations = [...request.success, ...request.failure];
   await checkReadable(caller, rangesReturnedBy(operations));
-  const needsOptimisticWrite = ({
-    request_txn: nestedTxn,
-    request_put: put,
-    request_range: range,
-  }: RequestOp): boolean =>
-    nestedTxn !== null ||
-    (put !== null && mustReadBeforePut(caller, put)) ||
-    (range !== null && range.revision !== 0);
+  const needsOptimisticWrite = ({ request_txn: nestedTxn, request_range: range }: RequestOp): boolean =>
+    nestedTxn !== null || (range !== null && range.revision !== 0);
   if (operations.some(needsOptimisticWrite)) return writeOptimistically(caller, request);
   const outcome = await writeDirectly(caller, request);
   if (outcome.changed || !operationsOf(outcome.path).some(isRange) || !caller.ports.hasUsedKeyTtls())
@@ -114,7 +105,7 @@ async function writeOptimistically(caller: Caller, request: TxnRequest): Promise
   while (performance.now() < deadlineMs) {
     const evaluator = new ConditionEvaluator(caller, await currentRevision(caller), 'linearizable');
     const path = await evaluator.pathOf(request);
-    const writes = writesOf(operationsOf(path), evaluator.preservedValues);
+    const writes = writesOf(operationsOf(path));
     // `historyFrom` makes the command fail if one of the past revisions that were read has been compacted since. The
     // next attempt then fails on reading that revision, and the client gets the error.
     const pastRevisions = [...evaluator.pastReads.values()].map((pastRead) => pastRead.revision);

@@ -16,7 +16,6 @@ import {
   type Origin,
   type Revision,
   type TxnOperation,
-  supports,
 } from '@kvd/protocol';
 import type { Caller } from '../ports.js';
 import { status } from '../services/status.js';
@@ -54,14 +53,6 @@ export type GuardableMutation = Extract<EtcdMutation, { readonly type: Guardable
  */
 type Preconditions = Partial<Pick<GuardedCommand, 'historyFrom' | 'authRevision'>>;
 
-/**
- * Whether the cluster version (`level`) supports guarded commands, whose preconditions are checked when they are
- * applied. Until it does, preconditions are checked only before a command is sent.
- */
-export function supportsGuardedCommands({ ports }: Caller): boolean {
-  return supports(ports.replica.status().level, 'guards');
-}
-
 /** Wraps `command` so that it is applied only if the preconditions hold at its position in the log. */
 export function guarded(command: GuardableCommand, preconditions: Preconditions): EtcdMutation {
   return { type: 'guarded', historyFrom: 0, authRevision: 0, ...preconditions, command };
@@ -69,28 +60,18 @@ export function guarded(command: GuardableCommand, preconditions: Preconditions)
 
 /**
  * Applies a mutation that changes no key and so creates no revision, such as a lease grant. Returns the revision that
- * was current when it was applied, for the response header, and the lease that it granted, or 0. A cluster without
- * guarded commands does not report that revision, so the one that this replica has reached afterward is returned.
+ * was current when it was applied, for the response header, and the lease that it granted, or 0.
  * @throws StatusError
  */
-export async function mutateAtRevision(
+export function mutateAtRevision(
   caller: Caller,
   command: GuardableMutation,
   preconditions: Preconditions = {},
 ): Promise<{ readonly revision: Revision; readonly lease: LeaseId }> {
-  if (supportsGuardedCommands(caller))
-    return mutate(caller, guarded({ ...command, origin: NO_ORIGIN }, preconditions), 'applied');
-  const result = await mutate(caller, command, command.type === 'lease-grant' ? 'lease' : 'done');
-  return {
-    revision: caller.ports.replica.status().revision,
-    lease: result.type === 'lease' ? result.lease : 0,
-  };
+  return mutate(caller, guarded({ ...command, origin: NO_ORIGIN }, preconditions), 'applied');
 }
 
-/**
- * Sends a transaction. `compares` are conditions on single keys, and `ranges` conditions on key ranges. Older clusters
- * do not support the field `ranges`, so it is omitted when empty.
- */
+/** Sends a transaction. `compares` are conditions on single keys, and `ranges` conditions on key ranges. */
 export function transact(
   caller: Caller,
   { compares, ranges = [] }: Pick<TxnConditions, 'compares'> & Partial<TxnConditions>,
@@ -99,7 +80,7 @@ export function transact(
   preconditions?: Preconditions,
 ): Promise<SuccessOf<'txn'>> {
   const txn = { type: 'txn', compares, success, failure, ...(ranges.length > 0 && { ranges }) } as const;
-  const isGuarded = preconditions !== undefined && supportsGuardedCommands(caller);
+  const isGuarded = preconditions !== undefined;
   return mutate(caller, isGuarded ? guarded({ ...txn, origin: NO_ORIGIN }, preconditions) : txn, 'txn');
 }
 

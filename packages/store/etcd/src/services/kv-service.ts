@@ -28,14 +28,7 @@ import { entriesBeforeDeletion } from '../kv/state-before-write.js';
 import { checkPut } from '../kv/txn-validation.js';
 import { preservesValueOrLease } from '../kv/txn-writes.js';
 import { txn } from '../kv/txn.js';
-import {
-  mutate,
-  guarded,
-  supportsGuardedCommands,
-  readAfterChange,
-  sendIdempotent,
-  transact,
-} from '../kv/writes.js';
+import { mutate, guarded, readAfterChange, transact } from '../kv/writes.js';
 import type { Caller } from '../ports.js';
 import { kvdRevision, leaseNumberOf } from './id-mapping.js';
 import { serverStream, unary } from './method.js';
@@ -81,15 +74,12 @@ async function compact(caller: Caller, revision: Revision): Promise<Revision> {
   const command = { type: 'compact', revision } as const;
   // A guarded command has a precondition that is checked atomically when the command is applied. Here it fails with
   // "compacted" if `revision` is already compacted.
-  if (revision > 0 && supportsGuardedCommands(caller))
+  if (revision > 0)
     return (await mutate(caller, guarded(command, { historyFrom: revision }), 'applied')).revision;
-  // The cluster version is too old for guards, or the revision is 0, which a guard cannot express. Check by reading
-  // first. The key does not matter, and every user may read SMALLEST_KEY.
+  // A guard cannot express the revision 0. A new etcd can be compacted up to its first revision, where there is nothing to
+  // compact. The key does not matter, and every user may read SMALLEST_KEY.
   const bounds = await readRevisionBounds(caller, SMALLEST_KEY);
-  if (revision > bounds.revision) throw status('futureRevision');
-  if (revision > bounds.compactRevision) await sendIdempotent(caller, command, 'done');
-  // A new etcd can be compacted up to its first revision, where there is nothing to compact.
-  else if (bounds.compactRevision > 0) throw status('compacted');
+  if (bounds.compactRevision > 0) throw status('compacted');
   return bounds.revision;
 }
 

@@ -10,7 +10,7 @@
  * waits here until its causes have been emitted (causesOf). If a cause does not arrive in time, it is considered lost,
  * and the step is marked `untold` (the JSON name for "cause not reported").
  */
-import { type ReportedStep, type StepName, namesOf, causesOf, proposalOf } from './happens-before.js';
+import { type ReportedStep, type StepName, namesOf, causesOf } from './happens-before.js';
 import { ClockShifts } from './clock-shifts.js';
 
 export type { ReportedStep };
@@ -114,11 +114,11 @@ export class StepOrder<S extends ReportedStep> {
   }
 
   /**
-   * True for the leader's `chosen` step, and false for that of a follower that was notified. The leader's step has
-   * `votes`. A leader that runs a release before 0.2.0 omits them, and is recognized by having proposed in the slot.
+   * True for the leader's `chosen` step, and false for that of a follower that was notified. Only the leader's has
+   * `votes`.
    */
   #isLeaderDecision(step: S): boolean {
-    return step.type === 'chosen' && (step.votes !== undefined || this.#timingsByLabel.has(proposalOf(step)));
+    return step.type === 'chosen' && step.votes !== undefined;
   }
 
   /** Pairs a step with the cause that has this label, to compare their clocks: now, or when the cause is reported. */

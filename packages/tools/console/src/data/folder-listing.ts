@@ -123,7 +123,7 @@ export class FolderList {
 
   #fetchPage(from: Bytes, limit: number): Promise<object[]> {
     const { from: spanStart = '', to: spanEnd = '' } = this.spans[this.#spanIndex] ?? {};
-    // Send `to` only if the span ends before the folder does, because a replica of an older release rejects it.
+    // Send `to` only if the span ends before the folder does.
     const toParameter = spanEnd === spanOf(this.prefix).to ? '' : `&to=${percentEncode(spanEnd)}`;
     const rangeParameters = `&from=${percentEncode(from === FROM_START ? spanStart : from)}${toParameter}`;
 

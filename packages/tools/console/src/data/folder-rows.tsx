@@ -146,8 +146,7 @@ function useDetails(
       if (from === undefined || signal.aborted) return;
       // `to` is exclusive. Appending a zero byte makes the range include `last`.
       const path = `/v1/folders?details&prefix=${percentEncode(prefix)}&from=${percentEncode(from)}&to=${percentEncode(`${last}\0`)}`;
-      // The list is still correct without the details: a replica of an older release does not provide them, and a token
-      // may lack permission for some keys.
+      // The list is still correct without the details, and a token may lack permission for some keys.
       const lines = await readAllLines<{ kind?: string; valueBytes: number }>(
         path + revisionParameter(revision),
         {

@@ -3,7 +3,6 @@
  * /v1/history`). For each revision, the history has the time, the author, a reason, and the changed keys.
  */
 import { type Bytes, readBytesField, percentEncode } from '../api/bytes.js';
-import { isApiError } from '../api/call.js';
 import { readAllLines } from '../api/streams.js';
 
 /** Selects the single key `name`, or all keys with the prefix `name`. */
@@ -118,13 +117,6 @@ export async function readHistory(
   return revisions;
 }
 
-async function fetchHistoryLines(query: string, limit: number, signal: AbortSignal): Promise<HistoryLine[]> {
-  try {
-    return await readAllLines<HistoryLine>(`/v1/history?${query}&reverse&limit=${limit}`, { signal });
-  } catch (error) {
-    // A replica of an older release rejects `reverse` with status 400. Read everything, oldest first, and reverse it.
-    if (!isApiError(error, 400)) throw error;
-    const all = await readAllLines<HistoryLine>(`/v1/history?${query}`, { signal });
-    return all.slice(-limit).reverse();
-  }
+function fetchHistoryLines(query: string, limit: number, signal: AbortSignal): Promise<HistoryLine[]> {
+  return readAllLines<HistoryLine>(`/v1/history?${query}&reverse&limit=${limit}`, { signal });
 }

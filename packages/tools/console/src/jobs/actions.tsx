@@ -1,20 +1,14 @@
-/** The buttons that change a queue or a job, and the message that reports what came of the latest one. */
-import { supports } from '@kvd/protocol/cluster-version';
-import { computed, useSignal } from '@preact/signals';
+import { useSignal } from '@preact/signals';
 import type { RefObject } from 'preact';
 import { useRef } from 'preact/hooks';
 import { type Bytes, escapeForDisplay } from '../api/bytes.js';
 import { call, errorMessageOf } from '../api/call.js';
-import { clusterVersion } from '../state/cluster.js';
 import { mayWrite } from '../state/session.js';
 import { Button } from '../ui/controls.js';
 import { plural } from '../ui/format.js';
 import { ErrorMessage, HelpText } from '../ui/text.js';
 import { type Job } from './jobs.js';
 import { apiPath, queuePrefix } from './paths.js';
-
-export const hasWorkflows = computed(() => supports(clusterVersion.value, 'workflows'));
-export const hasEventHistory = computed(() => supports(clusterVersion.value, 'event-history'));
 
 export interface Actions {
   /** Whether the token may change the queue. */
@@ -112,7 +106,7 @@ export function JobButtons({ job, actions }: { readonly job: Job; readonly actio
   const isDelayed = state === 'delayed' || (state === 'waiting' && (job.startMs ?? 0) > Date.now());
   return (
     <>
-      {hasWorkflows.value && (isDelayed || (state === 'suspended' && job.maySleep)) && (
+      {(isDelayed || (state === 'suspended' && job.maySleep)) && (
         <ActionButton
           actions={actions}
           caption="Run now"
@@ -130,7 +124,7 @@ export function JobButtons({ job, actions }: { readonly job: Job; readonly actio
           path={() => apiPath('queues', queue, id, 'retry')}
         />
       )}
-      {hasEventHistory.value && !hasEnded && !job.isCancelRequested && (
+      {!hasEnded && !job.isCancelRequested && (
         <ActionButton
           actions={actions}
           caption="Request cancel"

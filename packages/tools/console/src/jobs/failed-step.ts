@@ -5,7 +5,6 @@
 import { useSignal } from '@preact/signals';
 import { textLines } from '../api/streams.js';
 import { useAbortableEffect } from '../ui/hooks.js';
-import { hasEventHistory } from './actions.js';
 import type { Job } from './jobs.js';
 import { JsonRecord } from './json-record.js';
 import { apiPath } from './paths.js';
@@ -17,7 +16,7 @@ const EVENTS_READ = 50;
 /** The history of a failed job does not change, so it is read once for each failure. */
 export function useFailedStep(job: Job): CallEntry | undefined {
   const step = useSignal<CallEntry | undefined>(undefined);
-  const mayHaveOne = job.state === 'failed' && hasEventHistory.value;
+  const mayHaveOne = job.state === 'failed';
   useAbortableEffect(
     async (signal) => {
       step.value = undefined;

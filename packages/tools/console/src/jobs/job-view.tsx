@@ -6,7 +6,7 @@ import { Command } from '../ui/command.js';
 import { shellQuote } from '../ui/command-text.js';
 import { usePolling } from '../ui/polling.js';
 import { EmptyState, ErrorMessage, HelpText } from '../ui/text.js';
-import { ActionMessage, hasEventHistory, hasWorkflows, JobButtons, useActions } from './actions.js';
+import { ActionMessage, JobButtons, useActions } from './actions.js';
 import { findJobs, type Job, readJob, readOriginalParent } from './jobs.js';
 import { JobLink, JobSummary, JobValues, PageTitle } from './parts.js';
 import type { JobRef } from './paths.js';
@@ -65,25 +65,20 @@ export function JobView({ queue, id }: JobRef) {
             list={eventsAndPendingWaits(details, limit.value)}
             onShowMore={showMore}
           />
-          {hasEventHistory.value &&
-            actions.isAllowed &&
-            details.job.state === 'failed' &&
-            details.events.total > 0 && (
-              <RetryForm
-                job={details.job}
-                names={details.events.entries.map(({ name }) => name)}
-                actions={actions}
-              />
-            )}
-          {hasWorkflows.value && (
-            <EntryList
-              title="Signals not yet received"
-              emptyText="None."
-              list={details.signals}
-              onShowMore={showMore}
+          {actions.isAllowed && details.job.state === 'failed' && details.events.total > 0 && (
+            <RetryForm
+              job={details.job}
+              names={details.events.entries.map(({ name }) => name)}
+              actions={actions}
             />
           )}
-          {hasWorkflows.value && actions.isAllowed && details.job.state !== 'done' && (
+          <EntryList
+            title="Signals not yet received"
+            emptyText="None."
+            list={details.signals}
+            onShowMore={showMore}
+          />
+          {actions.isAllowed && details.job.state !== 'done' && (
             <SignalForm job={details.job} pendingWaits={details.job.pendingWaits} actions={actions} />
           )}
         </>

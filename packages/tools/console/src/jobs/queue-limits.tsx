@@ -4,7 +4,7 @@ import { call } from '../api/call.js';
 import { Form } from '../ui/controls.js';
 import { count, formatDuration, plural } from '../ui/format.js';
 import { HelpText } from '../ui/text.js';
-import { type Actions, hasWorkflows } from './actions.js';
+import { type Actions } from './actions.js';
 import { apiPath } from './paths.js';
 import type { QueueDetails } from './queues.js';
 
@@ -20,11 +20,11 @@ export function QueueLimits({ queue, actions }: LimitsProps) {
   return (
     <>
       <HelpText>
-        {hasWorkflows.value && `Concurrency: ${total}, ${count(concurrency.perGroup)} per group. `}
+        {`Concurrency: ${total}, ${count(concurrency.perGroup)} per group. `}
         Rate limit:{' '}
         {rateLimit ? `${plural(rateLimit.jobs, 'job')} per ${formatDuration(rateLimit.perMs)}` : 'none'}.
       </HelpText>
-      {hasWorkflows.value && actions.isAllowed && (
+      {actions.isAllowed && (
         <details onToggle={(event) => (isEditing.value = event.currentTarget.open)}>
           <summary>Change the concurrency limits</summary>
           {isEditing.value && <ConcurrencyForm queue={queue} actions={actions} />}

@@ -12,7 +12,6 @@ import {
   ActionMessage,
   checkAllRetried,
   type Actions,
-  hasWorkflows,
   JobButtons,
   useActions,
 } from './actions.js';
@@ -42,7 +41,6 @@ interface QueueProps {
 export function QueueView({ queue, state }: QueueProps) {
   const actions = useActions(queue);
   const { result, problem } = usePolling((signal) => readQueue(queue, signal), [actions.count]);
-  const states = JOB_STATES.filter((each) => each !== 'suspended' || hasWorkflows.value);
   const total = result?.counts[state] ?? 0;
   return (
     <>
@@ -63,7 +61,7 @@ export function QueueView({ queue, state }: QueueProps) {
         ))}
       </ul>
       <nav class="job-states" aria-label="Jobs by state">
-        {states.map((each) => (
+        {JOB_STATES.map((each) => (
           <a key={each} href={hrefOfQueue(queue, each)} aria-current={each === state ? 'page' : undefined}>
             {each} <b>{result ? count(result.counts[each]) : '…'}</b>
           </a>

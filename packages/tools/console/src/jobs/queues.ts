@@ -1,21 +1,11 @@
-/**
- * Reads the queues with their job counts, and the settings and schedules of one queue.
- *
- * The counts come from `GET /v1/queues`, which requires cluster version 7. Below it, the keys are counted: the
- * number of waiting jobs, for example, is the number of keys below `kvd/queue/NAME/ready/`. That would be wrong from
- * version 7 on, where a job of a group has no such key until it has run.
- */
-import { type Bytes, bytesOf, percentEncode, readBytesField, textOf } from '../api/bytes.js';
-import { call, callJson, isApiError } from '../api/call.js';
-import { jsonLines, readAllLines } from '../api/streams.js';
+/** Reads the queues with their job counts, and the settings and schedules of one queue. */
+import { type Bytes, bytesOf, percentEncode } from '../api/bytes.js';
+import { call, callJson } from '../api/call.js';
+import { jsonLines } from '../api/streams.js';
 import { readEntry } from '../data/entry.js';
-import { spanOf } from '../state/key-range.js';
-import { mayRead, readableSpansUnder } from '../state/session.js';
 import type { JobState } from './jobs.js';
 import { JsonRecord, jsonElements } from './json-record.js';
-import { apiPath, QUEUES_PREFIX, queuePrefix } from './paths.js';
-
-const QUEUE_NAME_BYTES_MAX = 256;
+import { apiPath, queuePrefix } from './paths.js';
 
 /** The states that the list of queues counts. Most jobs that are done are deleted, so their number says little. */
 export const COUNTED_STATES = ['waiting', 'delayed', 'running', 'suspended', 'failed'] as const;
@@ -49,11 +39,10 @@ export interface QueueDetails extends QueueSummary {
 /** The first `limit` queues that the token may read, sorted by name. */
 export async function listQueues(limit: number, signal: AbortSignal): Promise<QueueSummary[]> {
   const counted = await readCounts('/v1/queues', limit, signal);
-  const names = counted === null ? await scanQueueNames(limit, signal) : [...counted.keys()];
   return Promise.all(
-    names.map(async (name) => ({
+    [...counted].map(async ([name, counts]) => ({
       name,
-      counts: counted?.get(name) ?? (await countStateKeys(name, signal)),
+      counts,
       isPaused: await readIsPaused(name, signal),
       workers: await countWorkers(name, signal),
     })),
@@ -63,7 +52,7 @@ export async function listQueues(limit: number, signal: AbortSignal): Promise<Qu
 /** The names of all queues that the token may read. */
 export async function listQueueNames(signal: AbortSignal): Promise<Bytes[]> {
   const counted = await readCounts('/v1/queues', Number.POSITIVE_INFINITY, signal);
-  return counted === null ? scanQueueNames(Number.POSITIVE_INFINITY, signal) : [...counted.keys()];
+  return [...counted.keys()];
 }
 
 export async function readQueue(name: Bytes, signal: AbortSignal): Promise<QueueDetails> {
@@ -78,7 +67,7 @@ export async function readQueue(name: Bytes, signal: AbortSignal): Promise<Queue
     readSetting('limit'),
     readSchedules(name, signal),
   ]);
-  const counts = counted === null ? await countStateKeys(name, signal) : (counted.get(name) ?? NO_JOBS);
+  const counts = counted.get(name) ?? NO_JOBS;
   const jobs = rateLimit.integer('jobs');
   const perMs = rateLimit.integer('perMs');
   return {
@@ -95,57 +84,16 @@ export async function readQueue(name: Bytes, signal: AbortSignal): Promise<Queue
   };
 }
 
-/** Returns the counts by the name of their queue, or null if the cluster cannot list its queues. */
-async function readCounts(
-  path: string,
-  limit: number,
-  signal: AbortSignal,
-): Promise<Map<Bytes, JobCounts> | null> {
+/** Returns the counts by the name of their queue. */
+async function readCounts(path: string, limit: number, signal: AbortSignal): Promise<Map<Bytes, JobCounts>> {
   const counted = new Map<Bytes, JobCounts>();
-  try {
-    for await (const { name, ...counts } of jsonLines<JobCounts & { readonly name: string }>(path, {
-      signal,
-    })) {
-      counted.set(bytesOf(name), counts);
-      if (counted.size >= limit) break;
-    }
-  } catch (error) {
-    // 404: the page has failed over to a replica of an older release.
-    if (isApiError(error, 'KVD_LEVEL_TOO_LOW') || isApiError(error, 404)) return null;
-    throw error;
+  for await (const { name, ...counts } of jsonLines<JobCounts & { readonly name: string }>(path, {
+    signal,
+  })) {
+    counted.set(bytesOf(name), counts);
+    if (counted.size >= limit) break;
   }
   return counted;
-}
-
-/** Each queue is a folder below `kvd/queue/`. Keys written by hand can add folders that are not queues. */
-async function scanQueueNames(limit: number, signal: AbortSignal): Promise<Bytes[]> {
-  const names: Bytes[] = [];
-  for (const span of readableSpansUnder(QUEUES_PREFIX)) {
-    const to = span.to === spanOf(QUEUES_PREFIX).to ? '' : `&to=${percentEncode(span.to)}`;
-    for (let from = span.from; from !== '' && names.length < limit; ) {
-      const path = `/v1/folders?prefix=${QUEUES_PREFIX}&from=${percentEncode(from)}${to}`;
-      const lines = await readAllLines<object>(path, { signal });
-      const folders = lines.map((line) => readBytesField(line, 'folder').slice(QUEUES_PREFIX.length, -1));
-      names.push(...folders.filter((name) => isQueueName(name) && mayRead(queuePrefix(name))));
-      from = readBytesField(lines.at(-1) ?? {}, 'next');
-    }
-  }
-  return names.slice(0, limit);
-}
-
-function isQueueName(name: Bytes): boolean {
-  return name.length <= QUEUE_NAME_BYTES_MAX && /^\P{Cc}+$/u.test(textOf(name) ?? '');
-}
-
-async function countStateKeys(name: Bytes, signal: AbortSignal): Promise<JobCounts> {
-  const count = (kind: string): Promise<number> => countKeys(`${queuePrefix(name)}${kind}/`, signal);
-  const [waiting, delayed, running, failed] = await Promise.all([
-    count('ready'),
-    count('later'),
-    count('running'),
-    count('failed'),
-  ]);
-  return { waiting, delayed, running, suspended: 0, failed };
 }
 
 async function countKeys(prefix: Bytes, signal: AbortSignal): Promise<number> {

@@ -119,7 +119,7 @@ export class TimelineReader {
       this.listKeys('step', signal),
       this.listKeys('wait', signal),
       this.listKeys('signal', signal),
-      // Below cluster version 7, and with workers of release 0.4.0, the steps are in this key.
+      // Release 0.4.0 stored a job's steps in this key.
       readEntry(`${queuePrefix(this.job.queue)}notes/${this.job.id}`, 0, signal),
     ]);
     const stepsInNotes = JsonRecord.fromBytes(notes?.value).json('steps');
@@ -159,7 +159,7 @@ export class TimelineReader {
     try {
       for await (const line of textLines(path, { signal })) records.push(new JsonRecord(line));
     } catch (error) {
-      // The rest of the page is still useful. A replica of release 0.5.0 does not have the route.
+      // The rest of the page is still useful.
       if (!isApiError(error, 'KVD_TOO_LARGE') && !isApiError(error, 'KVD_NOT_FOUND')) throw error;
       return { entries: [], total: 0, problem: `The history cannot be shown: ${errorMessageOf(error)}` };
     }

@@ -5,7 +5,7 @@
  */
 import { useSignal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
-import { callJson, isApiError } from '../api/call.js';
+import { callJson } from '../api/call.js';
 import { sleep } from '../sleep.js';
 import { members } from '../state/cluster.js';
 import { Button } from '../ui/controls.js';
@@ -33,9 +33,8 @@ export function MetricsView() {
       while (!signal.aborted) {
         try {
           response.value = await callJson<HourResponse>('/v1/hour', { signal });
-        } catch (error) {
-          // A replica of an older release does not record these metrics.
-          if (isApiError(error, 404)) return;
+        } catch {
+          // The next refresh tries again.
         }
         await sleep(REFRESH_MS);
       }

@@ -16,8 +16,7 @@ export interface ReplicaMetrics {
     /** The number of writes. */
     readonly changes: number;
     readonly reads: number;
-    /** Absent if the replica runs an older release. */
-    readonly failed?: number;
+    readonly failed: number;
     /** The latency histogram: the number of requests in each bucket. */
     readonly times: readonly number[];
   }[];

@@ -8,7 +8,6 @@ import { applySlotLine, type SlotLine } from './slot-lines.js';
 
 const SLOTS = 30;
 
-/** Does nothing if the replica lacks this endpoint, as in release 0.1.0. */
 export async function backfill(board: Board): Promise<void> {
   try {
     for (const line of await readAllLines<SlotLine>(`/v1/slots?last=${SLOTS}`)) applySlotLine(board, line);

@@ -81,11 +81,6 @@ export const members = computed<readonly Member[]>(() => {
   return memberLists.sort((a, b) => b.length - a.length)[0] ?? [];
 });
 
-/** The cluster version, as the current endpoint reports it, or 0 until it has. */
-export const clusterVersion = computed(
-  () => replicas.value.get(endpointId.value)?.lastEvent.status?.level ?? 0,
-);
-
 /** The members that vote, witnesses among them. */
 export const voters = computed(() => members.value.filter(({ role }) => role !== 'learner'));
 

@@ -9,7 +9,7 @@ import { call, callJson } from '../api/call.js';
 export type ProcessState = 'running' | 'stopped' | 'paused' | 'cut-off';
 
 export interface LocalClusterInfo {
-  /** Where `kvctl cluster` keeps the cluster. Absent if the replica runs an older release. */
+  /** Where `kvctl cluster` keeps the cluster. */
   readonly directory?: string;
   readonly replicas: readonly {
     readonly id: number;

@@ -33,8 +33,6 @@ export const route = computed<Route>(() => {
       ];
     });
   const parameters = new Map(fields);
-  // Up to release 0.4.0, the page of a queue was part of the Coordination view. Links to it keep working.
-  if (path === 'coordination' && parameters.has('queue')) return { view: 'jobs', query: parameters };
   return { view: path === '' ? 'cluster' : path, query: parameters };
 });
 

@@ -14,7 +14,7 @@ export class Acknowledger {
     private readonly options: FetchOptions,
   ) {}
 
-  /** Failures are ignored: the call is repeated, and a replica of an older release estimates the position instead. */
+  /** Failures are ignored, because the call is repeated. */
   onProgress(savedThrough: number): void {
     const atMs = performance.now();
     if (savedThrough === this.#last.savedThrough && atMs - this.#last.atMs < REPEAT_MS) return;

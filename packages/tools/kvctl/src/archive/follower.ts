@@ -1,15 +1,3 @@
-/**
- * The main loop of `kvctl archive run`, which archives a cluster continuously for point-in-time recovery. It follows
- * the log of one replica (it is not a Paxos follower), fails over to another when needed, and takes base snapshots. All
- * state is in the archive directory, so the process can be killed at any time.
- *
- * A base snapshot is a full backup on which the archived log is replayed. A slot is a position in the log. If the
- * replicas truncate slots before they are archived, the archive has a gap. A recovery window is a range of the log
- * without gaps, together with its base snapshots, so each gap starts a new window.
- *
- * After an erasure, the follower takes a new base snapshot, and `ArchivePurger` redacts everything before it.
- */
-import { KvdError } from '@kvd/client';
 import type { JsonFields } from '@kvd/protocol';
 import type {
   ArchiveDirectory,
@@ -51,7 +39,6 @@ const BASE_POLL_MS = 100;
 const PURGE_RETRY_MS = 10_000;
 
 const ERASURE_REASON = 'an erasure must be purged';
-const RELEASE_TOO_OLD = 'the replica runs a kvd release older than 0.3.0, which does not support archiving';
 
 /** Prints an event for the operator: its name and `fields` in JSON output, or else `message`. */
 export type ReportArchiveEvent = (event: string, fields: JsonFields, message: string) => Promise<void>;
@@ -280,9 +267,8 @@ export class ArchiveFollower {
     this.#sources.recordFailure(address);
     // Flush now: the cluster may be lost, and this process may be next.
     await this.#log.flush().catch(() => undefined);
-    const isReleaseTooOld = error instanceof KvdError && error.code === 'KVD_NOT_FOUND';
     const cause = idleSignal.aborted ? idleSignal.reason : error;
-    const reason = isReleaseTooOld ? RELEASE_TOO_OLD : fsErrorReason(cause);
+    const reason = fsErrorReason(cause);
     await this.#wait(reason.startsWith(address) ? reason : `${address}: ${reason}`);
   }
 

@@ -81,7 +81,7 @@ export class SourceSelector {
     return { type: 'cut', source: sourceOf(best), missing };
   }
 
-  /** The replica's wall clock, or 0 if it does not respond or its release is older than 0.7.0. */
+  /** The replica's wall clock, or 0 if it does not respond. */
   async readClockMs({ address }: Source): Promise<number> {
     const { timeoutMs, tls } = this.#options;
     const [report] = await fetchEndpointReports([address], timeoutMs, timeoutMs, tls);

@@ -7,8 +7,6 @@ import {
   type AdminRecoveryRequest,
   type AdminRecoveryResponse,
   type JsonFields,
-  KvdError,
-  reasonOf,
   TOKEN_PREFIX,
   tokenHeaders,
   type TokenId,
@@ -26,18 +24,8 @@ export function newToken(): string {
 }
 
 /** A retried change is applied only once, because all attempts share one idempotency key. */
-export async function changeAuth(access: ClusterAccess, body: unknown): Promise<JsonFields> {
-  try {
-    return await requestCluster(access, parseObject, 'POST', '/v1/auth', body, {
-      'idempotency-key': randomUUID(),
-    });
-  } catch (error) {
-    if (reasonOf(error) !== 'unknown-permission') throw error;
-    throw new KvdError(
-      'KVD_LEVEL_TOO_LOW',
-      'the replica runs an older release, which has no permission to erase; upgrade all replicas first',
-    );
-  }
+export function changeAuth(access: ClusterAccess, body: unknown): Promise<JsonFields> {
+  return requestCluster(access, parseObject, 'POST', '/v1/auth', body, { 'idempotency-key': randomUUID() });
 }
 
 /**

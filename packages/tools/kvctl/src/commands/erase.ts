@@ -14,7 +14,6 @@ import {
   type PurgeProgress,
   TIMEOUT_MS_MAX,
   timeJson,
-  supports,
 } from '@kvd/protocol';
 import { saveErasures } from '../backup/erasures-file.js';
 import { type Args, command, type CommandRows } from '../cli/command-table.js';
@@ -135,15 +134,14 @@ export const JOURNAL_ERASE_COMMANDS: CommandRows = {
   }),
 };
 
-/** Lists the erasures. `isPartial` is true if the token may not see some of them, and null if the cluster cannot tell. */
+/** Lists the erasures. `isPartial` is true if the token may not see some of them. */
 async function readErasures({ stop }: Context, client: KvdClient) {
   const { erasureRecords } = client;
   const options = defined({ signal: stop });
-  const hasGuards = supports(await erasureRecords.clusterVersion(options), 'erasure-guards');
   // The records are counted first, so that a concurrent erasure does not make the list seem partial.
-  const table = hasGuards ? await erasureRecords.check({}, options) : null;
+  const table = await erasureRecords.check({}, options);
   const report = await client.erasures(options);
-  return { ...report, isPartial: table && report.erasures.length < table.records };
+  return { ...report, isPartial: report.erasures.length < table.records };
 }
 
 async function printErasures(context: Context, client: KvdClient): Promise<void> {
@@ -166,7 +164,6 @@ async function saveAndForget(
   const { cluster, erasures, isPartial } = await readErasures(context, client);
   if (isPartial)
     throw refused(`this token may not see all erasures; use an admin's token. ${file} was not changed`);
-  if (isPartial === null) out.log('kvctl: the list has only the erasures that this token may see');
   const counts = await saveErasures(file, cluster, erasures);
   const savedText = `${file} has ${plural(counts.erasures, 'erasure')}, ${counts.added} of them new`;
   if (beforeMs === undefined) return out.result({ file, ...counts }, savedText);
@@ -242,10 +239,7 @@ function eraseTarget(client: KvdClient, target: ErasureTarget, options: EraseOpt
 async function showDryRun(context: Context, target: ErasureTarget): Promise<ExitCode> {
   const parse = (body: string) => JSON.parse(body) as { readonly wouldErase: number };
   const request = { ...erasureTargetJson(target), dry_run: true };
-  const plan = await requestCluster(context, parse, 'POST', '/v1/erase', request).catch((error: unknown) => {
-    if (!(error instanceof KvdError && error.code === 'KVD_NOT_FOUND')) throw error;
-    throw new KvdError('KVD_LEVEL_TOO_LOW', 'the replica runs an older version that cannot erase');
-  });
+  const plan = await requestCluster(context, parse, 'POST', '/v1/erase', request);
   await context.out.result(
     plan,
     `would erase ${plural(plan.wouldErase, 'key')} with all past values, and the past values of matching keys that ` +

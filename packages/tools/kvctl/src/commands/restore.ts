@@ -13,7 +13,6 @@ import {
   rangeOfKey,
   restoreChangeJson,
   restoreCountsJson,
-  supports,
 } from '@kvd/protocol';
 import type { RestorePoint, UnpurgedErasures } from '@kvd/recovery';
 import {
@@ -22,7 +21,6 @@ import {
   readErasuresFile,
   reportUnknownErasures,
 } from '../backup/erasures-file.js';
-import { listedErasures } from '../backup/legacy/listed-erasures.js';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { withRecoveryModule } from '../backup/with-recovery.js';
 import { KEY_WRITE_OPTIONS } from '../cli/define/globals.js';
@@ -70,7 +68,7 @@ export const RESTORE_COMMANDS: CommandRows = {
           const revision = source?.revision ?? (await pointOf(context, client, args)).revision ?? 0;
           // True if the backup or archive comes from another cluster, whose lease ids may refer to other leases.
           const isFromOtherCluster = source !== null && source.clusterId !== (await clusterIdOf(context));
-          const isErased = await erasedKeyFilterOf(context, client, source, revision, listed);
+          const isErased = await erasedKeyFilterOf(source, revision, listed);
           if (listed !== undefined || isFromOtherCluster || (await hasForgottenSince(client, source))) {
             if (source?.unpurged !== undefined) checkUnpurgedErasures(context, source.unpurged, listed);
             reportUnknownErasures(context, listed);
@@ -186,19 +184,14 @@ async function printResult(
  * cluster checks its own erasures itself.
  */
 async function erasedKeyFilterOf(
-  context: Context,
-  client: KvdClient,
   source: KeyRestoreSource | null,
   revision: number,
   listed: readonly Erasure[] | undefined,
 ): Promise<(key: Uint8Array, past: Entry | null) => boolean> {
   if (source === null && listed === undefined) return () => false;
-  const version = await client.erasureRecords.clusterVersion();
-  const isLegacy = supports(version, 'erasure') && !supports(version, 'erasure-guards');
-  const own = source !== null && isLegacy ? await listedErasures(context, client) : [];
   const point = source?.point ?? { revision, wallMs: null, erasures: [] };
   return withRecoveryModule(async ({ erasedKeyFilter, missingErasures }) =>
-    erasedKeyFilter(missingErasures(point, source?.unpurged?.erasures ?? [], listed ?? [], own)),
+    erasedKeyFilter(missingErasures(point, source?.unpurged?.erasures ?? [], listed ?? [])),
   );
 }
 
@@ -207,7 +200,7 @@ async function hasForgottenSince(
   { erasureRecords }: KvdClient,
   source: KeyRestoreSource | null,
 ): Promise<boolean> {
-  if (source === null || !supports(await erasureRecords.clusterVersion(), 'erasure-guards')) return false;
+  if (source === null) return false;
   const { forgottenMs } = await erasureRecords.check();
   return forgottenMs !== null && forgottenMs >= (source.point.wallMs ?? 0);
 }

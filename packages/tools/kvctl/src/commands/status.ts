@@ -227,7 +227,7 @@ interface SiteFields {
   readonly members?: readonly { readonly id: number; readonly site?: string }[];
 }
 
-/** All are absent from the status of an unreachable replica, and all but `members` from that of release 0.4.0. */
+/** All are absent from the status of an unreachable replica. */
 function siteFieldsOf({ status }: ReplicaReport): SiteFields {
   return status;
 }

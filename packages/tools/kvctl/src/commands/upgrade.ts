@@ -3,7 +3,7 @@
  * `kvd --hold-upgrade` (UPGRADING.md).
  */
 import { KvdError } from '@kvd/client';
-import { type MemberChange, versionOf } from '@kvd/protocol';
+import { type MemberChange } from '@kvd/protocol';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, unavailable } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';
@@ -69,13 +69,12 @@ export async function upgradeFinalize(
 }
 
 /**
- * A release that cannot hold an upgrade does not understand the request either, whether it leads or only forwards it.
- * So older releases are detected here. The leader decides about members that cannot be reached.
+ * A leader that runs the previous release would find nothing to finalize, so older releases are detected here. The
+ * leader decides about members that cannot be reached.
  */
 function refuseOlderReleases({ members, targetLevel }: UpgradeStatus): void {
-  const required = Math.max(targetLevel, versionOf('held-upgrades'));
   const reasons = members
-    .filter(({ ownLevel }) => ownLevel !== null && ownLevel < required)
+    .filter(({ ownLevel }) => ownLevel !== null && ownLevel < targetLevel)
     .map(({ id }) => `replica ${id} runs an older release`);
   if (reasons.length > 0) throw refusal(reasons.join(', '));
 }

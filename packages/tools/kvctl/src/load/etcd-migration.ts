@@ -231,9 +231,6 @@ export class EtcdMigration {
       this.leases += 1;
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;
-      // "Level" is the cluster version.
-      if (error.code === 'KVD_LEVEL_TOO_LOW')
-        throw refused(`leases cannot be migrated while a member runs an older version: ${error.message}`);
       // The lease already exists if this run or an earlier one has granted it.
       if (error.code !== 'KVD_LEASE_EXISTS') throw error;
     }

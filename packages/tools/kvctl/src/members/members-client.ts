@@ -145,12 +145,6 @@ function priorityOf(error: unknown): number {
 function errorOf(response: HttpCallResponse, address: string): KvdError {
   try {
     const error = readErrorJson(JSON.parse(response.body));
-    // A replica of an older release rejects a type of change that it does not know as malformed.
-    if (error?.reason === 'unknown-member-change')
-      return new KvdError(
-        'KVD_LEVEL_TOO_LOW',
-        `the replica at ${address} runs an older release, which does not support this change; upgrade all replicas first`,
-      );
     if (error !== null) return new KvdError(error.code, error.message);
   } catch {
     // Not JSON. The errors below cover that.

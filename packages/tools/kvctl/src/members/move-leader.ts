@@ -15,7 +15,6 @@ export interface LeaderMove {
 
 /**
  * Replicas retry a failed leadership transfer until the request times out. This function then sends the request again.
- * It also retries on behalf of replicas of release 0.4.0 and older, which respond before the transfer and never retry.
  *
  * @param mayRetry if it returns false, no further attempt starts
  * @throws KvdError if the leader rejects the request, or no leader is reachable

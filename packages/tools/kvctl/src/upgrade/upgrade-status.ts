@@ -1,7 +1,6 @@
 /**
- * Determines how far an upgrade has progressed, from the status of the replicas (GET /v1/status). Replicas of every
- * release serve that status to any token, with or without a leader. The fields that an older release lacks are treated
- * as unknown. No I/O.
+ * Determines how far an upgrade has progressed, from the status of the replicas (GET /v1/status). Replicas
+ * serve that status to any token, with or without a leader. No I/O.
  */
 import type { JsonFields } from '@kvd/protocol';
 import { objectsIn } from '../http.js';

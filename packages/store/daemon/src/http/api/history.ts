@@ -98,7 +98,6 @@ const OPTIONAL_RESTORE_COUNTS = {
   expired: integer('The number of keys that are not restored, because their expiry time has passed.'),
   erased: integer('The number of keys that are left as they are, because their past values were erased.'),
   system: integer('The number of keys of locks, workers or jobs that differ, but are left as they are.'),
-  warning: string('Only replicas of release 0.5.0 send this, if a restore in parts may reorder jobs.'),
 };
 const RESTORE_RESULT = component(
   'RestoreResult',

@@ -181,7 +181,7 @@ function rangeGrantOf(range: RangePermission, path: string): TokenRangeGrant {
 /** @param list whether the report lists all tokens, or describes only the requesting one */
 function reportJson({ enabled, name, tokens, roles = [] }: AuthReport, list: boolean): object {
   const nameField = name === '' ? {} : { name };
-  // Without `list`, `tokens` holds just the requesting token, or nothing if an older release answered.
+  // Without `list`, `tokens` holds just the requesting token, if there is one.
   const [ownToken] = tokens;
   if (!list)
     return {

@@ -11,7 +11,7 @@ export const UPGRADE_COMMANDS: CommandRows = {
     summary: 'show the progress of an upgrade, and whether it can be rolled back',
     globalOptions: CONNECTION_OPTIONS,
     epilogue: [
-      'Works with any valid token, without a leader, and with replicas of earlier releases.',
+      'Works with any valid token, and without a leader.',
       [
         'Phases:',
         '  rolling     some members run an older release or cannot be reached',

@@ -8,7 +8,6 @@ import {
   type ErasuresPage,
   erasureStatusJson,
   type ErasureTarget,
-  erasureTargetAt,
   findJobRelatives,
   type HistoryPage,
   type HistoryPosition,
@@ -22,7 +21,6 @@ import {
   resultJson,
   type Revision,
   type ScanPage,
-  supports,
   type VersionReader,
 } from '@kvd/protocol';
 import type { ReplicaApi } from '@kvd/store-service';
@@ -136,23 +134,23 @@ function versionReaderOf(call: HttpCall, { requesters }: ErasureRouteTargets): V
   };
 }
 
-/** Counts the keys that the erasure would delete. It fails as the erasure would for want of a permission or version. */
+/** Counts the keys that the erasure would delete. It fails as the erasure would for want of a permission. */
 async function dryRun(
   call: HttpCall,
   targets: ErasureRouteTargets,
   target: ErasureTarget,
 ): Promise<HttpResponse> {
-  // This request requires the same cluster version as an erasure.
-  const { version } = await call.read('cluster-version', { type: 'cluster-version' });
+  // A linearizable read brings this replica's permissions up to date.
+  await call.clusterVersion();
   checkPermission(call, targets, target);
-  const refusal = supports(version, 'scoped-erasure') ? partialObjectRefusal(target) : null;
+  const refusal = partialObjectRefusal(target);
   if (refusal !== null) return httpErrorResponse('KVD_BAD_REQUEST', refusal);
-  const covered = [erasureTargetAt(target, version)];
+  const covered = [target];
   const relatives =
     target.type === 'job' ? (await findJobRelatives(versionReaderOf(call, targets), target)).relatives : [];
   for (const relative of relatives) {
     checkPermission(call, targets, relative.target);
-    if (!relative.isLinked || supports(version, 'scoped-erasure')) covered.push(relative.target);
+    covered.push(relative.target);
   }
   // A token that may erase need not be allowed to read. The real erasure would tell it the same number.
   const requester = targets.requesters.forToken(INTERNAL_TOKEN);

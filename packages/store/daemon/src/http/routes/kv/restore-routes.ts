@@ -31,7 +31,6 @@ import {
   type Revision,
   type ScanPage,
   type ScanRequest,
-  supports,
 } from '@kvd/protocol';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { type BytesField, bytesOf } from '../../check-json.js';
@@ -124,24 +123,16 @@ async function openSource(
     if (response.type === 'error' && response.code === 'KVD_FORBIDDEN') return false;
     return expectResponse(response, 'leases').leases.length > 0;
   };
-  const guard = (await hasErasureGuards(call)) ? { copiedMs: null } : undefined;
   const scanBoth = (): RestoreSource => ({
     range,
     past: entriesOf(followPages(call, scanAt(revision), targetPage)),
     present: entriesOf(followPages(call, scanAt(basePage.revision), basePage)),
     hasLease,
-    guard,
     hasExpiredSince: expiredKeyFinder(changesAfter(call, range, revision)),
     readTimeMs: async () => (await call.read('cluster-version', { type: 'cluster-version' })).nowMs,
     isPastErased: erasedPastFinder(changesAfter(call, range, revision)),
   });
   return { scanBoth, baseRevision: basePage.revision };
-}
-
-async function hasErasureGuards({ requester, timeoutMs }: HttpCall): Promise<boolean> {
-  const response = await requester.request({ type: 'cluster-version', timeoutMs });
-  if (response.type === 'error' && response.code === 'KVD_LEVEL_TOO_LOW') return false;
-  return supports(expectResponse(response, 'cluster-version').version, 'erasure-guards');
 }
 
 async function* changesAfter(call: HttpCall, range: KeyRange, revision: Revision): AsyncGenerator<KeyChange> {
@@ -214,10 +205,9 @@ async function applyRestore(
   if (call.headers.idempotencyKey !== undefined && (parts || ifUnchangedSince === 0))
     throw badRequest('an Idempotency-Key requires ifUnchangedSince, and cannot be combined with parts');
   const mutate = prepareMutation(call, (clientReason) => clientReason || restoreReason(targetRevision));
-  // Below cluster version 8, idempotency keys are scarce, so a restore does not spend further ones on its retries.
-  const checksRetries = source.guard !== undefined && call.headers.idempotencyKey !== undefined;
+  const checksRetries = call.headers.idempotencyKey !== undefined;
   // The history also has the idempotency keys of other tokens, and those that have expired.
-  const isOwnKey = async (): Promise<boolean> => !checksRetries || (await storedResultOf(call)) !== null;
+  const isOwnKey = async (): Promise<boolean> => (await storedResultOf(call)) !== null;
   const findConflict = (): Promise<HttpResponse | null> =>
     conflictResponse(range, baseRevision, keysChangedAfter(call, range, baseRevision, isOwnKey));
   const earlyConflict = ifUnchangedSince === 0 ? null : await findConflict();
