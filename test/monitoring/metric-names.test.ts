@@ -6,7 +6,6 @@ import { metricsText } from '../../packages/tools/kvctl/src/archive/metrics-port
 import { kvctlBin, runProgram, startCluster } from '../support/cluster.js';
 
 const skip = spawnSync('promtool', ['--version']).status === 0 ? false : 'promtool is not installed';
-const DEPRECATED = ['kvd_replica_slow_ms', 'nodejs_eventloop_lag_seconds'];
 
 async function scrape(address: string): Promise<string> {
   return (await fetch(`http://${address}/metrics`)).text();
@@ -25,42 +24,19 @@ function assertConforms(t: Test, page: string, what: string): void {
   t.same(check(page), { status: 0, report: '' }, what);
 }
 
-function namesIn(page: string): string[] {
-  return [...page.matchAll(/^# TYPE (\w+)/gm)].map(([, name = '']) => name);
-}
-
-test('promtool accepts every metric except the deprecated ones, which can be hidden', { skip }, async (t) => {
+test('promtool accepts every metric', { skip }, async (t) => {
   const [etcdPort = 0] = await freePorts(1);
   const etcd = `127.0.0.1:${etcdPort}`;
   const cluster = await startCluster({
     replicas: 2,
-    flagsOf: (id) => [
-      '--site',
-      `site-${id}`,
-      ...(id === 1 ? ['--hide-deprecated-metrics'] : ['--etcd', etcd]),
-    ],
+    flagsOf: (id) => ['--site', `site-${id}`, ...(id === 1 ? [] : ['--etcd', etcd])],
   });
   t.teardown(() => cluster.close());
   t.equal((await runProgram(kvctlBin, ['-e', cluster.address(1), 'queue', 'add', 'mails', '{}'])).code, 0);
   await cluster.waitSameState();
-  const hidden = await scrape(cluster.address(1));
-  const byDefault = await scrape(cluster.address(2));
-
-  assertConforms(t, hidden, 'a replica with --hide-deprecated-metrics');
+  assertConforms(t, await scrape(cluster.address(1)), 'a replica');
+  assertConforms(t, await scrape(cluster.address(2)), 'a replica with the etcd API');
   assertConforms(t, await scrape(etcd), 'the port of the etcd API');
-  t.same([...new Set(check(byDefault).report.match(/^\w+/gm))].sort(), DEPRECATED, 'by default');
-  const omitted = namesIn(byDefault).filter((name) => !namesIn(hidden).includes(name));
-  t.same(omitted, DEPRECATED, 'nothing else is hidden');
-
-  const valueOf = (series: string): string | undefined =>
-    byDefault
-      .split('\n')
-      .find((line) => line.startsWith(series))
-      ?.split(' ')[1];
-  for (const [name, quantile] of Object.entries({ p50: 0.5, p99: 0.99, max: 1 })) {
-    const deprecated = valueOf(`nodejs_eventloop_lag_seconds{quantile="${quantile}"`) ?? 'missing';
-    t.equal(valueOf(`nodejs_eventloop_lag_${name}_seconds{`), deprecated, name);
-  }
 });
 
 test('a purge is reported as outstanding while a member is down', async (t) => {

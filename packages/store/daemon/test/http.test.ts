@@ -649,7 +649,7 @@ test('status, health and metrics', async (t) => {
     /^kvd_http_requests_active\{replica="1"\} 1$/m,
     /^kvd_ready\{replica="1"\} 0$/m,
     /^process_resident_memory_bytes\{replica="1"\} \d+$/m,
-    /^nodejs_eventloop_lag_seconds\{quantile="0.99",replica="1"\} [\d.e-]+$/m,
+    /^nodejs_eventloop_lag_p99_seconds\{replica="1"\} [\d.e-]+$/m,
   ]) {
     t.match(text, line);
   }

@@ -88,8 +88,6 @@ export interface KvdSettings {
   readonly ephemeral?: boolean;
   /** Log which client reads which keys. Default: false. */
   readonly logReads?: boolean;
-  /** Omits the deprecated metrics from /metrics. Default: false. */
-  readonly hideDeprecatedMetrics?: boolean;
   /** The tick interval in ms, the unit in which time is counted. Default: half of `heartbeatMs`, at most 50. */
   readonly tickMs?: number;
   /** The leader's heartbeat interval in ms. Default: a quarter of `electionTimeoutMs`, at most 100. */

@@ -43,9 +43,7 @@ export function createMetrics(
     }),
     ...(certificates !== null && { plainConnections: () => later().http.plainConnections }),
   };
-  return new Metrics(options.id, version, monitors.requestMeter, sources, {
-    hideDeprecated: options.hideDeprecatedMetrics,
-  });
+  return new Metrics(options.id, version, monitors.requestMeter, sources);
 }
 
 function purgeOutstandingMs({ erasures }: KvState): number {

@@ -70,13 +70,7 @@ export class Metrics {
   readonly etcdLogWrites: Histogram;
   readonly etcdFlushes: Histogram;
 
-  constructor(
-    replicaId: number,
-    version: string,
-    meter: RequestMeter,
-    sources: MetricSources,
-    { hideDeprecated = false }: { readonly hideDeprecated?: boolean } = {},
-  ) {
+  constructor(replicaId: number, version: string, meter: RequestMeter, sources: MetricSources) {
     this.#status = sources.status;
     this.#queues = sources.queues;
     this.#labels = { replica: String(replicaId) };
@@ -162,7 +156,6 @@ export class Metrics {
         ['nodejs_eventloop_lag_max_seconds', `Longest ${RECENT_LAG_HELP}`, () => recentLag().max],
       ],
     );
-    if (!hideDeprecated) addTo([this.#own], deprecatedMetrics(sources));
     if (keys !== undefined)
       addTo([this.#own], [['kvd_keys', 'Number of keys; a witness does not report it', keys]]);
     if (purgeOutstandingMs !== undefined)
@@ -278,24 +271,6 @@ export class Metrics {
 
 function addTo(pages: readonly Metric<ReplicaStatus>[][], definitions: readonly Definition[]): void {
   for (const page of pages) page.push(...defineMetrics(definitions));
-}
-
-/**
- * Released metrics that break Prometheus's naming conventions: one abbreviates its unit, and the other has a label that
- * is reserved for summaries. They are served by default, because dashboards may use them.
- */
-function deprecatedMetrics({ log, recentLag }: MetricSources): Definition[] {
-  return [
-    ['kvd_replica_slow_ms', 'Deprecated: use kvd_replica_slow_seconds', log.sources.slowMs],
-    [
-      'nodejs_eventloop_lag_seconds quantile',
-      'Deprecated: use nodejs_eventloop_lag_p50_seconds, nodejs_eventloop_lag_p99_seconds and nodejs_eventloop_lag_max_seconds',
-      () => {
-        const { p50, p99, max } = recentLag();
-        return { 0.5: p50, 0.99: p99, 1: max };
-      },
-    ],
-  ];
 }
 
 /** Returns a `read` function that reports `field` for each of the busiest auth tokens. `heldBack` means throttled. */

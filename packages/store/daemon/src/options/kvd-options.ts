@@ -37,8 +37,6 @@ export interface KvdOptions extends HostOptions {
   readonly history: HistoryBounds;
   /** Whether to write an audit log line for each read by a client. */
   readonly logReads: boolean;
-  /** Omits the deprecated metrics from /metrics. */
-  readonly hideDeprecatedMetrics: boolean;
   /** For tests: the data is deleted when the replica exits. */
   readonly ephemeral: boolean;
   readonly chaos: ChaosSettings;

@@ -86,7 +86,6 @@ export const OPTION_TABLE = {
   ...hostOptions('log-level'),
   ephemeral: booleanOption('for tests: reserve no disk space; when stdin closes, exit and delete the data'),
   'log-reads': booleanOption('log which client reads which keys (audit log; event: read)'),
-  'hide-deprecated-metrics': booleanOption('omit the deprecated metrics from /metrics'),
   ...hostOptions('tick-ms', 'heartbeat-ms', 'election-timeout-ms', 'slow-leader-ms'),
   'leader-hold-down-ms': integerOption(
     'transfer leadership to a preferred site once a voter there has been healthy for this many ms',

@@ -141,7 +141,6 @@ function toOptions(values: OptionValues, host: HostOptions): KvdOptions {
       bytes: required(values, 'history-mib') * MIB,
     },
     logReads: required(values, 'log-reads'),
-    hideDeprecatedMetrics: required(values, 'hide-deprecated-metrics'),
     ephemeral: required(values, 'ephemeral'),
     chaos: {
       failRate: required(values, 'chaos-fail-rate'),
