@@ -1,6 +1,6 @@
 /** Checks the JSON of a request against its declared schema. An error names the field. */
 import { JsonObject, readArray, rejectField } from '@kvd/protocol';
-import { NORMALIZE, type Properties, resolve, type Schema } from './openapi/json-schema.js';
+import { type Properties, resolve, type Schema } from './openapi/json-schema.js';
 
 /** The keywords that the schemas of requests use. Their objects are all closed. */
 interface Keywords {
@@ -25,8 +25,7 @@ const BODY = 'the body';
 
 /** @throws KvdError KVD_BAD_REQUEST */
 export function checkJson<T>(schema: Schema<T>, json: unknown, path = BODY): T {
-  const normalize = schema[NORMALIZE];
-  return checkValue(resolve(schema) as Keywords, normalize ? normalize(json) : json, path) as T;
+  return checkValue(resolve(schema) as Keywords, json, path) as T;
 }
 
 function checkValue(schema: Keywords, value: unknown, path: string): unknown {

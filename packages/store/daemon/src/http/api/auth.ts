@@ -13,7 +13,6 @@ import {
   object,
   oneProperty,
   string,
-  tolerant,
 } from '../openapi/json-schema.js';
 import { CONSISTENCY, TIMEOUT_HEADER, WRITE_HEADERS } from '../openapi/parameters.js';
 import { OK } from '../openapi/schemas/common.js';
@@ -46,7 +45,7 @@ const PREFIX_PERMISSION = component(
 
 /** The fields that requests and responses share. */
 const TOKEN_FIELDS = {
-  admin: tolerant(boolean('Whether the token may do everything.'), (value) => value === true),
+  admin: boolean('Whether the token may do everything.'),
   ranges: arrayOf(RANGE_PERMISSION),
   roles: arrayOf(string()),
   rate: integer('The limit on requests per second. 0: none.', 0, TOKEN_RATE_MAX),

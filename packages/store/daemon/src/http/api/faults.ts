@@ -21,7 +21,6 @@ import {
   number,
   object,
   string,
-  tolerant,
 } from '../openapi/json-schema.js';
 import { OK, PAXOS_ROLE, STATUS_OK } from '../openapi/schemas/common.js';
 import { jsonBody } from '../request-body.js';
@@ -131,9 +130,6 @@ const FAULT_CHANGES = component(
   ),
 );
 
-/** Some languages encode an empty map as `[]`. */
-const emptyArrayAsObject = (body: unknown): unknown => (Array.isArray(body) && body.length === 0 ? {} : body);
-
 /** Whether this replica belongs to a development cluster that only this machine can reach. */
 const isLocal: Route['isAvailable'] = (response, { local }) => local?.isAvailableFor(response) ?? false;
 
@@ -151,7 +147,7 @@ export const FAULT_ROUTES: Routes = {
     operationId: 'setChaos',
     tag: 'debugging',
     summary: 'Make roles of the replica fail at random',
-    body: jsonBody('The settings to change.', tolerant(CHAOS_SETTINGS, emptyArrayAsObject)),
+    body: jsonBody('The settings to change.', CHAOS_SETTINGS),
     responses: { 200: json('The new settings.', CHAOS_STATUS) },
     requiredPermissions: ADMIN,
     handler: ({ body }, { chaos, replica }) => {
@@ -214,7 +210,7 @@ export const FAULT_ROUTES: Routes = {
     operationId: 'setLocalFaults',
     tag: 'debugging',
     summary: 'Set the faults of a replica in a local cluster',
-    body: jsonBody('The faults to change.', tolerant(FAULT_CHANGES, emptyArrayAsObject)),
+    body: jsonBody('The faults to change.', FAULT_CHANGES),
     responses: { 200: json('The new faults.', FAULTS) },
     errors: NOT_LOCAL,
     requiredPermissions: ADMIN,

@@ -12,7 +12,6 @@ import {
   integer,
   object,
   string,
-  tolerant,
 } from '../openapi/json-schema.js';
 import {
   CONSISTENCY,
@@ -71,17 +70,14 @@ const RESTORE_REQUEST = component(
       ...bytes('prefix', 'Restore all keys with this prefix.'),
       revision: integer('Restore the state at this revision.', 1),
       at: dateTime('Restore the state at this time.'),
-      plan: tolerant(boolean('A dry run: only list what would change.'), (value) => value ?? false),
+      plan: boolean('A dry run: only list what would change.'),
       ifUnchangedSince: integer(
         'Only if no key has changed since this revision. Required with an `Idempotency-Key`.',
       ),
-      parts: tolerant(
-        boolean(
-          'Allow several transactions if the restore is too large for one. If one of them fails, the message says ' +
-            'how many were applied. Repeat the request without `ifUnchangedSince` to restore the rest. Cannot be ' +
-            'combined with an `Idempotency-Key`.',
-        ),
-        (value) => value ?? false,
+      parts: boolean(
+        'Allow several transactions if the restore is too large for one. If one of them fails, the message says ' +
+          'how many were applied. Repeat the request without `ifUnchangedSince` to restore the rest. Cannot be ' +
+          'combined with an `Idempotency-Key`.',
       ),
     },
   ),

@@ -1,14 +1,11 @@
 /** Builders for the JSON Schemas of the routes. They describe the API in the OpenAPI document, and check its requests. */
 
 declare const TYPE: unique symbol;
-/** See tolerant(). It is a symbol, so the OpenAPI document does not have it. */
-export const NORMALIZE = Symbol('normalize');
 
 /** `T` is the type of a valid value. It exists only for the compiler. */
 export interface Schema<T = unknown> {
   readonly [keyword: string]: unknown;
   readonly [TYPE]?: { readonly value: T };
-  readonly [NORMALIZE]?: (value: unknown) => unknown;
 }
 export type Properties = Readonly<Record<string, Schema>>;
 type ValuesOf<P> = {
@@ -29,11 +26,6 @@ export function component<T>(name: string, description: string, schema: Schema<T
 export function resolve(schema: Schema): Schema {
   const { $ref } = schema;
   return typeof $ref === 'string' ? (components.get($ref.slice(REFERENCE_PREFIX.length)) as Schema) : schema;
-}
-
-/** For a field that also accepts values which its schema rules out, because programs may rely on that. */
-export function tolerant<T>(schema: Schema<T>, normalize: (value: unknown) => unknown): Schema<T> {
-  return { ...schema, [NORMALIZE]: normalize };
 }
 
 export function componentSchemas(): Properties {
