@@ -1,10 +1,22 @@
-// Members marked @internal stay in the published types, because earlier releases had them and programs may use them.
+// Members marked @internal are for kvd's own packages, and are left out of the published types.
+import ts from 'typescript';
 
-const NOTICE = '@deprecated Internal to kvd, and not meant to be called by programs.';
+const isInternal = (node) => ts.getJSDocTags(node).some(({ tagName }) => tagName.text === 'internal');
 
-/** Makes editors strike out each @internal declaration and list it last, and documentation generators leave it out. */
-export function markInternalMembers(declarations) {
-  return declarations.replace(/\/\*\*(?:[^*]|\*(?!\/))*\*\//g, (comment) =>
-    /@internal\b/.test(comment) ? `/** ${NOTICE} @hidden @internal */` : comment,
-  );
+/** Removes the @internal members from a file of declarations. An internal constructor becomes a protected one. */
+export function stripInternalMembers(declarations) {
+  const file = ts.createSourceFile('file.d.ts', declarations, ts.ScriptTarget.Latest, true);
+  let stripped = '';
+  let position = 0;
+  const visit = (node) => {
+    if (!(ts.isClassElement(node) || ts.isTypeElement(node)) || !isInternal(node)) {
+      ts.forEachChild(node, visit);
+      return;
+    }
+    stripped += declarations.slice(position, node.pos);
+    if (ts.isConstructorDeclaration(node)) stripped += '\n    protected constructor();';
+    position = node.end;
+  };
+  visit(file);
+  return stripped + declarations.slice(position);
 }

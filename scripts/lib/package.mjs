@@ -11,7 +11,7 @@ import { dts } from 'rollup-plugin-dts';
 import { builtinModulesPlugin, LOCATION_BANNER, tracingFooter } from './application-bundlers.mjs';
 import { pageDirectory } from './bundle-console.mjs';
 import { bundlePrograms, originalPathsPlugin } from './bundle-programs.mjs';
-import { markInternalMembers } from './internal-members.mjs';
+import { stripInternalMembers } from './internal-members.mjs';
 import { root } from './run.mjs';
 import { writeVersion } from './version.mjs';
 import { packageFolders } from './workspace.mjs';
@@ -215,7 +215,7 @@ async function declarations(lib, entries) {
     input,
     external,
     treeshake: { moduleSideEffects: 'no-external' },
-    plugins: [workspaceTypesPlugin, dts()],
+    plugins: [workspaceTypesPlugin, { name: 'public-types', transform: stripInternalMembers }, dts()],
   });
   for (const [types, code] of [
     ['d.mts', 'mjs'],
@@ -228,11 +228,7 @@ async function declarations(lib, entries) {
       manualChunks: (id) => (Object.values(input).includes(id) ? undefined : 'shared'),
     });
     for (const { fileName, code: text } of output)
-      write(
-        lib,
-        fileName.replace(/js$/, types),
-        markInternalMembers(text).replace(/(from '\.\/[\w-]+)\.js'/g, `$1.${code}'`),
-      );
+      write(lib, fileName.replace(/js$/, types), text.replace(/(from '\.\/[\w-]+)\.js'/g, `$1.${code}'`));
   }
   await bundle.close();
 }

@@ -253,18 +253,9 @@ console.log(createRequire(import.meta.url)('kvd').KvdError === KvdError); ${get}
 
   const lib = path.join(installed, 'lib');
   const declarations = readdirSync(lib).filter((name) => /\.d\.[cm]ts$/.test(name));
-  const internal = declarations
-    .flatMap((name) => readFileSync(path.join(lib, name), 'utf8').split('/**'))
-    .filter((comment) => comment.includes('@internal'));
-  t.ok(
-    internal.some((text) => text.includes('fail(error')),
-    'internal members are still declared',
-  );
-  t.same(
-    internal.filter((text) => !/^ @deprecated .*@hidden/.test(text)),
-    [],
-    'editors and documentation generators steer away from each',
-  );
+  const text = declarations.map((name) => readFileSync(path.join(lib, name), 'utf8')).join('');
+  t.same(text.match(/.*@internal.*/g), null, 'nothing internal is declared');
+  t.notMatch(text, 'stopKeepAlive(', 'nor is a member without its comment');
 
   t.comment('test runners');
   writeFileSync(path.join(folder, 'kvd.test.js'), IN_JEST);
