@@ -18,8 +18,6 @@ const CAPABILITIES = {
   'keep-lease': 1,
   /** Auth tokens and permissions. */
   tokens: 2,
-  /** Replicas relay messages between their hosts (the code that runs each replica). */
-  'host-messages': 3,
   /** The history can be read in reverse. */
   'reverse-history': 3,
   /** Transactions can compare key ranges. */
@@ -30,8 +28,6 @@ const CAPABILITIES = {
   // Release 0.3.0
   /** Replies between replicas carry the commit index, and a follower can ask to be notified when it advances. */
   'chosen-notification': 5,
-  /** Replicas accept heartbeats on the connection that they dialed themselves. */
-  'priority-heartbeat': 5,
   /** Transactions with many ranges, and batches with more than 16 ranges. */
   'many-ranges': 5,
   /** Each token has a unique number, and cannot use up all sessions or leases (capacity-reserve.ts). */
@@ -40,8 +36,6 @@ const CAPABILITIES = {
   journals: 5,
   /** Roles, passwords, and permissions on key ranges. */
   roles: 5,
-  /** Backups use format 2, whose header states the cluster version. */
-  'backup-format-2': 5,
 
   // Release 0.4.0
   /** The state machine dispatches jobs, and generates job ids that a client will not choose by accident. */
@@ -64,8 +58,6 @@ const CAPABILITIES = {
   guards: 7,
   /** Replicas measure round trips, and the configuration records sites and a leader preference. */
   sites: 7,
-  /** A replica accepts bounds on stale reads, and exchanges proofs of freshness. */
-  'bounded-reads': 7,
   /** A leader can finalize an upgrade that was held. */
   'held-upgrades': 7,
   /** Erasures, and the permission to erase. */
@@ -76,8 +68,6 @@ const CAPABILITIES = {
   workflows: 7,
 
   // Release 0.6.0
-  /** A replica tells its peers how far it has caught up, and when it cannot lead. */
-  'follower-status': 8,
   /** The leader can set the expiry clock back after a wrong clock has advanced it. */
   'expiry-clock-rewind': 8,
   /** An archive keeps its recovery points through an erasure. */
@@ -98,8 +88,6 @@ const CAPABILITIES = {
   'journal-metadata': 8,
   /** The size limit of the history also applies to a retention policy that is set at run time. */
   'size-limited-retention': 8,
-  /** The list of the keys that the compact revision changed is kept on disk. */
-  'stored-compact-revision': 8,
   /** The state machine decides a job's backoff, timeout, final failure and retention. */
   'job-life-cycle': 8,
   /** A job's outcomes have one order, a waiting handler stays with its worker, and a wait can be withdrawn. */
@@ -118,8 +106,6 @@ const CAPABILITIES = {
   // Release 0.8.0
   /** The leader chooses where replicas compare their states, and a restarted replica waits for such a comparison (S12). */
   'confirmed-history': 10,
-  /** Replicas of `kvd/log` measure each other's clocks. */
-  'agreed-log-time': 10,
   /** A group of commands in `kvd/log` says how recent its sender's state was, so that it is never applied twice. */
   'stamped-groups': 10,
   /** The log of `kvd/log` says how long the ids of commands are remembered. */

@@ -35,7 +35,6 @@ import {
   type ScanPage,
   type ScanRequest,
   type TokenId,
-  supports,
 } from '@kvd/protocol';
 import type { Done, LeaderBallot } from '@kvd/log-core';
 import type {
@@ -275,16 +274,13 @@ export abstract class StateQueries {
   }
 
   /**
-   * Whether a queue's worker is registered, and whether its connection is open. `absent` is also returned where
-   * connections are not tracked: in clusters without capability `strict-queues`, and for workers of release 0.3.0,
-   * which register no concurrency.
+   * Whether a queue's worker is registered, and whether its connection is open. `absent` is also returned for a
+   * registration without a concurrency, which takes no jobs.
    */
   presenceOf(queue: string, worker: string): WorkerPresenceState {
     const { queues } = this.model;
     const found = queues.get(toKeyString(queue))?.workers.get(toKeyString(worker));
-    const isSupported = supports(this.model.clusterVersionAt(this.model.appliedThrough + 1), 'strict-queues');
-    if (!isSupported || found === undefined || !found.isRegistered || found.concurrency === 0)
-      return 'absent';
+    if (found === undefined || !found.isRegistered || found.concurrency === 0) return 'absent';
     return found.isOffline ? 'offline' : 'online';
   }
 
@@ -295,9 +291,7 @@ export abstract class StateQueries {
   /** Returns the queues and schedules whose timers are due, for the leader to propose. `isWanted` filters schedules. */
   dueQueueWork(now: ClockReading, isWanted: ScheduleFilter = () => true): DueQueueWork {
     const { queues, keySpace } = this.model;
-    // After a restart, the table learns the cluster version only with the first batch.
-    const mayRewind = supports(this.model.clusterVersionAt(this.model.appliedThrough + 1), 'schedule-rewind');
-    return queues.timers.nextRound(now, keySpace, isWanted, mayRewind);
+    return queues.timers.nextRound(now, keySpace, isWanted);
   }
 
   get hasQueues(): boolean {

@@ -20,7 +20,7 @@ export interface PurgeRecord {
   readonly unpurged: readonly Erasure[];
   /** While a purge is outstanding: the time of the oldest erasure that needs it, or earlier. */
   readonly outstandingSinceMs: number;
-  /** The last erasure that was purged from the redacted files too. Release 0.5.0 ignores those, and drops this field. */
+  /** The last erasure that was purged from the redacted files too. Absent in the files of release 0.5.0. */
   readonly redactedThrough: ErasureId;
   /** The slot of the base backup before which a purge by release 0.5.0 has deleted all recovery points, or 0. */
   readonly shortenedToSlot: Slot;
@@ -81,8 +81,7 @@ export async function readPurgeRecord(directory: ArchiveDirectory): Promise<Purg
 }
 
 export function writePurgeRecord(directory: ArchiveDirectory, record: PurgeRecord): Promise<void> {
-  // Release 0.5.0 requires `missedSlot`.
-  const json = { ...record, missedSlot: 0, unpurged: record.unpurged.map((erasure) => erasureJson(erasure)) };
+  const json = { ...record, unpurged: record.unpurged.map((erasure) => erasureJson(erasure)) };
   return directory.write(PURGE_RECORD, [Buffer.from(`${JSON.stringify(json)}\n`)]);
 }
 

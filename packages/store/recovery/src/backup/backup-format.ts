@@ -5,7 +5,7 @@
  *     block, block, … (blocks.ts)
  *
  *     kind 1, first        header, a MessagePack array that begins with the format:
- *                          [1, ORIGIN, state head]
+ *                          [1, ORIGIN, state head]     (releases 0.1.0 and 0.2.0; only read)
  *                          [2, cluster version, version of kvd, ORIGIN, leader, state head]
  *                          ORIGIN is four fields: cluster id, replica id, wall ms, compact revision
  *     kind 2, any number   records: a chunk of a snapshot stream (snapshot.ts), split between two of its items
@@ -30,7 +30,6 @@ import {
   packed,
   REPLICA_ID_MAX,
   type Revision,
-  supports,
 } from '@kvd/protocol';
 import { type LeaderBallot, NO_LEADER } from '@kvd/log-core';
 import { type BlockFile, encodeBlockFrame, U53_BYTES } from '@kvd/storage';
@@ -95,24 +94,14 @@ export function encodeBlock(kind: BlockKind, body: Uint8Array): Buffer {
   return encodeBlockFrame(BLOCK_KINDS.indexOf(kind) + 1, body);
 }
 
-/**
- * @param forArchive the backup is for point-in-time recovery. Replaying the log on it needs `leader`, which only format
- *   2 stores
- */
-export function encodeBackupHeader(header: BackupHeader, forArchive = false): Uint8Array {
+export function encodeBackupHeader(header: BackupHeader): Uint8Array {
   writer.begin();
-  const clusterVersion = clusterVersionOf(header.head.configurations.at(-1)?.configuration);
-  // Releases that read only format 1 would mistake a cluster version above theirs for corruption. They report format 2
-  // as too new.
-  const format = supports(clusterVersion, 'backup-format-2') || forArchive ? 2 : 1;
-  writer.array(HEADER_FIELDS[format]);
-  writer.uint(format);
-  if (format === 2) {
-    writer.uint(clusterVersion);
-    writer.truncatedStr(header.version, VERSION_BYTES_MAX);
-  }
+  writer.array(HEADER_FIELDS[BACKUP_FORMAT]);
+  writer.uint(BACKUP_FORMAT);
+  writer.uint(clusterVersionOf(header.head.configurations.at(-1)?.configuration));
+  writer.truncatedStr(header.version, VERSION_BYTES_MAX);
   originFields.write(writer, header);
-  if (format === 2) leaderFields.write(writer, header.leader);
+  leaderFields.write(writer, header.leader);
   stateHeadCodec.write(writer, header.head);
   return writer.finish();
 }

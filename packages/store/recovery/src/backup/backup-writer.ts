@@ -22,8 +22,6 @@ export class BackupWriter {
   constructor(
     private readonly snapshot: StateSnapshot,
     private readonly origin: BackupOrigin,
-    /** True if the log will be replayed on this backup, as in an archive for point-in-time recovery. */
-    private readonly forArchive = false,
   ) {}
 
   get slot(): number {
@@ -69,7 +67,7 @@ export class BackupWriter {
     const { head } = this.snapshot;
     const { compactRevision, leader } = head;
     const header = { ...this.origin, compactRevision, leader, head: withoutHistory(head) };
-    return Buffer.concat([BACKUP_MAGIC, encodeBlock('header', encodeBackupHeader(header, this.forArchive))]);
+    return Buffer.concat([BACKUP_MAGIC, encodeBlock('header', encodeBackupHeader(header))]);
   }
 
   private encodeTrailer(): Buffer {

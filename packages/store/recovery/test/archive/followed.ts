@@ -84,7 +84,7 @@ export class Followed {
     const snapshot = await call<StateSnapshot | null>((done) => this.state.openDurable('present', done));
     if (snapshot === null) throw new Error('no snapshot');
     const origin = { version: '1', clusterId: CLUSTER, replicaId: 1, wallMs };
-    const writer = new BackupWriter(snapshot, origin, true);
+    const writer = new BackupWriter(snapshot, origin);
     const parts: Buffer[] = [];
     for (;;) {
       const part = await call<Buffer | null>((done) => writer.next(1000, done));

@@ -1,12 +1,9 @@
-/** Backups: what they contain, which are rejected, and what a cluster restored from one holds. */
-import { clusterVersionOf } from '@kvd/paxos';
 import { CLUSTER_VERSION } from '@kvd/protocol';
 import fc from 'fast-check';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { test } from 'tap';
 import { BackupDecoder } from '../../src/backup/backup-decoder.js';
-import { BLOCK_HEADER_BYTES } from '@kvd/storage';
 import { type BackupError } from '../../src/errors.js';
 import { BackupWriter } from '../../src/backup/backup-writer.js';
 import { checkBackup, restoreBackup } from '../../src/backup/backup-source.js';
@@ -204,25 +201,6 @@ test('a file that is not a backup is distinguished from a backup in a newer form
     kind: 'newer-format',
     message: /cluster version/,
   });
-});
-
-test('backup format 2, which records the release, is used only at cluster versions that older releases do not support', async (t) => {
-  const formats = [];
-  for (const level of [4, 5]) {
-    const state = createMemoryState();
-    await apply(state, { type: 'configuration', configuration: { ...INITIAL_CONFIGURATION, level } });
-    await run(state, [put('a', '1')]);
-    await flush(state);
-    const parts = await partsOf(state);
-    const { header } = await checkBackup(inPieces(Buffer.concat(parts), 1000));
-    t.equal(clusterVersionOf(header.head.configurations[0]?.configuration), level);
-    // The magic and the block header are followed by an array; this reads its first element.
-    formats.push([parts[0]?.[BACKUP_MAGIC.length + BLOCK_HEADER_BYTES + 1], header.version]);
-  }
-  t.same(formats, [
-    [1, ''],
-    [2, ORIGIN.version],
-  ]);
 });
 
 test('a restored cluster has the content of the backup, a new id, and higher slots and revisions', async (t) => {

@@ -21,7 +21,6 @@ import type { AuthTable } from '../auth/auth-table.js';
 import { PermissionChecker } from '../auth/permission-checker.js';
 import type { ErasureTable } from '../erasure/erasure-table.js';
 import type { ExpiryTable } from '../expiry/expiry-table.js';
-import { CompactedRevisionCache } from '../history/legacy/compacted-revision-cache.js';
 import { VersionSpans } from '../history/version-spans.js';
 import type { JournalTable } from '../journal/journal-table.js';
 import type { KeyStringRange } from '../kv/key-range.js';
@@ -42,7 +41,6 @@ export class StateModel {
   readonly keySpace: KeySpace;
   /** Locates the superseded versions of keys on disk, for reads at past revisions. */
   readonly spans: VersionSpans;
-  readonly compactedRevision = new CompactedRevisionCache();
   readonly sessions: SessionTable;
   readonly sessionPager: SessionPager = new SessionPager(this);
   readonly results: ResultStore;

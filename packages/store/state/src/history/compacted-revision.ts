@@ -43,6 +43,6 @@ export function readCompactedPart(
 ): RevisionPart | undefined {
   const key = compactRevisionKey(revision, index);
   const stored = model.readFromDisk(key);
-  if (stored === undefined) return model.compactedRevision.partAt(revision, index);
+  if (stored === undefined) return undefined;
   return decodeRevisions(key, verifyChecksum(key, stored).body)[0];
 }

@@ -18,7 +18,7 @@
  * A disk key is a prefix for the `generation` (one copy of the state) followed by the `unprefixedKey`. `checksummed` is
  * a record's value as it is stored, with its checksum.
  */
-import { type HistoryPosition, isSystemKey, type Revision, supports } from '@kvd/protocol';
+import { type HistoryPosition, isSystemKey, type Revision } from '@kvd/protocol';
 import {
   addRecordToHash,
   eachPair,
@@ -28,7 +28,6 @@ import {
   type StoreOp,
   subtractRecordFromHash,
 } from '@kvd/storage';
-import { clusterVersionAt } from '@kvd/log-core';
 import type { StateModel } from '../apply/state-model.js';
 import { firstPairs } from '../persistence/read-coroutines.js';
 import { type StateHead, stateKey } from '../persistence/state-records.js';
@@ -91,13 +90,7 @@ export function* compactPage(
     lt: stateKey(generation, revisionKey(through + 1)),
   });
   const page = new PageBuilder(model, head, flush, isRemoved);
-  // The version of the state on disk decides, because an older release may still open that state.
-  const diskVersion = Math.min(
-    model.supportedVersion,
-    clusterVersionAt(head.configurations, head.appliedThrough),
-  );
-  const storesCompactRevision = supports(diskVersion, 'stored-compact-revision');
-  if (storesCompactRevision && !systemKeysOnly) yield* page.removeCompactRevisionsBefore(through);
+  if (!systemKeysOnly) yield* page.removeCompactRevisionsBefore(through);
   let { compactedThrough } = retainedHistory;
   let { systemHistoryFrom } = head;
   let isLast = pairs.length < PAGE_RECORDS_READ_MAX;
@@ -112,10 +105,8 @@ export function* compactPage(
     }
     page.removeSupersededVersions(parts);
     // etcd clients may start a watch at the compact revision itself, so keep its events.
-    if (!systemKeysOnly && revision === through && lastPart.index < EVENTS_MAX) {
-      if (storesCompactRevision) page.keepCompactedPart(lastPart);
-      else model.compactedRevision.retain(lastPart);
-    }
+    if (!systemKeysOnly && revision === through && lastPart.index < EVENTS_MAX)
+      page.keepCompactedPart(lastPart);
     page.removeEvents(pair, unprefixedKey, parts);
     // Record the progress. If `more` parts follow, this record's last revision is not completely removed yet.
     if (systemKeysOnly) systemHistoryFrom = positionAfter(lastPart);

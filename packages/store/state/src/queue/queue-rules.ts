@@ -55,8 +55,6 @@ export const CURRENT_RULES = {
   // Schedules
   /** Each run of a schedule is its own revision. */
   isolatesScheduleRuns: true,
-  /** The leader proposes a run whatever the size of the schedule and its data, because apply refuses what is too large. */
-  proposesAnySchedule: true,
   /** A schedule passes `group` and `maxBackoffMs` on to its jobs. */
   schedulesGroupedJobs: true,
   /** A schedule passes its named options, such as `jitter`, on to its jobs. */

@@ -7,11 +7,11 @@
  * Rule: the cost of one round is bounded, and queues with little work never wait for those with a lot.
  * Why: a queue with 100,000 due jobs or a huge schedule must not delay any other queue.
  */
-import { JOB_DATA_BYTES_MAX, QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/protocol';
+import { QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/protocol';
 import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@kvd/store-service';
 import { type KvRecord, valueLengthOf } from '../kv/kv-record.js';
 import { dueMsOf, isDue } from './indexed-job.js';
-import { hasOnlyLegacyDelayedJob, isSafeInOldCluster } from './legacy/timer-conditions.js';
+import { hasOnlyLegacyDelayedJob } from './legacy/timer-conditions.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, isQueueName, isScheduleId, keyIn } from './queue-keys.js';
 import { remainingJobStarts } from './rate-limit.js';
@@ -83,9 +83,9 @@ export class QueueTimers {
 
   /**
    * Returns the work that the leader should propose now. Only schedules that pass `isWanted` are included. The returned
-   * queues move to the end of the round-robin order. `mayRewind` is false in clusters without capability `schedule-rewind`.
+   * queues move to the end of the round-robin order.
    */
-  nextRound(now: ClockReading, keys: KeyReader, isWanted: ScheduleFilter, mayRewind: boolean): DueQueueWork {
+  nextRound(now: ClockReading, keys: KeyReader, isWanted: ScheduleFilter): DueQueueWork {
     for (const queue of this.changed) this.dueMs.set(queue, earliestWorkMs(queue));
     this.changed.clear();
     this.round += 1;
@@ -96,7 +96,7 @@ export class QueueTimers {
     let lightQueuesCost = 0;
     let hasServedHeavyQueue = false;
     for (const [queue, dueMs] of this.dueMs) {
-      const rewinds = mayRewind && isPlannedAhead(queue.plannings.first?.atMs ?? 0, now.wallMs);
+      const rewinds = isPlannedAhead(queue.plannings.first?.atMs ?? 0, now.wallMs);
       if ((dueMs > now.wallMs && !rewinds) || !isQueueName(queue.name)) continue;
       const moveCount = hasOnlyLegacyDelayedJob(queue, keys) ? 0 : countDueMoves(queue, now);
       const isScanDue = this.round >= (this.nextScanRound.get(queue) ?? 0);
@@ -201,7 +201,6 @@ function findDueSchedules(
     scanned += 1;
     const record = queue.schedules.get(id);
     if (record === undefined || !isScheduleId(id)) continue;
-    if (!queue.rules.proposesAnySchedule && !isSafeInOldCluster(record)) continue;
     const schedule = {
       queue: fromKeyString(queue.name),
       id: fromKeyString(id),
@@ -213,7 +212,6 @@ function findDueSchedules(
     // `scheduled/ID` holds the data of the schedule's jobs.
     const data = keys.peek(keyIn(queue, `scheduled/${id}`));
     const dataBytes = data === null ? 0 : valueLengthOf(data);
-    if (!queue.rules.proposesAnySchedule && dataBytes > JOB_DATA_BYTES_MAX) continue;
     const runCost = SCHEDULE_COST + (record.bytes + dataBytes) / BYTES_PER_COST_UNIT;
     if (schedules.length > 0 && cost + runCost > SCHEDULES_COST_MAX) break;
     schedules.push(schedule);

@@ -24,7 +24,6 @@ import {
   DEFAULT_QUEUE_CONCURRENCY,
   GROUP_NAME_BYTES_MAX,
   JOB_DELAY_MS_MAX,
-  jsonDepth,
   jsonMembers,
   type NamedOptions,
   namedOptionsIn,
@@ -55,7 +54,6 @@ export interface ScheduleRecord {
   readonly job: ScheduledJobOptions;
   /** The size of the stored JSON, and its levels of nesting. */
   readonly bytes: number;
-  readonly depth: number;
 }
 
 export interface ScheduledJobOptions {
@@ -304,7 +302,6 @@ export function parseSchedule(value: Uint8Array): ScheduleRecord | null {
       named: namedOptionsIn(fields),
     },
     bytes: value.length,
-    depth: jsonDepth(asBuffer(value).toString()) ?? 0,
   };
 }
 

@@ -1,12 +1,11 @@
 /** What a state returns for its compact revision: either all of that revision's changes in order, or nothing. */
-import { type Command, NO_ORIGIN, versionOf } from '@kvd/protocol';
+import { type Command, NO_ORIGIN } from '@kvd/protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { KvState } from '../../src/kv-state.js';
 import type { KeyChange } from '../../src/history/key-changes.js';
 import { freshState } from '../../src/persistence/state-loader.js';
 import { createMemoryState } from '../../src/memory-state.js';
-import { setClusterVersion } from '../cluster-version.js';
 import { freshStore, one } from '../fresh-store.js';
 import { bytes, call, delRange, flush, install, put, putAll, readSnapshot, run, text } from '../helpers.js';
 
@@ -33,8 +32,6 @@ test('in an older cluster, the changes of the compact revision are available unt
   t.strictSame(await changesAt(state, revision), expected, 'before the compactor has run');
   while ((await changesAt(state, revision - 1)) !== null) await flush(state);
   t.strictSame(await changesAt(state, revision), expected, 'after it has removed the record');
-  await call<void>((done) => state.reload(done));
-  t.equal(await changesAt(state, revision), null);
 });
 
 for (const [keys, isKnown] of [
@@ -59,7 +56,6 @@ for (const [keys, isKnown] of [
 
 test('the changes of the compact revision survive a reload and a snapshot, until the next compaction', async (t) => {
   const state = createMemoryState();
-  await setClusterVersion(state, versionOf('stored-compact-revision'));
   const names = Array.from({ length: 1_000 }, (_, i) => `a${1_000 + i}`);
   const expected = names.map((name) => `delete ${name} true`).join();
   await run(state, [putAll(names)]);

@@ -305,37 +305,6 @@ test('a schedule that would be too large for the queue is refused', async (t) =>
   for (let run = 0; run < 3; run += 1) t.same((await tend()).schedules, ['q/s']);
 });
 
-test('below cluster version 7, the leader runs no schedule that would stop 0.4.0 or store an oversized value', async (t) => {
-  const { cluster, commit, tend } = await start(versionOf('jobs'));
-  const padded = `{"everyMs":1,"note":"${'x'.repeat(VALUE_BYTES_MAX - 23)}"}`;
-  // Serialized again, each of these numbers has 21 digits.
-  const expanding = `{"everyMs":1,"note":[${'1e20,'.repeat(50_000)}0]}`;
-  await commit(op.put(keys.keyOf('schedule', 'padded'), padded));
-  await commit(op.put(keys.keyOf('schedule', 'expanding'), expanding));
-  await commit(
-    op.put(keys.keyOf('schedule', 'data'), '{"everyMs":1}'),
-    op.put(keys.keyOf('scheduled', 'data'), 'x'.repeat(VALUE_BYTES_MAX)),
-  );
-  // JSON.stringify() overflows the stack on this record of 10 KB.
-  const nested = `{"everyMs":1,"note":${'['.repeat(5_000)}${']'.repeat(5_000)}}`;
-  await commit(op.put(keys.keyOf('schedule', 'nested'), nested));
-  const longest = Number.MAX_SAFE_INTEGER;
-  const options = { attempts: -longest, backoffMs: -longest, attemptTimeoutMs: longest, keepMs: longest };
-  await commit(
-    op.put(keys.keyOf('schedule', 'options'), JSON.stringify({ everyMs: 1, ...options })),
-    op.put(keys.keyOf('scheduled', 'options'), '1'.repeat(JOB_DATA_BYTES_MAX)),
-  );
-  await commit(op.put(keys.keyOf('schedule', 'plain'), '{"everyMs":1}'));
-  const proposed = new Set();
-  for (let round = 0; round < 12; round += 1) for (const id of (await tend()).schedules) proposed.add(id);
-  t.same([...proposed], ['q/plain']);
-  const oversized = (await scanAll(cluster.state)).filter(({ value }) => value.length > VALUE_BYTES_MAX);
-  t.same(
-    oversized.map(({ key }) => text(key)),
-    [],
-  );
-});
-
 test('a write that the dispatcher undoes leaves no gap in the history', async (t) => {
   for (const level of [versionOf('jobs'), versionOf('strict-queues')]) {
     const { cluster, commit, addWorker } = await start(level);

@@ -10,8 +10,8 @@ const HOUR_MS = 3_600_000;
 const YEAR_MS = 365 * 24 * HOUR_MS;
 const at = (time: string): number => Date.parse(`2040-01-${time}Z`);
 
-async function withSchedule(timetable: Timetable, version = versionOf('schedule-rewind')) {
-  const { cluster, commit, ids } = await startQueues(100, version);
+async function withSchedule(timetable: Timetable) {
+  const { cluster, commit, ids } = await startQueues(100, versionOf('schedule-rewind'));
   /** Sets the clock, and ticks until the leader proposes nothing. Returns the schedule's next run. */
   const setClock = async (wallMs: number): Promise<number> => {
     cluster.wallMs = wallMs;
@@ -53,12 +53,6 @@ for (const timetable of [{ everyMs: 1_000 }, { cron: '* * * * * *' }]) {
     const { setClock } = await withSchedule(timetable);
     await setClock(at('10T06:01:00'));
     t.equal(await setClock(at('10T06:00:00')), at('10T06:01:01'));
-  });
-
-  test(`${JSON.stringify(timetable)} waits for the clock at cluster version 9`, async (t) => {
-    const { setClock } = await withSchedule(timetable, versionOf('log-ordered-signals'));
-    await setClock(at('20T06:00:00'));
-    t.equal(await setClock(at('10T06:00:00')), at('20T06:00:01'));
   });
 }
 

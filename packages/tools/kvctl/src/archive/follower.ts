@@ -398,7 +398,7 @@ export class ArchiveFollower {
     let file: ArchiveFile | undefined;
     try {
       file = await this.#directory.createFile('base');
-      for await (const bytes of fetchBytes(address, '/v1/snapshot?archive=true', this.#options)) {
+      for await (const bytes of fetchBytes(address, '/v1/snapshot', this.#options)) {
         decoder.push(bytes);
         await file.write(bytes);
       }

@@ -43,7 +43,10 @@ export const CLUSTER_ROUTES: Routes = {
     tag: 'cluster',
     summary: 'Download a backup',
     description: 'With `max_staleness_ms` or `min_revision`, the backup is always linearizable.',
-    query: { ...CONSISTENCY, archive: boolean('Make a backup on which the log can be replayed.') },
+    query: {
+      ...CONSISTENCY,
+      archive: boolean('Has no effect: the log can be replayed on every backup. `kvctl` 0.9.0 sends it.'),
+    },
     headers: TIMEOUT_HEADER,
     responses: {
       200: {

@@ -58,8 +58,6 @@ const RULES_OF_0_4: QueueRules = {
   retryForgetsCrashes: false,
   delaysRequeues: false,
   isolatesScheduleRuns: false,
-  // It would store a job above the size limit, which no client can read. See also timer-conditions.ts.
-  proposesAnySchedule: false,
   schedulesGroupedJobs: false,
   clearsSkipReason: false,
   // It parses the record and serializes it again, and all replicas must store the same bytes.

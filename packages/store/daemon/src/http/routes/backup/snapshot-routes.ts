@@ -5,7 +5,7 @@
  * By default the backup contains everything that was acknowledged before the request: the replica asks the leader how
  * far the log is chosen, and waits until its on-disk state has reached that slot. Waiting for a revision would not do,
  * because leases, client sessions and stored responses have no revision. With ?consistency=stale the backup contains
- * whatever this replica has, even without a quorum. With ?archive=true it can serve as the base of a continuous
+ * whatever this replica has, even without a quorum. It can also serve as the base of a continuous
  * backup, on which the log from GET /v1/log is replayed. In every mode, `openDurable()` waits until the erasures that
  * this replica has applied are on disk (rule E2 of ERASURE.md).
  */
@@ -72,7 +72,6 @@ export class SnapshotStreams {
   async serve(call: HttpCall, requester: Requester): Promise<void> {
     const { query } = call;
     const { consistency, bounds } = query.consistency();
-    const forArchive = query.flag('archive');
     const { response, timeoutMs } = call;
     const state = requireState(this.ports.state);
     if (this.#openStreams >= SNAPSHOTS_MAX)
@@ -88,7 +87,7 @@ export class SnapshotStreams {
     const { divergences } = comparisons;
     // Like every read, this is rejected while the state may be corrupt.
     expectResponse(await requester.request({ ...MINIMAL_READ, timeoutMs }), 'page');
-    const backup = await this.#openBackup(state, forArchive);
+    const backup = await this.#openBackup(state);
     try {
       const hasDiverged = (): boolean => comparisons.divergences > divergences;
       if (consistency === 'linearizable') await this.#awaitComparison(state.durableThrough, hasDiverged);
@@ -131,7 +130,7 @@ export class SnapshotStreams {
     }
   }
 
-  async #openBackup(state: BackupState, forArchive: boolean): Promise<BackupWriter> {
+  async #openBackup(state: BackupState): Promise<BackupWriter> {
     const { version, status, wallMs } = this.ports;
     const { id: replicaId, clusterId } = status();
     // 'present': the current data, without the history of keys.
@@ -142,7 +141,7 @@ export class SnapshotStreams {
     );
     // A configuration is a set of members. A replica that has none has not joined a cluster yet.
     if (snapshot.configurations.length > 0)
-      return new BackupWriter(snapshot, { version, clusterId, replicaId, wallMs: wallMs() }, forArchive);
+      return new BackupWriter(snapshot, { version, clusterId, replicaId, wallMs: wallMs() });
     snapshot.close();
     throw new KvdError('KVD_UNAVAILABLE', 'this replica knows no configuration yet');
   }
