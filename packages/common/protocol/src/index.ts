@@ -11,7 +11,7 @@ export * from './erasure/erasure-codec.js';
 export * from './erasure/erasure-json.js';
 export * from './erasure/erasure-ranges.js';
 export * from './erasure/job-relatives.js';
-export * from './erasure/legacy/unscoped-prefix.js';
+export * from './erasure/unscoped-prefix.js';
 export * from './erasure/partial-object.js';
 export * from './erasure/purge-status.js';
 export { prefixEnd, rangeOfKey } from './prefix.js';

@@ -94,7 +94,7 @@ export { WriteBack } from './persistence/write-back.js';
 export { ExactlyOnce } from './session/exactly-once.js';
 export { SessionTable } from './session/session-table.js';
 export { salvageResults } from './result-store/salvage-results.js';
-export { MemoryIdempotencyTable } from './session/legacy/memory-idempotency-table.js';
+export { MemoryIdempotencyTable } from './session/memory-idempotency-table.js';
 export { IdempotencyTable } from './session/idempotency-table.js';
 export { decodeChunk, encodeItem, type SnapshotItem, StateSnapshot } from './snapshot/snapshot.js';
 export { createMemoryState } from './memory-state.js';

@@ -1,7 +1,7 @@
 /** Who may erase what, and who may see which erasures (AUTH.md, "The permission to erase"). */
 import { rangesOfErasure } from '../erasure/erasure-ranges.js';
 import type { ErasuresPage, ErasureTarget } from '../erasure/erasures.js';
-import { unscopedTarget } from '../erasure/legacy/unscoped-prefix.js';
+import { unscopedTarget } from '../erasure/unscoped-prefix.js';
 import type { RequiredPermission } from './required-permission.js';
 
 /** An erasure requires the permission to erase every key that it covers. It requires neither reading nor writing. */

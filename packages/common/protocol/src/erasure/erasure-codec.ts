@@ -29,7 +29,7 @@ import {
 } from '../msgpack/codec.js';
 import { bounded, jobId } from '../operations/enqueue.js';
 import type { Erasure, ErasuresPage, ErasureTarget, PurgeProgress } from './erasures.js';
-import { omitsSystemKeys, unscopedTarget } from './legacy/unscoped-prefix.js';
+import { omitsSystemKeys, unscopedTarget } from './unscoped-prefix.js';
 
 /** The most quarantined directories that a response names for one member. */
 const QUARANTINED_MAX = 1_000;

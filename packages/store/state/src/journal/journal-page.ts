@@ -21,7 +21,7 @@ import { PLAIN_SCAN } from '../kv/key-range.js';
 import { authorshipOf, type KvRecord, modRevisionOf, valueOf } from '../kv/kv-record.js';
 import { findRecords } from '../kv/scan.js';
 import { fromKeyString, toKeyString } from '../queue/queue-keys.js';
-import { notesOf } from './legacy/revision-notes.js';
+import { notesOf } from './entries-without-metadata.js';
 
 interface JournalScanPage {
   readonly numberedEntries: readonly { readonly index: number; readonly record: KvRecord }[];

@@ -32,7 +32,7 @@ import { ExpiryTable } from '../expiry/expiry-table.js';
 import { ExpiryIndexVerifier } from '../expiry/index-verifier.js';
 import { resultRecordHash } from '../result-store/result-records.js';
 import { ResultTable } from '../result-store/result-table.js';
-import { MemoryIdempotencyTable } from '../session/legacy/memory-idempotency-table.js';
+import { MemoryIdempotencyTable } from '../session/memory-idempotency-table.js';
 import { JournalTable } from '../journal/journal-table.js';
 import { LeaseTable } from '../lease/lease-table.js';
 import { AuthTable } from '../auth/auth-table.js';

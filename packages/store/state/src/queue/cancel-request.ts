@@ -5,7 +5,7 @@
  * Rule J14: a worker can remove only a request that a retry has lifted, and a later request puts it back in force.
  * Why: a retry takes effect when the next worker reopens the history, which may be long after the operator's next request.
  */
-import { legacyCancelRequestAfter } from './legacy/cancel-request.js';
+import { legacyCancelRequestAfter } from './earlier-versions/cancel-request-v10.js';
 import type { QueueRules } from './queue-rules.js';
 import type { CancelEvent, CancelRequest } from './wait-records.js';
 

@@ -31,7 +31,7 @@ import { resumeValue } from './job-changes.js';
 import type { EndedAttempt } from './job-events.js';
 import { attemptTimeoutOf } from './job-record.js';
 import { AT_ONCE } from './job-waits.js';
-import { legacyAdvanceQueues } from './legacy/dispatch.js';
+import { legacyAdvanceQueues } from './earlier-versions/dispatch-v7.js';
 import { LostAttempts } from './lost-attempts.js';
 import type { OpenRevision } from './open-revision.js';
 import type { Assignment, QueueIndex } from './queue-index.js';

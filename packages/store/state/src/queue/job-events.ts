@@ -38,7 +38,7 @@ import {
   reportedFailure,
 } from './job-changes.js';
 import { parseJobOptions } from './job-record.js';
-import { mayBeByReleasedWorker, transitionOfMove } from './legacy/released-clients.js';
+import { mayBeByReleasedWorker, transitionOfMove } from './earlier-versions/move-job.js';
 import { type JobFacts, transitionOf } from './life-cycle.js';
 import type { QueueIndex } from './queue-index.js';
 import { type CancelEvent, cancelRequestValue } from './wait-records.js';

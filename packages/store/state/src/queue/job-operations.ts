@@ -32,7 +32,7 @@ import { BranchJobs, type JobBranch, type JobContext, type Outcome, type Target 
 import { groupValue, type KeyChange } from './job-changes.js';
 import { JobEvents } from './job-events.js';
 import { jobRecordOf } from './job-record.js';
-import { isRawRequeue } from './legacy/released-clients.js';
+import { isRawRequeue } from './earlier-versions/move-job.js';
 import { prefixOf, toKeyString } from './queue-keys.js';
 import { positionOf } from './queue-position.js';
 import { recordStep } from './record-step.js';

@@ -9,7 +9,7 @@ import type { GroupAdmitter } from './group-admitter.js';
 import { type RunningJob, stateKeyOf } from './indexed-job.js';
 import { changesOfMove, type Move } from './job-changes.js';
 import { parseJobOptions, type StoredOptions } from './job-record.js';
-import { legacyAttemptsOf } from './legacy/attempts.js';
+import { legacyAttemptsOf } from './earlier-versions/attempts-v7.js';
 import { type JobEvent, transitionOf } from './life-cycle.js';
 import type { QueueIndex } from './queue-index.js';
 import { keyIn } from './queue-keys.js';

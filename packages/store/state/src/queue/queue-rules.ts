@@ -1,8 +1,8 @@
 /**
- * The rules of job queues that depend on the cluster version, as they are today. Replicas of different releases apply the
- * same log, so an older cluster must behave exactly as its release does. legacy/rules.ts overrides these rules for it.
+ * The rules of job queues that depend on the cluster version, as they are today. A slot of an earlier version must be
+ * applied exactly as its release did, because an archive replays it. earlier-versions/rules.ts overrides these rules for it.
  *
- * To read today's behavior, take every `rules.NAME` as true, and skip the folder `legacy/`.
+ * To read today's behavior, take every `rules.NAME` as true, and skip the folder `earlier-versions/`.
  */
 
 export const CURRENT_RULES = {

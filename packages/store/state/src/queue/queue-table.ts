@@ -17,7 +17,7 @@ import type { DeleteSet } from '../kv/delete-set.js';
 import { type KvRecord, valueOf } from '../kv/kv-record.js';
 import { ChildLinks, type LinkedHalf } from './child-links.js';
 import { JobOutcomes } from './job-outcomes.js';
-import { queueRulesAt } from './legacy/rules.js';
+import { queueRulesAt } from './earlier-versions/rules.js';
 import { isAlias, isMalformed, STRICT_KINDS } from './malformed-records.js';
 import { QueueIndex } from './queue-index.js';
 import { fromKeyString, containsQueueKeys, prefixOf, type QueueKey, parseQueueKey } from './queue-keys.js';

@@ -11,7 +11,7 @@ import { QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/protocol';
 import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@kvd/store-service';
 import { type KvRecord, valueLengthOf } from '../kv/kv-record.js';
 import { dueMsOf, isDue } from './indexed-job.js';
-import { hasOnlyLegacyDelayedJob } from './legacy/timer-conditions.js';
+import { hasOnlyLegacyDelayedJob } from './earlier-versions/delayed-job-v5.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, isQueueName, isScheduleId, keyIn } from './queue-keys.js';
 import { remainingJobStarts } from './rate-limit.js';

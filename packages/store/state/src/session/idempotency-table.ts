@@ -12,7 +12,7 @@ import { keyText } from '@kvd/storage';
 import type { QuotaOwner } from '../auth/quota-owner.js';
 import { NAMESPACES } from '../result-store/result-records.js';
 import type { ResultEntry, ResultStore } from '../result-store/result-store.js';
-import type { MemoryIdempotencyTable } from './legacy/memory-idempotency-table.js';
+import type { MemoryIdempotencyTable } from './memory-idempotency-table.js';
 import { DIGEST_BYTES, type StoredResult } from './stored-result.js';
 
 /** A wildcard digest that matches every command. */

@@ -23,14 +23,14 @@ import {
   withReserve,
 } from '@kvd/protocol';
 import { damaged, decodeBody, keyBytes, keyText, recordHash, verifyChecksum } from '@kvd/storage';
-import { compareText } from '../../kv/compare-text.js';
-import { KIND_IDEMPOTENCY } from '../../persistence/state-records.js';
-import { largeBytesOf } from '../session-table.js';
-import { unprefixedKeyOf, sortMap, Table } from '../../apply/table.js';
-import { isWithinSharedLimit, type QuotaOwner } from '../../auth/quota-owner.js';
-import type { KeyStringRange } from '../../kv/key-range.js';
-import type { ResultEntry } from '../../result-store/result-store.js';
-import { ResultIndex } from '../result-index.js';
+import { compareText } from '../kv/compare-text.js';
+import { KIND_IDEMPOTENCY } from '../persistence/state-records.js';
+import { largeBytesOf } from './session-table.js';
+import { unprefixedKeyOf, sortMap, Table } from '../apply/table.js';
+import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
+import type { KeyStringRange } from '../kv/key-range.js';
+import type { ResultEntry } from '../result-store/result-store.js';
+import { ResultIndex } from './result-index.js';
 import {
   COUNTER_KEYS_BYTES_MAX,
   decodeStoredResult,
@@ -38,7 +38,7 @@ import {
   encodeStoredResult,
   redacted,
   type StoredResult,
-} from '../stored-result.js';
+} from './stored-result.js';
 
 /**
  * The limit on an encoded result. The limit on a transaction's result counts job ids in UTF-16 code units, each of

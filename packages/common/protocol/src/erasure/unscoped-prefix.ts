@@ -2,10 +2,10 @@
  * Below capability `scoped-erasure`, erasing the prefix `k`, `kv` or `kvd` also erases the system keyspace. The record
  * of such an erasure keeps that meaning after an upgrade, because the versions that it covered are gone.
  */
-import { supports } from '../../cluster-version.js';
-import { prefixEnd } from '../../prefix.js';
-import { crossesSystemKeyspace } from '../../system-keyspace.js';
-import type { ErasureTarget } from '../erasures.js';
+import { supports } from '../cluster-version.js';
+import { prefixEnd } from '../prefix.js';
+import { crossesSystemKeyspace } from '../system-keyspace.js';
+import type { ErasureTarget } from './erasures.js';
 
 /** True if older clusters would give this target another meaning. */
 export function omitsSystemKeys(target: ErasureTarget): boolean {

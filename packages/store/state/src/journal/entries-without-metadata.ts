@@ -1,8 +1,8 @@
 /** Finds the time and author of journal entries that were written without capability `journal-metadata`, in the history. */
 import type { Revision, RevisionNote } from '@kvd/protocol';
 import type { Coroutine } from '@kvd/storage';
-import type { StateModel } from '../../apply/state-model.js';
-import { RevisionPartReader } from '../../history/revision-parts.js';
+import type { StateModel } from '../apply/state-model.js';
+import { RevisionPartReader } from '../history/revision-parts.js';
 
 /** Scanning across this many revisions is cheaper than seeking to the next one. */
 const SEEK_THRESHOLD_REVISIONS = 256;
