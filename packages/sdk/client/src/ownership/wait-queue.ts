@@ -14,8 +14,7 @@
  * No starvation: later contenders wait for earlier ones, and the head of the queue is always admitted.
  *
  * The keys after the prefix are `LEASE` for capacity 1, `LEASE-3` for capacity 3, and both `LEASE` and `LEASE-shared`
- * for a shared contender. It needs the plain key because of old clients (as of commit 293d463), which have only
- * exclusive locks: they recognize only `LEASE` keys, and wait for the one directly before their own.
+ * for a shared contender. Clients of the previous release share these queues, so the form of the keys must not change.
  *
  * The tests that catch a violation: wait-queue.test.ts for the rule, including old clients, and ownership.test.ts with
  * processes that are killed and paused.
@@ -64,8 +63,7 @@ export function contenders<E extends { readonly key: string; readonly createRevi
  *
  * Why this is safe: a contender creates its key with a lease. If the key was overwritten without one, its version is
  *   higher and it still counts, because its contender may be a holder.
- * Only semaphores skip such keys. Locks and elections must not: an old client (commit 293d463) whose own key has the
- * same name adopts the restored key, and may then be a holder.
+ * Only semaphores skip such keys. Locks and elections must not, because all clients must agree on the queue.
  */
 export function hasOwner({ lease, version }: Pick<Entry, 'lease' | 'version'>): boolean {
   return lease !== 0 || version > 1;
