@@ -54,12 +54,15 @@ async function writeJobs(kv: KvdClient, version: number): Promise<void> {
   await queue.add('failed', { id: 'failed', attempts: 1 });
   await queue.add('begun', { id: 'begun' });
   let closed: Promise<void> | undefined;
-  const worker = queue.work(async (job) => {
-    if (job.id === 'failed') throw new Error('as planned');
-    if (supports(version, 'jobs')) await job.step('first', () => 'old');
-    closed = worker.close();
-    await job.release();
-  });
+  const worker = queue.work(
+    async (job) => {
+      if (job.id === 'failed') throw new Error('as planned');
+      if (supports(version, 'jobs')) await job.step('first', () => 'old');
+      closed = worker.close();
+      await job.release();
+    },
+    supports(version, 'jobs') ? { onFailed: () => undefined } : {},
+  );
   await until(() => closed !== undefined, 'the first step', String);
   await closed;
   await queue.add('waiting', { id: 'waiting' });
