@@ -130,13 +130,3 @@ t.test('kvctl grants the permission to erase, and the token sees only its own er
   t.match(listed, 'patient/1');
   t.notMatch(listed, 'watched/a');
 });
-
-t.test('kvctl says that a replica of an older release has no permission to erase', async (t) => {
-  const old = await serve(t, (_request, response) => {
-    const message = 'create.erase: unknown field; expected one of: name, id';
-    response.writeHead(400).end(JSON.stringify({ code: 'KVD_BAD_REQUEST', message, outcome: 'not-done' }));
-  });
-  await t.rejects(runCli(['-e', old, 'token', 'create', 'a', '--erase', 'a/']), {
-    code: 'KVD_LEVEL_TOO_LOW',
-  });
-});

@@ -1,5 +1,5 @@
 /**
- * The life cycle of a job at cluster version 8, beyond what conformance.test.ts runs through every interface. Most tests
+ * The life cycle of a job, beyond what conformance.test.ts runs through every interface. Most tests
  * connect to a follower. Those about time use a cluster with a manual clock. A link names the report about another queue
  * whose scenario a test repeats.
  */
@@ -15,7 +15,7 @@ import t, { type Test } from 'tap';
 import { RoundTripCounter } from '../benchmarks/support/round-trip-counter.js';
 import { jsonLines, kvctlBin, root, runProgram, startCluster } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
-import { releasedProgram } from '../support/released.js';
+import { releasedClient } from '../support/released.js';
 
 t.setTimeout(600_000);
 
@@ -24,10 +24,7 @@ const DEADLINE = { timeoutMs: 60_000 };
 const CANCELED = { code: 'KVD_JOB_FAILED', message: /cancel/ };
 const CONDITION_FALSE = { code: 'KVD_CONDITION_FALSE' };
 
-const released = releasedProgram('0.5.0');
-const releasedClient = (await import(path.join(released.kvd, '../../packages/client/dist/index.js'))) as {
-  connect: typeof connect;
-};
+const previousClient = await releasedClient('0.9.0');
 
 const cluster = await startCluster({ replicas: 3 });
 const follower = cluster.address(((await cluster.leader()) % 3) + 1);
@@ -295,7 +292,7 @@ t.test('a handler that crashes its process at once is found, and counts its atte
 });
 
 // https://github.com/taskforcesh/bullmq/issues/3282
-for (const [version, open] of Object.entries({ current: connect, '0.5.0': releasedClient.connect })) {
+for (const [version, open] of Object.entries({ current: connect, '0.9.0': previousClient.connect })) {
   t.test(
     `a job that has crashed out fails without a worker, and ${version} workers report it once`,
     async (t) => {

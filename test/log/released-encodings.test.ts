@@ -1,4 +1,4 @@
-/** During a rolling upgrade, replicas of release 0.7.0 get the bytes of commands and outcomes, and must read them alike. */
+/** The commands and outcomes in the log of release 0.7.0 are replayed and retried, so their bytes must stay the same. */
 import path from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { test } from 'tap';
@@ -35,7 +35,7 @@ test('a command keeps its bytes, by which the retry of its id is recognized', as
     t.strictSame([...current.encodeValue(value)], [...released.encodeValue(value)]);
 });
 
-test('a Rejection is stored as 0.7.0 stores it, while that may be a member', async (t) => {
+test('in a slot of 0.7.0, a Rejection is stored as that release stored it', async (t) => {
   const failed = { type: 'failed', code: 'KVD_REJECTED', message: 'no' };
   const bytes = current.encodeOutcome({ ...failed, cause: new current.Rejection('no') }, 9);
   t.strictSame(released.decodeOutcome(bytes), failed);

@@ -90,21 +90,6 @@ t.test('a lease whose id was taken is neither used nor revoked', async (t) => {
   t.equal(sent('lease-revoke'), 0);
 });
 
-t.test(
-  'a cluster without client-chosen ids and range compares assigns the id, and the queue is read',
-  async (t) => {
-    const { kv, scans } = await setUpIntercepted(t, (command) => {
-      const isTooNew =
-        (command.type === 'lease-grant' && command.id !== undefined) ||
-        (command.type === 'txn' && Boolean(command.ranges?.length));
-      return isTooNew ? rejection('KVD_LEVEL_TOO_LOW') : undefined;
-    });
-    t.equal((await kv.lock.acquire('a')).key, 'kvd/lock/a/0000000000000001');
-    t.equal(scans(), 1);
-    await t.rejects(kv.lock.acquire('a', { tryOnce: true }), { code: 'KVD_CONDITION_FALSE' });
-  },
-);
-
 t.test('a queue that is too long to compare is read instead', async (t) => {
   const { kv } = await setUpIntercepted(t, (command) =>
     command.type === 'txn' && command.ranges?.length ? rejection('KVD_TOO_LARGE') : undefined,

@@ -12,7 +12,6 @@ const ON: AuthReport = { ...OFF, enabled: true };
 const ANN: AuthReport = { ...ON, name: 'ann' };
 const ROOT: AuthReport = { ...ON, name: 'root', admin: true };
 const BUSY: Response = { type: 'error', code: 'KVD_OVERLOADED', message: 'busy', outcome: 'not-done' };
-const OLD: Response = { ...BUSY, code: 'KVD_LEVEL_TOO_LOW' };
 const REFUSED: Refusal = { code: 'KVD_FORBIDDEN', message: 'as of here' };
 
 const TRUSTS_NOBODY = { trusts: () => false };
@@ -59,8 +58,6 @@ test("a replica with stale state authorizes by the leader's response", async (t)
   const beganMs = performance.now();
   t.equal(await door.refusalOf(ADMIN, ''), null, 'who may do it as far as is known waits for a moment only');
   t.ok(performance.now() - beganMs < 900);
-  world.leader = OLD;
-  t.equal(await door.refusalOf(ADMIN, ''), null, 'where a member is old, rights are off');
 });
 
 test('a witness that learns that authentication is enabled drops its cached authorizations', async (t) => {

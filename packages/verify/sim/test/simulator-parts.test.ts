@@ -152,14 +152,14 @@ function outcomeOf(plan: Plan, fails: boolean): RunOutcome {
 }
 
 /** A stub network node. The length of each frame that it receives is appended to `heard`. */
-const machine = (number: number, supportedVersion = 0, heard: number[] = []): NetworkNode => ({
+const machine = (number: number, heard: number[] = []): NetworkNode => ({
   number,
   id: number,
   identity: { replicaId: number, incarnation: `${number}` },
   processNumber: 1,
   address: `${number}`,
   clusterId: '',
-  supportedVersion,
+  supportedVersion: CLUSTER_VERSION,
   holdsUpgrade: false,
   siteDelayMs: () => 0,
   dials: () => true,
@@ -170,17 +170,13 @@ const machine = (number: number, supportedVersion = 0, heard: number[] = []): Ne
   accepts: () => true,
 });
 
-test("an urgent frame may overtake long ones, unless a machine's version is too old for that", (t) => {
+test('an urgent frame may overtake long ones', (t) => {
   const clock = new VirtualClock();
   const heard: number[] = [];
-  const [one, two, old] = [
-    machine(1, CLUSTER_VERSION),
-    machine(2, CLUSTER_VERSION, heard),
-    machine(3, 4),
-  ] as const;
+  const [one, two] = [machine(1), machine(2, heard)] as const;
   const conditions = { loss: 0, duplication: 0, reordering: 0, delayMs: 10, jitterMs: 100 };
   const network = new Network(
-    [one, two, old],
+    [one, two],
     conditions,
     clock,
     new Random(1),
@@ -188,15 +184,11 @@ test("an urgent frame may overtake long ones, unless a machine's version is too 
     false,
     false,
   );
-  for (const station of [one, two, old]) network.onNodeUp(station);
+  for (const station of [one, two]) network.onNodeUp(station);
   while (clock.step(50));
   t.notOk(network.isBacklogged(one, two));
-  for (let i = 0; i < 20; i += 1)
-    for (const to of [two, old]) network.send(one, to, new Uint8Array(5000 + i));
-  t.strictSame(
-    [network.isBacklogged(one, two), network.isBacklogged(two, one), network.isBacklogged(one, old)],
-    [true, false, false],
-  );
+  for (let i = 0; i < 20; i += 1) network.send(one, two, new Uint8Array(5000 + i));
+  t.strictSame([network.isBacklogged(one, two), network.isBacklogged(two, one)], [true, false]);
   for (let i = 0; i < 3; i += 1) network.send(one, two, new Uint8Array(i), 'urgent');
   while (clock.step(5000));
   const urgent = heard.filter((length) => length < 5000);

@@ -104,9 +104,8 @@ test('a backup records its origin, and decodes completely with any chunk size', 
     const { head, ...origin } = checked.header;
     t.same(origin, {
       ...ORIGIN,
-      version: '',
       compactRevision: state.compactRevision,
-      leader: { counter: 0, replicaId: 0 },
+      leader: { counter: 1, replicaId: 1 },
     });
     t.equal(head.contentHash.toString(), state.contentHash);
     t.equal(head.runningHash.toString(), state.stateHash);
