@@ -42,9 +42,10 @@ t.test('a restore keeps expiry times, omits an expired key, and expires no renew
   const counts = emptyRestoreCounts();
   const operations: object[] = [];
   for await (const { txn } of restoreParts(source, counts, false)) operations.push(...txn.success);
+  const copyOf = { revision: 1, copiedMs: null };
   t.strictSame(operations, [
-    { type: 'put', key: Buffer.from('live'), value: Buffer.from('v'), lease: 0, expiresMs: 5_000 },
-    { type: 'put', key: Buffer.from('renewed'), value: Buffer.from('v'), lease: 0, expiresMs: 9_000 },
+    { type: 'put', key: Buffer.from('live'), value: Buffer.from('v'), lease: 0, expiresMs: 5_000, copyOf },
+    { type: 'put', key: Buffer.from('renewed'), value: Buffer.from('v'), lease: 0, expiresMs: 9_000, copyOf },
   ]);
   t.strictSame(counts, { put: 2, deleted: 0, same: 2, withoutLease: 0, expired: 2 });
 });

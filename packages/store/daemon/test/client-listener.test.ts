@@ -392,9 +392,9 @@ test('an invalid request gets an error response, and the other requests in its m
   client.ws.send(
     Buffer.concat([helloBytes(), encodeRequest(1, get('a')), emptyKey, encodeRequest(2, get('b'))]),
   );
-  await until('there are answers', () => client.received.length === 1);
+  await until('there are answers', () => client.received.length === 2);
   const answers: [number, string][] = [];
-  decodeServerFrame(client.received[0] ?? new Uint8Array(), {
+  decodeServerFrame(client.received[1] ?? new Uint8Array(), {
     onWelcome: () => {},
     onWatchMessage: () => {},
     onResponse: (id, response) =>
