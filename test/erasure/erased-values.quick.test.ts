@@ -4,7 +4,6 @@ import { tokenIdOf } from '@kvd/protocol';
 import t from 'tap';
 import { base64, startMembers } from '../../packages/store/etcd/test/json-cluster.js';
 import { runCli } from '../../packages/tools/kvctl/src/cli/run-cli.js';
-import { serve } from '../../packages/tools/kvctl/test/serve.js';
 import { startDaemonCluster } from '../support/daemon-cluster.js';
 
 const MARKER = 'a-value-to-be-erased';

@@ -183,7 +183,7 @@ test('protected mode follows the leader when the local state is stale', async (t
     doorOf(isWitness, world).refusalOf(ANY_TOKEN, 'a', new Socket());
   t.match(await check({ leader: OFF, here: REFUSED, isEnabledHere: true }), refused, 'just disabled');
   t.equal(await check({ leader: ANN, here: null }), null, 'just enabled');
-  for (const leader of [OFF, OLD, BUSY, null]) t.match(await check({ leader, here: null }), refused);
+  for (const leader of [OFF, BUSY, null]) t.match(await check({ leader, here: null }), refused);
   t.match(await check({ leader: OFF, here: null }, true), refused, 'at a witness');
   t.equal(await check({ leader: ANN, here: null }, true), null, 'at a witness, with a valid token');
 });

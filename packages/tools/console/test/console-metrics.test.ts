@@ -21,7 +21,13 @@ const NONE: ReplicaMetrics = {
 
 test('request statistics are summed across replicas', async (t) => {
   const now = 500 * HOUR_MS;
-  const row = (at: number, changes: number, times: readonly number[]) => ({ at, changes, reads: 0, failed: 0, times });
+  const row = (at: number, changes: number, times: readonly number[]) => ({
+    at,
+    changes,
+    reads: 0,
+    failed: 0,
+    times,
+  });
   const one = { ...NONE, rows: [row(now - 15_000, 15, [15, 0, 0, 0]), row(now, 30, [0, 30, 0, 0])] };
   const two = { ...NONE, id: 2, rows: [row(now, 30, [0, 0, 30, 0])] };
   const { at, changes, p50, p99 } = requestSeriesOf([one, two]);
