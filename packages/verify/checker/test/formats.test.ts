@@ -189,7 +189,33 @@ test('a history of EDN maps is parsed', (t) => {
     '{:process 0 :type :invoke :f :write :value "\\/"}',
   ];
   for (const line of bad) t.match(errorOf(line, 'edn'), { code: 'HISTORY_MALFORMED', line: 1 }, line);
-  t.match(errorOf('['.repeat(10_000), 'edn'), { message: /nested too deeply/ });
+  t.match(errorOf(`{:a ${'['.repeat(10_000)}`, 'edn'), { message: /nested too deeply/ });
+  t.end();
+});
+
+test('an EDN history may be one vector or list, however its lines are broken', (t) => {
+  const events = (read: number): string[] => [
+    '{:process 0, :type :invoke, :f :write, :key "}];", :value 1}',
+    '{:process 0, :type :ok, :f :write, :key "}];", :value 1}',
+    '{:process 1, :type :invoke, :f :read, :key "}];", :value nil}',
+    `{:process 1, :type :ok, :f :read, :key "}];", :value ${read === 1 ? 1 : 'nil'}}`,
+  ];
+  const layouts: ((maps: string[]) => string)[] = [
+    (maps) => `[${maps.join('\n ')}]`,
+    (maps) => `(${maps.join(' ')})`,
+    (maps) => `[\n${maps.join(', ; why ]\n')}\n]`,
+    (maps) => `; a comment\n[${maps.join('\n').replaceAll(', ', ',\n  ')}]`,
+    (maps) => `[\n{\n${maps.join('\n').slice(1)}]`,
+  ];
+  for (const layout of layouts) {
+    t.equal(checkHistory(parseHistory(layout(events(1)))).verdict, 'ok', layout(['{}', '{}']));
+    t.equal(checkHistory(parseHistory(layout(events(0)))).verdict, 'violated', 'a stale read');
+  }
+  const [first] = events(1);
+  t.match(errorOf(`[${first}\n`), { message: 'line 1: the history does not end with ]' });
+  t.match(errorOf(`[${first}\n{:process 0,\n:type`), { message: 'line 2: unexpected end of input' });
+  t.match(errorOf(`[${first}]\n${first}`), { message: /^line 2: something follows/ });
+  t.match(errorOf('[\n{\n"client": "a"'), { message: /^line 1: .*not JSON/ });
   t.end();
 });
 

@@ -4,8 +4,8 @@
  */
 
 /**
- * kvd: see CHECKER.md. jepsen: the log of Jepsen's etcd test. edn: one map per line. auto: detected from the first
- * line.
+ * kvd: see CHECKER.md. jepsen: the log of Jepsen's etcd test. edn: a map for each event. auto: detected from the
+ * beginning.
  */
 export const FORMATS = ['auto', 'kvd', 'jepsen', 'edn'] as const;
 export type Format = (typeof FORMATS)[number];

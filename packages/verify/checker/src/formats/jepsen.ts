@@ -6,8 +6,8 @@
  *   :get, :key "a", :value "x"}`. There are many keys, each initially the empty string, and nil is equivalent to the
  *   empty string.
  *
- * Both have one event per line: the invocation of an operation and, later, its completion. A process is a client. The
- * line number serves as the timestamp. An operation that never completes, or completes with `:info`, has an unknown
+ * Both have two events for an operation: its invocation and, later, its completion. A process is a client. The line
+ * number serves as the timestamp, which also advances between the events of one line. An operation that never completes, or completes with `:info`, has an unknown
  * outcome.
  */
 import { type Edn, EdnNumber, EdnString, parseEdn } from './edn.js';
@@ -66,8 +66,8 @@ export function parseJepsenLine(text: string): JepsenEvent | undefined {
   return { ...event, ...(valuesOf(event.type, f, value) ?? { error: argument }) };
 }
 
-/** Parses a line with an EDN map. Returns undefined for an action of the nemesis. */
-export function parseEdnLine(text: string): JepsenEvent | undefined {
+/** Parses an EDN map. Returns undefined for an action of the nemesis. */
+export function parseEdnEvent(text: string): JepsenEvent | undefined {
   const map = parseEdn(text);
   if (!(map instanceof Map)) throw malformed('expected a map {:process …, :type …, :f …, :value …}');
   const process = map.get(':process');
@@ -100,11 +100,15 @@ function textOf(value: Edn = null): Value {
   throw malformed('a key or value is neither a string nor a number nor nil');
 }
 
-/** Builds a history line by line, pairing the invocation of each operation with its completion. */
+/** Builds a history event by event, pairing the invocation of each operation with its completion. */
 export class EventsReader {
   private readonly operations: Operation[] = [];
   /** The in-flight operation of each process, and its index in `operations`. */
-  private readonly inFlight = new Map<string, { event: JepsenEvent; index: number; line: number }>();
+  private readonly inFlight = new Map<
+    string,
+    { event: JepsenEvent; index: number; line: number; start: number }
+  >();
+  private time = 0;
 
   /** `initial` is what a key holds before it is written. A nil in the history means the same. */
   constructor(
@@ -121,12 +125,13 @@ export class EventsReader {
     const event = this.parse(text);
     if (event === undefined) return;
     const { process, type, f, key, error } = event;
+    this.time = Math.max(this.time + 1, line);
     if (type === 'invoke') {
       // A process that invokes a new operation has abandoned the one in flight.
-      this.inFlight.set(process, { event, index: this.operations.length, line });
+      this.inFlight.set(process, { event, index: this.operations.length, line, start: this.time });
       this.operations.push({
         client: process,
-        start: line,
+        start: this.time,
         end: null,
         outcome: 'unknown',
         line,
@@ -141,8 +146,8 @@ export class EventsReader {
     this.inFlight.delete(process);
     this.operations[invocation.index] = {
       client: process,
-      start: invocation.line,
-      end: line,
+      start: invocation.start,
+      end: this.time,
       outcome: type,
       line: invocation.line,
       ...(error !== undefined && { error }),

@@ -3,7 +3,8 @@
  * format, as a Jepsen log, or as EDN maps. The caller reads the file.
  */
 import type { Format } from './formats.js';
-import { EventsReader, parseEdnLine, parseJepsenLine } from './jepsen.js';
+import { EdnHistoryReader } from './edn-history.js';
+import { EventsReader, parseJepsenLine } from './jepsen.js';
 import { JsonLinesReader } from './json-lines.js';
 import { checkSize, type History, HistoryError, malformed, OPERATIONS_MAX } from '../history/operation.js';
 
@@ -12,7 +13,9 @@ import { checkSize, type History, HistoryError, malformed, OPERATIONS_MAX } from
  * and have no line terminators.
  */
 export class HistoryParser {
-  private reader: JsonLinesReader | EventsReader | undefined;
+  private reader: JsonLinesReader | EventsReader | EdnHistoryReader | undefined;
+  /** The first lines, while they do not tell the format. */
+  private readonly undecided: [text: string, line: number][] = [];
   private count = 0;
 
   constructor(private readonly format: Format = 'auto') {}
@@ -23,13 +26,23 @@ export class HistoryParser {
    */
   add(text: string, line: number): void {
     if (text.trim() === '') return;
-    // In the Jepsen and EDN formats an operation takes two lines: its invocation and its completion.
-    checkSize(++this.count, 2 * OPERATIONS_MAX, 'lines', line);
-    this.reader ??= READERS[this.format === 'auto' ? detect(text) : this.format]();
+    if (this.reader === undefined) {
+      this.undecided.push([text, line]);
+      const beginning = this.undecided.map(([each]) => each).join('\n');
+      if (this.format === 'auto' && this.undecided.length < 3 && /^[\s[{]*$/.test(beginning)) return;
+      this.reader = READERS[this.format === 'auto' ? detect(beginning) : this.format]();
+      for (const earlier of this.undecided.splice(0)) this.add(...earlier);
+      return;
+    }
+    // In the Jepsen format an operation takes two lines. An EDN history counts its events itself.
+    if (!(this.reader instanceof EdnHistoryReader))
+      checkSize(++this.count, 2 * OPERATIONS_MAX, 'lines', line);
     try {
       this.reader.add(text, line);
     } catch (error) {
-      throw error instanceof HistoryError ? new HistoryError(error.code, error.message, line) : error;
+      throw error instanceof HistoryError && error.line === 0
+        ? new HistoryError(error.code, error.message, line)
+        : error;
     }
   }
 
@@ -39,6 +52,7 @@ export class HistoryParser {
    */
   finish(): History {
     if (this.reader === undefined) throw malformed('the history contains no operations');
+    if (this.reader instanceof EdnHistoryReader) this.reader.end();
     return this.reader.history;
   }
 }
@@ -53,14 +67,14 @@ export function parseHistory(text: string, format: Format = 'auto'): History {
   return parser.finish();
 }
 
-/** The second argument of `EventsReader` is the value that keys start with in that format (null: absent). */
 const READERS = {
   kvd: () => new JsonLinesReader(),
   jepsen: () => new EventsReader(parseJepsenLine, null),
-  edn: () => new EventsReader(parseEdnLine, ''),
+  edn: () => new EdnHistoryReader(),
 };
 
 function detect(text: string): keyof typeof READERS {
-  if (/^\s*\{\s*:/.test(text)) return 'edn';
+  // A comment, a list, or a map with a keyword, which may be in a vector. None of them can begin JSON.
+  if (/^\s*(?:[;(]|(?:\[\s*)?(?:;|\{\s*:))/.test(text)) return 'edn';
   return text.includes('jepsen.util - ') ? 'jepsen' : 'kvd';
 }

@@ -107,7 +107,7 @@ export const TEST_COMMANDS: CommandRows = {
     globalOptions: [],
     options: {
       file: text('the history; - reads it from stdin'),
-      format: oneOf(FORMATS, `read the history as ${FORMATS.join(', ')} [auto: by its first line]`, AUTO),
+      format: oneOf(FORMATS, `read the history as ${FORMATS.join(', ')} [auto: by how it begins]`, AUTO),
       report,
       'time-limit': parsedOr('give up after this many seconds, undecided [60]', '60', timeLimitOf),
     },
