@@ -37,7 +37,7 @@ export async function bundlePrograms({ programs, home = root, external = [] }) {
     target: 'node20',
     // Optional dependencies of ws.
     external: ['bufferutil', 'utf-8-validate', ...external],
-    plugins: [originalPathsPlugin({ programs, outdir: path.join(root, 'bin/dist') })],
+    plugins: [jsoncParserPlugin, originalPathsPlugin({ programs, outdir: path.join(root, 'bin/dist') })],
     banner: {
       js: `import { createRequire as createBundleRequire } from 'node:module';
 import { fileURLToPath as bundleUrlToPath } from 'node:url';
@@ -49,6 +49,16 @@ const urlRelativeToBundle = (location) => new URL(location, import.meta.url);`,
   const made = new Set(Object.keys(metafile.outputs).map((file) => path.basename(file)));
   for (const file of readdirSync(outdir)) if (!made.has(file)) rmSync(path.join(outdir, file));
 }
+
+/** Selects the ES module of jsonc-parser. Its `main` is UMD, whose calls of require() a bundler cannot follow. */
+export const jsoncParserPlugin = {
+  name: 'jsonc-parser',
+  setup({ onResolve, resolve }) {
+    onResolve({ filter: /^jsonc-parser$/ }, ({ kind, resolveDir }) =>
+      resolve('jsonc-parser/lib/esm/main.js', { kind, resolveDir }),
+    );
+  },
+};
 
 /**
  * Keeps `import.meta.url` and `__dirname` of each module pointing to its original location, so that it finds its

@@ -83,7 +83,8 @@ const installedLibraries = {
       if (!isOurs || pluginData?.isResolving || isBuiltin(name) || BUNDLED.test(name)) return undefined;
       if (name === 'fast-check' && importer !== SEEDED_FAST_CHECK) return { path: SEEDED_FAST_CHECK };
       const found = await resolve(name, { kind, resolveDir, pluginData: { isResolving: true } });
-      return found.errors.length > 0 ? found : { path: pathToFileURL(found.path).href, external: true };
+      if (found.errors.length > 0) return found;
+      return { path: kind === 'require-call' ? found.path : pathToFileURL(found.path).href, external: true };
     });
   },
 };

@@ -10,7 +10,7 @@ import { rollup } from 'rollup';
 import { dts } from 'rollup-plugin-dts';
 import { builtinModulesPlugin, LOCATION_BANNER, tracingFooter } from './application-bundlers.mjs';
 import { pageDirectory } from './bundle-console.mjs';
-import { bundlePrograms, originalPathsPlugin } from './bundle-programs.mjs';
+import { bundlePrograms, jsoncParserPlugin, originalPathsPlugin } from './bundle-programs.mjs';
 import { stripInternalMembers } from './internal-members.mjs';
 import { root } from './run.mjs';
 import { writeVersion } from './version.mjs';
@@ -197,6 +197,7 @@ async function bundleCommonJs(contents, lib, name, plugins) {
     plugins: [
       ...plugins,
       builtinModulesPlugin,
+      jsoncParserPlugin,
       originalPathsPlugin({ programs: PROGRAMS, outdir: path.join(root, 'lib') }),
     ],
     banner: { js: LOCATION_BANNER },

@@ -417,7 +417,7 @@ t.test('kvctl on one replica', async (t) => {
       /shell reads stdin itself/,
     ])
       t.match(result.stderr, message);
-    const latin1 = await check(t, ['shell'], 2, '', Buffer.from('PUT \xe4 1\nget \xe4\n', 'latin1'));
+    const latin1 = await check(t, ['shell'], 4, '', Buffer.from('PUT \xe4 1\nget \xe4\n', 'latin1'));
     t.match(latin1.stderr, /not UTF-8/);
     await check(t, ['--hex', 'get', 'efbfbd'], 1, '');
   });

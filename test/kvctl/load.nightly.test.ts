@@ -89,7 +89,7 @@ t.test('a failed load reports what was stored, why it stopped, and how to resume
   );
   t.match(
     await run(t, 4, ['load', '-'], 'x\n'),
-    /stdin: line 1: not JSON, not a table .*\. Nothing is stored\./,
+    /stdin: line 1: not JSON: .*use --format\. Nothing is stored\./,
   );
 });
 
@@ -97,7 +97,7 @@ t.test('input files are read the same in UTF-8 and UTF-16, with any line endings
   const saved = (text: string) => [
     Buffer.from(`\uFEFF${text}`),
     Buffer.from(`\uFEFF${text.replaceAll('\n', '\r\n')}`, 'utf16le'),
-    Buffer.from(text.replaceAll('\n', '\r'), 'utf16le').swap16(),
+    Buffer.from(`\uFEFF${text.replaceAll('\n', '\r')}`, 'utf16le').swap16(),
   ];
   const txn = '{\n"if": [{"key": "m/a", "value": "é"}],\n"then": [{"put": {"key": "m/a", "value": "à"}}]\n}';
   const history = '{"client":"c1","op":"put","key":"a","value":"é","start":1,"end":2,"outcome":"ok"}\n';
@@ -119,10 +119,7 @@ t.test('get --raw prints exactly the bytes of the value', async (t) => {
 
 t.test('--under loads settings below a prefix, and the resume command includes it', async (t) => {
   const said = await run(t, 0, ['load', file('app.yml', 'db:\n  port: 05432\n'), '--under', 'team']);
-  t.match(
-    said,
-    /read as yaml\n.*line 2: nested names are joined with slashes: db > port became the key db\/port/,
-  );
+  t.match(said, /line 2: nested names are joined with slashes: db > port became the key db\/port/);
   await run(t, 0, ['load', file('app.toml', '[db]\nv = 1.10\n'), '--under', 'team/']);
   t.equal(await run(t, 0, ['scan', 'team/']), 'team/db/port\t05432\nteam/db/v\t1.10\n');
   const stopped = await run(t, 4, ['load', '-', '--under', 'u'], '{"key":"a","value":"1"}\nno\n');

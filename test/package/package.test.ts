@@ -200,6 +200,7 @@ console.log(createRequire(import.meta.url)('kvd').KvdError === KvdError); ${get}
   for (const [name, text] of [
     ['a.yaml', 'a:\n  b: 1'],
     ['a.toml', '[a]\nb = 1'],
+    ['a.json', '{"a": {"b": 1}}'],
   ] as const) {
     writeFileSync(path.join(folder, name), text);
     t.match(

@@ -1,6 +1,6 @@
 /**
  * Builds earlier releases from this checkout's git history, so that a test can run their kvd beside the
- * current one. They use the dependencies installed here. For them alone, the root package.json still lists prom-client.
+ * current one. They use the dependencies installed here. For them alone, the root package.json still lists prom-client and yaml.
  */
 import { execFileSync } from 'node:child_process';
 import {

@@ -37,6 +37,4 @@ export * from './text/tls-errors.js';
 export * from './text/wrong-endpoint.js';
 export { fsErrorReason } from './text/fs-error-reason.js';
 export { parseTime } from './text/time-text.js';
-export * from './text/pasted-text.js';
-export * from './text/plain-text.js';
 export * from './requests/log-requests.js';

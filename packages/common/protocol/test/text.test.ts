@@ -3,93 +3,90 @@ import assert from 'node:assert/strict';
 import fc from 'fast-check';
 import t from 'tap';
 import {
-  JsonReader,
+  decodeLines,
+  decodeText,
+  jsonDocuments,
   JsonText,
   parseJson,
   parseJsonKeeping,
-  TextNormalizer,
-  readPlainText,
-  TextError,
   writeJson,
 } from '../src/index.js';
 
-const TEXT = 'näive\n"日本" 😀\n\nend';
+const TEXT = 'näive \uFFFD\n"日本" \u0a0a\u0100 😀\n\nend';
 
 /** The same text, as different programs save it. */
 const SAVED: Readonly<Record<string, Buffer>> = {
   'UTF-8': Buffer.from(TEXT),
   'UTF-8 with a mark': Buffer.from(`\uFEFF${TEXT}`),
   'UTF-16 LE with a mark': Buffer.from(`\uFEFF${TEXT}`, 'utf16le'),
-  'UTF-16 LE': Buffer.from(TEXT, 'utf16le'),
   'UTF-16 BE with a mark': Buffer.from(`\uFEFF${TEXT}`, 'utf16le').swap16(),
-  'UTF-16 BE': Buffer.from(TEXT, 'utf16le').swap16(),
   CRLF: Buffer.from(TEXT.replaceAll('\n', '\r\n')),
   CR: Buffer.from(TEXT.replaceAll('\n', '\r')),
   'UTF-16 LE with CRLF': Buffer.from(`\uFEFF${TEXT.replaceAll('\n', '\r\n')}`, 'utf16le'),
 };
 
+/** The lines that are decoded from chunks of this size, and then the error, if there is one. */
+async function linesOf(bytes: Buffer, size: number, lineBytesMax = 100): Promise<string[]> {
+  async function* chunks(): AsyncGenerator<Buffer> {
+    for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size);
+  }
+  const found: string[] = [];
+  try {
+    for await (const { line, text } of decodeLines(chunks(), lineBytesMax)) found.push(`${line}: ${text}`);
+  } catch (error) {
+    found.push((error as Error).message);
+  }
+  return found;
+}
+
 t.test(
-  'text is decoded identically in all encodings, with all line endings and in chunks of any size',
+  'a byte order mark selects the encoding, with any line endings and in chunks of any size',
   async (t) => {
+    const lines = TEXT.split('\n').map((text, index) => `${index + 1}: ${text}`);
     for (const [how, bytes] of Object.entries(SAVED)) {
-      t.equal(readPlainText(bytes), TEXT, how);
-      for (let size = 1; size < bytes.length; size++) {
-        const text = new TextNormalizer();
-        const pieces: Buffer[] = [];
-        for (let at = 0; at < bytes.length; at += size) pieces.push(text.push(bytes.subarray(at, at + size)));
-        const found = Buffer.concat([...pieces, text.end()]).toString();
-        if (found !== TEXT) t.equal(found, TEXT, `${how}, pieces of ${size}`);
-      }
+      t.equal(decodeText(bytes).replace(/\r\n?/g, '\n'), TEXT, how);
+      for (let size = 1; size <= bytes.length; size++)
+        assert.deepStrictEqual(await linesOf(bytes, size), lines, `${how}, chunks of ${size}`);
     }
-    for (const short of ['', 'a', 'ab', '\n', '\r', 'ä'])
-      t.equal(readPlainText(Buffer.from(short)), short.replace('\r', '\n'));
+    t.same(await linesOf(Buffer.from(''), 1), []);
+    t.same(await linesOf(Buffer.from('a'), 1), ['1: a']);
+    t.same(await linesOf(Buffer.from('a\nää\nb'), 9, 3), ['1: a', 'line 2: longer than the 3 bytes allowed']);
   },
 );
 
-t.test('bytes that are not text are refused with a reason and a remedy', async (t) => {
-  const latin = (text: string) => Buffer.from(text, 'latin1');
-  const cases: [bytes: Buffer, why: RegExp][] = [
-    [
-      latin('{\n"data": "donn\xe9es"\n}'),
-      /^line 2: not UTF-8: byte 0xe9, "é" in Windows-1252; save it as UTF-8/,
-    ],
-    [Buffer.concat([Buffer.from('\uFFFD ok '), latin('\x80 5')]), /^line 1: not UTF-8: byte 0x80, "€"/],
-    [Buffer.from([0x1f, 0x8b, 8, 0, 0]), /compressed.*gunzip/],
-    [Buffer.from('PK\x03\x04…'), /workbook.*CSV/],
-    [Buffer.from([0xff, 0xfe, 0, 0, 0x41, 0, 0, 0]), /UTF-32; save it as UTF-8/],
-    [Buffer.from([0xff, 0xfe, 0x41, 0, 0x00, 0xd8, 0x41, 0]), /UTF-16/],
+t.test('bytes that are not text are refused with their line and a remedy', async (t) => {
+  const cases: [what: string, bytes: Buffer, line: number][] = [
+    ['Windows-1252', Buffer.from('{\n"data": "donn\xe9es"\n}', 'latin1'), 2],
+    ['half a character at the end', Buffer.from('a\nb\n\xc3', 'latin1'), 3],
+    ['gzip', Buffer.from([0x1f, 0x8b, 8, 0, 0]), 1],
+    ['UTF-32', Buffer.from([0xff, 0xfe, 0, 0, 0x41, 0, 0, 0]), 1],
+    ['UTF-16 without a mark', Buffer.from('a=1', 'utf16le'), 1],
+    ['half a surrogate pair', Buffer.from('\uFEFFa\n\ud800b\n', 'utf16le'), 2],
   ];
-  for (const [bytes, why] of cases) {
-    t.throws(() => readPlainText(bytes), { name: 'TextError', message: why });
-  }
-  try {
-    readPlainText(latin('a\nb\n\xff'));
-    t.fail('it was taken');
-  } catch (error) {
-    t.equal(error instanceof TextError && error.line, 3);
+  for (const [what, bytes, line] of cases) {
+    const message = `line ${line}: not UTF-8 text; save it as UTF-8, or as UTF-16 with a byte order mark`;
+    t.throws(() => decodeText(bytes), { name: 'TextError', message }, what);
+    t.same((await linesOf(bytes, 64)).slice(line - 1), [message], `${what}, after the lines before it`);
   }
 });
 
 t.test('invalid JSON is rejected with the position and the reason', async (t) => {
   const cases: [text: string, message: string | RegExp][] = [
-    ['{“a”: 1}', 'line 1, column 2: “ is a typographic quote; JSON requires "'],
-    ["{'a': 1}", 'line 1, column 2: JSON requires double quotes, not single quotes'],
-    ['{\n  "a": 1,\n}', 'line 2, column 9: trailing comma before }'],
-    ['{"a": 1\n "b": 2}', /^line 2, column 2: expected a comma or }, found '"'/],
+    ['{“a”: 1}', 'line 1, column 2: unexpected <U+201C>a<U+201D>'],
+    ["{'a': 1}", "line 1, column 2: unexpected 'a'"],
+    ['{\n  "a": 1,\n}', 'line 3, column 1: expected a name in double quotes, found }'],
+    ['{"a": 1\n "b": 2}', 'line 2, column 2: expected a comma, found "b"'],
     ['{"a": 1} {"b": 2}', 'line 1, column 10: more than one value'],
+    ['{"a": 1}\n x', 'line 2, column 2: unexpected x'],
     ['{\n// why\n"a": 1}', 'line 2, column 1: JSON does not allow comments'],
-    ['{"a": NaN}', "line 1, column 7: expected a value, found 'NaN'"],
-    ['{"a": 007}', "line 1, column 7: expected a value, found '007'"],
-    ['{a: 1}', /^line 1, column 2: expected a name in quotes, found 'a'/],
-    ['{"a":\u00a01}', 'line 1, column 6: expected a value, found a no-break space (U+00A0)'],
-    ['```json\n{}\n```', /^line 1, column 1: a Markdown code fence/],
-    ['{"a": "C:\\Users"}', 'line 1, column 10: invalid escape \\U; write a backslash as \\\\'],
+    ['{"a": NaN}', 'line 1, column 7: unexpected NaN'],
+    ['{"a":\u00a01}', 'line 1, column 6: unexpected <U+00A0>1'],
+    ['{"a": "C:\\Users"}', 'line 1, column 7: invalid escape in a string; write a backslash as \\\\'],
     ['{"a": "x\ny"}', /^line 1, column 7: unterminated string; .*\\n$/],
-    ['{"a": "x', 'line 1, column 7: unterminated string'],
-    ['{"a": "\t"}', 'line 1, column 8: control character U+0009 in a string'],
+    ['{"a": "\t"}', 'line 1, column 7: control character in a string'],
     ['[1, 2', 'line 1, column 6: expected a comma or ], found the end of the input'],
     ['', 'line 1, column 1: the input is empty'],
-    ['['.repeat(5_000), /more than 1000 levels/],
+    ['['.repeat(5_000), /^line 1, column 1001: more than 1000 levels/],
   ];
   for (const [text, message] of cases) {
     t.throws(() => parseJson(text), { name: 'JsonError', message }, text.slice(0, 20));
@@ -97,22 +94,23 @@ t.test('invalid JSON is rejected with the position and the reason', async (t) =>
 });
 
 t.test('consecutive JSON values are read with their positions', async (t) => {
-  const text = '{"a": "\\u00e9\\n", "b": [1.50, true, null, {}], "a": []}\n\n  "x"\n-1e3 ';
-  const reader = new JsonReader(text);
-  const found: unknown[] = [];
-  const lines: number[] = [];
-  for (let node = reader.next(); node !== null; node = reader.next()) {
-    found.push(JSON.parse(text.slice(node.start, node.end)));
-    lines.push(reader.lineAt(node.start));
-  }
-  t.same(found, [{ a: [], b: [1.5, true, null, {}] }, 'x', -1000]);
-  t.same(lines, [1, 3, 4]);
-  t.equal(reader.lineAt(0), 1, 'also backwards');
-  const first = new JsonReader(text).next();
-  t.same(first?.type === 'object' && first.members.map(({ name }) => name), ['a', 'b', 'a']);
+  const text = '{"a": "\\u00e9\\n", "b":\n[1.50, true, null, {}],\n"a": []}\n\n  "x"\n-1e3 ';
+  const nodes = [...jsonDocuments(text)];
+  t.same(
+    nodes.map(({ line, start, end }) => [line, JSON.parse(text.slice(start, end))]),
+    [
+      [1, { a: [], b: [1.5, true, null, {}] }],
+      [5, 'x'],
+      [6, -1000],
+    ],
+  );
+  t.same(
+    nodes[0]?.children.map(({ name, line }) => `${name} ${line}`),
+    ['a 1', 'b 1', 'a 3'],
+  );
 });
 
-t.test('JsonReader accepts exactly what JSON.parse accepts', async (t) => {
+t.test('jsonDocuments accepts exactly what JSON.parse accepts', async (t) => {
   const parts = [
     '{',
     '}',
@@ -131,6 +129,11 @@ t.test('JsonReader accepts exactly what JSON.parse accepts', async (t) => {
     '\n',
     '01',
     '"',
+    '\u00a0',
+    '\f',
+    '1.',
+    '-',
+    '/**/',
   ];
   let seed = 7;
   const random = (below: number): number => {
@@ -150,13 +153,12 @@ t.test('JsonReader accepts exactly what JSON.parse accepts', async (t) => {
     const text = Array.from({ length: 1 + random(7) }, () => parts[random(parts.length)]).join('');
     const wanted = isJson(() => JSON.parse(text));
     const found = isJson(() => {
-      const reader = new JsonReader(text);
-      if (reader.next() === null || reader.next() !== null) throw new Error('not one value');
+      if ([...jsonDocuments(text)].length !== 1) throw new Error('not one value');
     });
     if (wanted) taken++;
     if (found !== wanted) t.equal(found, wanted, JSON.stringify(text));
   }
-  t.ok(taken > 500, `${taken} were JSON`);
+  t.ok(taken > 300, `${taken} were JSON`);
 });
 
 t.test(

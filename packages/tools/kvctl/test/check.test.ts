@@ -105,7 +105,7 @@ test('a malformed file: exit 4 with the line; bad usage: exit 2', async (t) => {
     status: 4,
     stdout: '',
     stderr:
-      /HISTORY_MALFORMED: stdin: line 3: not JSON with one operation per line: column 1: expected a value, found 'nonsense'/,
+      /HISTORY_MALFORMED: stdin: line 3: not JSON with one operation per line: column 1: unexpected nonsense/,
   });
   t.match(await failureOf('no-such-file'), { status: 2, message: /cannot read no-such-file/ });
 

@@ -1,7 +1,7 @@
 /**
  * Tests `kvctl load --from` against a real replica. A small server replays etcd 3.7.4: fixtures/etcd.jsonl holds the
  * requests and responses recorded at its JSON gateway when it had 70 keys app/00 to app/69, keys with binary data, and
- * two keys under a one-hour lease, of which two minutes had elapsed. The recorded requests omit limits and revisions.
+ * two keys under a one-hour lease, of which two minutes had elapsed. Ranges are answered from the recorded keys.
  */
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
@@ -9,6 +9,7 @@ import type { IncomingMessage, RequestListener, ServerResponse } from 'node:http
 import { createServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import path from 'node:path';
+import { json } from 'node:stream/consumers';
 import { freePorts } from '@kvd/processes';
 import t, { type Test } from 'tap';
 import { TestAuthority } from '../../../../test/security/support/certificates.js';
@@ -32,6 +33,32 @@ const RECORDED = readFileSync(path.join(import.meta.dirname, 'fixtures/etcd.json
   .map((line) => JSON.parse(line) as Recorded);
 const USER_TOKEN = 'recorded.7';
 
+interface RangeRequest {
+  readonly key: string;
+  readonly range_end: string;
+  readonly limit?: string;
+  readonly keys_only?: boolean;
+}
+
+const bytesOf = (base64: string): Buffer => Buffer.from(base64, 'base64');
+const WHOLE_RANGE = RECORDED.filter(({ body }) => (body as RangeRequest).range_end === 'AA==').map(
+  ({ answer }) => answer as { readonly header: object; readonly kvs: readonly { readonly key: string }[] },
+);
+
+function rangeOf(
+  { key: from, range_end: to, limit, keys_only }: RangeRequest,
+  all = WHOLE_RANGE.flatMap(({ kvs }) => kvs),
+): { readonly header: unknown; readonly kvs: readonly object[]; readonly count: string } {
+  const inRange = all.filter(
+    ({ key }) =>
+      bytesOf(key).compare(bytesOf(from)) >= 0 && (to === 'AA==' || bytesOf(key).compare(bytesOf(to)) < 0),
+  );
+  const kvs = inRange
+    .slice(0, Number(limit ?? inRange.length))
+    .map((kv) => (keys_only ? { ...kv, value: undefined } : kv));
+  return { header: WHOLE_RANGE[0]?.header, kvs, count: String(inRange.length) };
+}
+
 /** Replays the recorded responses. The path of each request is appended to `asked`. */
 function etcd({
   needsUser = false,
@@ -44,13 +71,15 @@ function etcd({
   async function answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const chunks: Buffer[] = [];
     for await (const chunk of request) chunks.push(chunk as Buffer);
-    const body = Buffer.concat(chunks)
-      .toString()
-      .replace(/,"limit":"\d+","revision":"\d+"/, '');
+    const body = Buffer.concat(chunks).toString();
     const url = request.url ?? '';
     asked.push(url);
     const isKnown =
       !needsUser || url === '/v3/auth/authenticate' || request.headers.authorization === USER_TOKEN;
+    if (isKnown && url === '/v3/kv/range') {
+      response.end(change(JSON.stringify(rangeOf(JSON.parse(body) as RangeRequest))));
+      return;
+    }
     const found = RECORDED.find((each) =>
       isKnown
         ? each.path === url && JSON.stringify(each.body) === body
@@ -179,6 +208,42 @@ t.test('the login is repeated when etcd no longer accepts its token', async (t) 
     code: 0,
   });
   t.same(asked.slice(0, 2), ['/v3/auth/authenticate', '/v3/auth/authenticate']);
+});
+
+t.test('no response of etcd has more than 32 values, however small the earlier ones were', async (t) => {
+  const all = Array.from({ length: 1_100 }, (_, index) => ({
+    key: btoa(`many/${1_000 + index}`),
+    value: btoa('x'),
+  }));
+  let valuesMax = 0;
+  const address = await serve(t, (request, response) => {
+    void json(request).then((body) => {
+      const answer = rangeOf(body as RangeRequest, all);
+      if (!(body as RangeRequest).keys_only) valuesMax = Math.max(valuesMax, answer.kvs.length);
+      response.end(JSON.stringify(answer));
+    });
+  });
+  await kv.put('many/z', 'after the last key of etcd');
+  t.match(await load(['--from', `http://${address}`, '--prefix', 'many/']), {
+    code: 0,
+    told: { keys: 1_100, moved: 1_100, different: 0, onlyHere: 1 },
+  });
+  t.equal(valuesMax, 32);
+});
+
+t.test('a lease that is longer than kvd allows is reported as shortened', async (t) => {
+  const ttl = String(400 * 24 * 3_600);
+  const change = (text: string) => text.replaceAll('1749827243740683596', '255');
+  const recorded = etcd({ change });
+  const address = await serve(t, (request, response) => {
+    if (request.url !== '/v3/lease/timetolive') return recorded(request, response);
+    response.end(JSON.stringify({ TTL: ttl, grantedTTL: ttl }));
+  });
+  t.match(await load(['--from', `http://${address}`, '--prefix', 'session/']), {
+    code: 0,
+    stderr: /the TTL of lease ff is shortened to 366 days/,
+    told: { moved: 2, shortenedLeases: 1 },
+  });
 });
 
 t.test('whatever cannot be migrated is reported', async (t) => {

@@ -1,4 +1,4 @@
-/** Tests how `kvctl load` parses configuration files: format detection, each format's rules, and the limits. */
+/** Tests how `kvctl load` parses configuration files: the choice of format, each format's rules, and the limits. */
 import t, { type Test } from 'tap';
 import { readEntries, type ReadOptions } from '../src/load/read.js';
 
@@ -12,19 +12,20 @@ async function read(file: string, content: string | Buffer, options: ReadOptions
   async function* input(): AsyncGenerator<Buffer> {
     yield Buffer.from(content);
   }
-  const entries: Record<string, string> = {};
+  const entries: [string, string][] = [];
   let notes = '';
   let problem: string | undefined;
   for await (const item of readEntries(input(), { ...options, file })) {
     if ('problem' in item) problem ??= `${item.line}: ${item.problem}`;
+    else if ('omittedNotes' in item) notes += `${item.omittedNotes} more\n`;
     else if ('note' in item) notes += `${item.line}: ${item.note}\n`;
-    else entries[Buffer.from(item.key).toString()] = Buffer.from(item.value).toString();
+    else entries.push([Buffer.from(item.key).toString(), Buffer.from(item.value).toString()]);
   }
-  return { entries, notes, problem };
+  return { entries: Object.fromEntries(entries), notes, problem };
 }
 
 type Loaded = [file: string, content: string | Buffer, entries: Record<string, string>, note?: RegExp];
-type Refused = [file: string, content: string, problem: RegExp];
+type Refused = [file: string, content: string | Buffer, problem: RegExp];
 
 const title = (file: string, content: string | Buffer): string =>
   `${file}: ${JSON.stringify(content.toString().slice(0, 60))}`;
@@ -84,15 +85,15 @@ t.test('the extension decides the format', async (t) => {
     ['dir/.env.local', 'A=x,key,value\nB=2', { A: 'x,key,value', B: '2' }],
     ['a.csv', 'key\tvalue\na\t1', { a: '1' }],
     ['a.json', '{"key":"a","value":"1"}\n{"key":"b","value":"2"}', { a: '1', b: '2' }],
-    ['-', 'a = [1]', { a: '[1]' }, /also TOML/],
-    ['-', 'a=b\\:c', { a: 'b\\:c' }, /--format properties/],
   ]);
   await refuses(t, [
-    ['a.toml', 'a=word', /^1: not TOML.*--format env would read it/],
-    ['a.yaml', 'a=1', /^1: .*a value without a name.*--format env/],
-    ['a.env', 'a: 1', /^1: not NAME=value; --format yaml/],
-    ['a.json', 'a=1', /^1: not JSON.*--format env/],
-    ['a.properties', '{"key":"a","value":"1"}', /^1: it is JSON.*--format jsonl/],
+    ['a.toml', 'a=word', /^1: not TOML/],
+    ['a.yaml', 'a=1', /^1: .*a value without a name/],
+    ['a.env', 'a: 1', /^1: not NAME=value/],
+    ['a.json', 'a=1', /^1: not JSON/],
+    ['-', 'a=1', /^1: not JSON.*use --format/],
+    ['setup.cfg', '[a]\nb = 1', /^1: not JSON.*use --format/],
+    ['a.txt', 'key,value\na,1', /^1: not JSON.*use --format/],
   ]);
   t.same((await read('a.toml', 'a.b = [1]', { format: 'env' })).entries, { 'a.b': '[1]' });
 });
@@ -105,10 +106,12 @@ t.test('.properties files are read as Java reads them', async (t) => {
     [file, '# why \\\n! too\na="b" # c', { a: '"b" # c' }],
     [file, 'a=x \\\r\n   #y\\\\\r\nb=\\u00\\\n e4\\\n\nc=z\\', { a: 'x #y\\', b: 'ä', c: 'z' }],
     [file, 'a="b"', { a: '"b"' }, /the quotes are part of the value/],
-    [file, Buffer.from('a=größe', 'latin1'), { a: 'größe' }, /ISO 8859-1/],
+    [file, Buffer.from('\ufeffa=größe\r\n', 'utf16le'), { a: 'größe' }],
   ]);
   await refuses(t, [
     [file, 'a=1\nb=C:\\users', /^2: \\u is not followed by four hex digits/],
+    [file, Buffer.from('a=1\nb=größe', 'latin1'), /^2: not UTF-8 text; save it as UTF-8/],
+    [file, Buffer.from('a=1', 'utf16le'), /^1: not UTF-8 text/],
     [file, 'a=\\ud83d', /^1: .*surrogate/],
   ]);
 });
@@ -129,15 +132,17 @@ t.test('YAML: null, tags, aliases and merge keys', async (t) => {
   await loads(t, [
     ['a.yaml', 'a:\nb: ""\nc: !!str\nd: !!null ""\ne: [~, x]\nf: {g}', { b: '', c: '', 'e/1': 'x' }],
     ['a.yaml', 'a: !!binary aGk=\nb: !!timestamp 2020-01-02', { a: 'aGk=', b: '2020-01-02' }, /!!binary/],
+    ['a.yaml', 'null: 1\n~: 2\n__proto__: 3', { null: '1', '~': '2', ['__proto__']: '3' }],
+    ['a.yaml', 'a: !Ref b\nc: !If [d]\ne: !Map {f: 1}', { a: 'b', 'c/0': 'd', 'e/f': '1' }, /^3: .*!Map/m],
     ['a.yaml', '%YAML 1.1\n---\na: 010\nb: yes', { a: '010', b: 'yes' }],
     ['a.yaml', 'a: &n b\n*n : c\n"<<": d', { a: 'b', b: 'c', '<<': 'd' }],
     ['a.yaml', 'x: {b: 0}\n<<: [{x: {a: 1}, y: 1}, {y: 2, z: 3}]', { 'x/b': '0', y: '1', z: '3' }],
   ]);
   await refuses(t, [
-    ['a.yaml', 'a: 1\nb: {{ name }}', /^2: a mapping is used as a name/],
-    ['a.yaml', '<<: {a: 1}\n<<: {a: 2}', /^2: two merge keys set a/],
-    ['a.yaml', '<<: text', /^1: the merge key << takes a mapping/],
-    ['a.yaml', 'a: &x 1\n---\nb: *x', /^3: .*\*x has no anchor/],
+    ['a.yaml', 'a: 1\nb: {{ name }}', /^2: a mapping or list is used as a name/],
+    ['a.yaml', '<<: {a: 1}\n<<: {a: 2}', /^2: .*<< is defined twice; write <<: \[/],
+    ['a.yaml', '<<: text', /^1: .*cannot merge/],
+    ['a.yaml', 'a: &x 1\n---\nb: *x', /^3: .*unidentified alias "x"/],
   ]);
 });
 
@@ -163,68 +168,33 @@ t.test('colliding keys and documents never merge into settings that the file doe
   t.match(problem, /not YAML/, '--from-line does not hide that the file cannot be read');
 });
 
-const SAMPLES = {
-  'a.json': '{"a":_"1"}',
-  'a.yaml': 'z: 0\na:_1',
-  'a.toml': 'a_= 1',
-  'a.properties': 'a_=1',
-  'a.env': 'a_=1',
-};
-
-t.test('a Markdown code fence is named as the cause', async (t) => {
-  const samples = { ...SAMPLES, 'a.csv': 'key,value\na,1', 'a.env': 'a=1', 'a.ini': '[s]\na = b c' };
-  for (const [name, sample] of Object.entries(samples)) {
-    const text = sample.replace('_', ' ');
-    for (const file of [name, '-'])
-      await refuses(t, [
-        [file, `\n\`\`\`text\n${text}\n\`\`\`\n`, /^2: a Markdown code fence/],
-        [file, `Use this\n\n~~~\n${text}\n~~~\nDone`, /Markdown code fence/],
-        [file, `${text}\n\`\`\`\n`, /Markdown code fence/],
-      ]);
-  }
-  await loads(t, [['a.toml', 'a = """\n```\nx\n```\n"""', { a: '```\nx\n```\n' }]]);
-});
-
-t.test('a no-break space is named as the cause', async (t) => {
-  const cases: [file: string, text: string][] = [
-    ...Object.entries(SAMPLES),
-    ['a.yaml', 'a:\n__b: 1'],
-    ['a.yaml', 'a:\n  b:_1'],
-    ['a.yaml', 'a:\n  -_b'],
-    ['a.yaml', 'a: b_# why'],
-    ['a.yaml', 'a: {b:_1}'],
-    ['a.properties', 'a_b'],
-    ['a.env', 'A=_"b"'],
-    ['-', 'export_A=1'],
-  ];
-  for (const [file, text] of cases)
-    await refuses(t, [[file, text.replaceAll('_', '\u00a0'), /no-break space/]]);
-  await refuses(t, [
-    ['a.toml', 'a = "\u00a0"\nb = word', /^2: not TOML/],
-    ['a.env', 'A=1\n\u200bB=2', /^2: a zero-width space/],
-  ]);
-  await loads(t, [
-    ['a.yaml', 'a: 10\u00a0kg\n"\u00a0b": c', { a: '10\u00a0kg', '\u00a0b': 'c' }],
-    ['a.ini', 'a\u00a0=\u00a01', { a: '1' }, /no-break space/],
-    ['a.properties', 'a=\u00a01', { a: '\u00a01' }, /no-break space/],
-    ['a.csv', 'key,value\na\u00a0,1', { 'a\u00a0': '1' }, /no-break space/],
-  ]);
+t.test('notes beyond the first ten are counted', async (t) => {
+  const { notes } = await read(
+    'a.yaml',
+    repeated(25, (n) => `a${n}:\n`),
+  );
+  t.match(notes, /^10: skipped a9: .*\n15 more\n$/m);
 });
 
 t.test('a small file that would expand without bound is rejected', async (t) => {
   const doubling = repeated(40, (n) => `a${n + 1}: &a${n + 1} [*a${n}, *a${n}]\n`);
   const long = 'x'.repeat(90_000);
   await refuses(t, [
-    ['a.yaml', `a0: &a0 []\n${doubling}`, /aliases and merge keys expand/],
+    ['a.yaml', `a0: &a0 []\n${doubling}`, /expand to more than 64 MiB/],
     ['a.yaml', `a: &a ${long}\nb: [${'*a,'.repeat(1_000)}]`, /expand to more than 64 MiB/],
     ['a.json', `{"${long}": [${'null,'.repeat(1_000)}1]}`, /expand to more than 64 MiB/],
-    ['a.yaml', '- '.repeat(50_000), /^1: it is nested more than 100 levels/],
+    ['a.yaml', '- '.repeat(50_000), /^1: not YAML: nesting exceeded/],
+    ['a.yaml', `${'- '.repeat(101)}a`, /^1: .*nest/],
+    ['a.yaml', `[${'a,'.repeat(1_000_000)}]`, /^1: it has more than 1000000 indicators/],
+    ['a.csv', `key,value\n${','.repeat(16_384)}`, /^2: it has more than 16384 columns/],
     ['a.toml', `a = ${'['.repeat(20_000)}${']'.repeat(20_000)}`, /^1: it is nested more than 100 levels/],
     ['a.toml', `[${'a.'.repeat(200)}a]`, /^1: it is nested more than 100 levels/],
     ['a.toml', `a = 1\nb = "${long}${long}"`, /^2: a string or number in TOML may have at most/],
   ]);
   await loads(t, [
     ['a.toml', `a = 1e999999999\nb = '${'['.repeat(200)}'`, { a: '1e999999999', b: '['.repeat(200) }],
+    ['a.yaml', `${'- '.repeat(100)}a`, { [Array(100).fill(0).join('/')]: 'a' }],
+    ['a.csv', `key,value\na,1${','.repeat(16_382)}`, { a: '1' }],
     ['a.env', 'A=x\nB=$A$A', { A: 'x', B: '$A$A' }],
   ]);
 });
@@ -235,7 +205,6 @@ t.test('long runs of one character take linear time', async (t) => {
   await read('a.env', `A=b${run}c`);
   await read('a.ini', `[a${run}b`);
   await read('a.ini', `a${run}b`);
-  await read('-', `a:1${'\n'.repeat(200_000)}b`, { format: 'consul-text' });
   // With backtracking, each of these takes minutes.
   t.ok(process.cpuUsage(before).user < 10_000_000);
 });

@@ -23,7 +23,7 @@ async function read(text: string, options: Options = {}, pieceBytes = 7): Promis
   for await (const item of readEntries(pieces(), options)) {
     if ('problem' in item) found.push(`${item.line}: ${item.problem}`);
     else if ('note' in item) found.push(`${item.line}: ${item.note}`);
-    else found.push(`${utf8(item.key)}=${utf8(item.value)}${item.isLeased ? '*' : ''}`);
+    else if ('key' in item) found.push(`${utf8(item.key)}=${utf8(item.value)}${item.isLeased ? '*' : ''}`);
   }
   return found;
 }
@@ -70,7 +70,7 @@ t.test('base64 is accepted in its common forms: line-wrapped, URL-safe and unpad
   const inLines = plain.replace(/.{76}/g, '$&\r\n');
   for (const written of [plain, inLines, `${inLines}\n`, bytes.toString('base64url')]) {
     t.same(await read(JSON.stringify({ keyBase64: 'YQ', valueBase64: written })), [`a=${utf8(bytes)}`]);
-    t.same(await read(`key,valueBase64\na,"${written}"`), [`a=${utf8(bytes)}`]);
+    t.same(await read(`key,valueBase64\na,"${written}"`, { format: 'csv' }), [`a=${utf8(bytes)}`]);
     t.same(await read(JSON.stringify({ YQ: written }), { encoding: 'base64' }), [`a=${utf8(bytes)}`]);
     t.equal(utf8(parseBytes(written, 'base64')), utf8(bytes));
   }
@@ -85,12 +85,10 @@ t.test('JSON that cannot be stored: the error has the line and the reason', asyn
     ['{"key":"a","host":"b"}', /^1: neither "value" .*; --format json reads it as settings/],
     ['[{"key":"a","value":"1"},\n{"key":"b"}]', '2: neither "value" nor "valueBase64" is present'],
     ['["a"]', /^1: not an object with "key" and "value"; --format json/],
-    ['{\n "a": "1",\n}', '2: not JSON: column 10: trailing comma before }'],
-    ['{“a”: "1"}', '1: not JSON: column 2: “ is a typographic quote; JSON requires "'],
-    ['"a"', /^1: not JSON, not a table/],
+    ['{\n "a": "1",\n}', '3: not JSON: column 1: expected a name in double quotes, found }'],
+    ['"a"', /^1: not an object with "key" and "value"$/],
     ['// why\n{"a": "1"}', '1: not JSON: column 1: JSON does not allow comments'],
-    ['```json\n{"a": "1"}\n```', /^1: a Markdown code fence/],
-    ['a 1', /^1: not JSON, not a table with the columns key and value, and not NAME=value; .* --format/],
+    ['a 1', /^1: not JSON: column 1: unexpected a; for another format, use --format/],
   ];
   for (const [text, found] of cases) t.match(await read(text), [found], text);
   const lines = '{"key":"a","value":"1"}\n{"key":"b","value":"2"\n{"key":"c","value":"3"}';
@@ -149,58 +147,66 @@ t.test('the output of etcdctl and consul is read', async (t) => {
 });
 
 t.test('CSV and TSV tables are read as spreadsheets save them', async (t) => {
+  const readCsv = (text: string): Promise<string[]> => read(text, { file: 'a.csv' });
   const rows = [['key', 'value'], ...Object.entries(PAIRS)];
   const table = (separator: string, quote = ''): string =>
     rows.map((row) => row.map((cell) => quote + cell + quote).join(separator)).join('\n');
-  await isSame(t, {
-    commas: table(','),
-    semicolons: table(';'),
-    tabs: table('\t'),
-    quotes: table(',', '"'),
-    'blanks around quotes, and in the header': table(' , ', '"').replace('"key" , "value"', ' key , value '),
-    'empty rows': `\n${table(';').replaceAll('\n', '\n;\n\n')}\n;;\n`,
-    'another order, and case': 'Value;KEY\npostgres://db:5432;config/db\n8080;config/port',
-    'said by Excel': `sep=;\n${table(';')}`,
-    base64: `keyBase64,value\n${base64('config/db')},postgres://db:5432\n${base64('config/port')},8080`,
-  });
+  await isSame(
+    t,
+    {
+      commas: table(','),
+      semicolons: table(';'),
+      tabs: table('\t'),
+      quotes: table(',', '"'),
+      'blanks around quotes, and in the header': table(' , ', '"').replace(
+        '"key" , "value"',
+        ' key , value ',
+      ),
+      'empty rows': `\n${table(';').replaceAll('\n', '\n;\n\n')}\n;;\n`,
+      'another order, and case': 'Value;KEY\npostgres://db:5432;config/db\n8080;config/port',
+      'said by Excel': `sep=;\n${table(';')}`,
+      base64: `keyBase64,value\n${base64('config/db')},postgres://db:5432\n${base64('config/port')},8080`,
+    },
+    { file: 'a.csv' },
+  );
   await isSame(t, { csv: table(';') }, { format: 'csv' });
   await isSame(t, { tsv: table('\t') }, { format: 'tsv' });
-  t.same(await read(`Settings of 2024;\n\n${table(';')}`), [
+  t.same(await readCsv(`Settings of 2024;\n\n${table(';')}`), [
     '1: ignored the text above the header: Settings of 2024;',
     ...SAME,
   ]);
-  t.same(await read('key,value,note\na,1,old'), ['1: ignored other columns: note', 'a=1']);
-  t.same(await read('key,value\na,"x, ""y""\nz"\nb,2'), ['a=x, "y"\nz', 'b=2']);
+  t.same(await readCsv('key,value,note\na,1,old'), ['1: ignored other columns: note', 'a=1']);
+  t.same(await readCsv('key,value\na,"x, ""y""\nz"\nb,2'), ['a=x, "y"\nz', 'b=2']);
   t.same(
-    await read('\r\nkey,value\r\na,"x\r\ny\nz\rw"\r\n"b\r\n", 2 \r\n,3\r\n'),
+    await readCsv('\r\nkey,value\r\na,"x\r\ny\nz\rw"\r\n"b\r\n", 2 \r\n,3\r\n'),
     ['9: neither "key" nor "keyBase64" is present'],
     'a cell may have lines, which count',
   );
   t.same(
-    await read('\r\nkey,value\r\na,"x\r\ny\nz\rw"\r\n"b\r\n", 2 \r\nc,3\r\n'),
+    await readCsv('\r\nkey,value\r\na,"x\r\ny\nz\rw"\r\n"b\r\n", 2 \r\nc,3\r\n'),
     ['a=x\r\ny\nz\rw', 'b\r\n= 2 ', 'c=3'],
     'their ends belong to the value, and those of rows do not',
   );
-  t.same(await read('key,value\ra,1 \rb,2'), ['a=1 ', 'b=2'], 'lines as on old Macs');
-  t.same(await read('key\tvalue\na\t{"b": "c"}\n'), ['a={"b": "c"}']);
+  t.same(await readCsv('key,value\ra,1 \rb,2'), ['a=1 ', 'b=2'], 'lines as on old Macs');
+  t.same(await readCsv('key\tvalue\na\t{"b": "c"}\n'), ['a={"b": "c"}']);
   t.same(
-    await read('key,value\nprompt,name: \nindent,    \nyaml,  - item\n à ,é \na, "x, y" \nb," z "'),
+    await readCsv('key,value\nprompt,name: \nindent,    \nyaml,  - item\n à ,é \na, "x, y" \nb," z "'),
     ['prompt=name: ', 'indent=    ', 'yaml=  - item', ' à =é ', 'a=x, y', 'b= z '],
     'blanks belong to the value, except beside quotes',
   );
-  t.same(await read('key,value\n , \n  \na,1, ,\n'), ['a=1'], 'cells and rows of blanks are empty');
+  t.same(await readCsv('key,value\n , \n  \na,1, ,\n'), ['a=1'], 'cells and rows of blanks are empty');
   t.same(
-    await read('key, value\na, "1"\nb, 2\nc, 3'),
-    ["3: the spaces in ' 2' are also stored: spaces are ignored only around quotes", 'a=1', 'b= 2', 'c= 3'],
+    await readCsv('key, value\na, "1"\nb, 2\nc, 3'),
+    ['a=1', "3: the spaces in ' 2' are also stored: spaces are ignored only around quotes", 'b= 2', 'c= 3'],
     'blanks that may be there for the eye only are told',
   );
   t.same(
-    await read('key;keyBase64;value;valueBase64\n ;YQ==; ;eA==\nb; ;y ; '),
+    await readCsv('key;keyBase64;value;valueBase64\n ;YQ==; ;eA==\nb; ;y ; '),
     ['a=x', 'b=y '],
     'each row fills one of two columns',
   );
-  t.same(await read('key;value;lease\na;1;7\nb;2;\nc;3;0'), ['a=1*', 'b=2', 'c=3']);
-  t.same(await read('key;value\na;\nb;4,90171E+14'), [
+  t.same(await readCsv('key;value;lease\na;1;7\nb;2;\nc;3;0'), ['a=1*', 'b=2', 'c=3']);
+  t.same(await readCsv('key;value\na;\nb;4,90171E+14'), [
     'a=',
     'b=4,90171E+14',
     '3: 4,90171E+14 looks like a number that a spreadsheet has shortened',
@@ -216,21 +222,26 @@ t.test('CSV and TSV tables are read as spreadsheets save them', async (t) => {
     ['key,value\na,1\n,2', /^3: neither "key"/],
     ['key,value\na,1\nb,"2\nc,3', /^3: a quote is not closed/],
     ['key,value,Value\na,1,2', '1: two columns are called value'],
-    ['key,value\n“a”,1', /^2: “a” has typographic quotes/],
   ];
-  for (const [text, found] of cases) t.match(await read(text), [found], text);
-  t.match(await read('a,1\nb,2', { format: 'csv' }), [/^1: no header/]);
+  for (const [text, found] of cases) t.match(await readCsv(text), [found], text);
+  t.match(await readCsv('a,1\nb,2'), [/^1: no header/]);
 });
 
 t.test('.env files are read', async (t) => {
-  await isSame(t, {
-    plain: 'config/db=postgres://db:5432\nconfig/port=8080\n',
-    'comments, export, blanks': '# why\n\nexport config/db = postgres://db:5432  # main\n  config/port=8080',
-    quotes: `config/db='postgres://db:5432'\nconfig/port="8080" # text`,
-  });
+  const readEnv = (text: string): Promise<string[]> => read(text, { file: '.env' });
+  await isSame(
+    t,
+    {
+      plain: 'config/db=postgres://db:5432\nconfig/port=8080\n',
+      'comments, export, blanks':
+        '# why\n\nexport config/db = postgres://db:5432  # main\n  config/port=8080',
+      quotes: `config/db='postgres://db:5432'\nconfig/port="8080" # text`,
+    },
+    { file: '.env' },
+  );
   await isSame(t, { env: 'config/db=postgres://db:5432\nconfig/port=8080' }, { format: 'env' });
   const text = `A=a#b c\nB="x\\ny \\"z\\" \\\\ \\d"\nC='it is\n# no comment'\nD=\nE= # empty\nF=it's\nG={"a": 1}\nH=a=b`;
-  t.same(await read(text), [
+  t.same(await readEnv(text), [
     'A=a#b c',
     'B=x\ny "z" \\ \\d',
     'C=it is\n# no comment',
@@ -241,7 +252,7 @@ t.test('.env files are read', async (t) => {
     'H=a=b',
   ]);
   t.same(
-    await read(`# why\r\nA="x\r\ny"\r\n\r\nB='x\r\n\ny' # z\r\nC=1 \r\n`),
+    await readEnv(`# why\r\nA="x\r\ny"\r\n\r\nB='x\r\n\ny' # z\r\nC=1 \r\n`),
     ['A=x\r\ny', 'B=x\r\n\ny', 'C=1'],
     'line ends in quotes stay as they are',
   );
@@ -251,9 +262,8 @@ t.test('.env files are read', async (t) => {
     ['A=1\nB 2', '2: not NAME=value'],
     ["A='x\ny'\nB='x", '3: a quote is not closed, or something follows it'],
     ['A=1\nB="x"y', '2: a quote is not closed, or something follows it'],
-    ['A=“x y”', /^1: “x y” has typographic quotes/],
   ];
-  for (const [text, found] of cases) t.match((await read(text)).at(-1), found, text);
+  for (const [text, found] of cases) t.match((await readEnv(text)).at(-1), found, text);
 });
 
 /** The entries without the notes. */
@@ -269,10 +279,6 @@ t.test(
       yaml: '# why\napp:\n  id: 1234567890123456789\n  v: 1.10\n  agent: 007\n  on: true\n  since: 2024-01-02T03:04:05+01:00\n',
       toml: '[app]\nid = 1234567890123456789\nv = 1.10 # why\nagent = "007"\non = true\nsince = 2024-01-02T03:04:05+01:00',
       ini: '; why\n[app]\nid = 1234567890123456789\nv: 1.10\n\tagent=007\non = "true"\nsince = 2024-01-02T03:04:05+01:00',
-      'etcd-text':
-        'app/id\n1234567890123456789\napp/v\n1.10\napp/agent\n007\napp/on\ntrue\napp/since\n2024-01-02T03:04:05+01:00\n',
-      'consul-text':
-        'app/id:1234567890123456789\napp/v:1.10\napp/agent:007\napp/on:true\napp/since:2024-01-02T03:04:05+01:00\n',
     };
     const stored = [
       'id=1234567890123456789',
@@ -283,7 +289,6 @@ t.test(
     ].map((entry) => `app/${entry}`);
     for (const [format, text] of Object.entries(files)) {
       t.same(await entries(text, { format: format as LoadFormat }), stored, format);
-      t.same(await entries(text), stored, `${format}, found out`);
       t.same(
         await entries(text.replaceAll('\n', '\r\n'), { file: `a.${format}` }),
         stored,
@@ -311,7 +316,7 @@ t.test('load reports how the input was mapped to keys', async (t) => {
   t.same(await entries('{"key":"a","host":"b"}', { format: 'json' }), ['key=a', 'host=b']);
   const yaml =
     'base: &b\n  no: no\n  007: "null"\nown:\n  <<: *b\n  no: yes\n  gone: ~\ntext: |\n  a\n  b\n---\nl: [1.0]';
-  t.same(await entries(yaml), [
+  t.same(await entries(yaml, { format: 'yaml' }), [
     'base/no=no',
     'base/007=null',
     'own/no=yes',
@@ -320,45 +325,40 @@ t.test('load reports how the input was mapped to keys', async (t) => {
     'l/0=1.0',
   ]);
   t.same(
-    await entries(yaml, { fromLine: 6 }),
+    await entries(yaml, { format: 'yaml', fromLine: 6 }),
     ['own/no=yes', 'own/007=null', 'text=a\nb\n', 'l/0=1.0'],
     'aliases are not skipped',
   );
-  t.same(await entries('a:\nb: ""\n---\n'), ['b=']);
+  t.same(await entries('a:\nb: ""\n---\n', { format: 'yaml' }), ['b=']);
   const toml = 'a.b = 0xFF\n[[s]]\nn = "x\\ty"\n[[s]]\nn = { m = [1_000] }';
   t.same(await entries(toml, { format: 'toml' }), ['a/b=0xFF', 's/0/n=x\ty', 's/1/n/m/0=1_000']);
-  t.same(await read('[remote "a"]\nc = #fff\nu = h://x;y#z ; why\nq = "a ; b"\nbare\nl =\n  a>=1\n  b'), [
-    '1: read as ini',
-    '2: nested names are joined with slashes: remote > a > c became the key remote/a/c',
-    'remote/a/c=#fff',
-    "3: ignored the comment '; why'; in quotes it is part of the value",
-    'remote/a/u=h://x;y#z',
-    'remote/a/q=a ; b',
-    '5: bare has no value, and is stored empty',
-    'remote/a/bare=',
-    'remote/a/l=a>=1\nb',
-    '7: it is indented, so it continues the value of remote/a/l',
-    '8: it is indented, so it continues the value of remote/a/l',
-  ]);
+  t.same(
+    await read('[remote "a"]\nc = #fff\nu = h://x;y#z ; why\nq = "a ; b"\nbare\nl =\n  a>=1\n  b', {
+      format: 'ini',
+    }),
+    [
+      '2: nested names are joined with slashes: remote > a > c became the key remote/a/c',
+      'remote/a/c=#fff',
+      "3: ignored the comment '; why'; in quotes it is part of the value",
+      'remote/a/u=h://x;y#z',
+      'remote/a/q=a ; b',
+      '5: bare has no value, and is stored empty',
+      'remote/a/bare=',
+      'remote/a/l=a>=1\nb',
+      '7: it is indented, so it continues the value of remote/a/l',
+    ],
+  );
 });
 
-t.test('invalid or ambiguous input is rejected, with a suggestion of a format that fits', async (t) => {
-  const cases: [text: string, found: RegExp, options?: Options][] = [
-    ['[a.b]\nc = 1', /^1: --format toml and --format ini read different entries/],
-    ['[a]\nb = 007', /^2: not TOML: .*; --format ini would read it/, { file: 'x.toml' }],
-    ['[a]\nb = c\nno such line', /^3: not \[section\], NAME = value/],
-    ['foo\nbar\n', /--format etcd-text would read it/],
-    ['a/1\nline 1\nline 2\na/2\nx\n', /^3: .* multi-line values .* etcdctl get -w json/],
-    ['a/1\nl1\nl2\nl3\na/2\nx\n', /^5: .* multi-line values/, { format: 'etcd-text' }],
-    ['a/1\nl1\nl2\nl3\n', /^3: .* multi-line values .*; --format etcd-text would read it/],
-    ['a/1\n\na/2\n\n', /--keys-only/],
-    ['a/1:{\n  "b":1\n}\n', /^2: .* multi-line values .* consul kv export/],
-    ['a/1:x: 1\ny: 2\n', /^2: .* multi-line values/, { format: 'consul-text' }],
-    ['a: 1\n\tb: 2', /not YAML/],
-    ['a: 1\na: 2', /^2: not YAML: a is defined twice/],
-    ['a: &a\n  b: *a', /nest without end/],
+t.test('invalid input is rejected with its line and the reason', async (t) => {
+  const cases: [text: string, found: RegExp, options: Options][] = [
+    ['[a]\nb = 007', /^2: not TOML/, { file: 'x.toml' }],
+    ['[a]\nb = c\nno such line', /^3: not \[section\], NAME = value/, { format: 'ini' }],
+    ['a: 1\n\tb: 2', /^2: not YAML/, { format: 'yaml' }],
+    ['a: 1\na: 2', /^2: not YAML: duplicated mapping key/, { format: 'yaml' }],
+    ['a: &a\n  b: *a', /^2: it is nested more than 100 levels/, { format: 'yaml' }],
     ['words', /a value without a name/, { format: 'yaml' }],
-    ['a: [\nb', /not YAML/, { fromLine: 5 }],
+    ['a: [\nb', /not YAML/, { format: 'yaml', fromLine: 5 }],
   ];
   for (const [text, found, options] of cases) t.match(await read(text, options), [found], text);
 });

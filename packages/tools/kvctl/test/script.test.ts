@@ -5,7 +5,6 @@ import t from 'tap';
 import { escapeOperands, splitFlags } from '../src/cli/operands.js';
 import { parseScript, ScriptError } from '../src/script/parse-script.js';
 import { parseBytes, printable } from '../src/io/bytes.js';
-import { readLines } from '../src/io/input.js';
 import { ScriptExecutor, parseLine, parseOperation } from '../src/script/operations.js';
 import { readWords, splitWords } from '../src/script/words.js';
 
@@ -185,23 +184,6 @@ t.test('bytes that are not UTF-8 are shown as base64', async (t) => {
   );
 });
 
-t.test('lines are split correctly regardless of chunk boundaries', async (t) => {
-  const input = Buffer.from('first\nsecond\r\n\nläst');
-  for (let size = 1; size <= input.length; size++) {
-    const lines: string[] = [];
-    for await (const { line, bytes } of readLines(chunks(input, size), 100))
-      lines.push(`${line}:${bytes.toString()}`);
-    t.same(lines, ['1:first', '2:second', '3:', '4:läst'], `chunks of ${size}`);
-  }
-});
-
-t.test('a line that is too long is refused and not kept in memory', async (t) => {
-  const read = async () => {
-    for await (const { line } of readLines(chunks(Buffer.alloc(1000, 'x'), 10), 100)) t.fail(`line ${line}`);
-  };
-  await t.rejects(read(), { exitCode: 4, message: /^line 1: longer than the 100 bytes/ });
-});
-
 t.test('EXPECT reports the value it found; NONE means no value', async (t) => {
   let value: string | undefined;
   const client = { get: async () => (value === undefined ? undefined : { value: Buffer.from(value) }) };
@@ -237,10 +219,6 @@ t.test('an operation is aborted by its own signal', async (t) => {
   await t.rejects(sleeping, { name: 'AbortError' });
   await executor.execute({ op: 'SLEEP', ms: 1 });
 });
-
-async function* chunks(bytes: Buffer, size: number): AsyncGenerator<Buffer> {
-  for (let at = 0; at < bytes.length; at += size) yield bytes.subarray(at, at + size);
-}
 
 t.test('JSON in a script keeps its quotes and whitespace, and invalid JSON is rejected', async (t) => {
   const value = (line: string): unknown => {

@@ -17,7 +17,9 @@ const jsonFile = constantsIn('tools/kvctl/src/load/json.ts');
 const loadedFile = constantsIn('tools/kvctl/src/load/read.ts');
 const settings = constantsIn('tools/kvctl/src/load/settings.ts');
 const tomlLimits = constantsIn('tools/kvctl/src/load/toml-limits.ts');
-const yamlSyntax = constantsIn('tools/kvctl/src/load/yaml-syntax.ts');
+const parsedFile = constantsIn('tools/kvctl/src/load/parsed-file.ts');
+const csv = constantsIn('tools/kvctl/src/load/csv.ts');
+const jsonReader = constantsIn('common/protocol/src/json/json-reader.ts');
 const yaml = constantsIn('tools/kvctl/src/load/yaml.ts');
 const emitEach = constantsIn('tools/kvctl/src/program/emit-each.ts');
 const script = constantsIn('tools/kvctl/src/script/operations.ts');
@@ -159,10 +161,15 @@ const SECTIONS: Readonly<Record<string, () => Record<string, string>>> = {
   load: () => ({
     'file size': `${size(loadedFile('WHOLE_BYTES_MAX'))}; a JSON lines file may have any size, with up to ${size(jsonFile('LINE_BYTES_MAX'))} per line`,
     nesting: `${count(settings('DEPTH_MAX'))} levels in YAML and TOML, and ${count(limits.JSON_DEPTH_MAX)} in JSON`,
-    settings: count(settings('SETTINGS_MAX')),
+    'entries, rows or settings, including empty ones': count(parsedFile('ENTRIES_MAX')),
+    'columns of a table': count(csv('COLUMNS_MAX')),
+    'values in a JSON document': count(jsonReader('JSON_VALUES_MAX')),
     'keys and values of all settings': `${size(settings('EXPANDED_LENGTH_ALWAYS_ALLOWED'))}, or ${count(settings('EXPANSION_FACTOR_MAX'))} times the file size if that is more`,
-    'syntax tokens (names, values and punctuation)': `${count(yamlSyntax('TOKENS_MAX'))} in YAML, where whitespace also counts, and ${count(tomlLimits('TOKENS_MAX'))} in TOML`,
-    'values repeated by YAML aliases': `${count(yaml('REPEATED_MAX'))}, plus one for every ten characters of the file`,
+    'indicators in YAML (commas, opening brackets, and `:`, `-` or `?` before a space)': count(
+      yaml('INDICATORS_MAX'),
+    ),
+    'names that the merge keys of a YAML file copy': count(yaml('MERGED_NAMES_MAX')),
+    'tokens in TOML (names, values and punctuation)': count(tomlLimits('TOKENS_MAX')),
     'a string or number in TOML': `${count(tomlLimits('TOKEN_LENGTH_MAX'))} characters`,
   }),
   kvctl: () => ({

@@ -1,9 +1,11 @@
 /**
- * A JSON parser for input that people write by hand. Unlike JSON.parse, it reports where and why a text is invalid, and
- * the line of each value. No I/O.
+ * Reads JSON that people write by hand, with jsonc-parser in its strict mode. Unlike JSON.parse, that library gives the
+ * position of each value and of an error. No I/O.
  */
+import type { ParseErrorCode, printParseErrorCode } from 'jsonc-parser';
 import { JSON_DEPTH_MAX } from '../limits.js';
-import { CODE_FENCE_PROBLEM, describeSpace, UNUSUAL_SPACE } from '../text/pasted-text.js';
+// oxlint-disable-next-line import/default -- it is the `export =` of a CommonJS module
+import libraries from '../text/libraries.cjs';
 
 /** A JSON syntax error. `message` begins with the position. */
 export class JsonError extends Error {
@@ -19,202 +21,142 @@ export class JsonError extends Error {
   }
 }
 
-/** A value, with the offsets where its text begins and ends. */
-export type JsonNode = { readonly start: number; readonly end: number } & (
-  | { readonly type: 'object'; readonly members: readonly JsonMember[] }
-  | { readonly type: 'array'; readonly items: readonly JsonNode[] }
-  | { readonly type: 'string'; readonly text: string }
-  /** A number, true, false or null. */
-  | { readonly type: 'plain' }
-);
-
-export interface JsonMember {
-  readonly name: string;
+/** A value. Its text is between the offsets `start` and `end`. */
+export interface JsonNode {
+  readonly type: 'object' | 'array' | 'scalar';
   readonly start: number;
-  readonly value: JsonNode;
+  readonly end: number;
+  /** Counted from 1. For a member of an object, the line of its name. */
+  readonly line: number;
+  /** Set for a member of an object. */
+  readonly name: string | undefined;
+  /** The members of an object, or the items of an array. */
+  readonly children: readonly JsonNode[];
 }
 
+/** Bounds the memory for the nodes of one document, which take about 100 bytes each. */
+const JSON_VALUES_MAX = 4_000_000;
+const NO_CHILDREN: readonly JsonNode[] = [];
+
+const REASONS: Partial<Record<ReturnType<typeof printParseErrorCode>, string>> = {
+  PropertyNameExpected: 'expected a name in double quotes',
+  ValueExpected: 'expected a value',
+  ColonExpected: 'expected a colon',
+  CommaExpected: 'expected a comma',
+  CloseBraceExpected: 'expected a comma or }',
+  CloseBracketExpected: 'expected a comma or ]',
+  InvalidCommentToken: 'JSON does not allow comments',
+  UnexpectedEndOfString: 'unterminated string; write a line break inside a string as \\n',
+  InvalidUnicode: '\\u is not followed by four hex digits; write a backslash as \\\\',
+  InvalidEscapeCharacter: 'invalid escape in a string; write a backslash as \\\\',
+  InvalidCharacter: 'control character in a string; write a tab as \\t',
+};
+
 /**
- * Parses one JSON value. Uses JSON.parse, and the much slower JsonReader only to explain a failure.
+ * Parses one JSON value. Uses JSON.parse, and the much slower library only to explain a failure.
  * @throws JsonError
  */
 export function parseJson(text: string): unknown {
   try {
     return JSON.parse(text);
   } catch (error) {
-    const reader = new JsonReader(text);
-    if (reader.next() === null) throw reader.errorAt(text.length, 'the input is empty');
-    const second = reader.next();
-    if (second !== null) throw reader.errorAt(second.start, 'more than one value');
-    throw error;
+    const [first, second] = jsonDocuments(text);
+    if (first === undefined) throw new JsonError(1, 1, 'the input is empty');
+    throw second === undefined ? error : errorAt(text, second.start, second.line, 'more than one value');
   }
 }
 
-const WHITESPACE = /[ \t\r\n]*/y;
-/** A number, true, false or null that is not just the beginning of a longer word. */
-const PLAIN = /(?:-?(?:0|[1-9]\d*)(?:\.\d+)?(?:[eE][+-]?\d+)?|true|false|null)(?![\w.+-])/y;
-/** A run of ordinary characters in a string: anything but `"`, a backslash or a control character. */
-const CHARACTERS = /[ !#-[\]-\uffff]*/y;
-const ESCAPE = /\\(?:["\\/bfnrt]|u[0-9a-fA-F]{4})/y;
-/** The unexpected text to quote in an error message. */
-const WORD = /[^\s,:{}[\]"]{1,20}/y;
-
-/** Reads a sequence of values from a text: JSON Lines, or pretty-printed values that span many lines. */
-export class JsonReader {
-  private offset = 0;
-  private depth = 0;
-
-  constructor(private readonly text: string) {}
-
-  /** The next value; null at the end of the text. @throws JsonError */
-  next(): JsonNode | null {
-    this.skip(WHITESPACE);
-    return this.offset === this.text.length ? null : this.value();
-  }
-
-  /** The line number of an offset, from 1. The search resumes at the line found last, so ascending offsets are fast. */
-  lineAt(offset: number): number {
-    if (offset < this.cachedLineStart)
-      [this.cachedLineStart, this.cachedLine, this.cachedLineEnd] = [0, 1, undefined];
-    this.cachedLineEnd ??= this.text.indexOf('\n');
-    while (this.cachedLineEnd >= 0 && this.cachedLineEnd < offset) {
-      this.cachedLine++;
-      this.cachedLineStart = this.cachedLineEnd + 1;
-      this.cachedLineEnd = this.text.indexOf('\n', this.cachedLineStart);
-    }
-    return this.cachedLine;
-  }
-
-  private cachedLine = 1;
-  private cachedLineStart = 0;
-  /**
-   * The offset of the line break that ends `cachedLine`; -1 on the last line; undefined before the first search.
-   * Searching again for every value of a long line would take quadratic time.
-   */
-  private cachedLineEnd: number | undefined;
-
-  errorAt(offset: number, why: string): JsonError {
-    const line = this.lineAt(offset);
-    return new JsonError(line, offset - this.cachedLineStart + 1, why);
-  }
-
-  private value(): JsonNode {
-    this.skip(WHITESPACE);
-    const start = this.offset;
-    const c = this.text[start];
-    if (c === '"') {
-      const text = this.string();
-      return { type: 'string', text, start, end: this.offset };
-    }
-    if (c === '{' || c === '[') {
-      if (++this.depth > JSON_DEPTH_MAX)
-        throw this.errorAt(start, `more than ${JSON_DEPTH_MAX} levels of nesting`);
-      const node = c === '{' ? this.object(start) : this.array(start);
-      this.depth--;
-      return node;
-    }
-    if (this.skip(PLAIN) === 0) throw this.unexpected('a value');
-    return { type: 'plain', start, end: this.offset };
-  }
-
-  private object(start: number): JsonNode {
-    const members: JsonMember[] = [];
-    this.list('}', () => {
-      const nameAt = this.offset;
-      if (this.text[nameAt] !== '"') throw this.unexpected('a name in quotes');
-      const name = this.string();
-      this.skip(WHITESPACE);
-      if (this.text[this.offset] !== ':') throw this.unexpected('a colon');
-      this.offset++;
-      members.push({ name, start: nameAt, value: this.value() });
-    });
-    return { type: 'object', members, start, end: this.offset };
-  }
-
-  private array(start: number): JsonNode {
-    const items: JsonNode[] = [];
-    this.list(']', () => items.push(this.value()));
-    return { type: 'array', items, start, end: this.offset };
-  }
-
-  /** Reads items with commas between them, up to the closing bracket. */
-  private list(close: string, readItem: () => void): void {
-    this.offset++;
-    this.skip(WHITESPACE);
-    if (this.text[this.offset] === close) {
-      this.offset++;
-      return;
-    }
-    for (;;) {
-      this.skip(WHITESPACE);
-      readItem();
-      this.skip(WHITESPACE);
-      const comma = this.offset;
-      const c = this.text[this.offset];
-      if (c !== ',' && c !== close) throw this.unexpected(`a comma or ${close}`);
-      this.offset++;
-      if (c === close) return;
-      this.skip(WHITESPACE);
-      if (this.text[this.offset] === close) throw this.errorAt(comma, `trailing comma before ${close}`);
-    }
-  }
-
-  private string(): string {
-    const start = this.offset++;
-    for (;;) {
-      this.skip(CHARACTERS);
-      const c = this.text[this.offset];
-      if (c === '"') break;
-      if (c === undefined) throw this.errorAt(start, 'unterminated string');
-      if (c === '\n')
-        throw this.errorAt(start, 'unterminated string; write a line break inside a string as \\n');
-      if (c !== '\\')
-        throw this.errorAt(this.offset, `control character ${describeCharacter(c)} in a string`);
-      if (this.skip(ESCAPE) === 0)
-        throw this.errorAt(
-          this.offset,
-          `invalid escape ${this.text.slice(this.offset, this.offset + 2)}; write a backslash as \\\\`,
-        );
-    }
-    this.offset++;
-    return JSON.parse(this.text.slice(start, this.offset)) as string;
-  }
-
-  /** Advances past a match of `pattern` at the current offset. Returns its length, or 0 if there is no match. */
-  private skip(pattern: RegExp): number {
-    pattern.lastIndex = this.offset;
-    if (!pattern.test(this.text)) return 0;
-    const count = pattern.lastIndex - this.offset;
-    this.offset = pattern.lastIndex;
-    return count;
-  }
-
-  /** The error for the text at the current offset. Common mistakes in pasted text get their own messages. */
-  private unexpected(expected: string): JsonError {
-    const { offset } = this;
-    const c = String.fromCodePoint(this.text.codePointAt(offset) ?? 0);
-    if (offset >= this.text.length)
-      return this.errorAt(offset, `expected ${expected}, found the end of the input`);
-    if (TYPOGRAPHIC_QUOTE.test(c))
-      return this.errorAt(offset, `${c} is a typographic quote; JSON requires "`);
-    if (UNUSUAL_SPACE.test(c)) return this.errorAt(offset, `expected ${expected}, found ${describeSpace(c)}`);
-    if (/^(```|~~~)/.test(this.text.slice(offset, offset + 3)))
-      return this.errorAt(offset, CODE_FENCE_PROBLEM);
-    if (c === "'") return this.errorAt(offset, 'JSON requires double quotes, not single quotes');
-    if (c === '#' || /^\/[/*]/.test(this.text.slice(offset, offset + 2)))
-      return this.errorAt(offset, 'JSON does not allow comments');
-    const length = this.skip(WORD);
-    const found = length > 1 ? `'${this.text.slice(offset, offset + length)}'` : describeCharacter(c);
-    return this.errorAt(offset, `expected ${expected}, found ${found}`);
-  }
+/**
+ * Yields the values that follow each other in a text: JSON Lines, or pretty-printed values that span many lines.
+ * @throws JsonError
+ */
+export function* jsonDocuments(text: string): Generator<JsonNode, void> {
+  for (
+    let found = readDocument(text, 0, 1);
+    found;
+    found = readDocument(text, found.root.end, found.lastLine)
+  )
+    yield found.root;
 }
 
-/** Quotes that word processors, mail programs and web pages put in place of " and '. */
-export const TYPOGRAPHIC_QUOTE = /[\u2018-\u201f\u00ab\u00bb\u2039\u203a\u2032\u2033]/;
+/** Reads the first value after the offset `from`, which is in `firstLine`. Undefined if only white space follows. */
+function readDocument(
+  text: string,
+  from: number,
+  firstLine: number,
+): { readonly root: JsonNode; readonly lastLine: number } | undefined {
+  type Beginning = Pick<JsonNode, 'start' | 'line' | 'name'>;
+  const open: { readonly beginning: Beginning; readonly children: JsonNode[] }[] = [];
+  let member: Pick<JsonNode, 'line' | 'name'> | undefined;
+  let count = 0;
+  let document: ReturnType<typeof readDocument>;
 
-/** A character, or its code if it may be invisible. */
-function describeCharacter(c: string): string {
-  return /^[\x21-\x7e\p{L}]$/u.test(c)
-    ? `'${c}'`
-    : `U+${(c.codePointAt(0) ?? 0).toString(16).toUpperCase().padStart(4, '0')}`;
+  // The library counts offsets and lines from `from`.
+  const refuse = (offset: number, line: number, why: string): never => {
+    throw errorAt(text, from + offset, firstLine + line, why);
+  };
+  const begin = (offset: number, line: number): Beginning => {
+    if (++count > JSON_VALUES_MAX) refuse(offset, line, `more than ${JSON_VALUES_MAX} values`);
+    const beginning = { start: from + offset, line: member?.line ?? firstLine + line, name: member?.name };
+    member = undefined;
+    return beginning;
+  };
+  const add = (node: JsonNode, line: number): void => {
+    const parent = open.at(-1);
+    if (parent === undefined) document = { root: node, lastLine: firstLine + line };
+    else parent.children.push(node);
+  };
+  const onBegin = (offset: number, _length: number, line: number): void => {
+    if (open.length === JSON_DEPTH_MAX) refuse(offset, line, `more than ${JSON_DEPTH_MAX} levels of nesting`);
+    open.push({ beginning: begin(offset, line), children: [] });
+  };
+  const onEnd = (type: 'object' | 'array', offset: number, length: number, lastLine: number): void => {
+    // The library reports the end of the text as the end of what is open, and the error only afterward.
+    if (length === 0) return;
+    const { beginning, children } = open.pop() as (typeof open)[number];
+    const { start, line, name } = beginning;
+    // The copy has no spare capacity.
+    add({ type, start, end: from + offset + length, line, name, children: children.slice() }, lastLine);
+  };
+  libraries.jsonc().visit(
+    text.slice(from),
+    {
+      onObjectBegin: onBegin,
+      onArrayBegin: onBegin,
+      onObjectEnd: (offset, length, line) => onEnd('object', offset, length, line),
+      onArrayEnd: (offset, length, line) => onEnd('array', offset, length, line),
+      onObjectProperty: (name, _offset, _length, line) => {
+        member = { name, line: firstLine + line };
+      },
+      onLiteralValue: (_value, offset, length, lastLine) => {
+        const { start, line, name } = begin(offset, lastLine);
+        add({ type: 'scalar', start, end: start + length, line, name, children: NO_CHILDREN }, lastLine);
+      },
+      onError: (code, offset, length, line) => {
+        // What follows the value is the next document.
+        if (document === undefined)
+          refuse(
+            offset,
+            line,
+            reasonOf(code, text.slice(from + offset, from + offset + Math.min(length, 20))),
+          );
+      },
+    },
+    { disallowComments: true, allowEmptyContent: true },
+  );
+  return document;
+}
+
+function reasonOf(code: ParseErrorCode, token: string): string {
+  const reason = REASONS[libraries.jsonc().printParseErrorCode(code)];
+  // A character that is invisible, or looks like another one, is shown by its code.
+  const shown = token.replace(/[^ -~\p{L}]/gu, (character) => {
+    return `<U+${(character.codePointAt(0) as number).toString(16).toUpperCase().padStart(4, '0')}>`;
+  });
+  if (reason === undefined) return `unexpected ${shown}`;
+  return reason.startsWith('expected') ? `${reason}, found ${shown || 'the end of the input'}` : reason;
+}
+
+function errorAt(text: string, offset: number, line: number, why: string): JsonError {
+  return new JsonError(line, offset - text.slice(0, offset).lastIndexOf('\n'), why);
 }

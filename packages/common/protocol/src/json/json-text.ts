@@ -7,7 +7,7 @@ import { isDate } from 'node:util/types';
 import { KvdError } from '../errors.js';
 import { hiddenFieldsOf } from '../hidden-fields.js';
 import { JSON_DEPTH_MAX } from '../limits.js';
-import { JsonError, type JsonNode, JsonReader, parseJson } from './json-reader.js';
+import { jsonDocuments, JsonError, type JsonNode, parseJson } from './json-reader.js';
 import { jsonDepth } from './json-scan.js';
 import { recognizeAcrossCopies } from '../copies.js';
 
@@ -119,17 +119,15 @@ export function parseJsonKeeping(name: string, text: string): unknown {
   if (!text.includes(`"${name}"`) && !text.includes('\\u')) return json;
   const valueOf = (node: JsonNode): unknown => {
     const source = text.slice(node.start, node.end);
-    if (node.type === 'array') return node.items.map(valueOf);
+    if (node.type === 'array') return node.children.map(valueOf);
     if (node.type !== 'object') return JSON.parse(source);
     return Object.fromEntries(
-      node.members.map((member) => [
+      node.children.map((member) => [
         member.name,
-        member.name === name
-          ? new JsonText(text.slice(member.value.start, member.value.end))
-          : valueOf(member.value),
+        member.name === name ? new JsonText(text.slice(member.start, member.end)) : valueOf(member),
       ]),
     );
   };
-  const node = new JsonReader(text).next();
-  return node === null ? json : valueOf(node);
+  const [node] = jsonDocuments(text);
+  return node === undefined ? json : valueOf(node);
 }

@@ -5,9 +5,7 @@ import {
   messageOf,
   parseJson,
   parseTxnBody,
-  readPlainText,
   REQUEST_BYTES_MAX,
-  TextError,
 } from '@kvd/protocol';
 import { checkJson } from './check-json.js';
 import { binary, type Body, json } from './openapi/content.js';
@@ -24,6 +22,9 @@ export interface RequestBody<T = unknown> {
 /** Verbatim JSON, any other text as a string, or undefined for an empty body. */
 export type JobValue = JsonText | string | undefined;
 
+const UTF8 = new TextDecoder('utf-8', { fatal: true });
+/** Bytes that are not UTF-8 become U+FFFD. */
+const LOSSY_UTF8 = new TextDecoder();
 const SMALL_BODY_BYTES_MAX = 64 * 1024;
 /** Plain text with a JSON content type stays a string. An object, an array or a number that JSON lacks does not. */
 const RESEMBLES_JSON = /^\s*(?:[{[]|(?:NaN|-?Infinity)\s*$)/;
@@ -61,7 +62,7 @@ export function jobBody(description: string, isError?: (query: Query) => boolean
     openApi: { ...openApi, required: false },
     bytesMax: JOB_DATA_BYTES_MAX,
     parse: (bytes, contentType, query) => {
-      if (isError?.(query)) return jobValueOf(lossyTextOf(bytes));
+      if (isError?.(query)) return jobValueOf(LOSSY_UTF8.decode(bytes));
       const value = jobValueOf(textOf(bytes));
       if (
         typeof value === 'string' &&
@@ -76,18 +77,9 @@ export function jobBody(description: string, isError?: (query: Query) => boolean
 
 function textOf(bytes: Buffer): string {
   try {
-    return readPlainText(bytes);
-  } catch (error) {
-    throw error instanceof TextError ? badRequest(`the body: ${error.message}`) : error;
-  }
-}
-
-/** Bytes that are not UTF-8 become U+FFFD. */
-function lossyTextOf(bytes: Buffer): string {
-  try {
-    return readPlainText(bytes);
+    return UTF8.decode(bytes);
   } catch {
-    return bytes.toString();
+    throw badRequest('the body is not UTF-8; send it as UTF-8');
   }
 }
 

@@ -3,7 +3,7 @@
  * no file except the --config file, and prints nothing. Every error is a StartError (exit 2).
  */
 import { readFileSync } from 'node:fs';
-import { JsonError, parseJson, readPlainText, fsErrorReason } from '@kvd/protocol';
+import { decodeText, JsonError, parseJson, fsErrorReason } from '@kvd/protocol';
 import {
   badUsage,
   type StartError,
@@ -111,7 +111,7 @@ function readConfig(path: string): Map<string, OptionSource> {
   try {
     const bytes = readFileSync(expandHome(path));
     if (bytes.length > CONFIG_BYTES_MAX) throw new Error(`it is larger than ${CONFIG_BYTES_MAX} bytes`);
-    content = parseJson(readPlainText(bytes));
+    content = parseJson(decodeText(bytes));
   } catch (error) {
     throw invalid(error instanceof JsonError ? `not JSON: ${error.message}` : fsErrorReason(error));
   }

@@ -2,6 +2,7 @@
  * The token that kvctl authenticates with, from --token-file or KVCTL_TOKEN. It is never taken as an argument, which
  * every user of the machine could read in the process list.
  */
+import { decodeText } from '@kvd/protocol';
 import { readFileSync, statSync } from 'node:fs';
 import { fsErrorReason, usage } from '../errors.js';
 
@@ -56,7 +57,7 @@ export function mayTokenChange(): boolean {
 function readToken(file: string): string {
   let text: string;
   try {
-    text = readFileSync(file, 'utf8').trim();
+    text = decodeText(readFileSync(file)).trim();
   } catch (error) {
     throw usage(`--token-file: ${file}: ${fsErrorReason(error)}`);
   }

@@ -17,7 +17,7 @@ import { optionalText, single } from '../cli/option-kinds.js';
 import type { Context } from '../context.js';
 import { refused, usage } from '../errors.js';
 import { AtomicFileWriter } from '../io/files.js';
-import { nameOf, openText, readLines } from '../io/input.js';
+import { nameOf, readLines } from '../io/input.js';
 
 const LINE_BYTES_MAX = 1024 * 1024;
 
@@ -38,10 +38,8 @@ export async function readErasuresFile(
   if (file === '-' && otherInput === '-')
     throw usage('the backup and --erasures cannot both be read from stdin');
   const erasures: ExportedErasure[] = [];
-  for await (const { line, bytes } of readLines(openText(file), LINE_BYTES_MAX)) {
+  for await (const { line, text } of readLines(file, LINE_BYTES_MAX)) {
     try {
-      // Invalid bytes must not be replaced: the erasure would then name another key.
-      const text = new TextDecoder('utf-8', { fatal: true }).decode(bytes);
       if (text.trim() !== '') erasures.push(readErasure(JSON.parse(text), `line ${line}`));
     } catch (error) {
       const reason = error instanceof KvdError ? error.message : `line ${line} is not JSON`;

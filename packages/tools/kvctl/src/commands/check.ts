@@ -13,12 +13,11 @@ import {
   jsonReport,
   textReport,
 } from '@kvd/checker';
-import { JsonError, parseJson, describeInvalidUtf8 } from '@kvd/protocol';
-import { isUtf8 } from 'node:buffer';
+import { JsonError, parseJson } from '@kvd/protocol';
 import { writeFile } from 'node:fs/promises';
 import type { Context } from '../context.js';
 import { CliError, EXIT, type ExitCode, fsErrorReason, usage } from '../errors.js';
-import { nameOf, openText, readLines } from '../io/input.js';
+import { nameOf, readLines } from '../io/input.js';
 
 /** Lines can be this long because a scan is recorded on one line, with all the entries that it returned. */
 const LINE_BYTES_MAX = 64 * 1024 * 1024;
@@ -52,10 +51,7 @@ async function checkFile({
 }: CheckArgs): Promise<{ history: History; report: HistoryReport }> {
   try {
     const parser = new HistoryParser(format);
-    for await (const { line, bytes } of readLines(openText(file), LINE_BYTES_MAX)) {
-      // Reject invalid UTF-8: two different invalid byte sequences would decode to the same text and compare equal.
-      if (!isUtf8(bytes)) throw new HistoryError('HISTORY_MALFORMED', describeInvalidUtf8(bytes), line);
-      const text = bytes.toString('utf8');
+    for await (const { line, text } of readLines(file, LINE_BYTES_MAX)) {
       try {
         parser.add(text, line);
       } catch (error) {

@@ -2,7 +2,7 @@
  * Import and export. `kvctl load` imports entries from a file or from etcd, and `kvctl dump` prints entries in a format
  * that load reads.
  */
-import { DEFAULT_KEEP_REVISIONS, bytesField, leaseField } from '@kvd/protocol';
+import { DEFAULT_KEEP_REVISIONS, bytesField, decodeText, LEASE_TTL_MS_MAX, leaseField } from '@kvd/protocol';
 import { readFileSync, statSync } from 'node:fs';
 import { AUTO, KEY_WRITE_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
 import { flag, lease, optionalText, number, oneOf } from '../cli/option-kinds.js';
@@ -18,6 +18,7 @@ import { anyStatus } from '../replicas.js';
 /** Options that apply only to loading a file. ETCD_OPTIONS apply only to migrating from etcd with --from. */
 const FILE_OPTIONS = ['format', 'under', 'lease', 'fromLine'] as const;
 const ETCD_OPTIONS = ['fromUser', 'fromCa', 'fromCert', 'fromKey', 'prefix', 'delete'] as const;
+const DAY_MS = 24 * 60 * 60 * 1_000;
 const LINES_MAX = 2 ** 31 - 1;
 
 /** The default timeout of each request to kvd during a migration from etcd. */
@@ -25,11 +26,7 @@ const MIGRATION_TIMEOUT_MS = 60_000;
 
 const loadOptions = {
   file: optionalText('the file; - reads stdin'),
-  format: oneOf(
-    FORMATS,
-    `read the file as ${FORMATS.join(', ')} [auto: by its extension, else by its content]`,
-    AUTO,
-  ),
+  format: oneOf(FORMATS, `read the file as ${FORMATS.join(', ')} [auto: by its extension, else JSON]`, AUTO),
   under: optionalText('store all keys under this prefix, followed by a slash'),
   lease: lease('attach this lease to keys that had a lease [such keys are skipped]'),
   'from-line': number('skip entries that begin before this line [1]', 1, LINES_MAX),
@@ -144,7 +141,6 @@ async function loadFile(
   const elapsed = stopwatch();
   // The size of stdin is unknown. 0 turns off the warning and the progress bar.
   const fileBytes = file === '-' ? 0 : statSync(file).size;
-  await warnIfHistoryEvicted(context, fileBytes);
   const { FileLoad } = await import('../load/file-load.js');
   const fileLoad = new FileLoad(
     file,
@@ -152,9 +148,12 @@ async function loadFile(
   );
   let bytesRead = 0;
   try {
-    await withProgress('loading', '', (show) =>
-      context.withClient((client) => fileLoad.run(client, (bytes) => show((bytesRead += bytes), fileBytes))),
-    );
+    await withProgress('loading', '', async (show) => {
+      // What is wrong with the file is reported even if the cluster cannot be reached.
+      await fileLoad.open((bytes) => show((bytesRead += bytes), fileBytes));
+      await warnIfHistoryEvicted(context, fileBytes);
+      await context.withClient((client) => fileLoad.run(client));
+    });
   } finally {
     for (const notice of fileLoad.notices()) out.log(`kvctl: ${notice}`);
   }
@@ -194,10 +193,8 @@ async function migrateFromEtcd(
   const options = { prefix: context.bytes(args.prefix), deletes: args.delete, requestOptions };
   // `keys` counts etcd's keys at `revision`, and `moved` counts those that this run wrote to kvd. `different` and
   // `extra` come from the final comparison: keys that are missing or differ in kvd, and keys that only kvd has.
-  const { revision, keys, moved, leases, deleted, erased, tooLarge, different, extra } = await withProgress(
-    'migrating',
-    'keys',
-    (onPage) =>
+  const { revision, keys, moved, leases, deleted, erased, tooLarge, different, extra, shortenedLeases } =
+    await withProgress('migrating', 'keys', (onPage) =>
       context.withClient(async (client) => {
         const erasedKeys = new ErasedKeys(client, args.includeErased);
         try {
@@ -210,9 +207,13 @@ async function migrateFromEtcd(
           for (const notice of erasedKeys.notices()) out.log(`kvctl: ${notice}`);
         }
       }),
-  ).finally(() => etcd.close());
+    ).finally(() => etcd.close());
   if (tooLarge.count > 0)
     out.log(`kvctl: skipped, because kvd accepts keys up to 4 KiB and values up to 1 MiB: ${tooLarge.text}`);
+  for (const id of shortenedLeases)
+    out.log(
+      `kvctl: the TTL of lease ${id.toString(16)} is shortened to ${LEASE_TTL_MS_MAX / DAY_MS} days, the longest in kvd; its keys are deleted then, unless it is renewed`,
+    );
   if (different.count > 0) out.log(`kvctl: different from etcd: ${different.text}; run this again`);
   if (extra.count > 0) out.log(`kvctl: only in kvd: ${extra.text}; --delete removes such keys`);
   const isEqual = different.count + tooLarge.count === 0;
@@ -225,6 +226,7 @@ async function migrateFromEtcd(
       keys,
       moved,
       leases,
+      ...(shortenedLeases.size > 0 && { shortenedLeases: shortenedLeases.size }),
       deleted,
       ...(erased > 0 && { erased }),
       tooLarge: tooLarge.count,
@@ -239,7 +241,7 @@ async function migrateFromEtcd(
 
 function readPem(name: string, file: string | undefined): string | undefined {
   try {
-    return file === undefined ? undefined : readFileSync(file, 'utf8');
+    return file === undefined ? undefined : decodeText(readFileSync(file));
   } catch (error) {
     throw usage(`--from-${name}: ${file}: ${fsErrorReason(error)}`);
   }

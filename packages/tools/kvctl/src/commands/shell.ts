@@ -17,7 +17,7 @@ import { globalOptionsIn } from '../cli/usage-errors.js';
 import { Context, type GlobalArgs } from '../context.js';
 import { describeError, EXIT, type ExitCode, exitCodeOf, usage } from '../errors.js';
 import { makeDirectory } from '../io/files.js';
-import { openText, readLines } from '../io/input.js';
+import { readLines } from '../io/input.js';
 import { historyFile } from '../paths.js';
 import { ScriptExecutor, OperationError, OPERATIONS, parseLine, elapsedMs } from '../script/operations.js';
 import { splitWords, WordsError } from '../script/words.js';
@@ -60,8 +60,8 @@ class Shell {
       await this.runOnTerminal();
       return EXIT.done;
     }
-    for await (const { bytes } of readLines(openText('-'), LINE_BYTES_MAX)) {
-      if (await this.execute(bytes.toString(), new AbortController())) break;
+    for await (const { text } of readLines('-', LINE_BYTES_MAX)) {
+      if (await this.execute(text, new AbortController())) break;
     }
     // Input after EXIT is ignored, and must not keep the process alive.
     process.stdin.destroy();

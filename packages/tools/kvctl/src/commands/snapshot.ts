@@ -120,6 +120,8 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
         const { openBackup, restoreBackup } = await importLogBackups();
         const { isOfLog, bytes: input } = await openBackup(file);
         if (isOfLog) return restoreBackup(context.out, input, { data, id }, args);
+        // The options that a backup of the store needs are no advice for a file that is not one.
+        if (id !== undefined || args.peers === undefined) await checkHeader(recovery, input);
         if (id !== undefined) throw usage('--id is only for a backup of kvd/log; --peers has the ids');
         const members = requirePeers(args.peers);
         const elapsed = stopwatch();
@@ -150,6 +152,16 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
       }),
   }),
 };
+
+/** Consumes the beginning of a backup of the store. @throws BackupError */
+async function checkHeader(recovery: RecoveryModule, backup: AsyncIterable<Buffer>): Promise<void> {
+  const decoder = new recovery.BackupDecoder();
+  for await (const bytes of backup) {
+    decoder.push(bytes);
+    if (decoder.header) return;
+  }
+  decoder.finish();
+}
 
 /** What `snapshot save` prints. */
 interface SavedBackup {

@@ -2,25 +2,25 @@
  * Parses a CSV or TSV file, as spreadsheets save it, for `kvctl load`. The separator is detected, the header row may
  * follow a title, and empty rows are skipped. The columns are key and value, or keyBase64 and valueBase64 for binary
  * data. An optional column lease marks keys that had a lease, and expiresMs says when a key expires. Other columns are
- * ignored. Whitespace is part of a key or value, except around quotes.
- *
- * The result is a list of LoadItems, each with a line number: an entry to store, a `problem` (an error), or a `note` (a
- * warning for the user). No I/O.
+ * ignored. Whitespace is part of a key or value, except around quotes. No I/O.
  */
+import { countLineEndings, TextError } from '@kvd/protocol';
 import type { InfoField } from 'csv-parse';
 import { CsvError, parse } from 'csv-parse/sync';
 import type { Encoding } from '../io/bytes.js';
-import { lineEndsIn, type LineNote, type LoadItem, readEntry, typographicQuotes } from './entry.js';
-import { noteOnEdgeSpace } from './paste-errors.js';
+import { type LineNote, type LoadItem, readEntry } from './entry.js';
+import type { ParsedFile } from './parsed-file.js';
 
 /** The header must be in the first lines. */
 const HEADER_LINES_MAX = 50;
+/** As many as a spreadsheet has. */
+const COLUMNS_MAX = 16_384;
 const [CR, LF] = [13, 10];
 const FIELDS = ['key', 'keyBase64', 'value', 'valueBase64', 'lease', 'expiresMs'] as const;
 /** Matches a long number that a spreadsheet has converted to scientific notation, losing digits. */
 const SCIENTIFIC_NOTATION = /^-?\d([.,]\d+)?E[+]?\d+$/;
 
-export interface Header {
+interface Header {
   /** Its line, counted from 1. */
   readonly line: number;
   /** The index in the text at which the header row begins. */
@@ -29,12 +29,12 @@ export interface Header {
 }
 
 /** The first line with a column for keys and one for values. Undefined when there is none. */
-export function findHeader(text: string, separators = ['\t', ';', ',', '|']): Header | undefined {
+function findHeader(text: string, separators = ['\t', ';', ',', '|']): Header | undefined {
   let offset = 0;
   // The split result alternates between rows and line endings.
   for (const [index, row] of text.split(/(\r\n?|\n)/, 2 * HEADER_LINES_MAX).entries()) {
     const separator = separators.find((candidate) => {
-      const names = row.split(candidate).map(columnNameOf);
+      const names = row.split(candidate, COLUMNS_MAX).map(columnNameOf);
       return (
         names.some((name) => /^key(base64)?$/.test(name)) &&
         names.some((name) => /^value(base64)?$/.test(name))
@@ -46,27 +46,40 @@ export function findHeader(text: string, separators = ['\t', ';', ',', '|']): He
   return undefined;
 }
 
-export function readTable(text: string, encoding: Encoding, separators?: string[]): LoadItem[] {
+/** @throws TextError */
+export function readTable(text: string, file: ParsedFile, encoding: Encoding, separators?: string[]): void {
   const header = findHeader(text, separators);
   if (header === undefined)
-    return [{ line: 1, problem: 'no header: there must be a row that names the columns key and value' }];
-  const notes = noteOnTitle(text.slice(0, header.offset));
-  const rows = splitRows(text, header);
-  if (!Array.isArray(rows)) return [rows];
-  const [headerRow, ...dataRows] = rows;
-  const headerCells = headerRow?.cells ?? [];
-  const { line, separator } = header;
-  const names = headerCells.map((cell) => cell.text.trim());
+    throw new TextError('no header: there must be a row that names the columns key and value');
+  for (const note of noteOnTitle(text.slice(0, header.offset))) file.add(note);
+  let columns: Columns | undefined;
+  // If the header has spaces around its names, spaces in the rows may also be only for alignment. One note says so.
+  let mayBeAligned = false;
+  splitRows(text, header, (row) => {
+    if (columns === undefined) {
+      columns = readHeader(row, file);
+      mayBeAligned = row.cells.some(({ hasOuterSpaces }) => hasOuterSpaces);
+      return;
+    }
+    const note = mayBeAligned ? noteOnSpaces(row, columns) : undefined;
+    if (note !== undefined) {
+      file.add(note);
+      mayBeAligned = false;
+    }
+    const items = readRow(row, columns, header.separator, encoding);
+    if (items.length === 0) file.count(row.line);
+    for (const item of items) file.add(item);
+  });
+}
+
+function readHeader({ line, cells }: Row, file: ParsedFile): Columns {
+  const names = cells.map((cell) => cell.text.trim());
   const columns = names.map((name) => FIELDS.find((field) => field.toLowerCase() === columnNameOf(name)));
   const duplicate = FIELDS.find((name) => columns.indexOf(name) !== columns.lastIndexOf(name));
-  if (duplicate !== undefined) return [{ line, problem: `two columns are called ${duplicate}` }];
+  if (duplicate !== undefined) throw new TextError(`two columns are called ${duplicate}`, line);
   const ignoredNames = names.filter((name, index) => columns[index] === undefined && name !== '');
-  if (ignoredNames.length > 0)
-    notes.push({ line, note: `ignored other columns: ${ignoredNames.join(', ')}` });
-  // If the header has spaces around its names, spaces in the rows may also be only for alignment.
-  if (headerCells.some(({ hasOuterSpaces }) => hasOuterSpaces))
-    notes.push(...noteOnSpaces(dataRows, columns));
-  return [...notes, ...dataRows.flatMap((row) => readRow(row, columns, separator, encoding))];
+  if (ignoredNames.length > 0) file.add({ line, note: `ignored other columns: ${ignoredNames.join(', ')}` });
+  return columns;
 }
 
 /** Warns that the text above the header is ignored, and quotes its first line that has more than separators. */
@@ -101,11 +114,10 @@ function delimiterLengthAt(bytes: Buffer, offset: number): number {
 }
 
 /**
- * Returns the rows from the header on, or the parse error. csv-parse finds the cells, and calls onCell() for each and
+ * Calls `onRow` for each row from the header on. csv-parse finds the cells, and calls onCell() for each and
  * onRowEnd() after each row. These callbacks build the rows, and track each cell's offset and each row's line number.
  */
-function splitRows(text: string, { line, offset, separator }: Header): Row[] | LoadItem {
-  const rows: Row[] = [];
+function splitRows(text: string, { line, offset, separator }: Header, onRow: (row: Row) => void): void {
   const bytes = Buffer.from(text.slice(offset));
   let cells: Cell[] = [];
   // The offset in `bytes` at which the next cell begins.
@@ -126,18 +138,23 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
   // reread each unquoted cell from `bytes` to recover its whitespace.
   const onCell = (trimmed: string, { bytes: cellEnd, quoting: isQuoted, empty_lines }: InfoField): string => {
     skipEmptyLines(empty_lines);
+    if (cells.length === COLUMNS_MAX)
+      throw new TextError(`it has more than ${COLUMNS_MAX} columns`, nextRowLine);
     const cell = isQuoted ? trimmed : bytes.toString('utf8', cellStart, cellEnd);
     cellStart = cellEnd + delimiterLengthAt(bytes, cellEnd);
     cells.push({ text: cell, isBlank: trimmed === '', hasOuterSpaces: cell !== trimmed });
     return trimmed;
   };
-  // Collects a row. Returning null keeps csv-parse from collecting it too. Quoted cells may span several lines.
+  // Returning null keeps csv-parse from collecting the row. Quoted cells may span several lines.
   const onRowEnd = (): null => {
-    rows.push({ line: nextRowLine, cells });
-    nextRowLine += 1 + cells.reduce((sum, cell) => sum + lineEndsIn(cell.text), 0);
+    onRow({ line: nextRowLine, cells });
+    nextRowLine += 1 + cells.reduce((sum, cell) => sum + countLineEndings(cell.text), 0);
     cells = [];
     return null;
   };
+  // csv-parse creates an Error for every short row. Their stack traces would take most of the time.
+  const { stackTraceLimit } = Error;
+  Error.stackTraceLimit = 0;
   try {
     parse(bytes, {
       delimiter: separator,
@@ -149,29 +166,29 @@ function splitRows(text: string, { line, offset, separator }: Header): Row[] | L
       relax_column_count: true,
       on_record: onRowEnd,
     });
-    return rows;
   } catch (error) {
     if (!(error instanceof CsvError)) throw error;
     skipEmptyLines(Number(error['empty_lines']));
     const problem =
       'a quote is not closed, or something follows it; a value with " in it is written "say ""hi"""';
-    return { line: nextRowLine, problem };
+    throw new TextError(problem, nextRowLine);
+  } finally {
+    Error.stackTraceLimit = stackTraceLimit;
   }
 }
 
-/** Warns about the first key or value that will be stored with leading or trailing spaces, if there is one. */
-function noteOnSpaces(rows: readonly Row[], columns: Columns): LineNote[] {
-  for (const { line, cells } of rows) {
-    const cell = cells.find(
-      ({ hasOuterSpaces, isBlank }, index) =>
-        hasOuterSpaces && !isBlank && /^(key|value)$/.test(columns[index] ?? ''),
-    );
-    if (cell !== undefined)
-      return [
-        { line, note: `the spaces in '${cell.text}' are also stored: spaces are ignored only around quotes` },
-      ];
-  }
-  return [];
+/** Warns if the key or value will be stored with leading or trailing spaces. */
+function noteOnSpaces({ line, cells }: Row, columns: Columns): LineNote | undefined {
+  const cell = cells.find(
+    ({ hasOuterSpaces, isBlank }, index) =>
+      hasOuterSpaces && !isBlank && /^(key|value)$/.test(columns[index] ?? ''),
+  );
+  return (
+    cell && {
+      line,
+      note: `the spaces in '${cell.text}' are also stored: spaces are ignored only around quotes`,
+    }
+  );
 }
 
 function readRow({ line, cells }: Row, columns: Columns, separator: string, encoding: Encoding): LoadItem[] {
@@ -191,17 +208,13 @@ function readRow({ line, cells }: Row, columns: Columns, separator: string, enco
     // A blank key or lease cell counts as absent. A blank value cell is kept, because a value may be empty.
     if (name !== undefined && (!isBlank || name.startsWith('value'))) fields[name] = text;
   }
-  const { key = '', value, valueBase64 } = fields;
+  const { value, valueBase64 } = fields;
   // With both value columns, use valueBase64 unless it is blank.
   if (value !== undefined && valueBase64 !== undefined)
     delete fields[valueBase64.trim() === '' ? 'valueBase64' : 'value'];
-  // Curly quotes around the key are an error. '' means that it has none.
-  const problem = typographicQuotes(key.trim());
-  if (problem !== '') return [{ line, problem }];
   const entry = readEntry(fields, line, encoding);
   const trimmedValue = fields['value']?.trim() ?? '';
-  if (!SCIENTIFIC_NOTATION.test(trimmedValue))
-    return [entry, ...noteOnEdgeSpace(key, fields['value'] ?? '', line)];
+  if (!SCIENTIFIC_NOTATION.test(trimmedValue)) return [entry];
   return [entry, { line, note: `${trimmedValue} looks like a number that a spreadsheet has shortened` }];
 }
 

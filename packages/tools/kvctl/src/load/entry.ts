@@ -21,8 +21,6 @@ export interface LoadEntry {
 export interface BadEntry {
   readonly line: number;
   readonly problem: string;
-  /** True when the file as a whole cannot be read, so that --from-line does not skip the problem. */
-  readonly isFatal?: true;
   /** The code with which the cluster would refuse the entry. */
   readonly code?: ErrorCode;
 }
@@ -33,7 +31,16 @@ export interface LineNote {
   readonly note: string;
 }
 
-export type LoadItem = LoadEntry | BadEntry | LineNote;
+/** The notes that are shown. Further ones are only counted. */
+export const NOTES_MAX = 10;
+
+/** Stands for the notes of a file beyond NOTES_MAX. */
+export interface OmittedNotes {
+  readonly line: number;
+  readonly omittedNotes: number;
+}
+
+export type LoadItem = LoadEntry | BadEntry | LineNote | OmittedNotes;
 
 export const isBadEntry = (item: LoadItem): item is BadEntry => 'problem' in item;
 
@@ -111,25 +118,19 @@ export function shortened(text: string): string {
   return text.length > SHOWN_LENGTH_MAX ? `${text.slice(0, SHOWN_LENGTH_MAX).toWellFormed()}…` : text;
 }
 
-/** The first line that is neither blank nor a # comment, in a text whose lines end with LF. */
-export function firstContentLine(text: string): string {
-  // The lookbehind matches only at the start of the text or after an LF.
-  return /(?<![^\n])[ \t]*[^ \t#\n][^\n]*/.exec(text)?.[0] ?? '';
+/** Yields each line of a text whose lines end with LF, and its number. Unlike split(), it needs no memory. */
+export function* linesOf(text: string): Generator<[line: number, text: string]> {
+  for (let start = 0, line = 1; start <= text.length; line++) {
+    const lineFeed = text.indexOf('\n', start);
+    const end = lineFeed < 0 ? text.length : lineFeed;
+    yield [line, text.slice(start, end)];
+    start = end + 1;
+  }
 }
 
-export function lineEndsIn(text: string): number {
-  return text.match(/\r\n?|\n/g)?.length ?? 0;
+export function tooMany(limit: number, what: string): string {
+  return `it has more than ${limit} ${what}; split it, or convert it to JSON lines, which may have any size`;
 }
-
-/** Returns an error message if the text is in typographic quotes, otherwise ''. */
-export function typographicQuotes(text: string): string {
-  return /^[\u2018-\u201f].*[\u2018-\u201f]$/s.test(text)
-    ? `${shortened(text)} has typographic quotes: write " instead`
-    : '';
-}
-
-/** etcdctl prints no values with --keys-only. Loading such output must not overwrite keys with empty values. */
-export const KEYS_ONLY = 'no key has a value: run etcdctl without --keys-only';
 
 const KEYS_SHOWN_MAX = 3;
 

@@ -3,7 +3,7 @@
  * served alongside gRPC since 3.4. The gateway encodes keys and values as base64 and 64-bit integers as strings, and
  * omits fields that are zero or empty.
  */
-import { errorMessage, type JsonFields, LEASE_TTL_MS_MAX, parseBase64, prefixEnd } from '@kvd/protocol';
+import { errorMessage, type JsonFields, parseBase64, prefixEnd } from '@kvd/protocol';
 import { loopbackOnly } from '@kvd/socket';
 import { once } from 'node:events';
 import http from 'node:http';
@@ -79,17 +79,29 @@ export class EtcdGateway {
   }
 
   /**
-   * Returns the next page of keys that begin with `prefix`, starting at `from`, as of `revision` (0 for the current
-   * one).
+   * Lists the next keys that begin with `prefix`, starting at `from`, as of `revision` (0 for the current one). The
+   * entries have no values.
    * @throws CliError refused, including when etcd has compacted the revision; unavailable
    */
-  async range(prefix: Uint8Array, from: Uint8Array, limit: number, revision: string): Promise<EtcdPage> {
+  listKeys(prefix: Uint8Array, from: Uint8Array, limit: number, revision: string): Promise<EtcdPage> {
     const end = prefixEnd(prefix);
-    const reply = await this.request('/v3/kv/range', {
-      key: base64(from.length === 0 ? NO_END : from),
-      range_end: base64(end.length === 0 ? NO_END : end),
+    return this.range(from.length === 0 ? NO_END : from, end.length === 0 ? NO_END : end, {
+      keys_only: true,
       limit: String(limit),
       revision,
+    });
+  }
+
+  /** Returns the entries from `from` to `to` (exclusive) as of `revision`. @throws CliError as listKeys() */
+  async entries(from: Uint8Array, to: Uint8Array, revision: string): Promise<readonly EtcdEntry[]> {
+    return (await this.range(from, to, { revision })).entries;
+  }
+
+  private async range(from: Uint8Array, to: Uint8Array, options: JsonFields): Promise<EtcdPage> {
+    const reply = await this.request('/v3/kv/range', {
+      key: base64(from),
+      range_end: base64(to),
+      ...options,
     });
     const { kvs = [], count = '0', header } = reply;
     if (!Array.isArray(kvs) || typeof header !== 'object' || header === null)
@@ -111,7 +123,7 @@ export class EtcdGateway {
   async lease(id: bigint): Promise<EtcdLease | null> {
     const { TTL = '0', grantedTTL = '0' } = await this.request('/v3/lease/timetolive', { ID: String(id) });
     if (Number(grantedTTL) <= 0 || Number(TTL) < 0) return null;
-    const ttlMs = Math.min(Number(grantedTTL) * 1_000, LEASE_TTL_MS_MAX);
+    const ttlMs = Number(grantedTTL) * 1_000;
     // etcd rounds the remaining TTL down to whole seconds. Add one, so that the lease does not expire early in kvd.
     return { ttlMs, leftMs: Math.min((Number(TTL) + 1) * 1_000, ttlMs) };
   }

@@ -4,7 +4,14 @@
  * later changes in etcd. At the end, both stores are read again and compared.
  */
 import { type Entry, type KvdClient, KvdError } from '@kvd/client';
-import { isOutOfScope, KEY_BYTES_MAX, leaseNumber, prefixEnd, VALUE_BYTES_MAX } from '@kvd/protocol';
+import {
+  isOutOfScope,
+  KEY_BYTES_MAX,
+  LEASE_TTL_MS_MAX,
+  leaseNumber,
+  prefixEnd,
+  VALUE_BYTES_MAX,
+} from '@kvd/protocol';
 import { refused } from '../errors.js';
 import { printable } from '../io/bytes.js';
 import { KeySample } from './entry.js';
@@ -13,10 +20,15 @@ import { PutWindow } from './put-window.js';
 import { QueuePuts } from './queue-puts.js';
 import type { EtcdEntry, EtcdGateway } from './etcd-gateway.js';
 
-/** The target size of a page from etcd. etcd limits pages by key count, which is estimated from the previous page. */
+/**
+ * etcd limits a response by its number of keys, not by its size, and does not tell the size of a value. So a request
+ * asks for few values: with etcd's default limit of 1.5 MiB for a value, a response has at most 48 MiB of them. Their
+ * keys are listed first, in longer runs, because etcd counts all keys up to the end of a range for each request.
+ */
+const VALUES_PER_REQUEST = 32;
+const KEYS_PER_LISTING = 1_024;
+/** Responses are joined into pages of about this size, whose keys are compared and stored together. */
 const PAGE_BYTES = 4 * 1024 * 1024;
-const PAGE_KEYS_MAX = 4_096;
-const FIRST_PAGE_KEYS = 64;
 const LEASE_CONCURRENCY = 16;
 
 export interface EtcdMigrationOptions {
@@ -41,6 +53,8 @@ export class EtcdMigration {
   /** The etcd revision that all pages are read at. '0' (the latest) until the first response fixes it. */
   revision = '0';
   readonly tooLarge = new KeySample();
+  /** The ids of the leases whose TTL is longer than kvd allows, and which were granted with its longest TTL. */
+  readonly shortenedLeases = new Set<bigint>();
   /** Found by the comparison at the end: keys that are missing or have another value or lease in kvd. */
   readonly different = new KeySample();
   /** Found by the comparison at the end: keys that only kvd has. */
@@ -122,25 +136,48 @@ export class EtcdMigration {
   }> {
     const { prefix, onPage } = this.options;
     let from: Uint8Array = prefix;
-    let limit = FIRST_PAGE_KEYS;
     let keysSeen = 0;
     for (;;) {
-      const { entries, count, revision } = await this.etcd.range(prefix, from, limit, this.revision);
+      const {
+        entries: keys,
+        count,
+        revision,
+      } = await this.etcd.listKeys(prefix, from, KEYS_PER_LISTING, this.revision);
       if (this.revision === '0') this.revision = revision;
-      const last = entries.at(-1);
-      const isLastPage = last === undefined || entries.length >= count;
-      // Appending a zero byte gives the smallest key after the page. `count` is the number of keys from `from` on.
-      const nextFrom = last === undefined ? from : Buffer.concat([last.key, Buffer.of(0)]);
-      yield await this.differencesIn(entries, from, isLastPage ? null : nextFrom);
-      keysSeen += entries.length;
-      onPage?.(keysSeen, keysSeen + count - entries.length);
-      if (isLastPage) break;
-      from = nextFrom;
-      // Size the next page for about PAGE_BYTES. The sum starts at 1, so that it is never a zero divisor.
-      const pageBytes = entries.reduce((sum, { key, value }) => sum + key.length + value.length, 1);
-      limit = Math.max(1, Math.min(PAGE_KEYS_MAX, Math.ceil((entries.length * PAGE_BYTES) / pageBytes)));
+      // `count` is the number of keys from `from` on.
+      const total = keysSeen + count;
+      for await (const entries of this.pagesOf(keys)) {
+        const to = keyAfter(entries.at(-1) as EtcdEntry);
+        yield await this.differencesIn(entries, from, to);
+        from = to;
+        keysSeen += entries.length;
+        onPage?.(keysSeen, total);
+      }
+      if (keys.length === 0 || keys.length >= count) break;
     }
+    // kvd may have keys after the last one of etcd.
+    yield await this.differencesIn([], from, null);
     this.keys = keysSeen;
+  }
+
+  /** Reads the values of the listed keys. No page is empty. */
+  private async *pagesOf(keys: readonly EtcdEntry[]): AsyncGenerator<readonly EtcdEntry[]> {
+    let page: EtcdEntry[] = [];
+    let pageBytes = 0;
+    for (let start = 0; start < keys.length; start += VALUES_PER_REQUEST) {
+      const wanted = keys.slice(start, start + VALUES_PER_REQUEST);
+      const [first, last] = [wanted[0], wanted.at(-1)] as [EtcdEntry, EtcdEntry];
+      const entries = await this.etcd.entries(first.key, keyAfter(last), this.revision);
+      if (entries.length !== wanted.length)
+        throw refused(`${this.etcd.name} sent other keys than it has listed for revision ${this.revision}`);
+      page.push(...entries);
+      for (const { key, value } of entries) pageBytes += key.length + value.length;
+      if (pageBytes < PAGE_BYTES) continue;
+      yield page;
+      page = [];
+      pageBytes = 0;
+    }
+    if (page.length > 0) yield page;
   }
 
   /**
@@ -226,8 +263,11 @@ export class EtcdMigration {
       );
     }
     this.etcdIdByLeaseNumber.set(leaseNumber(id), id);
+    if (lease.ttlMs > LEASE_TTL_MS_MAX) this.shortenedLeases.add(id);
+    const ttlMs = Math.min(lease.ttlMs, LEASE_TTL_MS_MAX);
+    const leftMs = Math.min(lease.leftMs, ttlMs);
     try {
-      await this.client.lease.grant({ ...this.options.requestOptions, id, ...lease });
+      await this.client.lease.grant({ ...this.options.requestOptions, id, ttlMs, leftMs });
       this.leases += 1;
     } catch (error) {
       if (!(error instanceof KvdError)) throw error;
@@ -237,6 +277,9 @@ export class EtcdMigration {
     return true;
   }
 }
+
+/** Appending a zero byte gives the smallest key after this one. */
+const keyAfter = ({ key }: EtcdEntry): Uint8Array => Buffer.concat([key, Buffer.of(0)]);
 
 const isTooLarge = ({ key, value }: EtcdEntry): boolean =>
   key.length > KEY_BYTES_MAX || value.length > VALUE_BYTES_MAX;

@@ -4,21 +4,19 @@
  * data.
  */
 import type { KvdClient } from '@kvd/client';
-import { checkKey, checkValue, isPresenceKey, KvdError, TextNormalizer } from '@kvd/protocol';
+import { checkKey, checkValue, isPresenceKey, KvdError } from '@kvd/protocol';
 import { defined } from '../context.js';
 import { refused } from '../errors.js';
 import { escaped, parseBytes, printable } from '../io/bytes.js';
-import { nameOf, openText } from '../io/input.js';
-import { type BadEntry, isBadEntry, KeySample, type LoadEntry } from './entry.js';
+import { nameOf, openInput } from '../io/input.js';
+import { type BadEntry, isBadEntry, KeySample, type LoadEntry, type LoadItem, NOTES_MAX } from './entry.js';
 import { ErasedKeys } from './erased-keys.js';
 import { PutWindow } from './put-window.js';
 import { QueuePuts } from './queue-puts.js';
-import { readEntries, type ReadOptions } from './read.js';
+import { prepend, readEntries, type ReadOptions } from './read.js';
 
 /** The most keys that are remembered to report duplicates. */
 const KEYS_REMEMBERED_MAX = 500_000;
-/** Notes beyond this number are only counted. */
-const NOTES_MAX = 10;
 /** Parsers quote the input in their messages, and it may have any length. */
 const MESSAGE_LENGTH_MAX = 1_000;
 
@@ -54,6 +52,8 @@ export class FileLoad {
   private noteCount = 0;
   /** The line on which each key was last seen, to report duplicates. */
   private readonly lineByKey = new Map<string, number>();
+  /** The items of the file, once it is open. */
+  private items: AsyncIterable<LoadItem> | undefined;
 
   constructor(
     private readonly file: string,
@@ -72,25 +72,49 @@ export class FileLoad {
   }
 
   /**
-   * Stores every entry up to the first that fails.
+   * Reads the file as far as it takes to know that something can be stored: a JSON lines file up to its first entry,
+   * and any other file completely. It needs no cluster. `onBytes` gets the size of each chunk that is read.
    *
-   * @throws CliError refused for the first entry that cannot be stored, KvdError for the first put that failed.
-   *   Both name the line, and say how many entries are stored and how to go on.
+   * @throws CliError, KvdError as run() does
    */
-  async run(client: KvdClient, onBytes?: (bytes: number) => void): Promise<void> {
+  async open(onBytes?: (bytes: number) => void): Promise<AsyncIterable<LoadItem>> {
     const { file, options } = this;
-    const { lease, stop, note: reasonOption } = options;
     const prefix = this.keyPrefix();
-    const isPresence = (key: Uint8Array): boolean =>
-      isPresenceKey(key) || isPresenceKey(Buffer.concat([prefix, key]));
     const validate = ({ key, value, isLeased }: LoadEntry): void => {
-      const willBeSkipped = isPresence(key) || (isLeased && lease === undefined);
+      const willBeSkipped = isPresenceUnder(prefix, key) || (isLeased && options.lease === undefined);
       if (willBeSkipped) return;
       if (key.length === 0 && prefix.length === 0)
         throw new KvdError('KVD_BAD_REQUEST', 'the name is empty, but a key has at least one byte');
       checkKey(Buffer.concat([prefix, key]));
       checkValue(value);
     };
+    async function* chunks(): AsyncGenerator<Buffer> {
+      for await (const chunk of (await openInput(file)) as AsyncIterable<Buffer>) {
+        onBytes?.(chunk.length);
+        yield chunk;
+      }
+    }
+    const items = readEntries(chunks(), { ...options, file, validate });
+    const first = await items.next();
+    if (first.done !== true && isBadEntry(first.value)) {
+      await items.return(undefined);
+      this.throwWithAdvice({ line: first.value.line, error: errorOf(first.value) }, first.value.line);
+    }
+    this.items = prepend(first.done === true ? [] : [first.value], items);
+    return this.items;
+  }
+
+  /**
+   * Stores every entry up to the first that fails.
+   *
+   * @throws CliError refused for the first entry that cannot be stored, KvdError for the first put that failed.
+   *   Both name the line, and say how many entries are stored and how to go on.
+   */
+  async run(client: KvdClient): Promise<void> {
+    const items = this.items ?? (await this.open());
+    const { options } = this;
+    const { lease, stop, note: reasonOption } = options;
+    const prefix = this.keyPrefix();
     const erasedKeys = new ErasedKeys(client, options.includeErased ?? false);
     const count = (handled: number): void => {
       this.erasureNotices = [...erasedKeys.notices()];
@@ -104,14 +128,13 @@ export class FileLoad {
     const queuePuts = new QueuePuts();
     let firstDeferredLine = Number.POSITIVE_INFINITY;
     try {
-      const keepsLineEnds = true;
-      const utf8Text = openText(file, onBytes, new TextNormalizer(keepsLineEnds));
-      for await (const item of readEntries(utf8Text, { ...options, file, validate })) {
+      for await (const item of items) {
         stop?.throwIfAborted();
         const { line } = item;
         if (isBadEntry(item)) parseFailure = { line, error: errorOf(item) };
         else if ('note' in item) this.addNote(line, item.note);
-        else if (isPresence(item.key)) this.presenceKeys.add(item.key);
+        else if ('omittedNotes' in item) this.noteCount += item.omittedNotes;
+        else if (isPresenceUnder(prefix, item.key)) this.presenceKeys.add(item.key);
         else if (item.isLeased && lease === undefined) this.leasedKeys.add(item.key);
         else if (item.expiresMs !== undefined && (await this.hasPassed(item.expiresMs, client)))
           this.expiredKeys.add(item.key);
@@ -196,6 +219,10 @@ export class FileLoad {
     if (earlierLine !== undefined || this.lineByKey.size < KEYS_REMEMBERED_MAX)
       this.lineByKey.set(keyString, line);
   }
+}
+
+function isPresenceUnder(prefix: Uint8Array, key: Uint8Array): boolean {
+  return isPresenceKey(key) || isPresenceKey(Buffer.concat([prefix, key]));
 }
 
 function errorOf({ problem, code }: BadEntry): Error {

@@ -4,9 +4,8 @@
  * choose an interpretation, it adds a note, which is shown to the user. The `ini` library is not used because it treats
  * `host: a` as a name, truncates values at any ; or #, and has no line numbers. No I/O.
  */
-import { describeSpace, TextError, UNUSUAL_SPACE, ZERO_WIDTH_SPACE } from '@kvd/protocol';
-import { type LineNote, shortened, typographicQuotes } from './entry.js';
-import { edgeSpace, spaceProblem } from './paste-errors.js';
+import { TextError } from '@kvd/protocol';
+import { type LineNote, linesOf, shortened } from './entry.js';
 import type { SettingsFlattener } from './settings.js';
 
 const SECTION = /^\[([^[\]]+)\]\s*(?:[;#].*)?$/s;
@@ -48,8 +47,7 @@ export function readIni(text: string, settings: SettingsFlattener): void {
   let section: readonly string[] = [];
   let openSetting: OpenSetting | undefined;
   let blankLineCount = 0;
-  for (const [index, rawLine] of text.split('\n').entries()) {
-    const line = index + 1;
+  for (const [line, rawLine] of linesOf(text)) {
     const content = rawLine.trim();
     if (content === '') blankLineCount++;
     if (/^([;#]|$)/.test(content)) continue;
@@ -60,10 +58,11 @@ export function readIni(text: string, settings: SettingsFlattener): void {
     if (continuable !== undefined && isContinuation(content, continuable)) {
       // As in Python's configparser, blank lines inside a value belong to it, and those after it do not.
       continuable.rows.push('\n'.repeat(blankLineCount) + content);
-      continuable.notes.push({
-        line,
-        note: `it is indented, so it continues the value of ${nameOf(continuable)}`,
-      });
+      if (continuable.rows.length === 2)
+        continuable.notes.push({
+          line,
+          note: `it is indented, so it continues the value of ${nameOf(continuable)}`,
+        });
     } else {
       if (openSetting !== undefined) emitSetting(openSetting, settings);
       if (continuable !== undefined)
@@ -114,14 +113,8 @@ function readSetting(content: string, line: number, indent: number, section: rea
     throw new TextError('not [section], NAME = value or NAME: value', line);
   const name = isValueless ? content : content.slice(0, delimiterAt).trim();
   const rawValue = isValueless ? '' : content.slice(delimiterAt + 1).trim();
-  // Reject copy-and-paste errors: a zero-width space at the edge of the name, or typographic quotes in the value.
-  const zeroWidthSpace = ZERO_WIDTH_SPACE.exec(edgeSpace(name) ?? '')?.[0];
-  const problem = zeroWidthSpace === undefined ? typographicQuotes(rawValue) : spaceProblem(zeroWidthSpace);
-  if (problem !== '') throw new TextError(problem, line);
   const notes: LineNote[] = [];
   if (isValueless) notes.push({ line, note: `${shortened(name)} has no value, and is stored empty` });
-  const space = UNUSUAL_SPACE.exec(content.slice(name.length, content.length - rawValue.length))?.[0];
-  if (space !== undefined) notes.push({ line, note: `${describeSpace(space)} was read as a space` });
   const value = withoutComment(rawValue, line, notes);
   if (value.endsWith('\\'))
     notes.push({ line, note: 'the backslash at its end is stored; only indentation continues a value' });

@@ -1,43 +1,40 @@
 /**
  * Parses JSON for `kvctl load`. A file may contain several documents, of two kinds. *Entries* state their key, as in
  * {"key":"a","value":"1"}: the lines of `kvctl dump`, arrays of such objects, and the exports of etcdctl and consul.
- * *Settings* are any other nested configuration, where the path becomes the key: {"db":{"port":1}} sets `db/port`. The
- * result is a list of LoadItems: entries, notes for the user, and problems. Values other than strings are stored
- * verbatim, so numbers keep all their digits.
+ * *Settings* are any other nested configuration, where the path becomes the key: {"db":{"port":1}} sets `db/port`. Values
+ * other than strings are stored verbatim, so numbers keep all their digits.
  */
 import {
+  decodeLines,
+  jsonDocuments,
   JsonError,
   type JsonFields,
   type JsonNode,
-  JsonReader,
   parseBase64,
   parseJson,
   TextError,
-  describeInvalidUtf8,
 } from '@kvd/protocol';
-import { isUtf8 } from 'node:buffer';
 import type { LoadFormat } from './formats.js';
 import type { Encoding } from '../io/bytes.js';
-import { readLines } from '../io/input.js';
-import { isBadEntry, KEYS_ONLY, type LoadItem, readEntry, shortened } from './entry.js';
+import { isBadEntry, type LoadItem, readEntry, shortened } from './entry.js';
+import type { ParsedFile } from './parsed-file.js';
 import { type Path, SettingsFlattener } from './settings.js';
 
 /** Fits the longest key and value with every byte escaped as \u00XX. */
 export const LINE_BYTES_MAX = 8 * 1024 * 1024;
 
-/** Streams one line at a time, so the file may be of any size. */
+const NOT_AN_ENTRY = 'not an object with "key" and "value"';
+
+/** Streams one line at a time, so the file may be of any size. @throws TextError */
 export async function* readJsonLines(
   input: AsyncIterable<Buffer>,
   encoding: Encoding,
   fromLine: number,
 ): AsyncGenerator<LoadItem> {
-  for await (const { line, bytes } of readLines(input, LINE_BYTES_MAX)) {
-    const text = bytes.toString('utf8').trim();
-    if (line < fromLine || text === '') continue;
+  for await (const { line, text } of decodeLines(input, LINE_BYTES_MAX)) {
+    if (line < fromLine || text.trim() === '') continue;
     try {
-      yield isUtf8(bytes)
-        ? entryOf(parseJson(text), line, encoding)
-        : { line, problem: `${describeInvalidUtf8(bytes)}; use keyBase64 and valueBase64 for binary data` };
+      yield entryOf(parseJson(text.trim()), line, encoding);
     } catch (error) {
       yield { line, problem: toTextError(error).why };
     }
@@ -72,75 +69,69 @@ function exportFormatOf(fields: JsonFields): LoadFormat {
  *   `json` recognizes neither export, and reads as settings an object or array that has no entry.
  * @throws TextError if the text is not JSON
  */
-export function readJson(text: string, format: LoadFormat, encoding: Encoding): LoadItem[] {
-  const parser = new JsonFileParser(text, format, encoding);
+export function readJson(text: string, file: ParsedFile, format: LoadFormat, encoding: Encoding): void {
+  const parser = new JsonFileParser(text, file, format, encoding);
   try {
-    parser.readDocuments();
+    for (const document of jsonDocuments(text)) parser.addDocument(document);
   } catch (error) {
-    throw toTextError(error);
+    throw toTextError(error, format === 'auto' ? '; for another format, use --format' : '');
   }
-  const { entries, etcdValues, settings } = parser;
-  // etcdctl omits empty values. If all are missing, the export had only keys.
-  if (etcdValues.length > 0 && etcdValues.every((value) => value === undefined))
-    throw new TextError(KEYS_ONLY);
-  // If no entry is valid, the file may be a configuration that merely looks like entries. Suggest the option for that.
-  const firstBadEntry = entries.find(isBadEntry);
-  const areAllBad = firstBadEntry !== undefined && entries.every(isBadEntry);
-  if (format === 'auto' && areAllBad && loadsAsSettings(text, encoding))
-    throw new TextError(
-      `${firstBadEntry.problem}; --format json reads it as settings, whose paths become keys`,
-      firstBadEntry.line,
-    );
-  return [...entries, ...settings.items].sort((a, b) => a.line - b.line);
+  // etcdctl omits empty values. If all are missing, loading the export would overwrite keys with empty values.
+  if (parser.etcdKeyCount > 0 && parser.etcdValueCount === 0)
+    throw new TextError('no key has a value: run etcdctl without --keys-only');
 }
 
-/**
- * Sorts the documents of one file into entries and settings. A JsonNode is a parsed value with its offsets in the text.
- * Its type is `object`, `array`, `string`, or `plain` for a number, a boolean or null.
- */
+/** Sorts the documents of one file into entries and settings. */
 class JsonFileParser {
-  /** One item for each entry: the entry, or what is wrong with it. */
-  readonly entries: LoadItem[] = [];
-  readonly settings: SettingsFlattener;
-  /** The "value" of each entry of an etcd export, or undefined where it is missing. */
-  readonly etcdValues: unknown[] = [];
-  private readonly reader: JsonReader;
+  etcdKeyCount = 0;
+  etcdValueCount = 0;
+  private readonly settings: SettingsFlattener;
 
   constructor(
     private readonly text: string,
+    private readonly file: ParsedFile,
     private readonly format: LoadFormat,
     private readonly encoding: Encoding,
   ) {
-    this.reader = new JsonReader(text);
-    this.settings = new SettingsFlattener(encoding, text.length);
+    this.settings = new SettingsFlattener(file, encoding, text.length);
   }
 
-  readDocuments(): void {
-    for (let node = this.reader.next(); node !== null; node = this.reader.next()) this.addDocument(node);
-  }
-
-  private addDocument(node: JsonNode): void {
+  addDocument(node: JsonNode): void {
     const { format } = this;
     const etcdEntries = format === 'json' ? null : entriesOfEtcdExport(node);
     if (etcdEntries !== null) {
-      for (const item of etcdEntries) this.addEntry(item, 'etcd');
-    } else if (
-      node.type === 'array' &&
-      (format !== 'json' || node.items.some((item) => this.isEntry(item)))
-    ) {
-      for (const item of node.items) this.addEntry(item, format);
-      if (format === 'auto' && this.encoding === 'text' && this.isAlsoConsulImport(node.items))
-        this.settings.note(
-          this.reader.lineAt(node.start),
-          'values without "flags" are stored as written; if they are base64 for consul kv import, --format consul decodes them',
-        );
-    } else if (this.isEntry(node) || isScalar(node)) {
-      // A scalar is reported as a bad entry.
-      this.addEntry(node, format);
-    } else {
+      for (const item of etcdEntries) this.file.add(this.entryOf(item, 'etcd'));
+      return;
+    }
+    const items = node.type === 'array' ? node.children : [node];
+    const hasPair = items.some((item) => hasKey(item) && hasValue(item));
+    // With --format json, an object with a "key" and no "value" is read as settings, one of which is named "key".
+    const hasEntries = format === 'json' ? hasPair : node.type === 'array' || hasKey(node);
+    if (!hasEntries && node.type !== 'scalar') {
       // Two documents may not set the same name: {"hosts":["a","b"]} followed by {"hosts":["c"]} would leave the hosts
       // c and b. A document such as {"port":1} is exempt, because a later {"port":2} simply replaces its one key.
-      this.addSettings(node, [], isSinglePair(node) ? null : node.start);
+      this.addSettings(node, [], isSinglePair(node) ? undefined : node.start);
+      return;
+    }
+    if (
+      format === 'auto' &&
+      this.encoding === 'text' &&
+      node.type === 'array' &&
+      this.isAlsoConsulImport(items)
+    )
+      this.settings.note(
+        node.line,
+        'values without "flags" are stored as written; if they are base64 for consul kv import, --format consul decodes them',
+      );
+    const mayBeSettings = format === 'auto' && !hasPair && node.type !== 'scalar';
+    for (const item of items) {
+      const entry = this.entryOf(item, format);
+      if (mayBeSettings && isBadEntry(entry))
+        this.file.add({
+          ...entry,
+          problem: `${entry.problem}; --format json reads it as settings, whose paths become keys`,
+        });
+      else this.file.add(entry);
     }
   }
 
@@ -157,38 +148,22 @@ class JsonFileParser {
     return differs;
   }
 
-  /**
-   * True for an object with a "key" member. If it has no "value", it is normally reported as a bad entry. With --format
-   * json it is read as settings instead, one of which is named "key".
-   */
-  private isEntry(node: JsonNode): boolean {
-    if (findMember(node, /^key(Base64)?$/i) === undefined) return false;
-    return this.format !== 'json' || findMember(node, /^value(Base64)?$/i) !== undefined;
-  }
-
-  private addEntry(node: JsonNode, exportFormat: LoadFormat): void {
-    const { entries, encoding } = this;
-    const line = this.reader.lineAt(node.start);
+  private entryOf(node: JsonNode, exportFormat: LoadFormat): LoadItem {
+    const { line } = node;
+    if (node.type !== 'object') return { line, problem: NOT_AN_ENTRY };
     const fields = JSON.parse(this.rawTextOf(node)) as JsonFields;
-    if (node.type !== 'object') {
-      entries.push(entryOf(fields, line, encoding));
-      return;
-    }
     // Some of consul's output capitalizes the field names.
     const { key = fields['Key'], value, lease } = fields;
     switch (exportFormat === 'auto' ? exportFormatOf(fields) : exportFormat) {
       case 'etcd':
-        this.etcdValues.push(value);
-        entries.push(readEntry({ keyBase64: key, valueBase64: value ?? '', lease }, line, 'text'));
-        break;
+        this.etcdKeyCount++;
+        if (value !== undefined) this.etcdValueCount++;
+        return readEntry({ keyBase64: key, valueBase64: value ?? '', lease }, line, 'text');
       case 'consul':
-        entries.push(readEntry({ key, valueBase64: value ?? fields['Value'] ?? '' }, line, 'text'));
-        break;
+        return readEntry({ key, valueBase64: value ?? fields['Value'] ?? '' }, line, 'text');
       default: {
         const valueNode = findMember(node, /^value$/);
-        entries.push(
-          readEntry({ ...fields, value: valueNode && this.valueTextOf(valueNode) }, line, encoding),
-        );
+        return readEntry({ ...fields, value: valueNode && this.valueTextOf(valueNode) }, line, this.encoding);
       }
     }
   }
@@ -196,38 +171,32 @@ class JsonFileParser {
   /**
    * Adds every leaf below `node` as a setting.
    * @param documentId identifies the top-level document, so that `settings` can reject a name that another document has
-   *   set; null for a document that is exempt from that check
-   * @param offset the offset in the text whose line is reported for the setting
+   *   set; undefined for a document that is exempt from that check
    */
-  private addSettings(node: JsonNode, path: Path, documentId: number | null, offset = node.start): void {
-    const { reader, settings } = this;
-    if (node.type === 'object' && node.members.length > 0) {
-      // As with JSON.parse, the last member with a given name completely replaces earlier ones.
-      const lastMemberByName = new Map(node.members.map((member) => [member.name, member]));
-      for (const member of node.members) {
-        const { name, value, start: nameOffset } = member;
-        if (lastMemberByName.get(name) === member)
-          this.addSettings(value, [...path, name], documentId, nameOffset);
-        else
-          settings.note(
-            reader.lineAt(nameOffset),
-            `skipped ${shortened(name)}: it is a duplicate, and the later one is used`,
-          );
-      }
-    } else if (node.type === 'array' && node.items.length > 0) {
-      for (const [index, item] of node.items.entries()) this.addSettings(item, [...path, index], documentId);
-    } else {
-      // An empty object or array gets the text null, and is skipped.
-      const text = isScalar(node) ? this.valueTextOf(node) : null;
-      settings.add({ line: reader.lineAt(offset), path, text }, documentId ?? undefined);
+  private addSettings(node: JsonNode, path: Path, documentId: number | undefined): void {
+    const { type, line, children } = node;
+    // An empty object or array gets the text null, and is skipped.
+    if (children.length === 0)
+      this.settings.add({ line, path, text: type === 'scalar' ? this.valueTextOf(node) : null }, documentId);
+    // As with JSON.parse, the last member with a given name completely replaces earlier ones.
+    const lastByName = new Map<string, JsonNode>();
+    for (const child of children) if (child.name !== undefined) lastByName.set(child.name, child);
+    for (const [index, child] of children.entries()) {
+      const { name } = child;
+      if (name === undefined || lastByName.get(name) === child)
+        this.addSettings(child, [...path, name ?? index], documentId);
+      else
+        this.settings.note(
+          child.line,
+          `skipped ${shortened(name)}: it is a duplicate, and the later one is used`,
+        );
     }
   }
 
   /** The text to store for a value: the content of a string, null for null, and otherwise the JSON as written. */
   private valueTextOf(node: JsonNode): string | null {
-    if (node.type === 'string') return node.text;
     const rawText = this.rawTextOf(node);
-    return rawText === 'null' ? null : rawText;
+    return rawText === 'null' || rawText.startsWith('"') ? (JSON.parse(rawText) as string | null) : rawText;
   }
 
   private rawTextOf({ start, end }: JsonNode): string {
@@ -242,7 +211,7 @@ class JsonFileParser {
 function entriesOfEtcdExport(document: JsonNode): readonly JsonNode[] | null {
   const header = findMember(document, /^header$/);
   const kvs = findMember(document, /^kvs$/);
-  if (kvs?.type === 'array') return header?.type === 'object' ? kvs.items : null;
+  if (kvs?.type === 'array') return header?.type === 'object' ? kvs.children : null;
   return findMember(header, /^cluster_id$/) === undefined ? null : [];
 }
 
@@ -251,41 +220,27 @@ function isPaddedBase64(text: string): boolean {
   return bytes !== null && Buffer.from(bytes).toString('base64') === text.replace(/[\r\n]/g, '');
 }
 
-/** Whether the text would load without problems under --format json. */
-function loadsAsSettings(text: string, encoding: Encoding): boolean {
-  try {
-    return !readJson(text, 'json', encoding).some(isBadEntry);
-  } catch (error) {
-    if (error instanceof TextError) return false;
-    throw error;
-  }
-}
-
 /** True for a document with one scalar member, such as {"name": "value"}. */
-function isSinglePair(node: JsonNode): boolean {
-  const [member, secondMember] = node.type === 'object' ? node.members : [];
-  return member !== undefined && secondMember === undefined && isScalar(member.value);
+function isSinglePair({ type, children }: JsonNode): boolean {
+  return type === 'object' && children.length === 1 && children[0]?.type === 'scalar';
 }
 
-function isScalar({ type }: JsonNode): boolean {
-  return type === 'string' || type === 'plain';
-}
+const hasKey = (node: JsonNode): boolean => findMember(node, /^key(Base64)?$/i) !== undefined;
+const hasValue = (node: JsonNode): boolean => findMember(node, /^value(Base64)?$/i) !== undefined;
 
-/** Returns the value of the last member whose name matches, or undefined if there is none or `node` is no object. */
-function findMember(node: JsonNode | undefined, name: RegExp): JsonNode | undefined {
-  return node?.type === 'object'
-    ? node.members.findLast((member) => name.test(member.name))?.value
-    : undefined;
+/** Returns the last member whose name matches, or undefined if there is none or `node` is no object. */
+function findMember(node: JsonNode | undefined, pattern: RegExp): JsonNode | undefined {
+  return node?.children.findLast(({ name }) => name !== undefined && pattern.test(name));
 }
 
 function entryOf(fields: unknown, line: number, encoding: Encoding): LoadItem {
   if (typeof fields === 'object' && fields !== null && !Array.isArray(fields))
     return readEntry(fields as JsonFields, line, encoding);
-  return { line, problem: 'not an object with "key" and "value"' };
+  return { line, problem: NOT_AN_ENTRY };
 }
 
 /** Converts a JSON syntax error to an error for the user. Rethrows any other error. */
-function toTextError(error: unknown): TextError {
+function toTextError(error: unknown, hint = ''): TextError {
   if (!(error instanceof JsonError)) throw error;
-  return new TextError(`not JSON: column ${error.column}: ${error.why}`, error.line);
+  return new TextError(`not JSON: column ${error.column}: ${error.why}${hint}`, error.line);
 }

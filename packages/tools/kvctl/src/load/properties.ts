@@ -2,8 +2,8 @@
  * Parses a .properties file for `kvctl load`, as `java.util.Properties.load` does. Each name becomes a key unchanged:
  * `db.port` does not become `db/port`. No I/O.
  */
-import { CODE_FENCE, CODE_FENCE_PROBLEM, TextError, UNUSUAL_SPACE } from '@kvd/protocol';
-import { edgeSpace, spaceProblem } from './paste-errors.js';
+import { TextError } from '@kvd/protocol';
+import { linesOf } from './entry.js';
 import type { SettingsFlattener } from './settings.js';
 
 /** Java's white space is only these three characters. */
@@ -11,17 +11,12 @@ const INDENT = /^[ \t\f]+/;
 const SEPARATOR = /^[ \t\f]*[=:]?[ \t\f]*/;
 const ESCAPES: Readonly<Record<string, string>> = { t: '\t', n: '\n', f: '\f', r: '\r' };
 
-/** @throws TextError for a malformed \u escape, and for a pasted code fence or unusual space */
+/** @throws TextError for a malformed \u escape */
 export function readProperties(text: string, settings: SettingsFlattener): void {
   for (const { line, content } of logicalLines(text)) {
     const end = endOfName(content);
     const name = content.slice(0, end);
     const value = content.slice(end).replace(SEPARATOR, '');
-    // Reject copy-and-paste errors. Java would make a Markdown code fence or a no-break space part of a name that no
-    // program would ever look up.
-    if (CODE_FENCE.test(content)) throw new TextError(CODE_FENCE_PROBLEM, line);
-    const space = end === content.length ? UNUSUAL_SPACE.exec(name)?.[0] : edgeSpace(name);
-    if (space !== undefined) throw new TextError(spaceProblem(space), line);
     if (/^(["']).*\1$/s.test(value)) settings.note(line, 'as in Java, the quotes are part of the value');
     settings.add({ line, path: [unescaped(name, line)], text: unescaped(value, line) });
   }
@@ -31,11 +26,11 @@ export function readProperties(text: string, settings: SettingsFlattener): void 
 function* logicalLines(text: string): Generator<{ line: number; content: string }> {
   let content = '';
   let line = 1;
-  for (const [index, row] of text.split('\n').entries()) {
+  for (const [rowLine, row] of linesOf(text)) {
     const part = row.replace(INDENT, '');
     if (content === '') {
       if (/^([#!]|$)/.test(part)) continue;
-      line = index + 1;
+      line = rowLine;
     }
     let backslashes = 0;
     while (part[part.length - 1 - backslashes] === '\\') backslashes++;

@@ -5,12 +5,12 @@
  * A file is refused if
  * - two different paths give the same key, as {a: {b: 1}, 'a/b': 2} does
  * - two of its documents (YAML separates them with `---`) set the same value or list
- * - it has too many settings, or expands to too many bytes.
+ * - it expands to too many bytes.
  */
 import { TextError } from '@kvd/protocol';
 import type { Encoding } from '../io/bytes.js';
-import { type LoadItem, readEntry, shortened } from './entry.js';
-import { noteOnEdgeSpace } from './paste-errors.js';
+import { readEntry, shortened } from './entry.js';
+import type { ParsedFile } from './parsed-file.js';
 
 /** The names and list indexes that lead to a value. */
 export type Path = readonly (string | number)[];
@@ -25,13 +25,6 @@ export interface Setting {
 /** The deepest nesting of YAML and TOML. */
 export const DEPTH_MAX = 100;
 export const TOO_DEEP = `it is nested more than ${DEPTH_MAX} levels deep`;
-
-/** Keeps the entries of the largest file within the default heap size of Node.js. */
-const SETTINGS_MAX = 2_000_000;
-
-export function tooMany(limit: number, what: string): string {
-  return `it has more than ${limit} ${what}; split it, or convert it to JSON lines, which may have any size`;
-}
 
 /**
  * YAML aliases repeat values and every key repeats its path, so the entries may be far larger than their file. Their
@@ -55,14 +48,11 @@ interface PathOwner {
 const TOP_LEVEL_LIST = 0;
 
 export class SettingsFlattener {
-  /** The result: the entries, problems, and notes for the user, each with its line. */
-  readonly items: LoadItem[] = [];
   /**
    * The line of the last entry. It never decreases, even if a YAML merge key has reordered the settings. Otherwise,
    * resuming a load with --from-line would skip entries.
    */
   private lastLine = 1;
-  private settingCount = 0;
   private expandedLength = 0;
   private readonly expandedLengthMax: number;
   /** The flattening rules that a note has already explained to the user. */
@@ -72,6 +62,7 @@ export class SettingsFlattener {
   private readonly topLevelOwners = new Map<string | number, PathOwner>();
 
   constructor(
+    private readonly file: ParsedFile,
     private readonly encoding: Encoding,
     fileLength: number,
   ) {
@@ -79,7 +70,7 @@ export class SettingsFlattener {
   }
 
   note(line: number, note: string): void {
-    this.items.push({ line, note });
+    this.file.add({ line, note });
   }
 
   /**
@@ -90,7 +81,6 @@ export class SettingsFlattener {
     const { path, text: value } = setting;
     const line = Math.max(this.lastLine, setting.line);
     this.lastLine = line;
-    if (++this.settingCount > SETTINGS_MAX) throw new TextError(tooMany(SETTINGS_MAX, 'settings'), line);
     const key = path.join('/');
     this.expandedLength += key.length + (value?.length ?? 0);
     if (this.expandedLength > this.expandedLengthMax)
@@ -100,15 +90,13 @@ export class SettingsFlattener {
       );
     if (document !== undefined) this.checkDocumentConflict(setting, document);
     if (value === null) {
+      this.file.count(line);
       if (key !== '') this.note(line, `skipped ${shortened(key)}: it is null or empty`);
       return;
     }
     this.checkKeyCollision(key, setting);
     this.explain(key, path, line);
-    this.items.push(
-      readEntry({ key, value }, line, this.encoding, key),
-      ...noteOnEdgeSpace(key, value, line),
-    );
+    this.file.add(readEntry({ key, value }, line, this.encoding, key));
   }
 
   /** Tells the user how paths become keys: one note for the first nested path, and one for the first list. */

@@ -2,9 +2,9 @@
  * Refuses TOML that would overflow the parser's stack or exhaust the memory, before the parser sees it. Part of `kvctl
  * load`. No I/O.
  */
-import { TextError } from '@kvd/protocol';
-import { lineEndsIn } from './entry.js';
-import { DEPTH_MAX, TOO_DEEP, tooMany } from './settings.js';
+import { countLineEndings, TextError } from '@kvd/protocol';
+import { tooMany } from './entry.js';
+import { DEPTH_MAX, TOO_DEEP } from './settings.js';
 
 /** The parser passes the characters of a string or number as arguments of a call, so the stack limits their number. */
 const TOKEN_LENGTH_MAX = 100_000;
@@ -19,7 +19,7 @@ export function checkTomlLimits(text: string): void {
   let count = 0;
   for (let match = tokens.exec(text); match !== null; match = tokens.exec(text)) {
     const { 0: token, index } = match;
-    const refuse = (why: string): TextError => new TextError(why, 1 + lineEndsIn(text.slice(0, index)));
+    const refuse = (why: string): TextError => new TextError(why, 1 + countLineEndings(text.slice(0, index)));
     if (token === '[' || token === '{') depth++;
     if (token === ']' || token === '}') depth--;
     if (depth > DEPTH_MAX) throw refuse(TOO_DEEP);

@@ -3,9 +3,8 @@
  * `db/port`. The parser library was chosen because it reports the position of each value, so numbers and dates can be
  * stored verbatim; other parsers return 1.1 for 1.10. No I/O.
  */
-import { TextError } from '@kvd/protocol';
+import { countLineEndings, TextError } from '@kvd/protocol';
 import { type AST, getStaticTOMLValue, ParseError, parseTOML } from 'toml-eslint-parser';
-import { lineEndsIn } from './entry.js';
 import { DEPTH_MAX, type Path, type SettingsFlattener, TOO_DEEP } from './settings.js';
 import { checkTomlLimits } from './toml-limits.js';
 
@@ -22,7 +21,7 @@ export function readToml(rawText: string, settings: SettingsFlattener): void {
   if (stray >= 0)
     throw new TextError(
       'not TOML: a carriage return without a line feed',
-      1 + lineEndsIn(rawText.slice(0, stray)),
+      1 + countLineEndings(rawText.slice(0, stray)),
     );
   const text = rawText.replaceAll('\r\n', '\n');
   checkTomlLimits(text);

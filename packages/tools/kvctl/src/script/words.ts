@@ -3,7 +3,7 @@
  * quotes, $'…' with escapes such as \n, backslashes, and # comments. Unlike in a Unix shell, JSON is one word and keeps
  * its quotes and whitespace: `PUT k {"a": 1}` has three words. No I/O.
  */
-import { JsonError, JsonReader } from '@kvd/protocol';
+import { jsonDocuments, JsonError } from '@kvd/protocol';
 
 /** A line that cannot be split. `message` says why. */
 export class WordsError extends Error {
@@ -85,7 +85,8 @@ export function readWords(line: string): Word[] {
 function readJson(line: string, start: number): [text: string, next: number] | null {
   let reason = 'something follows it';
   try {
-    const end = start + (new JsonReader(line.slice(start)).next()?.end ?? 0);
+    const [json] = jsonDocuments(line.slice(start));
+    const end = start + (json?.end ?? 0);
     if (end === line.length || /\s/.test(line.charAt(end))) return [line.slice(start, end), end];
   } catch (error) {
     if (!(error instanceof JsonError)) throw error;

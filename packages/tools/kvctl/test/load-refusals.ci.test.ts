@@ -1,0 +1,34 @@
+/** kvctl refuses a bad file within a small heap, and says so before it asks for a cluster or for options. */
+import { writeFileSync } from 'node:fs';
+import path from 'node:path';
+import { freePorts } from '@kvd/processes';
+import t from 'tap';
+import { kvctlBin, runProgram } from '../../../../test/support/cluster.js';
+
+const FILES: [name: string, content: () => string, problem: RegExp][] = [
+  ['notes.yaml', () => 'a:\nb: [', /line 2: not YAML/],
+  ['first.jsonl', () => '{"key":"a","value":1}', /line 1: "value" is a number/],
+  ['many.env', () => 'A=1\n'.repeat(7e6), /line 2000001: it has more than 2000000 entries/],
+  ['wide.csv', () => `key,value\n${','.repeat(3e7)}`, /line 2: it has more than 16384 columns/],
+  ['deep.json', () => '['.repeat(3e7), /line 1: .*column 1001: more than 1000 levels/],
+  ['long.yaml', () => `[${'1,'.repeat(15e6)}1]`, /line 1: it has more than 1000000 indicators/],
+];
+
+t.test('the problem of a file is the first thing that is reported', async (t) => {
+  const directory = t.testdir();
+  const [unused] = await freePorts(1);
+  for (const [name, content, problem] of FILES) {
+    const file = path.join(directory, name);
+    writeFileSync(file, content());
+    const { code, stderr } = await runProgram(kvctlBin, ['load', file, '-e', `127.0.0.1:${unused}`], {
+      env: { NODE_OPTIONS: '--max-old-space-size=512' },
+    });
+    t.match({ code, firstLine: stderr.split('\n')[0] }, { code: 4, firstLine: problem }, name);
+  }
+});
+
+t.test('snapshot restore says that a file is no backup before it asks for --peers', async (t) => {
+  const directory = t.testdir({ backup: 'something else' });
+  const args = ['snapshot', 'restore', path.join(directory, 'backup'), '--data', path.join(directory, 'new')];
+  t.match((await runProgram(kvctlBin, args)).stderr, /this is not a kvd backup/);
+});
