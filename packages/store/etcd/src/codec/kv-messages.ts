@@ -1,6 +1,6 @@
 /**
  * The protobuf messages of etcd's KV and Watch services, and those that all services share (mvccpb/kv.proto,
- * etcdserverpb/rpc.proto), declared for kvd's own codec (message.ts).
+ * etcdserverpb/rpc.proto), declared as tables of fields (message.ts).
  *
  * The number in each field is its protobuf field number: `key: bytes(1)` means `bytes key = 1`. `messages` is a
  * repeated message field, and `safeInteger` an int64 that is read as a JavaScript number. `MessageOf` gives the type of

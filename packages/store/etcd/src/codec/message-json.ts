@@ -6,8 +6,15 @@
  * JavaScript's safe range, and one of kind `packed` is a list of enum values. `names` are the names of an enum's
  * values.
  */
-import type { AnyMessage, Int64, NamedField } from './message.js';
-import { checkDepth, ProtoError } from './proto-reader.js';
+import {
+  type AnyMessage,
+  checkDepth,
+  clamped,
+  type Int64,
+  isDefault,
+  type NamedField,
+  ProtoError,
+} from './message.js';
 
 type Values = Readonly<Record<string, unknown>>;
 
@@ -15,28 +22,16 @@ const INT64 = /^-?\d{1,20}$/;
 
 export function toJson(type: AnyMessage, message: unknown): Values {
   const json: Record<string, unknown> = {};
-  // `fields` is sorted by descending field number. The JSON lists the fields in ascending order.
-  for (const field of type.fields.toReversed()) {
+  for (const field of type.fields) {
     const value = (message as Values)[field.name];
     if (value === undefined || value === null) continue;
     const isList = field.repeated || field.kind === 'packed';
     const converted = isList
       ? (value as readonly unknown[]).map((each) => valueToJson(field, each))
       : valueToJson(field, value);
-    if (isList ? (converted as readonly unknown[]).length > 0 : !isDefault(value))
-      json[field.name] = converted;
+    if (!isDefault(value)) json[field.name] = converted;
   }
   return json;
-}
-
-function isDefault(value: unknown): boolean {
-  return (
-    value === 0 ||
-    value === 0n ||
-    value === false ||
-    value === '' ||
-    (value instanceof Uint8Array && value.length === 0)
-  );
 }
 
 function valueToJson({ kind, names, messageType }: NamedField, value: unknown): unknown {
@@ -90,10 +85,8 @@ function valueFromJson(
       return typeof value === 'string' ? value : invalidField(name, 'a string');
     case 'bool':
       return typeof value === 'boolean' ? value : invalidField(name, 'true or false');
-    case 'number': {
-      const number = int64Of(name, value);
-      return typeof number === 'bigint' ? Number.MAX_SAFE_INTEGER * Math.sign(Number(number)) : number;
-    }
+    case 'number':
+      return clamped(int64Of(name, value));
     case 'int64':
       return int64Of(name, value);
     case 'enum':

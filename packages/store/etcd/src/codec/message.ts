@@ -1,7 +1,7 @@
 /**
- * A small Protocol Buffers codec for kvd's etcd-compatible API, with messages defined as tables of fields. One table
- * yields a message's TypeScript type, its binary encoding and its JSON form (message-json.ts). Names follow etcd's
- * .proto files. For example:
+ * The Protocol Buffers messages of kvd's etcd-compatible API, defined as tables of fields. One table yields a message's
+ * TypeScript type, its binary encoding and its JSON form (message-json.ts). protobufjs reads and writes the wire format.
+ * Names follow etcd's .proto files. For example:
  *
  *     define({ key: bytes(1), lease: int64(3) })    is    message { bytes key = 1; int64 lease = 3; }
  *
@@ -9,8 +9,19 @@
  *
  * An absent field has its default value: 0, false, empty, or null for a message. Default values are not encoded.
  */
-import { checkDepth, ProtoError, ProtoReader, WIRE } from './proto-reader.js';
-import { ProtoWriter } from './proto-writer.js';
+import { messageOf } from '@kvd/protocol';
+import protobuf, { type Long, type Reader, type Writer } from 'protobufjs/minimal.js';
+
+/** Thrown when the bytes are not a valid message of the expected type. */
+export class ProtoError extends Error {}
+
+/** An etcd transaction nests at most 128 others, and each level takes two messages. */
+const DEPTH_MAX = 300;
+
+/** Messages are read by recursion, so their depth is limited. @throws ProtoError */
+export function checkDepth(depth: number): void {
+  if (depth > DEPTH_MAX) throw new ProtoError(`messages are nested more than ${DEPTH_MAX} levels deep`);
+}
 
 /** A 64-bit integer. Values beyond 2^53 are bigints. */
 export type Int64 = number | bigint;
@@ -45,6 +56,7 @@ export type DraftOf<T> = T extends Message<unknown, infer Written> ? Written : n
 
 export type AnyMessage = Message<unknown, unknown>;
 
+const WIRE = { varint: 0, bytes: 2 } as const;
 const WIRE_TYPES: Readonly<Record<FieldKind, number>> = {
   bytes: WIRE.bytes,
   string: WIRE.bytes,
@@ -108,10 +120,7 @@ export interface NamedField extends AnyField {
 type Values = Record<string, unknown>;
 
 export class Message<Read, Written> {
-  /**
-   * The fields in descending order of number. The writer fills its buffer back to front, so that the length of a value
-   * is known when its length prefix is written.
-   */
+  /** In ascending order of number. */
   readonly fields: readonly NamedField[];
   readonly #byNumber: readonly (NamedField | undefined)[];
   readonly #defaults: Values;
@@ -122,7 +131,7 @@ export class Message<Read, Written> {
   constructor(fields: FieldTable) {
     this.fields = Object.entries(fields)
       .map(([name, descriptor]) => ({ ...descriptor, name }))
-      .sort((a, b) => b.number - a.number);
+      .sort((a, b) => a.number - b.number);
     const byNumber: (NamedField | undefined)[] = [];
     for (const descriptor of this.fields) byNumber[descriptor.number] = descriptor;
     this.#byNumber = Array.from(byNumber);
@@ -136,13 +145,22 @@ export class Message<Read, Written> {
    * @throws ProtoError
    */
   decode(encoded: Buffer): Read {
-    return this.readFrom(new ProtoReader(encoded)) as Read;
+    try {
+      return this.readFrom(protobuf.Reader.create(encoded)) as Read;
+    } catch (error) {
+      throw error instanceof ProtoError ? error : new ProtoError(messageOf(error), { cause: error });
+    }
   }
 
   /** Encodes a message. `headRoom` bytes before it are left free for the caller. */
   encode(value: Written, headRoom = 0): Buffer {
-    this.writeTo(WRITER, value as Values);
-    return WRITER.finish(headRoom);
+    const writer = idleWriter?.reset() ?? protobuf.Writer.create();
+    idleWriter = undefined;
+    for (let i = 0; i < headRoom; i += 1) writer.uint32(0);
+    this.writeTo(writer, value as Values);
+    const encoded = writer.finish() as Buffer;
+    if (encoded.length <= RETAINED_BYTES_MAX) idleWriter = writer;
+    return encoded;
   }
 
   /** Returns a message with every field set to its default. */
@@ -151,16 +169,16 @@ export class Message<Read, Written> {
   }
 
   /** Reads fields up to the reader's end. `depth` is the number of messages that enclose this one. */
-  readFrom(reader: ProtoReader, depth = 0): Values {
+  readFrom(reader: Reader, depth = 0): Values {
     checkDepth(depth);
     const values: Values = { ...this.#defaults };
-    while (!reader.isAtEnd) {
-      const tag = reader.number();
+    while (reader.pos < reader.len) {
+      const tag = reader.tag();
       // A tag is the field number times 8, plus the wire type.
       const wireType = tag & 7;
-      const descriptor = this.#byNumber[Math.floor(tag / 8)];
+      const descriptor = this.#byNumber[tag >>> 3];
       if (descriptor === undefined) {
-        reader.skip(wireType);
+        reader.skipType(wireType);
         continue;
       }
       if (wireType !== WIRE_TYPES[descriptor.kind])
@@ -173,7 +191,7 @@ export class Message<Read, Written> {
     return values;
   }
 
-  writeTo(writer: ProtoWriter, values: Values): void {
+  writeTo(writer: Writer, values: Values): void {
     for (const descriptor of this.fields) {
       const value = values[descriptor.name];
       if (value === undefined || value === null) continue;
@@ -181,14 +199,14 @@ export class Message<Read, Written> {
         writeField(writer, descriptor, value, false);
         continue;
       }
-      const list = value as readonly unknown[];
-      for (let i = list.length - 1; i >= 0; i -= 1) writeField(writer, descriptor, list[i], true);
+      for (const element of value as readonly unknown[]) writeField(writer, descriptor, element, true);
     }
   }
 }
 
-/** One writer serves all messages, because encoding is synchronous. */
-const WRITER = new ProtoWriter();
+/** The writer of the last message, whose buffer need not grow again. It is dropped after a large message or an error. */
+let idleWriter: Writer | undefined;
+const RETAINED_BYTES_MAX = 64 * 1_024;
 
 export type Defined<F> = Message<ReadOf<F>, WrittenOf<F>>;
 
@@ -196,78 +214,79 @@ export function define<F extends FieldTable>(fields: F): Defined<F> {
   return new Message(fields);
 }
 
-function readValue(reader: ProtoReader, { kind, messageType }: NamedField, depth: number): unknown {
+function readValue(reader: Reader, { kind, messageType }: NamedField, depth: number): unknown {
   switch (kind) {
     case 'bytes':
-      return reader.view();
+      return reader.bytes();
     case 'string':
-      return reader.view().toString();
+      return reader.string();
     case 'bool':
-      return reader.int64() !== 0;
+      return reader.bool();
     case 'number':
+      return clamped(int64Of(reader.int64()));
     case 'enum':
-      return reader.number();
+      return reader.int32();
     case 'int64':
-      return reader.int64();
+      return int64Of(reader.int64());
     case 'packed':
-      return reader.readEmbedded((inner) => {
-        const values: number[] = [];
-        while (!inner.isAtEnd) values.push(inner.number());
-        return values;
-      });
+      return reader.int32s();
     case 'message':
-      return reader.readEmbedded((inner) => messageType?.().readFrom(inner, depth + 1));
+      return messageType?.().readFrom(protobuf.Reader.create(reader.bytes()), depth + 1);
   }
 }
 
-/**
- * Writes one field, back to front: the value, then its length if it has one, then the tag. A default value is skipped,
- * unless it is an element of a repeated field (`isRepeatedElement`).
- */
+function int64Of({ low, high }: Long): Int64 {
+  const number = high * 2 ** 32 + (low >>> 0);
+  return Number.isSafeInteger(number) ? number : (BigInt(high) << 32n) + BigInt(low >>> 0);
+}
+
+/** The nearest safe integer. */
+export function clamped(value: Int64): number {
+  return typeof value === 'number' ? value : Number.MAX_SAFE_INTEGER * Math.sign(Number(value));
+}
+
+/** A default value is skipped, unless it is an element of a repeated field (`isRepeatedElement`). */
 function writeField(
-  writer: ProtoWriter,
+  writer: Writer,
   { kind, number, messageType }: NamedField,
   value: unknown,
   isRepeatedElement: boolean,
 ): void {
+  if (!isRepeatedElement && kind !== 'message' && isDefault(value)) return;
+  writer.uint32(number * 8 + WIRE_TYPES[kind]);
   switch (kind) {
-    case 'bytes': {
-      const { length } = value as Uint8Array;
-      if (length === 0 && !isRepeatedElement) return;
+    case 'bytes':
       writer.bytes(value as Uint8Array);
-      writer.varint(length);
-      break;
-    }
-    case 'string': {
-      if (value === '' && !isRepeatedElement) return;
-      const lengthBefore = writer.length;
-      writer.text(value as string);
-      writer.varint(writer.length - lengthBefore);
-      break;
-    }
-    case 'message': {
-      const lengthBefore = writer.length;
-      messageType?.().writeTo(writer, value as Values);
-      writer.varint(writer.length - lengthBefore);
-      break;
-    }
-    case 'packed': {
-      const list = value as readonly number[];
-      if (list.length === 0) return;
-      const lengthBefore = writer.length;
-      for (let i = list.length - 1; i >= 0; i -= 1) writer.varint(list[i] as number);
-      writer.varint(writer.length - lengthBefore);
-      break;
-    }
+      return;
+    case 'string':
+      writer.string(value as string);
+      return;
     case 'bool':
+      writer.bool(value as boolean);
+      return;
+    case 'packed':
+      writer.int32s(value as number[]);
+      return;
+    case 'message':
+      messageType?.().writeTo(writer.fork(), value as Values);
+      writer.ldelim();
+      return;
     case 'number':
     case 'enum':
-    case 'int64': {
-      const isDefault = value === 0 || value === false || value === 0n;
-      if (isDefault && !isRepeatedElement) return;
-      writer.int64(typeof value === 'boolean' ? Number(value) : (value as Int64));
-      break;
-    }
+    case 'int64':
+      writer.int64(typeof value === 'bigint' ? longOf(value) : (value as number));
   }
-  writer.varint(number * 8 + WIRE_TYPES[kind]);
+}
+
+/** True for 0, false, and an empty string, byte array or list. */
+export function isDefault(value: unknown): boolean {
+  return !value || (typeof value === 'object' && (value as ArrayLike<unknown>).length === 0);
+}
+
+function longOf(value: bigint): Long {
+  return {
+    low: Number(BigInt.asIntN(32, value)),
+    high: Number(BigInt.asIntN(32, value >> 32n)),
+    unsigned: false,
+  };
 }

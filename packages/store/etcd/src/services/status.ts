@@ -11,7 +11,7 @@ import {
   reasonOf,
   type TokenId,
 } from '@kvd/protocol';
-import { ProtoError } from '../codec/proto-reader.js';
+import { ProtoError } from '../codec/message.js';
 
 /** The status codes of gRPC. */
 export const CODE = {
