@@ -125,8 +125,8 @@ test('a backup is checked and restored, also from stdin', async (t) => {
   writeFileSync(file, 'These notes are not a backup.');
   t.match(await kvctl('inspect', file), { code: 4, stderr: /not a backup of kvd\/log/ });
   t.match(await kvctl('snapshot', 'restore', file, '--data', data), {
-    code: 2,
-    stderr: /--peers must be given/,
+    code: 4,
+    stderr: /this is not a kvd backup/,
   });
 });
 
