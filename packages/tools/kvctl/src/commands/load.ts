@@ -155,6 +155,7 @@ async function loadFile(
       await context.withClient((client) => fileLoad.run(client));
     });
   } finally {
+    await fileLoad.close();
     for (const notice of fileLoad.notices()) out.log(`kvctl: ${notice}`);
   }
   const { loaded, skippedCount, erasedCount } = fileLoad;

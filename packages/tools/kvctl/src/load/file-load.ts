@@ -54,6 +54,7 @@ export class FileLoad {
   private readonly lineByKey = new Map<string, number>();
   /** The items of the file, once it is open. */
   private items: AsyncIterable<LoadItem> | undefined;
+  private reader: AsyncGenerator<LoadItem> | undefined;
 
   constructor(
     private readonly file: string,
@@ -95,13 +96,19 @@ export class FileLoad {
       }
     }
     const items = readEntries(chunks(), { ...options, file, validate });
+    this.reader = items;
     const first = await items.next();
     if (first.done !== true && isBadEntry(first.value)) {
-      await items.return(undefined);
+      await this.close();
       this.throwWithAdvice({ line: first.value.line, error: errorOf(first.value) }, first.value.line);
     }
     this.items = prepend(first.done === true ? [] : [first.value], items);
     return this.items;
+  }
+
+  /** Closes the file after open(), if run() is not called. An open stdin would keep the process alive. */
+  async close(): Promise<void> {
+    await this.reader?.return(undefined);
   }
 
   /**

@@ -66,10 +66,11 @@ export async function* prepend<T>(head: readonly T[], rest: AsyncIterable<T>): A
  */
 async function beginsWithEntry(input: AsyncIterator<Buffer>, head: Buffer[]): Promise<boolean> {
   async function* readAhead(): AsyncGenerator<Buffer> {
-    for (let bytes = 0; bytes <= WHOLE_BYTES_MAX; ) {
+    for (let bytes = 0; ; ) {
       const chunk = await input.next();
       if (chunk.done === true) return;
       bytes += chunk.value.length;
+      checkWholeSize(bytes);
       head.push(chunk.value);
       yield chunk.value;
     }
@@ -86,12 +87,14 @@ async function readWhole(input: AsyncIterable<Buffer>): Promise<Buffer> {
   for await (const chunk of input) {
     chunks.push(chunk);
     length += chunk.length;
-    if (length > WHOLE_BYTES_MAX)
-      throw new TextError(
-        `only JSON lines, {"key","value"} each, may be larger than ${WHOLE_BYTES_MAX} bytes`,
-      );
+    checkWholeSize(length);
   }
   return Buffer.concat(chunks);
+}
+
+function checkWholeSize(bytes: number): void {
+  if (bytes > WHOLE_BYTES_MAX)
+    throw new TextError(`only JSON lines, {"key","value"} each, may be larger than ${WHOLE_BYTES_MAX} bytes`);
 }
 
 /** @throws TextError, BadEntryError */
