@@ -13,11 +13,11 @@ import {
   jsonReport,
   textReport,
 } from '@kvd/checker';
-import { JsonError, parseJson } from '@kvd/protocol';
+import { decodeLines, JsonError, parseJson, TextError } from '@kvd/protocol';
 import { writeFile } from 'node:fs/promises';
 import type { Context } from '../context.js';
 import { CliError, EXIT, type ExitCode, fsErrorReason, usage } from '../errors.js';
-import { nameOf, readLines } from '../io/input.js';
+import { nameOf, openInput } from '../io/input.js';
 
 /** Lines can be this long because a scan is recorded on one line, with all the entries that it returned. */
 const LINE_BYTES_MAX = 64 * 1024 * 1024;
@@ -51,7 +51,7 @@ async function checkFile({
 }: CheckArgs): Promise<{ history: History; report: HistoryReport }> {
   try {
     const parser = new HistoryParser(format);
-    for await (const { line, text } of readLines(file, LINE_BYTES_MAX)) {
+    for await (const { line, text } of decodeLines(await openInput(file), LINE_BYTES_MAX)) {
       try {
         parser.add(text, line);
       } catch (error) {
@@ -62,8 +62,9 @@ async function checkFile({
     const report = checkHistory(history, { timeLimitMs: timeLimit * 1000, now: () => performance.now() });
     return { history, report };
   } catch (error) {
-    if (!(error instanceof HistoryError)) throw error;
-    throw new CliError(EXIT.refused, error.code, `${nameOf(file)}: ${error.message}`);
+    if (!(error instanceof HistoryError || error instanceof TextError)) throw error;
+    const code = error instanceof HistoryError ? error.code : 'HISTORY_MALFORMED';
+    throw new CliError(EXIT.refused, code, `${nameOf(file)}: ${error.message}`);
   }
 }
 
