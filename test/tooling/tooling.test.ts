@@ -422,7 +422,7 @@ function checkImport(
   if (specifier.startsWith('.')) {
     const target = path.join(path.dirname(file), specifier);
     if (!target.startsWith(`packages/${folder}/src/`)) return 'it is outside of src';
-    return /\.js(on)?$/.test(specifier) ? undefined : 'a relative import ends in .js or .json';
+    return /\.(c?js|json)$/.test(specifier) ? undefined : 'a relative import ends in .js, .cjs or .json';
   }
   const builtins = deterministic[folder];
   if (specifier.startsWith('node:')) {
