@@ -31,6 +31,16 @@ t.test('a read at revision 0 never returns a later state', async (t) => {
   await kv.delete('first');
 });
 
+t.test('a watch from revision 0 is refused, instead of skipping all earlier changes', async (t) => {
+  await kv.put('earlier', '1');
+  t.throws(() => kv.watch({ key: 'earlier', fromRevision: 0 }), REFUSED);
+  for await (const event of kv.watch({ key: 'earlier', fromRevision: 1 })) {
+    t.equal(event.text(), '1');
+    break;
+  }
+  await kv.delete('earlier');
+});
+
 t.test('a range deletion spares kvd/, unless it lies inside it', async (t) => {
   await kv.queue('mails').add('hello');
   await kv.journal('audit').append('paid');

@@ -248,9 +248,9 @@ export interface HistoryOptions extends KeysOptions, ReadOptions {
 /** Options of `kv.watch()`. Give either `key` or a range; `{ prefix: '' }` watches every key. */
 export interface WatchOptions extends KeysOptions {
   /**
-   * First revision to report. It may be in the past, unless it is compacted, or in the future. If it is omitted or 0,
+   * First revision to report. It may be in the past, unless it is compacted, or in the future. If it is omitted,
    * the watch reports the changes after the current revision of the replica that serves it; `watch.started` resolves
-   * with that current revision.
+   * with that current revision. 0 is refused, because it could mean either the beginning or the present.
    */
   readonly fromRevision?: number;
   /** Include the key's previous entry in each event. Default: false. */

@@ -17,6 +17,11 @@ export function toWatchRequest(options: WatchOptions): { request: WatchRequest; 
   const { fromRevision, previous = false, buffer = BUFFER_EVENTS, progress = false } = options;
   if (!Number.isSafeInteger(buffer) || buffer < 1)
     throw badRequest(`buffer: ${buffer} is not a positive integer`);
+  // On the wire, 0 means the present. A caller who means the beginning would silently miss all changes so far.
+  if (fromRevision === 0)
+    throw badRequest(
+      'fromRevision: the first revision is 1; pass that to watch from the beginning, or omit the option to watch from now on',
+    );
   const request = {
     ...toKeys('watch', options),
     fromRevision: checkRevision('fromRevision', fromRevision),
