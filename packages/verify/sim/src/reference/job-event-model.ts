@@ -5,6 +5,7 @@ import {
   type JobChanged,
   type JobEventOperation,
   type MoveJob,
+  POSTPONEMENT_RECORD,
   type RecordStep,
   supports,
   type TxnOperationResult,
@@ -215,7 +216,11 @@ function requestCancel(
   if (state?.name === 'running' && changed.has(`${queue}suspended/${id}`)) return 'KVD_BAD_REQUEST';
   const endMs = eventMsOf(branch, { queue, id });
   const stored = storedView(branch);
-  const hasSuspended = state?.name === 'suspended' || cachedAt(stored, `${queue}resume/${id}`) !== null;
+  const isPostponed =
+    supports(branch.context.clusterVersion, 'postponed-jobs') &&
+    currentEntry(branch, subkeyPrefix(queue, 'wait', id) + POSTPONEMENT_RECORD) !== null;
+  const hasSuspended =
+    state?.name === 'suspended' || (cachedAt(stored, `${queue}resume/${id}`) !== null && !isPostponed);
   const flags: Flag[] = isTracked || isFinal ? [asker] : [];
   if (isTracked && state?.name !== 'running' && (hasSuspended || !wasCutOff(branch, queue, id)))
     flags.push('idle');

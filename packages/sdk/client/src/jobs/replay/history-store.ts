@@ -8,6 +8,7 @@
 import {
   applyRetry,
   byEnd,
+  CANCEL_REQUEST,
   historyBehind,
   type HistoryReader,
   JOB_STEPS_MAX,
@@ -130,7 +131,11 @@ export class HistoryStore {
     this.knownRevision = dispatch.lastWriteRevision;
     // A request to cancel may have arrived before that revision.
     notes.hasWaits = true;
-    return retryTransient(readAll, context.session.signal);
+    const reopened = await retryTransient(readAll, context.session.signal);
+    dispatch.isCancelRequested = reopened.waits.some(
+      ({ name, outcome }) => name === CANCEL_REQUEST && outcome !== undefined,
+    );
+    return reopened;
   }
 
   private remember(history: StoredHistory): StoredHistory {
