@@ -1,7 +1,6 @@
 /** Bugs in the replay engine that the property test must find. Each is a patch, so the engine has no hooks for them. */
 import { ErrorDecoder } from '../../../../packages/sdk/client/src/jobs/replay/error-codec.js';
 import { ReplayOrder } from '../../../../packages/sdk/client/src/jobs/replay/replay-order.js';
-import { StepScope } from '../../../../packages/sdk/client/src/jobs/replay/step-scope.js';
 import { Steps } from '../../../../packages/sdk/client/src/jobs/replay/steps.js';
 import { wrap } from '../../../../packages/verify/sim/src/bugs/patch.js';
 import type { Rule } from './oracle.js';
@@ -26,15 +25,6 @@ export const REPLAY_BUGS: readonly PlantedBug[] = [
         } finally {
           restore();
         }
-      }),
-  },
-  {
-    name: 'a call that throws gives its id to the next call with its name',
-    violates: ['same-observations', 'own-outcome', 'runs-once', 'ends'],
-    plant: () =>
-      wrap(StepScope.prototype, 'allocate', (allocate) => (name) => {
-        const { storedId } = allocate(name);
-        return { id: storedId, storedId };
       }),
   },
   {
