@@ -1,4 +1,4 @@
-/** The explorer's small scope finds a planted bug for each of its promises (docs/internals/WORKFLOWS.md, "The explorer"). */
+/** The explorer's small scope finds a planted bug for each of its rules (docs/internals/WORKFLOWS.md, "The explorer"). */
 import t from 'tap';
 import { EXPLORER_BUGS } from './support/explorer/bugs.js';
 import { Deployment } from './support/explorer/deployment.js';
@@ -11,11 +11,11 @@ async function firstFinding(deployment: Deployment): Promise<Finding | undefined
   return undefined;
 }
 
-for (const { name, promise, plant } of EXPLORER_BUGS)
-  t.test(`finds the planted bug against promise ${promise}: ${name}`, async (t) => {
+for (const { name, rule, plant } of EXPLORER_BUGS)
+  t.test(`finds the planted bug against rule ${rule}: ${name}`, async (t) => {
     const deployment = new Deployment(false);
     t.teardown(plant());
     t.teardown(() => deployment.close());
     const finding = await firstFinding(deployment);
-    t.equal(finding?.violation.promise, promise, `${finding?.program}: ${finding?.violation.message}`);
+    t.equal(finding?.violation.rule, rule, `${finding?.program}: ${finding?.violation.message}`);
   });

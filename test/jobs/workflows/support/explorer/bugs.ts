@@ -1,4 +1,4 @@
-/** A planted bug for each promise that the explorer checks. */
+/** A planted bug for each rule that the explorer checks. */
 import { Cancellations } from '../../../../../packages/sdk/client/src/jobs/replay/structured/cancellations.js';
 import { QueueIndex } from '../../../../../packages/store/state/src/queue/queue-index.js';
 import { JobOperations } from '../../../../../packages/store/state/src/queue/job-operations.js';
@@ -7,7 +7,7 @@ import type { Violation } from './oracle.js';
 
 export interface ExplorerBug {
   readonly name: string;
-  readonly promise: Violation['promise'];
+  readonly rule: Violation['rule'];
   /** Returns the function that removes it. */
   readonly plant: () => () => void;
 }
@@ -15,12 +15,12 @@ export interface ExplorerBug {
 export const EXPLORER_BUGS: readonly ExplorerBug[] = [
   {
     name: 'a transaction is sent after a request to cancel',
-    promise: 1,
+    rule: 1,
     plant: () => wrap(Cancellations.prototype, 'preventUnbegun', () => () => undefined),
   },
   {
     name: 'a failed child expires while its parent can be retried',
-    promise: 2,
+    rule: 4,
     plant: () =>
       wrap(QueueIndex.prototype, 'refreshRetention', (refresh, queue) => (id) => {
         const restore = wrap(queue.waits, 'linkOf', () => () => undefined);
@@ -30,7 +30,7 @@ export const EXPLORER_BUGS: readonly ExplorerBug[] = [
   },
   {
     name: 'a canceled child keeps its backoff',
-    promise: 3,
+    rule: 1,
     plant: () =>
       wrap(
         JobOperations.prototype,
@@ -41,7 +41,7 @@ export const EXPLORER_BUGS: readonly ExplorerBug[] = [
   },
   {
     name: 'a retry does not take over the id of its own child',
-    promise: 4,
+    rule: 3,
     plant: () => wrap(JobOperations.prototype, 'enqueue', (enqueue) => (operation) => enqueue(operation)),
   },
 ];

@@ -1,6 +1,6 @@
 /** The handlers that run a program. They report what they do, and each piece of their own code runs until the explorer ends it. */
 import { once } from 'node:events';
-import { type Job, op, PermanentError, type StepContext } from '@kvd/client';
+import { type Job, type KvdError, op, PermanentError, type StepContext } from '@kvd/client';
 import type { JobData, ObservedJob, QueueName } from './jobs.js';
 import type { Oracle, Run } from './oracle.js';
 import type { Program } from './programs.js';
@@ -60,7 +60,21 @@ export class Interpreter {
         );
         return input;
       case 'sleep':
-        await job.sleep(path, SLEEP_MS);
+        await oracle.observeWait(run, path, job.sleep(path, SLEEP_MS));
+        return input;
+      case 'signal':
+        await oracle.observeWait(run, path, job.waitFor(path));
+        return input;
+      case 'finish':
+        await job.finishWith('completed', op.add(`${COUNTERS}${path}.${oracle.inputOf(run.job)}`, 1));
+        return input;
+      case 'audited':
+        try {
+          await this.execute(job, run, program.body, `${path}.try`, input);
+        } finally {
+          const audit = job.nonCancelable((job) => this.step(job, run, `${path}.audit`));
+          await oracle.observeCompensation(run, `${path}.audit`, audit);
+        }
         return input;
       case 'child': {
         const { body, hasId } = program;
@@ -75,11 +89,14 @@ export class Interpreter {
         await oracle.observeCall(run, path, job.call(path, queue, data, options));
         return input;
       }
-      case 'saga': {
+      case 'saga':
+      case 'hold': {
         const key = await this.step(job, run, `${path}.do`);
+        oracle.onSagaBegun(run, path, key);
         try {
           await this.execute(job, run, program.body, `${path}.try`, input);
         } catch (error) {
+          if (program.type === 'hold' && (error as KvdError).code !== 'KVD_JOB_CANCELED') throw error;
           const undo = job.nonCancelable((job) => this.step(job, run, `${path}.undo`, false, key));
           await oracle.observeCompensation(run, `${path}.undo`, undo);
           throw error;
@@ -105,6 +122,7 @@ export class Interpreter {
             throw error;
           }
         });
+        if (program.type === 'race') run.races.set(path, paths);
         const fork =
           program.type === 'all' ? job.all(branches) : job.race(Object.fromEntries(branches.entries()));
         await oracle.observeCall(run, path, fork as Promise<unknown>);

@@ -22,7 +22,13 @@ export interface ObservedJob extends JobData {
   hasCompleted: boolean;
   /** How often it has been dispatched. */
   dispatches: number;
-  /** How often that was when its parent asked it to cancel, or infinity. */
+  dispatchedMs: number;
+  /** The deadlines of its waits, also of those that are withdrawn, and when each signal was sent. By path. */
+  readonly deadlines: Map<string, number>;
+  readonly signals: Map<string, number>;
+  /** The signals for which it has a pending wait. */
+  readonly awaitedSignals: Set<string>;
+  /** How often it had been dispatched when its parent asked it to cancel, or infinity. */
   dispatchesAtFinalRequest: number;
   /** The job that has called it, and whether that call is pending. */
   parent: ObservedJob | undefined;
@@ -46,6 +52,8 @@ export class Jobs {
   readonly timers = new Map<string, number>();
   /** Called when a parent begins to wait for a child. */
   onCalled: (child: ObservedJob) => void = () => undefined;
+
+  constructor(private readonly nowMs: () => number) {}
 
   get(queue: string, id: string): ObservedJob | undefined {
     return this.all.findLast((job) => job.queue === queue && job.id === id);
@@ -73,7 +81,7 @@ export class Jobs {
     if (value === undefined) return;
     job.state = STATES[kind] ?? job.state;
     job.hasCompleted ||= kind === 'done';
-    if (kind === 'running') job.dispatches += 1;
+    if (kind === 'running') Object.assign(job, { dispatches: job.dispatches + 1, dispatchedMs: this.nowMs() });
     if (kind === 'later') this.timers.set(key, Number.parseInt(id, 10));
   }
 
@@ -89,19 +97,27 @@ export class Jobs {
       number,
       state: 'waiting',
       dispatches: 0,
+      dispatchedMs: 0,
+      deadlines: new Map(),
+      signals: new Map(),
+      awaitedSignals: new Set(),
       dispatchesAtFinalRequest: Infinity,
       hasCompleted: false,
     });
   }
 
   private onWaitChanged(parent: ObservedJob, key: string, name: string, value: string | undefined): void {
-    const { sinceMs, endMs, untilMs, child, final } = JSON.parse(value ?? '{}') as WaitRecord;
+    const { sinceMs, endMs, untilMs, child, signal, final } = JSON.parse(value ?? '{}') as WaitRecord;
     if (name === CANCEL_REQUEST)
       parent.dispatchesAtFinalRequest = final
         ? Math.min(parent.dispatchesAtFinalRequest, parent.dispatches)
         : Infinity;
     const isPending = sinceMs !== undefined && endMs === undefined;
     if (isPending && untilMs !== undefined) this.timers.set(key, untilMs);
+    if (untilMs !== undefined) parent.deadlines.set(name, untilMs);
+    if (value === undefined) parent.deadlines.delete(name);
+    if (isPending && signal !== undefined) parent.awaitedSignals.add(signal);
+    else parent.awaitedSignals.delete(name);
     for (const job of this.all) if (job.parent === parent && job.path === name) job.isAwaited = false;
     const called = isPending && child !== undefined ? this.get(child.queue, child.id) : undefined;
     if (called === undefined) return;

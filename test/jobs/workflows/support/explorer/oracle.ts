@@ -1,17 +1,23 @@
 /**
- * Judges a trial by what the handlers did, what the operator was told, and the states of the jobs. It states the promises of
- * docs/guide/GUARANTEES.md:
+ * Judges a trial by what the handlers did, what the operator was told, and the states of the jobs. It states the four rules for repair
+ * of docs/guide/WORKFLOWS.md:
  *
- * 1. After a cancellation was accepted, no unprotected effect of that scope begins, unless a later `retry(id)` revives it.
- * 2. An effect happens under one idempotency key, and a transaction commits once, unless a `from` has asked to repeat it.
- * 3. A canceled scope ends as soon as none of its code is running.
- * 4. A job that has failed can be completed by the retry that the manual or the error recommends.
+ * 1. A cancellation is final. No unprotected effect of its scope begins, unless a `from` has gone back to before it. The scope ends as
+ *    soon as none of its code is running, and plain retries complete its compensations.
+ * 2. Time does not stop for a failed job. It accepts a request to cancel, and compensates. No effect begins in a race that a signal or a
+ *    deadline had decided when the job was dispatched. No signal has to be sent twice.
+ * 3. A tree is repaired from its root. `retryAll()` runs no child whose parent has received its failure. A retry is refused if and only if
+ *    it cannot help, and the retries that the refusals recommend complete the job.
+ * 4. An effect happens under one idempotency key, and a transaction commits once, unless a `from` names it. A job that has undone nothing
+ *    needs no `from`, and no job completes with a step that it has undone.
  */
+import type { JobHistoryEvent, RetryOptions } from '@kvd/client';
+import { baseNameOf } from '@kvd/protocol';
 import type { Jobs, ObservedJob } from './jobs.js';
 import { isWithin } from './programs.js';
 
 export interface Violation {
-  readonly promise: 1 | 2 | 3 | 4;
+  readonly rule: 1 | 2 | 3 | 4;
   readonly message: string;
 }
 
@@ -23,6 +29,10 @@ export interface Run {
   /** The calls and forks that have not settled, and the compensations among them. */
   readonly pending: Set<string>;
   readonly compensations: Set<string>;
+  /** The sleeps and the waits for signals that have not settled. */
+  readonly waits: Set<string>;
+  /** The branches of each race. */
+  readonly races: Map<string, readonly string[]>;
   /** The effects that it has begun. */
   readonly begun: Set<string>;
   /** The branches that each fork has canceled, and the calls that were pending in those. */
@@ -43,6 +53,9 @@ interface Facts {
   /** The operator has retried this child by itself, so it is in no scope until its parent calls it again. */
   isDetached: boolean;
   hasCompensated: boolean;
+  hasAudited: boolean;
+  /** The keys of the first steps of the sagas that it has begun and not completed, by path. */
+  readonly openSagas: Map<string, string>;
   /** The steps that an interrupted run has begun, or was about to. The manual says that they run again despite a cancellation. */
   readonly interrupted: Set<string>;
   /** Any of its runs has been interrupted. */
@@ -51,8 +64,10 @@ interface Facts {
 
 export class Oracle {
   violation: Violation | undefined;
-  /** True once the operator has chosen a `from` of their own, which may leave a compensated step undone. */
-  hasArbitraryFrom = false;
+  /** True once the operator has chosen a `from` or a `force` of their own, which may leave a compensated step undone. */
+  hasArbitraryRetry = false;
+  /** How many effects have begun. */
+  effects = 0;
   private readonly facts = new Map<ObservedJob, Facts>();
   /** By path, and then by input. */
   private readonly keys = new Map<string, Map<string, string>>();
@@ -70,8 +85,8 @@ export class Oracle {
     };
   }
 
-  report(promise: Violation['promise'], message: string): void {
-    this.violation ??= { promise, message };
+  report(rule: Violation['rule'], message: string): void {
+    this.violation ??= { rule, message };
   }
 
   private of(job: ObservedJob): Facts {
@@ -82,6 +97,8 @@ export class Oracle {
       dispatchesBefore: 0,
       isDetached: false,
       hasCompensated: false,
+      hasAudited: false,
+      openSagas: new Map<string, string>(),
       interrupted: new Set<string>(),
       wasInterrupted: false,
     };
@@ -95,10 +112,11 @@ export class Oracle {
     const sets = {
       pending: new Set<string>(),
       compensations: new Set<string>(),
+      waits: new Set<string>(),
       begun: new Set<string>(),
       lostCalls: new Set<string>(),
     };
-    const run: Run = { job, isAbandoned, ...sets, losers: new Map() };
+    const run: Run = { job, isAbandoned, ...sets, losers: new Map(), races: new Map() };
     this.of(job).run = run;
     return run;
   }
@@ -110,6 +128,11 @@ export class Oracle {
     } finally {
       if (this.isLive(run)) run.pending.delete(path);
     }
+  }
+
+  observeWait(run: Run, path: string, wait: Promise<unknown>): Promise<unknown> {
+    run.waits.add(path);
+    return wait.finally(() => run.waits.delete(path));
   }
 
   observeCompensation(run: Run, path: string, compensation: Promise<unknown>): Promise<unknown> {
@@ -135,9 +158,19 @@ export class Oracle {
     this.trace.push(`  ${path} begins`);
     run.begun.add(path);
     const wasInterrupted = facts.interrupted.delete(path);
+    this.effects += 1;
     if (path.endsWith('.undo')) facts.hasCompensated = true;
-    else if ((facts.isCanceled || isInLoser(run, path)) && !wasInterrupted)
-      this.report(1, `${path} begins after its cancellation`);
+    else if (path.endsWith('.audit')) facts.hasAudited = true;
+    else if (wasInterrupted) return;
+    else if (facts.isCanceled || isInLoser(run, path)) this.report(1, `${path} begins after its cancellation`);
+    else this.checkRivals(run, path);
+  }
+
+  private checkRivals({ job, races, waits }: Run, path: string): void {
+    const rivals = [...races].flatMap(([race, branches]) => (isWithin(path, race) ? branches : []));
+    for (const rival of rivals.filter((branch) => waits.has(branch)))
+      if ((job.deadlines.get(rival) ?? job.signals.get(rival) ?? Infinity) < job.dispatchedMs)
+        this.report(2, `${path} begins, although ${rival} had already won its race`);
   }
 
   onChildSent(job: ObservedJob, path: string): void {
@@ -149,6 +182,7 @@ export class Oracle {
     const { run, isCanceled } = this.of(job);
     if (isCanceled || (isInLoser(run as Run, path) && !run?.lostCalls.has(path)))
       this.report(1, `transaction ${path} begins after its cancellation`);
+    else if (!isInLoser(run as Run, path)) this.checkRivals(run as Run, path);
   }
 
   /** A `from` has asked to repeat all that a superseded job does, so its effects do not count as those of its successor. */
@@ -160,13 +194,14 @@ export class Oracle {
   onEffect({ job }: Run, path: string, key: string, undoes = ''): void {
     const input = this.inputOf(job) + undoes;
     const keys = this.keys.get(path) ?? new Map<string, string>();
-    if ((keys.get(input) ?? key) !== key) this.report(2, `${path} happens under a second idempotency key`);
+    if ((keys.get(input) ?? key) !== key) this.report(4, `${path} happens under a second idempotency key`);
     this.keys.set(path, keys.set(input, key));
   }
 
   /** `effect` is the path of the transaction, followed by the input of its job. */
   onCommitted(effect: string): void {
-    if (this.committed.has(effect)) this.report(2, `transaction ${effect} commits twice`);
+    this.effects += 1;
+    if (this.committed.has(effect)) this.report(4, `transaction ${effect} commits twice`);
     this.committed.add(effect);
   }
 
@@ -174,8 +209,16 @@ export class Oracle {
     this.undoneKeys.add(key);
   }
 
+  onSagaBegun(run: Run, path: string, key: string): void {
+    if (this.isLive(run)) this.of(run.job).openSagas.set(path, key);
+  }
+
+  /** A job that is asked to cancel may replay past a saga that it has undone, as long as it does not complete. */
   onSagaCompleted(run: Run, path: string, key: string): void {
-    if (this.isLive(run) && this.undoneKeys.has(key) && !this.hasArbitraryFrom)
+    if (!this.isLive(run)) return;
+    const { openSagas, isCanceled } = this.of(run.job);
+    if (!this.undoneKeys.has(key)) openSagas.delete(path);
+    else if (!this.hasArbitraryRetry && !isCanceled)
       this.report(4, `${path} completes, although its first step has been undone`);
   }
 
@@ -203,33 +246,69 @@ export class Oracle {
     this.update(job);
   }
 
-  /** `repeated` are the calls whose outcomes a `from` has forgotten. Only `retry(id)` revives. */
-  onRetried(job: ObservedJob, method: 'retry' | 'retryAll', repeated: readonly string[] = []): void {
+  /** `forgotten` are the outcomes that a `from` has forgotten. */
+  onRetried(job: ObservedJob, forgotten: readonly JobHistoryEvent[] = []): void {
+    // A call that has failed keeps its key, and a child that is still pending would have had its outcome later.
+    const repeated = [
+      ...forgotten.filter(({ outcome }) => outcome === 'done').map(({ name }) => baseNameOf(name)),
+      ...this.jobs.all
+        .filter(({ parent, isAwaited }) => forgotten.length > 0 && parent === job && isAwaited)
+        .map(({ path }) => path),
+    ];
     const isRepeated = (path: string): boolean => repeated.some((call) => isWithin(path, call));
     for (const path of this.keys.keys()) if (isRepeated(path)) this.keys.delete(path);
     for (const each of this.jobs.all) if (isRepeated(each.path)) this.superseded.add(each);
     for (const effect of this.committed) if (isRepeated(effect)) this.committed.delete(effect);
-    this.of(job).isDetached = true;
-    if (method === 'retryAll') return;
-    this.of(job).isCanceledByParent = false;
-    for (const each of this.jobs.all.filter(({ path }) => isWithin(path, job.path))) {
-      const facts = this.of(each);
-      facts.isRequested = false;
-      facts.isCanceled = facts.isCanceledByParent;
-    }
+    // Going back to a wait is a request for another signal.
+    if (forgotten[0]?.type === 'signal') job.signals.delete(forgotten[0].name);
+    const facts = this.of(job);
+    facts.isDetached = true;
+    if (forgotten.some(({ type }) => type === 'cancel'))
+      Object.assign(facts, { isRequested: false, isCanceledByParent: false, isCanceled: false });
+  }
+
+  onRetriedWithAll(job: ObservedJob): void {
+    if (job.parent !== undefined) this.report(3, `retryAll() runs ${job.path}, whose parent has its failure`);
+    this.onRetried(job);
+  }
+
+  isCanceled(job: ObservedJob): boolean {
+    return this.of(job).isCanceled;
+  }
+
+  hasCompensated(job: ObservedJob): boolean {
+    return this.of(job).hasCompensated;
+  }
+
+  /** Every saga that is open in this job, or in a descendant that has failed, must have been undone. */
+  checkCompensated(root: ObservedJob, rule: Violation['rule']): void {
+    if (this.hasArbitraryRetry) return;
+    for (const job of this.jobs.inState('failed').filter(({ path }) => isWithin(path, root.path)))
+      for (const [path, key] of this.of(job).openSagas)
+        if (!this.undoneKeys.has(key)) this.report(rule, `${path} is canceled, and has not been undone`);
+  }
+
+  /** Called when a job has completed. */
+  checkNothingUndone(job: ObservedJob): void {
+    for (const [path, key] of this.hasArbitraryRetry ? [] : this.of(job).openSagas)
+      if (this.undoneKeys.has(key)) this.report(4, `${job.path} completes, although ${path} has been undone`);
   }
 
   wasRetriedAlone(job: ObservedJob): boolean {
     return this.of(job).isDetached;
   }
 
-  /** The manual asks for `from` only after a compensation. */
-  onRetryRefused(job: ObservedJob, error: unknown): void {
-    if (!this.of(job).hasCompensated)
-      this.report(
-        4,
-        `the retry of ${job.path} is refused, although it has not compensated: ${String(error)}`,
-      );
+  /** A refusal needs a reason in the job's tree: a cancellation, a step in reaction to a failure, or a child that is gone. */
+  onRetryRefused(job: ObservedJob, { from, force }: RetryOptions, error: unknown): void {
+    const hasReason = (each: ObservedJob): boolean => {
+      const { hasCompensated, hasAudited, isRequested, isCanceled } = this.of(each);
+      if (isWithin(job.path, each.path) && (isRequested || isCanceled)) return true;
+      if (each === job) return !force && from === undefined && (hasCompensated || hasAudited);
+      const isInTheWay = each.state === 'deleted' || (from !== undefined && each.isAwaited);
+      return isWithin(each.path, job.path) && (hasCompensated || hasAudited || isRequested || isInTheWay);
+    };
+    if (!this.jobs.all.some(hasReason))
+      this.report(force ? 4 : 3, `the retry of ${job.path} is refused without a reason: ${String(error)}`);
   }
 
   private update(job: ObservedJob): void {
@@ -276,7 +355,7 @@ export class Oracle {
     }
     for (const scope of scopes)
       if (!active.some((path) => isWithin(path, scope)))
-        this.report(3, `${scope} is canceled and none of its code is running, but it has not ended`);
+        this.report(1, `${scope} is canceled and none of its code is running, but it has not ended`);
   }
 }
 

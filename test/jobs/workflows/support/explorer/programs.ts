@@ -1,13 +1,18 @@
 /** The grammar of the explorer's programs, and all programs of a given size. */
 
 export type Program =
-  | { readonly type: 'transaction' | 'sleep' }
+  /** `finish` commits a transaction with `job.finish()`, so it can only be the last call of the first job. */
+  | { readonly type: 'transaction' | 'sleep' | 'signal' | 'finish' }
   /** With `timesOut`, the step exceeds its `timeoutMs` until a job has been retried. */
   | { readonly type: 'step'; readonly timesOut?: true }
   /** A child workflow if it has a body, and otherwise a job of `work()`. */
   | { readonly type: 'child'; readonly hasId: boolean; readonly body?: Program }
   /** A step, and then the body. If that throws, a compensation undoes the step. */
   | { readonly type: 'saga'; readonly body: Program }
+  /** A saga that compensates only for a cancellation, and leaves a failure to the operator. */
+  | { readonly type: 'hold'; readonly body: Program }
+  /** The body, and then a protected step in a `finally` block, which undoes nothing. */
+  | { readonly type: 'audited'; readonly body: Program }
   | { readonly type: Combinator; readonly parts: readonly Program[] };
 
 type Combinator = 'sequence' | 'all' | 'race';
@@ -26,18 +31,21 @@ export const FULL_GRAMMAR: Grammar = {
     { type: 'step', timesOut: true },
     { type: 'transaction' },
     { type: 'sleep' },
+    { type: 'signal' },
     { type: 'child', hasId: false },
     { type: 'child', hasId: true },
   ],
   wrappers: [
     (body) => ({ type: 'saga', body }),
+    (body) => ({ type: 'hold', body }),
+    (body) => ({ type: 'audited', body }),
     (body) => ({ type: 'child', hasId: false, body }),
     (body) => ({ type: 'child', hasId: true, body }),
   ],
   combinators: ['sequence', 'all', 'race'],
 };
 
-/** Every program of this size, which is the number of its leaves, sagas and child workflows. A sequence nests only to the right. */
+/** Every program of this size, which is the number of its leaves and wrappers. A sequence nests only to the right. */
 export function programsOf(grammar: Grammar, size: number): Program[] {
   if (size === 1) return [...grammar.leaves];
   const programs = programsOf(grammar, size - 1).flatMap((body) =>
@@ -65,6 +73,8 @@ export function describeProgram(program: Program): string {
   switch (program.type) {
     case 'transaction':
     case 'sleep':
+    case 'signal':
+    case 'finish':
       return program.type;
     case 'step':
       return program.timesOut ? 'slowStep' : 'step';
@@ -73,7 +83,9 @@ export function describeProgram(program: Program): string {
       return program.body === undefined ? `child${id}` : `workflow${id}(${describeProgram(program.body)})`;
     }
     case 'saga':
-      return `saga(${describeProgram(program.body)})`;
+    case 'hold':
+    case 'audited':
+      return `${program.type}(${describeProgram(program.body)})`;
     default:
       return `${program.type}(${program.parts.map(describeProgram).join(', ')})`;
   }
@@ -84,4 +96,11 @@ export const ROOT = 'main';
 
 export function isWithin(path: string, outer: string): boolean {
   return path === outer || path.startsWith(`${outer}.`);
+}
+
+/** The names of the signals for which the job of this program can wait. */
+export function signalsOf(program: Program, path: string): string[] {
+  if (program.type === 'signal') return [path];
+  if ('parts' in program) return program.parts.flatMap((part, index) => signalsOf(part, `${path}.${index}`));
+  return program.type !== 'child' && 'body' in program ? signalsOf(program.body, `${path}.try`) : [];
 }

@@ -22,10 +22,20 @@ function upTo(total: number, limits: Partial<Bounds> = {}): Bounds {
 }
 
 const fork = (type: 'sequence' | 'all' | 'race', ...parts: Program[]): Program => ({ type, parts });
-const SAGA: Program = { type: 'saga', body: STEP };
+const around = (type: 'saga' | 'hold' | 'audited', body: Program): Program => ({ type, body });
+const workflow = (body: Program): Program => ({ ...CHILD, body });
+const SAGA = around('saga', STEP);
+const SLEEP: Program = { type: 'sleep' };
+const SIGNAL: Program = { type: 'signal' };
+const FAILURE_AND_EVENT = upTo(2, { intervention: 1, failure: 1, order: 0 });
 const NESTED_POOLS = fork('all', fork('all', STEP, STEP), fork('sequence', STEP, STEP));
 
 export const SMALL_SCOPES: readonly Scope[] = [
+  scope('a deadline and a child', [fork('race', SLEEP, CHILD)], FAILURE_AND_EVENT),
+  scope('a signal and a step', [fork('race', SIGNAL, STEP)], FAILURE_AND_EVENT),
+  scope('a step and then finish()', [fork('sequence', STEP, { type: 'finish' })], upTo(1)),
+  scope('a step that is held or audited', [around('hold', STEP), around('audited', STEP)], FAILURE_AND_EVENT),
+  scope('a compensation in a child', [fork('all', workflow(around('saga', SIGNAL)), SLEEP)], FAILURE_AND_EVENT),
   scope('a step and then a child', [fork('sequence', STEP, CHILD)], upTo(2, { intervention: 1, order: 0 })),
   scope('one call', programsOf(FULL_GRAMMAR, 1), upTo(2)),
   scope('a step', [STEP], upTo(3, { failure: 0 })),
@@ -43,6 +53,12 @@ export const DEEP_SCOPES: readonly Scope[] = [
     upTo(3, { failure: 1, order: 0 }),
   ),
   scope('a child workflow', [{ ...CHILD, body: STEP }], upTo(3, { intervention: 2, failure: 1, order: 0 })),
+  scope('nested sagas', [around('saga', SAGA)], upTo(4, { intervention: 1, failure: 3, order: 0 })),
+  scope(
+    'compensations in a child and its parent',
+    [around('hold', workflow(around('hold', STEP))), around('saga', workflow(SAGA))],
+    upTo(3, { intervention: 1, failure: 2, order: 0 }),
+  ),
 ];
 
 export const WIDE_SCOPES: readonly Scope[] = [
@@ -56,9 +72,9 @@ export const WIDE_SCOPES: readonly Scope[] = [
   scope('four steps', programsOf(STEPS, 4), upTo(2, { intervention: 0, failure: 1, order: 1 })),
 ];
 
-/** Prints the first schedule that breaks a promise. */
+/** Prints the first schedule that breaks a rule. */
 export function testSearch(name: string, search: (deployment: Deployment) => Search, replays = false): void {
-  void t.test(`the promises hold for ${name}`, async (t) => {
+  void t.test(`the rules hold for ${name}`, async (t) => {
     const deployment = new Deployment(replays);
     t.teardown(() => deployment.close());
     let trials = 0;
@@ -66,7 +82,7 @@ export function testSearch(name: string, search: (deployment: Deployment) => Sea
       trials += 1;
       if (finding === undefined) continue;
       const { violation, program, trace } = finding;
-      return void t.fail(`promise ${violation.promise}: ${violation.message}`, { program, trace });
+      return void t.fail(`rule ${violation.rule}: ${violation.message}`, { program, trace });
     }
     console.log(`${trials} schedules of ${name}`);
     t.ok(trials > 0);

@@ -19,7 +19,7 @@ export interface Finding extends TrialResult {
   readonly program: string;
 }
 
-/** Yields for every trial, with undefined if it has kept the promises. */
+/** Yields for every trial, with undefined if it has kept the rules. */
 export type Search = AsyncGenerator<Finding | undefined>;
 
 /** The choice to make at each position that deviates. */

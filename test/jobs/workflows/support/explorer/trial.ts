@@ -2,8 +2,8 @@
  * Runs one program, one event at a time. Between two events it lists what can happen next, and a chooser decides.
  * Afterward an operator repairs the job as the manual says.
  */
-import type { JobHistoryEvent, KvdClient } from '@kvd/client';
-import { baseNameOf, type KvdError, op } from '@kvd/protocol';
+import type { JobHistoryEvent, KvdClient, RetryOptions } from '@kvd/client';
+import { type KvdError, op } from '@kvd/protocol';
 import type { Deployment } from './deployment.js';
 import {
   ATTEMPT_TIMEOUT_MS,
@@ -16,7 +16,7 @@ import {
 } from './interpreter.js';
 import { type JobData, Jobs, type ObservedJob, QUEUES, type QueueName } from './jobs.js';
 import { Oracle, type Violation } from './oracle.js';
-import { type Program, ROOT } from './programs.js';
+import { type Program, ROOT, signalsOf } from './programs.js';
 import type { HeldCommit, SteppedCluster } from './stepped-cluster.js';
 
 /**
@@ -41,8 +41,9 @@ export interface TrialResult {
 }
 
 const EVENTS_MAX = 1_000;
-/** Each failure recommends a retry, and a repaired job can fail again in another child or in an earlier cancellation. */
-const REPAIRS_MAX = 4;
+/** Each job of a tree may need a retry for its compensations, and another to go on. */
+const REPAIRS_MAX = 16;
+const NAMED_JOB = /job '([^']+)' of queue '(\w+)'/g;
 
 export async function runTrial(
   deployment: Deployment,
@@ -55,7 +56,7 @@ export async function runTrial(
 
 class Trial {
   private readonly trace: string[] = [];
-  private readonly jobs = new Jobs();
+  private readonly jobs = new Jobs(() => this.cluster.wallMs);
   private readonly oracle = new Oracle(this.jobs, this.trace);
   private readonly interpreter = new Interpreter(this.oracle);
   private readonly cluster: SteppedCluster<QueueName>;
@@ -64,6 +65,8 @@ class Trial {
   private readonly blocked = new Set<QueueName>();
   private readonly historyNames = new Map<ObservedJob, string[]>();
   private hasLostWorker = false;
+  /** A failed job that has been asked to cancel, as long as nothing else has gone wrong since. */
+  private compensating: ObservedJob | undefined;
 
   constructor(private readonly deployment: Deployment) {
     const { jobs, oracle, interpreter } = this;
@@ -85,11 +88,15 @@ class Trial {
     await this.deployment.apply(op.enqueue('parents', data, { id: ROOT, ...JOB_OPTIONS }));
     await this.explore(choose);
     const root = this.jobs.at(ROOT) as ObservedJob;
-    for (let round = 0; round < REPAIRS_MAX && root.state === 'failed'; round += 1)
-      await this.repair(root, round);
+    if (this.compensating !== undefined) oracle.checkCompensated(this.compensating, 2);
+    for (let round = 0; round < REPAIRS_MAX && root.state === 'failed' && !oracle.violation; round += 1)
+      await this.repair(root);
+    for (const job of this.jobs.all) if (job.hasCompleted) oracle.checkNothingUndone(job);
+    for (const { path, awaitedSignals } of this.jobs.inState('suspended'))
+      if (awaitedSignals.size > 0) oracle.report(2, `${path} waits for a signal that it had accepted`);
     if (!root.hasCompleted) {
       const { error = '' } = (await cluster.until(this.kv.queue('parents').get(ROOT))) ?? {};
-      oracle.report(4, `the job is still ${root.state}. ${error.split('\n')[0]}`);
+      oracle.report(3, `the job is still ${root.state}. ${error.split('\n')[0]}`);
     }
     const result = { violation: oracle.violation, trace: [...this.trace] };
     const deletion = this.deployment.endTrial(this.jobs.all.filter(({ state }) => state !== 'deleted'));
@@ -113,6 +120,7 @@ class Trial {
     const { cluster, interpreter, oracle, jobs } = this;
     this.trace.push(deviation === undefined ? label : `${label} (${deviation})`);
     if (!label.startsWith('dispatch')) this.blocked.clear();
+    if (deviation === 'failure' || deviation === 'intervention') this.compensating = undefined;
     cluster.wallMs += 1;
     await run?.();
     await cluster.settle();
@@ -140,6 +148,8 @@ class Trial {
     for (const operation of operations) {
       if (operation.type === 'call-job')
         oracle.onChildSent(jobs.get(owner, operation.wait.id) as ObservedJob, operation.wait.name);
+      if (operation.type === 'complete-job' && operations.some(({ type }) => type === 'add'))
+        oracle.onTransactionSent(jobs.get(owner, operation.id) as ObservedJob, 'finish');
       if (operation.type === 'record-step' && operations.some(({ type }) => type === 'add'))
         oracle.onTransactionSent(
           jobs.get(owner, operation.id) as ObservedJob,
@@ -163,7 +173,21 @@ class Trial {
     const successes = [...this.interpreter.activities].map((activity) => this.ending(activity, 'succeeds'));
     const timerMs = Math.min(...jobs.timers.values());
     const timer = { label: 'the next timer fires', run: () => this.advance(timerMs - cluster.wallMs) };
-    return [...commits, ...dispatches, ...successes, ...(jobs.timers.size > 0 ? [timer] : [])];
+    const signals = [...jobs.inState('suspended'), ...jobs.inState('running')].flatMap((job) =>
+      this.signals(job, job.awaitedSignals),
+    );
+    return [...commits, ...dispatches, ...successes, ...(jobs.timers.size > 0 ? [timer] : []), ...signals];
+  }
+
+  /** Each signal is sent once. */
+  private signals(job: ObservedJob, names: Iterable<string>): Choice[] {
+    const send = async (name: string): Promise<void> => {
+      if (await this.cluster.until(this.kv.queue(job.queue).signal(job.id, name)))
+        job.signals.set(name, this.cluster.wallMs);
+    };
+    return [...names]
+      .filter((name) => !job.signals.has(name))
+      .map((name) => ({ label: `signal(${name})`, run: () => send(name) }));
   }
 
   private async dispatch(queue: QueueName): Promise<void> {
@@ -210,20 +234,21 @@ class Trial {
     const choices: Choice[] = [];
     for (const job of jobs.all) {
       if (job.state === 'done' || job.state === 'deleted') continue;
+      choices.push({ label: `requestCancel(${job.path})`, run: () => this.requestCancel(job) });
       if (job.state !== 'failed') {
         this.historyNames.delete(job);
-        choices.push({ label: `requestCancel(${job.path})`, run: () => this.requestCancel(job) });
         continue;
       }
       choices.push({ label: `retry(${job.path})`, run: () => this.retry(job) });
+      choices.push(...this.signals(job, job.body === undefined ? [] : signalsOf(job.body, `${job.path}.w`)));
       const names = this.historyNames.get(job) ?? (await this.historyOf(job)).map(({ name }) => name);
       this.historyNames.set(job, names);
-      for (const from of names) {
+      for (const options of [{ force: true }, ...names.map((from) => ({ from }))]) {
         const run = (): Promise<unknown> => {
-          this.oracle.hasArbitraryFrom = true;
-          return this.retry(job, from);
+          this.oracle.hasArbitraryRetry = true;
+          return this.retry(job, options);
         };
-        choices.push({ label: `retry(${job.path}, from ${from})`, run });
+        choices.push({ label: `retry(${job.path}, ${JSON.stringify(options)})`, run });
       }
     }
     for (const queue of QUEUES) {
@@ -236,8 +261,9 @@ class Trial {
             run: () => this.replaceWorker(queue, how),
           });
     }
-    if ([...jobs.inState('done'), ...jobs.inState('failed')].some(({ queue }) => queue !== 'parents'))
-      choices.push({ label: 'keepMs passes', run: () => this.advance(KEEP_MS) });
+    const ended = [...jobs.inState('done'), ...jobs.inState('failed')];
+    if (ended.some(({ queue, deadlines }) => queue !== 'parents' || deadlines.size > 0))
+      choices.push({ label: 'keepMs and all deadlines pass', run: () => this.advance(KEEP_MS) });
     const isOver = jobs.at(ROOT)?.state === 'done' && jobs.inState('failed').length === 0;
     return isOver ? [] : choices.map((choice) => ({ ...choice, deviation: 'intervention' }));
   }
@@ -247,39 +273,33 @@ class Trial {
   }
 
   private async requestCancel(job: ObservedJob): Promise<void> {
-    if (await this.cluster.until(this.kv.queue(job.queue).requestCancel(job.id)))
-      this.oracle.onCancelAccepted(job);
+    const { oracle } = this;
+    const isFailed = job.state === 'failed';
+    if (isFailed && !oracle.isCanceled(job)) this.compensating = job;
+    // The job may be dispatched only in a later event.
+    if (await this.cluster.until(this.kv.queue(job.queue).requestCancel(job.id))) oracle.onCancelAccepted(job);
+    else if (isFailed) oracle.report(2, `${job.path} has failed, and cannot be asked to cancel`);
   }
 
-  /** Returns false if it is refused. */
-  private async retry(job: ObservedJob, from?: string): Promise<boolean> {
-    const history = from === undefined ? [] : await this.historyOf(job);
-    const forgotten = history.slice(history.findIndex(({ name }) => name === from));
-    // A call that has failed keeps its key. The manual excepts a compensation, because the job may now fail at another point.
-    const repeated = forgotten
-      .map(({ name, outcome }) => ({ path: baseNameOf(name), outcome }))
-      .filter(({ path, outcome }) => outcome === 'done' || path.endsWith('.undo'))
-      .map(({ path }) => path);
-    // A child that is still pending would have had its outcome later.
-    const pending = this.jobs.all.filter(
-      (each) => from !== undefined && each.parent === job && each.isAwaited,
-    );
+  /** Returns the message of the refusal, if any. */
+  private async retry(job: ObservedJob, options: RetryOptions = {}): Promise<string | undefined> {
+    const history = options.from === undefined ? [] : await this.historyOf(job);
     try {
-      await this.cluster.until(this.kv.queue(job.queue).retry(job.id, { from }));
+      await this.cluster.until(this.kv.queue(job.queue).retry(job.id, options));
     } catch (error) {
       if ((error as KvdError).code !== 'KVD_BAD_REQUEST') throw error;
-      this.oracle.onRetryRefused(job, error);
-      return false;
+      this.oracle.onRetryRefused(job, options, error);
+      return (error as KvdError).message;
     }
     this.interpreter.hasSlowSteps = false;
-    this.oracle.onRetried(job, 'retry', [...repeated, ...pending.map(({ path }) => path)]);
-    return true;
+    this.oracle.onRetried(job, history.slice(history.findIndex(({ name }) => name === options.from)));
+    return undefined;
   }
 
   private async retryAll(queue: QueueName): Promise<void> {
     const failed = this.jobs.inState('failed', queue);
     await this.cluster.until(this.kv.queue(queue).retryAll({ onRefused: () => undefined }));
-    for (const job of failed) if (job.state !== 'failed') this.oracle.onRetried(job, 'retryAll');
+    for (const job of failed) if (job.state !== 'failed') this.oracle.onRetriedWithAll(job);
   }
 
   private async replaceWorker(queue: QueueName, how: 'lost' | 'closed'): Promise<void> {
@@ -305,18 +325,35 @@ class Trial {
     return hasFreed;
   }
 
-  /** A plain retry, or else one from the first outcome, as its refusal suggests. If that has not helped, the children go first. */
-  private async repair(job: ObservedJob, round: number): Promise<void> {
-    const beginsWithChildren = !(await this.freeIds(job)) && round > 0;
-    for (const { name, outcome } of beginsWithChildren ? await this.historyOf(job) : []) {
-      const child = outcome === 'failed' ? this.jobs.at(name) : undefined;
-      for (let each = 0; each < REPAIRS_MAX && child?.state === 'failed'; each += 1)
-        await this.repair(child, each);
-    }
-    if (this.oracle.violation !== undefined) return;
-    const run = async (): Promise<unknown> =>
-      (await this.retry(job)) || this.retry(job, (await this.historyOf(job))[0]?.name);
-    await this.perform({ label: `the operator repairs ${job.path}`, run });
+  /** One round of the manual's procedure: a plain retry of the root, or else the retry that the refusal recommends. */
+  private async repair(root: ObservedJob): Promise<void> {
+    const { oracle } = this;
+    const { effects } = oracle;
+    const hasFreedIds = await this.freeIds(root);
+    const wasCanceled = oracle.isCanceled(root);
+    let refusal: string | undefined;
+    const run = async (): Promise<void> => {
+      refusal = await this.retry(root);
+      if (refusal === undefined) return;
+      if (wasCanceled) oracle.checkCompensated(root, 1);
+      await this.follow(refusal, root);
+    };
+    await this.perform({ label: 'the operator repairs the job', run });
     await this.explore();
+    if (refusal === undefined && !wasCanceled && !hasFreedIds && root.state === 'failed' && oracle.effects === effects)
+      oracle.report(3, 'a retry was accepted, and has changed nothing');
+  }
+
+  /** The operator knows which steps undo others. A job that has none is forced, and any other starts over. */
+  private async follow(refusal: string, refused: ObservedJob): Promise<void> {
+    const [, id = refused.id, queue = refused.queue] = [...refusal.matchAll(NAMED_JOB)].at(-1) ?? [];
+    const job = this.jobs.get(queue, id) as ObservedJob;
+    if (job.state !== 'failed') return;
+    const isForced = !this.oracle.hasCompensated(job) && !/was canceled|no longer exists/.test(refusal);
+    const options = isForced ? { force: true } : { from: (await this.historyOf(job))[0]?.name };
+    this.trace.push(`  ${refusal}`);
+    // The refusal for a child is followed as if the operator had met it there.
+    const next = await this.retry(job, job === refused ? options : {});
+    if (next !== undefined && next !== refusal) await this.follow(next, job);
   }
 }
