@@ -205,7 +205,7 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
     ]);
     t.same(await faultsOf(page, false), []);
     await press(page, 'Retry t');
-    await page.getByRole('alert').getByText("ran 'release' after its failure").waitFor();
+    await page.getByRole('alert').getByText('no compensation has failed').waitFor();
     expectStatus(400);
     await trips.add('saga', { id: 'u' });
     await trips.result('u').catch(() => undefined);

@@ -124,6 +124,25 @@ const CASES: Record<string, (t: Test, operator: Operator) => Promise<void>> = {
     t.strictSame(runs, ['reserve', 'charge', 'release', 'reserve', 'charge']);
   },
 
+  'force repeats only the failed step, and cannot be combined with from': async (t, operator) => {
+    await add('saga', 'failed');
+    isCardDeclined = false;
+    await t.rejects(operator.retry(QUEUE, 'saga', 'reserve', true), {
+      code: 'KVD_BAD_REQUEST',
+      message: /combined/,
+    });
+    await operator.retry(QUEUE, 'saga', undefined, true);
+    await reaches('saga', 'done');
+    t.strictSame(runs, ['reserve', 'charge', 'release', 'charge']);
+  },
+
+  'a failed job can be asked to cancel': async (t, operator) => {
+    await add('plain', 'failed');
+    await operator.requestCancel(QUEUE, 'plain');
+    await reaches('plain', 'failed');
+    t.strictSame([await operator.canceledIds(QUEUE), runs], [['plain'], ['reserve', 'charge']]);
+  },
+
   'retry all reports a workflow that has compensated, and retries the others': async (t, operator) => {
     await add('saga', 'failed');
     await add('plain', 'failed');
@@ -133,7 +152,7 @@ const CASES: Record<string, (t: Test, operator: Operator) => Promise<void>> = {
     t.match(await queue.get('saga'), { state: 'failed' });
   },
 
-  'retry all leaves a canceled job alone, which is listed as such and can be retried by itself': async (
+  'retry all leaves a canceled job alone, which is listed as such and runs again only with from': async (
     t,
     operator,
   ) => {
@@ -145,7 +164,11 @@ const CASES: Record<string, (t: Test, operator: Operator) => Promise<void>> = {
     isCardDeclined = false;
     t.strictSame(await operator.retryAll(QUEUE), { retried: 1, refusal: '' });
     t.match(await queue.get('trial'), { state: 'failed', cancelRequested: true });
-    await operator.retry(QUEUE, 'trial');
+    for (const force of [undefined, true] as const)
+      await t.rejects(operator.retry(QUEUE, 'trial', undefined, force), {
+        message: /'from' set to 'kvd:cancel'/,
+      });
+    await operator.retry(QUEUE, 'trial', 'kvd:cancel');
     await queue.signal('trial', 'over');
     await reaches('trial', 'done');
   },

@@ -5,7 +5,7 @@ import { jsonLines, kvctlBin, runProgram } from '../../support/cluster.js';
 /** A request that fails rejects with an error whose `code` is that of the interface. */
 export interface Operator {
   history(queue: string, id: string): Promise<readonly JobHistoryEvent[]>;
-  retry(queue: string, id: string, from?: string): Promise<unknown>;
+  retry(queue: string, id: string, from?: string, force?: true): Promise<unknown>;
   /** `refusal` is the reason why a job was not retried, or empty. */
   retryAll(queue: string): Promise<{ readonly retried: number; readonly refusal: string }>;
   requestCancel(queue: string, id: string): Promise<unknown>;
@@ -32,7 +32,7 @@ function errorOf(json: string): Error {
 export function clientOperator({ kv }: Access): Operator {
   return {
     history: (queue, id) => kv.queue(queue).history(id),
-    retry: (queue, id, from) => kv.queue(queue).retry(id, from === undefined ? {} : { from }),
+    retry: (queue, id, from, force) => kv.queue(queue).retry(id, { from, force }),
     retryAll: async (queue) => {
       let refusal = '';
       const onWarning = ({ message }: Error): void => void (refusal = message);
@@ -63,8 +63,11 @@ export function httpOperator({ endpoint, token }: Access): Operator {
   };
   return {
     history: (queue, id) => request('GET', `${queue}/${id}/history`),
-    retry: (queue, id, from) =>
-      request('POST', `${queue}/${id}/retry${from === undefined ? '' : `?from=${encodeURIComponent(from)}`}`),
+    retry: (queue, id, from, force) =>
+      request(
+        'POST',
+        `${queue}/${id}/retry?${new URLSearchParams({ ...(from && { from }), ...(force && { force: 'true' }) })}`,
+      ),
     retryAll: async (queue) => {
       const [body] = await request<{ retried: number; refused?: { message: string }[] }>(
         'POST',
@@ -89,7 +92,14 @@ export function kvctlOperator({ endpoint, token }: Access): Operator {
   };
   return {
     history: async (queue, id) => (await kvctl('history', queue, id)) as JobHistoryEvent[],
-    retry: (queue, id, from) => kvctl('retry', queue, id, ...(from === undefined ? [] : ['--from', from])),
+    retry: (queue, id, from, force) =>
+      kvctl(
+        'retry',
+        queue,
+        id,
+        ...(from === undefined ? [] : ['--from', from]),
+        ...(force ? ['--force'] : []),
+      ),
     retryAll: async (queue) => {
       const ended = await run('retry', queue, '--all');
       const refusal = ended.code === 1 ? errorOf(ended.stderr).message : '';

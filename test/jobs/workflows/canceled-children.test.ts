@@ -90,7 +90,7 @@ t.test('it keeps its id when its parent is retried', async (t) => {
 
 for (const wasAsked of [false, true])
   t.test(
-    `the signal of a running one fires, and only retry() runs it again${wasAsked ? ', also after an ordinary request' : ''}`,
+    `the signal of a running one fires, and only from runs it again${wasAsked ? ', also after an ordinary request' : ''}`,
     async (t) => {
       let isRevived = false;
       const { children, attempts, lose } = await race(t, ({ signal }) =>
@@ -100,7 +100,7 @@ for (const wasAsked of [false, true])
       t.strictSame([await lose(), attempts, await isCanceled(children)], ['KVD_JOB_CANCELED', [1], true]);
       t.equal(await children.retryAll(), 0);
       isRevived = true;
-      await children.retry('k');
+      await children.retry('k', { from: 'kvd:cancel' });
       t.equal(await children.result('k'), false);
     },
   );
@@ -160,6 +160,8 @@ for (const how of ['requestCancel', 'cancel'] as const)
     await children[how]('k');
     await reaches(parents, 'failed', 'a');
     t.equal(await parents.retryAll(), 0);
-    await parents.retry('a');
+    await t.rejects(parents.retry('a'), { message: /'from' set to '(kvd:cancel|order)'/ });
+    if (how === 'requestCancel') await children.retry('k', { from: 'kvd:cancel' });
+    await parents.retry('a', { from: 'order' });
     await reaches(children, 'suspended', 'k');
   });

@@ -1,4 +1,4 @@
-/** Which failures a retry or a release of a structured workflow repeats (docs/internals/WORKFLOWS.md, H5). */
+/** Which failures a retry or a release of a structured workflow repeats (docs/internals/WORKFLOWS.md, R4). */
 import { type Job, PermanentError, type Queue, type WorkOptions } from '@kvd/client';
 import t, { type Test } from 'tap';
 import { until } from '../../support/kvd-process.js';
@@ -106,7 +106,7 @@ t.test(
     const parents = await start(t, saga(calling(children)), STRUCTURED);
     await reaches(parents, 'failed');
     await t.rejects(parents.retry('a'), {
-      message: `Child job 'a' of queue '${children.name}' has compensated too`,
+      message: `Child job 'a' of queue '${children.name}' ran 'undo'`,
     });
     await children.retry('a', { from: 'do' });
     await parents.retry('a', { from: 'do' });

@@ -42,14 +42,14 @@ for (const [mode, options] of MODES) {
     t.strictSame([await resultOf(queue), released], [CANCELED, ['room 12']]);
   });
 
-  t.test(`the error names the failure of a child, and a retry continues that child (${mode})`, async (t) => {
+  t.test(`the error names the failure of a child, and from continues that child (${mode})`, async (t) => {
     const children = newQueue();
     serve(t, children);
     const queue = await start(t, (job) => job.call('car', children, null, { id: 'car' }), options);
     await reaches(children, 'suspended', 'car');
     await queue.requestCancel('a');
     await t.rejects(resultOf(queue), { message: /'a' was asked to cancel.*child job 'car'.* has failed/ });
-    await queue.retry('a');
+    await queue.retry('a', { from: 'kvd:cancel' });
     await children.signal('car', 'x', 'booked');
     t.equal(await resultOf(queue), 'booked');
   });
@@ -69,29 +69,28 @@ for (const [mode, options] of MODES) {
     t.strictSame([await resultOf(queue), await skippedBy(queue)], [CANCELED, undefined]);
   });
 
-  for (const how of ['returns', 'finishes'])
-    t.test(
-      `the history lists the calls whose errors a handler discards before it ${how} (${mode})`,
-      async (t) => {
-        const handler = async (job: Job): Promise<unknown> => {
-          await job.waitFor('x').catch(String);
-          await Promise.allSettled([
-            job.step('release', String),
-            job.transact('record', op.put('released', '')),
-            job.call('refund', 'refunds'),
-          ]);
-          await job.nonCancelable((job) => job.sleep('grace', 1));
-          return how === 'returns' ? 'ended' : job.finishWith('ended');
-        };
-        const queue = await start(t, handler, options);
-        await waitsFor(queue, 'x');
-        await queue.requestCancel('a');
-        t.strictSame(
-          [await resultOf(queue), await skippedBy(queue)],
-          ['ended', ['release', 'record', 'refund']],
-        );
-      },
-    );
+  t.test(
+    `the history lists the calls whose errors a handler discards before it returns (${mode})`,
+    async (t) => {
+      const handler = async (job: Job): Promise<unknown> => {
+        await job.waitFor('x').catch(String);
+        await Promise.allSettled([
+          job.step('release', String),
+          job.transact('record', op.put('released', '')),
+          job.call('refund', 'refunds'),
+        ]);
+        await job.nonCancelable((job) => job.sleep('grace', 1));
+        return 'ended';
+      };
+      const queue = await start(t, handler, options);
+      await waitsFor(queue, 'x');
+      await queue.requestCancel('a');
+      t.strictSame(
+        [await resultOf(queue), await skippedBy(queue)],
+        ['ended', ['release', 'record', 'refund']],
+      );
+    },
+  );
 }
 
 t.test('a retry forgets the list of skipped calls', async (t) => {
@@ -101,7 +100,7 @@ t.test('a retry forgets the list of skipped calls', async (t) => {
   await queue.requestCancel('a');
   await reaches(queue, 'failed');
   t.strictSame(await skippedBy(queue), ['release']);
-  await queue.retry('a');
+  await queue.retry('a', { from: 'kvd:cancel' });
   await queue.signal('a', 'x', 'sent');
   t.strictSame([await resultOf(queue), await skippedBy(queue)], ['sent', undefined]);
 });
@@ -118,7 +117,7 @@ t.test('a child that has compensated is retried with its own `from`, and then it
   await reaches(queue, 'failed');
   await children.retry('car', { from: 'kvd:cancel' });
   await reaches(children, 'suspended', 'car');
-  await queue.retry('a');
+  await queue.retry('a', { from: 'kvd:cancel' });
   await waitsFor(queue, 'car');
   await children.signal('car', 'x', 'booked');
   t.equal(await resultOf(queue), 'booked');
@@ -157,5 +156,7 @@ t.test('a parent sees what its child has thrown, and needs `from` once it has co
   await queue.requestCancel('a');
   await reaches(queue, 'failed');
   t.type(cause, RangeError);
-  await t.rejects(queue.retry('a'), { message: /ran 'release' after its failure/ });
+  await t.rejects(queue.retry('a', { force: true }), {
+    message: /was canceled.*the first step of its history/,
+  });
 });

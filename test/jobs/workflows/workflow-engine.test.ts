@@ -121,7 +121,7 @@ for (const [mode, options] of MODES) {
         effects.toSorted(),
         ids.map((id) => `${id} KVD_JOB_CANCELED`),
       );
-      t.strictSame([await queue.requestCancel('a'), await queue.requestCancel('missing')], [false, false]);
+      t.strictSame([await queue.requestCancel('a'), await queue.requestCancel('missing')], [true, false]);
     },
   );
 
@@ -488,7 +488,7 @@ t.test("a token that may write only the workflow's queue can run, cancel and rep
   await until(async () => (await queue.get('a'))?.waits?.['go#2'] !== undefined, 'the last wait');
   await queue.requestCancel('a');
   await t.rejects(queue.result('a'), { message: /asked to cancel/ });
-  await queue.retry('a');
+  await queue.retry('a', { from: 'kvd:cancel' });
   await queue.signal('a', 'go', 'resumed');
   t.equal(await queue.result('a'), 'resumed');
   t.strictSame(await outcomesOf(queue), ['1 flaky done', '2 nap timeout', '3 go#2 signal']);

@@ -44,27 +44,24 @@ async function book(job: Job, name: string, confirm: Task = () => job.waitFor(na
   }
 }
 
-for (const how of ['returns', 'finishes'])
-  t.test(
-    `a compensation that fails after the handler ${how} fails the job, and a retry completes it`,
-    async (t) => {
-      let isDown = true;
-      const handler = (job: Job): unknown => {
-        const release = (job: Job): unknown =>
-          job.step('release', () => isDown && raise(new Error('down')), { attempts: 1 });
-        const branch = job.sleep('x', DAY_MS).catch(() => job.nonCancelable(release));
-        return Promise.all([branch, job.sleep('deadline', DAY_MS)]).catch((): unknown =>
-          how === 'returns' ? 'ended' : job.finishWith('ended'),
-        );
-      };
-      const queue = await start(t, handler);
-      await cancelAt(queue, 'x');
-      await t.rejects(resultOf(queue), { message: /down/ });
-      isDown = false;
-      await queue.retry('a');
-      t.strictSame([await resultOf(queue), await stepsOf(queue)], ['ended', ['release']]);
-    },
-  );
+t.test(
+  `a compensation that fails after the handler returns fails the job, and a retry completes it`,
+  async (t) => {
+    let isDown = true;
+    const handler = (job: Job): unknown => {
+      const release = (job: Job): unknown =>
+        job.step('release', () => isDown && raise(new Error('down')), { attempts: 1 });
+      const branch = job.sleep('x', DAY_MS).catch(() => job.nonCancelable(release));
+      return Promise.all([branch, job.sleep('deadline', DAY_MS)]).catch((): unknown => 'ended');
+    };
+    const queue = await start(t, handler);
+    await cancelAt(queue, 'x');
+    await t.rejects(resultOf(queue), { message: /down/ });
+    isDown = false;
+    await queue.retry('a');
+    t.strictSame([await resultOf(queue), await stepsOf(queue)], ['ended', ['release']]);
+  },
+);
 
 t.test('a retry from a compensation keeps the request, and one from the request forgets it', async (t) => {
   const queue = await start(t, (job) => book(job, 'hotel').then(() => 'booked'));

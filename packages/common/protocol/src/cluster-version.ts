@@ -142,6 +142,10 @@ const CAPABILITIES = {
   'extended-id-retention': 12,
   /** A range deletion leaves the system keyspace alone, unless it lies inside it. */
   'scoped-deletion': 12,
+  /** A retry leaves a request to cancel in force, a failed job can be asked to cancel, and a failure records that it is a child's. */
+  'repair-rules': 12,
+  /** The erasure of a job's error keeps the job failed, and its link to its parent. */
+  'erased-errors': 12,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

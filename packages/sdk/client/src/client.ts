@@ -502,7 +502,7 @@ export class KvdClient {
   ): Queue<Data, Result, Parsed> {
     const { caller, resources, clusterVersion } = this;
     const eraseById = (id: string, eraseOptions: EraseOptions): Promise<EraseResult> =>
-      eraseJob(caller, this, { type: 'job', queue: name, id }, eraseOptions);
+      eraseJob(caller, this, clusterVersion, { type: 'job', queue: name, id }, eraseOptions);
     return new Queue<Data, Result, Parsed>(
       this,
       jobQueryFor(caller, name),

@@ -162,6 +162,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'queue list --state': QUEUE,
   'queue retry --all': QUEUE,
   'queue retry --from': WORKFLOWS,
+  'queue retry --force': 'test/jobs/repair-conformance.test.ts',
   'queue schedule --time-zone': QUEUE,
   'queue schedule --attempts': QUEUE,
   'queue schedule --backoff': QUEUE,

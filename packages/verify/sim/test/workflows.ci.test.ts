@@ -231,6 +231,8 @@ const DRAWS = [
   ],
   ['final requests to cancel at cluster version 11', drawWithFinalRequests, 'tracked-cancellation'],
   ['children that are canceled and retried', drawWithChildren, 'retained-children'],
+  ['the same at cluster version 12', drawWithChildren, 'repair-rules'],
+  ['requests to cancel at cluster version 12', drawWithFinalRequests, 'repair-rules'],
   ['the same at cluster version 10', drawWithChildren, 'final-cancellation'],
   ['schedules under a clock that is corrected', drawWithCorrectedClocks, 'schedule-rewind'],
   ['ordinary operations at cluster version 7', drawCommand, 'workflows'],

@@ -6,6 +6,7 @@
  * Rule: a relative is listed after its own descendants.
  * Why: erasing a job hides its links. In this order, a call that is interrupted finds the rest when it is repeated.
  */
+import { supports } from '../cluster-version.js';
 import type { Entry } from '../commands/commands.js';
 import { KvdError } from '../errors.js';
 import { parseRecordJson } from '../json/json-scan.js';
@@ -33,10 +34,11 @@ export interface VersionReader {
   former(range: KeyRange): AsyncIterable<Version>;
   /** The revision up to which the history is compacted. The token may read `range`. */
   compactRevision(range: KeyRange): Promise<number>;
+  clusterVersion(): Promise<number>;
 }
 
 export interface JobRelative {
-  /** A descendant, or the key in which a parent has the job's result. */
+  /** A descendant, or a key in which an ancestor may have the job's result or error. */
   readonly target: ErasureTarget;
   /** Whether a current key links it to its parent, so that the state machine erases it with that parent. */
   readonly isLinked: boolean;
@@ -48,10 +50,15 @@ export interface JobRelatives {
   readonly relatives: readonly JobRelative[];
   /** True if the job may have had further children. */
   readonly isPartial: boolean;
+  /** True if an ancestor's error may quote that of the job, and the cluster version is too low to erase it. */
+  readonly keepsQuotes: boolean;
 }
 
 export async function findJobRelatives(reader: VersionReader, root: JobErasureTarget): Promise<JobRelatives> {
-  const relatives = await copiesOfResult(reader, root);
+  const quotes = await quotesOfError(reader, root);
+  // An older cluster would delete such a key, and the job with it.
+  const keepsQuotes = quotes.length > 0 && !supports(await reader.clusterVersion(), 'erased-errors');
+  const relatives = [...(await copiesOfResult(reader, root)), ...(keepsQuotes ? [] : quotes)];
   let hasUncertainChild = false;
   const linksOf = linkFinder(reader);
   // A Map's iterator also visits the entries that are added meanwhile.
@@ -69,7 +76,7 @@ export async function findJobRelatives(reader: VersionReader, root: JobErasureTa
   }
   // Links may be in the compacted history. The age of the job proves nothing, because an earlier one may have had its id.
   const isPartial = hasUncertainChild || (await reader.compactRevision(keyOf(root, 'job'))) > 0;
-  return { relatives: relatives.reverse(), isPartial };
+  return { relatives: relatives.reverse(), isPartial, keepsQuotes };
 }
 
 /** Returns the job that a stored record names, or null if no job can have that queue and id. */
@@ -177,6 +184,52 @@ async function copiesOfResult(reader: VersionReader, child: JobErasureTarget): P
       copies.push({ target: { type: 'key', key }, isLinked: false, revision: wait.modRevision });
   }
   return copies;
+}
+
+/**
+ * A parent that has received a failure may have failed with it, and passed it on to its own parent. Its error is erased whatever it says,
+ * because a handler can reword an error.
+ */
+async function quotesOfError(reader: VersionReader, root: JobErasureTarget): Promise<JobRelative[]> {
+  const quotes: JobRelative[] = [];
+  const versionsOf = (range: KeyRange): Promise<Version[]> =>
+    all(reader.former(range), reader.current(range));
+  const quote = (key: Uint8Array, { modRevision }: Version): JobRelative => ({
+    target: { type: 'key', key },
+    isLinked: false,
+    revision: modRevision,
+  });
+  // A Map's iterator also visits the entries that are added meanwhile.
+  const failed = new Map([[nameOf(root), root]]);
+  for (const job of failed.values()) {
+    const parents = await parentsOf(reader, job);
+    const waits = new Map(
+      parents.map((each) => [queuePrefix(each.job.queue) + waitKey(each.job.id, each.name), each.job]),
+    );
+    for (const [text, parent] of waits) {
+      const key = Buffer.from(text);
+      if (key.length > KEY_BYTES_MAX) continue;
+      const versions = await versionsOf(rangeOfKey(key));
+      const failure = versions.findLast((wait) => isFailureOf(wait, job));
+      if (failure === undefined) continue;
+      // The state machine finds the root's current failure. Another outcome must stay, because the parent may have to replay it.
+      const [current] = await all(reader.current(rangeOfKey(key)));
+      const isOver = current !== undefined && waitWithoutValue(current.value)['endMs'] !== undefined;
+      if (!isOver || (job !== root && isFailureOf(current, job))) quotes.push(quote(key, failure));
+      if (failed.has(nameOf(parent))) continue;
+      failed.set(nameOf(parent), parent);
+      const errors = await versionsOf(keyOf(parent, 'failed'));
+      if (errors.length > 0) quotes.push(quote(keyOf(parent, 'failed').from, failure));
+    }
+  }
+  return quotes;
+}
+
+function isFailureOf(wait: Version, job: JobErasureTarget): boolean {
+  const child = childOf(wait);
+  return (
+    waitWithoutValue(wait.value)['outcome'] === 'failed' && child !== null && nameOf(child) === nameOf(job)
+  );
 }
 
 interface Parent {

@@ -126,6 +126,8 @@ const WAIT_FIELDS = new Map<string, (value: unknown) => boolean>([
   ['outcome', (value) => WAIT_OUTCOMES.includes(value as WaitOutcome)],
   ['reopened', (value) => value === true],
   ['final', (value) => value === true],
+  ['direct', (value) => value === true],
+  ['afterFailure', (value) => value === true],
   ['idle', (value) => value === true],
   ['canceledBy', (value) => value === 'parent' || value === 'client'],
   ['cause', isText],

@@ -1,28 +1,19 @@
-/**
- * Decides which outcomes a retry forgets, and builds the transactions for that (WORKFLOWS.md, "Retries"). The client, its
- * workers and the HTTP API share this.
- *
- * Rule H5: a retry never continues behind a step that may have been compensated, unless the operator says where.
- */
+/** Builds the transactions with which a retry forgets outcomes of a job's history (WORKFLOWS.md, "Retries"). No I/O. */
 import { KvdError } from '../errors.js';
-import type { Compare } from '../commands/commands.js';
-import type { TxnParts } from '../commands/txn-codec.js';
 import { joinJsonMembers } from '../json/json-scan.js';
 import { JOB_STEPS_MAX, SIGNAL_NAME_BYTES_MAX } from '../limits.js';
 import { op, type TxnOperation } from '../operations/operations.js';
 import {
-  type HistoryReader,
   isStepResult,
+  type ListedEvent,
   listEvents,
   orderedEntries,
-  readHistory,
   type StoredHistory,
   type StoredStep,
   type StoredWait,
   typeOfWait,
 } from './event-history.js';
 import type { QueueKeys } from './queue-changes.js';
-import { type ChildReader, isHeldByAncestor, isStructuredParent, newChildReader } from './relatives.js';
 import {
   APPLIED_RETRY,
   baseNameOf,
@@ -38,7 +29,6 @@ import { CANCEL_REQUEST } from './waits.js';
 
 /** Well below the limit of a transaction. */
 const OPERATIONS_MAX = 500;
-const NAMES_SHOWN_MAX = 5;
 
 /** The job whose history is changed: a running one under its claim, or a failed one with the claim 0. */
 export interface ReopenedJob {
@@ -51,6 +41,10 @@ export interface ReopenedJob {
 export function pendingRetryOf({ steps }: StoredHistory): RetryEvent | undefined {
   const event = steps.at(-1)?.event;
   return event?.type === 'retry' && !event.isApplied ? event : undefined;
+}
+
+export function cancelRequestIn({ waits }: StoredHistory): StoredWait | undefined {
+  return waits.find(({ name, outcome }) => name === CANCEL_REQUEST && outcome !== undefined);
 }
 
 /** What follows the first outcome that the retry reopens, including the pending waits. The handler may get there in another order. */
@@ -77,7 +71,12 @@ function reopenedBy(
 }
 
 /** The operations that carry out `pendingRetryOf(history)`, in transactions. The last one marks it as done. */
-export function applyRetry(job: ReopenedJob, history: StoredHistory, retry: RetryEvent): TxnOperation[][] {
+export function applyRetry(
+  job: ReopenedJob,
+  history: StoredHistory,
+  retry: RetryEvent,
+  isCanceled: boolean,
+): TxnOperation[][] {
   const record = history.steps.at(-1) as StoredStep;
   const isForgotten = reopenedBy(retry);
   const obsolete = obsoleteCutOffsIn(history);
@@ -90,101 +89,13 @@ export function applyRetry(job: ReopenedJob, history: StoredHistory, retry: Retr
     .some((each) => !isForgotten(each));
   const lastSequence = history.waits.reduce((highest, { sequence = 0 }) => Math.max(highest, sequence), 0);
   const applied = stepValue({ ...record, event: { ...APPLIED_RETRY, lastSequence } });
-  const last = isFollowed ? op.put(record.key as string, applied) : op.delete(record.key as string);
+  const last =
+    isFollowed || isCanceled ? op.put(record.key as string, applied) : op.delete(record.key as string);
   return inTransactions([...forget(job, history, steps, waits), last]);
 }
 
-/** How `prepareRetry()` reaches a queue. */
-export interface RetryAccess {
-  readonly keys: QueueKeys;
-  /** Linearizable. */
-  readonly read: HistoryReader;
-  /** Returns whether the conditions held. */
-  readonly commit: (txn: TxnParts) => Promise<boolean>;
-}
-
-export interface RetryChoices {
-  readonly from?: string | undefined;
-  readonly skipsCanceled?: boolean;
-}
-
-/**
- * Makes the history of a failed job ready for its retry. Returns false if the job is not failed, or is skipped.
- * @throws KvdError KVD_BAD_REQUEST: the job has no outcome named `from`, `from` would delete a child, or the job has compensated and
- *   `from` is missing
- */
-export async function prepareRetry(
-  { keys, read, commit }: RetryAccess,
-  id: string,
-  { from, skipsCanceled = false }: RetryChoices,
-): Promise<boolean> {
-  const key = keys.keyOf('failed', id);
-  let isUnchanged: Compare | undefined;
-  for await (const { modRevision } of read({ key }))
-    isUnchanged = { key: Buffer.from(key), target: 'mod-revision', comparison: '=', number: modRevision };
-  if (isUnchanged === undefined) return false;
-  const history = await readHistory(read, keys, id);
-  const job = { queue: keys.queue, id, claim: 0 };
-  if (
-    skipsCanceled &&
-    ((await wouldUndoCancellation(history, newChildReader(read))) || (await isHeldByAncestor(read, job)))
-  )
-    return false;
-  const retry = pendingRetryOf(history);
-  if (from === undefined && retry?.needsFrom === true)
-    throw fromRequired(id, retry, await compensatedChildIn(history.waits, newChildReader(read)));
-  const isParent = history.waits.some(({ child }) => child) && (await isStructuredParent(read, job));
-  const operations =
-    from === undefined
-      ? reopenFailure(keys, job, history, isParent)
-      : reopenFrom(job, history, from, isParent);
-  for (const success of inTransactions(operations))
-    if (!(await commit({ compares: [isUnchanged], success, failure: [] }))) return false;
-  return true;
-}
-
-async function wouldUndoCancellation(history: StoredHistory, readChild: ChildReader): Promise<boolean> {
-  const isCanceled = history.waits.some(
-    ({ name, outcome }) => name === CANCEL_REQUEST && outcome !== undefined,
-  );
-  if (isCanceled || pendingRetryOf(history)?.hasCanceledChild === true) return true;
-  for (const wait of reopenedWaitsOf(history).filter(({ canceledBy }) => canceledBy === 'client')) {
-    // The child may have handled the cancellation of a descendant, and failed later for another reason.
-    const child = await readChild(wait);
-    if (
-      child === undefined ||
-      pendingRetryOf(child)?.needsFrom ||
-      (await wouldUndoCancellation(child, readChild))
-    )
-      return true;
-  }
-  return false;
-}
-
-/** The waits that a retry without `from` reopens. */
-function reopenedWaitsOf(history: StoredHistory): readonly StoredWait[] {
-  const retry = pendingRetryOf(history);
-  if (retry === undefined) return trailingFailuresOf(history).waits;
-  const names = new Set(retry.waits);
-  return history.waits.filter(({ name }) => names.has(name));
-}
-
-/** A failed child of these waits, or a descendant, that needs a `from` of its own. The deepest comes first. */
-async function compensatedChildIn(
-  waits: readonly StoredWait[],
-  readChild: ChildReader,
-): Promise<StoredWait['child']> {
-  for (const wait of waits.filter(({ outcome }) => outcome === 'failed')) {
-    const child = await readChild(wait);
-    if (child === undefined) continue;
-    const descendant = await compensatedChildIn(child.waits, readChild);
-    if (descendant !== undefined || pendingRetryOf(child)?.needsFrom) return descendant ?? wait.child;
-  }
-  return undefined;
-}
-
 /** If the worker has said what to reopen, the next one does it. Otherwise, reopens the failures that nothing has followed. */
-function reopenFailure(
+export function reopenFailure(
   keys: QueueKeys,
   job: ReopenedJob,
   history: StoredHistory,
@@ -192,13 +103,65 @@ function reopenFailure(
 ): TxnOperation[] {
   if (pendingRetryOf(history) !== undefined) return [];
   const failures = trailingFailuresOf(history);
-  const number = Number(history.steps.at(-1)?.key?.slice(keys.steps(job.id).length) ?? 0) + 1;
   // Rule J17: the call of a structured parent keeps its child if the next worker reopens it.
-  if (isParent && failures.waits.length > 0 && number <= JOB_STEPS_MAX) {
-    const record = stepValue({ name: RETRY_STEP, result: 'null', event: retryEventFor(failures) });
-    return [op.put(keys.step(job.id, number), record)];
-  }
+  if (isParent && failures.waits.length > 0) return storeRetry(keys, job, history, retryEventFor(failures));
   return forget(job, history, failures.steps, failures.waits);
+}
+
+/** Has the next worker reopen these calls, in place of any that the last one has recorded. Without room for that, reopens them now. */
+export function storeRetry(
+  keys: QueueKeys,
+  job: ReopenedJob,
+  history: StoredHistory,
+  event: RetryEvent,
+): TxnOperation[] {
+  const last = Number(history.steps.at(-1)?.key?.slice(keys.steps(job.id).length) ?? 0);
+  const number = pendingRetryOf(history) === undefined ? last + 1 : last;
+  if (number <= JOB_STEPS_MAX)
+    return [op.put(keys.step(job.id, number), stepValue({ name: RETRY_STEP, result: 'null', event }))];
+  const isReopened = reopenedBy(event);
+  const steps = history.steps.filter((step) => isReopened({ step }));
+  return forget(
+    job,
+    history,
+    steps,
+    history.waits.filter((wait) => isReopened({ wait })),
+  );
+}
+
+/**
+ * What `force` reopens, or undefined if a plain retry does the same. An HTTP worker and release 0.9.0 do not record that. It is then the
+ * last failure ahead of the reactions, with all later ones.
+ */
+export function forcedRetryOf(history: StoredHistory): RetryEvent | undefined {
+  const retry = pendingRetryOf(history);
+  if (retry?.needsFrom === false) return undefined;
+  if (retry?.forced !== undefined) return { ...retry, ...retry.forced, needsFrom: false };
+  const events = listEvents(history);
+  const hasFailed = ({ entry: { step, wait } }: ListedEvent): boolean =>
+    step === undefined ? wait.outcome === 'failed' : callEventOf(step)?.error !== undefined;
+  const isCause = (event: ListedEvent): boolean =>
+    hasFailed(event) &&
+    !(event.entry.step ? callEventOf(event.entry.step)?.lost : event.entry.wait.canceledBy);
+  const firstReaction = events.findIndex(({ name }) => retry?.reactions.includes(name));
+  const cause = events.slice(0, firstReaction < 0 ? undefined : firstReaction).findLastIndex(isCause);
+  if (cause < 0 && retry === undefined) return undefined;
+  const failures = events.slice(Math.max(cause, 0)).filter(hasFailed);
+  const trailing = trailingFailuresOf(history);
+  return retryEventFor({
+    steps: [...failures.flatMap(({ entry }) => entry.step ?? []), ...trailing.steps],
+    waits: [...failures.flatMap(({ entry }) => entry.wait ?? []), ...trailing.waits],
+  });
+}
+
+/** Removes the request to cancel, and nothing else. */
+export function forgetRequest(job: ReopenedJob, history: StoredHistory): TxnOperation[] {
+  return forget(
+    job,
+    history,
+    [],
+    history.waits.filter(({ name }) => name === CANCEL_REQUEST),
+  );
 }
 
 /** The event that has the next worker reopen these failures. */
@@ -234,23 +197,8 @@ export function trailingFailuresOf(history: StoredHistory): StoredHistory {
   return { steps: isChildLater ? [] : steps, waits };
 }
 
-/** It names no step, because only the author of the handler knows what a compensation has undone. */
-function fromRequired(id: string, { reactions }: RetryEvent, child: StoredWait['child']): KvdError {
-  const names = reactions.slice(0, NAMES_SHOWN_MAX).map((name) => `'${name}'`);
-  const adviceOnChild =
-    child === undefined
-      ? ''
-      : `. Child job '${child.id}' of queue '${child.queue}' has compensated too. Unless this job will call it with other data or ` +
-        "not at all, first retry it with a 'from' of its own, or it will fail again";
-  return new KvdError(
-    'KVD_BAD_REQUEST',
-    `job '${id}' ran ${names.join(', ')} after its failure, which may have undone earlier steps. Nothing was done. Retry it ` +
-      `with 'from' set to the first step of its history that must run again${adviceOnChild}`,
-  );
-}
-
 /** Forgets an outcome and all later ones, and the pending waits. An earlier request to cancel stays, so that a compensation can be repeated. */
-function reopenFrom(
+export function reopenFrom(
   job: ReopenedJob,
   history: StoredHistory,
   from: string,
@@ -288,6 +236,8 @@ function reopenFrom(
       .flatMap((step) => [step.name, callEventOf(step)?.call ?? step.name]),
   );
   const obsolete = obsoleteCutOffsIn(history);
+  const retry = pendingRetryOf(history);
+  if (retry?.needsFrom || retry?.isCanceled) obsolete.add(history.steps.at(-1) as StoredStep);
   const steps = history.steps.filter((step) => {
     const [outer = ''] = (callEventOf(step)?.call ?? step.name).split(NESTED_STEP_SEPARATOR);
     return (
@@ -358,7 +308,7 @@ function forget(
   ];
 }
 
-function inTransactions(operations: readonly TxnOperation[]): TxnOperation[][] {
+export function inTransactions(operations: readonly TxnOperation[]): TxnOperation[][] {
   const transactions: TxnOperation[][] = [];
   for (let start = 0; start < operations.length; start += OPERATIONS_MAX)
     transactions.push(operations.slice(start, start + OPERATIONS_MAX));

@@ -24,18 +24,28 @@ export interface CallEvent {
   readonly structured?: true | undefined;
 }
 
-/** What a retry has to reopen. The worker stores it when an attempt fails, because only it knows what the handler saw. */
-export interface RetryEvent {
-  readonly type: 'retry';
+/** The calls whose outcomes a retry forgets. */
+export interface ReopenedCalls {
   /** The failed steps, each by its `call`, or by its `name` if it has no event. */
   readonly steps: readonly string[];
   /** The failed children, and the other waits that must begin anew. */
   readonly waits: readonly string[];
+}
+
+/** What a retry has to reopen. The worker stores it when an attempt fails, because only it knows what the handler saw. */
+export interface RetryEvent extends ReopenedCalls {
+  readonly type: 'retry';
   /** The steps and children that ran in reaction to those failures. */
   readonly reactions: readonly string[];
   /** True if the reactions may have undone earlier steps, so that a retry must say where to continue. */
   readonly needsFrom: boolean;
-  /** Set if one of those children was deleted or has thrown KVD_JOB_CANCELED. Below cluster version 11, a wait has no `canceledBy`. */
+  /** What `force` reopens, if `needsFrom` is set. Releases up to 0.9.0 store neither this field nor the next two. */
+  readonly forced?: ReopenedCalls;
+  /** The protected calls that have failed. They are all that the retry of a canceled job repeats. */
+  readonly compensations?: ReopenedCalls;
+  /** Set if the handler has ended because of a request to cancel, and not because of a failure that preceded the request. */
+  readonly isCanceled?: true;
+  /** Set if one of the failed children was deleted by somebody other than this job. */
   readonly hasCanceledChild?: true;
   /** True once a retry has reopened them. The handler may then pass over earlier outcomes. */
   readonly isApplied: boolean;
@@ -50,6 +60,7 @@ export interface StepRecord {
   readonly event?: CallEvent | RetryEvent | undefined;
 }
 
+export const NO_CALLS: ReopenedCalls = { steps: [], waits: [] };
 export const RETRY_STEP = 'kvd:retry';
 /** The result of this record counts, for each call, how often a retry has forgotten its success. */
 export const REPETITIONS_STEP = 'kvd:repetitions';
@@ -96,17 +107,26 @@ function validEvent(json: unknown): CallEvent | RetryEvent | undefined {
     steps,
     waits,
     reactions,
+    forced = NO_CALLS,
+    compensations = NO_CALLS,
   } = (json ?? {}) as Record<string, unknown>;
   const isValid =
     type === 'retry'
-      ? [steps, waits, reactions].every(
-          (names) => Array.isArray(names) && names.every((each) => typeof each === 'string'),
-        )
+      ? areNames(reactions) && [{ steps, waits }, forced, compensations].every(areCalls)
       : (type === 'step' || type === 'transaction') &&
         typeof call === 'string' &&
         typeof backoff === 'string' &&
         [after, attempt].every((each) => Number.isSafeInteger(each));
   return isValid ? (json as CallEvent | RetryEvent) : undefined;
+}
+
+function areCalls(json: unknown): boolean {
+  const { steps, waits } = (json ?? {}) as Record<string, unknown>;
+  return areNames(steps) && areNames(waits);
+}
+
+function areNames(json: unknown): boolean {
+  return Array.isArray(json) && json.every((each) => typeof each === 'string');
 }
 
 /** The event of a step, unless it has none or is the record of a retry. */

@@ -51,7 +51,7 @@ export interface WaitRecord {
   readonly keepsChild?: true;
   /** Set on a request to cancel that comes from a structured parent, and so also ends the job's attempts. */
   readonly final?: true;
-  /** Set on a request to cancel that comes from anybody else, until the job is retried. */
+  /** Set on a request to cancel that comes from anybody else. Only a retry with `from` removes it. */
   readonly direct?: true;
   /** @internal Set on a request to cancel if no unfinished step of the job can have begun. */
   readonly idle?: true;

@@ -11,6 +11,7 @@ import {
   type CachedHandler,
   CANCEL_REQUEST,
   type Capability,
+  type Compare,
   countedAttempt,
   ERROR_CAUSE_BYTES_MAX,
   errorMessage,
@@ -409,6 +410,16 @@ export class Dispatch {
   /** Applies idempotent operations while the job is held, and returns the revision. */
   async commit(operations: readonly TxnOperation[]): Promise<number> {
     return (await retryTransient(() => this.commitIfHeld(operations), this.context.session.signal)).revision;
+  }
+
+  /** Applies idempotent operations if the job is held and the conditions hold. Otherwise it does nothing. */
+  async commitIf(compares: readonly Compare[], operations: readonly TxnOperation[]): Promise<void> {
+    const { kv, keys, session } = this.context;
+    const txn = keys.ifClaimed(this.reference.id, this.reference.claim, ...operations);
+    await retryTransient(
+      () => commit(kv, { ...txn, compares: [...txn.compares, ...compares] }),
+      session.signal,
+    );
   }
 
   /** Stores a step. The operation checks the claim itself, so it can share a transaction with those of other jobs. */

@@ -12,20 +12,30 @@ import { commonOptionsOf } from '../checks.js';
 import { checkEraseOptions, erase, type EraseOptions, type EraseResult } from '../erasures.js';
 import type { Reads } from '../reads.js';
 import type { Caller } from '../requests/caller.js';
+import type { ClusterVersionCache } from './cluster-version.js';
 import { warn } from './warn.js';
 
 type HistoryReads = Pick<Reads, 'scan' | 'history' | 'compactRevisionOf'>;
 
+const NO_RELATIVES: JobRelatives = { relatives: [], isPartial: false, keepsQuotes: false };
+
 export async function eraseJob(
   caller: Caller,
   reads: HistoryReads,
+  versions: ClusterVersionCache,
   job: JobErasureTarget,
   options: EraseOptions,
 ): Promise<EraseResult> {
   checkEraseOptions(options);
   // erase() reports what is wrong with an invalid id.
-  const { relatives, isPartial } =
-    jobTargetOf(job) === null ? { relatives: [], isPartial: false } : await familyOf(reads, job, options);
+  const { relatives, isPartial, keepsQuotes } =
+    jobTargetOf(job) === null ? NO_RELATIVES : await familyOf(versions, reads, job, options);
+  if (keepsQuotes)
+    warn(
+      `the error of job '${job.id}' may remain in the error of its parent`,
+      'erase the parent too, or finish the upgrade of the cluster',
+      'KVD_LEVEL_TOO_LOW',
+    );
   const earlier: EraseResult[] = [];
   try {
     for (const { target, isLinked } of relatives)
@@ -41,6 +51,7 @@ export async function eraseJob(
 }
 
 async function familyOf(
+  versions: ClusterVersionCache,
   reads: HistoryReads,
   job: JobErasureTarget,
   options: EraseOptions,
@@ -53,6 +64,7 @@ async function familyOf(
         yield* events.flatMap(({ previous }) => previous ?? []);
     },
     compactRevision: ({ from }) => reads.compactRevisionOf(from, readOptions),
+    clusterVersion: () => versions.refresh(commonOptionsOf(options)).then(() => versions.known),
   };
   try {
     return await findJobRelatives(reader, job);
@@ -64,6 +76,6 @@ async function familyOf(
       error,
       error.code,
     );
-    return { relatives: [], isPartial: true };
+    return { ...NO_RELATIVES, isPartial: true };
   }
 }

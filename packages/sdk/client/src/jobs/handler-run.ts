@@ -182,6 +182,9 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
         withCause(new KvdError(mismatch.code, `${mismatch.message} (${errorMessage(value)})`), value),
       );
     }
+    // Rule R2: a cancellation has replaced a failure, and the handler has not come to the steps that may have compensated for that.
+    if (how === 'returned' && execution?.turns.feed.request !== undefined && execution.hasPassedOverOutcomes)
+      return this.conclude({ how: 'threw', value: cancelRequestError(this.dispatch.reference.id) });
     if (how === 'returned') {
       const { context, reference, isCancelRequested } = this.dispatch;
       if (isCancelRequested && !this.current?.isCanceled)
@@ -224,9 +227,16 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
     if (scope !== undefined && this.isLive) this.current?.flow.checkMayEnd(scope);
   }
 
+  /** Rule R1: after a cancellation, `job.finish()` commits nothing outside of `job.nonCancelable()`. */
+  private checkMayFinish(scope: JobScope | undefined): void {
+    if (!this.isLive) return;
+    if (this.current !== undefined) this.current.flow.checkMayEnd(scope);
+    else if (this.dispatch.isCancelRequested) throw cancelRequestError(this.dispatch.reference.id);
+  }
+
   /** Calls `finish` once no other branch is compensating (rule H9). */
   afterCompensations<T>(scope: JobScope | undefined, finish: () => Promise<T>): Promise<T> {
-    this.checkMayEnd(scope);
+    this.checkMayFinish(scope);
     let proceed!: (failure?: Failure) => void;
     if (
       !this.isLive ||
@@ -236,20 +246,23 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
     return new Promise<void>((resolve, reject) => {
       proceed = (failure) => (failure === undefined ? resolve() : reject(failure.error));
     }).then(() => {
-      this.checkMayEnd(scope);
+      this.checkMayFinish(scope);
       return finish();
     });
   }
 
   /** Ends the job from within the handler, which may go on afterward. `end` receives what a release must commit with it. */
   async endItself<T>(
-    isCompletion: boolean,
+    how: 'finish' | 'complete' | 'leave',
     end: (dispatch: Dispatch, reopen: readonly TxnOperation[]) => Promise<T>,
     scope?: JobScope,
   ): Promise<T> {
     const execution = this.current;
     const caller = execution?.scope.current();
+    const isCompletion = how !== 'leave';
     const action = async (): Promise<T> => {
+      // The handler may have received a request to cancel while its writes were stored.
+      if (how === 'finish') this.checkMayFinish(scope);
       const mismatch =
         isCompletion && this.abandonment === undefined ? execution?.check.omittedCall() : undefined;
       if (mismatch !== undefined) this.postpone(mismatch);

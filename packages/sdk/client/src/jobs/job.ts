@@ -425,8 +425,8 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * A successor can reuse the id even if this job has `keepMs`, and then replaces this job and its result. It is a new
    * job, without the options, steps or attempts of this one.
    *
-   * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. KVD_JOB_CANCELED: this is the job object of a canceled
-   *   branch. Nothing was done.
+   * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. KVD_JOB_CANCELED: the job or this branch was canceled, and
+   *   the call is outside of `nonCancelable()`. Nothing was done.
    */
   async finish(...operations: readonly TxnOperation[]): Promise<readonly OperationDone[]> {
     return this.#run.afterCompensations(this.#scope, () =>
@@ -489,14 +489,18 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       throw badRequest(
         'expected one argument for each operation: job.finish(op.put(…), op.add(…)), or with a result, job.finishWith(result, op.put(…))',
       );
-    return run.endItself(true, (dispatch) => dispatch.finish(json, operations, { ifSignalsRead }));
+    return run.endItself(
+      'finish',
+      (dispatch) => dispatch.finish(json, operations, { ifSignalsRead }),
+      this.#scope,
+    );
   }
 
   /**
    * Returns the job to the queue. This attempt does not count, and completed steps stay completed. The job restarts
    * immediately, or after `delayMs`. A child skips the delay if its parent has canceled it during this attempt.
    *
-   * @throws KvdError KVD_LEVEL_TOO_LOW: `delayMs` requires cluster version 7. KVD_JOB_CANCELED: as in `finish()`.
+   * @throws KvdError KVD_LEVEL_TOO_LOW: `delayMs` requires cluster version 7. KVD_JOB_CANCELED: this is a canceled branch.
    *   This worker still holds the job.
    */
   async release(options: ReleaseOptions = {}): Promise<void> {
@@ -508,7 +512,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     if (run.hasEndedItself || run.abandonment?.isStopped === false) return;
     run.checkMayEnd(this.#scope);
     await run.endItself(
-      false,
+      'leave',
       (dispatch, reopen) => dispatch.release(attemptEnd.release(dispatch.reference, delayMs), reopen),
       this.#scope,
     );

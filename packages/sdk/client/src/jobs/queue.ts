@@ -31,7 +31,8 @@ import {
   LISTED_STATES,
   newestOptionOf,
   prepareRetry,
-  type RetryChoices,
+  type RetryMode,
+  retryModeOf,
   QUEUE_OPTION_NAMES,
   type QueueAccess,
   type QueueConcurrency,
@@ -140,7 +141,7 @@ export interface ClearOptions extends MutationOptions {
 
 /** Options of `queue.retryAll()`. */
 export interface RetryAllOptions extends MutationOptions {
-  /** Called for each workflow that is not retried, because it needs `from`. Default: emits one process warning. */
+  /** Called for each workflow that is not retried, because `retry()` would refuse it. Default: emits one process warning. */
   readonly onRefused?: ((error: KvdError) => void) | undefined;
 }
 
@@ -153,10 +154,15 @@ export interface RetryOptions extends MutationOptions {
    * - A step that had succeeded runs again with a new `idempotencyKey`. A transaction commits again, and a child that was done is added again.
    * - Later signals are received again. If the outcome is that of a `waitFor()`, the job waits for a new signal there.
    * - A canceled job stays canceled, unless the outcome is `kvd:cancel` or an earlier one.
-   * - A child that has failed is retried, or replaced if it is now called with other data. If it has compensated, it needs a `from` of its own.
-   * - A structured workflow is refused while one of its children has not ended. In any other job, such a child is deleted.
+   * - A child that has failed is retried, or replaced if it is gone or is now called with other data. If it has compensated, it needs a `from` of its own.
+   * - A workflow is refused while one of its children has not ended.
    */
   readonly from?: string | undefined;
+  /**
+   * Repeats only the failed call, although steps have run in reaction to it. Use it if those have undone nothing, like an audit step in a
+   * `finally` block. Whatever has succeeded keeps its outcome. It is refused for a canceled job, and together with `from`. Default: false.
+   */
+  readonly force?: boolean | undefined;
 }
 
 /** After a lost response, add() keeps querying for this long whether the job was added. */
@@ -401,7 +407,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /**
    * Asks a job to cancel itself. Its handler receives KVD_JOB_CANCELED from the wait that it awaits or from its next
-   * step or wait, and can then compensate (see `job.nonCancelable()`). Returns false if there is no such job, or if it has ended.
+   * step or wait, and can then compensate (see `job.nonCancelable()`). Returns false if there is no such job, or if it has completed.
+   * A failed job runs again to compensate. Below cluster version 12, the result for it is false.
    *
    * A handler that makes no further call does not notice the request, and runs to its end. A job of `work()` starts no new attempt. If it
    * fails, `retryAll()` leaves it alone. The
@@ -465,7 +472,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Erases a job with its data, steps, progress, result and errors, also from the history, as `kv.erase()` does for
    * keys. The job may be in any state, or long gone. If it is running, its `signal` fires and it can no longer
-   * complete. Its descendants are erased too, and so is its parent's copy of its result. The ids stay on record.
+   * complete. Its descendants are erased too, and so is its parent's copy of its result. If it has failed, so are the errors of its ancestors, which
+   * may quote its own. The ids stay on record.
    *
    * The job's signals, its waits and its group's name are erased with it. A job has several keys, so `erased` can be
    * greater than 1. Afterward, `result()` throws KVD_NOT_FOUND, and the parent's `job.call()` rejects as for a canceled
@@ -645,39 +653,43 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /**
    * Retries a failed job with a full set of attempts. The step or child that has failed runs again, and so do those
-   * that its failure has canceled. Completed steps stay completed. With `from`, the job goes further back. A job that was
-   * canceled goes on as if it had not been, unless it has compensated.
+   * that its failure has canceled. Completed steps stay completed. With `from`, the job goes further back. A canceled job
+   * stays canceled, and repeats only the compensations that have failed, also in its children.
    *
-   * @throws KvdError KVD_NOT_FOUND: no failed job has this id. KVD_BAD_REQUEST: its history has no outcome named `from`, `from` would delete
-   *   the child of a structured workflow, or it is a workflow that has compensated, and `from` is missing. KVD_LEVEL_TOO_LOW: `from` requires cluster version 8
+   * @throws KvdError KVD_NOT_FOUND: no failed job has this id. KVD_BAD_REQUEST: the retry could not change anything, or could repeat or
+   *   skip an effect. The message names the job and the option that would work. KVD_LEVEL_TOO_LOW: the compensations of a canceled
+   *   job's children require cluster version 12
    */
   async retry(id: string, options: RetryOptions = {}): Promise<void> {
-    const { from, ...mutationOptions } = checkObject('options', options);
-    if (from !== undefined && typeof from !== 'string')
-      throw badRequest('from: expected the name of a step or a wait');
+    const { from, force, ...mutationOptions } = checkObject('options', options);
+    const mode = retryModeOf(from, force);
     checkOptions(mutationOptions);
     await this.versionCache.refresh(waitOptionsOf(options));
     if (from !== undefined) this.versionCache.check('event-history', 'retry({ from })');
     const isRetried =
-      (await this.prepareRetry(id, { from }, mutationOptions)) &&
-      (await this.retryFailed(id, mutationOptions));
+      (await this.prepareRetry(id, mode, mutationOptions)) && (await this.retryFailed(id, mutationOptions));
     if (!isRetried) throw this.noFailedJobError(id);
   }
 
-  private async prepareRetry(id: string, choices: RetryChoices, options: MutationOptions): Promise<boolean> {
+  private async prepareRetry(id: string, mode: RetryMode, options: MutationOptions): Promise<boolean> {
     const { kv, keys } = this;
     if (!supports(this.versionCache.known, 'event-history') || !isJobId(id)) return true;
     const read = historyReader(kv, { ...waitOptionsOf(options), ...LINEARIZABLE });
     return prepareRetry(
-      { keys, read, commit: async (txn) => (await commit(kv, txn, options)).succeeded },
+      {
+        keys,
+        clusterVersion: this.versionCache.known,
+        read,
+        commit: async (txn) => (await commit(kv, txn, options)).succeeded,
+      },
       id,
-      choices,
+      mode,
     );
   }
 
   /**
-   * Like retry(), for all jobs that have failed so far, oldest first. Resolves with their number. A job that was asked to
-   * cancel stays failed. So do its children, a job that has failed because its child was canceled, and a workflow that needs `from`.
+   * Like retry(), for all jobs that have failed so far, oldest first. Resolves with their number. It skips canceled jobs,
+   * child jobs, which are retried through their parents, and the jobs that retry() would refuse.
    */
   async retryAll(retryOptions: RetryAllOptions = {}): Promise<number> {
     const { onRefused, ...options } = checkObject('options', retryOptions);
@@ -695,7 +707,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     await this.versionCache.refresh(waitOptionsOf(options));
     const { retried, refusals } = await retryInOrder(
       failedJobs(),
-      (id) => this.prepareRetry(id, { skipsCanceled: true }, options),
+      (id) => this.prepareRetry(id, { type: 'all' }, options),
       (id) => this.retryFailed(id, options),
     );
     if (onRefused !== undefined) for (const refusal of refusals) onRefused(refusal);

@@ -9,8 +9,15 @@ import {
   callEventOf,
   CANCEL_REQUEST,
   hasLostWorker,
+  dueRetryOf,
+  NO_CALLS,
   pendingRetryOf,
   readHistory,
+  retryEventFor,
+  type RetryEvent,
+  type StoredHistory,
+  storeRetry,
+  trailingFailuresOf,
 } from '@kvd/protocol';
 import type { Dispatch } from './dispatch.js';
 import type { RunEnd } from './handler-run.js';
@@ -34,12 +41,19 @@ export async function checkStart({ context, reference, assigned }: Dispatch): Pr
     return { type: 'postponed', reason: replayError(problem) };
   }
   const request = waits.find(({ name, outcome }) => name === CANCEL_REQUEST && outcome !== undefined);
-  if (request === undefined || pendingRetryOf(history)?.waits.includes(CANCEL_REQUEST)) return undefined;
+  if (request === undefined || dueRetryOf(history)?.waits.includes(CANCEL_REQUEST)) return undefined;
   const hasBegunToCompensate =
     steps.some((step) => (callEventOf(step)?.after ?? -1) >= (request.sequence ?? 0)) ||
     // Rule H17: an earlier release stored nothing before the first step of a compensation had ended.
     (hasLostWorker(assigned) && hasUnmarkedStep(steps));
-  return hasBegunToCompensate
-    ? undefined
-    : { type: 'failed', error: cancelRequestError(reference.id), isPermanent: true, operations: [] };
+  if (hasBegunToCompensate) return undefined;
+  const operations = steps.length === 0 ? [] : storeRetry(keys, reference, history, canceledRetryOf(history));
+  return { type: 'failed', error: cancelRequestError(reference.id), isPermanent: true, operations };
+}
+
+/** Says that the job has nothing to compensate, and how it goes on if the request is removed. */
+function canceledRetryOf(history: StoredHistory): RetryEvent {
+  const retry = pendingRetryOf(history) ?? retryEventFor(trailingFailuresOf(history));
+  const waits = retry.needsFrom ? retry.waits : [...new Set([...retry.waits, CANCEL_REQUEST])];
+  return { ...retry, waits, compensations: NO_CALLS, isCanceled: true };
 }

@@ -38,7 +38,8 @@ import type { ExactlyOnce } from '../session/exactly-once.js';
 import type { Session } from '../session/session-table.js';
 import { pendingWithoutErasedVersions } from './erased-events.js';
 import { readsOfErasure } from './erasure-reads.js';
-import { familyOf, type JobFamily, NO_FAMILY, redactedWaitOf } from './job-family.js';
+import { familyOf, type JobFamily, NO_FAMILY } from './job-family.js';
+import { redactionOf } from './redacted-keys.js';
 
 type Deletions = readonly (KeyRecordChange | DeleteSet)[];
 
@@ -84,7 +85,7 @@ export class ErasureCommands {
     if ('type' in family) return family;
     const note = clientNote(model, origin, context, session);
     const id = model.erasures.lastId + 1;
-    const ownChanges = (isScoped ? redactedWaitOf(model, target, note.wallMs) : null) ?? deletions;
+    const ownChanges = (isScoped ? redactionOf(model, target, note.wallMs) : null) ?? deletions;
     // The whole family is deleted in one revision, so that no job of it reacts to the loss of another.
     const changes = [...ownChanges, ...family.descendants.flatMap((each) => each.deletions)];
     const isCharged = supports(model.slotClusterVersion, 'erasure-guards');
@@ -111,7 +112,7 @@ export class ErasureCommands {
       this.record(
         model.erasures.lastId + 1,
         copy,
-        redactedWaitOf(model, copy, note.wallMs) ?? [],
+        redactionOf(model, copy, note.wallMs) ?? [],
         0,
         note,
         owner,
@@ -123,7 +124,7 @@ export class ErasureCommands {
 
   /** Repeats a recorded erasure, without its relatives. `deletions` must delete every existing key of the target. */
   commit(id: ErasureId, target: ErasureTarget, deletions: Deletions, note: RevisionNote): void {
-    const changes = redactedWaitOf(this.model, target, note.wallMs) ?? deletions;
+    const changes = redactionOf(this.model, target, note.wallMs) ?? deletions;
     this.record(id, target, changes, countOf(changes), note);
     this.hidePendingEvents();
   }

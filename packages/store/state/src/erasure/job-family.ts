@@ -16,14 +16,14 @@ import {
   rangesOfErasure,
   waitKey,
 } from '@kvd/protocol';
-import { keyBytes, keyText } from '@kvd/storage';
+import { keyBytes } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { compareText } from '../kv/compare-text.js';
 import { DELETE_RANGE_KEYS_MAX } from '../kv/delete-ranges.js';
 import { keyStringRangeOf } from '../kv/key-range.js';
-import { accountOf, type KeyRecordChange, modRevisionOf } from '../kv/kv-record.js';
-import { fromKeyString, keyIn, parseQueueKey, prefixOf, toKeyString } from '../queue/queue-keys.js';
-import { type EndedWait, type JobRef, parseWaitKey } from '../queue/wait-records.js';
+import { type KeyRecordChange, modRevisionOf } from '../kv/kv-record.js';
+import { fromKeyString, keyIn, prefixOf, toKeyString } from '../queue/queue-keys.js';
+import { type EndedWait, type JobRef } from '../queue/wait-records.js';
 
 export interface JobFamily {
   /** Parents come before their children. */
@@ -67,34 +67,6 @@ export function familyOf(model: StateModel, { queue, id }: JobErasureTarget): Jo
     descendants,
     copies: copies.sort(compareText).map((key) => ({ type: 'key', key: keyBytes(key) })),
   };
-}
-
-/**
- * If the target is the key of an ended wait for a child, returns the change that marks the child as canceled. Deleting
- * the key would make the parent add the child again (J6).
- */
-export function redactedWaitOf(
-  { queues, keySpace }: StateModel,
-  target: ErasureTarget,
-  wallMs: number,
-): readonly KeyRecordChange[] | null {
-  if (target.type !== 'key') return null;
-  const key = keyText(target.key);
-  const queueKey = parseQueueKey(key);
-  if (queueKey?.kind !== 'wait') return null;
-  const wait = parseWaitKey(queueKey.rest);
-  const ended = wait && queues.get(queueKey.queue)?.waits.getEnded(wait);
-  if (!ended?.childOutcome) return null;
-  const before = keySpace.recordToSupersede(key);
-  // Rules H1 and H6: the wait keeps its place in the job's history, and the time by which a worker would move it.
-  const sequence = ended.sequence || undefined;
-  const endMs = sequence === undefined ? wallMs : ended.endMs;
-  const value = Buffer.from(JSON.stringify({ endMs, outcome: 'canceled', sequence }));
-  return (
-    before && [
-      { key, before, after: keySpace.recordOfPut(keyBytes(key), value, before, accountOf(before), 0) },
-    ]
-  );
 }
 
 function childrenOf(model: StateModel, { queue, id }: JobRef): readonly JobRef[] {

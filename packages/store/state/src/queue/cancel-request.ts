@@ -2,8 +2,8 @@
  * A job is canceled if it has a request to cancel. This file decides what each event does to that request, and nothing else changes it
  * (JOBS.md, "Requests to cancel"). No I/O.
  *
- * Rule J14: a worker can remove only a request that a retry has lifted, and a later request puts it back in force.
- * Why: a retry takes effect when the next worker reopens the history, which may be long after the operator's next request.
+ * Rule J14: a worker can remove only a request that the parent has lifted by calling the job again, and a later request puts it back in force.
+ * Why: the call takes effect when the next worker reopens the history, which may be long after the operator's next request.
  */
 import { legacyCancelRequestAfter } from './earlier-versions/cancel-request-v10.js';
 import type { QueueRules } from './queue-rules.js';
@@ -28,6 +28,14 @@ export function cancelRequestAfter(
       // A release lists the steps that it cuts off, and a later worker begins no others before it receives the request.
       return request === null || request.wasIdle ? request : { ...request, wasIdle: true };
     case 'retry':
+    case 'call':
+      if (request !== null && event.type === 'retry' && rules.keepsCancelRequests)
+        return {
+          ...request,
+          isDirect: request.isDirect || !request.isFinal,
+          wasIdle: true,
+          hadFailed: false,
+        };
       // The place of the request in a history may matter, as when a compensation is repeated.
       if (request === null || !hasHistory || request.hadFailed) return null;
       return { isFinal: false, isDirect: false, wasIdle: true, hadFailed: false };

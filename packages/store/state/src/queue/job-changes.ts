@@ -92,6 +92,7 @@ export interface MovedJob {
   readonly member: GroupMember | undefined;
   /** True if the job has a parent, a failed child, pending waits or unread signals. */
   readonly isLinked: boolean;
+  readonly hasParent: boolean;
   /** The job's crash record, if a suspension is to clear it of the suspicion that it crashes workers. */
   readonly suspicion: CrashRecord | null;
 }
@@ -110,7 +111,7 @@ export function deletesJob(move: Move, isLinked: boolean): boolean {
 
 export function changesOfMove(
   move: Move,
-  { job, position, tries, wallMs, rules, member, isLinked, suspicion }: MovedJob,
+  { job, position, tries, wallMs, rules, member, isLinked, hasParent, suspicion }: MovedJob,
 ): readonly KeyChange[] {
   const { id } = job;
   const oldKey = stateKeyOf(job);
@@ -169,6 +170,7 @@ export function changesOfMove(
         startMs,
         untilMs: move.keepMs === null ? undefined : wallMs + Math.max(move.keepMs, FAILURE_RETENTION_MIN_MS),
         unreported: move.unreported ?? undefined,
+        isChild: (rules.marksFailedChildren && hasParent) || undefined,
         cause: move.cause || undefined,
       });
       const error = move.error.length === 0 ? Buffer.from('null') : move.error;

@@ -39,7 +39,7 @@ import {
 } from './job-changes.js';
 import { parseJobOptions } from './job-record.js';
 import { mayBeByReleasedWorker, transitionOfMove } from './earlier-versions/move-job.js';
-import { type JobFacts, transitionOf } from './life-cycle.js';
+import { type JobFacts, transitionOf, WAITING } from './life-cycle.js';
 import type { QueueIndex } from './queue-index.js';
 import { type CancelEvent, cancelRequestValue } from './wait-records.js';
 
@@ -57,6 +57,7 @@ export interface EndedAttempt {
 }
 
 type Operation = JobEventOperation | CancelJob | MoveJob;
+type RetryCause = 'retry' | 'call';
 
 /** The job's new state, null if nothing has changed, or the error that aborts the transaction. */
 type Applied = JobChanged['state'] | ErrorResult;
@@ -101,12 +102,13 @@ export class JobEvents {
     private readonly jobs: BranchJobs,
   ) {}
 
-  apply(operation: JobEventOperation): Outcome {
+  /** `retry` says what a retry does to the job's request to cancel. */
+  apply(operation: JobEventOperation, retry: RetryCause = 'retry'): Outcome {
     const target = this.jobs.targetOf(operation.queue, operation.id);
     const isExempt = operation.type === 'remove-job' && this.wasAddedAfter(target, operation.addedByRevision);
     const isDeleted = this.branch.hasChanged(target.jobKey) && !this.branch.exists(target.jobKey);
     const { changeCount } = this.branch;
-    const state = isExempt || isDeleted ? null : this.decideAndWrite(target, operation);
+    const state = isExempt || isDeleted ? null : this.decideAndWrite(target, operation, retry);
     if (isError(state)) return state;
     if (state === null && operation.required) {
       const exists = this.branch.exists(target.jobKey);
@@ -146,7 +148,7 @@ export class JobEvents {
     return record !== null && modRevisionOf(record) > (revision ?? 0);
   }
 
-  private decideAndWrite(target: Target, operation: Operation): Applied {
+  private decideAndWrite(target: Target, operation: Operation, retry: RetryCause = 'retry'): Applied {
     const { id, jobKey, prefix, queue } = target;
     const job = this.jobs.indexedJob(target);
     if (queue === undefined || job === undefined) return null;
@@ -180,8 +182,11 @@ export class JobEvents {
         return this.resume(target, queue, 0);
       case 'running':
         return 'running';
-      case 'cancel-requested':
-        return this.requestCancel(target, queue, job, transition.isFinal);
+      case 'cancel-requested': {
+        const mustRun = !transition.isFinal && this.mayHaveToCompensate(target, queue, job);
+        const state = this.requestCancel(target, queue, job, transition.isFinal);
+        return mustRun && state === 'failed' ? this.writeMove(target, queue, job, WAITING, operation) : state;
+      }
       case 'reported': {
         const key = `${prefix}failed/${id}`;
         return (
@@ -196,9 +201,16 @@ export class JobEvents {
         const isRetry = queue.rules.tracksCancelRequests
           ? job.state === 'failed'
           : operation.type === 'retry-job';
-        return (isRetry && this.changeRequest(target, queue, { type: 'retry' })) || state;
+        return (isRetry && this.changeRequest(target, queue, { type: retry })) || state;
       }
     }
+  }
+
+  /** Rule R2: true for a failed job with a history that has not run since any request to cancel. */
+  private mayHaveToCompensate(target: Target, queue: QueueIndex, { id, state }: IndexedJob): boolean {
+    if (state !== 'failed' || this.jobs.inBranch(target).isMoved || !queue.hasHistory(id)) return false;
+    const request = queue.cancelRequestOf(id)?.request;
+    return !request || (request.hadFailed && !request.isDirect);
   }
 
   /** Applies the event to the job's stored request to cancel, unless this branch has changed that. It keeps its place in the history. */
@@ -260,6 +272,7 @@ export class JobEvents {
       rules,
       member: queue.groups.memberOf(id),
       isLinked,
+      hasParent: queue.waits.linkOf(id) !== undefined,
       suspicion: rules.suspensionClearsSuspicion && !hasResetAttempts ? extras.crashes : null,
     };
     const changes = [...changesOfMove(move, moved)];

@@ -79,7 +79,7 @@ type Table = {
   };
 };
 
-const WAITING: Move = { to: 'waiting', delayMs: 0 };
+export const WAITING: Move = { to: 'waiting', delayMs: 0 };
 const RESUMING: Move = { to: 'waiting', delayMs: 0, resumes: true };
 const REMOVED: Transition = { to: 'removed' };
 
@@ -147,9 +147,10 @@ const TRANSITIONS: Table = {
     'retry-job': () => WAITING,
     'fail-job': ({ claim }, { job }) => (mayReport(job, claim) ? { to: 'reported' } : null),
     'cancel-job': () => REMOVED,
-    // A child that has failed in a canceled branch counts as canceled, so that `retryAll()` leaves it alone.
-    'request-cancel': ({ isFinal }, { rules }) =>
-      isFinal && rules.tracksCancelRequests ? { to: 'cancel-requested', isFinal } : null,
+    'request-cancel': ({ isFinal = false }, { rules }) =>
+      (isFinal ? rules.tracksCancelRequests : rules.keepsCancelRequests)
+        ? { to: 'cancel-requested', isFinal }
+        : null,
     'remove-job': removedIf('failed', 'ended'),
   },
   done: { 'remove-job': removedIf('done', 'ended') },

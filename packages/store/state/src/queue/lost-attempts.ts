@@ -169,6 +169,7 @@ export class LostAttempts {
       rules: queue.rules,
       member: undefined,
       isLinked: false,
+      hasParent: queue.waits.linkOf(job.id) !== undefined,
       suspicion: null,
     };
     for (const [key, value] of changesOfMove(move, moved)) {

@@ -51,6 +51,10 @@ export const CURRENT_RULES = {
   tracksCancelRequests: true,
   /** A worker's `keepMs` can extend the hour for which a job reserves its id by default. */
   extendsIdRetention: true,
+  /** Rule J14: a retry leaves a request to cancel in force, and a failed job can be asked to cancel. */
+  keepsCancelRequests: true,
+  /** The failure of a child says that it is one, so that `retryAll()` skips it after its link is gone. */
+  marksFailedChildren: true,
 
   // Schedules
   /** Each run of a schedule is its own revision. */

@@ -212,15 +212,16 @@ export class WaitOperations {
     const job = target.queue?.findJob(child.id);
     if (!isSame || job === undefined || target.queue?.waits.linkOf(child.id) !== endedLink) return null;
     const adopted = { type: 'enqueued', id, added: true } as const;
-    // The parent may have been retried before this cancellation, so it has to see that first.
+    // Rule R1: the parent receives the failure of a child that a client has canceled.
     const hasFailedAgain = job.state === 'failed' && job.revision > (endedLink?.revision ?? Infinity);
-    if (hasFailedAgain && target.queue?.cancelerOf(child.id) === 'client') return adopted;
-    const retried = this.adder.events.apply({
-      type: 'retry-job',
-      queue: operation.queue,
-      id,
-      required: false,
-    });
+    const staysCanceled = this.context.queues.rules.keepsCancelRequests
+      ? target.queue?.cancelRequestOf(child.id)?.request?.isDirect
+      : hasFailedAgain && target.queue?.cancelerOf(child.id) === 'client';
+    if (staysCanceled) return adopted;
+    const retried = this.adder.events.apply(
+      { type: 'retry-job', queue: operation.queue, id, required: false },
+      'call',
+    );
     return retried.type === 'error' ? retried : adopted;
   }
 

@@ -77,8 +77,7 @@ export interface CancelRequest {
   /** A structured parent has canceled the job (rule J12). */
   readonly isFinal: boolean;
   /**
-   * A caller other than a structured parent has requested the cancellation. Only a retry of this job or of an ancestor by
-   * its id undoes that.
+   * A caller other than a structured parent has requested the cancellation. Only a retry of this job with `from` undoes that.
    */
   readonly isDirect: boolean;
   /** The job has been idle at or since the request, so an unfinished step can have begun only if a release lists it (rule H4). */
@@ -96,7 +95,8 @@ export type CancelEvent =
     }
   /** The job's worker has released it, and no earlier attempt was cut off. */
   | { readonly type: 'release' }
-  | { readonly type: 'retry' }
+  /** `call`: the job's parent has repeated its call. */
+  | { readonly type: 'retry' | 'call' }
   /** The job's worker carries out a retry that forgets the request. */
   | { readonly type: 'reopen' };
 

@@ -108,3 +108,24 @@ test('a final request marks a job that has failed, until its retry', async (t) =
   await commit(op.retry('q', 'p'));
   t.equal(wait('p', CANCEL_REQUEST), null);
 });
+
+const REPAIR = versionOf('repair-rules');
+const lastFailure = attemptEnd.fail(attempt, 'down', true);
+
+test('from cluster version 12 on, a retry leaves a request in force', async (t) => {
+  t.match((await after([step, request, lastFailure, op.retry('q', 'p')], REPAIR)).wait('p', CANCEL_REQUEST), {
+    direct: true,
+  });
+  t.match((await after([finalRequest, failure, op.retry('q', 'p')], REPAIR)).wait('p', CANCEL_REQUEST), {
+    final: true,
+  });
+});
+
+test('from cluster version 12 on, the first direct request requeues a failed job that has a history', async (t) => {
+  const optional = op.requestCancel('q', 'p', { required: false });
+  t.equal((await after([step, lastFailure, optional], TRACKED)).state(), 'failed');
+  t.equal((await after([step, lastFailure, request], REPAIR)).state(), 'running');
+  t.equal((await after([step, lastFailure, finalRequest], REPAIR)).state(), 'failed');
+  t.equal((await after([step, lastFailure, request, lastFailure, request], REPAIR)).state(), 'failed');
+  t.equal((await after([lastFailure, request], REPAIR)).state(), 'failed');
+});

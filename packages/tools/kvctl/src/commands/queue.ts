@@ -301,16 +301,21 @@ interface RetryArgs extends QueueArgs {
   readonly id: string | undefined;
   readonly all: boolean;
   readonly from: string | undefined;
+  readonly force: boolean;
 }
 
-export async function queueRetry(context: Context, { name, id, all, from }: RetryArgs): Promise<ExitCode> {
+export async function queueRetry(
+  context: Context,
+  { name, id, all, from, force }: RetryArgs,
+): Promise<ExitCode> {
   if (all === (id !== undefined)) throw usage('specify either a job id or --all');
   if (all && from !== undefined) throw usage('--from names a step of one job, so it requires a job id');
+  if (all && force) throw usage('--force is a decision about one job, so it requires a job id');
   return context.withClient(async (client) => {
     const { out, changeOptions } = context;
     const queue = client.queue(name);
     if (id !== undefined) {
-      await queue.retry(id, { ...changeOptions, ...(from !== undefined && { from }) });
+      await queue.retry(id, { ...changeOptions, from, force });
       await out.result({ id }, 'done');
       return EXIT.done;
     }

@@ -2,7 +2,14 @@
  * The simulator's reference model of erasures (ERASURE.md). It removes nothing: it keeps the list of erasures, and
  * tells the checkers which versions a replica must hide once it has applied them (rule E1).
  */
-import type { CommandResult, ErasureTarget, JobErasureTarget, TxnCommand } from '@kvd/protocol';
+import {
+  type CommandResult,
+  type ErasureTarget,
+  type JobErasureTarget,
+  joinJsonMembers,
+  jsonMembers,
+  type TxnCommand,
+} from '@kvd/protocol';
 import { digits, text, utf8 } from './entries.js';
 import {
   endOf,
@@ -93,6 +100,21 @@ export function copiesOfResult(keys: KeyView, job: JobErasureTarget): string[] {
     const { outcome, child } = callAt(keys, key);
     return (outcome === 'done' || outcome === 'failed') && child !== null && isSameJob(child, job);
   });
+}
+
+/** From cluster version 12 on, the value that the erasure of this key leaves of a failure, or of a wait for a child that goes on. */
+export function withoutErrorAt(keys: KeyView, key: string): string | null {
+  const value = keys.get(key)?.value;
+  if (value === undefined) return null;
+  if (waitAt(keys, key)?.condition?.child !== undefined) return value;
+  const [, queue, id] = /^kvd\/queue\/([^/]+)\/failed\/(.+)$/s.exec(key) ?? [];
+  const isFailure = isLabel(queue) && isLabel(id);
+  if (!isFailure && formerChildAt(keys, key)?.link.outcome !== 'failed') return null;
+  const fields = [...jsonMembers(value)].filter(([name]) => name !== 'cause');
+  const erased = isFailure ? 'error' : 'value';
+  return joinJsonMembers(
+    fields.map(([name, json]) => [name, name === erased ? '"its error was erased"' : json]),
+  );
 }
 
 /** The child that the wait under this key names, and how that child has ended. */

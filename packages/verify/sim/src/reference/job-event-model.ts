@@ -23,9 +23,11 @@ import {
   stateOf,
   subkeyPrefix,
   waitFieldsOf,
+  type KeyView,
 } from './job-records.js';
 import {
   cancelRequestOf,
+  historyLengthOf,
   hasNoFurtherAttempt,
   jobOptionsOf,
   retryDelayOf,
@@ -65,9 +67,14 @@ export function applyMove(branch: TxnBranchState, operation: MoveJob): Outcome {
   return (isRetry && liftRequest(branch, queue, id)) || outcome;
 }
 
-export function applyJobEvent(branch: TxnBranchState, operation: JobEventOperation): Outcome {
+/** `isByCall`: the operation is the retry with which a parent's call continues with its child. */
+export function applyJobEvent(
+  branch: TxnBranchState,
+  operation: JobEventOperation,
+  isByCall = false,
+): Outcome {
   const changedBefore = branch.changed.size;
-  const state = newStateOf(branch, operation);
+  const state = newStateOf(branch, operation, isByCall);
   if (state?.startsWith('KVD_')) return state as ErrorCode;
   if (state === null && operation.required) return 'KVD_CONDITION_FALSE';
   if (state !== null && branch.changed.size === changedBefore)
@@ -80,7 +87,11 @@ function unreadSignalsOf(branch: TxnBranchState, { queue, id }: JobEventOperatio
   return signalsOf(currentView(branch), queuePrefixOf(utf8(queue)), utf8(id)).length;
 }
 
-function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewState | ErrorCode {
+function newStateOf(
+  branch: TxnBranchState,
+  operation: JobEventOperation,
+  isByCall: boolean,
+): NewState | ErrorCode {
   const queue = queuePrefixOf(utf8(operation.queue));
   const id = utf8(operation.id);
   const jobKey = `${queue}job/${id}`;
@@ -170,12 +181,17 @@ function newStateOf(branch: TxnBranchState, operation: JobEventOperation): NewSt
       )
         return null;
       return endSuspension(branch, { queue, id, state: storedState }) ?? 'waiting';
-    case 'request-cancel':
-      if ((before === 'failed' && !(isTracked && operation.isFinal)) || before === 'done') return null;
-      return requestCancel(branch, queue, id, storedState, operation.isFinal === true);
+    case 'request-cancel': {
+      const isFinal = operation.isFinal === true;
+      const asksFailedJob = isFinal ? isTracked : supports(clusterVersion, 'repair-rules');
+      if ((before === 'failed' && !asksFailedJob) || before === 'done') return null;
+      const state = requestCancel(branch, queue, id, storedState, isFinal);
+      const mayRun = state === 'failed' && !isFinal && !branch.moved.has(jobKey);
+      return mayRun && isYetToCompensate(stored, queue, id) ? move('waiting') : state;
+    }
     case 'retry-job': {
       const state = before === 'failed' ? move('waiting') : null;
-      return (state === 'waiting' && liftRequest(branch, queue, id)) || state;
+      return (state === 'waiting' && liftRequest(branch, queue, id, isByCall)) || state;
     }
     case 'run-job-now':
       return before === 'running' || before === 'failed' ? null : move('waiting');
@@ -230,6 +246,14 @@ function requestCancel(
   return endSuspension(branch, { queue, id, state }) ?? 'waiting';
 }
 
+/** Rule R2. */
+function isYetToCompensate(keys: KeyView, queue: string, id: string): boolean {
+  const request = cancelRequestOf(keys, queue, id);
+  if (request === null) return historyLengthOf(keys, queue, id) > 0;
+  const { afterFailure, direct } = waitFieldsOf(keys, request.key);
+  return !request.isAlone && afterFailure === true && direct !== true;
+}
+
 function wasCutOff(branch: TxnBranchState, queue: string, id: string): boolean {
   const stored = storedView(branch);
   return Number(stored.get(`${queue}tries/${id}`)?.value) > 0 || stored.get(`${queue}crashes/${id}`) !== null;
@@ -247,11 +271,18 @@ function markRequestIdle(branch: TxnBranchState, queue: string, id: string): Err
 }
 
 /** Rules J12 and J14: what the retry of a job does to its request to cancel. */
-function liftRequest(branch: TxnBranchState, queue: string, id: string): ErrorCode | null {
+function liftRequest(branch: TxnBranchState, queue: string, id: string, isByCall = false): ErrorCode | null {
   const { clusterVersion } = branch.context;
   const request = cancelRequestOf(storedView(branch), queue, id);
   if (request === null || branch.changed.has(request.key) || !supports(clusterVersion, 'final-cancellation'))
     return null;
+  if (!isByCall && supports(clusterVersion, 'repair-rules')) {
+    const isDirect = !request.isFinal || waitFieldsOf(storedView(branch), request.key)['direct'] === true;
+    const flags = FLAGS.filter(
+      (flag) => ({ final: request.isFinal, direct: isDirect, idle: true, afterFailure: false })[flag],
+    );
+    return rewriteRequest(branch, request.key, flags);
+  }
   if (request.isAlone) return writeOnce(branch, request.key, null);
   if (!supports(clusterVersion, 'tracked-cancellation'))
     return request.isFinal ? rewriteRequest(branch, request.key, []) : null;

@@ -4,7 +4,15 @@
  */
 import { CANCEL_REQUEST, supports } from '@kvd/protocol';
 import { crc32Of } from '@kvd/storage';
-import { type KeyView, subkeyPrefix, waitAt, waitFieldsOf, waitsOf, withdrawnKeysOf } from './job-records.js';
+import {
+  type KeyView,
+  parentOf,
+  subkeyPrefix,
+  waitAt,
+  waitFieldsOf,
+  waitsOf,
+  withdrawnKeysOf,
+} from './job-records.js';
 import { nonNegativeInteger, parseJsonRecord } from './versions.js';
 
 const DAY_MS = 86_400_000;
@@ -74,11 +82,16 @@ export function cancelRequestOf(
 ): { readonly key: string; readonly isFinal: boolean; readonly isAlone: boolean } | null {
   const key = subkeyPrefix(queue, 'wait', id) + CANCEL_REQUEST;
   if (waitAt(keys, key)?.condition !== null) return null;
+  const isAlone = historyLengthOf(keys, queue, id) === 1;
+  return { key, isFinal: waitFieldsOf(keys, key)['final'] === true, isAlone };
+}
+
+/** The number of the job's steps and waits. */
+export function historyLengthOf(keys: KeyView, queue: string, id: string): number {
   const steps = keys
     .keysUnder(subkeyPrefix(queue, 'step', id))
     .filter((each) => /\/(?!0{5})(0\d{4}|10000)$/.test(each));
-  const count = steps.length + waitsOf(keys, queue, id).length + withdrawnKeysOf(keys, queue, id).length;
-  return { key, isFinal: waitFieldsOf(keys, key)['final'] === true, isAlone: count === 1 };
+  return steps.length + waitsOf(keys, queue, id).length + withdrawnKeysOf(keys, queue, id).length;
 }
 
 /** Rule J12. */
@@ -117,10 +130,11 @@ export function failureSuffixOf(
   keys: KeyView,
   queue: string,
   id: string,
-  wallMs: number,
+  { wallMs, clusterVersion }: { readonly wallMs: number; readonly clusterVersion: number },
   unreported?: string,
 ): string {
   const { keepFailedMs } = jobOptionsOf(keys, queue, id);
   const until = keepFailedMs === undefined ? '' : `,"untilMs":${wallMs + Math.max(keepFailedMs, 1_000)}`;
-  return unreported === undefined ? until : `${until},"unreported":"${unreported}"`;
+  const isChild = supports(clusterVersion, 'repair-rules') && parentOf(keys, queue, id) !== null;
+  return `${until}${unreported === undefined ? '' : `,"unreported":"${unreported}"`}${isChild ? ',"isChild":true' : ''}`;
 }

@@ -267,7 +267,7 @@ function writeNewState(
       return put(`crashes/${id}`, `{"count":0,"excused":${nonNegativeInteger(excused)},"isolatedAttempt":0}`);
     }
     case 'failed': {
-      const retention = hasLifeCycle(context) ? failureSuffixOf(storedView(branch), queue, id, wallMs) : '';
+      const retention = hasLifeCycle(context) ? failureSuffixOf(storedView(branch), queue, id, context) : '';
       const causeField = cause === '' ? '' : `,"cause":${utf8(JSON.stringify(cause))}`;
       return put(
         `failed/${id}`,

@@ -271,7 +271,7 @@ export class QueueModel {
   ): void {
     const { wallMs } = this.time;
     const fields = JSON.stringify({ failedMs: wallMs, ...orderFieldsOf(order), startMs }).slice(1, -1);
-    const suffix = failureSuffixOf(this.draft, queue, id, wallMs, unreported);
+    const suffix = failureSuffixOf(this.draft, queue, id, this.time, unreported);
     this.put(`${queue}failed/${id}`, `{"error":${error},${fields}${suffix}}`);
     revokeAdmission(this.draft, `${queue}failed/${id}`);
   }

@@ -47,6 +47,7 @@ import {
   familyOf,
   isPartOfObject,
   valueKeysOf,
+  withoutErrorAt,
 } from './erasure-model.js';
 import { viewOf, waitFieldsOf } from './job-records.js';
 import { QueueModel } from './queue-model.js';
@@ -604,6 +605,8 @@ export class ReferenceModel {
     const isScoped = supports(context.clusterVersion, 'scoped-erasure');
     if (isScoped && isPartOfObject(target)) return error('KVD_BAD_REQUEST');
     const view = viewOf(versions, new Map());
+    const withoutError = (key: string): string | null =>
+      supports(context.clusterVersion, 'erased-errors') ? withoutErrorAt(view, key) : null;
     const hasFamily = isScoped && target.type === 'job';
     const family = hasFamily ? familyOf(view, target) : [target];
     const keys = family.flatMap((each) => versions.storedKeys().filter(coverageOf(each, isScoped)));
@@ -624,7 +627,9 @@ export class ReferenceModel {
     if (writer !== null && supports(this.clusterVersion, 'erasure-guards')) {
       const sizes = targets.map((each) => erasureRecordBytes({ ...note, target: each }));
       const isRewritten =
-        isScoped && target.type === 'key' && callAt(view, text(target.key)).outcome !== null;
+        isScoped &&
+        target.type === 'key' &&
+        (callAt(view, text(target.key)).outcome ?? withoutError(text(target.key))) !== null;
       if (this.auth.enabled && this.quotas.erasureExceeds(writer, isRewritten ? [] : keys, sizes))
         return error('KVD_FORBIDDEN');
       for (const bytes of sizes) this.quotas.erasureRecords.push({ owner: writer.owner, bytes });
@@ -633,11 +638,16 @@ export class ReferenceModel {
     let erased = 0;
     for (const each of targets) {
       const key = each.type === 'key' ? text(each.key) : '';
-      if (isScoped && callAt(view, key).outcome !== null) {
+      if (isScoped && (callAt(view, key).outcome ?? withoutError(key)) !== null) {
         const fields = waitFieldsOf(view, key);
         const sequence = Math.min(nonNegativeInteger(fields['sequence']), 2 ** 52) || undefined;
         const endMs = sequence === undefined ? note.wallMs : nonNegativeInteger(fields['endMs']);
-        const after = putEntry(versions, key, JSON.stringify({ endMs, outcome: 'canceled', sequence }), 0);
+        const after = putEntry(
+          versions,
+          key,
+          withoutError(key) ?? JSON.stringify({ endMs, outcome: 'canceled', sequence }),
+          0,
+        );
         versions.commit(
           this.queueModelFor([{ key, before: versions.stored(key), after }], note).settle([]),
           note,

@@ -17,7 +17,7 @@ import {
   type WithdrawWait,
   type EnqueueDone,
 } from '@kvd/protocol';
-import { cancelerOf } from './life-cycle-model.js';
+import { cancelerOf, cancelRequestOf } from './life-cycle-model.js';
 import { callAt } from './erasure-model.js';
 import { enqueue } from './enqueue-model.js';
 import { digits, text, utf8 } from './entries.js';
@@ -202,9 +202,12 @@ function formerChildOf(
   if (!isSame || !isFree || (stateOf(stored, queue, id) ?? memberOf(stored, queue, id)) === null) return null;
   // A cancellation that the parent has not seen is not undone.
   const revisionOf = (kind: string): number => stored.get(`${queue}${kind}/${id}`)?.modRevision ?? 0;
-  if (isOwn && revisionOf('failed') > revisionOf('parent') && cancelerOf(stored, queue, id) === 'client')
-    return { type: 'enqueued', id: child.id, added: true };
-  const retried = applyJobEvent(branch, { type: 'retry-job', ...child, required: false });
+  const request = cancelRequestOf(stored, queue, id);
+  const staysCanceled = supports(branch.context.clusterVersion, 'repair-rules')
+    ? request !== null && waitFieldsOf(stored, request.key)['direct'] === true
+    : isOwn && revisionOf('failed') > revisionOf('parent') && cancelerOf(stored, queue, id) === 'client';
+  if (staysCanceled) return { type: 'enqueued', id: child.id, added: true };
+  const retried = applyJobEvent(branch, { type: 'retry-job', ...child, required: false }, true);
   return typeof retried === 'string' ? retried : { type: 'enqueued', id: child.id, added: true };
 }
 

@@ -1,5 +1,6 @@
 /** A planted bug for each rule that the explorer checks. */
 import { Cancellations } from '../../../../../packages/sdk/client/src/jobs/replay/structured/cancellations.js';
+import { WaitOrder } from '../../../../../packages/sdk/client/src/jobs/replay/wait-order.js';
 import { QueueIndex } from '../../../../../packages/store/state/src/queue/queue-index.js';
 import { JobOperations } from '../../../../../packages/store/state/src/queue/job-operations.js';
 import { wrap } from '../../../../../packages/verify/sim/src/bugs/patch.js';
@@ -8,6 +9,8 @@ import type { Violation } from './oracle.js';
 export interface ExplorerBug {
   readonly name: string;
   readonly rule: Violation['rule'];
+  /** The beginning of the name of a small scope that shows it. Default: any. */
+  readonly scope?: string;
   /** Returns the function that removes it. */
   readonly plant: () => () => void;
 }
@@ -16,7 +19,14 @@ export const EXPLORER_BUGS: readonly ExplorerBug[] = [
   {
     name: 'a transaction is sent after a request to cancel',
     rule: 1,
+    scope: 'one call',
     plant: () => wrap(Cancellations.prototype, 'preventUnbegun', () => () => undefined),
+  },
+  {
+    name: 'a step begins without a look at the signals that have arrived',
+    rule: 2,
+    scope: 'a signal and a step',
+    plant: () => wrap(WaitOrder.prototype, 'checkBeforeEffect', () => () => undefined),
   },
   {
     name: 'a failed child expires while its parent can be retried',

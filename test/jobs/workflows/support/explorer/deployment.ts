@@ -1,11 +1,20 @@
 /** A cluster with the client of an operator, and one worker for each queue. Trials share it, because it is slow to start. */
 import type { Job, KvdClient, Worker } from '@kvd/client';
 import { encodeCommand, NO_ORIGIN, op, sortableDigits, type TxnOperation } from '@kvd/protocol';
+import { TurnTimer } from '../../../../../packages/sdk/client/src/jobs/replay/turn-timer.js';
+import { wrap } from '../../../../../packages/verify/sim/src/bugs/patch.js';
 import { QUEUES, type QueueName } from './jobs.js';
 import { SteppedCluster } from './stepped-cluster.js';
 
 /** The state machine keeps the history of all trials. */
 const TRIALS_MAX = 300;
+
+// A replay gives a handler some real time for a missing call. The explorer's handlers await nothing else, so they will never make it.
+wrap(
+  TurnTimer.prototype,
+  'hasElapsed',
+  (hasElapsed) => (purpose, ms) => purpose.startsWith('missing') || hasElapsed(purpose, ms),
+);
 
 export class Deployment {
   cluster!: SteppedCluster<QueueName>;

@@ -30,6 +30,8 @@ export class Interpreter {
   /** The steps that are waiting for their `timeoutMs`, which goes by a real timer. */
   readonly timeouts = new Set<Promise<unknown>>();
   hasSlowSteps = true;
+  /** The version of the handlers that the current workers have. */
+  version: 'old' | 'new' = 'old';
 
   constructor(private readonly oracle: Oracle) {}
 
@@ -65,6 +67,13 @@ export class Interpreter {
       case 'signal':
         await oracle.observeWait(run, path, job.waitFor(path));
         return input;
+      case 'patch': {
+        if (this.version === 'old') return input;
+        const isPatched = await job.patched(path);
+        oracle.onPatched(run, path, isPatched);
+        if (isPatched) await this.step(job, run, path);
+        return input;
+      }
       case 'finish':
         await job.finishWith('completed', op.add(`${COUNTERS}${path}.${oracle.inputOf(run.job)}`, 1));
         return input;

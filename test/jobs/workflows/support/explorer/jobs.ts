@@ -1,5 +1,5 @@
 /** What an operator can see of the jobs of a trial: their states, their timers, and which children they are waiting for. */
-import { CANCEL_REQUEST, type JobState, type WaitRecord } from '@kvd/protocol';
+import { CANCEL_REQUEST, type JobState, POSTPONEMENT_RECORD, type WaitRecord } from '@kvd/protocol';
 import type { Program } from './programs.js';
 
 export const QUEUES = ['parents', 'workflows', 'plain'] as const;
@@ -20,6 +20,10 @@ export interface ObservedJob extends JobData {
   readonly number: number;
   state: JobState | 'deleted';
   hasCompleted: boolean;
+  /** True if its history has a request to cancel. */
+  hasRequest: boolean;
+  /** True from a postponement until its next dispatch. */
+  isPostponed: boolean;
   /** How often it has been dispatched. */
   dispatches: number;
   dispatchedMs: number;
@@ -81,7 +85,8 @@ export class Jobs {
     if (value === undefined) return;
     job.state = STATES[kind] ?? job.state;
     job.hasCompleted ||= kind === 'done';
-    if (kind === 'running') Object.assign(job, { dispatches: job.dispatches + 1, dispatchedMs: this.nowMs() });
+    if (kind === 'running')
+      Object.assign(job, { dispatches: job.dispatches + 1, dispatchedMs: this.nowMs(), isPostponed: false });
     if (kind === 'later') this.timers.set(key, Number.parseInt(id, 10));
   }
 
@@ -103,11 +108,15 @@ export class Jobs {
       awaitedSignals: new Set(),
       dispatchesAtFinalRequest: Infinity,
       hasCompleted: false,
+      hasRequest: false,
+      isPostponed: false,
     });
   }
 
   private onWaitChanged(parent: ObservedJob, key: string, name: string, value: string | undefined): void {
     const { sinceMs, endMs, untilMs, child, signal, final } = JSON.parse(value ?? '{}') as WaitRecord;
+    if (name === POSTPONEMENT_RECORD) parent.isPostponed = value !== undefined;
+    if (name === CANCEL_REQUEST) parent.hasRequest = value !== undefined;
     if (name === CANCEL_REQUEST)
       parent.dispatchesAtFinalRequest = final
         ? Math.min(parent.dispatchesAtFinalRequest, parent.dispatches)

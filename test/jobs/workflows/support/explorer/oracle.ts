@@ -7,7 +7,7 @@
  * 2. Time does not stop for a failed job. It accepts a request to cancel, and compensates. No effect begins in a race that a signal or a
  *    deadline had decided when the job was dispatched. No signal has to be sent twice.
  * 3. A tree is repaired from its root. `retryAll()` runs no child whose parent has received its failure. A retry is refused if and only if
- *    it cannot help, and the retries that the refusals recommend complete the job.
+ *    it cannot help, and the retries that the refusals recommend complete the job. A deployment alone fails no job.
  * 4. An effect happens under one idempotency key, and a transaction commits once, unless a `from` names it. A job that has undone nothing
  *    needs no `from`, and no job completes with a step that it has undone.
  */
@@ -31,6 +31,8 @@ export interface Run {
   readonly compensations: Set<string>;
   /** The sleeps and the waits for signals that have not settled. */
   readonly waits: Set<string>;
+  /** The sagas that it has completed, although their first steps have been undone. */
+  readonly brokenSagas: Set<string>;
   /** The branches of each race. */
   readonly races: Map<string, readonly string[]>;
   /** The effects that it has begun. */
@@ -54,6 +56,8 @@ interface Facts {
   isDetached: boolean;
   hasCompensated: boolean;
   hasAudited: boolean;
+  /** What `job.patched()` has returned, by path. */
+  readonly patches: Map<string, boolean>;
   /** The keys of the first steps of the sagas that it has begun and not completed, by path. */
   readonly openSagas: Map<string, string>;
   /** The steps that an interrupted run has begun, or was about to. The manual says that they run again despite a cancellation. */
@@ -98,6 +102,7 @@ export class Oracle {
       isDetached: false,
       hasCompensated: false,
       hasAudited: false,
+      patches: new Map<string, boolean>(),
       openSagas: new Map<string, string>(),
       interrupted: new Set<string>(),
       wasInterrupted: false,
@@ -113,6 +118,7 @@ export class Oracle {
       pending: new Set<string>(),
       compensations: new Set<string>(),
       waits: new Set<string>(),
+      brokenSagas: new Set<string>(),
       begun: new Set<string>(),
       lostCalls: new Set<string>(),
     };
@@ -162,7 +168,8 @@ export class Oracle {
     if (path.endsWith('.undo')) facts.hasCompensated = true;
     else if (path.endsWith('.audit')) facts.hasAudited = true;
     else if (wasInterrupted) return;
-    else if (facts.isCanceled || isInLoser(run, path)) this.report(1, `${path} begins after its cancellation`);
+    else if (facts.isCanceled || isInLoser(run, path))
+      this.report(1, `${path} begins after its cancellation`);
     else this.checkRivals(run, path);
   }
 
@@ -205,6 +212,12 @@ export class Oracle {
     this.committed.add(effect);
   }
 
+  onPatched({ job }: Run, path: string, isPatched: boolean): void {
+    const { patches } = this.of(job);
+    if (patches.get(path) === !isPatched) this.report(4, `the patch ${path} changes its answer`);
+    patches.set(path, isPatched);
+  }
+
   onUndone(key: string): void {
     this.undoneKeys.add(key);
   }
@@ -218,7 +231,8 @@ export class Oracle {
     if (!this.isLive(run)) return;
     const { openSagas, isCanceled } = this.of(run.job);
     if (!this.undoneKeys.has(key)) openSagas.delete(path);
-    else if (!this.hasArbitraryRetry && !isCanceled)
+    else if (isCanceled) run.brokenSagas.add(path);
+    else if (!this.hasArbitraryRetry)
       this.report(4, `${path} completes, although its first step has been undone`);
   }
 
@@ -263,7 +277,8 @@ export class Oracle {
     if (forgotten[0]?.type === 'signal') job.signals.delete(forgotten[0].name);
     const facts = this.of(job);
     facts.isDetached = true;
-    if (forgotten.some(({ type }) => type === 'cancel'))
+    if (forgotten.length > 0) facts.patches.clear();
+    if (forgotten.length > 0 && !job.hasRequest)
       Object.assign(facts, { isRequested: false, isCanceledByParent: false, isCanceled: false });
   }
 
@@ -290,8 +305,9 @@ export class Oracle {
 
   /** Called when a job has completed. */
   checkNothingUndone(job: ObservedJob): void {
-    for (const [path, key] of this.hasArbitraryRetry ? [] : this.of(job).openSagas)
-      if (this.undoneKeys.has(key)) this.report(4, `${job.path} completes, although ${path} has been undone`);
+    const [path] = this.of(job).run?.brokenSagas ?? [];
+    if (path !== undefined && !this.hasArbitraryRetry)
+      this.report(4, `${job.path} completes, although ${path} has been undone`);
   }
 
   wasRetriedAlone(job: ObservedJob): boolean {
@@ -302,7 +318,7 @@ export class Oracle {
   onRetryRefused(job: ObservedJob, { from, force }: RetryOptions, error: unknown): void {
     const hasReason = (each: ObservedJob): boolean => {
       const { hasCompensated, hasAudited, isRequested, isCanceled } = this.of(each);
-      if (isWithin(job.path, each.path) && (isRequested || isCanceled)) return true;
+      if (isWithin(job.path, each.path) && (isRequested || isCanceled || each.hasRequest)) return true;
       if (each === job) return !force && from === undefined && (hasCompensated || hasAudited);
       const isInTheWay = each.state === 'deleted' || (from !== undefined && each.isAwaited);
       return isWithin(each.path, job.path) && (hasCompensated || hasAudited || isRequested || isInTheWay);
@@ -347,7 +363,7 @@ export class Oracle {
       active.push(...(run?.compensations ?? []));
       // The manual says that only a parent ends the delay of a job, and not one that the job has begun after its cancellation.
       const mayWait = !isCanceledByParent || job.dispatchesAtFinalRequest < job.dispatches;
-      if (job.state === 'delayed' && mayWait) active.push(job.path);
+      if (job.state === 'delayed' && (mayWait || job.isPostponed)) active.push(job.path);
       else if (isCanceled) scopes.push(job.path);
       else if (run !== undefined)
         for (const fork of run.losers.keys())

@@ -3,6 +3,8 @@
 export type Program =
   /** `finish` commits a transaction with `job.finish()`, so it can only be the last call of the first job. */
   | { readonly type: 'transaction' | 'sleep' | 'signal' | 'finish' }
+  /** A step behind `job.patched()`, which only the new version of the handlers has. */
+  | { readonly type: 'patch' }
   /** With `timesOut`, the step exceeds its `timeoutMs` until a job has been retried. */
   | { readonly type: 'step'; readonly timesOut?: true }
   /** A child workflow if it has a body, and otherwise a job of `work()`. */
@@ -32,6 +34,7 @@ export const FULL_GRAMMAR: Grammar = {
     { type: 'transaction' },
     { type: 'sleep' },
     { type: 'signal' },
+    { type: 'patch' },
     { type: 'child', hasId: false },
     { type: 'child', hasId: true },
   ],
@@ -75,6 +78,7 @@ export function describeProgram(program: Program): string {
     case 'sleep':
     case 'signal':
     case 'finish':
+    case 'patch':
       return program.type;
     case 'step':
       return program.timesOut ? 'slowStep' : 'step';

@@ -26,16 +26,12 @@ const around = (type: 'saga' | 'hold' | 'audited', body: Program): Program => ({
 const workflow = (body: Program): Program => ({ ...CHILD, body });
 const SAGA = around('saga', STEP);
 const SLEEP: Program = { type: 'sleep' };
+const PATCH: Program = { type: 'patch' };
 const SIGNAL: Program = { type: 'signal' };
 const FAILURE_AND_EVENT = upTo(2, { intervention: 1, failure: 1, order: 0 });
 const NESTED_POOLS = fork('all', fork('all', STEP, STEP), fork('sequence', STEP, STEP));
 
 export const SMALL_SCOPES: readonly Scope[] = [
-  scope('a deadline and a child', [fork('race', SLEEP, CHILD)], FAILURE_AND_EVENT),
-  scope('a signal and a step', [fork('race', SIGNAL, STEP)], FAILURE_AND_EVENT),
-  scope('a step and then finish()', [fork('sequence', STEP, { type: 'finish' })], upTo(1)),
-  scope('a step that is held or audited', [around('hold', STEP), around('audited', STEP)], FAILURE_AND_EVENT),
-  scope('a compensation in a child', [fork('all', workflow(around('saga', SIGNAL)), SLEEP)], FAILURE_AND_EVENT),
   scope('a step and then a child', [fork('sequence', STEP, CHILD)], upTo(2, { intervention: 1, order: 0 })),
   scope('one call', programsOf(FULL_GRAMMAR, 1), upTo(2)),
   scope('a step', [STEP], upTo(3, { failure: 0 })),
@@ -43,6 +39,16 @@ export const SMALL_SCOPES: readonly Scope[] = [
   scope('two steps or children', programsOf(STEPS_AND_CHILDREN, 2), upTo(1)),
   scope('a step in two sagas or workflows', programsOf(WRAPPED_STEPS, 3), upTo(1, { intervention: 0 })),
   scope('nested pools', [NESTED_POOLS], upTo(2, { intervention: 0, failure: 1, order: 1 })),
+  scope('a deadline and a child', [fork('race', SLEEP, CHILD)], FAILURE_AND_EVENT),
+  scope('a signal and a step', [fork('race', SIGNAL, STEP)], FAILURE_AND_EVENT),
+  scope('a step and then finish()', [fork('sequence', STEP, { type: 'finish' })], upTo(1)),
+  scope('a step that is held or audited', [around('hold', STEP), around('audited', STEP)], FAILURE_AND_EVENT),
+  scope(
+    'a compensation in a child',
+    [fork('all', workflow(around('saga', SIGNAL)), SLEEP)],
+    FAILURE_AND_EVENT,
+  ),
+  scope('two versions of a handler', [fork('sequence', PATCH, SLEEP)], upTo(2, { failure: 0, order: 0 })),
 ];
 
 /** The large scopes have two test files, which can run in parallel. */
@@ -53,6 +59,11 @@ export const DEEP_SCOPES: readonly Scope[] = [
     upTo(3, { failure: 1, order: 0 }),
   ),
   scope('a child workflow', [{ ...CHILD, body: STEP }], upTo(3, { intervention: 2, failure: 1, order: 0 })),
+  scope(
+    'two versions of a child',
+    [around('saga', workflow(fork('sequence', PATCH, STEP)))],
+    upTo(3, { intervention: 2, failure: 1, order: 0 }),
+  ),
   scope('nested sagas', [around('saga', SAGA)], upTo(4, { intervention: 1, failure: 3, order: 0 })),
   scope(
     'compensations in a child and its parent',

@@ -16,7 +16,7 @@ import {
 } from './interpreter.js';
 import { type JobData, Jobs, type ObservedJob, QUEUES, type QueueName } from './jobs.js';
 import { Oracle, type Violation } from './oracle.js';
-import { type Program, ROOT, signalsOf } from './programs.js';
+import { describeProgram, type Program, ROOT, signalsOf } from './programs.js';
 import type { HeldCommit, SteppedCluster } from './stepped-cluster.js';
 
 /**
@@ -65,6 +65,11 @@ class Trial {
   private readonly blocked = new Set<QueueName>();
   private readonly historyNames = new Map<ObservedJob, string[]>();
   private hasLostWorker = false;
+  private hasPatch = false;
+  /** The last refusal of a plain retry of the canceled root. The operator has since been trying to run it again. */
+  private lastRefusal: string | undefined;
+  /** True once a call has failed, or an operator has done anything other than a deployment. */
+  private mayFail = false;
   /** A failed job that has been asked to cancel, as long as nothing else has gone wrong since. */
   private compensating: ObservedJob | undefined;
 
@@ -86,7 +91,11 @@ class Trial {
     const { oracle, cluster } = this;
     const data: JobData = { path: ROOT, input: '', body };
     await this.deployment.apply(op.enqueue('parents', data, { id: ROOT, ...JOB_OPTIONS }));
+    this.hasPatch = describeProgram(body).includes('patch');
     await this.explore(choose);
+    const isSlow = describeProgram(body).includes('slowStep');
+    if (this.jobs.at(ROOT)?.state === 'failed' && !this.mayFail && !isSlow)
+      oracle.report(3, 'the job fails without a cause');
     const root = this.jobs.at(ROOT) as ObservedJob;
     if (this.compensating !== undefined) oracle.checkCompensated(this.compensating, 2);
     for (let round = 0; round < REPAIRS_MAX && root.state === 'failed' && !oracle.violation; round += 1)
@@ -120,7 +129,10 @@ class Trial {
     const { cluster, interpreter, oracle, jobs } = this;
     this.trace.push(deviation === undefined ? label : `${label} (${deviation})`);
     if (!label.startsWith('dispatch')) this.blocked.clear();
-    if (deviation === 'failure' || deviation === 'intervention') this.compensating = undefined;
+    if (deviation === 'failure' || deviation === 'intervention') {
+      this.compensating = undefined;
+      this.mayFail ||= !label.startsWith('deploy');
+    }
     cluster.wallMs += 1;
     await run?.();
     await cluster.settle();
@@ -176,7 +188,24 @@ class Trial {
     const signals = [...jobs.inState('suspended'), ...jobs.inState('running')].flatMap((job) =>
       this.signals(job, job.awaitedSignals),
     );
-    return [...commits, ...dispatches, ...successes, ...(jobs.timers.size > 0 ? [timer] : []), ...signals];
+    const isStuck = this.interpreter.version === 'old' && jobs.all.some(({ isPostponed }) => isPostponed);
+    const upgrade = isStuck ? [this.deploy('new')] : [];
+    return [
+      ...commits,
+      ...dispatches,
+      ...successes,
+      ...upgrade,
+      ...(jobs.timers.size > 0 ? [timer] : []),
+      ...signals,
+    ];
+  }
+
+  private deploy(version: Interpreter['version']): Choice {
+    const run = async (): Promise<void> => {
+      for (const queue of ['parents', 'workflows'] as const) await this.replaceWorker(queue, 'closed');
+      this.interpreter.version = version;
+    };
+    return { label: `deploy the ${version} version`, run };
   }
 
   /** Each signal is sent once. */
@@ -261,6 +290,7 @@ class Trial {
             run: () => this.replaceWorker(queue, how),
           });
     }
+    if (this.hasPatch) choices.push(this.deploy(this.interpreter.version === 'old' ? 'new' : 'old'));
     const ended = [...jobs.inState('done'), ...jobs.inState('failed')];
     if (ended.some(({ queue, deadlines }) => queue !== 'parents' || deadlines.size > 0))
       choices.push({ label: 'keepMs and all deadlines pass', run: () => this.advance(KEEP_MS) });
@@ -277,7 +307,8 @@ class Trial {
     const isFailed = job.state === 'failed';
     if (isFailed && !oracle.isCanceled(job)) this.compensating = job;
     // The job may be dispatched only in a later event.
-    if (await this.cluster.until(this.kv.queue(job.queue).requestCancel(job.id))) oracle.onCancelAccepted(job);
+    if (await this.cluster.until(this.kv.queue(job.queue).requestCancel(job.id)))
+      oracle.onCancelAccepted(job);
     else if (isFailed) oracle.report(2, `${job.path} has failed, and cannot be asked to cancel`);
   }
 
@@ -333,14 +364,24 @@ class Trial {
     const wasCanceled = oracle.isCanceled(root);
     let refusal: string | undefined;
     const run = async (): Promise<void> => {
+      if (wasCanceled && this.lastRefusal !== undefined) return this.follow(this.lastRefusal, root);
       refusal = await this.retry(root);
       if (refusal === undefined) return;
-      if (wasCanceled) oracle.checkCompensated(root, 1);
+      if (wasCanceled && refusal.includes('no compensation has failed')) {
+        oracle.checkCompensated(root, 1);
+        this.lastRefusal = refusal;
+      }
       await this.follow(refusal, root);
     };
     await this.perform({ label: 'the operator repairs the job', run });
     await this.explore();
-    if (refusal === undefined && !wasCanceled && !hasFreedIds && root.state === 'failed' && oracle.effects === effects)
+    if (
+      refusal === undefined &&
+      !wasCanceled &&
+      !hasFreedIds &&
+      root.state === 'failed' &&
+      oracle.effects === effects
+    )
       oracle.report(3, 'a retry was accepted, and has changed nothing');
   }
 

@@ -38,6 +38,8 @@ interface Identified {
   readonly numberInScope: number;
   /** False before the first scope. The order of those calls cannot change. */
   readonly needsEntry: boolean;
+  /** Finds the id of a compensation that an earlier run has made in another `job.nonCancelable()` (scope.ts). */
+  readonly alias: string | undefined;
 }
 
 export class CallIds {
@@ -57,7 +59,7 @@ export class CallIds {
   /** The records that have changed, by name. */
   private readonly unsaved = new Map<string, Entry[]>();
   /** The entries that no record has yet. */
-  private readonly newEntries = new Map<Call, Entry>();
+  private readonly newEntries = new Map<Call, Entry[]>();
 
   /** Takes every withdrawn wait of the history, and keeps the call records. A client can store any bytes there. */
   addRecord(name: string, record: string): void {
@@ -88,24 +90,30 @@ export class CallIds {
   /** The call has the id that the order of this run gives it. It keeps that, unless it already has another, or that one is taken. */
   assign(identified: Identified): void {
     if (this.early !== null) return void this.early.push(identified);
-    const { call, scopeId, numberInScope, needsEntry } = identified;
+    const { call, scopeId, numberInScope, needsEntry, alias } = identified;
     if (call.type === 'child') this.setFlag(PARENT_RECORD);
     const kind = kindOf(call);
     const proposed = kind === 'step' ? call.id : call.storedId;
     if (!needsEntry && this.owned.size === 0) return void this.given.add(`${kind} ${proposed}`);
     const identity = hashOf(JSON.stringify([scopeId, kind, call.name, numberInScope]));
-    let number = this.numbers.get(identity);
-    if (number === undefined) {
-      call.hasNewId = needsEntry;
-      const isFree = !this.isTaken(`${kind} ${proposed}`);
-      number = isFree ? Number(proposed.slice(call.name.length + 1) || 1) : this.unusedNumber(call.name);
-      if (needsEntry || !isFree) {
-        const hash = hashOf(`${kind} ${idOf(call.name, number)}`);
-        this.newEntries.set(call, [identity, number, hash]);
-        this.owned.add(hash);
-      }
-    }
+    const identities = alias === undefined ? [identity] : [identity, hashOf(alias)];
+    const isAvailable = (number: number | undefined): boolean =>
+      number !== undefined && !this.given.has(`${kind} ${idOf(call.name, number)}`);
+    const known = identities.map((each) => this.numbers.get(each)).find(isAvailable);
+    const isFree = known === undefined && !this.isTaken(`${kind} ${proposed}`);
+    const number =
+      known ?? (isFree ? Number(proposed.slice(call.name.length + 1) || 1) : this.unusedNumber(call.name));
     const id = idOf(call.name, number);
+    call.hasNewId = needsEntry && known === undefined;
+    const outdated = identities.filter((each) => this.numbers.get(each) !== number);
+    if (outdated.length > 0 && (needsEntry || !isFree)) {
+      const hash = hashOf(`${kind} ${id}`);
+      this.newEntries.set(
+        call,
+        outdated.map((each) => [each, number, hash]),
+      );
+      this.owned.add(hash);
+    }
     this.given.add(`${kind} ${id}`);
     if (id === proposed) return;
     call.id = id;
@@ -141,11 +149,11 @@ export class CallIds {
 
   /** Adds the new entries to the records. Returns how many records are unsaved. */
   updateRecords(): number {
-    for (const [call, entry] of this.newEntries) {
+    for (const [call, entries] of this.newEntries) {
       if (call.withholdsId) continue;
       if (this.lastRecord.entries.length >= ENTRIES_PER_RECORD)
         this.lastRecord = { number: this.lastRecord.number + 1, entries: [] };
-      this.lastRecord.entries.push(entry);
+      this.lastRecord.entries.push(...entries);
       this.newEntries.delete(call);
       this.touch();
     }

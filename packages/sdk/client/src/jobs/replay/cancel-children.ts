@@ -6,6 +6,7 @@ import {
   queuePrefix,
   readHistory,
   readWaits,
+  signalsPrefix,
   supports,
   type Compare,
 } from '@kvd/protocol';
@@ -44,15 +45,15 @@ export async function cancelChildren(
   );
   const finality = isFinal && supports(context.clusterVersion, 'final-cancellation') && { isFinal };
   const marksFailed = finality && supports(context.clusterVersion, 'tracked-cancellation');
-  const requests = waits.flatMap(({ name, child, outcome, revision }) => {
+  const requests = waits.flatMap(({ name, child, outcome, reopened, revision }) => {
     if (child === undefined || !names.has(name) || (outcome !== undefined && !marksFailed)) return [];
     // Rule J5: any client that may write this queue can name any job as a child, so the child has to confirm the link.
     const keyOf = (kind: string): string => `${queuePrefix(child.queue)}${kind}/${child.id}`;
     const hasLink = (end?: 'failed'): Compare =>
       compare.value(keyOf('parent'), '=', JSON.stringify({ queue, id, name, outcome: end }));
     const operation = { ...op.requestCancel(child.queue, child.id, { required: false }), ...finality };
-    // An operator may have retried the child since it has failed.
-    const hasFailed = [hasLink('failed'), compare.exists(keyOf('failed'))];
+    // An operator may have retried the child since it has failed. That counts only if the parent has not reopened its call.
+    const hasFailed = [hasLink('failed'), ...(reopened ? [] : [compare.exists(keyOf('failed'))])];
     return { ...child, revision, isLinked: hasLink(), hasFailed, operation };
   });
   const commit = async (
@@ -95,7 +96,14 @@ async function deleteOrWake(
   const { steps, waits } = await readHistory(historyReader(kv, LINEARIZABLE), keys, id);
   const request = waits.find(({ name }) => name === CANCEL_REQUEST);
   if (request === undefined) return;
-  if (steps.length === 0 && waits.length === 1) {
+  // Rule R2: a retry of the parent must find the signals that the child has accepted.
+  const signals = kv.scan({
+    ...LINEARIZABLE,
+    prefix: keys.prefix + signalsPrefix(id),
+    keysOnly: true,
+    limit: 1,
+  });
+  if (steps.length === 0 && waits.length === 1 && (await signals.next()).done) {
     const isUnstarted = [
       isLinked,
       // A successor or a retried child continues earlier work.

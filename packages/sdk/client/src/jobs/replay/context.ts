@@ -53,6 +53,8 @@ export interface CallContext {
   readonly target: Omit<WaitTarget, 'name'>;
   /** The number of the job's attempt. */
   readonly attempt: number;
+  /** When the job was dispatched, on the cluster's clock. */
+  readonly dispatchedMs: number;
   /** True if an earlier run may have been interrupted in the middle of a step. */
   readonly wasInterrupted: boolean;
   /** True if the cluster has capability `event-history`. */

@@ -84,6 +84,10 @@ export class Execution implements TurnContext {
     return this.host.dispatch.assigned.attempt;
   }
 
+  get dispatchedMs(): number {
+    return this.host.dispatch.assigned.startMs;
+  }
+
   get wasInterrupted(): boolean {
     return this.attempt > 1 || hasLostWorker(this.host.dispatch.assigned);
   }
@@ -234,17 +238,31 @@ export class Execution implements TurnContext {
     return Number.isFinite(this.flow.cancelRequest.raisedAt);
   }
 
+  /** True if a retry has led the handler past outcomes of its history. */
+  get hasPassedOverOutcomes(): boolean {
+    return this.check.hasRetried && (this.steps.hasUnclaimed || this.waits.hasUnclaimed);
+  }
+
   /** The operations that tell the next attempt what to reopen. They belong in the transaction that ends this one. */
   retryOperations(thrown: unknown, isFinal: boolean, scope?: JobScope): TxnOperation[] {
-    const { store, options, skippedCalls, calls: log } = this;
-    const { cancelRequest } = this.flow;
+    const { store, options, skippedCalls, calls: log, hasPassedOverOutcomes } = this;
+    const { cancelRequest, hiddenErrors } = this.flow;
     const isRequested = this.turns.feed.request !== undefined;
     try {
-      const event = retryEventOf({ log, thrown, isFinal, scope, options, cancelRequest, isRequested });
+      const event = retryEventOf({
+        log,
+        thrown,
+        isFinal,
+        scope,
+        options,
+        cancelRequest,
+        isRequested,
+        hiddenErrors,
+        hasPassedOverOutcomes,
+      });
       if (event === undefined || store.isInline) return [];
-      const waits = this.hasEventHistory ? event.waits : [];
       const steps = skippedCalls.stored === undefined ? event.steps : [...event.steps, SKIPPED_STEP];
-      return store.operationsFor([{ name: RETRY_STEP, result: 'null', event: { ...event, steps, waits } }]);
+      return store.operationsFor([{ name: RETRY_STEP, result: 'null', event: { ...event, steps } }]);
     } catch {
       // There is no room for the record, or a getter of the error has thrown. The next attempt replays the failure.
       return [];

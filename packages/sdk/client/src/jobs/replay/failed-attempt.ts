@@ -2,10 +2,10 @@
  * Works out what a retry must reopen after a handler has thrown or released its job. No I/O.
  *
  * A *reaction* to a failure is a step or a child that began after the handler had received it, unless the failure has ended the job
- * and a parallel branch has just gone on. It may be a compensation, so the failure is no longer simply repeated (rule H5).
+ * and a parallel branch has just gone on. It may be a compensation, so the failure is no longer simply repeated (rule R4).
  */
-import { CANCEL_REQUEST, isError, type RetryEvent } from '@kvd/protocol';
-import { type Call, type JobScope, protectorsOf } from './call.js';
+import { CANCEL_REQUEST, isError, type ReopenedCalls, type RetryEvent } from '@kvd/protocol';
+import { type Call, FINISH_STEP, type JobScope, protectorsOf } from './call.js';
 import type { CallLog } from './call-log.js';
 import type { ReplayOptions } from './context.js';
 import { withCauses } from './error-causes.js';
@@ -25,6 +25,10 @@ export interface FailedAttempt {
   readonly cancelRequest: CancelRequest;
   /** True if the job was asked to cancel, even if its handler has ended before receiving that. */
   readonly isRequested: boolean;
+  /** The errors of compensations that an earlier error has hidden. */
+  readonly hiddenErrors: ReadonlySet<unknown>;
+  /** True if the history has outcomes that the handler no longer asks for, because a retry has led it past them. */
+  readonly hasPassedOverOutcomes: boolean;
 }
 
 /** A failed call, a failed branch, or the request to cancel. */
@@ -75,7 +79,9 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
   }
   const hasNoReaction = (failure: Failure): boolean => reactionsTo(failure).next().done === true;
   const causes = causesOf(attempt, failures);
-  const needsFrom = isFinal && !causes.every(hasNoReaction);
+  // What the handler has passed over may have compensated for the failure that its cancellation has replaced.
+  const needsFrom =
+    isFinal && (!causes.every(hasNoReaction) || (attempt.isRequested && attempt.hasPassedOverOutcomes));
   const unanswered = isFinal ? failures.filter(hasNoReaction) : [];
   // Rule H16: in work(), a step's error is final once a later step has begun, because that may be its compensation.
   const unhandled = !isWorkflow
@@ -85,42 +91,74 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
       : [...causes, ...notYetHandled(calls, failures)];
   const reopened = new Set([...unanswered, ...unhandled.filter((failure) => !isSpared(failure, attempt))]);
 
-  const isUndone = (clock: number, place: Pick<Failure, 'scope'>): boolean =>
-    unanswered.some((failure) => clock >= failure.settledAt && !isBeside(failure, place));
-  const laterWaits = calls.filter((call) => call.isSleepOrSignal && isUndone(call.begunAt, call));
   const reactions = (needsFrom ? causes : [...reopened])
     .slice(0, REACTIONS_MAX)
     .flatMap((failure) => [...reactionsTo(failure)].reverse());
-  // The calls of a canceled branch are repeated if the retry goes back to before its loss.
-  const losers = calls.filter(
-    ({ loss, failure }) => loss !== undefined && failure !== undefined && isUndone(loss.clock, loss),
+  const isLeftUndone = (failure: Failure): boolean =>
+    chain.has(failure.failure?.error) ||
+    attempt.hiddenErrors.has(failure.failure?.error) ||
+    ![...reactionsTo(failure)].some((call) => call.failure === undefined && !isBeside(failure, call));
+  const compensations = failures.filter(
+    (failure) => failure.call?.mayCompensate && failure.name !== FINISH_STEP && isLeftUndone(failure),
   );
-  const reopenedCalls = [
-    ...[...reopened]
-      .filter(({ call, name }) => call !== undefined || name === CANCEL_REQUEST)
-      .map(({ call }) => call),
-    ...losers.filter((call) => call instanceof StepCall || isCanceledAndFailed(call)),
-  ];
-  // The children that have failed because of a request to cancel are retried if that is forgotten.
-  const canceledChildren = reopenedCalls.includes(undefined)
-    ? calls.filter((call) => call.loss === undefined && isCanceledAndFailed(call))
-    : [];
+  const forced = [...new Set([...unanswered, ...causes])].filter(({ name }) => name !== CANCEL_REQUEST);
+  const isEarlierFailure = ({ call, failure }: Failure): boolean =>
+    call !== undefined && !call.mayCompensate && !isCancellation(failure?.error);
+  const isCanceled = attempt.isRequested && !causes.some(isEarlierFailure) && !isBug(attempt.thrown);
+  const { steps, waits } = callsToReopen(calls, [...reopened], unanswered);
   return {
     type: 'retry',
-    steps: [...new Set(reopenedCalls.flatMap((call) => (call instanceof StepCall && call.recordId) || []))],
-    waits: [
-      ...reopenedCalls.filter((call) => isFinal && !(call instanceof StepCall)),
-      ...canceledChildren,
-      ...laterWaits,
-    ].map((call) => call?.storedId ?? CANCEL_REQUEST),
+    steps,
+    waits: isFinal ? waits : [],
     reactions: [...new Set(reactions.map(({ id }) => id))].slice(0, REACTIONS_MAX),
     needsFrom,
-    ...([...reopened].some(isCanceledChild) && { hasCanceledChild: true }),
+    ...(needsFrom && { forced: callsToReopen(calls, forced, forced) }),
+    ...(isFinal && {
+      compensations: callsToReopen(
+        calls.filter((call) => call.mayCompensate),
+        compensations,
+        compensations,
+      ),
+    }),
+    ...(isFinal && isCanceled && { isCanceled }),
+    ...([...reopened, ...causes].some(isDeletedChild) && { hasCanceledChild: true }),
     isApplied: false,
   };
 }
 
-/** Rule H5: a release reopens neither the failure of a parallel branch, nor one that has led to the compensation which it interrupts. */
+/** The calls of these failures, and those among `calls` that the failures in `undone` have canceled or have led to wait. */
+function callsToReopen(
+  calls: readonly Call[],
+  failures: readonly Failure[],
+  undone: readonly Failure[],
+): ReopenedCalls {
+  const isUndone = (clock: number, place: Pick<Failure, 'scope'>): boolean =>
+    undone.some((failure) => clock >= failure.settledAt && !isBeside(failure, place));
+  const losers = calls.filter(
+    ({ loss, failure }) => loss !== undefined && failure !== undefined && isUndone(loss.clock, loss),
+  );
+  // A signal that a compensation has received is given back, also in a parallel branch.
+  const laterWaits = calls.filter(
+    (call) => call.isSleepOrSignal && isUndone(call.begunAt, call.mayCompensate ? {} : call),
+  );
+  const reopensRequest = failures.some(({ name }) => name === CANCEL_REQUEST);
+  const canceledChildren = reopensRequest ? calls.filter((call) => call.loss === undefined) : [];
+  const reopened = [
+    ...failures.flatMap(({ call }) => call ?? []),
+    ...losers.filter((call) => call instanceof StepCall),
+    ...[...losers, ...canceledChildren].filter(isCanceledAndFailed),
+    ...laterWaits,
+  ];
+  return {
+    steps: [...new Set(reopened.flatMap((call) => (call instanceof StepCall && call.recordId) || []))],
+    waits: [
+      ...(reopensRequest ? [CANCEL_REQUEST] : []),
+      ...reopened.flatMap((call) => (call instanceof StepCall ? [] : call.storedId)),
+    ],
+  };
+}
+
+/** Rule R4: a release reopens neither the failure of a parallel branch, nor one that has led to the compensation which it interrupts. */
 function isSpared(failure: Failure, { log, scope, options }: FailedAttempt): boolean {
   const [protector] = protectorsOf(scope);
   const isInside = (call?: Call): boolean => protectorsOf(call?.scope).some((each) => each === protector);
@@ -141,10 +179,13 @@ function failedBranchesOf(calls: readonly Call[], chain: ReadonlySet<unknown>): 
     .map(({ clock, failure, scope }) => ({ name: '', settledAt: clock, failure, scope }));
 }
 
-/** The child was deleted, or has thrown the error of its cancellation. */
-function isCanceledChild({ call, failure }: Failure): boolean {
-  if (!(call instanceof WaitCall)) return false;
-  return call.end?.record.outcome === 'canceled' || [...withCauses(failure?.error)].some(isCancellation);
+function isDeletedChild({ call }: Failure): boolean {
+  return call instanceof WaitCall && call.end?.record.outcome === 'canceled';
+}
+
+/** New code and a plain retry repair such an error. */
+function isBug(thrown: unknown): boolean {
+  return isError(thrown) && PROGRAMMING_ERRORS.has(thrown.name);
 }
 
 /** A child that had not started was deleted instead. */
@@ -155,7 +196,7 @@ function isCanceledAndFailed(call: Call): boolean {
 
 /**
  * The failures that the thrown error is, or has among its causes. A workflow that throws an error of its own while it handles
- * a failure is taken to mean that one, unless the error is a bug, which new code and a plain retry repair.
+ * a failure is taken to mean that one, unless the error is a bug.
  */
 function causesOf(
   { log, thrown, options, cancelRequest }: FailedAttempt,
@@ -167,8 +208,7 @@ function causesOf(
     chain.add(cancelRequest.error);
   const received = failures.filter(({ settledAt }) => settledAt !== Number.POSITIVE_INFINITY);
   const causes = received.filter(({ failure }) => chain.has(failure?.error));
-  const isBug = isError(thrown) && PROGRAMMING_ERRORS.has(thrown.name);
-  if (causes.length > 0 || !options.isWorkflow || isBug || !log.isHandlingFailure) return causes;
+  if (causes.length > 0 || !options.isWorkflow || isBug(thrown) || !log.isHandlingFailure) return causes;
   return received.toSorted((a, b) => a.settledAt - b.settledAt).slice(-1);
 }
 

@@ -6,9 +6,11 @@
  * `{"progress":…,"steps":{"NAME":…}}`. A job that lived through an upgrade can have steps in both places.
  */
 import {
-  applyRetry,
   byEnd,
   CANCEL_REQUEST,
+  carryOutRetry,
+  type Compare,
+  dueRetryOf,
   historyBehind,
   type HistoryReader,
   JOB_STEPS_MAX,
@@ -16,7 +18,6 @@ import {
   jsonMembers,
   KvdError,
   parseStoredWait,
-  pendingRetryOf,
   readSteps,
   readWaits,
   recordStepOperation,
@@ -116,9 +117,8 @@ export class HistoryStore {
       return { steps, waits };
     };
     const history = await retryTransient(readAll, context.session.signal);
-    const retry = pendingRetryOf(history);
-    // A job that needs `from` was retried by an operation, which cannot know. It is replayed, and fails as before.
-    if (retry === undefined || retry.needsFrom) return history;
+    const retry = dueRetryOf(history);
+    if (retry === undefined) return history;
     // Rule H13: only a replay of the unchanged history shows which calls the outcomes without an entry belong to.
     this.isRetryDeferred =
       isWorkflow &&
@@ -126,8 +126,13 @@ export class HistoryStore {
       this.ids.hasCallWithoutEntry(historyBehind(history, retry));
     if (this.isRetryDeferred) return history;
     this.appliedRetry = retry;
-    for (const operations of applyRetry({ queue, id, claim }, history, retry))
-      await dispatch.commit(operations);
+    const commit = (operations: readonly TxnOperation[], compares?: readonly Compare[]): Promise<unknown> =>
+      compares === undefined ? dispatch.commit(operations) : dispatch.commitIf(compares, operations);
+    const worker = { read, commit, clusterVersion: context.clusterVersion };
+    await retryTransient(
+      () => carryOutRetry(worker, { queue, id, claim }, history, retry),
+      context.session.signal,
+    );
     this.knownRevision = dispatch.lastWriteRevision;
     // A request to cancel may have arrived before that revision.
     notes.hasWaits = true;
@@ -208,6 +213,12 @@ export class HistoryStore {
     const key = await this.firstSignalKey(name);
     const sentMs = jsonMembers((key && (await this.read(key))) ?? '').get('sentMs');
     return /^\d+$/.test(sentMs ?? '') ? Number(sentMs) : undefined;
+  }
+
+  /** The cluster's time. */
+  nowMs(): Promise<number> {
+    const { kv, session } = this.dispatch().context;
+    return retryTransient(() => kv.now({ signal: session.signal }), session.signal);
   }
 
   /** The times of a wait, also of one that is withdrawn. Undefined if it has never been added. */

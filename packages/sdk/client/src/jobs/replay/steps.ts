@@ -70,6 +70,8 @@ export class StepCall extends Call {
   recordId: string | undefined;
   /** True if an interrupted attempt of the job may have run it. A cancellation then lets it run again, so that its outcome is known. */
   mayHaveRun = false;
+  /** True if it has had to wait while the worker looked for earlier events (rule R2). */
+  wasHeldBack = false;
 
   constructor(
     identity: CallIdentity,
@@ -133,6 +135,11 @@ export class Steps {
 
   constructor(private readonly context: CallContext) {
     this.released = new ReleasedSteps(context.options.decoder);
+  }
+
+  /** True if the history has an outcome whose call the handler has not made. */
+  get hasUnclaimed(): boolean {
+    return this.stored.size > 0;
   }
 
   get isRunning(): boolean {
@@ -438,6 +445,7 @@ export class Steps {
     const write: Write = {
       ...this.successWrite(call, 'null', operations),
       ...this.asTransaction(call.id, (error) => this.recordFailure(call, error)),
+      isEffect: true,
       newCall: () => call,
     };
     this.context.writes.add(tracedWrite(write, call.asyncContext));

@@ -65,6 +65,8 @@ export class Turns {
   private readonly idleWaiters: (() => void)[] = [];
   /** How many callers of whileIdle() keep the job from being suspended. */
   private holds = 0;
+  /** True if the handler has received the outcome of a child that has since been erased. */
+  private hasErasedOutcome = false;
   /** Settles the reports of progress that have just been stored. */
   private settleProgress: (() => void) | undefined;
 
@@ -113,7 +115,7 @@ export class Turns {
   }
 
   private takeTurn(): void {
-    const { waits, calls, writes, flow, patches } = this.context;
+    const { waits, calls, flow, patches } = this.context;
     const { dispatch } = this.host;
     const { settleProgress } = this;
     this.settleProgress = undefined;
@@ -136,7 +138,7 @@ export class Turns {
     const missing = this.missingBeforeNewCall();
     if (missing !== undefined) return this.awaitMissingCall(missing.outcome, missing.call.id);
     // No step starts meanwhile, because its outcome would precede the waits that are about to be moved.
-    if (reordering !== undefined) return this.commit(dispatch, writes.takeBatch());
+    if (reordering !== undefined) return this.commitWaits(dispatch);
     this.advance(dispatch);
   }
 
@@ -242,7 +244,8 @@ export class Turns {
     const isIdle =
       steps.outstanding.size === 0 && writes.isEmpty && this.handlerEnd === undefined && this.holds === 0;
     // A handler must not go on with an erased value just because it was cached.
-    const mustReplay = (hasOutcome && options.alwaysReplay) || ended.some((wait) => waits.isErased(wait));
+    this.hasErasedOutcome ||= ended.some((wait) => waits.isErased(wait));
+    const mustReplay = (hasOutcome && options.alwaysReplay) || this.hasErasedOutcome;
     if (mustReplay && isIdle) this.host.onEnd('replay');
   }
 
@@ -311,6 +314,7 @@ export class Turns {
   private advance(dispatch: Dispatch): void {
     const { steps, order, writes, flow, progress } = this.context;
     const { handlerEnd } = this;
+    if (this.looksForEarlierEvents(dispatch)) return;
     const isHandingOver =
       steps.startable.length > 0 &&
       handlerEnd === undefined &&
@@ -350,7 +354,26 @@ export class Turns {
 
     for (const resolve of this.idleWaiters.splice(0)) resolve();
     if (isHandingOver && !steps.isRunning) this.host.onEnd('handed-over');
-    if (handlerEnd !== undefined && !this.awaitsLeftoverSteps()) this.host.onEnd('drained');
+    if (handlerEnd === undefined || this.awaitsLeftoverSteps()) return;
+    // The handler's error may quote the erased one.
+    this.host.onEnd(handlerEnd === 'threw' && this.hasErasedOutcome ? 'replay' : 'drained');
+  }
+
+  /** Rule R2: no effect begins while a wait may be ended by an event that has already happened. Returns true if the turn is over. */
+  private looksForEarlierEvents(dispatch: Dispatch): boolean {
+    const { steps, waits, writes } = this.context;
+    if (!waits.eventOrder.hasUnread || this.handlerEnd !== undefined) return false;
+    const hasEffect = steps.startable.length > 0 || writes.hasEffect;
+    const check = hasEffect ? waits.checkBeforeEffect() : undefined;
+    if (check === undefined) return false;
+    for (const call of steps.unsent) call.wasHeldBack = true;
+    if (check.type === 'write') this.commitWaits(dispatch);
+    else this.loop.waitFor(check.run());
+    return true;
+  }
+
+  private commitWaits(dispatch: Dispatch): void {
+    this.commit(dispatch, this.context.writes.takeBatchWithoutEffects());
   }
 
   /** Rule H13: a step that starts shows its idempotency key to other systems. */

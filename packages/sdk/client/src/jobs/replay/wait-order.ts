@@ -71,6 +71,25 @@ export class WaitOrder {
       this.unread.set(wait, revision);
   }
 
+  /** The wait is still pending, although its deadline had passed when the job was dispatched. */
+  onOverdue(wait: WaitCall): void {
+    this.unread.set(wait, Number.POSITIVE_INFINITY);
+  }
+
+  /** True if a wait may be ended by an event that has already happened. */
+  get hasUnread(): boolean {
+    return this.unread.size > 0;
+  }
+
+  /** Rule R2: what has to happen before a call has an effect, so that the handler first receives the events that have already happened. */
+  checkBeforeEffect(isWanted: (wait: WaitCall) => boolean): Reordering | undefined {
+    const unread = [...this.unread.keys()].filter(isWanted);
+    if (unread.length === 0) return undefined;
+    if (unread.some(({ stored }) => stored === 'no')) return { type: 'write' };
+    let now: Promise<number> | undefined;
+    return { type: 'read', run: () => this.expectEnds(unread, () => (now ??= this.context.store.nowMs())) };
+  }
+
   onEnded(wait: WaitCall): void {
     this.forget(wait);
     this.ended.add(wait);
@@ -110,7 +129,8 @@ export class WaitOrder {
     const withdrawn = unread.filter(({ wasWithdrawnEarlier }) => wasWithdrawnEarlier);
     if (withdrawn.length > 0) return { type: 'read', run: () => this.checkWithdrawn(withdrawn, record) };
     if (unread.some(({ stored }) => stored === 'no')) return { type: 'write' };
-    if (unread.length > 0) return { type: 'read', run: () => this.expectEnds(unread, record) };
+    if (unread.length > 0)
+      return { type: 'read', run: () => this.expectEnds(unread, async () => timeOf(record)) };
 
     const earlier = [...this.late].filter(
       (wait) => wait.place > next.place && precedes(recordOf(wait), record) && isWanted(wait),
@@ -170,15 +190,17 @@ export class WaitOrder {
     await Promise.all(waits.map(check));
   }
 
-  /** Finds out which of these waits have ended, or are about to end with an event that precedes that of `next`. */
-  private async expectEnds(waits: readonly WaitCall[], next: StoredWait): Promise<void> {
+  /** Finds out which of these waits have ended, or are about to end with an event that precedes this time. */
+  private async expectEnds(waits: readonly WaitCall[], timeMs: () => Promise<number>): Promise<void> {
     const { store } = this.context;
     const expectEnd = async (wait: WaitCall): Promise<void> => {
       // One revision ends only so many waits, so a signal may still be in its own key.
       const signal = wait.type === 'signal' ? await store.firstSignalKey(wait.name) : undefined;
       const times = (await store.readWait(wait.storedId)) ?? {};
       const isEnding =
-        signal !== undefined || times.endMs !== undefined || deadlineMsOf(times) < timeOf(next);
+        signal !== undefined ||
+        times.endMs !== undefined ||
+        (times.untilMs !== undefined && deadlineMsOf(times) < (await timeMs()));
       if (this.unread.delete(wait) && isEnding) this.expected.set(wait, { revision: 0 });
     };
     await Promise.all(waits.map(expectEnd));

@@ -120,6 +120,20 @@ export class Waits {
     return reordering && !this.hasStoredCallAfter(record) ? reordering : undefined;
   }
 
+  /** True if an earlier run has added a wait whose call the handler has not made. */
+  get hasUnclaimed(): boolean {
+    return [...this.unclaimed.values()].some(
+      ({ record }) => !record.reopened && record.name !== CANCEL_REQUEST,
+    );
+  }
+
+  /** What has to happen before a step, a transaction or a child begins (rule R2). */
+  checkBeforeEffect(): Reordering | undefined {
+    return this.eventOrder.checkBeforeEffect(
+      (wait) => this.isWanted(wait) && (wait.stored === 'yes' || this.queued.has(wait)),
+    );
+  }
+
   /** True if the wait is about to give back a signal that precedes `next`, and another wait wants that. */
   private passesSignalOn(wait: WaitCall, next: StoredWait): boolean {
     const { end, name } = wait;
@@ -189,13 +203,18 @@ export class Waits {
     wait.wasWithdrawnEarlier = wait.withdrawnAt > 0;
     wait.stored = record === undefined || record.reopened ? 'no' : 'yes';
     if (record !== undefined && outcome !== undefined) this.setEnd(wait, { record, outcome });
+    else if (wait.stored === 'yes' && (record?.untilMs ?? Infinity) < this.context.dispatchedMs)
+      this.eventOrder.onOverdue(wait);
     this.reconcile(wait);
   }
 
   /** True if the handler has received an outcome of this child, which has since been erased. */
-  isErased({ name, outcome }: StoredWait): boolean {
+  isErased({ name, outcome, json }: StoredWait): boolean {
     const { end, isSettled = false } = this.byName.get(name) ?? {};
-    return isSettled && outcome === 'canceled' && end !== undefined && end.record.outcome !== outcome;
+    if (!isSettled || end === undefined) return false;
+    return outcome === 'failed'
+      ? end.record.json !== json
+      : outcome === 'canceled' && end.record.outcome !== outcome;
   }
 
   /** A wait has ended while the handler was in memory. Returns false if that no longer counts. */
@@ -288,6 +307,7 @@ export class Waits {
     this.context.writes.add({
       bytes: bytesOf(wait.operation),
       feature: 'waiting in a job',
+      isEffect: wait.type === 'child',
       newCall: () => (this.isNew(wait) ? wait : undefined),
       receiver: () => (wait.type === 'signal' && this.changeOf(wait) === 'add' ? wait : undefined),
       displaces: () => (this.displacedBy(wait).length > 0 ? wait.name : undefined),

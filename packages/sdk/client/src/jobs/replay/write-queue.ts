@@ -8,6 +8,8 @@ export interface Write {
   readonly bytes: number;
   /** Set if this write begins a call that the history does not have. */
   readonly newCall?: () => Call | undefined;
+  /** True for a transaction, and for the call of a child. */
+  readonly isEffect?: boolean;
   /** Set if this write adds a wait for a signal. */
   readonly receiver?: () => Call | undefined;
   /** Set if this write withdraws the waits behind its own wait too: the name of their signal. */
@@ -46,6 +48,10 @@ export class WriteQueue {
     this.writes.push(write);
   }
 
+  get hasEffect(): boolean {
+    return this.writes.some(({ isEffect }) => isEffect);
+  }
+
   get newCalls(): Call[] {
     return this.writes.flatMap(({ newCall }) => newCall?.() ?? []);
   }
@@ -72,6 +78,15 @@ export class WriteQueue {
       this.writes = this.writes.filter((each) => each !== write);
       write.onFailed(error);
     });
+  }
+
+  /** A batch without the transactions and children that the handler has called. */
+  takeBatchWithoutEffects(): Batch {
+    const effects = new Set(this.writes.filter(({ isEffect }) => isEffect));
+    this.writes = this.writes.filter((write) => !effects.has(write));
+    const batch = this.takeBatch();
+    this.writes.push(...effects);
+    return batch;
   }
 
   takeBatch(): Batch {

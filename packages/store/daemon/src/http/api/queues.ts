@@ -166,13 +166,18 @@ export const QUEUE_ROUTES: Routes = {
     summary: 'Retry a failed job',
     description:
       'This reopens the failed steps and children that no other step has followed. When the worker repeats its ' +
-      '`call`, a child that has failed is retried too.',
+      '`call`, a child that has failed is retried too. A canceled job stays canceled, and runs only to compensate. ' +
+      'A retry that cannot change anything is refused, and the message names the job and the parameter that would.',
     pathParameters: JOB_IN_PATH,
     query: {
       from: string(
         'Forget the event with this name, and all later ones. Required if a handler of `queue.workflow()` has ' +
           'compensated. The cluster cannot tell whether an HTTP worker has compensated, so without `from` that worker ' +
           'replays the failure.',
+      ),
+      force: boolean(
+        'Repeat only the failed call, although steps have run in reaction to it. Whatever has succeeded keeps its outcome. ' +
+          'Refused for a canceled job, and together with `from`.',
       ),
     },
     headers: WRITE_HEADERS,
@@ -185,7 +190,7 @@ export const QUEUE_ROUTES: Routes = {
     operationId: 'retryFailedJobs',
     tag: 'queues',
     summary: 'Retry all failed jobs of a queue',
-    description: `The jobs are retried in the order in which they were added. Those that were asked to cancel stay failed. ${IN_SEVERAL_TRANSACTIONS}`,
+    description: `The jobs are retried in the order in which they were added. Child jobs, and jobs that were asked to cancel, stay failed. ${IN_SEVERAL_TRANSACTIONS}`,
     pathParameters: QUEUE_IN_PATH,
     headers: WRITE_HEADERS,
     responses: { 200: json('The jobs are waiting again.', RETRY_RESULT) },

@@ -90,14 +90,14 @@ export const WORKFLOW_ROUTES: Routes = {
     tag: 'queues',
     summary: 'Ask a job to cancel itself',
     description:
-      'Its handler can then compensate. A suspended job is resumed. The responses of `take` and `keep-alive` ' +
+      'Its handler can then compensate. A suspended job is resumed, and so is a failed one that has a history. The responses of `take` and `keep-alive` ' +
       'have `cancelRequested` from now on. After compensating, the worker ends the job with `fail?permanent`. ' +
       'The request is an event in the history, and an ended wait named `kvd:cancel`, so that a replay can react ' +
       'at the same place.',
     pathParameters: JOB_IN_PATH,
     headers: WRITE_HEADERS,
     responses: { 200: json('The request is stored.', ID_RESULT) },
-    errors: { 404: 'There is no unfinished job with this id.' },
+    errors: { 404: 'There is no job with this id, or it has completed.' },
     writePermissions: ANY_WRITE,
     handler: onQueue(requestCancel),
   },

@@ -18,6 +18,7 @@ export function legacyCancelRequestAfter(
     case 'release':
       return request;
     case 'retry':
+    case 'call':
       if (request === null || !rules.hasFinalCancellation) return request;
       if (!hasHistory) return null;
       return request.isFinal ? ORDINARY : request;

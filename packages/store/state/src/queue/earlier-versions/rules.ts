@@ -6,7 +6,13 @@ import { supports } from '@kvd/protocol';
 import { CURRENT_RULES, type QueueRules } from '../queue-rules.js';
 
 /** Release 0.9.0 lacks the capabilities of cluster version 12. */
-const RULES_OF_0_9: QueueRules = { ...CURRENT_RULES, extendsIdRetention: false, postponesJobs: false };
+const RULES_OF_0_9: QueueRules = {
+  ...CURRENT_RULES,
+  extendsIdRetention: false,
+  postponesJobs: false,
+  keepsCancelRequests: false,
+  marksFailedChildren: false,
+};
 
 /** Release 0.8.0 lacks the capabilities `tracked-cancellation` and `retained-children`. */
 const RULES_OF_0_8: QueueRules = { ...RULES_OF_0_9, tracksCancelRequests: false, retainsChildren: false };

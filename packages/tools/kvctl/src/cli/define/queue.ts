@@ -148,11 +148,12 @@ export const QUEUE_COMMANDS: CommandRows = {
     options: {
       name,
       id: optionalText('the id of the job'),
-      all: flag('retry all failed jobs, except those that were canceled'),
+      all: flag('retry all failed jobs, except child jobs and those that were canceled'),
       from: optionalText('forget this event of the history, and all later ones'),
+      force: flag('repeat only the failed call, although steps have run in reaction to it'),
     },
     epilogue:
-      'A workflow that has compensated requires --from. With --all, such jobs stay failed, and the exit code is 1.',
+      'A workflow that has run steps after its failure requires --from, or --force if those have undone nothing. With --all, such jobs stay failed, and the exit code is 1. Without --from, a canceled job only repeats its failed compensations.',
     run: lazy(queue, 'queueRetry'),
   }),
   'queue drop <name> <id>': command({

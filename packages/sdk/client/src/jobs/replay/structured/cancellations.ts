@@ -79,10 +79,14 @@ export class Cancellations {
    */
   preventUnbegun(wasIdle: boolean): void {
     const { steps } = this.context;
-    const calls = steps.unsent.filter((call) => !call.mayCompensate);
-    this.context.writes.dropCalls(new Set(calls));
-    for (const call of calls) steps.interrupted.set(call, (this.byCall.get(call) as Cancellation).error);
+    this.dropTransactions(steps.unsent.filter((call) => !call.mayCompensate));
     if (wasIdle) steps.forgetInterruption();
+  }
+
+  private dropTransactions(calls: readonly StepCall[]): void {
+    const { steps, writes } = this.context;
+    if (calls.length > 0) writes.dropCalls(new Set(calls));
+    for (const call of calls) steps.interrupted.set(call, (this.byCall.get(call) as Cancellation).error);
   }
 
   /** Returns true if this new call does not begin, because its scope is canceled. */
@@ -130,10 +134,14 @@ export class Cancellations {
   interrupt(): Set<string> {
     const { steps, waits } = this.context;
     const children = new Set<string>();
+    // Rule R2: a transaction is not sent if an event that had happened before it has decided its race.
+    this.dropTransactions(steps.unsent.filter((call) => call.wasHeldBack && this.has(call)));
     for (const call of this.uninterrupted.splice(0)) {
       const { error } = this.byCall.get(call) as Cancellation;
       if (call instanceof StepCall && call.isCancelable) steps.cancel(call, error);
       if (!(call instanceof WaitCall)) continue;
+      // A retry has reopened the call, and an operator may have retried its child meanwhile.
+      if (call.type === 'child' && call.isReplayed && !call.isAddedChild) children.add(call.storedId);
       if (!call.isAddedChild) {
         this.hold(call);
         waits.onLost(call);

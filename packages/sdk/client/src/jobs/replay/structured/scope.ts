@@ -6,6 +6,7 @@
  * Why: a race that the engine cannot see has a rival call, or goes on to one, so its loser never takes a signal unnoticed.
  */
 import { Call, type JobScope, quoted } from '../call.js';
+import { kindOf } from '../call-ids.js';
 import { WAIT_METHODS } from '../wait-requests.js';
 
 /** A call that opens scopes. Unlike the other calls, it is not stored. */
@@ -45,6 +46,16 @@ export class Scope implements JobScope {
     const number = (this.counts.get(description) ?? 0) + 1;
     this.counts.set(description, number);
     return number;
+  }
+
+  /**
+   * Rule R4: another identity for a call inside `job.nonCancelable()`, which does not depend on the compensations that have preceded it. It
+   * consists of the enclosing branch or handler, the name, and the number among that scope's protected calls with this name.
+   */
+  aliasOf(call: Call): string | undefined {
+    const owner = this.path.findLast((scope) => scope.isNonCancelable)?.parent;
+    const description = `protected ${kindOf(call)} ${call.name}`;
+    return owner && JSON.stringify([owner.id, description, owner.nextNumber(description)]);
   }
 
   get isNonCancelable(): boolean {

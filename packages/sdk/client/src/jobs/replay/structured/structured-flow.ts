@@ -50,6 +50,8 @@ export class StructuredFlow implements BranchRunner {
   private readonly running = new Set<Scope>();
   /** What the functions of `job.nonCancelable()` and the steps with `cancelable: false` have thrown. */
   private readonly cleanupErrors = new Set<unknown>();
+  /** The errors among those that an earlier error has hidden. */
+  readonly hiddenErrors = new Set<unknown>();
   /** The error of the latest cancellation. */
   private lastError: KvdError | undefined;
   private hasForked = false;
@@ -75,7 +77,13 @@ export class StructuredFlow implements BranchRunner {
     const isHeld = this.cancellations.holds(call);
     if (isHeld && scope === this.root) this.context.origin.onCanceled(call, true);
     if (!isHeld)
-      this.context.ids.assign({ call, scopeId: scope.id, numberInScope, needsEntry: this.hasForked });
+      this.context.ids.assign({
+        call,
+        scopeId: scope.id,
+        numberInScope,
+        needsEntry: this.hasForked,
+        alias: scope.aliasOf(call),
+      });
     if (isHeld || isProtectedStep(call)) this.ends.addCleanup(call);
     return !isHeld;
   }
@@ -208,6 +216,7 @@ export class StructuredFlow implements BranchRunner {
       return outcome;
     if (![...withCauses(later.error)].some((error) => this.cleanupErrors.has(error))) return outcome;
     if (outcome.failure === undefined || isCancellation(outcome.failure.error)) return { failure: later };
+    for (const error of withCauses(later.error)) this.hiddenErrors.add(error);
     this.context.warnOnce(
       'failed scope',
       `a compensation has failed (${errorMessage(later.error)}), and an earlier error hides that`,
@@ -238,8 +247,8 @@ export class StructuredFlow implements BranchRunner {
     }
   }
 
-  /** Rule H10: a canceled branch does not decide the outcome of the job. */
-  checkMayEnd(scope: JobScope): void {
+  /** Rule H10: a canceled branch or handler does not decide the outcome of the job. */
+  checkMayEnd(scope: JobScope = this.root): void {
     const { cancelRequest, context } = this;
     const { error, loss } = this.cancellations.of(scope as Scope) ?? {};
     if (error === undefined) return;

@@ -1,7 +1,8 @@
 /** Reads the event history of a job (WORKFLOWS.md, "The event history"): for operators, and for the worker that takes it. */
 import type { HttpResponse } from '@kvd/host';
 import {
-  applyRetry,
+  carryOutRetry,
+  dueRetryOf,
   type AttemptReference,
   historyJson,
   type HistoryReader,
@@ -22,6 +23,8 @@ import {
   type StoredHistory,
   type StoredJob,
   trailingFailuresOf,
+  type TxnOperation,
+  type TxnParts,
 } from '@kvd/protocol';
 import { MIB } from '../../../options/units.js';
 import { sendJsonLines } from '../../json-lines.js';
@@ -94,11 +97,18 @@ export async function prepareReplay(queue: QueueCall, job: StoredJob): Promise<R
     return { job, history: { steps: stepsInNotes(Buffer.from(job.notes).toString()), waits: [] } };
   const read = historyReader(queue);
   const history = await readHistory(read, keys, id);
-  const retry = pendingRetryOf(history);
-  // Rule H5: without `from`, the job is replayed, and fails as before.
-  if (retry === undefined || retry.needsFrom) return { job, history };
-  for (const operations of applyRetry({ queue: keys.queue, id, claim }, history, retry))
-    if (!(await queue.commit(keys.ifClaimed(id, claim, ...operations)))) return null;
+  const retry = dueRetryOf(history, 'http');
+  if (retry === undefined) return { job, history };
+  // If the job is lost, these have no effect, and the read below shows that.
+  const commit = (
+    operations: readonly TxnOperation[],
+    compares: TxnParts['compares'] = [],
+  ): Promise<boolean> => {
+    const claimed = keys.ifClaimed(id, claim, ...operations);
+    return queue.commit({ ...claimed, compares: [...claimed.compares, ...compares] });
+  };
+  const clusterVersion = await queue.call.clusterVersion();
+  await carryOutRetry({ read, commit, clusterVersion }, { queue: keys.queue, id, claim }, history, retry);
   const [reopened] = (await queue.readJobs({ type: 'job', id, waitsForEnd: false })).jobs;
   return reopened?.claim === claim ? { job: reopened, history: await readHistory(read, keys, id) } : null;
 }

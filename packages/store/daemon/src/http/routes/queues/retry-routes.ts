@@ -1,4 +1,4 @@
-/** The HTTP routes that retry failed jobs. reopen.ts in @kvd/protocol decides which outcomes a retry forgets. */
+/** The HTTP routes that retry failed jobs. repair.ts in @kvd/protocol decides which retries are accepted. */
 import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   errorMessage,
@@ -6,7 +6,8 @@ import {
   isJobId,
   prefixEnd,
   prepareRetry,
-  type RetryChoices,
+  type RetryMode,
+  retryModeOf,
   retryInOrder,
   type TxnParts,
 } from '@kvd/protocol';
@@ -15,18 +16,18 @@ import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
 import { historyReader } from './job-history.js';
 import type { QueueCall } from './queue-call.js';
 
-/** POST …/ID/retry[?from=NAME]: retries a failed job, with its attempts reset. */
+/** POST …/ID/retry[?from=NAME|force]: retries a failed job, with its attempts reset. */
 export async function retryJob(queue: QueueCall): Promise<HttpResponse> {
-  const from = queue.query.utf8('from');
+  const mode = retryModeOf(queue.query.utf8('from'), queue.query.flag('force'));
   // Called only to validate the headers, before anything is forgotten.
   prepareMutation(queue.call);
-  if (from !== undefined) await queue.requireCapability('event-history', 'retrying a job from a step');
+  if (mode.type === 'from') await queue.requireCapability('event-history', 'retrying a job from a step');
   const firstRevision = await revisionOfFirstAttempt(queue.call);
   if (firstRevision === Number.POSITIVE_INFINITY) {
-    if (!(await prepare(queue, queue.id, { from }))) return queue.notFound('failed job');
+    if (!(await prepare(queue, queue.id, mode))) return queue.notFound('failed job');
   } else if (await hadFailedBy(queue, firstRevision)) {
     // A repetition with the same Idempotency-Key gets the stored response, and must not reopen a later failure.
-    await prepare(queue, queue.id, { from });
+    await prepare(queue, queue.id, mode);
   }
   return queue.changeJob('retry', 'failed job');
 }
@@ -37,7 +38,7 @@ async function hadFailedBy({ call, keys, id }: QueueCall, revision: number): Pro
   return entry !== null && entry.createRevision <= revision;
 }
 
-/** POST …/retry. The response lists the jobs that stay failed because they need `from`. */
+/** POST …/retry. The response lists the jobs that stay failed because their retry is refused. */
 export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
   const { keys } = queue;
   await queue.readJobs();
@@ -59,7 +60,7 @@ export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
   const { retried, refusals } = await retryInOrder(
     failedJobs(),
     (id) =>
-      prepare(queue, id, { skipsCanceled: true }).catch((error: unknown) => {
+      prepare(queue, id, { type: 'all' }).catch((error: unknown) => {
         idOfError.set(error, id);
         throw error;
       }),
@@ -71,12 +72,13 @@ export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
 }
 
 /** Returns false if the job is known not to be failed. */
-async function prepare(queue: QueueCall, id: string, choices: RetryChoices): Promise<boolean> {
+async function prepare(queue: QueueCall, id: string, mode: RetryMode): Promise<boolean> {
   if (!(await queue.clusterSupports('event-history')) || !isJobId(id)) return true;
   const access = {
     keys: queue.keys,
+    clusterVersion: await queue.call.clusterVersion(),
     read: historyReader(queue),
     commit: (txn: TxnParts) => queue.commit(txn),
   };
-  return prepareRetry(access, id, choices);
+  return prepareRetry(access, id, mode);
 }
