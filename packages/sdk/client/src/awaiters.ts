@@ -7,10 +7,19 @@
  * match calls that a handler merely starts, and would slow down every promise in the process. On a runtime without
  * async stack traces nothing is detected, and the call waits for its timeout.
  */
+import { runInNewContext } from 'node:vm';
 import { sharedAcrossCopies } from '@kvd/protocol';
 import { setImmediate } from '@kvd/socket';
 
 const FRAMES_MAX = 200;
+/**
+ * A script that returns the names of the functions on the stack, and then of those that await the current microtask. It runs in
+ * a context of its own, so that the settings of the application's `Error` are neither used nor changed.
+ */
+const LIST_AWAITERS = `
+  Error.stackTraceLimit = ${FRAMES_MAX};
+  Error.prepareStackTrace = (_, sites) => sites.map((site) => site.getFunctionName()).join(' ');
+  new Error().stack`;
 /** A stack trace shows the tasks of every copy of this package, so their names must differ. */
 const tasks = sharedAcrossCopies('tasks', { last: 0 });
 /** Creating a function with a new name is slow, so the runners of tasks that have ended are used again. */
@@ -53,28 +62,5 @@ export class TaskRunner {
 export async function awaitingTaskName(): Promise<string | undefined> {
   // After this, the functions that were on the stack have reached their `await`.
   await new Promise((resolve) => setImmediate(resolve));
-  return taskNameIn(awaitingFunctions());
-}
-
-export function taskNameIn(functions: string): string | undefined {
-  return /\bkvdTask\d+\b/.exec(functions)?.[0];
-}
-
-/** The names of the functions on the stack, and then of those that await the current microtask. */
-export function awaitingFunctions(): string {
-  // oxlint-disable-next-line typescript/unbound-method
-  const { stackTraceLimit, prepareStackTrace } = Error;
-  const hasFormatter = Object.hasOwn(Error, 'prepareStackTrace');
-  Reflect.set(Error, 'stackTraceLimit', FRAMES_MAX);
-  // The usual formatter renames functions when source maps are enabled.
-  Reflect.set(Error, 'prepareStackTrace', (_: Error, sites: readonly NodeJS.CallSite[]) =>
-    sites.map((site) => site.getFunctionName()).join(' '),
-  );
-  const holder: { stack?: string } = {};
-  Error.captureStackTrace?.(holder, awaitingFunctions);
-  const { stack = '' } = holder;
-  if (hasFormatter) Reflect.set(Error, 'prepareStackTrace', prepareStackTrace);
-  else Reflect.deleteProperty(Error, 'prepareStackTrace');
-  Reflect.set(Error, 'stackTraceLimit', stackTraceLimit);
-  return stack;
+  return /\bkvdTask\d+\b/.exec(String(runInNewContext(LIST_AWAITERS)))?.[0];
 }
