@@ -13,14 +13,20 @@ import {
   machinePeerCodec,
 } from '../src/wire.js';
 
-const HEADER = { session: 'a'.repeat(32), sequence: 2 ** 40, after: 2 ** 39, seenMs: 2 ** 41 };
+const HEADER = {
+  type: 'stamped-group' as const,
+  session: 'a'.repeat(32),
+  sequence: 2 ** 40,
+  after: 2 ** 39,
+  seenMs: 2 ** 41,
+};
 const BALLOT = { counter: 2 ** 33, replicaId: 3, incarnation: 'b'.repeat(32) };
 
 const add = (queue: GroupQueue, command: unknown, id = '') =>
   queue.add(id, prepareValue(command), 0, undefined);
 
-const entryOf = ({ submissions, bytes }: EncodedGroup, type: Group['type'] = 'stamped-group') =>
-  encodeAs(encodedGroupCodec, { type, ...HEADER, commands: { count: submissions.length, bytes } });
+const entryOf = ({ submissions, bytes }: EncodedGroup) =>
+  encodeAs(encodedGroupCodec, { ...HEADER, commands: { count: submissions.length, bytes } });
 
 function drain(queue: GroupQueue, keep: (submission: Submission) => boolean = () => true): Uint8Array[] {
   const entries = [];
@@ -34,15 +40,10 @@ const commandsIn = (entries: readonly Uint8Array[]) =>
 test('a group has the bytes that the codec of entries writes', async (t) => {
   const values = [{ a: 'é' }, Uint8Array.of(1, 2), new Date(5), new Uint8Array(70_000), 0];
   const commands = values.map((value, at) => ({ id: 'ü'.repeat(at * 20), bytes: encodeValue(value) }));
-  for (const type of ['group', 'stamped-group'] as const) {
-    const queue = new GroupQueue();
-    for (const [at, value] of values.entries()) add(queue, value, commands[at]?.id);
-    const entry = entryOf(
-      queue.shift(() => true),
-      type,
-    );
-    t.ok(Buffer.from(entry).equals(encodeAs(entryCodec, { type, ...HEADER, commands })), type);
-  }
+  const queue = new GroupQueue();
+  for (const [at, value] of values.entries()) add(queue, value, commands[at]?.id);
+  const entry = entryOf(queue.shift(() => true));
+  t.ok(Buffer.from(entry).equals(encodeAs(entryCodec, { ...HEADER, commands })));
 });
 
 test('a large group is not copied on its way into an accept message', async (t) => {

@@ -140,7 +140,7 @@ t.test('error messages quote the arguments as they were typed', async (t) => {
     [['chaos', 'set', '--replica', '1', '--interval-ms', '9'], 2, /^--interval-ms: '9' is not .* from 10 to/],
     [['chaos', 'campaign'], 2, /needs --replica N/],
     [['snapshot', 'restore', 'x'], 2, '--data must be given'],
-    [['del', '--prefix', ''], 2, /at least one byte; to delete every key: .*kvctl txn -$/],
+    [['del', '--prefix', ''], 2, /at least one byte; to delete every key outside kvd\/: .*kvctl txn -$/],
     [['get', ''], 4, 'a key has at least one byte'],
     [['put', '', 'x'], 4, 'a key has at least one byte'],
     [['load', '/'], 2, 'cannot read /: it is a directory'],

@@ -1,5 +1,6 @@
 /** Tests that the invariant checkers report violations, and nothing else. */
 import type { Ballot, Configuration, Identity, SlotEntry, Persist, Value } from '@kvd/paxos';
+import { CLUSTER_VERSION } from '@kvd/protocol/base';
 import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
 import { encodeBatch } from '@kvd/log-core';
 import { test } from 'tap';
@@ -32,6 +33,7 @@ function bootstrappedChecker(): ProtocolChecker {
     replaces: 0,
     members: [1, 2, 3].map((id) => ({ ...identity(id), role: 'voter', address: `host:${id}` })),
     acceptQuorum: 0,
+    level: CLUSTER_VERSION,
   };
   for (const id of [1, 2, 3])
     votes.onWritten(identity(id), write(entry(1, ballot(1), { type: 'configuration', configuration })), 0);

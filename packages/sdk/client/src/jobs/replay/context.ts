@@ -1,9 +1,8 @@
 /** What the parts of an execution share (execution.ts). */
-import type { JobRecord, KvdError, WaitTarget } from '@kvd/protocol';
+import type { JobRecord, KvdError, StoredHistory, WaitTarget } from '@kvd/protocol';
 import type { Dispatch } from '../dispatch.js';
 import type { Call, CallIdentity } from './call.js';
 import type { ErrorDecoder } from './error-codec.js';
-import type { HistoryOrigin } from './history-origin.js';
 import type { HistoryStore } from './history-store.js';
 import type { ReplayOrder } from './replay-order.js';
 import type { StepScope } from './step-scope.js';
@@ -48,7 +47,13 @@ export interface CallContext {
   readonly order: ReplayOrder;
   readonly writes: WriteQueue;
   readonly store: HistoryStore;
-  readonly origin: HistoryOrigin;
+  /** See history-origin.ts. */
+  readonly origin: {
+    readonly mayBeUnstructured: boolean;
+    onLoaded(history: StoredHistory): void;
+    onMatched(call: Call): void;
+    onCanceled(call: Call, isNew: boolean): void;
+  };
   /** The job and its current claim. */
   readonly target: Omit<WaitTarget, 'name'>;
   /** The number of the job's attempt. */
