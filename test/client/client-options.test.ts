@@ -256,7 +256,6 @@ const FUNCTIONS: readonly (readonly [owner: object, rows: Rows])[] = [
       get: ['k', X],
       append: ['j', 'v', X],
       enqueue: ['q', 1, X],
-      moveJob: ['q', 'a', 'done', X],
       complete: ['q', 'a', X],
       fail: ['q', 'a', X],
       release: ['q', 'a', X],

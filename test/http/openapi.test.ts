@@ -115,8 +115,6 @@ for (const [role, id] of Object.entries({ leader, follower })) {
       { deleteRange: { from: 'y', to: 'z' } },
       { append: { journal: role, value: 'first' } },
       { enqueue: { queue: 'other', data: { n: 1 }, priority: -1 } },
-      { moveJob: { queue: 'other', id: 'absent', to: 'waiting' } },
-      { moveJob: { queue: 'other', id: 'absent', to: 'suspended' } },
       { signal: { queue: 'other', id: 'absent', name: 's', data: 1 } },
       { cancel: { queue: 'other', id: 'absent' } },
       { requestCancel: { queue: 'other', id: 'absent', required: false } },

@@ -210,7 +210,6 @@ t.test('a handler is interrupted when an operation ends its attempt', async (t) 
     fail: () => op.fail('outside', 'fail', { permanent: true }),
     release: () => op.release('outside', 'release', { delayMs: HOUR_MS }),
     optional: (claim: number) => op.complete('outside', 'optional', { claim, required: false }),
-    move: (claim: number) => op.moveJob('outside', 'move', 'done', { claim }),
   };
   for (const [id, end] of Object.entries(ends)) {
     await queue.add(null, { id });
@@ -265,7 +264,7 @@ t.test('a request that the same version refuses is not blamed on an older one', 
   const queue = kv.queue('blame');
   let outcome: string | undefined;
   work(t, queue, async (job) => {
-    const finished = job.finish(op.moveJob('blame', job.id, 'failed')).then(() => 'no error');
+    const finished = job.finish(op.fail('blame', job.id, { permanent: true })).then(() => 'no error');
     outcome = await finished.catch(({ code }) => code);
   });
   await queue.add(null);

@@ -211,7 +211,6 @@ t.test('operations take a queue object, and op.enqueue() applies its default opt
   t.equal((await queue.get('a'))?.group, 'g');
   for (const build of [op.cancel, op.complete, op.fail, op.release, op.retry, op.runNow, op.requestCancel])
     t.strictSame(build(queue, 'a'), build('objects', 'a'));
-  t.strictSame(op.moveJob(queue, 'a', 'done'), op.moveJob('objects', 'a', 'done'));
   for (const invalid of [{}, null, 7])
     t.throws(() => op.enqueue(invalid as never, 1 as never), { code: 'KVD_BAD_REQUEST' });
   t.throws(() => kv.queue('a', { schema: { type: 'object' } as never }), { message: /Standard Schema/ });

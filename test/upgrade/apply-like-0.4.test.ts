@@ -11,6 +11,7 @@ import { test } from 'tap';
 import { startCluster, kvdBin } from '../support/cluster.js';
 import { seededRandom, testRuns, testSeed } from '../support/random.js';
 import { releasedClient, releasedProgram } from '../support/released.js';
+import { moveJob } from '../../packages/store/state/test/queue/move-job.js';
 
 const released = releasedProgram('0.4.0');
 const RUNS = testRuns(30);
@@ -94,7 +95,7 @@ function commandsFor(random: () => number, leader: KvState, leases: readonly num
       () => op.enqueue('q', 1, { id: id(), delayMs: pick([0, 0, 200]), priority: pick([0, 5]) }),
       () => op.enqueue('q', 2, { id: id() }),
       () =>
-        op.moveJob('q', id(), pick(['done', 'failed', 'delayed', 'waiting']), {
+        moveJob('q', id(), pick(['done', 'failed', 'delayed', 'waiting']), {
           delayMs: pick([0, 200]),
           value: pick([undefined, 1]),
         }),

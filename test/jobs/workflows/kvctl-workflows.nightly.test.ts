@@ -167,16 +167,12 @@ t.test('a transaction prints the results of the operations on jobs', async (t) =
     { cancel: { ...job, id: 'absent' } },
     { wait: { ...job, claim: 0, name: 'w', timeoutMs: 1 } },
     { call: { ...job, claim: 0, name: 'c', child: { queue: 'txn', data: 1 } } },
-    { moveJob: { ...job, to: 'suspended' } },
   ];
   const file = path.join(t.testdir({ 'txn.json': JSON.stringify({ then }) }), 'txn.json');
-  const results = '\n  signal\n  cancel: false\n  wait: false\n  wait: false\n  moveJob: false';
+  const results = '\n  signal\n  cancel: false\n  wait: false\n  wait: false';
   t.match(await kvctl('txn', file), results);
   t.match(await kvctl('txn --hex', file), results);
-  t.match(
-    await kvctl('txn -o json', file),
-    '{"signal":true},{"cancel":false},{"wait":false},{"wait":false},{"moveJob":false}',
-  );
+  t.match(await kvctl('txn -o json', file), '{"signal":true},{"cancel":false},{"wait":false},{"wait":false}');
 });
 
 t.test('grouped jobs that are copied while a worker is connected all run, in order', async (t) => {

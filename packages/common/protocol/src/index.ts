@@ -21,7 +21,6 @@ export * from './queue/bulk-changes.js';
 export * from './queue/event-history.js';
 export * from './queue/job-options.js';
 export * from './queue/jobs-query.js';
-export * from './queue/legacy/moves.js';
 export * from './queue/queue-changes.js';
 export * from './queue/queue-reference.js';
 export * from './queue/trace-context.js';
@@ -68,7 +67,7 @@ export type { AddDone } from './operations/add.js';
 export type { AppendDone } from './operations/append.js';
 export type { DeleteDone } from './operations/delete.js';
 export type { Enqueue, EnqueueDone } from './operations/enqueue.js';
-export type { JobMoved, JobState, JobTarget, MoveJob, MoveJobOptions } from './operations/move-job.js';
+export type { JobMoved, JobState, JobTarget, MoveJob } from './operations/move-job.js';
 export type { AddWait, CallJob, WaitAdded, WaitOptions, WaitTarget } from './operations/add-wait.js';
 export {
   type AttemptEnd,

@@ -506,7 +506,7 @@ export class KvdClient {
     return new Queue<Data, Result, Parsed>(
       this,
       jobQueryFor(caller, name),
-      (keys, readOptions) => countJobs(caller, this, keys, readOptions),
+      (keys, readOptions) => countJobs(caller, keys, readOptions),
       eraseById,
       this.deletedJobs,
       resources,

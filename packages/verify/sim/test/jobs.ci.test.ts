@@ -10,6 +10,7 @@ import { Random } from '../src/run/random.js';
 import { Pair, START_MS, txn } from './support/pair.js';
 import { scaled } from '../../../../test/support/scale.js';
 import { testSeeds } from '../../../../test/support/random.js';
+import { moveJob } from '../src/workload/move-job.js';
 
 const QUEUE = 'kvd/queue/q/';
 const IDS = ['a', 'b', 'c', 'd', 'e', 'f'];
@@ -38,7 +39,7 @@ function draw(random: Random, pair: Pair, leases: readonly number[]): Command {
     case -2: {
       // The reference does not model how 0.4.0 handles this.
       if (!supports(pair.level, 'strict-queues')) return txn(op.get('x'));
-      const end = op.moveJob('q', id, 'done', { claim, value: random.pick([undefined, id]) });
+      const end = moveJob('q', id, 'done', { claim, value: random.pick([undefined, id]) });
       const again = op.enqueue('q', 'again', { id, attempts: random.integer(1, 3) });
       return txn(random.pick([end, op.delete(`${QUEUE}job/${id}`)]), again);
     }
@@ -57,16 +58,16 @@ function draw(random: Random, pair: Pair, leases: readonly number[]): Command {
     case 3:
     case 4:
       return txn(
-        op.moveJob('q', id, 'done', {
+        moveJob('q', id, 'done', {
           claim,
           keepMs: random.pick([0, 500]),
           value: random.pick([undefined, id]),
         }),
       );
     case 5:
-      return txn(op.moveJob('q', id, 'delayed', { claim, delayMs: wait, value: 'why' }));
+      return txn(moveJob('q', id, 'delayed', { claim, delayMs: wait, value: 'why' }));
     case 6:
-      return txn(op.moveJob('q', id, random.pick(['waiting', 'failed']), { claim, delayMs: wait }));
+      return txn(moveJob('q', id, random.pick(['waiting', 'failed']), { claim, delayMs: wait }));
     case 7:
     case 8: {
       const key = `${QUEUE}worker/${worker}`;
@@ -155,7 +156,7 @@ t.test(
         op.enqueue('q', 1, { id }),
       );
     const empty = txn(op.delete(`${QUEUE}limit`), op.delete(`${QUEUE}worker/w`));
-    for (const command of [begin('a'), txn(op.moveJob('q', 'a', 'done')), empty, begin('b')])
+    for (const command of [begin('a'), txn(moveJob('q', 'a', 'done')), empty, begin('b')])
       await pair.apply([command]);
     t.same(await pair.keys(), pair.expected);
     t.notMatch(pair.expected.join(), 'running/b');

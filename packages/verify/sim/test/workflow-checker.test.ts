@@ -13,6 +13,7 @@ import {
 import t from 'tap';
 import { WorkflowChecker } from '../src/checkers/workflows.js';
 import { WORKFLOW_QUEUE as queue } from '../src/workload/keys.js';
+import { moveJob } from '../src/workload/move-job.js';
 
 /** Begins with the jobs `a` and `b` of one group. Every method is one revision. */
 class History {
@@ -30,7 +31,7 @@ class History {
   }
 
   move(id: string, to: 'done' | 'failed' | 'delayed'): this {
-    return this.apply(op.moveJob(queue, id, to), { type: 'job-moved', moved: true });
+    return this.apply(moveJob(queue, id, to), { type: 'job-moved', moved: true });
   }
 
   deleteAll(): this {

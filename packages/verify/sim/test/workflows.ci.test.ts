@@ -21,6 +21,7 @@ import { Random, times } from '../src/run/random.js';
 import { drawWorkflowFuzzOperation } from '../src/workload/workflow-fuzzer.js';
 import { Pair, START_MS, txn } from './support/pair.js';
 import { testSeeds } from '../../../../test/support/random.js';
+import { moveJob } from '../src/workload/move-job.js';
 
 const QUEUES = ['q', 'ü'];
 const IDS = ['a', 'a/b', 'a-', 'é'];
@@ -48,11 +49,11 @@ function drawOperation(random: Random, queue: string, id: string): TxnOperation 
     op.wait(target, { timeoutMs: random.pick([100, 900]) }),
     op.call(target, child),
     op.call(target, child),
-    op.moveJob(queue, id, 'suspended'),
-    op.moveJob(queue, id, 'suspended'),
-    op.moveJob(queue, id, 'done', { keepMs: random.pick([0, 0, 300]), value: random.pick([undefined, 'ö']) }),
-    op.moveJob(queue, id, random.pick(['failed', 'delayed']), { value: 'why' }),
-    op.moveJob(queue, id, 'waiting', { delayMs }),
+    moveJob(queue, id, 'suspended'),
+    moveJob(queue, id, 'suspended'),
+    moveJob(queue, id, 'done', { keepMs: random.pick([0, 0, 300]), value: random.pick([undefined, 'ö']) }),
+    moveJob(queue, id, random.pick(['failed', 'delayed']), { value: 'why' }),
+    moveJob(queue, id, 'waiting', { delayMs }),
     op.cancel(queue, id),
   ]);
 }

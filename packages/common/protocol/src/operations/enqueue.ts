@@ -1,7 +1,7 @@
 /**
  * The `enqueue` operation of a transaction: adds a job to a queue. This file describes its wire formats (`number` is a
  * type number), permissions, JSON form and client builder; see operation.ts. There are five wire formats, because
- * options were added later: a job without them uses an older format, which older clusters also accept.
+ * options were added later: a job without them uses an older format.
  *
  * Errors raised here while a command is decoded can become its result, which is replicated state. All releases must
  * agree on those messages byte for byte, including the field names in them, so they must not be reworded.

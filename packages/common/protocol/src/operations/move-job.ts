@@ -1,22 +1,15 @@
 /**
- * The `move-job` operation of a transaction: completes or fails a job, or returns it to its queue (JOBS.md). To remove
- * a job instead, delete its key `kvd/queue/NAME/job/ID`. This file describes the operation's wire format (`number` is a
- * type number), permissions, JSON form and client builder; see operation.ts.
+ * The states of a job, and the operation `move-job`, with which releases up to 0.5.0 named a job's next state. No client
+ * builds it any more, but old slots contain it. This file describes its wire format and permissions; see operation.ts.
  */
 import { boundedBytes } from '../commands/command-fields.js';
 import { versionOf } from '../cluster-version.js';
-import { checkNotUndefined } from './arguments.js';
-import { KvdError } from '../errors.js';
-import { type JsonObject, rejectField } from '../json/json-object.js';
-import { writeJson } from '../json/json-text.js';
-import { checkName, nameCodec } from '../journal/journals.js';
+import { nameCodec } from '../journal/journals.js';
 import { JOB_DATA_BYTES_MAX, JOB_DELAY_MS_MAX } from '../limits.js';
 import { bool, uint, stringEnum } from '../msgpack/codec.js';
 import { queuePrefix } from '../queue/queues.js';
 import { newKeyPermission } from '../auth/required-permission.js';
-import { queueNameOf, type QueueReference } from '../queue/queue-reference.js';
-import { checkOptionNames } from '../text/option-names.js';
-import { bounded, checkGivenJobId, jobId, readName } from './enqueue.js';
+import { bounded, jobId } from './enqueue.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /**
@@ -49,6 +42,8 @@ export type JobState = 'waiting' | 'delayed' | 'running' | 'suspended' | 'failed
  * The states that a job can be moved to. `waiting`: the job may start immediately, a failed job gets all its attempts
  * again, and a suspended job ends its sleep. `delayed`: an attempt has failed, and the next one starts after a delay.
  * `suspended`: the job runs again when one of its waits has ended.
+ *
+ * @hidden
  */
 export type JobTarget = Exclude<JobState, 'running'>;
 
@@ -58,8 +53,12 @@ const STATES = [...OLD_JOB_STATES, 'suspended'] as const;
 const OLD_TARGETS = ['', 'waiting', 'delayed', 'failed', 'done'] as const;
 const TARGETS = [...OLD_TARGETS, 'suspended'] as const;
 
-/** Moves a job to another state. Only a running job can move to a state other than `waiting`. */
-export interface MoveJob extends Required<Omit<MoveJobOptions, 'value'>> {
+/**
+ * Moves a job to another state. Only a running job can move to a state other than `waiting`.
+ *
+ * @hidden
+ */
+export interface MoveJob {
   /** Identifies this kind of operation. */
   readonly type: 'move-job';
   /** The name of the queue. */
@@ -70,29 +69,15 @@ export interface MoveJob extends Required<Omit<MoveJobOptions, 'value'>> {
   readonly to: JobTarget;
   /** The job's result or error, as JSON in UTF-8. Empty if there is none. */
   readonly value: Uint8Array;
-}
-
-/**
- * Options of `op.moveJob()`.
- *
- * That operation names the next state itself. Unlike `op.complete()` and `op.fail()`, it ignores the job's own backoff
- * and `keepMs`. Its result has `moved: false` if the move is not possible.
- */
-export interface MoveJobOptions {
-  /**
-   * Moves the job only if it is still running under this claim. A claim identifies one dispatch of the job to a worker:
-   * it is the `modRevision` of the job's key `running/ID`. Default: unconditional.
-   */
-  readonly claim?: number;
-  /** The delay in ms, when moving to `delayed`. In clusters of version 7 or later, also when moving to `waiting`. */
-  readonly delayMs?: number;
+  /** Moves the job only if it is still running under this claim. 0: unconditional. */
+  readonly claim: number;
+  /** The delay in ms, when moving to `delayed` or `waiting`. */
+  readonly delayMs: number;
   /** With `done`: how long the job and its id are retained, in ms. */
-  readonly keepMs?: number;
-  /** The job's result when moving to `done`; otherwise the error of the last attempt. Any JSON value. Default: none. */
-  readonly value?: unknown;
+  readonly keepMs: number;
 }
 
-/** The result of `op.moveJob()`. */
+/** @hidden */
 export interface JobMoved {
   /** Identifies this kind of result. */
   readonly type: 'job-moved';
@@ -108,43 +93,6 @@ const result: ResultDescription<JobMoved> = {
   json: ({ moved }) => ({ moveJob: moved }),
   hasChanged: ({ moved }) => moved,
 };
-
-const OPTIONS = ['claim', 'delayMs', 'keepMs', 'value'] as const;
-
-function buildMoveJob(
-  reference: QueueReference,
-  id: string,
-  to: JobTarget,
-  options?: MoveJobOptions,
-): MoveJob {
-  const { claim = 0, delayMs = 0, keepMs = 0, value } = checkOptionNames('moveJob', options ?? {}, OPTIONS);
-  checkNotUndefined(options ?? {}, 'claim', 'to move the job under any claim');
-  const queue = queueNameOf(reference);
-  checkName('queue', queue);
-  checkGivenJobId(id);
-  if (!TARGETS.slice(1).includes(to)) throw new KvdError('KVD_BAD_REQUEST', `cannot move a job to '${to}'`);
-  const json = value === undefined ? '' : writeJson(value, 'value');
-  return { type: 'move-job', queue, id, to, claim, delayMs, keepMs, value: Buffer.from(json) };
-}
-
-/** Parses the fields of `{ "moveJob": { "queue": "mail", "id": "7", "to": "done" } }` in a JSON transaction. */
-function readMoveJobJson(fields: JsonObject): MoveJob {
-  const queue = readName(fields, 'queue');
-  const id = readName(fields, 'id');
-  const to = fields.take('to') as JobTarget;
-  if (!TARGETS.slice(1).includes(to))
-    rejectField(fields.pathOf('to'), `must be one of ${TARGETS.slice(1).join(', ')}`);
-  const integerOrZero = (name: string) => (fields.has(name) ? fields.nonNegativeInteger(name) : 0);
-  const options = {
-    claim: integerOrZero('claim'),
-    delayMs: integerOrZero('delayMs'),
-    keepMs: integerOrZero('keepMs'),
-    value: fields.take('value'),
-  };
-  // Rejects any other field. The argument lists the valid ones, for the error message.
-  fields.end('queue, id, to, claim, delayMs, keepMs, value');
-  return buildMoveJob(queue, id, to, options);
-}
 
 /** The codecs in wire order. Their string arguments name the fields in error messages. */
 const moveFields = {
@@ -169,16 +117,8 @@ export const moveJob = {
   ],
   requiredPermissions: ({ queue }) => [newKeyPermission(queuePrefix(queue))],
   result,
-  json: {
-    moveJob: readMoveJobJson,
-  },
-  build: {
-    /**
-     * Moves a job to another state, ignoring its own backoff and `keepMs`. Prefer `op.complete()`, `op.fail()`,
-     * `op.release()`, `op.retry()` and `op.runNow()`, which follow the job's options.
-     */
-    moveJob: buildMoveJob,
-  },
+  json: {},
+  build: {},
 } satisfies OperationDescription<MoveJob, JobMoved>;
 
 export { STATES as JOB_STATES };

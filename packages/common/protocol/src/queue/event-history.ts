@@ -19,7 +19,7 @@ import {
 } from './waits.js';
 
 export interface StoredStep extends StepRecord {
-  /** Null for a step that a 0.4.0 worker or an old cluster keeps inside `notes/ID`. */
+  /** Null for a step that release 0.4.0 has stored inside `notes/ID`. */
   readonly key: string | null;
   readonly revision: number;
 }

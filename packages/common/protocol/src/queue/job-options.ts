@@ -1,9 +1,3 @@
-/**
- * The options of a job. One table drives their validation, their wire and stored forms, schedules, the parameters of the
- * HTTP API, OpenAPI and the flags of kvctl. A new numeric option needs a field of `EnqueueOptions`, a row here, and the
- * code that acts on it (life-cycle.ts in @kvd/state).
- */
-import { type Capability, supports, versionOf } from '../cluster-version.js';
 import { KvdError } from '../errors.js';
 import {
   DEFAULT_JOB_ATTEMPTS,
@@ -97,7 +91,8 @@ export interface JobOption {
    * `queue`: also as a default of `kv.queue()`.
    */
   readonly scope: 'job' | 'schedule' | 'queue';
-  readonly capability: Capability;
+  /** Set if the option is encoded with its name. */
+  readonly isNamed?: true;
   /** The flag of kvctl, or null if it has none. */
   readonly flag: string | null;
   /** A phrase without a unit, for help texts and OpenAPI. */
@@ -114,7 +109,6 @@ export const JOB_OPTIONS = {
   id: {
     ...TEXT,
     scope: 'job',
-    capability: 'journals',
     flag: 'id',
     summary: 'job id; no job is added while one with this id exists',
     default: 'generated',
@@ -122,7 +116,6 @@ export const JOB_OPTIONS = {
   delayMs: {
     ...DURATION,
     scope: 'job',
-    capability: 'journals',
     flag: 'delay',
     summary: 'how long to delay the job',
     default: 0,
@@ -131,7 +124,6 @@ export const JOB_OPTIONS = {
     kind: 'integer',
     range: [0, Number.MAX_SAFE_INTEGER],
     scope: 'job',
-    capability: 'jobs',
     flag: null,
     summary: 'the earliest start of the job, in ms since 1970',
     default: 'at once',
@@ -140,7 +132,6 @@ export const JOB_OPTIONS = {
     kind: 'integer',
     range: [1, JOB_ATTEMPTS_MAX],
     scope: 'schedule',
-    capability: 'journals',
     flag: 'attempts',
     summary: 'maximum number of attempts',
     default: DEFAULT_JOB_ATTEMPTS,
@@ -148,7 +139,6 @@ export const JOB_OPTIONS = {
   backoffMs: {
     ...DURATION,
     scope: 'schedule',
-    capability: 'journals',
     flag: 'backoff',
     summary: 'the delay before the first retry, which doubles with each retry',
     default: DEFAULT_JOB_BACKOFF_MS,
@@ -157,7 +147,6 @@ export const JOB_OPTIONS = {
     kind: 'integer',
     range: [-JOB_PRIORITY_MAX, JOB_PRIORITY_MAX],
     scope: 'schedule',
-    capability: 'jobs',
     flag: 'priority',
     summary: 'jobs with a higher priority run first; may be negative',
     default: 0,
@@ -165,7 +154,6 @@ export const JOB_OPTIONS = {
   attemptTimeoutMs: {
     ...DURATION,
     scope: 'schedule',
-    capability: 'jobs',
     flag: 'attempt-timeout',
     summary: 'the time after which an attempt fails',
     default: 'no limit',
@@ -173,7 +161,6 @@ export const JOB_OPTIONS = {
   keepMs: {
     ...DURATION,
     scope: 'queue',
-    capability: 'jobs',
     flag: 'keep',
     summary: 'how long to retain the id and the result of the finished job',
     default: 'one hour for a job that is added with an id, otherwise 0',
@@ -181,7 +168,6 @@ export const JOB_OPTIONS = {
   group: {
     ...TEXT,
     scope: 'queue',
-    capability: 'workflows',
     flag: 'group',
     summary: 'jobs of the same group run one at a time, in the order in which they were added',
     default: 'none',
@@ -189,7 +175,6 @@ export const JOB_OPTIONS = {
   maxBackoffMs: {
     ...DURATION,
     scope: 'queue',
-    capability: 'workflows',
     flag: 'max-backoff',
     summary: 'the longest delay between two attempts',
     default: 'one day',
@@ -198,7 +183,7 @@ export const JOB_OPTIONS = {
     kind: 'fraction',
     range: [0, 1],
     scope: 'queue',
-    capability: 'job-life-cycle',
+    isNamed: true,
     flag: 'jitter',
     summary: 'the fraction by which a backoff may be shortened at random',
     default: 0,
@@ -206,7 +191,7 @@ export const JOB_OPTIONS = {
   keepFailedMs: {
     ...DURATION,
     scope: 'queue',
-    capability: 'job-life-cycle',
+    isNamed: true,
     flag: 'keep-failed',
     summary: 'how long to retain the job after it has failed for good',
     default: 'no limit',
@@ -236,19 +221,14 @@ type RowOf<Name> = JobOption & {
     : Name extends keyof ScheduleOptions
       ? 'schedule'
       : 'job';
-  readonly capability: Name extends NamedOptionName
-    ? 'job-life-cycle'
-    : Exclude<Capability, 'job-life-cycle'>;
-};
+} & (Name extends NamedOptionName ? { readonly isNamed: true } : { readonly isNamed?: never });
 
 export const JOB_OPTION_NAMES = Object.keys(JOB_OPTIONS) as readonly JobOptionName[];
 const namesWhere = (isWanted: (option: JobOption) => boolean): readonly JobOptionName[] =>
   JOB_OPTION_NAMES.filter((name) => isWanted(JOB_OPTIONS[name]));
 export const SCHEDULE_OPTION_NAMES = namesWhere(({ scope }) => scope !== 'job');
 export const QUEUE_OPTION_NAMES = namesWhere(({ scope }) => scope === 'queue');
-export const NAMED_OPTION_NAMES = namesWhere(
-  ({ capability }) => capability === 'job-life-cycle',
-) as readonly NamedOptionName[];
+export const NAMED_OPTION_NAMES = namesWhere(({ isNamed }) => isNamed === true) as readonly NamedOptionName[];
 
 /** The query parameter of the HTTP API, such as `backoff_ms` for `backoffMs`. */
 export function parameterOfJobOption(name: JobOptionName): string {
@@ -290,17 +270,4 @@ export function namedOptionsIn(
     named[name] = Math.round(value * partsPerUnitOf(name)) / partsPerUnitOf(name);
   }
   return named;
-}
-
-/**
- * The given option that needs the highest cluster version, if that version has groups. A schedule is written with plain
- * puts, so an older cluster would store such an option and ignore it.
- */
-export function newestOptionOf(
-  options: EnqueueOptions,
-): { readonly name: JobOptionName; readonly capability: Capability } | undefined {
-  return JOB_OPTION_NAMES.filter((name) => options[name] !== undefined)
-    .map((name) => ({ name, capability: JOB_OPTIONS[name].capability }))
-    .filter(({ capability }) => supports(versionOf(capability), 'workflows'))
-    .at(-1);
 }

@@ -1,11 +1,3 @@
-/**
- * Builds the transactions with which the client and the HTTP API manage a job queue: cancel, retry, pause, rate limit,
- * schedules (JOBS.md). The caller commits them. No I/O.
- *
- * A queue is a set of ordinary keys under `kvd/queue/NAME/`. Job 7 has its data and options in `job/7`, and further
- * keys, such as `running/7` or `failed/7`, give its state. Deleting `job/7` removes the job from the queue.
- */
-import { supports } from '../cluster-version.js';
 import type { Compare } from '../commands/commands.js';
 import type { TxnParts } from '../commands/txn-codec.js';
 import { KvdError } from '../errors.js';
@@ -146,13 +138,11 @@ export class QueueKeys {
     return this.prefix + stepKey(id, number);
   }
 
-  /**
-   * The transactions with which an operator changes a job. They are tried in order, until `hasChangedJob()` holds for one.
-   * Without capability `job-life-cycle`, they test and write the job's keys themselves.
-   */
-  change(command: JobCommand, id: string, clusterVersion: number): readonly TxnParts[] {
+  /** The transaction with which an operator changes a job. `hasChangedJob()` tells whether it has had its effect. */
+  change(command: JobCommand, id: string): TxnParts {
+    // The operations refuse an invalid id, whereas the caller expects to hear that there is no such job.
+    if (!isJobId(id)) return txn([]);
     const { queue } = this;
-    const has = (kind: QueueKeyKind, exists = true): Compare => this.has(kind, id, exists);
     const removal = (state: RemoveJob['state']): RemoveJob => ({
       type: 'remove-job',
       queue,
@@ -161,34 +151,19 @@ export class QueueKeys {
       state,
       addedByRevision: null,
     });
-    // The operations refuse an invalid id, whereas the caller expects to hear that there is no such job.
-    const isCurrent = supports(clusterVersion, 'job-life-cycle') && isJobId(id);
-    const deleteJob = this.deletes(id, 'job');
     switch (command) {
       case 'cancel':
-        return [
-          isCurrent ? txn([], op.cancel(queue, id)) : txn([has('job'), has('done', false)], ...deleteJob),
-        ];
+        return txn([], op.cancel(queue, id));
       case 'remove':
-        return [isCurrent ? txn([], removal('any')) : txn([has('job')], ...deleteJob)];
+        return txn([], removal('any'));
       case 'drop':
-        if (isCurrent) return [txn([], removal('ended'))];
-        // Clusters without capability `jobs` do not delete a job's other keys by themselves.
-        return [
-          txn([has('failed')], ...this.deletes(id, 'failed', 'tries', 'job')),
-          txn([has('done')], ...deleteJob),
-        ];
+        return txn([], removal('ended'));
       case 'retry':
-        return [
-          isCurrent
-            ? txn([], op.retry(queue, id, { required: false }))
-            : txn([has('failed')], op.moveJob(queue, id, 'waiting')),
-        ];
+        return txn([], op.retry(queue, id, { required: false }));
       case 'request-cancel':
-        return [txn([], ...(isJobId(id) ? [op.requestCancel(queue, id, { required: false })] : []))];
+        return txn([], op.requestCancel(queue, id, { required: false }));
       case 'run-now':
-        if (isCurrent) return [txn([], op.runNow(queue, id, { required: false }))];
-        return [txn([has('running', false), has('failed', false)], op.moveJob(queue, id, 'waiting'))];
+        return txn([], op.runNow(queue, id, { required: false }));
     }
   }
 

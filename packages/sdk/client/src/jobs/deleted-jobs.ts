@@ -7,7 +7,7 @@
  */
 import { cancellationReason, CANCELLED, KvdError, parseRecordJson, type QueueKeys } from '@kvd/protocol';
 import type { HistoryRevision, Reads } from '../reads.js';
-import { wasCompletedWithoutRecord } from './legacy/completion.js';
+import { wasCompletedWithoutRecord } from './unrecorded-completion.js';
 import { LINEARIZABLE } from './retry.js';
 
 export type DeletedJobOutcome =

@@ -10,7 +10,6 @@ import {
   attemptTimeoutMessage,
   type CachedHandler,
   CANCEL_REQUEST,
-  type Capability,
   type Compare,
   countedAttempt,
   ERROR_CAUSE_BYTES_MAX,
@@ -25,14 +24,12 @@ import {
   type JobRecord,
   jsonMembers,
   KvdError,
-  moveOf,
   needsStartReport,
   parseStoredWait,
   type QueueKeys,
   type QueueOptions,
   POSTPONEMENT_RECORD,
-  stateAfter,
-  supports,
+  type StoredJob,
   type TxnOperation,
   waitKey,
   writeJson,
@@ -40,7 +37,6 @@ import {
 import { performance } from '@kvd/socket';
 import { op, type OperationDone, type TxnResult } from '../txn.js';
 import type { ClusterVersionCache } from './cluster-version.js';
-import { type AssignedJob, transitionOperations } from './legacy/claiming.js';
 import { commit, type QueueClient } from './operations.js';
 import { isRefusal } from './replay/call.js';
 import { encodeError } from './replay/error-codec.js';
@@ -48,21 +44,19 @@ import { commitResolvingOutcome, isTransientError, retryTransient } from './retr
 import type { TransactionBatcher } from './transaction-batcher.js';
 import type { WorkerSession } from './worker-session.js';
 
+/** A job as it is delivered to a worker. */
+export type AssignedJob = Pick<
+  StoredJob,
+  'id' | 'state' | 'attempt' | 'claim' | 'startMs' | 'record' | 'notes'
+>;
+
 /** What a job needs from its worker. */
 export interface WorkerContext {
   readonly kv: QueueClient;
   readonly keys: QueueKeys;
   /** The worker's registration with the queue. Its signal aborts all retries. */
   readonly session: WorkerSession;
-  /**
-   * True if the cluster is too old to dispatch jobs, so that clients claim jobs themselves. An upgrade may make it false
-   * while a job runs.
-   */
-  readonly isLegacyCluster: boolean;
-  /**
-   * A lower bound of the cluster version (the feature level that all replicas support), or 0 if the cluster is older
-   * than version 7 and cannot report it. It may increase while a job runs.
-   */
+  /** A lower bound of the cluster version. It may increase while a job runs. */
   readonly clusterVersion: number;
   readonly versionCache: ClusterVersionCache;
   /** The options of the worker's queue. Its `keepMs` applies to the jobs that have none of their own. */
@@ -190,7 +184,7 @@ export class Dispatch {
   get timeLeftMs(): number | undefined {
     const { attemptTimeoutMs } = this.record;
     if (attemptTimeoutMs === undefined) return undefined;
-    const isTimedFromDispatch = this.context.session.isCurrent && !hasLostWorker(this.assigned);
+    const isTimedFromDispatch = !hasLostWorker(this.assigned);
     return Math.max(0, attemptTimeoutMs - (isTimedFromDispatch ? performance.now() - this.deliveredMs : 0));
   }
 
@@ -333,8 +327,7 @@ export class Dispatch {
   async markTaken(): Promise<void> {
     const { kv, session } = this.context;
     const { attemptTimeoutMs } = this.record;
-    const nowMs =
-      attemptTimeoutMs && session.isCurrent ? await kv.now({ signal: session.signal }).catch(() => 0) : 0;
+    const nowMs = attemptTimeoutMs ? await kv.now({ signal: session.signal }).catch(() => 0) : 0;
     if (this.isEnded) return;
     const hasTimedOut = attemptTimeoutMs !== undefined && nowMs >= this.assigned.startMs + attemptTimeoutMs;
     this.markLost(hasTimedOut ? attemptTimeoutError(this.record) : undefined);
@@ -366,45 +359,26 @@ export class Dispatch {
     operations: readonly TxnOperation[],
     place: 'before' | 'after',
   ): Promise<Transitioned> {
-    if (end.type === 'release-job' && end.delayMs > 0)
-      await this.requireCapability('strict-queues', 'release({ delayMs })');
-    if (end.type === 'complete-job' && end.ifSignalsRead)
-      await this.requireCapability('event-history', 'finishIfSignalsRead()');
-    // Read only now: a wait above may have revealed that the cluster has been upgraded.
-    const { keys, isLegacyCluster, clusterVersion, completions } = this.context;
-    const change = supports(clusterVersion, 'job-life-cycle') ? end : moveOf(end, this.assigned, this.record);
     let changed: OperationDone | undefined;
     let results: readonly OperationDone[] = [];
     // An operation on its own checks the claim itself, so it can share a transaction with those of other jobs.
-    if (!isLegacyCluster && operations.length === 0 && !end.required) {
-      changed = await completions.add(change);
+    if (operations.length === 0 && !end.required) {
+      changed = await this.context.completions.add(end);
       if (!hasChangedJob({ succeeded: true, results: [changed] })) throw this.markLost();
     } else {
-      const changes =
-        isLegacyCluster && change.type === 'move-job'
-          ? transitionOperations(keys, this.assigned, change)
-          : [change];
       const committed = await this.commitIfHeld(
-        place === 'after' ? [...changes, ...operations] : [...operations, ...changes],
+        place === 'after' ? [end, ...operations] : [...operations, end],
       );
       changed = committed.results[place === 'after' ? 0 : operations.length];
-      if (place === 'after') results = committed.results.slice(changes.length);
+      if (place === 'after') results = committed.results.slice(1);
     }
-    const state = stateAfter(change, changed);
+    const { state } = changed as JobChanged;
     if (state !== 'running') {
       this.isEnded = true;
       this.isSuspended = end.type === 'suspend-job';
       this.isReleased = end.type === 'release-job';
     }
-    return { results, changed: changed?.type === 'job-changed' ? changed : { state } };
-  }
-
-  /** @throws KvdError KVD_LEVEL_TOO_LOW */
-  async requireCapability(capability: Capability, feature: string): Promise<void> {
-    const { versionCache, session } = this.context;
-    const { signal } = session;
-    await retryTransient(() => versionCache.refresh({ signal }), signal);
-    versionCache.check(capability, feature);
+    return { results, changed: changed as JobChanged };
   }
 
   /** Applies idempotent operations while the job is held, and returns the revision. */

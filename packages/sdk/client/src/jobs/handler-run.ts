@@ -316,7 +316,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
 
   requestResume(): void {
     const { dispatch } = this;
-    if (!dispatch.isSuspended || this.hasRequestedResume || !dispatch.context.session.isCurrent) return;
+    if (!dispatch.isSuspended || this.hasRequestedResume) return;
     this.hasRequestedResume = true;
     // This fails only with the worker's session or its token.
     dispatch.requestResume().catch(() => undefined);

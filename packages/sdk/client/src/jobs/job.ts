@@ -171,8 +171,8 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * applied and the call rejects.
    *
    * @throws KvdError KVD_LOCK_LOST: this worker no longer holds the job. KVD_BAD_REQUEST, KVD_TOO_LARGE, KVD_FORBIDDEN:
-   *   the transaction was refused, and the job fails without further attempts. KVD_LEVEL_TOO_LOW: it requires cluster
-   *   version 7. KVD_JOB_CANCELED: see `queue.requestCancel()`. Other errors are those of `kv.txn().commit()`.
+   *   the transaction was refused, and the job fails without further attempts.
+   *   KVD_JOB_CANCELED: see `queue.requestCancel()`. Other errors are those of `kv.txn().commit()`.
    */
   transact(name: string, ...operations: readonly TxnOperation[]): Promise<void> {
     const run = this.#run;
@@ -198,7 +198,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    *
    * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE, KVD_FORBIDDEN: an argument is invalid, the call is inside a step or in `queue.work()`,
    *   or it exceeds a limit or the token's permissions. The job then fails without further attempts.
-   *   KVD_LEVEL_TOO_LOW: it requires cluster version 7. The attempt fails. KVD_JOB_CANCELED: see `queue.requestCancel()`.
+   *   KVD_JOB_CANCELED: see `queue.requestCancel()`.
    */
   sleep(name: string, ms: number): Promise<void> {
     const options: unknown = arguments[2];
@@ -452,7 +452,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Like `finishWith()`, but only if the job has received every signal that was sent to it. Otherwise it does nothing and
    * resolves with false, and the handler can wait for those signals.
    *
-   * @throws KvdError KVD_LEVEL_TOO_LOW: it requires cluster version 8. Other errors are those of `finishWith()`.
+   * @throws KvdError The errors of `finishWith()`
    */
   async finishIfSignalsRead(result?: Result, ...operations: readonly TxnOperation[]): Promise<boolean> {
     let isFinished = false;
@@ -500,7 +500,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Returns the job to the queue. This attempt does not count, and completed steps stay completed. The job restarts
    * immediately, or after `delayMs`. A child skips the delay if its parent has canceled it during this attempt.
    *
-   * @throws KvdError KVD_LEVEL_TOO_LOW: `delayMs` requires cluster version 7. KVD_JOB_CANCELED: this is a canceled branch.
+   * @throws KvdError KVD_JOB_CANCELED: this is a canceled branch.
    *   This worker still holds the job.
    */
   async release(options: ReleaseOptions = {}): Promise<void> {

@@ -1,7 +1,7 @@
 /** The client operations that queues and workers use, and the query for the jobs of a queue. */
 import { type JobsPage, type JobsQuery, type TxnParts, wireFieldsOf } from '@kvd/protocol';
 import type { Bytes } from '../bytes.js';
-import { type Caller, rethrowAsVersionTooLow, unexpectedResponse } from '../requests/caller.js';
+import { type Caller, unexpectedResponse } from '../requests/caller.js';
 import type { Entry } from '../entry.js';
 import type { Leases } from '../lease.js';
 import type { GetOptions, MutationOptions, ReadOptions } from '../options.js';
@@ -34,22 +34,17 @@ export function commit(
     .commit(options);
 }
 
-/**
- * Queries the jobs of a queue.
- * @throws KvdError KVD_LEVEL_TOO_LOW: the cluster is too old to dispatch jobs
- */
+/** Queries the jobs of a queue. */
 export type QueryJobs = (query: JobsQuery, options?: ReadOptions) => Promise<JobsPage>;
 
 export function jobQueryFor(caller: Caller, queue: string): QueryJobs {
   return (query, options) =>
-    caller
-      .submit(
-        { type: 'jobs', queue, ...wireFieldsOf(query), consistency: caller.consistency(options) },
-        (response) => {
-          if (response.type === 'jobs') return response;
-          throw unexpectedResponse(response, 'not-done');
-        },
-        options,
-      )
-      .catch(rethrowAsVersionTooLow);
+    caller.submit(
+      { type: 'jobs', queue, ...wireFieldsOf(query), consistency: caller.consistency(options) },
+      (response) => {
+        if (response.type === 'jobs') return response;
+        throw unexpectedResponse(response, 'not-done');
+      },
+      options,
+    );
 }

@@ -4,11 +4,10 @@
  * A queue is a set of ordinary keys under `kvd/queue/NAME/` (JOBS.md, "Keys"). `job/ID` holds a job's data and options,
  * and a key under `ready/`, `later/` (delayed), `running/`, `suspended/`, `failed/` or `done/` gives its state.
  * `schedule/ID` defines a recurring job, whose data is in `scheduled/ID`. `QueueKeys` builds these keys and the
- * transactions that change them. KVD_LEVEL_TOO_LOW means that some replica is too old for a feature.
+ * transactions that change them.
  */
 import {
   cancellationReason,
-  type Capability,
   checkOptionNames,
   checkNotUndefined,
   checkOptions,
@@ -29,7 +28,6 @@ import {
   type JobState,
   KvdError,
   LISTED_STATES,
-  newestOptionOf,
   prepareRetry,
   type RetryMode,
   retryModeOf,
@@ -43,11 +41,8 @@ import {
   retryInOrder,
   scheduleJson,
   type ScheduleOptions,
-  supports,
   type Timetable,
-  TRIAL_JOBS_QUERY,
   type TxnParts,
-  versionOf,
 } from '@kvd/protocol';
 import type { HeldResources } from '../held-resources.js';
 import { badRequest, checkObject } from '../checks.js';
@@ -70,7 +65,6 @@ import {
   withJson,
 } from './job-view.js';
 import type { Jsonified } from './json-types.js';
-import { requeueOperations } from './legacy/claiming.js';
 import type { QueueStatus } from './list-queues.js';
 import { type QueryJobs, commit, type QueueClient } from './operations.js';
 import { OrderedAdds } from './ordered-adds.js';
@@ -221,8 +215,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * too, so that they do not overtake it. An add that the cluster refuses, for example because it is too large, does
    * not affect the others.
    *
-   * @throws KvdError KVD_BAD_REQUEST: the data is not JSON or does not match the schema, or an option is unknown or invalid. KVD_LEVEL_TOO_LOW: the
-   *   cluster version is too low for an option
+   * @throws KvdError KVD_BAD_REQUEST: the data is not JSON or does not match the schema, or an option is unknown or invalid
    */
   async add(
     data: Data,
@@ -367,12 +360,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
         const page: Pick<JobsPage, 'jobs' | 'next'> = await this.queryJobs(
           { type: 'list', state: listedState, cursor, limit: 0 },
           options,
-        ).catch((error: unknown) => {
-          // A cluster that is too old to list suspended jobs has none.
-          const isTooOld = error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW';
-          if (isTooOld && listedState === 'suspended' && state === undefined) return { jobs: [], next: null };
-          throw error;
-        });
+        );
         for (const job of page.jobs) yield viewOf<Data, Result>(job);
         cursor = page.next;
       }
@@ -401,7 +389,6 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * the job is running, its `signal` fires and it can no longer complete. Its child jobs are canceled too.
    */
   async cancel(id: string, options: MutationOptions = {}): Promise<boolean> {
-    await this.requireDispatch(options);
     return this.changeJob('cancel', id, { ...options, reason: cancellationReason(options.reason) });
   }
 
@@ -414,11 +401,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * fails, `retryAll()` leaves it alone. The
    * history records the request as `kvd:cancel`. If the request keeps steps, transactions or children from starting, a
    * final entry `kvd:skipped` names them.
-   *
-   * @throws KvdError KVD_LEVEL_TOO_LOW: it requires cluster version 8
    */
   async requestCancel(id: string, options: MutationOptions = {}): Promise<boolean> {
-    await this.requireCapability('event-history', 'requestCancel()', options);
     return this.changeJob('request-cancel', id, options);
   }
 
@@ -427,14 +411,11 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * canceled. Jobs that are added during the call stay. It takes several transactions, so call it again after an error.
    *
    * The queue's schedules and settings stay too.
-   *
-   * @throws KvdError KVD_LEVEL_TOO_LOW: it requires cluster version 8
    */
   async clear(options: ClearOptions = {}): Promise<number> {
     const { state, ...mutationOptions } = checkObject('options', options);
     checkOptions(mutationOptions);
     checkNotUndefined(options, 'state', 'to remove the jobs in every state');
-    await this.requireCapability('job-life-cycle', 'clear()', mutationOptions);
     const reason = cancellationReason(mutationOptions.reason);
     const access: QueueAccess = {
       queue: this.name,
@@ -450,8 +431,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Sends a signal to a job, which receives it from `job.waitFor(name)`, now or later. `data` is any JSON value, and
    * null if it is left out. Returns false if there is no such job, or if it has completed.
    *
-   * @throws KvdError KVD_TOO_LARGE: the job has 10,000 signals that it has not received. KVD_LEVEL_TOO_LOW: it requires
-   *   cluster version 7
+   * @throws KvdError KVD_TOO_LARGE: the job has 10,000 signals that it has not received
    */
   async signal(id: string, name: string, data?: unknown, options?: MutationOptions): Promise<boolean> {
     const txn = this.kv.txn().then(op.signal(this.name, id, name, data));
@@ -486,17 +466,17 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /** Stops dispatching jobs to workers until resume() is called. Running jobs continue. */
   async pause(options?: MutationOptions): Promise<void> {
-    await this.checkVersionAndCommit(this.keys.pause(true), options);
+    await this.commitParts(this.keys.pause(true), options);
   }
 
   /** Resumes dispatching jobs after pause(). */
   async resume(options?: MutationOptions): Promise<void> {
-    await this.checkVersionAndCommit(this.keys.pause(false), options);
+    await this.commitParts(this.keys.pause(false), options);
   }
 
   /** Sets a rate limit on job starts, across all workers. Null removes the limit. */
   async setLimit(limit: QueueLimit | null, options?: MutationOptions): Promise<void> {
-    await this.checkVersionAndCommit(this.keys.limit(limit), options);
+    await this.commitParts(this.keys.limit(limit), options);
   }
 
   /**
@@ -507,8 +487,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * That includes jobs that hold their group but have not started. After you lower `perGroup` to 1, the order therefore
    * holds only from the first job that was still waiting for its group.
    *
-   * @throws KvdError KVD_BAD_REQUEST: a limit is not a positive integer. KVD_LEVEL_TOO_LOW: it requires cluster version
-   *   7
+   * @throws KvdError KVD_BAD_REQUEST: a limit is not a positive integer
    */
   async setConcurrency(
     limits: Partial<QueueConcurrency> | null,
@@ -517,7 +496,6 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     if (limits === undefined)
       throw badRequest('setConcurrency takes { total, perGroup }, or null for the defaults');
     const txn = this.keys.concurrency(limits);
-    await this.requireCapability('workflows', 'setConcurrency()', options);
     await commit(this.kv, txn, options);
   }
 
@@ -554,10 +532,10 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    *   restarts it.
    * - A run is skipped if the token that declared the schedule has reached its quota.
    * - If the clock is set back by more than a minute, the schedule follows it. It does not repeat its latest run, but
-   *   may repeat earlier ones. Below cluster version 10 it waits for the clock, unless you remove it and declare it again.
+   *   may repeat earlier ones.
    *
    * @throws KvdError KVD_BAD_REQUEST: the expression is invalid or never matches, or the time zone is unknown or
-   *   ambiguous. KVD_LEVEL_TOO_LOW: the cluster version is too low for an option
+   *   ambiguous
    */
   async schedule(
     id: string,
@@ -576,10 +554,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     const nowMs = hasEnded ? await kv.now({}).catch(() => Date.now()) : Date.now();
     const txns = keys.schedule(id, timetable, data, jobOptions, { stored, nowMs });
     if (txns.length === 0) return;
-    const newest = newestOptionOf(jobOptions);
-    if (newest !== undefined)
-      await this.requireCapability(newest.capability, `a schedule with ${newest.name}`);
-    for (const txn of txns) await this.checkVersionAndCommit(txn);
+    for (const txn of txns) await this.commitParts(txn);
     // Waits for the leader to store the next run: `nextMs` is undefined until then, and null if there is none. A
     // schedule that was removed in the meantime counts as 0, which ends the wait.
     for (
@@ -618,7 +593,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /** Removes a schedule. Returns false if there is no such schedule. Jobs that it has already added remain. */
   async unschedule(id: string, options?: MutationOptions): Promise<boolean> {
-    return this.checkVersionAndCommit(this.keys.unschedule(id), options);
+    return this.commitParts(this.keys.unschedule(id), options);
   }
 
   /** Counts the jobs in each state, all at one revision. */
@@ -665,15 +640,15 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     const mode = retryModeOf(from, force);
     checkOptions(mutationOptions);
     await this.versionCache.refresh(waitOptionsOf(options));
-    if (from !== undefined) this.versionCache.check('event-history', 'retry({ from })');
     const isRetried =
-      (await this.prepareRetry(id, mode, mutationOptions)) && (await this.retryFailed(id, mutationOptions));
+      (await this.prepareRetry(id, mode, mutationOptions)) &&
+      (await this.changeJob('retry', id, mutationOptions));
     if (!isRetried) throw this.noFailedJobError(id);
   }
 
   private async prepareRetry(id: string, mode: RetryMode, options: MutationOptions): Promise<boolean> {
     const { kv, keys } = this;
-    if (!supports(this.versionCache.known, 'event-history') || !isJobId(id)) return true;
+    if (!isJobId(id)) return true;
     const read = historyReader(kv, { ...waitOptionsOf(options), ...LINEARIZABLE });
     return prepareRetry(
       {
@@ -708,7 +683,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     const { retried, refusals } = await retryInOrder(
       failedJobs(),
       (id) => this.prepareRetry(id, { type: 'all' }, options),
-      (id) => this.retryFailed(id, options),
+      (id) => this.changeJob('retry', id, options),
     );
     if (onRefused !== undefined) for (const refusal of refusals) onRefused(refusal);
     else if (refusals.length > 0)
@@ -718,25 +693,6 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
         'KVD_BAD_REQUEST',
       );
     return retried;
-  }
-
-  /** Returns false if no failed job has this id. */
-  private async retryFailed(id: string, options: MutationOptions): Promise<boolean> {
-    const { kv, keys } = this;
-    const [retry] = keys.change('retry', id, this.versionCache.known) as readonly [TxnParts];
-    try {
-      return hasChangedJob(await commit(kv, retry, options));
-    } catch (error) {
-      if (!(error instanceof KvdError) || error.code !== 'KVD_LEVEL_TOO_LOW') throw error;
-    }
-    // The cluster is too old to move jobs itself, so requeue the job with plain key operations.
-    const job = await kv.get(keys.keyOf('job', id));
-    if (job === undefined) return false;
-    const success = [
-      ...keys.deletes(id, 'failed', 'tries'),
-      ...requeueOperations(keys, { id, record: job.value }),
-    ];
-    return (await commit(kv, { ...retry, success }, options)).succeeded;
   }
 
   /**
@@ -752,20 +708,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /** Returns false if the job does not exist, or its state does not allow the change. */
   private async changeJob(command: JobCommand, id: string, options: MutationOptions): Promise<boolean> {
-    await this.versionCache.refresh(waitOptionsOf(options));
-    for (const txn of this.keys.change(command, id, this.versionCache.known))
-      if (hasChangedJob(await commit(this.kv, txn, options))) return true;
-    return false;
-  }
-
-  /** For features that an older cluster would ignore, or carry out only in part. */
-  private async requireCapability(
-    capability: Capability,
-    feature: string,
-    options: MutationOptions = {},
-  ): Promise<void> {
-    await this.versionCache.refresh(waitOptionsOf(options));
-    this.versionCache.check(capability, feature);
+    return hasChangedJob(await commit(this.kv, this.keys.change(command, id), options));
   }
 
   private noFailedJobError(id: string): KvdError {
@@ -773,16 +716,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   }
 
   /** Commits a transaction and returns whether its conditions held. */
-  private async checkVersionAndCommit(parts: TxnParts, options: MutationOptions = {}): Promise<boolean> {
-    await this.requireDispatch(options);
+  private async commitParts(parts: TxnParts, options: MutationOptions = {}): Promise<boolean> {
     return (await commit(this.kv, parts, options)).succeeded;
-  }
-
-  /** @throws KvdError KVD_LEVEL_TOO_LOW: the cluster is too old to dispatch jobs, so it would ignore a change */
-  private async requireDispatch(options: MutationOptions): Promise<void> {
-    if (supports(this.versionCache.known, 'jobs')) return;
-    await this.queryJobs(TRIAL_JOBS_QUERY, { ...options, ...LINEARIZABLE });
-    this.versionCache.raiseTo(versionOf('jobs'));
   }
 }
 

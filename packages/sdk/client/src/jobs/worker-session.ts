@@ -6,7 +6,6 @@ import {
   KvdError,
   type QueueKeys,
   sharedAcrossCopies,
-  supports,
   type TxnOperation,
   withCause,
   type WorkerRecord,
@@ -19,11 +18,8 @@ import { StartReporter } from './start-reporter.js';
 
 export interface WorkerSessionOptions {
   readonly ttlMs: number;
-  /**
-   * How many jobs the cluster may assign to the worker at a time. Null if the cluster is too old to dispatch jobs, so
-   * that the worker polls and takes jobs itself.
-   */
-  readonly concurrency: number | null;
+  /** How many jobs the cluster may assign to the worker at a time. */
+  readonly concurrency: number;
   /** The cluster version as far as the client knows it. The session follows its rules. */
   readonly clusterVersion: number;
 }
@@ -39,11 +35,9 @@ export class WorkerSession {
   /** The revision that created the worker's key. */
   createRevision = 0;
   readonly starts: StartReporter;
-  /** Whether the cluster times this worker's attempts, and lets most of its jobs start without a report (rule J7). */
-  isCurrent: boolean;
-  private clusterVersion: number;
+  private readonly clusterVersion: number;
   private readonly ended = new AbortController();
-  private concurrency: number | null;
+  private concurrency: number;
   private sharesProcess = false;
   private lastWrite: Promise<unknown> = Promise.resolve();
 
@@ -56,7 +50,6 @@ export class WorkerSession {
   ) {
     this.concurrency = options.concurrency;
     this.clusterVersion = options.clusterVersion;
-    this.isCurrent = supports(options.clusterVersion, 'job-life-cycle');
     this.name = lease.id.toString(16);
     this.signal = AbortSignal.any([lease.signal, this.ended.signal, abandoned]);
     this.starts = new StartReporter(kv, keys, this.name, this.signal);
@@ -69,19 +62,14 @@ export class WorkerSession {
     options: WorkerSessionOptions,
     abandoned: AbortSignal,
   ): Promise<WorkerSession> {
-    const { ttlMs, concurrency, clusterVersion } = options;
-    // From this cluster version on, an attempt counts only if its start is reported (start-reporter.ts).
-    const reportsStarts = concurrency !== null && supports(clusterVersion, 'strict-queues');
+    const { ttlMs, concurrency } = options;
     const lease = await kv.lease.grant({ ttlMs, keepAlive: true, signal: abandoned });
     const session = new WorkerSession(kv, keys, lease, options, abandoned);
     for (const other of sessionsOfProcess) other.announceSharedProcess();
     session.sharesProcess = sessionsOfProcess.size > 0;
     sessionsOfProcess.add(session);
     try {
-      session.createRevision = await session.writeKey(
-        concurrency,
-        reportsStarts ? [session.starts.register()] : [],
-      );
+      session.createRevision = await session.writeKey(concurrency, [session.starts.register()]);
       return session;
     } catch (error) {
       await session.end();
@@ -89,19 +77,11 @@ export class WorkerSession {
     }
   }
 
-  /** After an upgrade, tells the cluster that the worker now follows the rules of capability `job-life-cycle`. */
-  async adoptVersion(clusterVersion: number): Promise<void> {
-    if (this.isCurrent || !supports(clusterVersion, 'job-life-cycle')) return;
-    this.clusterVersion = clusterVersion;
-    this.isCurrent = true;
-    await retryTransient(() => this.writeKey(this.concurrency), this.signal);
-  }
-
   /** Tells the cluster that a crash of this process need not be the fault of this worker's jobs. */
   announceSharedProcess(): void {
     if (this.sharesProcess) return;
     this.sharesProcess = true;
-    if (!this.isCurrent || this.signal.aborted) return;
+    if (this.signal.aborted) return;
     // If this fails for good, so does the session.
     retryTransient(() => this.writeKey(this.concurrency), this.signal).catch(() => undefined);
   }
@@ -112,17 +92,14 @@ export class WorkerSession {
   }
 
   /** Writes the worker's key, in one transaction with the operations `others`, and returns the revision. */
-  async writeKey(concurrency: number | null, others: readonly TxnOperation[] = []): Promise<number> {
+  async writeKey(concurrency: number, others: readonly TxnOperation[] = []): Promise<number> {
     this.concurrency = concurrency;
     const record: WorkerRecord = {
-      room: concurrency ?? 0,
-      ...(this.isCurrent && {
-        version: this.clusterVersion,
-        shared: this.sharesProcess || undefined,
-      }),
+      room: concurrency,
+      version: this.clusterVersion,
+      shared: this.sharesProcess || undefined,
     };
-    const value = concurrency === null ? '' : JSON.stringify(record);
-    const put = op.put(this.key, value, { lease: this.lease.id });
+    const put = op.put(this.key, JSON.stringify(record), { lease: this.lease.id });
     const txn = this.kv.txn().then(put, ...others);
     // The writes must take effect in order, or a closing worker could get its concurrency back.
     const commit = () => txn.commit({ signal: this.signal });

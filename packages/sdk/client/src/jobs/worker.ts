@@ -1,8 +1,7 @@
 /**
  * The queue worker. Processes the jobs that the cluster dispatches to it, until it is closed. The worker registers by
  * starting a session: a lease, and a "worker's key" attached to it (worker-session.ts). It then long-polls for its
- * jobs. If the session is lost, the worker starts a new one. A "legacy cluster" is too old to dispatch jobs, so there
- * the worker polls and claims jobs itself.
+ * jobs. If the session is lost, the worker starts a new one.
  *
  * Rule: the cluster reassigns a worker's jobs only when the worker's key is gone, and every operation that ends a job
  *   includes its claim (the revision at which the job was dispatched, which acts as a fencing token).
@@ -21,7 +20,6 @@ import {
   LAST_WORKER_GONE,
   type QueueKeys,
   type QueueOptions,
-  supports,
   TRIAL_JOBS_QUERY,
   WORKER_PAGE,
 } from '@kvd/protocol';
@@ -36,14 +34,13 @@ import { untraced } from '../tracing.js';
 import type { OperationDone } from '../txn.js';
 import { announceRegistration } from './announce-registration.js';
 import type { ClusterVersionCache } from './cluster-version.js';
-import { attemptTimeoutError, Dispatch, type WorkerContext } from './dispatch.js';
+import { type AssignedJob, attemptTimeoutError, Dispatch, type WorkerContext } from './dispatch.js';
 import { HandlerCache } from './handler-cache.js';
 import { HandlerRun, type RunEnd } from './handler-run.js';
 import { runSuspect } from './isolation.js';
 import { parseRecord } from './job-view.js';
 import { Job } from './job.js';
 import type { Jsonified } from './json-types.js';
-import { type AssignedJob, requeueStalledJobs, claimJobs } from './legacy/claiming.js';
 import type { QueryJobs, QueueClient } from './operations.js';
 import { postpone } from './postponement.js';
 import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
@@ -108,10 +105,6 @@ const RETRY_MS = 250;
 const HANDLER_WAIT_MS_MAX = 1_000;
 /** The delay before retrying when the auth token's storage quota is too full for the worker's own keys. */
 const QUOTA_RETRY_MS = 1_000;
-/** The polling interval for a cluster that does not dispatch jobs. */
-const POLL_INTERVAL_MS = 100;
-/** How often an idle worker checks whether such a cluster has been upgraded. */
-const VERSION_CHECK_INTERVAL_MS = 1_000;
 /** The timeout of one long poll for jobs. */
 const LONG_POLL_MS = 30_000;
 /**
@@ -283,15 +276,14 @@ export class Worker<Data = unknown> {
     while (!closingSignal.aborted) {
       const endRegistration = announceRegistration();
       try {
-        const isLegacyCluster = await this.isLegacyCluster(closingSignal);
+        await this.checkCluster(closingSignal);
         if (closingSignal.aborted) return endRegistration();
-        if (this.options.isWorkflow) this.queue.versionCache.check('event-history', 'queue.workflow()');
-        const session = await this.beginSession(isLegacyCluster);
+        const session = await this.beginSession();
         endRegistration();
-        const context = this.contextOf(session, isLegacyCluster);
+        const context = this.contextOf(session);
         onAbort(session.signal, () => this.markAllLost(session.signal.reason as KvdError));
         try {
-          await (isLegacyCluster ? this.pollAndClaim(context) : this.receiveJobs(context));
+          await this.receiveJobs(context);
           const tasksDone = Promise.all([...this.tasks.values()].map(({ done }) => done));
           await Promise.race([tasksDone, whenAbandoned]);
         } catch (error) {
@@ -308,8 +300,7 @@ export class Worker<Data = unknown> {
         // Requests aborted by close() are not failures.
         if (closingSignal.aborted && error instanceof KvdError && error.code === 'KVD_CLOSED') return;
         // Quota usage falls when results expire or jobs are dropped, and the cluster version rises with an upgrade.
-        const isTooOld =
-          this.options.isWorkflow && error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW';
+        const isTooOld = error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW';
         if (isQuotaError(error) || isTooOld) {
           const subject = isTooOld ? 'an upgrade' : 'quota';
           this.warnOnce(
@@ -330,28 +321,19 @@ export class Worker<Data = unknown> {
   }
 
   /** Registers this worker with the cluster. */
-  private beginSession(isLegacyCluster: boolean): Promise<WorkerSession> {
+  private beginSession(): Promise<WorkerSession> {
     const { kv, keys, versionCache } = this.queue;
     const { concurrency, ttlMs } = this.options;
-    // Null: the worker claims its jobs itself, so the cluster must not dispatch any to it.
-    const sessionOptions = {
-      ttlMs,
-      concurrency: isLegacyCluster ? null : concurrency,
-      clusterVersion: versionCache.known,
-    };
+    const sessionOptions = { ttlMs, concurrency, clusterVersion: versionCache.known };
     return WorkerSession.begin(kv, keys, sessionOptions, this.abandoned.signal);
   }
 
   /** Builds the context that all jobs of one session share. */
-  private contextOf(session: WorkerSession, isLegacyCluster: boolean): WorkerContext {
+  private contextOf(session: WorkerSession): WorkerContext {
     const { kv, versionCache } = this.queue;
     return {
       ...this.queue,
       session,
-      // The emulated transitions of a legacy cluster would delete the step keys and waits that later versions add.
-      get isLegacyCluster(): boolean {
-        return isLegacyCluster && !supports(versionCache.known, 'strict-queues');
-      },
       completions: new TransactionBatcher(kv, () => session.signal),
       warnOnce: this.warnOnce,
       get clusterVersion(): number {
@@ -386,19 +368,13 @@ export class Worker<Data = unknown> {
     warn(`${lostJobsText} of queue '${this.queue.keys.queue}' may run again`, reason, 'KVD_LOCK_LOST');
   }
 
-  /** Returns whether the cluster is too old to dispatch jobs. Also refreshes the cluster version. */
-  private async isLegacyCluster(signal: AbortSignal): Promise<boolean> {
+  /** Fails if the auth token may not use the queue, or the cluster is too old. Also refreshes the cluster version. */
+  private async checkCluster(signal: AbortSignal): Promise<void> {
     const { versionCache, queryJobs } = this.queue;
-    try {
-      // A trial query, which a legacy cluster rejects with KVD_LEVEL_TOO_LOW (cluster version too low). It also fails
-      // if the auth token may not use the queue.
-      const trial = queryJobs(TRIAL_JOBS_QUERY, { ...LINEARIZABLE, signal });
-      await Promise.all([trial, versionCache.refresh({ signal })]);
-      return false;
-    } catch (error) {
-      if (error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW') return true;
-      throw error;
-    }
+    await Promise.all([
+      queryJobs(TRIAL_JOBS_QUERY, { ...LINEARIZABLE, signal }),
+      versionCache.refresh({ signal }),
+    ]);
   }
 
   /** Long-polls for the jobs that the cluster dispatches and starts them, until the worker is closed. */
@@ -417,7 +393,6 @@ export class Worker<Data = unknown> {
       if (next === WORKER_PAGE.workerGone)
         throw new KvdError('KVD_LOCK_LOST', "the worker's key was deleted");
       if (jobs.length > 0) await versionCache.refreshIfStale({ signal });
-      if (!session.isCurrent) await session.adoptVersion(versionCache.known);
       if (next === WORKER_PAGE.allJobs) {
         this.markUnlistedJobsLost(new Set(jobs.map(taskKeyOf)));
         void this.cache.evictDeleted(stopSignal);
@@ -458,30 +433,6 @@ export class Worker<Data = unknown> {
     const task = this.tasks.get(taskKeyOf(job));
     if (task?.dispatch === undefined) task?.earlyNotes.push(job.notes);
     else task.dispatch.onNotes(job.notes);
-  }
-
-  /** Polls for jobs and claims them, until the cluster is upgraded to a version that dispatches jobs. */
-  private async pollAndClaim(context: WorkerContext): Promise<void> {
-    const { kv, keys, session } = context;
-    const stopSignal = AbortSignal.any([this.closing.signal, session.signal]);
-    let lastCheckMs = performance.now();
-    while (!stopSignal.aborted && context.isLegacyCluster) {
-      const freeSlots = this.options.concurrency - this.tasks.size;
-      const jobs = freeSlots > 0 ? await claimJobs(kv, keys, session, freeSlots) : [];
-      if (jobs.length > 0 || performance.now() - lastCheckMs >= VERSION_CHECK_INTERVAL_MS) {
-        // close() must not abort the check: an error here ends the session, and with it the running jobs.
-        if (!(await this.isLegacyCluster(session.signal))) {
-          // Another worker may have stored steps in keys that claimJobs() does not read. A job without a record is fetched.
-          for (const job of jobs) this.startTask(context, { ...job, record: new Uint8Array(0) });
-          return;
-        }
-        lastCheckMs = performance.now();
-      }
-      for (const job of jobs) this.startTask(context, job);
-      if (jobs.length > 0) continue;
-      await requeueStalledJobs(kv, keys);
-      await pause(POLL_INTERVAL_MS, stopSignal);
-    }
   }
 
   private startTask(context: WorkerContext, assigned: AssignedJob): void {
@@ -594,7 +545,7 @@ export class Worker<Data = unknown> {
     if (end.type === 'returned') return dispatch.complete(end.value, this.options.isWorkflow);
     if (end.type === 'suspended') {
       const { session } = dispatch.context;
-      task.isCached = session.isCurrent && !session.signal.aborted && !this.closing.signal.aborted;
+      task.isCached = !session.signal.aborted && !this.closing.signal.aborted;
       return task.isCached ? this.cache.add(handler) : handler.run.evict();
     }
     await handler.run.flush();
@@ -615,12 +566,11 @@ export class Worker<Data = unknown> {
     const { context, record, reference } = dispatch;
     const { session } = context;
     if (this.runningHandlers < this.options.concurrency) this.runningHandlers += 1;
-    else await this.waitForFreeHandler(session.isCurrent ? record.attemptTimeoutMs : undefined);
+    else await this.waitForFreeHandler(record.attemptTimeoutMs);
     try {
       if (this.closing.signal.aborted || dispatch.isEnded) throw this.closedError;
-      if (session.isCurrent && !dispatch.needsStartReport) await this.startGate.wait();
-      else if (!context.isLegacyCluster && supports(context.clusterVersion, 'strict-queues'))
-        await session.starts.report(reference.claim).catch((error: unknown) => session.end(error));
+      if (!dispatch.needsStartReport) await this.startGate.wait();
+      else await session.starts.report(reference.claim).catch((error: unknown) => session.end(error));
       let { run, job } = task.handler as RunningHandler<Data>;
       if (run.abandonment !== undefined) throw this.closedError;
       const { handler } = this;

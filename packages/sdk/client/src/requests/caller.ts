@@ -277,7 +277,7 @@ function encodeOrReject(command: Command): Uint8Array {
  * Converts KVD_BAD_REQUEST into KVD_LEVEL_TOO_LOW (version too low). The client has already validated the request, so a
  * replica that rejects it as a bad request before applying it is too old to support it.
  */
-export function rethrowAsVersionTooLow(error: unknown): never {
+function rethrowAsVersionTooLow(error: unknown): never {
   if (!(error instanceof KvdError) || error.code !== 'KVD_BAD_REQUEST' || REFUSALS_BY_APPLY.has(error))
     throw error;
   const message = 'the replica runs an older version that does not support this request; nothing was done';

@@ -28,6 +28,7 @@ import {
   text,
 } from '../helpers.js';
 import { Cluster, WALL } from '../auth-cluster.js';
+import { moveJob } from '../queue/move-job.js';
 
 const SAME = { maxKeys: null, maxBytes: null, rateBytes: null };
 const grantsOf = (prefixes: readonly string[]) =>
@@ -135,7 +136,7 @@ test('jobs can still be processed when the queue has filled the quota', async (t
     type: 'txn',
   });
   for (const id of ['1', '2']) {
-    const done = await cluster.as('app', txn(op.moveJob('q', id, 'done')));
+    const done = await cluster.as('app', txn(moveJob('q', id, 'done')));
     t.match(done, { results: [{ moved: true }] });
   }
   t.equal(usedBy(cluster, 'app')?.keys, 1, 'the worker');
@@ -157,8 +158,7 @@ for (const level of [versionOf('quotas'), versionOf('strict-queues')]) {
     const lease = granted.type === 'lease' ? granted.lease : 0;
     await cluster.as('app', txn(op.put('kvd/queue/q/worker/w', '{"room":1}', { lease })));
     await cluster.as('root', limit('app', { maxBytes: 10 }));
-    const fail = (length: number): TxnOperation =>
-      op.moveJob('q', '1', 'failed', { value: 'x'.repeat(length) });
+    const fail = (length: number): TxnOperation => moveJob('q', '1', 'failed', { value: 'x'.repeat(length) });
     t.ok(isRefused(await cluster.as('app', txn(fail(511)))), 'a long error');
     t.ok(
       isRefused(await cluster.as('app', txn(fail(1), op.put('kvd/queue/q/notes/1', '{}')))),

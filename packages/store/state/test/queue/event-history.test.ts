@@ -15,6 +15,7 @@ import {
 import { test } from 'tap';
 import { bytes, text } from '../helpers.js';
 import { startQueues, txn, waitOf } from './workflow-fixture.js';
+import { moveJob } from './move-job.js';
 
 const attemptOf = (id: string, queue = 'q') => ({ queue, id, claim: 0, required: false, byWorker: true });
 const suspend = (seenSequence = 0, recheckMs = 0) =>
@@ -312,7 +313,7 @@ test('a grandchild is refused if its ancestors occupy all slots of its group', a
 
 test('cluster version 7 writes none of the new keys and fields', async (t) => {
   const { cluster, commit, wait, jobKeys } = await withRunningJob(10, versionOf('workflows'));
-  await commit(waitFor('a'), op.moveJob('q', 'p', 'suspended'), op.put('kvd/queue/q/paused', ''));
+  await commit(waitFor('a'), moveJob('q', 'p', 'suspended'), op.put('kvd/queue/q/paused', ''));
   await commit(op.signal('q', 'p', 'go', 1), op.signal('q', 'p', 'go', 2));
   const { wallMs } = cluster;
   t.same(wait('p', 'a'), { endMs: wallMs, outcome: 'signal', sinceMs: wallMs, signal: 'go', value: 1 });

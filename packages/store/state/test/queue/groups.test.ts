@@ -2,11 +2,12 @@
 import { type EnqueueOptions, JOB_DATA_BYTES_MAX, op, QueueKeys, versionOf } from '@kvd/protocol';
 import { test } from 'tap';
 import { startQueues } from './workflow-fixture.js';
+import { moveJob } from './move-job.js';
 
 /** A job's group is the first letter of its id. */
 const add = (id: string, options: EnqueueOptions = {}) =>
   op.enqueue('q', null, { id, group: id.slice(0, 1), ...options });
-const done = (id: string) => op.moveJob('q', id, 'done');
+const done = (id: string) => moveJob('q', id, 'done');
 const limit = (limits: { total?: number; perGroup?: number } | null) =>
   new QueueKeys('q').concurrency(limits).success;
 
@@ -14,7 +15,7 @@ test('a group keeps its order through a backoff, a lost worker and a restart', a
   const { cluster, commit, ids, advance, crashWorker, addWorker, jobKeys } = await startQueues();
   await commit(add('a1'), add('a2', { priority: 9 }), add('b1'));
   t.same([ids('running'), ids('waiting')], [['a1', 'b1'], ['a2']]);
-  await commit(op.moveJob('q', 'a1', 'delayed', { delayMs: 50 }), done('b1'));
+  await commit(moveJob('q', 'a1', 'delayed', { delayMs: 50 }), done('b1'));
   t.same(ids('running'), []);
   await cluster.reload();
   await advance(50);
@@ -41,8 +42,8 @@ test('groups are served round-robin', async (t) => {
 test('a failed job lets its group continue, and when retried runs next but not at the same time', async (t) => {
   const { commit, ids } = await startQueues();
   await commit(add('a1'), add('a2'), add('a3'));
-  await commit(op.moveJob('q', 'a1', 'failed'));
-  await commit(op.moveJob('q', 'a1', 'waiting'));
+  await commit(moveJob('q', 'a1', 'failed'));
+  await commit(moveJob('q', 'a1', 'waiting'));
   t.same([ids('running'), ids('waiting')], [['a2'], ['a1', 'a3']]);
   await commit(op.cancel('q', 'a2'));
   t.same(ids('running'), ['a1']);
@@ -51,8 +52,8 @@ test('a failed job lets its group continue, and when retried runs next but not a
 test('a job that has ended is blocked again if a client deletes its state key', async (t) => {
   const { commit, ids } = await startQueues();
   await commit(add('a1'), add('a2'), add('a3'));
-  await commit(op.moveJob('q', 'a1', 'failed'));
-  await commit(op.moveJob('q', 'a2', 'done', { value: 1 }));
+  await commit(moveJob('q', 'a1', 'failed'));
+  await commit(moveJob('q', 'a2', 'done', { value: 1 }));
   await commit(op.deletePrefix('kvd/queue/q/failed/'), op.deletePrefix('kvd/queue/q/done/'));
   t.same([ids('running'), ids('waiting')], [['a3'], ['a1', 'a2']]);
 });
@@ -60,7 +61,7 @@ test('a job that has ended is blocked again if a client deletes its state key', 
 test('a delayed job holds back its group, until it is due or is run now', async (t) => {
   const { commit, ids, advance } = await startQueues();
   await commit(add('a1'), add('a2', { delayMs: 100 }), add('a3', { delayMs: 500 }));
-  await commit(done('a1'), op.moveJob('q', 'a3', 'waiting'));
+  await commit(done('a1'), moveJob('q', 'a3', 'waiting'));
   t.same([ids('running'), ids('delayed')], [[], ['a2']]);
   await advance(100);
   await commit(done('a2'));

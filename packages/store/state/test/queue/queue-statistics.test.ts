@@ -3,6 +3,7 @@ import { NO_ORIGIN, op, QUEUE_PAGE_MAX, tokenIdOf, type TxnOperation, versionOf 
 import { test } from 'tap';
 import { Cluster } from '../auth-cluster.js';
 import { call } from '../helpers.js';
+import { moveJob } from './move-job.js';
 
 const DAY_MS = 86_400_000;
 
@@ -110,11 +111,11 @@ test('only the moves that happen are counted, and the counts outlive the queue',
   const { commit, addWorker, statistics } = await start();
   await addWorker();
   await commit(op.enqueue('q', 0, { id: 'a' }), op.enqueue('q', 0, { id: 'b' }));
-  await commit(op.moveJob('q', 'b', 'done'));
-  await commit(op.moveJob('q', 'a', 'waiting'));
-  await commit(op.moveJob('q', 'a', 'delayed', { value: 'once' }));
-  await commit(op.moveJob('q', 'a', 'failed', { value: 'twice' }));
-  await commit(op.moveJob('q', 'b', 'done'));
+  await commit(moveJob('q', 'b', 'done'));
+  await commit(moveJob('q', 'a', 'waiting'));
+  await commit(moveJob('q', 'a', 'delayed', { value: 'once' }));
+  await commit(moveJob('q', 'a', 'failed', { value: 'twice' }));
+  await commit(moveJob('q', 'b', 'done'));
   const outcomes = { completed: 1, failed: 1, failedAttempts: 2, postponed: 0 };
   t.has(statistics(), { jobs: { failed: 1 }, outcomes });
   await commit(op.delete('kvd/queue/q/job/a'), op.delete('kvd/queue/q/worker/w'));

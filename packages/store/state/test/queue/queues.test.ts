@@ -23,6 +23,7 @@ import {
 import { test } from 'tap';
 import { bytes, call, scanAll, text } from '../helpers.js';
 import { Cluster } from '../auth-cluster.js';
+import { moveJob } from './move-job.js';
 
 const keys = new QueueKeys('q');
 const txn = (...success: readonly TxnOperation[]): Command => {
@@ -68,11 +69,11 @@ const step = (id: string, number: number, result = '1'): TxnOperation =>
 
 test('a job that reuses an id in the transaction that frees it is a new job', async (t) => {
   const frees = {
-    finished: [op.moveJob('q', 'a', 'done')],
-    'finished with a result': [op.moveJob('q', 'a', 'done', { value: 1 })],
+    finished: [moveJob('q', 'a', 'done')],
+    'finished with a result': [moveJob('q', 'a', 'done', { value: 1 })],
     cancelled: [op.delete(keys.keyOf('job', 'a'))],
     'delayed, then cancelled': [
-      op.moveJob('q', 'a', 'delayed', { delayMs: 5 }),
+      moveJob('q', 'a', 'delayed', { delayMs: 5 }),
       op.delete(keys.keyOf('job', 'a')),
     ],
     'cancelled beside a large deletion': [op.deleteRange({ prefix: 'z' }), op.delete(keys.keyOf('job', 'a'))],
@@ -82,7 +83,7 @@ test('a job that reuses an id in the transaction that frees it is a new job', as
     await commit(...Array.from({ length: 300 }, (_, i) => op.put(`z${i}`, '')));
     await commit(op.enqueue('q', 'old', { id: 'a' }));
     await addWorker('w', 1);
-    await commit(op.moveJob('q', 'a', 'delayed', { value: 'why' }));
+    await commit(moveJob('q', 'a', 'delayed', { value: 'why' }));
     await commit(step('a', 1), op.put(keys.keyOf('notes', 'a'), '{"progress":1}'));
     const { claim } = job('a');
     const done = await commit(
@@ -141,10 +142,10 @@ test('jobs that crashed together are retried in isolation, and only the one that
     await crash('alone', ['bad']);
     const worker = await addWorker('last', 10);
     t.equal(countedAttempt(job('bad')), sharedCrashes + 2, 'all crashes count for it');
-    await commit(op.moveJob('q', 'bad', 'failed'), op.enqueue('q', 0, { id: 'later' }));
+    await commit(moveJob('q', 'bad', 'failed'), op.enqueue('q', 0, { id: 'later' }));
     t.same(worker.ids(), ['good']);
     t.same([job('good').attempt, countedAttempt(job('good'))], [sharedCrashes + 1, 1]);
-    await commit(op.moveJob('q', 'good', 'done'), op.enqueue('q', 0, { id: 'latest' }));
+    await commit(moveJob('q', 'good', 'done'), op.enqueue('q', 0, { id: 'latest' }));
     t.same(worker.ids(), ['later', 'latest']);
   }
 });
@@ -328,12 +329,12 @@ test('a page of jobs fits in one message, however large the jobs are', async (t)
   for (const id of ['a', 'b']) {
     await commit(op.enqueue('q', large, { id }));
     await commit(op.put(keys.keyOf('notes', id), `{"progress":${large.text}}`));
-    await commit(op.moveJob('q', id, 'delayed', { value: large }));
+    await commit(moveJob('q', id, 'delayed', { value: large }));
   }
   const fits = (asked: Partial<JobsRequest>) =>
     encodeAs(responseCodec, page(asked)).length <= CLIENT_FRAME_BYTES_MAX;
   t.ok(fits({ of: 'worker', name: 'w' }) && fits({ of: 'running' }) && fits({ name: 'a' }));
-  await commit(op.moveJob('q', 'a', 'done', { value: large }));
+  await commit(moveJob('q', 'a', 'done', { value: large }));
   t.ok(fits({ of: 'done' }) && fits({ name: 'a' }));
   t.equal(page({ name: 'a' }).jobs[0]?.result.length, JOB_DATA_BYTES_MAX);
 });

@@ -3,6 +3,7 @@ import { op, type TxnOperation, versionOf } from '@kvd/protocol';
 import { test } from 'tap';
 import { bytes, text } from '../helpers.js';
 import { startQueues } from './workflow-fixture.js';
+import { moveJob } from './move-job.js';
 
 const NOTES = '{"steps":{"charge":1}}';
 const keyOf = (kind: string) => `kvd/queue/q/${kind}/a`;
@@ -27,10 +28,10 @@ for (const version of [versionOf('jobs'), versionOf('strict-queues')])
 test('any other job that reuses the id starts without attempts or steps', async (t) => {
   const predecessorEnds = {
     'finished by a legacy worker': [...removeJob, op.delete(keyOf('tries'))],
-    finished: [op.moveJob('q', 'a', 'done')],
+    finished: [moveJob('q', 'a', 'done')],
     canceled: [op.cancel('q', 'a')],
     deleted: [op.delete(keyOf('job'))],
-    'failed and deleted': [op.moveJob('q', 'a', 'failed'), op.delete(keyOf('job'))],
+    'failed and deleted': [moveJob('q', 'a', 'failed'), op.delete(keyOf('job'))],
   };
   for (const [how, operations] of Object.entries(predecessorEnds))
     t.same(await jobAfter(versionOf('strict-queues'), ...operations, enqueue), [1, ''], how);

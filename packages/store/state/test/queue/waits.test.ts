@@ -11,8 +11,9 @@ import {
 import { test } from 'tap';
 import { bytes, text } from '../helpers.js';
 import { startQueues, waitOf } from './workflow-fixture.js';
+import { moveJob } from './move-job.js';
 
-const suspend = op.moveJob('q', 'p', 'suspended');
+const suspend = moveJob('q', 'p', 'suspended');
 const waitForGo = (name: string, timeoutMs?: number) =>
   op.wait(waitOf('p', name), { signal: 'go', timeoutMs });
 const call = (id: string) => op.call(waitOf('p', id), op.enqueue('children', null, { id }));
@@ -70,10 +71,10 @@ test('a wait that ends before the suspension resumes the job at once', async (t)
 test('running a suspended job now ends its sleep, but not its wait for a signal', async (t) => {
   const { commit, wait } = await withRunningJob();
   await commit(waitForGo('a', 5), op.wait(waitOf('p', 'nap'), { timeoutMs: 1e6 }), suspend);
-  t.match(await commit(op.moveJob('q', 'p', 'waiting')), [{ moved: true }]);
+  t.match(await commit(moveJob('q', 'p', 'waiting')), [{ moved: true }]);
   t.same([wait('p', 'a')?.outcome, wait('p', 'nap')?.outcome], [undefined, 'timeout']);
   await commit(suspend);
-  t.match(await commit(op.moveJob('q', 'p', 'waiting')), [{ moved: false }]);
+  t.match(await commit(moveJob('q', 'p', 'waiting')), [{ moved: false }]);
 });
 
 test('a child is added once, and its parent learns how it ended', async (t) => {
@@ -83,9 +84,9 @@ test('a child is added once, and its parent learns how it ended', async (t) => {
   await commit(...names.map(call));
   const result = 'x'.repeat(JOB_DATA_BYTES_MAX - 2);
   await commit(
-    op.moveJob('children', 'large', 'done', { value: result }),
-    op.moveJob('children', 'empty', 'done'),
-    op.moveJob('children', 'fails', 'failed', { value: 'why' }),
+    moveJob('children', 'large', 'done', { value: result }),
+    moveJob('children', 'empty', 'done'),
+    moveJob('children', 'fails', 'failed', { value: 'why' }),
     op.cancel('children', 'canceled'),
   );
   t.same(
@@ -109,7 +110,7 @@ test('canceling a parent cancels all descendants, beyond the budget of one revis
 
 test('the children of a parent that completes continue', async (t) => {
   const { commit, advance, jobKeys } = await withRunningJob();
-  await commit(call('c'), op.moveJob('q', 'p', 'done'));
+  await commit(call('c'), moveJob('q', 'p', 'done'));
   await advance(60_000);
   t.same(await jobKeys(), ['children/job/c', 'children/running/c']);
 });
@@ -126,7 +127,7 @@ test("a parent is resumed if its child's queue is deleted in bulk", async (t) =>
 test('a forged half of a link affects no job of another queue', async (t) => {
   const { commit, wait, job } = await withRunningJob();
   await commit(op.enqueue('children', null, { id: 'victim' }));
-  await commit(op.moveJob('children', 'victim', 'done', { value: 'secret' }));
+  await commit(moveJob('children', 'victim', 'done', { value: 'secret' }));
   await commit(op.put('kvd/queue/q/wait/p/w', '{"sinceMs":1,"child":{"queue":"children","id":"victim"}}'));
   t.same([wait('p', 'w')?.outcome, wait('p', 'w')?.value], ['canceled', undefined]);
   await commit(op.cancel('q', 'p'));
@@ -143,7 +144,7 @@ test('a signal reaches a job of the same transaction, but no job that is done or
     ['q/signal/p/new/0000000000000001'],
   );
   const results = await commit(
-    op.moveJob('q', 'p', 'done', { value: 1 }),
+    moveJob('q', 'p', 'done', { value: 1 }),
     op.signal('q', 'p', 'go'),
     op.signal('q', 'absent', 'go'),
     op.cancel('q', 'p'),
@@ -186,6 +187,6 @@ test('a listing leaves out the waits that an old worker has copied into the note
 test('the children of a parent that completes by adding its successor continue', async (t) => {
   const { commit, ids } = await withRunningJob();
   await commit(call('earlier'));
-  await commit(call('last'), op.moveJob('q', 'p', 'done'), op.enqueue('q', null, { id: 'p' }));
+  await commit(call('last'), moveJob('q', 'p', 'done'), op.enqueue('q', null, { id: 'p' }));
   t.same(ids('running', 'children'), ['earlier', 'last']);
 });

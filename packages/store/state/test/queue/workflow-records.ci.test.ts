@@ -8,6 +8,7 @@ import { test } from 'tap';
 import { randomFrom } from '../helpers.js';
 import { startQueues, waitOf } from './workflow-fixture.js';
 import { testSeeds } from '../../../../../test/support/random.js';
+import { moveJob } from './move-job.js';
 
 const QUEUES = ['q', 'children'];
 const IDS = ['a', 'b', 'c', 'd/é'];
@@ -50,9 +51,8 @@ function randomOperation(random: () => number): TxnOperation {
   return pick([
     enqueue,
     enqueue,
-    () =>
-      op.moveJob(queue, id, pick(['done', 'failed', 'delayed', 'waiting']), { value: pick([undefined, 1]) }),
-    () => op.moveJob(queue, id, 'suspended'),
+    () => moveJob(queue, id, pick(['done', 'failed', 'delayed', 'waiting']), { value: pick([undefined, 1]) }),
+    () => moveJob(queue, id, 'suspended'),
     () =>
       op.wait(waitOf(id, name, queue), { signal: pick([undefined, name]), timeoutMs: pick([0, 30, 1e6]) }),
     () => op.call(waitOf(id, name, queue), enqueue()),

@@ -26,8 +26,8 @@ function withBase64(json: unknown, encoding: Encoding): unknown {
   if (Array.isArray(json)) return json.map((item) => withBase64(item, encoding));
   if (typeof json !== 'object' || json === null || json instanceof JsonText) return json;
   const fields = Object.entries(json).map(([name, value]: [string, unknown]) => {
-    // The fields of these operations are not bytes, whatever their names.
-    if (name === 'moveJob' || name === 'complete') return [name, value];
+    // The fields of this operation are not bytes, whatever their names.
+    if (name === 'complete') return [name, value];
     if (typeof value !== 'string' || !BYTES_FIELDS.includes(name)) return [name, withBase64(value, encoding)];
     return [`${name}Base64`, Buffer.from(parseBytes(value, encoding)).toString('base64')];
   });

@@ -4,7 +4,6 @@
  * that a change in the machine's speed affects all alike (BENCHMARKS.md, "Groups and workflows").
  */
 import { connect, type Job, type KvdClient, type Queue } from '@kvd/client';
-import { supports } from '@kvd/protocol';
 import { defineBenchmark, integerOption } from '../benchmark.js';
 import { type Cluster, withCluster } from '../harness/cluster.js';
 import { kvd } from '../harness/kvd-system.js';
@@ -137,9 +136,6 @@ function withTrials(
     },
   };
   return withCluster(sandbox, system, async (cluster) => {
-    await waitFor('support for workflows', async () =>
-      supports((await statusOf(await cluster.leader())).level, 'workflows'),
-    );
     const client = await connect({ endpoints: cluster.endpoints, timeoutMs: 60_000 });
     const measured = {
       added: 0,

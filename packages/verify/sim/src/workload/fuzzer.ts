@@ -12,6 +12,7 @@ import { type Random, times } from '../run/random.js';
 import { bytes, FUZZ_QUEUE } from './keys.js';
 import { mutateOnce, resultOf, type WorkloadTask } from './requests.js';
 import { unconditional } from './transactions.js';
+import { moveJob } from './move-job.js';
 
 const PREFIX = `kvd/queue/${FUZZ_QUEUE}/`;
 /** The legitimate errors for the fuzzer's writes. KVD_LEVEL_TOO_LOW means that the cluster version is too old. */
@@ -114,7 +115,7 @@ function drawOperation(random: Random, lease: number): TxnOperation {
     // Jobs with bad data, or with a bad result or error. It is set afterward, because the builders write valid JSON.
     { ...op.enqueue(FUZZ_QUEUE, null, { id, keepMs: 0 }), data: value },
     { ...op.enqueue(FUZZ_QUEUE, null, { delayMs: 100 }), data: value },
-    { ...op.moveJob(FUZZ_QUEUE, id, newState), value },
+    { ...moveJob(FUZZ_QUEUE, id, newState), value },
     // Bad queue-wide records: the rate limit, its list of recent starts (`begun`), a schedule, a schedule's job data
     // (`scheduled/`), waiting jobs with malformed keys, and a key of no known kind.
     put(

@@ -14,6 +14,7 @@ import type { Random } from '../run/random.js';
 import type { WorkloadClient } from './caller.js';
 import { mutateOnce } from './requests.js';
 import { unconditional } from './transactions.js';
+import { moveJob } from './move-job.js';
 
 const QUEUE = 'a';
 const KEYS = new QueueKeys(QUEUE);
@@ -89,7 +90,7 @@ export function runWorker(caller: WorkloadClient, lease: number, pauseMs: number
       nextState === 'done' && random.chance(0.3)
         ? [op.enqueue(QUEUE, `${id} after ${claim}`, { id, attempts: 2, keepMs: 0 })]
         : [];
-    send([op.moveJob(QUEUE, id, nextState, { claim, value: result, delayMs }), ...reenqueue]);
+    send([moveJob(QUEUE, id, nextState, { claim, value: result, delayMs }), ...reenqueue]);
   }
 
   /** Sends the operations as one transaction without conditions. */

@@ -12,6 +12,7 @@ import type { CallCallback } from './caller.js';
 import { bytes } from './keys.js';
 import { keyed, resultOf, type WorkloadTask } from './requests.js';
 import { unconditional } from './transactions.js';
+import { moveJob } from './move-job.js';
 
 const QUEUE = 'tenants';
 const QUEUE_PREFIX = `kvd/queue/${QUEUE}/`;
@@ -121,7 +122,7 @@ function drawWrite(random: Random, unique: string, lease: number): Command {
     () => txn(op.enqueue(QUEUE, value, { id: job, keepMs: 0, delayMs: random.pick([0, 0, 300]) })),
     // Registers a queue worker with concurrency (`room`) 2, so that jobs are dispatched.
     () => txn(op.put(`${QUEUE_PREFIX}worker/${lease.toString(16)}`, '{"room":2}', { lease })),
-    () => txn(op.moveJob(QUEUE, job, random.pick(['done', 'failed', 'waiting']), { value })),
+    () => txn(moveJob(QUEUE, job, random.pick(['done', 'failed', 'waiting']), { value })),
   ];
   if (random.chance(0.95)) return random.pick(writes)();
   // Rarely, create a schedule, which adds a job every 900 ms with the data in `scheduled/`. The schedule is attached to

@@ -7,6 +7,7 @@ import type { Random } from '../run/random.js';
 import { drawValue, fuzz, JOB_STATES, LARGE } from './fuzzer.js';
 import { bytes, WORKFLOW_FUZZ_QUEUE as QUEUE } from './keys.js';
 import type { WorkloadTask } from './requests.js';
+import { moveJob } from './move-job.js';
 
 const PREFIX = `kvd/queue/${QUEUE}/`;
 const IDS = ['p', 'q', 'r'];
@@ -67,8 +68,8 @@ export function drawWorkflowFuzzOperation(random: Random, lease: number): TxnOpe
     { ...op.signal(QUEUE, id, 's'), data: bytes(value) },
     op.wait(target, { signal: 's', timeoutMs: 200 }),
     op.call(target, op.enqueue(QUEUE, null, { id: otherId, group, keepMs: 0 })),
-    { ...op.moveJob(QUEUE, id, random.pick(['done', 'failed'])), value: bytes(value) },
-    op.moveJob(QUEUE, id, random.pick(['suspended', 'suspended', 'waiting'])),
+    { ...moveJob(QUEUE, id, random.pick(['done', 'failed'])), value: bytes(value) },
+    moveJob(QUEUE, id, random.pick(['suspended', 'suspended', 'waiting'])),
     op.cancel(QUEUE, id),
     op.requestCancel(QUEUE, id, { required: false }),
     attemptEnd.suspend(attempt, {

@@ -23,6 +23,7 @@ import { type Random, times } from '../run/random.js';
 import { CHILD_QUEUE, WORKFLOW_QUEUE } from './keys.js';
 import { mutateOnce, type Performers, resultOf, type WorkloadTask } from './requests.js';
 import { unconditional } from './transactions.js';
+import { moveJob } from './move-job.js';
 
 /** What a job waits for. `race` is a sleep and two waits for one signal, all pending together. */
 type Stage =
@@ -120,7 +121,7 @@ function produce(task: WorkloadTask): void {
       if (random.chance(0.25)) later([op.cancel(WORKFLOW_QUEUE, id)]);
       if (random.chance(0.2)) later([op.requestCancel(WORKFLOW_QUEUE, id, { required: false })]);
       // An operator ends a delay or a sleep, retries a failed job, or takes the job from its worker.
-      if (random.chance(0.4)) later([op.moveJob(WORKFLOW_QUEUE, id, 'waiting')]);
+      if (random.chance(0.4)) later([moveJob(WORKFLOW_QUEUE, id, 'waiting')]);
     });
   }
 }
@@ -225,7 +226,7 @@ class WorkflowWorker {
     if (random.chance(0.15)) {
       const state = random.pick(['delayed', 'delayed', 'delayed', 'failed']);
       return this.send([
-        op.moveJob(queue, id, state, {
+        moveJob(queue, id, state, {
           claim,
           value: 'error',
           delayMs: state === 'delayed' ? 2 * beatMs : 0,
@@ -237,14 +238,14 @@ class WorkflowWorker {
     );
     const stage = data.stages[stageIndex];
     if (stage === undefined) {
-      const done = op.moveJob(queue, id, 'done', { claim, value: random.pick([claim, claim, undefined]) });
+      const done = moveJob(queue, id, 'done', { claim, value: random.pick([claim, claim, undefined]) });
       // The checker could not tell a successor from the job whose place in a group it observes.
       const mayHaveSuccessor = this.usesHistory && queue === WORKFLOW_QUEUE && group === undefined;
       return this.sendInTurn([...(mayHaveSuccessor ? [this.completionOf(job, data, waits)] : []), [done]]);
     }
 
     const requests = this.requestsOf(job, data, stage, stageIndex);
-    const suspend = op.moveJob(queue, id, 'suspended', { claim });
+    const suspend = moveJob(queue, id, 'suspended', { claim });
     // Between two transactions, the wait can end before the job is suspended.
     if (this.usesHistory) {
       const withdrawals = stage.type === 'signal' && random.chance(0.5) ? waitNamesOf(stage, stageIndex) : [];
@@ -281,7 +282,7 @@ class WorkflowWorker {
           { seenSequence, recheckMs },
         ),
       ],
-      [op.moveJob(queue, id, 'suspended', { claim })],
+      [moveJob(queue, id, 'suspended', { claim })],
       ...(task.random.chance(0.2) ? [[resume]] : []),
     ];
   }

@@ -7,7 +7,6 @@ import {
   readHistory,
   readWaits,
   signalsPrefix,
-  supports,
   type Compare,
 } from '@kvd/protocol';
 import { compare } from '../../txn.js';
@@ -43,10 +42,9 @@ export async function cancelChildren(
     () => readWaits(historyReader(kv, LINEARIZABLE), keys, id),
     session.signal,
   );
-  const finality = isFinal && supports(context.clusterVersion, 'final-cancellation') && { isFinal };
-  const marksFailed = finality && supports(context.clusterVersion, 'tracked-cancellation');
+  const finality = isFinal && { isFinal };
   const requests = waits.flatMap(({ name, child, outcome, reopened, revision }) => {
-    if (child === undefined || !names.has(name) || (outcome !== undefined && !marksFailed)) return [];
+    if (child === undefined || !names.has(name) || (outcome !== undefined && !isFinal)) return [];
     // Rule J5: any client that may write this queue can name any job as a child, so the child has to confirm the link.
     const keyOf = (kind: string): string => `${queuePrefix(child.queue)}${kind}/${child.id}`;
     const hasLink = (end?: 'failed'): Compare =>
@@ -68,7 +66,7 @@ export async function cancelChildren(
     const [first] = batch;
     // One child that has just ended must not keep the others from being asked.
     if (batch.length > 1) await Promise.all(batch.map((request) => commit([request])));
-    else if (marksFailed && conditions !== first?.hasFailed) await commit(batch, first?.hasFailed);
+    else if (isFinal && conditions !== first?.hasFailed) await commit(batch, first?.hasFailed);
   };
   while (requests.length > 0) {
     const batch = requests.splice(0, BATCH_REQUESTS_MAX);

@@ -92,10 +92,6 @@ export class Execution implements TurnContext {
     return this.attempt > 1 || hasLostWorker(this.host.dispatch.assigned);
   }
 
-  get hasEventHistory(): boolean {
-    return this.host.dispatch.context.session.isCurrent;
-  }
-
   get isClosed(): boolean {
     return this.turns.phase === 'closed';
   }
@@ -260,7 +256,7 @@ export class Execution implements TurnContext {
         hiddenErrors,
         hasPassedOverOutcomes,
       });
-      if (event === undefined || store.isInline) return [];
+      if (event === undefined) return [];
       const steps = skippedCalls.stored === undefined ? event.steps : [...event.steps, SKIPPED_STEP];
       return store.operationsFor([{ name: RETRY_STEP, result: 'null', event: { ...event, steps } }]);
     } catch {

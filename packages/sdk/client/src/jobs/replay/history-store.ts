@@ -2,7 +2,7 @@
  * Reads a job's history, and builds the operations that add to it (docs/internals/WORKFLOWS.md, "Keys"). Values are held as
  * JSON text, so a handler cannot mutate them.
  *
- * The progress is stored in `notes/ID`. In clusters without capability `strict-queues`, so are the steps:
+ * The progress is stored in `notes/ID`. So are the steps that release 0.4.0 has stored:
  * `{"progress":…,"steps":{"NAME":…}}`. A job that lived through an upgrade can have steps in both places.
  */
 import {
@@ -29,7 +29,6 @@ import {
   stepValue,
   type StoredHistory,
   type StoredWait,
-  supports,
   TXN_OPERATIONS_MAX,
   type TxnOperation,
   VALUE_BYTES_MAX,
@@ -85,11 +84,6 @@ export class HistoryStore {
 
   get isFull(): boolean {
     return this.lastStepNumber >= JOB_STEPS_MAX;
-  }
-
-  /** True if steps go into `notes/ID`, where they have no events. A job that has step keys proves that they are supported. */
-  get isInline(): boolean {
-    return !supports(this.dispatch().context.clusterVersion, 'strict-queues') && this.lastStepNumber === 0;
   }
 
   /** Returns the history at once if the job was delivered with all of it. */
@@ -248,11 +242,7 @@ export class HistoryStore {
    * @throws KvdError KVD_TOO_LARGE: they can never be stored
    */
   operationsFor(steps: readonly StepRecord[], resetsAttempts = false): TxnOperation[] {
-    const { reference, context, notes } = this.dispatch();
-    if (this.isInline) {
-      for (const { name, result } of steps) this.inlineSteps.set(name, result);
-      return steps.length === 0 ? [] : [this.notesOperation(notes.progress)];
-    }
+    const { reference } = this.dispatch();
     if (this.lastStepNumber + steps.length > JOB_STEPS_MAX) throw tooManySteps();
     return steps.map((step) => {
       const { name, result } = step;
@@ -260,9 +250,6 @@ export class HistoryStore {
       if (name.length + result.length + (event?.length ?? 0) > SMALL_STEP_CHARACTERS_MAX)
         checkSize('it takes', stepValue(step));
       this.lastStepNumber += 1;
-      // In older clusters, the worker numbers the steps itself.
-      if (!supports(context.clusterVersion, 'event-history'))
-        return op.put(context.keys.step(reference.id, this.lastStepNumber), stepValue(step));
       // A repetition after a lost response is stored again, and ignored by the replay.
       return recordStepOperation(reference, { name, result, event }, { replaces: true, resetsAttempts });
     });

@@ -22,7 +22,7 @@ import {
 import { performance } from '@kvd/socket';
 import { badRequest } from '../../checks.js';
 import { op } from '../../txn.js';
-import { errorsRecord, ReleasedSteps, resultRecords } from '../legacy/released-steps.js';
+import { errorsRecord, StepsWithoutEvents, resultRecords } from './steps-without-events.js';
 import { isPermanent } from '../permanent-error.js';
 import {
   Call,
@@ -119,7 +119,7 @@ export class Steps {
   readonly interrupted = new Map<StepCall, KvdError>();
   private readonly stored = new Map<string, { readonly step: StoredStep; readonly outcome: Outcome }>();
   private readonly lastAttempts = new Map<string, CallEvent>();
-  private readonly released: ReleasedSteps;
+  private readonly released: StepsWithoutEvents;
   private readonly releasedOutcomes = new Map<string, Outcome>();
   private readonly nestedWaiters = new Set<(reason: unknown) => void>();
   /** In work(), the latest call with each name. */
@@ -134,7 +134,7 @@ export class Steps {
   private runningAtClose: ReadonlySet<StepCall | undefined> | undefined;
 
   constructor(private readonly context: CallContext) {
-    this.released = new ReleasedSteps(context.options.decoder);
+    this.released = new StepsWithoutEvents(context.options.decoder);
   }
 
   /** True if the history has an outcome whose call the handler has not made. */
@@ -422,14 +422,11 @@ export class Steps {
   }
 
   private successWrite(call: StepCall, result: string, operations: readonly TxnOperation[] = []): Write {
-    const { store, scope, order } = this.context;
+    const { order } = this.context;
     return {
       bytes: result.length + call.storedId.length + RECORD_OVERHEAD_BYTES,
-      isolation: store.isInline ? 'alone' : undefined,
       operations: () => {
-        const records = store.isInline
-          ? resultRecords(call.storedId, result, scope.errorsOf(call.storedId))
-          : [{ name: call.storedId, result, event: this.eventOf(call) }];
+        const records = [{ name: call.storedId, result, event: this.eventOf(call) }];
         return [...this.operationsFor(records), ...operations];
       },
       onCommitted: () => {
@@ -455,7 +452,7 @@ export class Steps {
   private asTransaction(
     id: string,
     onError: (error: unknown) => void,
-  ): Pick<Write, 'feature' | 'isolation' | 'onFailed'> {
+  ): Pick<Write, 'isolation' | 'onFailed'> {
     const { context } = this;
     const onFailed = (error: unknown): void => {
       if (isRefusal(error))
@@ -466,7 +463,7 @@ export class Steps {
       else if (error instanceof KvdError && error.outcome === 'unknown') context.failAttempt(error);
       else onError(error);
     };
-    return { feature: 'job.transact()', isolation: 'once', onFailed };
+    return { isolation: 'once', onFailed };
   }
 
   private onAttemptFailed(call: StepCall, options: StepOptions, error: unknown): void {
@@ -479,14 +476,12 @@ export class Steps {
   }
 
   private recordFailure(call: StepCall, thrown: unknown): void {
-    const { options, store, scope, order, writes } = this.context;
+    const { options, scope, order, writes } = this.context;
     if (this.closeReason !== undefined) return;
     const error = encodeError(thrown);
     writes.add({
       bytes: JSON.stringify(error).length + RECORD_OVERHEAD_BYTES,
       operations: () => {
-        // Without step keys, an error is stored only with the result of a later call.
-        if (store.isInline) return [];
         const errors = [...scope.errorsOf(call.storedId), thrown];
         const record = {
           ...errorsRecord(call.storedId, errors, false),
@@ -497,7 +492,7 @@ export class Steps {
       onCommitted: () => {
         // A workflow sees at once what a replay will see.
         call.failure = { error: options.isWorkflow ? options.decoder.decode(error) : thrown };
-        call.recordId = store.isInline ? undefined : call.id;
+        call.recordId = call.id;
         this.offer(call, order.append(call.id, 'step', true), 'null');
       },
       onFailed: () => this.context.failAttempt(thrown),
@@ -578,7 +573,6 @@ export class Steps {
     this.nestedWaiters.add(reject);
     context.writes.add({
       bytes: records.reduce((sum, { result }) => sum + result.length, RECORD_OVERHEAD_BYTES),
-      isolation: context.store.isInline ? 'alone' : undefined,
       operations: () => [
         ...this.operationsFor(records),
         ...(request.type === 'step' ? [] : request.operations),

@@ -330,8 +330,6 @@ export class Turns {
       return this.schedule();
     }
     if (handlerEnd === undefined) flow.beforeWrites();
-    const versionCheck = writes.checkVersion(dispatch);
-    if (versionCheck !== undefined) return this.loop.waitFor(versionCheck);
     const maySuspend = (): boolean =>
       handlerEnd === undefined &&
       !isHandingOver &&
@@ -414,7 +412,7 @@ export class Turns {
   private suspend(dispatch: Dispatch, batch: Batch): void {
     const { writes, rechecks } = this.context;
     this.timer.clear();
-    const cached = this.context.hasEventHistory ? this.cachedHandler(dispatch) : null;
+    const cached = this.cachedHandler(dispatch);
     const suspended = this.context.store.withCallRecords(batch.operations, (operations) =>
       dispatch.suspend(operations, cached),
     );

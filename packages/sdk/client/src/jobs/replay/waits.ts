@@ -106,7 +106,7 @@ export class Waits {
   /** What has to happen before the handler receives `next`, which no stored step may follow. */
   reorderingBefore(next: Outcome): Reordering | undefined {
     const wait = this.waitOf(next);
-    if (wait?.end === undefined || !this.context.hasEventHistory) return undefined;
+    if (wait?.end === undefined) return undefined;
     const isWanted = (each: WaitCall): boolean =>
       each.end === undefined
         ? this.isWanted(each) && (each.stored === 'yes' || this.queued.has(each))
@@ -242,7 +242,7 @@ export class Waits {
     if (!wait.isSettled) this.eventOrder.onEnded(wait);
     order.offer(outcome, {
       call: wait,
-      // An older cluster cannot take the end back, so the handler receives it as it did in 0.5.0.
+      // An end from before cluster version 8 cannot be taken back.
       isWanted: () =>
         record.sequence === undefined ? !wait.isSettled : this.isWanted(wait) && !this.isBehindLoser(wait),
       receive: () => this.context.settle(wait, valueOfWait(record)),
@@ -306,7 +306,6 @@ export class Waits {
     let displaced: WaitCall[] = [];
     this.context.writes.add({
       bytes: bytesOf(wait.operation),
-      feature: 'waiting in a job',
       isEffect: wait.type === 'child',
       newCall: () => (this.isNew(wait) ? wait : undefined),
       receiver: () => (wait.type === 'signal' && this.changeOf(wait) === 'add' ? wait : undefined),
@@ -351,11 +350,7 @@ export class Waits {
   }
 
   canWithdraw({ type, end }: WaitCall): boolean {
-    return (
-      type !== 'child' &&
-      this.context.hasEventHistory &&
-      (end === undefined || end.record.sequence !== undefined)
-    );
+    return type !== 'child' && (end === undefined || end.record.sequence !== undefined);
   }
 
   private operationOf(

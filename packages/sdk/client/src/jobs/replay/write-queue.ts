@@ -1,6 +1,5 @@
 /** The writes that a handler's calls have asked for. They are committed in order, and together where they can be. */
-import { supports, type TxnOperation } from '@kvd/protocol';
-import type { Dispatch } from '../dispatch.js';
+import { type TxnOperation } from '@kvd/protocol';
 import { type Call, isRefusal } from './call.js';
 
 export interface Write {
@@ -16,8 +15,6 @@ export interface Write {
   readonly displaces?: () => string | undefined;
   /** Set if this write adds a wait for a signal again: its number. It then goes first, so that no newer wait overtakes it. */
   readonly formerTurn?: () => number | undefined;
-  /** Set if it needs capability `workflows`: the name of that feature. */
-  readonly feature?: string | undefined;
   /** `once`: it must not be repeated if its outcome is unknown. Both kinds have a transaction of their own. */
   isolation?: 'alone' | 'once' | undefined;
   /** True if the job may be suspended in the same transaction, because nothing is left to do after it. */
@@ -67,17 +64,6 @@ export class WriteQueue {
 
   dropCalls(calls: ReadonlySet<Call | undefined>): void {
     this.writes = this.writes.filter(({ newCall }) => !calls.has(newCall?.()));
-  }
-
-  /** If the next write needs a cluster version that is not known yet, asks for it. Otherwise returns undefined. */
-  checkVersion(dispatch: Dispatch): Promise<void> | undefined {
-    const [write] = this.writes;
-    if (write?.feature === undefined || supports(dispatch.context.clusterVersion, 'workflows'))
-      return undefined;
-    return dispatch.requireCapability('workflows', write.feature).catch((error: unknown) => {
-      this.writes = this.writes.filter((each) => each !== write);
-      write.onFailed(error);
-    });
   }
 
   /** A batch without the transactions and children that the handler has called. */

@@ -7,7 +7,6 @@ import {
   bytes,
   closedObject,
   component,
-  enumOf,
   integer,
   nullable,
   object,
@@ -153,19 +152,6 @@ export const OPERATION = component(
       'Asks an unfinished job to cancel itself.',
       closedObject(JOB, REQUIRED),
     ),
-    moveJob: component(
-      'TxnMoveJob',
-      'Moves a job to another state, ignoring its own backoff and retention.',
-      closedObject(
-        { ...JOB, to: enumOf(['waiting', 'delayed', 'failed', 'done', 'suspended']) },
-        {
-          claim: integer('Only if the job is running under this claim.'),
-          delayMs: integer('For `delayed`: the time until the next attempt.', 0, JOB_DELAY_MS_MAX),
-          keepMs: integer('For `done`: how long the job is retained.', 0, JOB_DELAY_MS_MAX),
-          value: anyJson('The result or the error of the job.'),
-        },
-      ),
-    ),
   }),
 );
 
@@ -195,7 +181,6 @@ export const OPERATION_RESULTS = arrayOf(
             'For `complete`, `fail`, `release`, `retry`, `runNow` and `requestCancel`: the new state, or null.',
           ),
         ),
-        moveJob: boolean('Whether the job was moved.'),
         signal: boolean('False if the job does not exist, or is done.'),
         cancel: boolean('False if the job does not exist, or is done.'),
         wait: boolean(

@@ -19,13 +19,11 @@ export async function signalJob(queue: QueueCall<JobValue>): Promise<HttpRespons
 
 /** POST …/ID/request-cancel: asks a job to cancel itself, so that it can compensate. */
 export async function requestCancel(queue: QueueCall): Promise<HttpResponse> {
-  await queue.requireCapability('event-history', 'asking a job to cancel');
   return queue.changeJob('request-cancel', 'unfinished job');
 }
 
 /** POST …/ID/run-now: ends the delay of a job, or its earliest sleep. */
 export async function runJobNow(queue: QueueCall): Promise<HttpResponse> {
-  await queue.requireCapability('workflows', 'running a job now');
   return queue.changeJob('run-now', 'delayed or sleeping job');
 }
 
@@ -36,7 +34,6 @@ export async function setConcurrency(queue: QueueCall): Promise<HttpResponse> {
     total: query.integer('total') ?? DEFAULT_QUEUE_CONCURRENCY.total,
     perGroup: query.integer('per_group') ?? DEFAULT_QUEUE_CONCURRENCY.perGroup,
   };
-  await queue.requireCapability('workflows', 'a concurrency limit');
   return queue.commitAndRespond(queue.keys.concurrency(limits), limits);
 }
 

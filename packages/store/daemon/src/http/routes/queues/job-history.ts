@@ -127,7 +127,7 @@ export async function storeRetryRecord(
   job: StoredJob,
   attempt: AttemptReference,
 ): Promise<void> {
-  if (!hasHistoryKeys(job) || !(await queue.clusterSupports('event-history'))) return;
+  if (!hasHistoryKeys(job)) return;
   const history = await readHistory(historyReader(queue), queue.keys, job.id);
   const { steps, waits } = trailingFailuresOf(history);
   if (steps.length + waits.length === 0 || pendingRetryOf(history) !== undefined) return;

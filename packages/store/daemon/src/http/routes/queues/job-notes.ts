@@ -2,9 +2,8 @@
  * Stores the progress and the step results of a job that a worker is running over HTTP (JOBS.md, "Keys"). A step is a
  * named checkpoint: later attempts receive its stored result and need not repeat the work.
  *
- * A job's "notes" are a JSON object in the queue's key `notes/ID`, and hold the job's `progress`. In clusters whose
- * version is older than capability `strict-queues` they also hold `steps`, an object of results by step name. In newer
- * clusters each step has its own numbered key, whose value step-records.ts in @kvd/protocol describes.
+ * A job's "notes" are a JSON object in the queue's key `notes/ID`, and hold the job's `progress`. They also hold the
+ * `steps` that release 0.4.0 has stored, an object of results by step name. Otherwise each step has its own numbered key, whose value step-records.ts in @kvd/protocol describes.
  *
  * When the replica returns a job, it adds to `job.notes` the number of step keys (`storedSteps`), and either their
  * contents (in `steps`) or, if they exceed 1 MiB, the flag `stepsOmitted`.
@@ -13,7 +12,6 @@ import {
   type CallEvent,
   type Compare,
   ERRORS_SUFFIX,
-  JOB_STEPS_MAX,
   joinJsonMembers,
   jsonMembers,
   KvdError,
@@ -26,7 +24,6 @@ import {
   type TxnOperation,
   type TxnParts,
   VALUE_BYTES_MAX,
-  writeJson,
 } from '@kvd/protocol';
 import type { TxnResult } from '../../mutations.js';
 import type { QueueCall } from './queue-call.js';
@@ -47,7 +44,7 @@ async function hasStep(queue: QueueCall, job: StoredJob, name: string): Promise<
 /** Returns false if the worker has lost the job. */
 export async function storeProgress(queue: QueueCall, job: StoredJob, progress: string): Promise<boolean> {
   const put = await changedNotes(queue, job, (notes) => notes.set('progress', progress));
-  // Where steps have keys of their own, only another report can have changed the notes, and the later one wins.
+  // Only another report can have changed the notes, and the later one wins.
   if (queue.keyed !== undefined)
     return (await queue.conclude(queue.keys.ifClaimed(job.id, job.claim, op.put(put.key, put.value))))
       .succeeded;
@@ -67,7 +64,7 @@ interface NewStep {
   readonly name: string;
   /** JSON. */
   readonly result: string;
-  /** Set if the step has failed. This requires capability `event-history`. */
+  /** Set if the step has failed. */
   readonly error?: string;
   /** The `sequence` of the last wait whose outcome the worker had seen. Default: the last one that has ended. */
   readonly after: number | undefined;
@@ -84,7 +81,6 @@ export async function storeStep(
   readJob: () => Promise<StoredJob>,
   step: NewStep,
 ): Promise<TxnResult | null> {
-  if (!(await queue.clusterSupports('job-life-cycle'))) return storeStepInOldCluster(queue, readJob, step);
   const { name, operations } = step;
   const job = await readJob();
   // A job from before an upgrade may have the step in its notes, where the state machine does not look.
@@ -111,48 +107,9 @@ function recordOf({ type, name, result, error }: NewStep, after: number): StepRe
       result: JSON.stringify([{ message: error }]),
       event: { ...event, error },
     };
-  // A result that leaves no room for its event is stored as release 0.5.0 did.
+  // A result that leaves no room for its event is stored without it.
   const fits = Buffer.byteLength(stepValue({ name, result, event })) <= VALUE_BYTES_MAX;
   return { name, result, event: fits ? event : undefined };
-}
-
-/**
- * Without capability `job-life-cycle`, the caller numbers a step and looks for a repetition.
- *
- * Rule: a step's operations are applied at most once.
- * Why: the step takes the number after the last one that was read, and only if that key is absent. So the transaction
- *   fails if any step, such as a copy of this one, has been stored since the read.
- */
-async function storeStepInOldCluster(
-  queue: QueueCall,
-  readJob: () => Promise<StoredJob>,
-  { name, result, operations }: NewStep,
-): Promise<TxnResult | null> {
-  const value = joinJsonMembers(Object.entries({ name: writeJson(name, 'name'), result }));
-  for (let takenNumber = 0; ; ) {
-    const job = await readJob();
-    if (await hasStep(queue, job, name)) return null;
-    if (!(await queue.clusterSupports('strict-queues'))) {
-      const put = await changedNotes(queue, job, (notes) => {
-        const steps = jsonMembers(notes.get('steps') ?? '');
-        if (!steps.has(name)) notes.set('steps', joinJsonMembers(steps.set(name, result)));
-      });
-      await commitNotes(queue, job, put);
-      return null;
-    }
-    const stepNumber = Number(jsonMembersOf(job.notes).get('storedSteps') ?? 0) + 1;
-    if (stepNumber > JOB_STEPS_MAX)
-      throw new KvdError('KVD_TOO_LARGE', `a job can have at most ${JOB_STEPS_MAX} steps`);
-    // Only another step is a reason to try again.
-    if (stepNumber <= takenNumber) throw modifiedConcurrently(job);
-    const key = queue.keys.step(job.id, stepNumber);
-    const committed = await queue.mutate(
-      putUnlessChanged(queue, job, { key, value, modRevision: 0 }, operations),
-    );
-    if (committed.type === 'txn' && committed.succeeded)
-      return { ...committed, results: committed.results.slice(0, -1) };
-    takenNumber = stepNumber;
-  }
 }
 
 /** Reads the notes key itself, because `job.notes` also contains the steps that are stored under their own keys. */
@@ -173,16 +130,15 @@ async function commitNotes(queue: QueueCall, job: StoredJob, put: KeyUpdate): Pr
 }
 
 /**
- * The transaction that applies `operations` and puts `key`, only if the worker still holds the job (its `claim`
+ * The transaction that puts `key`, only if the worker still holds the job (its `claim`
  * identifies this dispatch of the job), and if the key's mod revision is still `modRevision` (0: the key is absent).
  */
 function putUnlessChanged(
   queue: QueueCall,
   { id, claim }: StoredJob,
   { key, value, modRevision }: KeyUpdate,
-  operations: readonly TxnOperation[] = [],
 ): TxnParts & { readonly type: 'txn' } {
-  const claimedPut = queue.keys.ifClaimed(id, claim, ...operations, op.put(key, value));
+  const claimedPut = queue.keys.ifClaimed(id, claim, op.put(key, value));
   const unchangedSinceRead: Compare = {
     key: Buffer.from(key),
     target: 'mod-revision',

@@ -5,17 +5,13 @@
  */
 import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
-  type Capability,
   hasChangedJob,
   type JobCommand,
   type JobsPage,
   type JobsQuery,
   type JobsRequest,
-  KvdError,
   QueueKeys,
-  supports,
   type TxnParts,
-  versionOf,
   wireFieldsOf,
 } from '@kvd/protocol';
 import type { HttpCall } from '../../call.js';
@@ -58,10 +54,7 @@ export class QueueCall<Body = unknown> {
     return this.call.body;
   }
 
-  /**
-   * Reads jobs; by default, the one job named in the path.
-   * @throws KvdError KVD_LEVEL_TOO_LOW if the cluster version is too old for queues
-   */
+  /** Reads jobs; by default, the one job named in the path. */
   async readJobs(
     query: JobsQuery = { type: 'job', id: this.id, waitsForEnd: false },
     options: ReadOptions = {},
@@ -78,38 +71,17 @@ export class QueueCall<Body = unknown> {
     return call.read('jobs', request, call.request.socket);
   }
 
-  /** Whether the cluster has this capability, whose version must be 7 or higher. */
-  async clusterSupports(capability: Capability): Promise<boolean> {
-    return supports(await this.call.clusterVersion(), capability);
-  }
-
-  /**
-   * Guards a feature that an older cluster would accept and then ignore, or carry out only in part.
-   * @throws KvdError KVD_LEVEL_TOO_LOW
-   */
-  async requireCapability(capability: Capability, feature: string): Promise<void> {
-    if (await this.clusterSupports(capability)) return;
-    throw new KvdError(
-      'KVD_LEVEL_TOO_LOW',
-      `${feature} requires cluster version ${versionOf(capability)}: upgrade all replicas, and finalize the upgrade`,
-      'not-done',
-    );
-  }
-
   /**
    * Changes the job in the path, and responds with its id.
    * @param resourceName such as 'failed job', for the response 404 if the job's state does not allow the change
    */
   async changeJob(
-    command: Exclude<JobCommand, 'drop'>,
+    command: JobCommand,
     resourceName: string,
     reason?: (clientReason: string) => string,
   ): Promise<HttpResponse> {
     const mutate = prepareMutation(this.call, reason);
-    const clusterVersion = await this.call.clusterVersion();
-    // This read fails if the cluster version is too old for queues, in which case the write would not be honored.
-    if (!supports(clusterVersion, 'jobs')) await this.readJobs();
-    const [parts] = this.keys.change(command, this.id, clusterVersion) as readonly [TxnParts];
+    const parts = this.keys.change(command, this.id);
     return mutate({ type: 'txn', ...parts }, (result) =>
       result.type === 'txn' && hasChangedJob(result)
         ? jsonResponse(200, { id: this.id })
@@ -123,8 +95,6 @@ export class QueueCall<Body = unknown> {
    */
   async commitAndRespond(parts: TxnParts, json: object, resourceName = ''): Promise<HttpResponse> {
     const mutate = prepareMutation(this.call);
-    // This read fails if the cluster version is too old for queues, in which case the write would not be honored.
-    await this.readJobs();
     return mutate({ type: 'txn', ...parts }, (result) =>
       resourceName === '' || succeeded(result) ? jsonResponse(200, json) : this.notFound(resourceName),
     );
@@ -179,9 +149,6 @@ export function onQueueOnce<Body>(
 }
 
 const succeeded = (result: SuccessResult): boolean => result.type === 'txn' && result.succeeded;
-
-export const isVersionTooLow = (error: unknown): boolean =>
-  error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW';
 
 /** @throws KvdError KVD_BAD_REQUEST if the parameter is missing or empty. `meaning` describes it in the message. */
 export function requiredText(query: Query, name: string, meaning: string): string {

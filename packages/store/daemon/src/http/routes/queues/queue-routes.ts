@@ -22,9 +22,7 @@ import {
   type JobState,
   KvdError,
   LISTED_STATES,
-  newestOptionOf,
   op,
-  parameterOfJobOption,
   prefixEnd,
   type QueueAccess,
   scheduleJson,
@@ -36,7 +34,7 @@ import { prepareMutation, revisionOfFirstAttempt } from '../../mutations.js';
 import type { JobValue } from '../../request-body.js';
 import { ENQUEUE_PARAMETERS, SCHEDULE_PARAMETERS, readJobOptions } from './job-options.js';
 import { jobJsonWithWaits } from './job-waits.js';
-import { isVersionTooLow, type QueueCall, rawJsonResponse, type ReadOptions } from './queue-call.js';
+import { type QueueCall, rawJsonResponse, type ReadOptions } from './queue-call.js';
 import { httpErrorResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
 import { readClockMs } from './worker-routes.js';
@@ -87,14 +85,7 @@ async function* pagesOf(
   options: ReadOptions,
 ): AsyncGenerator<readonly StoredJob[]> {
   for (let cursor: string | null = ''; cursor !== null; ) {
-    const page: JobsPage | null = await queue
-      .readJobs({ type: 'list', state: jobState, cursor, limit }, options)
-      .catch((error: unknown) => {
-        // A cluster that is too old to list suspended jobs has none.
-        if (jobState === 'suspended' && isVersionTooLow(error)) return null;
-        throw error;
-      });
-    if (page === null) return;
+    const page: JobsPage = await queue.readJobs({ type: 'list', state: jobState, cursor, limit }, options);
     yield page.jobs;
     cursor = page.next;
   }
@@ -116,14 +107,13 @@ export async function addJob(queue: QueueCall<JobValue>): Promise<HttpResponse> 
 }
 
 export function removeJob(queue: QueueCall): Promise<HttpResponse> {
-  // Released clients read a cancellation from the reason in the history.
+  // Clients read a cancellation from the reason in the history.
   return queue.changeJob('remove', 'job', cancellationReason);
 }
 
 /** POST …/clear[?state=S]: removes all jobs, or those in one state. */
 export async function clearQueue(queue: QueueCall): Promise<HttpResponse> {
   const state = queue.query.name('state') as JobState | undefined;
-  await queue.requireCapability('job-life-cycle', 'clearing a queue');
   const access: QueueAccess = {
     queue: queue.keys.queue,
     read: (query) => queue.readJobs(query),
@@ -181,9 +171,6 @@ export async function putSchedule(queue: QueueCall<JobValue>): Promise<HttpRespo
   // The cluster has ended the schedule by its own clock, which may be ahead of this one.
   const nowMs = stored !== undefined && hasScheduleEnded(stored) ? await readClockMs(queue) : Date.now();
   const txns = keys.schedule(id, timetable as Timetable, data, options, { stored, nowMs });
-  const newest = newestOptionOf(options);
-  if (newest !== undefined)
-    await queue.requireCapability(newest.capability, `a schedule with ${parameterOfJobOption(newest.name)}`);
   for (const txn of txns.slice(0, -1)) await queue.commit(txn);
   const declaration = txns.at(-1);
   return declaration === undefined ? jsonResponse(200, { id }) : queue.commitAndRespond(declaration, { id });

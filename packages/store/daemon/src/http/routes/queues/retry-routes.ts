@@ -21,7 +21,6 @@ export async function retryJob(queue: QueueCall): Promise<HttpResponse> {
   const mode = retryModeOf(queue.query.utf8('from'), queue.query.flag('force'));
   // Called only to validate the headers, before anything is forgotten.
   prepareMutation(queue.call);
-  if (mode.type === 'from') await queue.requireCapability('event-history', 'retrying a job from a step');
   const firstRevision = await revisionOfFirstAttempt(queue.call);
   if (firstRevision === Number.POSITIVE_INFINITY) {
     if (!(await prepare(queue, queue.id, mode))) return queue.notFound('failed job');
@@ -42,7 +41,6 @@ async function hadFailedBy({ call, keys, id }: QueueCall, revision: number): Pro
 export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
   const { keys } = queue;
   await queue.readJobs();
-  const clusterVersion = await queue.call.clusterVersion();
   // An attempt that continues an interrupted one leaves the jobs that have failed in between.
   const firstRevision = await revisionOfFirstAttempt(queue.call, queue.call.fingerprint().toString('hex'));
   async function* failedJobs(): AsyncGenerator<{ id: string; record: string }> {
@@ -64,8 +62,7 @@ export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
         idOfError.set(error, id);
         throw error;
       }),
-    async (id) =>
-      hasChangedJob(await queue.transact(keys.change('retry', id, clusterVersion)[0] as TxnParts)),
+    async (id) => hasChangedJob(await queue.transact(keys.change('retry', id))),
   );
   const refused = refusals.map((error) => ({ id: idOfError.get(error), message: errorMessage(error) }));
   return jsonResponse(200, { retried, ...(refused.length > 0 && { refused }) });
@@ -73,7 +70,7 @@ export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
 
 /** Returns false if the job is known not to be failed. */
 async function prepare(queue: QueueCall, id: string, mode: RetryMode): Promise<boolean> {
-  if (!(await queue.clusterSupports('event-history')) || !isJobId(id)) return true;
+  if (!isJobId(id)) return true;
   const access = {
     keys: queue.keys,
     clusterVersion: await queue.call.clusterVersion(),

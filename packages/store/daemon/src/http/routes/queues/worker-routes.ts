@@ -19,7 +19,6 @@ import {
   attemptEnd,
   type AttemptEnd,
   type AttemptReference,
-  attemptTimeoutMessage,
   countedAttempt,
   failWithinQuota,
   hasChangedJob,
@@ -29,12 +28,10 @@ import {
   JsonText,
   KvdError,
   LAST_WORKER_GONE,
-  moveOf,
   op,
   parseRecordJson,
   reasonOf,
   RETRY_STEP,
-  stateAfter,
   type StoredJob,
   WORKER_PAGE,
   type WorkerRecord,
@@ -75,7 +72,7 @@ export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
   const withHistory = query.flag('history');
   const deadlineMs = performance.now() + (query.integer('wait_ms') ?? 0);
   const ttlMs = query.integer('ttl_ms') ?? DEFAULT_TTL_MS;
-  // This read fails if the cluster version is too old for queues.
+  // This read fails if the token may not use the queue, before a lease is granted.
   await queue.readJobs();
   const options = { ttlMs, withHistory };
   const keyed = await KeyedRequest.of(queue.call);
@@ -87,7 +84,7 @@ export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
   const replay = await claimJob(queue, lease, ttlMs, deadlineMs);
   let taken = replay && { id: replay.job.id, claim: replay.job.claim, lease };
   const giveBack = async (): Promise<void> => {
-    if (replay !== null) await commitEnd(queue, replay.job, attemptEnd.release(attemptOf(queue, replay.job)));
+    if (replay !== null) await commitEnd(queue, attemptEnd.release(attemptOf(queue, replay.job)));
     await queue.mutate({ type: 'lease-revoke', lease });
   };
   try {
@@ -138,11 +135,11 @@ async function claimJob(
     if (job === undefined) return null;
     // The client has disconnected, so return the job to the queue.
     if (queue.call.response.destroyed && job.state === 'running') {
-      await commitEnd(queue, job, attemptEnd.release(attemptOf(queue, job)));
+      await commitEnd(queue, attemptEnd.release(attemptOf(queue, job)));
       return null;
     }
     if (!hasAttemptLeft(job)) {
-      await commitEnd(queue, job, attemptEnd.fail(attemptOf(queue, job), LAST_WORKER_GONE, true));
+      await commitEnd(queue, attemptEnd.fail(attemptOf(queue, job), LAST_WORKER_GONE, true));
       continue;
     }
     const replay = await prepareReplay(queue, job);
@@ -152,7 +149,7 @@ async function claimJob(
 
 /**
  * False if the worker of the job's last allowed attempt died. The job is then delivered only so that a worker can call
- * `onFailed` (rule J8), or in an older cluster so that it fails the job.
+ * `onFailed` (rule J8).
  */
 function hasAttemptLeft(job: StoredJob): boolean {
   return job.state === 'running' && countedAttempt(job) <= recordOf(job).attempts;
@@ -186,9 +183,7 @@ async function nextJob(
 ): Promise<StoredJob | undefined> {
   // A worker is named after its lease id, in hex.
   const worker = lease.toString(16);
-  const version = (await queue.clusterSupports('job-life-cycle'))
-    ? await queue.call.clusterVersion()
-    : undefined;
+  const version = await queue.call.clusterVersion();
   const setConcurrency = (room: number) => {
     const record: WorkerRecord = { room, version };
     const put = op.put(queue.keys.keyOf('worker', worker), JSON.stringify(record), { lease });
@@ -233,27 +228,17 @@ export function attemptOf({ keys }: QueueCall, { id, claim }: StoredJob): Attemp
 }
 
 /** Ends the attempt, and returns the job's new state. Returns null if the worker had lost the job. */
-async function commitEnd(
-  queue: QueueCall,
-  job: StoredJob,
-  end: AttemptEnd,
-): Promise<Omit<JobChanged, 'type'> | null> {
-  const change = (await queue.clusterSupports('job-life-cycle')) ? end : moveOf(end, job, recordOf(job));
-  const result = await queue.conclude({ compares: [], success: [change], failure: [] });
-  const [first] = result.results;
-  if (!hasChangedJob(result)) return null;
-  const unreadSignals = first?.type === 'job-changed' ? first.unreadSignals : undefined;
-  return { state: stateAfter(change, first), ...(unreadSignals !== undefined && { unreadSignals }) };
+async function commitEnd(queue: QueueCall, end: AttemptEnd): Promise<Omit<JobChanged, 'type'> | null> {
+  const result = await queue.conclude({ compares: [], success: [end], failure: [] });
+  const [changed] = result.results;
+  if (!hasChangedJob(result) || changed?.type !== 'job-changed') return null;
+  const { state, unreadSignals } = changed;
+  return { state, ...(unreadSignals !== undefined && { unreadSignals }) };
 }
 
-/** Reads the clock that `startMs` was taken from. If the cluster version is too low for that, uses this machine's. */
+/** Reads the cluster's clock. */
 export async function readClockMs({ call }: QueueCall): Promise<number> {
-  try {
-    return (await call.read('cluster-version', { type: 'cluster-version' })).nowMs;
-  } catch (error) {
-    if (error instanceof KvdError && error.code === 'KVD_LEVEL_TOO_LOW') return Date.now();
-    throw error;
-  }
+  return (await call.read('cluster-version', { type: 'cluster-version' })).nowMs;
 }
 
 interface ClaimedJob {
@@ -262,8 +247,7 @@ interface ClaimedJob {
 }
 
 /**
- * Returns the job that the request's claim refers to. In a cluster that does not time attempts itself, an attempt
- * that has timed out is failed here.
+ * Returns the job that the request's claim refers to.
  * @throws KvdError KVD_LOCK_LOST
  */
 export async function requireClaimedJob(queue: QueueCall): Promise<ClaimedJob> {
@@ -276,16 +260,7 @@ export async function requireClaimedJob(queue: QueueCall): Promise<ClaimedJob> {
     );
   const [job] = (await queue.readJobs()).jobs;
   if (job?.state !== 'running' || job.claim !== Number(claim)) throw claimLostError(queue);
-  const { attemptTimeoutMs } = recordOf(job);
-  const isTimedHere = attemptTimeoutMs !== undefined && !(await queue.clusterSupports('job-life-cycle'));
-  if (!isTimedHere || (await readClockMs(queue)) <= job.startMs + attemptTimeoutMs)
-    return { job, lease: Number(lease) };
-  await commitEnd(
-    queue,
-    job,
-    attemptEnd.fail(attemptOf(queue, job), attemptTimeoutMessage(attemptTimeoutMs), false),
-  );
-  throw claimLostError(queue);
+  return { job, lease: Number(lease) };
 }
 
 export const claimLostError = ({ id }: { readonly id: string }): KvdError =>
@@ -300,7 +275,7 @@ export async function endAttempt(
   { job, lease }: ClaimedJob,
   endOf: (attempt: AttemptReference) => AttemptEnd,
 ): Promise<HttpResponse> {
-  const ended = await commitEnd(queue, job, endOf(attemptOf(queue, job)));
+  const ended = await commitEnd(queue, endOf(attemptOf(queue, job)));
   if (ended === null) throw claimLostError(queue);
   // If this fails, the lease expires with its TTL.
   void queue.mutate({ type: 'lease-revoke', lease }).catch(() => undefined);
@@ -325,7 +300,6 @@ export async function finishJob(queue: QueueCall<JobValue>): Promise<HttpRespons
   const ifSignalsRead = query.flag('if_signals_read');
   const body = queue.body;
   const result = body === undefined ? '' : writeJson(body, 'result');
-  if (ifSignalsRead) await queue.requireCapability('event-history', 'if_signals_read');
   // With `required`, the state machine says why it has refused.
   const complete = (attempt: AttemptReference): AttemptEnd => ({
     ...attemptEnd.complete(attempt, result),
@@ -356,7 +330,6 @@ export async function failJob(queue: QueueCall<JobValue>): Promise<HttpResponse>
 export async function releaseJob(queue: QueueCall): Promise<HttpResponse> {
   const { query } = queue;
   const delayMs = query.number('delay_ms');
-  if (delayMs) await queue.requireCapability('strict-queues', 'releasing a job with a delay');
   return endAttempt(queue, await requireClaimedJob(queue), (attempt) => attemptEnd.release(attempt, delayMs));
 }
 
@@ -390,7 +363,6 @@ export async function storeJobStep(queue: QueueCall<JobValue>): Promise<HttpResp
   const outcome = hasFailed
     ? { result: 'null', error: stepErrorOf(errorInBody(queue)) }
     : { result: writeJson(queue.body ?? null, 'result') };
-  if (hasFailed) await queue.requireCapability('event-history', 'storing a failed step');
   const readJob = async (): Promise<StoredJob> => (await requireClaimedJob(queue)).job;
   await storeStep(queue, readJob, { type: 'step', ...call, ...outcome, operations: [] });
   return jsonResponse(200, { id: queue.id });

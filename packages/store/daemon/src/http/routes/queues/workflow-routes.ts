@@ -120,7 +120,6 @@ function isWaitOf(operation: AddWait | CallJob, wait: string): boolean {
 export async function withdrawJobWait(queue: QueueCall): Promise<HttpResponse> {
   const { query } = queue;
   const name = waitNameOf(query);
-  await queue.requireCapability('event-history', 'withdrawing a wait');
   const { id, claim } = (await requireClaimedJob(queue)).job;
   const wait = parseStoredWait(name, (await readWait(queue, name)) ?? '');
   if (wait === null) return jsonResponse(200, { id, withdrawn: false });
@@ -143,15 +142,11 @@ export function withdrawnResponse(queue: QueueCall, result: TxnResult): HttpResp
 /** POST …/ID/suspend?claim=C: frees the worker until one of the job's waits ends. */
 export async function suspendJob(queue: QueueCall): Promise<HttpResponse> {
   const claimed = await requireClaimedJob(queue);
-  await queue.requireCapability('workflows', 'suspending a job');
   // The state machine would requeue the job without using an attempt, and a faulty worker would loop forever.
   if (hasNothingToWaitFor(claimed.job))
     throw badRequest(`job '${queue.id}' has no pending wait: add one with wait or call before suspending it`);
-  // The job is requeued at once if a wait has ended since it was taken (rule J4). Only newer clusters report that.
-  const response = await endAttempt(queue, claimed, attemptEnd.suspend);
-  if (await queue.clusterSupports('job-life-cycle')) return response;
-  const [job] = (await queue.readJobs()).jobs;
-  return jsonResponse(200, { id: queue.id, state: job?.state === 'suspended' ? 'suspended' : 'waiting' });
+  // The job is requeued at once if a wait has ended since it was taken (rule J4).
+  return endAttempt(queue, claimed, attemptEnd.suspend);
 }
 
 /** True if every wait of the job had already ended when it was taken. */
@@ -167,7 +162,6 @@ function hasNothingToWaitFor(job: StoredJob): boolean {
 export async function transactJobStep(queue: QueueCall<readonly TxnOperation[]>): Promise<HttpResponse> {
   const { query } = queue;
   const call = stepCallOf(query, requiredText(query, 'name', 'the name of the step'));
-  await queue.requireCapability('workflows', 'a transactional step');
   const readJob = async (): Promise<StoredJob> => (await requireClaimedJob(queue)).job;
   const committed = await storeStep(queue, readJob, {
     type: 'transaction',

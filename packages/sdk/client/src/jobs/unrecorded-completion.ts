@@ -1,5 +1,5 @@
 /**
- * Recognizes a completion that has no record: one in a cluster without capability `job-life-cycle`, or by a worker that
+ * Recognizes a completion that has no record: one in the history of a release before 0.6.0, or in a transaction that
  * deletes the job's keys itself. Those delete `running/ID` before `job/ID`, whereas a cancellation deletes it afterward.
  */
 import type { QueueKeys } from '@kvd/protocol';

@@ -1,11 +1,11 @@
 /**
  * Reads and writes steps in the form that releases up to 0.5.0 use: by `storedId` (step-scope.ts), without a place in the
- * history. The errors that preceded a result are a list in the step `ID#errors`. This form serves jobs that a released
- * worker has begun or may take over, clusters without step keys, and nested steps, whose order does not matter.
+ * history. The errors that preceded a result are a list in the step `ID#errors`. This form serves jobs that such a
+ * release has begun, and nested steps, whose order does not matter.
  */
 import { errorMessage, ERRORS_SUFFIX, type StepRecord } from '@kvd/protocol';
 import { PermanentError } from '../permanent-error.js';
-import { type Encoded, encodeError, type ErrorDecoder } from '../replay/error-codec.js';
+import { type Encoded, encodeError, type ErrorDecoder } from './error-codec.js';
 
 /** An error's name, its message, and its own properties that are text, numbers or booleans. */
 type ListedError = Readonly<Record<string, Encoded>>;
@@ -18,7 +18,7 @@ const ERRORS_MAX = 100;
 const ENCODED = 'kvd:error';
 const ENCODED_CHARACTERS_MAX = 2_048;
 
-export class ReleasedSteps {
+export class StepsWithoutEvents {
   private readonly results = new Map<string, string>();
   /** The names of the steps inside `notes/ID`. */
   private readonly inline = new Set<string>();
