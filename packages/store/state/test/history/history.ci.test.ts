@@ -216,7 +216,12 @@ for (const kind of KINDS) {
         if (dice === 0) {
           const [from = '', to = ''] = [key(), key()].sort();
           commands.push(delRange(from, to));
-          const gone = [...present.keys()].filter((name) => name >= from && name < to).sort();
+          // A range deletion spares the system keyspace, unless it lies inside it.
+          const isSpared = (name: string): boolean =>
+            name.startsWith('kvd/') && !(from >= 'kvd/' && to <= 'kvd0');
+          const gone = [...present.keys()]
+            .filter((name) => name >= from && name < to && !isSpared(name))
+            .sort();
           change(new Map(gone.map((name) => [name, null])));
         } else if (dice < 3) {
           const name = key();
