@@ -84,7 +84,9 @@ export type { ApplyContext } from './replicate/machine.js';
 export type { DoOptions, ReplicateOptions } from './replicate/options.js';
 export type { Replicated } from './replicate/replicated.js';
 export type { TracedRequest } from './requests/caller.js';
-export { type RestoreOptions, type RestoreResult, restoreWith } from './restore.js';
+export type { RestoreOptions, RestoreResult } from './restore.js';
+/** @internal */
+export { restoreWith } from './restore.js';
 export type { Entry, Value } from './entry.js';
 export type { EraseOptions, EraseResult, EraseTarget, ErasureReport, ErasuresOptions } from './erasures.js';
 export type { Fenced } from './ownership/fenced.js';

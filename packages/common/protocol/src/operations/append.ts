@@ -47,7 +47,7 @@ export const append = {
       number: 37,
       clusterVersion: versionOf('conditional-append'),
       fields: { journal: journalName, value: valueCodec, ifLast: uint('last index') },
-      matches: ({ ifLast }) => ifLast !== undefined,
+      matches: (operation) => operation.ifLast !== undefined,
     },
     { number: 7, clusterVersion: versionOf('journals'), fields: { journal: journalName, value: valueCodec } },
   ],

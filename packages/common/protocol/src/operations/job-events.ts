@@ -442,7 +442,7 @@ export const requestCancel = {
       number: 38,
       clusterVersion: versionOf('final-cancellation'),
       fields: { ...jobFields, isFinal: bool('isFinal') },
-      matches: ({ isFinal }) => isFinal !== undefined,
+      matches: (operation) => operation.isFinal !== undefined,
     },
     { number: 32, clusterVersion: versionOf('job-life-cycle'), fields: jobFields },
   ],

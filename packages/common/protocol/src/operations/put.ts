@@ -186,7 +186,7 @@ export const put = {
       number: 20,
       clusterVersion: versionOf('erasure-guards'),
       fields: copyingPutCodec,
-      matches: ({ copyOf }) => copyOf !== undefined,
+      matches: (operation) => operation.copyOf !== undefined,
     },
     {
       number: 12,
