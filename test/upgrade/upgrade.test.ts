@@ -121,6 +121,7 @@ test('beside 0.9.0 replicas that hold an earlier upgrade, a replica takes no wri
     'the reason',
     async () => reason.test(JSON.stringify(await cluster.status(1))) || undefined,
   );
+  t.match(await (await fetch(`http://${cluster.address(1)}/readyz`)).text(), reason);
   const put = (timeoutMs: number) =>
     fetch(`http://${cluster.address(1)}/v1/kv/a`, {
       method: 'PUT',

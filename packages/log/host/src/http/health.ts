@@ -20,7 +20,7 @@ export function livenessResponse({ failure }: HostHealth, withholdsReason: boole
 
 /** The readiness check: linearizable requests can be served, here or by the leader, and the replica is caught up. */
 export function readinessResponse(
-  status: Pick<LogStatus, 'ready' | 'catchingUp' | 'leader' | 'reason'>,
+  status: Pick<LogStatus, 'ready' | 'catchingUp' | 'leader' | 'reason' | 'whyNotReady'>,
   { stopping }: HostHealth,
   withholdsReason: boolean,
 ): HttpResponse {
@@ -31,7 +31,9 @@ export function readinessResponse(
   if (withholdsReason) return notReady('not ready');
   if (status.ready) return notReady(catchingUp ?? '');
   const cause =
-    status.leader === 0 ? 'no leader is known' : `the leader, replica ${status.leader}, is not responding`;
+    status.leader === 0
+      ? 'no leader is known'
+      : (status.whyNotReady ?? `the leader, replica ${status.leader}, is not responding`);
   return notReady(status.reason === '' ? cause : status.reason);
 }
 
