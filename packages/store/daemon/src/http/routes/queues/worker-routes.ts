@@ -75,7 +75,7 @@ export async function takeJob(queue: QueueCall): Promise<HttpResponse> {
   // This read fails if the token may not use the queue, before a lease is granted.
   await queue.readJobs();
   const options = { ttlMs, withHistory };
-  const keyed = await KeyedRequest.of(queue.call);
+  const keyed = KeyedRequest.of(queue.call);
   const earlier = await keyed?.lookUp();
   if (earlier !== undefined) return deliverAgain(queue, takenOf(earlier), options);
 
