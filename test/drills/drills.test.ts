@@ -54,7 +54,7 @@ const OWN_CHECKS: Readonly<Record<string, readonly string[]>> = {
     'a replica that lost its disk votes again',
   ],
   'lose-disks': ['a replica that lost its disk votes again'],
-  'flip-bits': ['the damage was noticed', 'a replica that lost its disk votes again'],
+  'flip-bits': ['the damage was noticed'],
   'bit-rot': ['the damage was reported', 'every replica kept its vote'],
   'grow-and-shrink': ['removed replicas stop'],
   'replace-all': ['removed replicas stop'],

@@ -1,10 +1,26 @@
-/** Damaged history is repaired from peers, or given up if none has it. No replica loses its vote or its state for it. */
+/** Damaged history is repaired from peers, or is a hole if none has it. No replica loses its vote, its state or other history for it. */
 import { EventEmitter, once } from 'node:events';
-import { closeSync, existsSync, openSync, readdirSync, readFileSync, rmSync, writeSync } from 'node:fs';
+import {
+  closeSync,
+  existsSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+  writeSync,
+} from 'node:fs';
 import { type FileHandle, open as openFile } from 'node:fs/promises';
 import path from 'node:path';
 import { json } from 'node:stream/consumers';
-import { type Log, type OpenLogOptions, recoverLog } from '@kvd/log-library';
+import {
+  type Log,
+  type OpenLogOptions,
+  openLog,
+  recoverLog,
+  replayLog,
+  storedEntries,
+} from '@kvd/log-library';
 import { type Test, test } from 'tap';
 import { logCluster, PATIENT, until } from './support/counter-logs.js';
 
@@ -46,7 +62,11 @@ async function filled(t: Test, size: number, settings: Partial<OpenLogOptions> =
     for (const file of filesOf(id, 'log').filter((name) => name.endsWith('.wal')))
       for (let at = 0; (at = readFileSync(file).indexOf(textOf(index))) >= 0; ) flipByte(file, at);
   };
-  return { ...cluster, open, logs: logs as [TextLog, TextLog, TextLog], filesOf, flip };
+  const flipSnapshot = (id: number): void => {
+    for (const file of filesOf(id, 'snapshots'))
+      if (path.basename(file).startsWith('snapshot-')) flipByte(file, 20);
+  };
+  return { ...cluster, open, flipSnapshot, logs: logs as [TextLog, TextLog, TextLog], filesOf, flip };
 }
 
 function flipByte(file: string, offset: number): void {
@@ -60,6 +80,38 @@ async function commandsOf(log: TextLog, from = 1): Promise<string[]> {
   for await (const { command } of log.entries({ from, follow: false })) commands.push(command);
   return commands;
 }
+
+/** Reads on after each hole, and notes where it was. */
+async function textsAround(
+  read: (from: number) => AsyncIterable<{ index: number; command: unknown }>,
+): Promise<unknown[]> {
+  const found: unknown[] = [];
+  for (let from = 1; ; ) {
+    try {
+      for await (const { index, command } of read(from)) {
+        found.push(command);
+        from = index + 1;
+      }
+      return found;
+    } catch (error) {
+      const { code, nextIndex } = error as { code: string; nextIndex?: number };
+      if (code !== 'KVD_STORAGE' || nextIndex === undefined) throw error;
+      found.push({ hole: [from, nextIndex] });
+      from = nextIndex;
+    }
+  }
+}
+
+const historyOf = (log: TextLog): Promise<unknown[]> =>
+  textsAround((from) => log.entries({ from, follow: false }));
+const storedHistoryOf = (data: string): Promise<unknown[]> =>
+  textsAround((from) => storedEntries({ data, from }));
+/** All commands, but for a hole from `from` up to `nextIndex`. */
+const allBut = (from: number, nextIndex = from + 1): unknown[] => [
+  ...ALL.slice(0, from - 1),
+  { hole: [from, nextIndex] },
+  ...ALL.slice(nextIndex - 1),
+];
 
 async function repairsOf(log: TextLog, part: string): Promise<number> {
   return Number(new RegExp(`kvd_damage_repaired{part="${part}".* (\\d+)`).exec(await log.metrics())?.[1]);
@@ -104,14 +156,19 @@ test('the scrubber repairs what nobody reads, and counts each repair', async (t)
   for (const text of ALL.slice(0, 30)) t.equal((await reader.next()).value?.command, text);
 });
 
-test('a cluster of one loses only the history, even if the damage is in its last command', async (t) => {
-  const { open, logs, flip, closeAll } = await filled(t, 1, { snapshotSlots: 10_000, scrubIntervalMs: 50 });
+test('a cluster of one loses only the damaged command, even if that is its last one', async (t) => {
+  const { open, logs, flip, closeAll, dataOf } = await filled(t, 1, {
+    snapshotSlots: 10_000,
+    scrubIntervalMs: 50,
+  });
   flip(1, COUNT);
   t.match((await once(process, 'warning'))[0], { code: 'KVD_STORAGE', message: /keep this replica running/ });
   t.match(await logs[0].metrics(), /^kvd_damage_unrepaired.* 1$/m);
   t.match((await once(process, 'warning'))[0], { code: 'KVD_STORAGE', message: /no member had a copy/ });
-  await t.rejects(commandsOf(logs[0], COUNT - 1), { code: 'KVD_COMPACTED' });
+  t.strictSame(await historyOf(logs[0]), allBut(COUNT));
+  await until(async () => /^kvd_damage_unrepaired.* 0$/m.test(await logs[0].metrics()));
   await closeAll();
+  t.strictSame(await storedHistoryOf(dataOf(1)), allBut(COUNT));
   const reopened = await open();
   t.equal(await reopened.submit('later'), COUNT + 1);
   t.strictSame(await commandsOf(reopened, COUNT + 1), ['later']);
@@ -120,31 +177,178 @@ test('a cluster of one loses only the history, even if the damage is in its last
 test('a cluster of one whose active segment is deleted goes on in another, and opens again', async (t) => {
   const { open, logs, filesOf, closeAll } = await filled(t, 1, { scrubIntervalMs: 50 });
   for (const file of filesOf(1, 'log').filter((name) => name.endsWith('.wal'))) rmSync(file);
-  await until(async () => (await logs[0].status()).firstIndex > COUNT);
+  t.strictSame(await historyOf(logs[0]), allBut(1, COUNT + 1));
   await until(async () => /^kvd_damage_unrepaired.* 0$/m.test(await logs[0].metrics()));
   await closeAll();
   t.equal(await (await open()).submit('later'), COUNT + 1);
 });
 
-test('a log that retains all commands is replayed from its beginning if its snapshot is damaged', async (t) => {
-  const { open, filesOf, closeAll } = await filled(t, 1);
+test('replicas replay with copies from each other what no snapshot covers', async (t) => {
+  const { open, closeAll, flip, dataOf } = await filled(t, 3, { snapshotSlots: 10_000 });
   await closeAll();
+  for (const id of [1, 2, 3]) flip(id, 20 * id);
+  for (const log of await Promise.all([1, 2, 3].map(open))) {
+    await log.read(() => undefined, PATIENT);
+    t.strictSame(await commandsOf(log), ALL);
+    t.notOk(existsSync(path.join(dataOf(log.id), 'kvd-log/set-aside')));
+  }
+});
+
+test('replicas that all need the same lost command say so, and a replay saves what precedes it', async (t) => {
+  const { open, closeAll, flip, dataOf } = await filled(t, 3, { snapshotSlots: 10_000 });
+  await closeAll();
+  for (const id of [1, 2, 3]) flip(id, 50);
+  for (const log of await Promise.all([1, 2, 3].map(open)))
+    t.match(await log.status(), { ready: false, reason: /from index 50 on.*restoreLog/ });
+  await closeAll();
+  t.match(await replayLog({ data: dataOf(1), machine: new Texts(), toIndex: 49 }), { index: 49 });
+});
+
+test('a cluster of one that needs a lost command refuses to open, and keeps what precedes it', async (t) => {
+  const { open, closeAll, flip, dataOf } = await filled(t, 1, { snapshotSlots: 10_000 });
+  await closeAll();
+  flip(1, COUNT - 2);
+  await t.rejects(open(), { code: 'KVD_STORAGE', message: /from index 198 on.*restoreLog/ });
+  t.match(await replayLog({ data: dataOf(1), machine: new Texts(), toIndex: COUNT - 3 }), {
+    index: COUNT - 3,
+  });
+});
+
+test("a replica keeps its history when a peer's snapshot replaces a damaged one", async (t) => {
+  const { open, logs, flipSnapshot, filesOf } = await filled(t, 3, { retainBytes: 1500 });
+  await until(async () => (await logs[2].status()).firstIndex > 1);
+  const { firstIndex } = await logs[2].status();
+  await logs[2].close();
+  flipSnapshot(3);
+  // As after a crash, the latest commands are not indexed.
+  const slotOf = (file: string): number => Number(/commands-(\d+)$/.exec(file)?.[1] ?? 0);
+  const slots = [...new Set(filesOf(3, 'snapshots').map(slotOf))].sort((a, b) => b - a);
+  for (const file of filesOf(3, 'snapshots')) if (slots.slice(0, 3).includes(slotOf(file))) rmSync(file);
+  const log = await open(3);
+  await log.read(() => undefined, PATIENT);
+  t.strictSame(await commandsOf(log, firstIndex + 20), ALL.slice(firstIndex + 19));
+});
+
+test('the only replica with a retention keeps its history when it has fallen behind the others', async (t) => {
+  const { open, optionsOf, dataOf, closeAll } = await logCluster(t, 3, { snapshotSlots: 10, alpha: 8 });
+  const openKeeper = (): Promise<TextLog> =>
+    openLog({ ...optionsOf(3), machine: new Texts(), retainBytes: 2 ** 30 });
+  const [first, second] = await Promise.all([open(new Texts(), 1), open(new Texts(), 2)]);
+  let keeper = await openKeeper();
+  t.teardown(() => keeper.close());
+  for (const text of ALL.slice(0, 50)) await keeper.submit(text, PATIENT);
+  await keeper.close();
+  for (const text of ALL.slice(50, 190)) await first.submit(text, PATIENT);
+  for (const log of [first, second]) await until(async () => (await log.status()).firstIndex > 100);
+  keeper = await openKeeper();
+  for (const text of ALL.slice(190)) await keeper.submit(text, PATIENT);
+  const history = await historyOf(keeper);
+  const [from, nextIndex] = (history.find((each) => typeof each === 'object') as { hole: [number, number] })
+    .hole;
+  t.ok(from >= 50 && nextIndex <= 191, `the hole is from ${from} up to ${nextIndex}`);
+  t.strictSame(history, allBut(from, nextIndex));
+  await Promise.all([keeper.close(), closeAll()]);
+  const data = dataOf(3);
+  t.strictSame(await storedHistoryOf(data), history);
+  t.match(await replayLog({ data, machine: new Texts(), toIndex: 40 }), { index: 40 });
+  await recoverLog({ data });
+  keeper = await openLog({ data, machine: new Texts(), retainBytes: 2 ** 30 });
+  t.strictSame(await historyOf(keeper), history, 'a recovery keeps both parts');
+});
+
+test('a deleted folder of snapshots is made again, with the snapshot and the index of commands', async (t) => {
+  const { open, logs, dataOf, closeAll } = await filled(t, 1);
+  rmSync(path.join(dataOf(1), 'kvd-log/snapshots'), { recursive: true, maxRetries: 5 });
+  await (await logs[0].backup(PATIENT)).toArray();
+  t.strictSame(await commandsOf(logs[0]), ALL);
+  await closeAll();
+  t.equal(await (await open()).submit('later'), COUNT + 1);
+});
+
+test('a page that is damaged in both copies of the index costs only its own commands', async (t) => {
+  const { open, logs, flip, filesOf, closeAll } = await filled(t, 1, { snapshotSlots: 10_000 });
+  await (await logs[0].backup(PATIENT)).toArray();
+  // Two of these fill a page.
+  for (let count = 0; count < 6; count++) await logs[0].submit('x'.repeat(600_000), PATIENT);
+  await (await logs[0].backup(PATIENT)).toArray();
+  await closeAll();
+  // The commands cannot be numbered from the start either.
+  flip(1, 50);
+  const slotOf = (file: string): number => Number(/commands-(\d+)$/.exec(file)?.[1] ?? 0);
+  const lastSlot = Math.max(...filesOf(1, 'snapshots').map(slotOf));
   for (const file of filesOf(1, 'snapshots'))
-    if (path.basename(file).startsWith('snapshot-')) flipByte(file, 20);
+    if (slotOf(file) === lastSlot) flipByte(file, readFileSync(file).length - 1);
+  const history = await historyOf(await open());
+  t.strictSame(history.slice(0, COUNT), allBut(50));
+  t.strictSame(history.slice(COUNT + 4), [{ hole: [COUNT + 5, COUNT + 7] }]);
+});
+
+test('the scrubber continues where it has stopped, and then begins anew', async (t) => {
+  const events: string[] = [];
+  const { open, closeAll, flip, dataOf } = await filled(t, 1, { log: (line) => events.push(line) });
+  await closeAll();
+  for (const index of [20, 150]) flip(1, index);
+  const position = path.join(dataOf(1), 'kvd-log/scrubbed');
+  writeFileSync(position, '100');
+  await open();
+  const found = (): number[] =>
+    events
+      .map((line) => JSON.parse(line))
+      .flatMap(({ event, slot }) => (event === 'log-damaged' ? slot : []));
+  await until(() => found().length === 2);
+  t.strictSame(
+    found().map((slot) => slot > 100),
+    [true, false],
+  );
+  t.notOk(existsSync(position));
+});
+
+test('a log that retains all commands is replayed from its beginning if its snapshot is damaged', async (t) => {
+  const { open, flipSnapshot, closeAll } = await filled(t, 1);
+  await closeAll();
+  flipSnapshot(1);
   const log = await open();
   t.equal(await log.submit('later', PATIENT), COUNT + 1);
   t.strictSame(await commandsOf(log), [...ALL, 'later']);
 });
 
-test('a recovery drops damaged history, and keeps the rest', async (t) => {
+test('a recovery leaves a hole for damaged history, and keeps the rest', async (t) => {
   const { open, flip, closeAll, dataOf } = await filled(t, 1);
   await closeAll();
   flip(1, 50);
   t.match(await recoverLog({ data: dataOf(1) }), { index: COUNT });
-  const log = await open();
-  const { firstIndex } = await log.status();
-  t.ok(firstIndex > 50 && firstIndex < COUNT, `it begins at ${firstIndex}`);
-  t.strictSame(await commandsOf(log, firstIndex), ALL.slice(firstIndex - 1));
+  t.strictSame(await historyOf(await open()), allBut(50));
+});
+
+test('a recovered log is replayed from its start, and a new member that does so has the same state', async (t) => {
+  const events: string[] = [];
+  const { closeAll, dataOf, optionsOf } = await filled(t, 3);
+  await closeAll();
+  const data = dataOf(1);
+  await recoverLog({ data });
+  t.match(await replayLog({ data, machine: new Texts(), toIndex: 5 }), { index: 5 });
+  const { 1: first, 2: second } = optionsOf(1).peers as Record<number, string>;
+  const settings = { retainBytes: 2 ** 30, log: (line: string) => events.push(line) };
+  rmSync(dataOf(2), { recursive: true });
+  const survivor = await openLog({ data, listen: first, machine: new Texts(), ...settings });
+  const joiner = await openLog({
+    id: 2,
+    data: dataOf(2),
+    listen: second,
+    join: [first as string],
+    machine: new Texts(),
+    ...settings,
+  });
+  t.teardown(() => Promise.all([survivor.close(), joiner.close()]));
+  await survivor.addMember(2, PATIENT);
+  await joiner.submit('later', PATIENT);
+  await joiner.close();
+  // A replica that starts serves only once the states have been compared.
+  const again = await openLog({ data: dataOf(2), listen: second, machine: new Texts(), ...settings });
+  await again.read(() => undefined, PATIENT);
+  t.strictSame(await commandsOf(again), [...ALL, 'later']);
+  t.notMatch(events.join(), /state-diverged|state-contested|snapshot-installed/);
+  await Promise.all([again.close(), survivor.close()]);
 });
 
 test('a damaged snapshot is replaced, and so is either copy of the index of commands', async (t) => {

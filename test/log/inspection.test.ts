@@ -9,6 +9,7 @@ import {
   restoreLog,
   storedEntries,
 } from '@kvd/log-library';
+import { OrderedLogStore } from '@kvd/storage';
 import { type Test, test } from 'tap';
 import {
   backupOf,
@@ -149,7 +150,11 @@ test('damaged history leaves the other commands and the snapshot usable', async 
   t.strictSame(await recoverLog({ data }), { index: 100 });
 });
 
+/** Leaves the log as a crash would before it has recorded any history. */
+const keepAsVotes = (t: Test): void => void t.capture(OrderedLogStore.prototype, 'markHistory');
+
 test('damage to a chosen slot that is not history yet leaves the end of the log known', async (t) => {
+  keepAsVotes(t);
   const { open, data } = await closedLog(t);
   // A start moves the checkpoint past the damaged write.
   await (await open(new Digest())).close();
@@ -162,6 +167,7 @@ test('damage to a chosen slot that is not history yet leaves the end of the log 
 });
 
 test('a log with a damaged vote is read up to that vote', async (t) => {
+  keepAsVotes(t);
   const { data, status } = await closedLog(t);
   damageCommand(data, 96);
   const before = fingerprintOf(data);

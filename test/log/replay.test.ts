@@ -214,10 +214,7 @@ test('a backup of another history is refused, and one of an ancestor is not', as
       code: 'KVD_WRONG_CLUSTER',
     });
   }
-  await t.rejects(replayLog({ data: recovered, machine: new Digest(), toIndex: 2 }), {
-    code: 'KVD_COMPACTED',
-    message: /toIndex can be 6$/,
-  });
+  t.equal((await replayLog({ data: recovered, machine: new Digest(), toIndex: 2 })).index, 2);
 });
 
 test('a machine with its own storage is replayed only if that is empty', async (t) => {

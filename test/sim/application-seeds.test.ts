@@ -144,9 +144,10 @@ finds(
   /^(exactly-once|command)/,
   inMetadata(({ ids }) => wrap(ids, 'get', () => () => null)),
 );
+// The second application may first be noticed as a command out of order.
 finds(
   'a resent group is applied again',
-  /^exactly-once/,
+  /^(exactly-once|order)/,
   inMetadata(({ sessions }) =>
     wrap(
       sessions,
@@ -344,7 +345,12 @@ finds(
   upgrading(HOLDING_STORED),
 );
 
-// History and its repair (WAL.md). Every tenth seed has bit rot.
+// History and its repair (WAL.md). Every tenth seed has bit rot, and in another tenth only one replica retains its commands.
+
+const findsWithBitRot = (name: string, expected: RegExp, overrides: ReplicaOverrides): void =>
+  finds(name, expected, overrides, IN_MEMORY, { first: 7, step: 10 });
+const findsWithOneRetention = (name: string, expected: RegExp, overrides: ReplicaOverrides): void =>
+  finds(name, expected, overrides, IN_MEMORY, { first: 3, step: 10 });
 
 finds(
   'votes count as history',
@@ -368,26 +374,79 @@ finds('the database refers to an index that is not on disk yet', /^false-alarm/,
           : (log as OrderedLogStore).defer(() => done(null, undefined)),
     ),
 });
-finds(
-  'history is given up while a member is down',
-  /^L12/,
+findsWithBitRot(
+  'only what a snapshot covers is history',
+  /still counts slot \d+ as a vote/,
   inReplica(({ log: { internals } }) =>
-    Object.defineProperty(internals.repairer, 'lostSlots', {
-      get: () =>
-        Array.from({ length: internals.logDriver.chosenThrough }, (_, slot) => slot).filter((slot) =>
-          internals.repairer.awaitsRepair(slot),
-        ),
+    wrap(
+      internals.stateManager.truncator,
+      'historyBound',
+      (bound) => () => Math.min(bound(), internals.ports.state.durableThrough - internals.node.history.alpha),
+    ),
+  ),
+);
+findsWithBitRot(
+  'an acceptor reports a damaged slot as empty',
+  /^L9: .* as empty/,
+  inReplica(({ log: { internals } }) =>
+    wrap(internals.node.context.out, 'sendAfterPersist', (send) => (to, message) => {
+      const slots = Array.from({ length: internals.node.chosenThrough }, (_, at) => at + 1);
+      const damaged = slots.find((slot) => internals.repairer.isKnownDamaged(slot));
+      send(to, message.type === 'promise' && damaged ? { ...message, chosenThrough: damaged - 1 } : message);
     }),
   ),
 );
-finds(
+findsWithBitRot(
+  'history is given up while a member is down',
+  /^(L12|entries)/,
+  inReplica(({ log: { internals } }) => {
+    const { repairer } = internals;
+    wrap(
+      repairer,
+      'holeThrough',
+      (holeThrough) => (slot) => (repairer.awaitsRepair(slot) ? slot : holeThrough(slot)),
+    );
+  }),
+);
+findsWithOneRetention(
+  'a snapshot deletes the history before it',
+  /^L14/,
+  inReplica(({ log }) => wrap(log.internals.stateManager.truncator, 'keepsHistory', () => () => false)),
+);
+findsWithBitRot(
+  'a lost slot takes all earlier ones with it',
+  /^L14/,
+  inReplica(({ log: { internals } }) =>
+    wrap(internals.stateManager.truncator, 'earlyBound', () => (safeThrough) => {
+      const { lostThrough } = internals.repairer;
+      return lostThrough <= safeThrough ? lostThrough : 0;
+    }),
+  ),
+);
+findsWithOneRetention('a gap is not recorded', /^(false-alarm|S9|recovery|entries)/, {
+  log: (log) =>
+    void wrap(
+      log,
+      'write',
+      (write) =>
+        ({ gaps: _gaps, ...batch }, done) =>
+          write(batch, done),
+    ),
+});
+findsWithBitRot(
+  'unindexed slots are given up at once',
+  /^entries: .* misses a command/,
+  inState(({ commands }) => Object.defineProperty(commands, 'unindexed', { value: [] })),
+);
+findsWithBitRot(
   'nothing is scrubbed',
   /is still damaged/,
   inReplica(({ log }) => wrap(log.internals.scrubber, 'tick', () => () => undefined)),
 );
-finds(
+// A replay is such a reader too.
+findsWithBitRot(
   'a reader does not wait for a repair',
-  /^entries: .* misses a command/,
+  /^entries: .* misses a command|is not up$/,
   inReplica(({ log: { internals } }) =>
     wrap(
       internals.repairer,

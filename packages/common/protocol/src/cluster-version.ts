@@ -146,6 +146,10 @@ const CAPABILITIES = {
   'repair-rules': 12,
   /** The erasure of a job's error keeps the job failed, and its link to its parent. */
   'erased-errors': 12,
+  /** A log keeps its history when a snapshot skips later slots, and records those as a gap. */
+  'log-gaps': 12,
+  /** A replica of `kvd/log` sends the indexes of old commands to a peer that lacks them. */
+  'index-repair': 12,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

@@ -245,6 +245,8 @@ export class KvdError extends Error {
   declare erasureId?: number;
   /** For KVD_MACHINE_FAILED: the index of the command that could not be applied, if that is what failed. */
   declare index?: number;
+  /** For a reader of `kvd/log` that has met a hole (KVD_STORAGE): the index of the next command that can be read. */
+  declare nextIndex?: number;
 
   /** Creates an error. `outcome` defaults to the usual outcome of `code`, as listed in ERRORS. */
   constructor(code: ErrorCode, message: string, outcome: Outcome = ERRORS[code].outcome) {

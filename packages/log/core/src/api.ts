@@ -17,7 +17,16 @@ import type {
 } from '@kvd/paxos';
 import type { SiteLayout } from '@kvd/protocol/base';
 import type { ApplyFailure } from './state/apply-failure.js';
-import type { LogStore, Random, Recorder, StateFlags, StateMachine, Trace, Transport } from './ports.js';
+import type {
+  LogStore,
+  Random,
+  Recorder,
+  ScrubPosition,
+  StateFlags,
+  StateMachine,
+  Trace,
+  Transport,
+} from './ports.js';
 
 /** The roles of a replica that can be killed and rebuilt individually (chaos testing). */
 export type PaxosRole = 'acceptor' | 'learner' | 'proposer';
@@ -99,6 +108,8 @@ export interface LogPorts {
   readonly state: StateMachine;
   /** If absent, a restart forgets them. */
   readonly stateFlags?: StateFlags;
+  /** If absent, the scrubber begins anew at each start. */
+  readonly scrubPosition?: ScrubPosition;
   readonly transport: Transport;
   readonly trace: Trace;
   /** Records the replica's protocol steps for live tracing. If absent, they are never recorded. */
@@ -206,7 +217,7 @@ export interface ReplicaListeners {
   readonly onRepair?: (part: 'state' | 'history', reason: string) => void;
   /** Called when damaged slots begin to wait for a copy, and with null when none does any more. */
   readonly onUnrepairedDamage?: (message: string | null) => void;
-  /** Called when damaged slots have been truncated, because no member had a copy. */
+  /** Called when history within its retention is lost, as when no member has a copy of damaged slots. */
   readonly onHistoryLost?: (message: string) => void;
   /** Called for a message that a peer's host sent with sendToHost(). `body` is a view on the received frame. */
   readonly onHostMessage?: (from: ReplicaId, topic: string, body: Uint8Array) => void;

@@ -112,11 +112,15 @@ function slotsOf({ node, logDriver, repairer, scrubber, stateManager }: HandleDe
     read: (fromSlot, throughSlot, bytesMax, done) => repairer.read(fromSlot, throughSlot, bytesMax, done),
     awaitsRepair: (slot) => repairer.awaitsRepair(slot),
     scrubSoon: () => scrubber.scrubSoon(),
-    get truncatedThrough() {
-      return logDriver.truncatedThrough;
+    holeThrough: (slot) => repairer.holeThrough(slot),
+    get gaps() {
+      return logDriver.gaps;
     },
-    get truncatingThrough() {
-      return stateManager.truncator.truncatedThrough;
+    get deletedThrough() {
+      return logDriver.deletedThrough;
+    },
+    get deletingThrough() {
+      return stateManager.truncator.deletedThrough;
     },
     get witnessBound() {
       return stateManager.truncator.witnessBound();
@@ -131,6 +135,9 @@ function slotsOf({ node, logDriver, repairer, scrubber, stateManager }: HandleDe
 function stateOf({ stateManager, freshness }: HandleDependencies): LogState {
   return {
     hasCompared: (slot) => stateManager.divergence.hasCompared(slot),
+    get isDisputed() {
+      return stateManager.isDisputed;
+    },
     get isReceivingSnapshot() {
       return stateManager.copying !== null;
     },

@@ -2,7 +2,7 @@
  * What a service may ask of the log (`ReplicatedLog.handle`). service.ts has the other direction. The log's components
  * are private, and a service knows only this interface.
  */
-import type { Identity, Member, ReplicaId, Slot, SlotEntry } from '@kvd/paxos';
+import type { Identity, Member, LogGap, ReplicaId, Slot, SlotEntry } from '@kvd/paxos';
 import type { ClusterMs, MembersQuery } from '@kvd/protocol/base';
 import type { LogOptions } from './api.js';
 import type { RequestSummarizer } from './live-trace/step.js';
@@ -93,6 +93,8 @@ export interface LogServing {
   readonly isFarBehind: boolean;
   /** True if the log is truncated beyond the state, which therefore needs a peer's snapshot. */
   readonly isStateBehindLog: boolean;
+  /** Which damaged command keeps the state behind, and what the operator can do, or ''. */
+  readonly whyReplayWaits: string;
 }
 
 /** The members, and the cluster version (PROTOCOL.md, "Cluster versions"). */
@@ -144,17 +146,20 @@ export interface LogSlots {
   readonly hasFailed: boolean;
   /** See LogStore.read(). A damaged slot is first repaired, if a connected peer has a copy. */
   read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<SlotEntry[]>): void;
-  /** True while a damaged slot waits for a peer's copy, or for its truncation if there is none. */
+  /** True while a damaged slot waits for a peer's copy. */
   awaitsRepair(slot: Slot): boolean;
+  /** The last slot of the hole that has this slot, or null if it is in none. A hole is a gap, or damage of which no member has a copy. */
+  holeThrough(slot: Slot): Slot | null;
+  readonly gaps: readonly LogGap[];
   /** Has the whole log checked for damage soon. */
   scrubSoon(): void;
 
   // Truncation, which a service influences with retainFrom() and truncateThrough()
 
-  /** The log on disk is truncated through this slot. */
-  readonly truncatedThrough: Slot;
+  /** The log on disk has no slot through this one. */
+  readonly deletedThrough: Slot;
   /** The same, once the current write has completed. */
-  readonly truncatingThrough: Slot;
+  readonly deletingThrough: Slot;
   /** In a cluster with a witness, nothing above this slot is truncated (W1). Otherwise Infinity. */
   readonly witnessBound: Slot;
   /** The first slot that the receiver of our snapshot needs, or Infinity if no snapshot is being sent. */
@@ -170,6 +175,8 @@ export interface LogSlots {
 export interface LogState {
   /** True once the state after this slot has been compared with those of the other replicas (S12). */
   hasCompared(slot: Slot): boolean;
+  /** True while this replica's history may differ from that of the others (S12). */
+  readonly isDisputed: boolean;
   /** True while a peer's snapshot is arriving. */
   readonly isReceivingSnapshot: boolean;
   /** True if the state includes every write that was acknowledged more than `maxStalenessMs` ago. */

@@ -504,12 +504,19 @@ export type LogEvent =
    */
   | 'file-damaged'
   /**
-   * No member had a copy of damaged slots, so the log was truncated through `slot`. The state is intact, but readers and
-   * archives cannot get those commands any more.
+   * This replica cannot read the slots from `slot` through `throughSlot` any more, usually because they are damaged and no
+   * member has a copy. All other history stays readable. `reason` says whether the state needs them. Take a backup.
    * @levels error
-   * @fields slot
+   * @fields slot, throughSlot, reason
    */
   | 'log-history-lost'
+  /**
+   * A peer's snapshot has skipped the slots from `slot` through `throughSlot`. The replica keeps its older history, and its
+   * readers get an error for these slots.
+   * @levels warn
+   * @fields slot, throughSlot
+   */
+  | 'log-gap'
   /**
    * This replica's state differs from the majority's, or no majority agrees. The replica tries to replace its state
    * with a snapshot. See docs/guide/OPERATIONS.md, "Data corruption".

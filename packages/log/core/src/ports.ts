@@ -55,12 +55,28 @@ export interface LogStore {
 
 /** Checks and repairs the chosen slots of the log (WAL.md, "History"). */
 export interface LogHistory {
-  /** Like `LogStore.read()`, but it continues after damaged slots. */
-  scan(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<ScannedPage>): void;
+  /** Like `LogStore.read()`, but it continues after damaged slots. A gap is a page of its own, without any slots. */
+  scan(
+    fromSlot: Slot,
+    throughSlot: Slot,
+    bytesMax: number,
+    done: Done<ScannedPage>,
+    source?: ReadSource,
+  ): void;
   /** Replaces damaged slots by these copies, which are in ascending order. Those that are truncated are left out. */
   repair(copies: readonly SlotEntry[], done: Done<void>): void;
   /** Records soon that Paxos no longer needs the slots through this one, so that a start need not verify them. (L9) */
   markHistory(throughSlot: Slot): void;
+}
+
+/** `disk` bypasses the operating system's page cache, which hides damage on the medium. */
+export type ReadSource = 'cache' | 'disk';
+
+/** Remembers across restarts through which slot an unfinished pass of the scrubber has come. Both throw if the disk fails. */
+export interface ScrubPosition {
+  /** 0 if no pass is unfinished. */
+  read(): Slot;
+  write(slot: Slot): void;
 }
 
 export interface ScannedPage {
@@ -68,6 +84,8 @@ export interface ScannedPage {
   readonly throughSlot: Slot;
   readonly entries: readonly SlotEntry[];
   readonly damaged: readonly DamagedSlot[];
+  /** For a page of a sealed segment, which each repair writes anew: the last slot of that segment. */
+  readonly segmentThrough?: Slot;
 }
 
 export interface DamagedSlot {
@@ -185,8 +203,9 @@ export interface SnapshotInstaller {
  * - `state-copied`: the state is a copy of a peer's, on which no majority has agreed yet.
  * - `state-contested`: states differ, and no majority has decided yet.
  * - `contents-contested`: only hashes of the contents can decide that contest.
+ * - `log-diverged`: the log has history that is not the cluster's, and must be deleted.
  */
-export type StateFlag = 'state-copied' | 'state-contested' | 'contents-contested';
+export type StateFlag = 'state-copied' | 'state-contested' | 'contents-contested' | 'log-diverged';
 
 export interface StateFlags {
   has(flag: StateFlag): boolean;

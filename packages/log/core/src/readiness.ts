@@ -44,9 +44,12 @@ export function whyNotReady(deps: ReadinessSources, roleReason: string): string 
       unusableReason,
       isLoadingSnapshot ? 'it has received a snapshot, and is restoring its state' : '',
     );
+  // Such a replica does not lead, so this may be why there is no leader.
+  const { whyReplayWaits } = deps.stateManager;
+  if (whyReplayWaits !== '') return whyReplayWaits;
   // Slot 1 holds the initial configuration. Until this replica has learned it, only the leader may know it.
   if (node.leader === 0 || !node.history.isBootstrapped) return whyNoLeader(deps, roleReason);
-  if (deps.serving.isStateBehindLog) return deps.stateManager.applier.damage?.message ?? WAITING_FOR_SNAPSHOT;
+  if (deps.serving.isStateBehindLog) return WAITING_FOR_SNAPSHOT;
   if (node.leader === identity.replicaId && !node.isEstablished)
     return 'it was just elected, and is learning what earlier leaders have committed';
   if (node.leader !== identity.replicaId && !neighbors.has(node.leader))

@@ -201,6 +201,8 @@ export class ReplicatedLog implements LogApi, TransportHandler {
       isStopped,
       traffic: this.traffic,
       isDisputed: () => this.stateManager.isDisputed,
+      isNeeded: (slot) => this.stateManager.isNeeded(slot),
+      onLost: (slot, throughSlot, reason) => this.stateManager.onSlotsLost(slot, throughSlot, reason),
       onProgress: () => this.loop.onProgress(),
     });
     const { repairer } = this;
@@ -438,10 +440,10 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.loop.drain();
   }
 
-  /** The log on disk holds the chosen slots above `truncatedThrough` through `chosenThrough`. */
+  /** The log on disk holds the chosen slots above `truncatedThrough` through `chosenThrough`, except for holes. */
   get heldSlots(): { readonly truncatedThrough: Slot; readonly chosenThrough: Slot } {
-    const { truncatedThrough, chosenThrough, hasFailed } = this.logDriver;
-    return { truncatedThrough, chosenThrough: hasFailed ? 0 : chosenThrough };
+    const { deletedThrough, chosenThrough, hasFailed } = this.logDriver;
+    return { truncatedThrough: deletedThrough, chosenThrough: hasFailed ? 0 : chosenThrough };
   }
 
   private get phase(): LoopPhase {
@@ -606,6 +608,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     this.requests.failAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message);
     this.stateManager.close();
     this.repairer.close();
+    this.scrubber.close();
     this.onStopped();
   }
 }

@@ -80,8 +80,11 @@ export interface LogService {
 
   /** The log needs a snapshot of the current state, sooner than the service would take one. */
   onSnapshotWanted?(): void;
-  /** One step of a scrub, which verifies about a megabyte of the service's files. The step after the last begins anew. */
-  scrub?(done: (isFinished: boolean) => void): void;
+  /**
+   * One step of a scrub, which verifies about a megabyte of the service's files. The step after the last begins anew, with
+   * the files that belong to the slots after `afterSlot`.
+   */
+  scrub?(afterSlot: Slot, done: (isFinished: boolean) => void): void;
   /** False while the service would refuse any peer's snapshot. */
   mayFetchSnapshot?(): boolean;
   /** Replaces the method of the state machine. */
@@ -102,6 +105,8 @@ export interface OperatorHints {
   readonly howToAdd: string;
   /** How to start a replica that is to be added. */
   howToStart(replicaId: ReplicaId): string;
+  /** How to go on without a command that no member has, such as "restore a backup". */
+  readonly howToRecover: string;
   /** What readmits a replica if the option `readmit` is 'manual'. */
   readonly readmitCommand: string;
   /** The option that gives a replica its site. */

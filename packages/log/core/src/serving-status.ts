@@ -26,7 +26,10 @@ export const WITNESS_REFUSAL = unavailable('a witness keeps no state');
 
 export interface ServingStatusDependencies
   extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'logDriver' | 'killedRoles'> {
-  readonly stateManager: Pick<StateManager, 'unusableReason' | 'copying' | 'isBehindLog' | 'divergence'>;
+  readonly stateManager: Pick<
+    StateManager,
+    'unusableReason' | 'copying' | 'isBehindLog' | 'whyReplayWaits' | 'divergence'
+  >;
 }
 
 export class ServingStatus {
@@ -137,6 +140,10 @@ export class ServingStatus {
 
   get isStateBehindLog(): boolean {
     return this.deps.stateManager.isBehindLog;
+  }
+
+  get whyReplayWaits(): string {
+    return this.deps.stateManager.whyReplayWaits;
   }
 
   /** False until the other replicas have confirmed this one's history (S12). Until then, it serves only stale reads. */

@@ -12,7 +12,7 @@ function managerOf(asked: ReplicaId[]): StateManager {
     ports: { state: { appliedThrough: 0, createInstaller: () => ({ abort: ignore }) }, random: () => 0 },
     service: {},
     tracer: { event: ignore },
-    node: { chosenThrough: 0, history: {} },
+    node: { chosenThrough: 0, history: {}, step: ignore },
     neighbors: { ids: [1, 2] },
     traffic: { send: (to: ReplicaId, { type }: PeerMessage) => type === 'snapshot-fetch' && asked.push(to) },
     toTicks: (ms: number) => ms / 10,

@@ -16,7 +16,7 @@
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
 import { initialIdsAndRoles, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol/base';
-import type { Done, StateFlags } from '@kvd/log-core';
+import type { Done, ScrubPosition, StateFlags } from '@kvd/log-core';
 import {
   closeStore,
   type CompactableStore,
@@ -67,6 +67,7 @@ export interface LogDirectory {
   readonly name: string;
   readonly log: OrderedLogStore;
   readonly stateFlags: StateFlags;
+  readonly scrubPosition: ScrubPosition;
   /** True if the replica votes, but keeps no state. */
   readonly isWitness: boolean;
   readonly identity: Identity;
@@ -405,6 +406,8 @@ async function formatDirectory<State>(context: OpenContext<State>): Promise<Dire
     'state-copied',
     'state-contested',
     'contents-contested',
+    'log-diverged',
+    'scrubbed',
     'log-condemned',
     'purged',
   ]);
@@ -513,6 +516,10 @@ function assemble(
     stateFlags: {
       has: (flag) => disk.exists(flag),
       set: (flag, value) => (value ? disk.writeText(flag, '') : disk.remove([flag])),
+    },
+    scrubPosition: {
+      read: () => Number(/^\d{1,15}$/.exec(disk.readText('scrubbed') ?? '') ?? 0),
+      write: (slot) => (slot > 0 ? disk.writeText('scrubbed', String(slot)) : disk.remove(['scrubbed'])),
     },
     isWitness: isWitness(context),
     identity: stores.loaded.recovered.identity,

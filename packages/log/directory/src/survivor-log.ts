@@ -2,19 +2,24 @@
  * For disaster recovery after quorum loss: verifies and reads the log of a surviving replica (a survivor). Unlike a
  * start, it never quarantines or formats anything.
  */
-import { type Identity, type Slot, ZERO_BALLOT } from '@kvd/paxos';
-import type { InspectedLog, ScannedPage } from '@kvd/log-core';
+import { type Identity, ZERO_BALLOT } from '@kvd/paxos';
+import type { DamagedSlot, InspectedLog, ScannedPage } from '@kvd/log-core';
 import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import { asPromise, closeStore, type LoadedLog, loadFrom, loadLog, OrderedLogStore } from '@kvd/storage';
 import type { DirectoryDisk } from './directory-disk.js';
 import type { DirectoryIdentity } from './identity-file.js';
 import { readMarkerFile } from './open-helpers.js';
 
+export interface InspectedSurvivorLog extends InspectedLog {
+  /** The last damaged slot of its history. A replay needs every slot, so `truncatedThrough` is at least this one. */
+  readonly lastDamage?: DamagedSlot | undefined;
+}
+
 /** @throws DirectoryError locked; StoreError */
 export async function inspectSurvivorLog(
   disk: DirectoryDisk,
   identityFile: DirectoryIdentity | null,
-): Promise<InspectedLog> {
+): Promise<InspectedSurvivorLog> {
   const fileIdentity =
     identityFile === null
       ? null
@@ -30,16 +35,25 @@ export async function inspectSurvivorLog(
   const damage = await verifySurvivorLog(disk);
   if (damage !== null) return { ...emptyLog, logDamage: damage };
   const log = await openSurvivorLog(disk);
-  let truncatedThrough: Slot;
+  let lastDamage: DamagedSlot | undefined;
   try {
-    // What precedes damaged history is of no use either, because a replay needs every slot.
-    truncatedThrough = await lastUnreadableSlot(log);
+    lastDamage = await lastDamageOf(log);
   } finally {
     await closeStore(log);
   }
+  const truncatedThrough = Math.max(log.recovered.truncatedThrough, lastDamage?.slot ?? 0);
   const { identity, promised, chosenThrough, configurations, accepted } = log.recovered;
   const logDamage = mismatchOf(identityFile, identity);
-  return { identity, logDamage, promised, chosenThrough, truncatedThrough, configurations, accepted };
+  return {
+    identity,
+    logDamage,
+    promised,
+    chosenThrough,
+    truncatedThrough,
+    configurations,
+    accepted,
+    lastDamage,
+  };
 }
 
 /** Returns why the log may have lost a vote, or null. @throws DirectoryError locked; StoreError */
@@ -56,16 +70,15 @@ export function mismatchOf(identityFile: Identity | null, logIdentity: Identity)
   return isForeign ? 'log/ and identity.json were not formatted together' : null;
 }
 
-/** The last slot of the history that is damaged or truncated. */
-async function lastUnreadableSlot(log: OrderedLogStore): Promise<Slot> {
+async function lastDamageOf(log: OrderedLogStore): Promise<DamagedSlot | undefined> {
   const { truncatedThrough, historyThrough } = log.wal.database.head;
-  let unreadable = truncatedThrough;
+  let last: DamagedSlot | undefined;
   for (let slot = truncatedThrough + 1; slot <= historyThrough; ) {
     const page = await asPromise<ScannedPage>((done) => log.scan(slot, historyThrough, PAGE_BYTES_MAX, done));
-    unreadable = page.damaged.at(-1)?.slot ?? unreadable;
+    last = page.damaged.at(-1) ?? last;
     slot = page.throughSlot + 1;
   }
-  return unreadable;
+  return last;
 }
 
 /** Opens the log for reading. It must have been verified, which also replayed its WAL into its database. */

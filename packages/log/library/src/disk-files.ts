@@ -1,11 +1,12 @@
 /** Implements MachineFiles, the store of a machine's snapshots, in a directory of the file system. */
 import { randomUUID } from 'node:crypto';
-import { appendFileSync, existsSync } from 'node:fs';
-import { type FileHandle, open, readdir, rename, rm } from 'node:fs/promises';
+import { appendFileSync } from 'node:fs';
+import { type FileHandle, mkdir, open, readdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
+import type { ReadSource } from '@kvd/log-core';
 import { makeDirectory } from '@kvd/log-directory';
 import type { DraftFile, MachineFiles, ReadableFile } from '@kvd/machine';
-import { damaged, isUnreadable, syncDirectoryAsync, syncFile, syncFileData } from '@kvd/storage';
+import { damaged, FileReader, isUnreadable, syncDirectoryAsync, syncFile, syncFileData } from '@kvd/storage';
 
 const DRAFT_PREFIX = '.draft-';
 /** A large file is synced in steps. One sync of all of it would hold up the syncs of the log on the same disk. */
@@ -26,39 +27,44 @@ export class DiskFiles implements MachineFiles {
 
   /** Changes nothing. The directory may be missing. */
   static forReading(directory: string): MachineFiles {
-    const files = new DiskFiles(directory);
-    return existsSync(directory) ? files : Object.assign(files, { list: () => Promise.resolve([]) });
+    return new DiskFiles(directory);
   }
 
   async list(): Promise<readonly string[]> {
-    return (await readdir(this.directory)).filter((name) => !name.startsWith(DRAFT_PREFIX));
+    const names = (await readdir(this.directory).catch(nullIfMissing)) ?? [];
+    return names.filter((name) => !name.startsWith(DRAFT_PREFIX));
   }
 
-  async open(name: string): Promise<ReadableFile> {
-    const file = await open(join(this.directory, name), 'r').catch(rethrowAsDamage);
-    const close = (): Promise<void> => file.close().catch(() => undefined);
-    try {
-      const { size } = await file.stat();
-      return {
-        size,
-        read: (position, length) =>
-          readFully(file, position, Math.max(0, Math.min(length, size - position))).catch(rethrowAsDamage),
-        close,
-      };
-    } catch (error) {
-      await close();
-      throw error;
-    }
+  async open(name: string, source?: ReadSource): Promise<ReadableFile> {
+    const file = await FileReader.open(join(this.directory, name), source).catch(rethrowAsDamage);
+    return {
+      size: file.size,
+      read: (position, length) => file.read(position, length).catch(rethrowAsDamage),
+      close: () => file.close(),
+    };
   }
 
   async createDraft(): Promise<DraftFile> {
     const path = join(this.directory, DRAFT_PREFIX + randomUUID());
-    return new DiskDraft(path, await open(path, 'ax'));
+    let file = await open(path, 'ax').catch(nullIfMissing);
+    if (file === null) {
+      await this.restoreDirectory();
+      file = await open(path, 'ax');
+    }
+    return new DiskDraft(path, file);
+  }
+
+  /** Makes the directory again after it was deleted. Without its parent, the log is gone too, and this fails. */
+  private async restoreDirectory(): Promise<void> {
+    await mkdir(this.directory, { mode: 0o700 }).catch((error: NodeJS.ErrnoException) => {
+      if (error.code !== 'EEXIST') throw error;
+    });
+    await syncDirectoryAsync(dirname(this.directory));
   }
 
   async remove(name: string): Promise<void> {
     await rm(join(this.directory, name), { force: true });
-    await syncDirectoryAsync(this.directory);
+    await syncDirectoryAsync(this.directory).catch(nullIfMissing);
   }
 
   appendUnsynced(name: string, bytes: Uint8Array): void {
@@ -106,13 +112,7 @@ function rethrowAsDamage(error: NodeJS.ErrnoException): never {
   throw error.code === 'ENOENT' || isUnreadable(error) ? damaged(error.message) : error;
 }
 
-async function readFully(file: FileHandle, position: number, length: number): Promise<Buffer> {
-  const buffer = Buffer.allocUnsafe(length);
-  let filled = 0;
-  while (filled < length) {
-    const { bytesRead } = await file.read(buffer, filled, length - filled, position + filled);
-    if (bytesRead === 0) break;
-    filled += bytesRead;
-  }
-  return buffer.subarray(0, filled);
+function nullIfMissing(error: NodeJS.ErrnoException): null {
+  if (error.code === 'ENOENT') return null;
+  throw error;
 }

@@ -236,6 +236,7 @@ export class LogHost<Command, Result> {
       log: this.#host.observe(opened.log),
       files: opened.files,
       stateFlags: opened.stateFlags,
+      scrubPosition: opened.scrubPosition,
       ...(opened.isWitness && { witnessState: new WitnessState(opened.log) }),
       transport: this.#host.mesh,
       trace,

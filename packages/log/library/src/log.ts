@@ -136,7 +136,8 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    *
    * @throws KvdError KVD_COMPACTED: the next command is no longer at this replica (`firstIndex`, `retainBytes`).
    *   KVD_CLOSED: the signal has fired, or the log is closed. KVD_STATE_DIVERGED: this replica differs from the majority.
-   *   KVD_STORAGE: the log on this replica's disk cannot be read.
+   *   KVD_STORAGE: the log on this replica's disk cannot be read. If only some commands are missing, the error's `nextIndex`
+   *   is the first one after them.
    */
   entries(options?: EntriesOptions): AsyncGenerator<LogEntry<Command>> {
     return this.#host.replica.entries(options);

@@ -28,7 +28,7 @@ export interface MachineMode {
   onStateReplaced(): void;
   onDiverged(divergence: Divergence): void;
   onPeerMessage(from: Identity, message: Message): void;
-  scrub(done: (isFinished: boolean) => void): void;
+  scrub(afterSlot: number, done: (isFinished: boolean) => void): void;
 }
 
 export interface WithoutMachine extends MachineMode {
@@ -52,5 +52,5 @@ export const withoutMachine = (type: WithoutMachine['type']): WithoutMachine => 
   onStateReplaced: ignore,
   onDiverged: ignore,
   onPeerMessage: ignore,
-  scrub: (done) => done(true),
+  scrub: (_afterSlot, done) => done(true),
 });

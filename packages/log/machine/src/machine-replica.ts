@@ -183,6 +183,8 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       hints: {
         howToAdd: `call addMember(${this.ports.log.recovered.identity.replicaId}) at a member`,
         howToStart: () => 'open it with the option join',
+        howToRecover:
+          'close the log, and restore a backup with restoreLog(). replayLog() makes one of all that precedes the damage',
         readmitCommand: 'an operator to readmit it',
         siteOption: 'the option site',
         mayForce: false,
@@ -202,6 +204,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       onStateDistrusted: (_reason, divergence) => {
         if (divergence === undefined || this.state === null) return;
         this.state.loader.hasDiverged = true;
+        this.state.loader.hasLogDiverged = divergence.isLogIntact !== true;
         this.mode.onDiverged(divergence);
       },
       slotUrgency: () => (this.waiters.length > 0 || this.mode.awaitsSlots ? 'apply' : 'none'),
@@ -213,7 +216,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       onSnapshotWanted: () => {
         if (this.state !== null) this.state.schedule.isWanted = true;
       },
-      scrub: (done) => this.mode.scrub(done),
+      scrub: (afterSlot, done) => this.mode.scrub(afterSlot, done),
       onPeerMessage: (from, message: Message) => this.mode.onPeerMessage(from, message),
     };
   }

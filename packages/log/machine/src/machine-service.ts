@@ -14,6 +14,7 @@ import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
 import { Backups } from './recovery/backups.js';
 import { proposeHere, sendRequest } from './requests.js';
 import { FileScrubber } from './state/file-scrubber.js';
+import { IndexRepairer } from './state/index-repairer.js';
 import type { MachineState } from './state/machine-state.js';
 import { TimerScheduler } from './timer-scheduler.js';
 import { VersionManager } from './version-manager.js';
@@ -40,6 +41,7 @@ export class MachineService implements MachineMode {
   readonly backups: Backups;
   readonly leaderTerm: LeaderTerm;
   private readonly scrubber: FileScrubber;
+  private readonly indexRepairer: IndexRepairer;
   private readonly versions: VersionManager;
   /** Null unless the machine has nextTimer(). */
   private readonly timers: TimerScheduler | null;
@@ -56,7 +58,8 @@ export class MachineService implements MachineMode {
     this.finder = new OutcomeFinder(log, state);
     this.submitter = new Submitter(log, state, sent, ports, this.finder, whyNotReady);
     this.reader = new Reader(log, state, ports.steadyMs, whyNotReady);
-    this.entries = new EntryReader(log, state);
+    this.indexRepairer = new IndexRepairer(log, state);
+    this.entries = new EntryReader(log, state, this.indexRepairer);
     this.backups = new Backups(log, state, this.reader, ports.steadyMs);
     this.scrubber = new FileScrubber(state);
     this.versions = new VersionManager(log, state);
@@ -96,7 +99,7 @@ export class MachineService implements MachineMode {
 
   resumeQueuedWork(): void {
     const { log, state } = this.deps;
-    state.commands.trim(log.slots.truncatingThrough, log.slots.durableChosenThrough);
+    state.commands.trim(log.slots.deletingThrough, log.slots.durableChosenThrough);
     this.submitter.pump();
     this.reader.pump();
     this.entries.pump();
@@ -111,6 +114,7 @@ export class MachineService implements MachineMode {
     this.reader.tick();
     this.backups.tick();
     this.finder.tick(nowMs);
+    this.indexRepairer.tick();
     this.entries.tick(nowMs);
     this.proposeIdRetention();
     this.requestReadIndex();
@@ -143,8 +147,8 @@ export class MachineService implements MachineMode {
     this.deps.fail(new KvdError('KVD_STATE_DIVERGED', message));
   }
 
-  scrub(done: (isFinished: boolean) => void): void {
-    void this.scrubber.step().then(done);
+  scrub(afterSlot: number, done: (isFinished: boolean) => void): void {
+    void this.scrubber.step(afterSlot).then(done);
   }
 
   /** Ends all calls that still wait. */
@@ -153,6 +157,7 @@ export class MachineService implements MachineMode {
     for (const { calls } of [this.submitter, this.reader, this.finder, this.entries])
       for (const call of calls) call.giveUp('KVD_CLOSED', reason, cause);
     this.backups.close(new KvdError('KVD_CLOSED', `${reason}; the backup is incomplete`));
+    this.indexRepairer.close();
     void this.scrubber.close();
   }
 
@@ -160,6 +165,8 @@ export class MachineService implements MachineMode {
     if (message.type === 'version-report') this.versions.onReport(from, message);
     else if (message.type === 'outcome-query') this.finder.onQuery(from.replicaId, message);
     else if (message.type === 'outcome-reply') this.finder.onReply(from.replicaId, message);
+    else if (message.type === 'index-query') this.indexRepairer.onQuery(from.replicaId, message);
+    else if (message.type === 'index-reply') this.indexRepairer.onReply(from.replicaId, message);
   }
 
   private reportApplied(): void {

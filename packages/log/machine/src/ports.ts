@@ -1,5 +1,5 @@
 /** What a replica of an application's machine needs from its host, which is `openLog()` or the simulator. */
-import type { LogOptions, LogPorts, WitnessState } from '@kvd/log-core';
+import type { LogOptions, LogPorts, ReadSource, WitnessState } from '@kvd/log-core';
 import type { KvdError } from '@kvd/protocol/base';
 
 /** A directory for snapshots and a few small files. Its methods reject if the disk fails. */
@@ -7,7 +7,7 @@ export interface MachineFiles {
   /** The names of the files, without drafts. */
   list(): Promise<readonly string[]>;
   /** The file stays readable until it is closed, even if it is removed. One that is missing or unreadable counts as damaged. */
-  open(name: string): Promise<ReadableFile>;
+  open(name: string, source?: ReadSource): Promise<ReadableFile>;
   /** Begins a file that has no name yet. A crash discards it. */
   createDraft(): Promise<DraftFile>;
   /** Removes a file durably, if it exists. */

@@ -9,6 +9,8 @@ export function checkRecovered(log: LogHandle, { driver, index }: MachineState):
   const mayHavePeer = mayHavePeerWithState(log);
   if (log.serving.isStateBehindLog) {
     if (mayHavePeer) return;
+    const { whyReplayWaits } = log.serving;
+    if (whyReplayWaits !== '') throw new KvdError('KVD_STORAGE', `nothing was changed: ${whyReplayWaits}`);
     throw new KvdError(
       'KVD_STORAGE',
       'the snapshot is damaged or missing, and neither the log nor another member can replace it; nothing was changed: restore a backup with restoreLog()',

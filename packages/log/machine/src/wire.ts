@@ -16,6 +16,7 @@ import {
   type MsgpackWriter,
   type OneOf,
   REQUEST_BYTES_MAX,
+  record,
   str,
   timeoutCodec as timeoutMs,
   uint,
@@ -23,6 +24,7 @@ import {
   VALUE_BYTES_MAX,
 } from '@kvd/protocol/base';
 import { OUTCOME_BYTES_MAX } from './outcome.js';
+import { pageCodec } from './state/index-records.js';
 
 export const GROUP_COMMANDS_MAX = 512;
 
@@ -125,11 +127,23 @@ const versionReport = {
   canSnapshot: bool('can snapshot'),
 };
 
+export const INDEX_PAGES_MAX = 32;
+const slotRange = { previousSlot: uint('slot'), slot: uint('slot') };
+const indexPages = list(
+  'pages',
+  INDEX_PAGES_MAX,
+  record('page', { slots: pageCodec, commandBytes: uint('bytes') }),
+);
+
 const MESSAGES = {
   'version-report': [64, versionReport],
   /** Asks for the stored outcome of the command with this id and index (outcome-finder.ts). */
   'outcome-query': [65, { id, index: uint('index') }],
   'outcome-reply': [66, { index: uint('index'), outcome: bin('outcome', OUTCOME_BYTES_MAX) }],
+  /** Asks for the records of the command index in these slots (index-repairer.ts). Requires the capability `index-repair`. */
+  'index-query': [67, slotRange],
+  /** All records of a part of the range after `querySlot`. `slot` is 0 if the sender has none. */
+  'index-reply': [68, { querySlot: uint('slot'), ...slotRange, pages: indexPages }],
 } as const;
 
 export type Request = OneOf<typeof REQUESTS>;

@@ -13,5 +13,5 @@ export { RetransmitTimer } from './retransmit-timer.js';
 export type * from './read-rounds.js';
 export type * from './ready.js';
 export { RULES, type Rules } from './rules.js';
-export type * from './types.js';
+export * from './types.js';
 export { sameConfiguration } from './value.js';

@@ -44,6 +44,8 @@ export type PaxosInput =
       readonly configurations: readonly ConfigurationAt[];
       /** The sender of the snapshot, if it is known. */
       readonly from?: ReplicaId | undefined;
+      /** If true, the slots that the log has as chosen stay. Otherwise it is deleted through `slot`. */
+      readonly keepsHistory?: boolean;
     }
   /** A hint: a large message is being received from a peer, and an expected message may be queued behind it. */
   | { readonly type: 'arriving'; readonly peer: ReplicaId }

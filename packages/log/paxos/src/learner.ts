@@ -221,7 +221,13 @@ export class Learner {
    * A snapshot at `slot` was installed. Everything through that slot is chosen, applied and durable. (S9,
    * S10)
    */
-  onSnapshotInstalled(slot: Slot, configurations: readonly ConfigurationAt[], from?: ReplicaId): void {
+  onSnapshotInstalled(
+    slot: Slot,
+    configurations: readonly ConfigurationAt[],
+    from?: ReplicaId,
+    keepsHistory = false,
+  ): void {
+    const firstUnknown = Math.max(this.chosenThrough, this.out.submittedThrough) + 1;
     this.fetching = null;
     this.snapshotSender = from === undefined ? null : { id: from, idleTicks: 0 };
     if (slot > this.chosenThrough) {
@@ -233,7 +239,10 @@ export class Learner {
       this.out.persistChosenThrough(slot);
       this.out.persistConfigurations(this.history.all);
     }
-    this.out.persistInstalled(slot);
+    if (!keepsHistory) this.out.persistInstalled(slot);
+    else if (firstUnknown <= slot)
+      this.out.persistInstalled(slot, { firstSlot: firstUnknown, lastSlot: slot });
+    else this.out.forceChosenThrough();
     this.advance();
   }
 

@@ -413,7 +413,7 @@ export class PaxosNode {
         return this.keepProofOfMembership(() => this.truncate(input.through));
       case 'snapshot-installed':
         return this.keepProofOfMembership(() =>
-          learner?.onSnapshotInstalled(input.slot, input.configurations, input.from),
+          learner?.onSnapshotInstalled(input.slot, input.configurations, input.from, input.keepsHistory),
         );
       // A large message from the peer is still being received, so its silence is no sign of a failure.
       case 'arriving':

@@ -11,7 +11,16 @@
  */
 import type { Message } from './messages.js';
 import type { ConfirmedRead } from './read-rounds.js';
-import type { Ballot, ChosenEntry, ConfigurationAt, SlotEntry, Persist, ReplicaId, Slot } from './types.js';
+import type {
+  Ballot,
+  ChosenEntry,
+  ConfigurationAt,
+  SlotEntry,
+  LogGap,
+  Persist,
+  ReplicaId,
+  Slot,
+} from './types.js';
 import { sameBallot } from './ballot.js';
 
 export interface Envelope {
@@ -43,6 +52,7 @@ export class Outbox {
   private configurations: readonly ConfigurationAt[] | null = null;
   private truncatedThrough: Slot | null = null;
   private installedThrough: Slot | null = null;
+  private gaps: readonly LogGap[] | null = null;
   /** True if the next write is needed even without a new promise or entry. */
   private forced = false;
   /**
@@ -110,10 +120,12 @@ export class Outbox {
     this.forced = true;
   }
 
-  /** A snapshot replaced everything through this slot. */
-  persistInstalled(through: Slot): void {
+  /** A snapshot replaced everything through this slot. With a gap, the slots before that stay in the log. */
+  persistInstalled(through: Slot, gap?: LogGap): void {
     this.installedThrough = Math.max(through, this.installedThrough ?? 0);
-    this.persistTruncation(through);
+    if (gap === undefined) return this.persistTruncation(through);
+    this.gaps = [...(this.gaps ?? []), gap];
+    this.forced = true;
   }
 
   /** Forces a write if a new chosenThrough is pending. */
@@ -146,6 +158,7 @@ export class Outbox {
       ...(this.chosenThrough !== null && { chosenThrough: this.chosenThrough }),
       ...(this.configurations && { configurations: this.configurations }),
       ...(this.truncatedThrough !== null && { truncatedThrough: this.truncatedThrough }),
+      ...(this.gaps && { gaps: this.gaps }),
       ...(this.installedThrough !== null && { installedThrough: this.installedThrough }),
     };
     this.clearPersist();
@@ -185,6 +198,7 @@ export class Outbox {
     this.configurations = null;
     this.truncatedThrough = null;
     this.installedThrough = null;
+    this.gaps = null;
     this.forced = false;
   }
 

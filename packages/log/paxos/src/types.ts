@@ -113,6 +113,12 @@ export interface ChosenEntry {
   readonly value: Value;
 }
 
+/** Chosen slots that a log lacks, although it has earlier ones: a peer's snapshot has skipped them. */
+export interface LogGap {
+  readonly firstSlot: Slot;
+  readonly lastSlot: Slot;
+}
+
 /** What a log directory holds when it is opened. Nothing else survives a crash. */
 export interface RecoveredLog {
   readonly identity: Identity;
@@ -125,8 +131,13 @@ export interface RecoveredLog {
   readonly promised: Ballot;
   /** Every slot through this one is chosen, and its value is in the log unless it was truncated. */
   readonly chosenThrough: Slot;
-  /** Slots through this one are no longer in the log. */
+  /** For Paxos and the state, the log begins after this slot. It has every later slot through chosenThrough. */
   readonly truncatedThrough: Slot;
+  /**
+   * Present if the log keeps older history, before a gap. It then has the slots after `deletedThrough` that are in no gap,
+   * and the last gap ends with `truncatedThrough`.
+   */
+  readonly older?: { readonly deletedThrough: Slot; readonly gaps: readonly LogGap[] };
   /**
    * The slot of the last installed snapshot, through which the log was truncated; absent if there was none. Such a
    * truncation implies nothing about the disks of other replicas (witness rule W2 in MEMBERSHIP.md).
@@ -148,6 +159,13 @@ export interface Persist {
   readonly configurations?: readonly ConfigurationAt[];
   /** Deletes the slots through this one. */
   readonly truncatedThrough?: Slot;
+  /** Truncates the log through these slots, but deletes only what it has of them, and not the history before them. */
+  readonly gaps?: readonly LogGap[];
   /** The log was truncated because a snapshot at this slot replaced the entries. */
   readonly installedThrough?: Slot;
+}
+
+/** The slot through which this write truncates the log, or 0. */
+export function truncationOf({ truncatedThrough = 0, gaps }: Omit<Persist, 'entries'>): Slot {
+  return Math.max(truncatedThrough, gaps?.at(-1)?.lastSlot ?? 0);
 }

@@ -83,7 +83,7 @@ export {
 } from './errors.js';
 export { liveTables, liveLevelLogFiles } from './leveldb/level-manifest.js';
 export { LevelStore, type LevelStoreOptions } from './leveldb/level-store.js';
-export { mustCheckState, markStateChecked } from './leveldb/legacy/misordered-versions.js';
+export { mustCheckState, markStateChecked } from './leveldb/misordered-versions.js';
 export { firstRangeFrom, normalizeRanges } from './leveldb/table-ranges.js';
 export { checkTables } from './leveldb/table-check.js';
 export {
@@ -115,11 +115,13 @@ export {
 export { LogDatabase } from './log/log-database.js';
 export { OrderedLogStore } from './log/log-store.js';
 export { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from './log/ack-file.js';
+export { FileReader } from './file-reader.js';
+export { contiguousThrough, isInGap, nextSlot } from './log/gaps.js';
 export { DISK_WAL_LIMITS, DiskWalFiles, segmentFileName } from './wal/disk-wal-files.js';
 export { scanLog } from './log/scan.js';
 export { readEntriesSync } from './wal/entry-runs.js';
 export { decodeRows, rangeOfRows } from './wal/sealed-index.js';
-export { decodeAheadFile } from './wal/legacy/ahead-file.js';
+export { decodeAheadFile } from './wal/ahead-file.js';
 export { MemoryWalFiles } from './wal/memory-wal-files.js';
 export { PartialWalReplay, readFrames, salvageFrames, WalReplay } from './wal/replay.js';
 export { FIRST_FRAME_OFFSET } from './wal/segment-format.js';

@@ -115,7 +115,10 @@ export async function serve(
         }),
         log: new LogStreams({
           state: null,
-          log: { read: (_from, _through, _bytes, done) => done(null, []) },
+          log: {
+            holeThrough: () => null,
+            read: (_from, _through, _bytes, done) => done(null, []),
+          },
           storedSlots: () => ({ truncatedThrough: 0, chosenThrough: 0 }),
           spool: { has: () => false, async *read() {} },
           readers: new LogReaders(() => 0),

@@ -85,9 +85,9 @@ export async function openState(
 }
 
 /** True if the log goes back to the beginning, or another member keeps a state. A witness votes but keeps none. */
-function canBeRebuilt({ head, recovered }: LoadedLog): boolean {
+function canBeRebuilt({ recovered }: LoadedLog): boolean {
   const latest = recovered.configurations.at(-1)?.configuration;
-  if (head.truncatedThrough === 0 || latest === undefined) return true;
+  if (recovered.truncatedThrough === 0 || latest === undefined) return true;
   const { replicaId } = recovered.identity;
   return latest.members.some((member) => member.replicaId !== replicaId && member.role !== 'witness');
 }

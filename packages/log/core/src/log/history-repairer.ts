@@ -1,24 +1,26 @@
 /**
  * Repairs damaged slots of the log with copies from peers (WAL.md, "Repair"), and sends such copies. Every read of chosen
- * slots goes through here, and waits for one *round* if it meets damage: a scan of one page, and a request to each
- * connected peer in turn. What a round leaves is tried again every second.
+ * slots goes through here, and waits for one *round* if it meets damage: a scan of one page or one sealed segment, a request
+ * to each connected peer in turn, and one write of their copies. What a round leaves is tried again every second.
  *
  * Rule: slots are lost only if every member has said for five seconds on end that it has no copy. (L12)
- * Why: a member that is down may have the only one, and a read error may pass. Lost slots are then truncated, which
- *   waits until Paxos allows it (S9).
+ * Why: a member that is down may have the only one, and a read error may pass.
+ *
+ * Rule: lost slots are a hole, which is reported. Nothing is deleted for it, and the peers are still asked now and then. (L16)
  */
 import { type SlotEntry, type ReplicaId, RetransmitTimer, type Slot } from '@kvd/paxos';
 import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX } from '@kvd/protocol/base';
-import type { DamagedSlot, Done, LogHistory } from '../ports.js';
+import type { DamagedSlot, Done, LogHistory, ScannedPage } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
 import { checksumOfValue } from '../wire/log-codec.js';
 import type { MessageOf } from '../wire/peer-messages.js';
 
 const RETRY_MS = 1_000;
+const LOST_RETRY_MS = 10_000;
 const PEER_TIMEOUT_MS = 10_000;
 const REFUSED_UNTIL_LOST_MS = 5_000;
 /** Further damage waits for the next read or scrub. */
-const UNREPAIRED_PAGES_MAX = 1024;
+const UNREPAIRED_RUNS_MAX = 1024;
 
 /** A read has met damage that cannot be repaired now. */
 export class UnrepairedError extends Error {
@@ -31,11 +33,12 @@ export class UnrepairedError extends Error {
   }
 }
 
-/** The damage in one page that no round has repaired yet. */
+/** Consecutive damaged slots that no round has repaired yet. */
 interface Unrepaired {
   readonly fromSlot: Slot;
   readonly throughSlot: Slot;
-  readonly error: UnrepairedError;
+  readonly reason: string;
+  readonly wasRefused: boolean;
   /** The tick since which every member has answered in every round. */
   readonly refusedSince: number | null;
   readonly isLost: boolean;
@@ -44,7 +47,7 @@ interface Unrepaired {
 interface Round {
   /** In ascending order. */
   missing: readonly DamagedSlot[];
-  readonly repaired: Slot[];
+  readonly copies: SlotEntry[];
   readonly unasked: ReplicaId[];
   readonly answered: ReplicaId[];
   request: {
@@ -72,31 +75,52 @@ export interface HistoryRepairerDependencies
   > {
   /** True while this replica's log may not be that of the others (S12). */
   readonly isDisputed: () => boolean;
+  /** True while a start would need this slot. */
+  readonly isNeeded: (slot: Slot) => boolean;
+  readonly onLost: (slot: Slot, throughSlot: Slot, reason: string) => void;
   readonly onProgress: () => void;
 }
 
 export class HistoryRepairer {
+  /** In ascending order. */
   private unrepaired: Unrepaired[] = [];
-  /** The first slots of the pages that wait for a round. */
-  private readonly queue: { readonly fromSlot: Slot; readonly done: (hasStored: boolean) => void }[] = [];
+  /** The slots that wait for a round. */
+  private readonly queue: {
+    readonly fromSlot: Slot;
+    readonly throughSlot: Slot;
+    readonly done: (hasStored: boolean) => void;
+  }[] = [];
   private isBusy = false;
   private round: Round | null = null;
   private ticks = 0;
   private idleTicks = 0;
-  private reportedThrough: Slot = 0;
+  private lostRetryTick = 0;
   private hasReportedUnrepaired = false;
   /** The peers for which a page is being read. */
   private readonly serving = new Set<ReplicaId>();
 
   constructor(private readonly deps: HistoryRepairerDependencies) {}
 
-  /** The last slot of each page of which no member has a copy. */
-  get lostSlots(): readonly Slot[] {
-    return this.unrepaired.flatMap(({ isLost, throughSlot }) => (isLost ? throughSlot : []));
+  /** The last slot of which no member has a copy, or 0. */
+  get lostThrough(): Slot {
+    return this.unrepaired.findLast(({ isLost }) => isLost)?.throughSlot ?? 0;
   }
 
-  /** True if a read of this slot would fail with an UnrepairedError. */
+  /** See LogSlots. */
   awaitsRepair(slot: Slot): boolean {
+    return this.unrepairedAt(slot)?.isLost === false;
+  }
+
+  /** See LogSlots. */
+  holeThrough(slot: Slot): Slot | null {
+    const damage = this.unrepairedAt(slot);
+    if (damage?.isLost === true) return damage.throughSlot;
+    const { gaps } = this.deps.logDriver;
+    return gaps.find(({ firstSlot, lastSlot }) => firstSlot <= slot && slot <= lastSlot)?.lastSlot ?? null;
+  }
+
+  /** True if a round has left this slot damaged. */
+  isKnownDamaged(slot: Slot): boolean {
     return this.unrepairedAt(slot) !== undefined;
   }
 
@@ -107,18 +131,26 @@ export class HistoryRepairer {
       ports.log.read(fromSlot, throughSlot, bytesMax, (error, entries) =>
         error === null ? done(null, entries) : onError(error),
       );
-    const fail = (error: Error): void => done(this.unrepairedAt(fromSlot)?.error ?? error, []);
+    const fail = (error: Error): void => {
+      const damage = this.unrepairedAt(fromSlot);
+      done(damage === undefined ? error : errorOf(damage), []);
+    };
     const repair = (error: Error): void => {
-      if (ports.log.history === undefined || logDriver.hasFailed || this.awaitsRepair(fromSlot)) fail(error);
+      if (ports.log.history === undefined || logDriver.hasFailed || this.isKnownDamaged(fromSlot))
+        fail(error);
       // A failing disk may damage the copy too.
       else this.repair(fromSlot, (hasStored) => read(hasStored ? repair : fail));
     };
     read(repair);
   }
 
-  /** Repairs what is damaged in the page that begins with this slot, as far as that is possible now. */
-  repair(fromSlot: Slot, done: (hasStored: boolean) => void = () => undefined): void {
-    this.queue.push({ fromSlot, done });
+  /** Repairs what is damaged in the page or segment from this slot on, as far as that is possible now. */
+  repair(
+    fromSlot: Slot,
+    done: (hasStored: boolean) => void = () => undefined,
+    throughSlot = Number.POSITIVE_INFINITY,
+  ): void {
+    this.queue.push({ fromSlot, throughSlot, done });
     this.beginNext();
   }
 
@@ -127,7 +159,7 @@ export class HistoryRepairer {
     this.ticks += 1;
     if (this.unrepaired.length > 0)
       this.unrepaired = this.unrepaired
-        .filter(({ throughSlot }) => throughSlot > logDriver.truncatedThrough)
+        .filter(({ throughSlot }) => throughSlot > logDriver.deletedThrough)
         // What a failed disk has answered proves nothing.
         .map((each) => (logDriver.hasFailed ? { ...each, refusedSince: null, isLost: false } : each));
     this.reportUnrepaired();
@@ -141,23 +173,18 @@ export class HistoryRepairer {
     this.idleTicks = this.isBusy || this.unrepaired.length === 0 ? 0 : this.idleTicks + 1;
     if (this.idleTicks < toTicks(RETRY_MS)) return;
     this.idleTicks = 0;
-    for (const { fromSlot } of this.unrepaired) this.repair(fromSlot);
+    const retriesLost = this.ticks >= this.lostRetryTick;
+    if (retriesLost) this.lostRetryTick = this.ticks + toTicks(LOST_RETRY_MS);
+    for (const { fromSlot, throughSlot, isLost } of this.unrepaired)
+      if (retriesLost || !isLost) this.repair(fromSlot, undefined, throughSlot);
   }
 
   /** Ends the reads that wait for a peer or for their turn. The replica has stopped. */
   close(): void {
-    if (this.round?.request) this.round.done();
-  }
-
-  /** Called when the truncation through this slot has been decided. */
-  onTruncating(through: Slot): void {
-    const slot = Math.max(...this.lostSlots.filter((each) => each <= through));
-    if (slot <= this.reportedThrough) return;
-    this.reportedThrough = slot;
-    this.deps.tracer.event('error', 'log-history-lost', { slot });
-    this.deps.ports.listeners?.onHistoryLost?.(
-      `slot ${slot} of the log was damaged, and no member had a copy; the log now begins after it, and the state is intact`,
-    );
+    const { round } = this;
+    if (!round?.request) return;
+    round.request = null;
+    round.done();
   }
 
   onRequest(from: ReplicaId, { fromSlot, throughSlot }: MessageOf<'repair-request'>): void {
@@ -168,7 +195,7 @@ export class HistoryRepairer {
       const copies = entries.map((entry) => ({ entry, checksum: checksumOfValue(entry.value) }));
       traffic.send(from, { type: 'repair-reply', fromSlot, throughSlot: through, copies });
     };
-    if (fromSlot <= logDriver.truncatedThrough) return reply(logDriver.truncatedThrough, []);
+    if (fromSlot <= logDriver.deletedThrough) return reply(logDriver.deletedThrough, []);
     if (fromSlot > logDriver.chosenThrough) return reply(throughSlot, []);
     this.serving.add(from);
     history.scan(fromSlot, this.endOfPage(fromSlot, throughSlot), PAGE_BYTES_MAX, (error, page) => {
@@ -190,35 +217,25 @@ export class HistoryRepairer {
     const entries = wanted.flatMap(({ entry, checksum }) =>
       (expected.get(entry.slot) || checksum) === checksum ? entry : [],
     );
-    round.request = null;
-    const proceed = (): void => {
-      if (this.deps.isStopped()) return round.done();
-      const next = round.missing.find(({ slot }) => slot > Math.max(throughSlot, fromSlot));
-      if (next !== undefined) return this.ask(round, from, next.slot);
-      round.answered.push(from);
-      this.askNextPeer(round);
-    };
-    if (entries.length === 0) return proceed();
-    this.history.repair(entries, (error) => {
-      if (error !== null) {
-        this.deps.tracer.event('warn', 'log-repair-failed', { reason: error.message });
-        return round.done();
-      }
-      const slots = new Set(entries.map(({ slot }) => slot));
-      round.repaired.push(...slots);
-      round.missing = round.missing.filter(({ slot }) => !slots.has(slot));
-      proceed();
-    });
+    const slots = new Set(entries.map(({ slot }) => slot));
+    round.copies.push(...entries);
+    round.missing = round.missing.filter(({ slot }) => !slots.has(slot));
+    const next = round.missing.find(({ slot }) => slot > Math.max(throughSlot, fromSlot));
+    if (next !== undefined) return this.ask(round, from, next.slot);
+    round.answered.push(from);
+    this.askNextPeer(round);
   }
 
   private reportUnrepaired(): void {
-    const [first] = this.unrepaired;
+    const first = this.unrepaired.find(
+      ({ isLost, throughSlot }) => !isLost || this.deps.isNeeded(throughSlot),
+    );
     if (this.hasReportedUnrepaired === (first !== undefined)) return;
     this.hasReportedUnrepaired = first !== undefined;
     this.deps.ports.listeners?.onUnrepairedDamage?.(
       first === undefined
         ? null
-        : `${first.error.message}; keep this replica running until it has repaired that or given it up, and start any member that is down`,
+        : `${errorOf(first).message}; keep this replica running until it has repaired that or given it up, and start any member that is down`,
     );
   }
 
@@ -227,11 +244,12 @@ export class HistoryRepairer {
   }
 
   private onDamageFound(slot: Slot): void {
-    if (!this.awaitsRepair(slot) && !this.queue.some(({ fromSlot }) => fromSlot === slot)) this.repair(slot);
+    if (!this.isKnownDamaged(slot) && !this.queue.some(({ fromSlot }) => fromSlot === slot))
+      this.repair(slot);
   }
 
   private unrepairedAt(slot: Slot): Unrepaired | undefined {
-    if (slot <= this.deps.logDriver.truncatedThrough) return undefined;
+    if (slot <= this.deps.logDriver.deletedThrough) return undefined;
     return this.unrepaired.find(({ fromSlot, throughSlot }) => fromSlot <= slot && slot <= throughSlot);
   }
 
@@ -243,7 +261,7 @@ export class HistoryRepairer {
     const next = this.isBusy ? undefined : this.queue.shift();
     if (next === undefined) return;
     const { logDriver, neighbors, tracer, isStopped } = this.deps;
-    const fromSlot = Math.max(next.fromSlot, logDriver.truncatedThrough + 1);
+    const fromSlot = Math.max(next.fromSlot, logDriver.deletedThrough + 1);
     const end = (hasStored = false): void => {
       this.isBusy = false;
       this.round = null;
@@ -253,30 +271,72 @@ export class HistoryRepairer {
     };
     if (isStopped()) return end();
     this.isBusy = true;
-    this.history.scan(fromSlot, this.endOfPage(fromSlot), PAGE_BYTES_MAX, (error, page) => {
+    this.findDamage(fromSlot, next.throughSlot, [], (error, { throughSlot, damaged }) => {
       if (error !== null || isStopped()) return end();
-      const [first] = page.damaged;
-      if (first !== undefined && !this.awaitsRepair(first.slot))
+      const [first] = damaged;
+      if (first !== undefined && !this.isKnownDamaged(first.slot))
         tracer.event('warn', 'log-damaged', {
           slot: first.slot,
-          slots: page.damaged.length,
+          slots: damaged.length,
           reason: first.reason,
         });
+      const finish = (hasStored: boolean): void => {
+        // Copies that could not be stored are no evidence of a loss.
+        if (hasStored || round.copies.length === 0)
+          this.conclude(fromSlot, throughSlot, round.missing, round.answered);
+        else this.conclude(fromSlot, throughSlot, damaged, null);
+        // The damage may well continue, as when a segment is missing.
+        if (damaged.at(-1)?.slot === throughSlot && throughSlot < next.throughSlot)
+          this.onDamageFound(throughSlot + 1);
+        end(hasStored);
+      };
       const round: Round = {
-        missing: page.damaged,
-        repaired: [],
-        unasked: neighbors.ids,
+        missing: damaged,
+        copies: [],
+        unasked: [...neighbors.ids],
         answered: [],
         request: null,
         done: () => {
-          this.conclude(round, fromSlot, page.throughSlot, first?.reason ?? '');
-          // The damage may well continue, as when a segment is missing.
-          if (page.damaged.at(-1)?.slot === page.throughSlot) this.onDamageFound(page.throughSlot + 1);
-          end(round.repaired.length > 0);
+          if (isStopped()) return end();
+          if (round.copies.length === 0) return finish(false);
+          this.store(round.copies, `${first?.reason}; it was copied from a peer`, (hasStored) =>
+            isStopped() ? end() : finish(hasStored),
+          );
         },
       };
       this.round = round;
       this.askNextPeer(round);
+    });
+  }
+
+  /** Scans one page. A repair writes a sealed segment anew, so after damage in one, the rest of it is scanned too. */
+  private findDamage(
+    fromSlot: Slot,
+    limit: Slot,
+    earlier: readonly DamagedSlot[],
+    done: Done<Pick<ScannedPage, 'throughSlot' | 'damaged'>>,
+  ): void {
+    this.history.scan(fromSlot, this.endOfPage(fromSlot, limit), PAGE_BYTES_MAX, (error, page) => {
+      if (error !== null) return done(error, { throughSlot: fromSlot - 1, damaged: [] });
+      const { throughSlot, segmentThrough = throughSlot } = page;
+      const damaged = [...earlier, ...page.damaged];
+      const isComplete = damaged.length === 0 || throughSlot >= Math.min(limit, segmentThrough);
+      if (isComplete || this.deps.isStopped()) done(null, { throughSlot, damaged });
+      else this.findDamage(throughSlot + 1, limit, damaged, done);
+    });
+  }
+
+  /** Replaces damaged slots by these verified copies, and reports that. */
+  store(copies: readonly SlotEntry[], reason: string, done: (hasStored: boolean) => void): void {
+    const { tracer, ports } = this.deps;
+    const sorted = copies.toSorted((a, b) => a.slot - b.slot);
+    this.history.repair(sorted, (error) => {
+      if (error !== null) tracer.event('warn', 'log-repair-failed', { reason: error.message });
+      else if (!this.deps.isStopped()) {
+        tracer.event('info', 'log-repaired', { slot: sorted[0]?.slot, slots: sorted.length });
+        ports.listeners?.onRepair?.('history', reason);
+      }
+      done(error === null);
     });
   }
 
@@ -305,40 +365,52 @@ export class HistoryRepairer {
       this.deps.traffic.send(request.to, { type: 'repair-request', fromSlot: request.fromSlot, throughSlot });
   }
 
-  /** Records what a round has achieved for these slots. */
+  /** Records which of these slots a round has left damaged. `answered` are the peers that have no copy of them. */
   private conclude(
-    { missing, repaired, answered }: Round,
     fromSlot: Slot,
     throughSlot: Slot,
-    reason: string,
+    missing: readonly DamagedSlot[],
+    answered: readonly ReplicaId[] | null,
   ): void {
-    const { identity, node, ports, tracer, toTicks } = this.deps;
-    if (repaired.length > 0) {
-      tracer.event('info', 'log-repaired', { slot: Math.min(...repaired), slots: repaired.length });
-      ports.listeners?.onRepair?.('history', `${reason}; it was copied from a peer`);
-    }
-    const isScanned = (each: Unrepaired): boolean =>
-      each.fromSlot <= throughSlot && fromSlot <= each.throughSlot;
-    const [first] = missing;
-    const last = missing.at(-1);
-    const earlier = last && this.unrepairedAt(last.slot);
-    // A page may now be shorter than it was.
-    for (const each of this.unrepaired.filter(isScanned))
-      if (each.throughSlot > throughSlot)
-        this.queue.push({ fromSlot: throughSlot + 1, done: () => undefined });
-    this.unrepaired = this.unrepaired.filter((each) => !isScanned(each));
-    if (first === undefined || last === undefined || this.unrepaired.length >= UNREPAIRED_PAGES_MAX) return;
+    const { identity, node, toTicks, onLost } = this.deps;
+    if (throughSlot < fromSlot) return;
     const members = node.history.latest?.configuration.members ?? [];
-    const isRefused = members.every(
-      ({ replicaId }) => replicaId === identity.replicaId || answered.includes(replicaId),
-    );
-    const refusedSince = isRefused ? (earlier?.refusedSince ?? this.ticks) : null;
-    this.unrepaired.push({
-      fromSlot: first.slot,
-      throughSlot: last.slot,
-      error: new UnrepairedError(first.reason, answered.length > 0),
-      refusedSince,
-      isLost: refusedSince !== null && this.ticks - refusedSince >= toTicks(REFUSED_UNTIL_LOST_MS),
+    const isRefused =
+      answered !== null &&
+      members.every(({ replicaId }) => replicaId === identity.replicaId || answered.includes(replicaId));
+    const newlyLost: Pick<Unrepaired, 'fromSlot' | 'throughSlot' | 'reason'>[] = [];
+    const runs = runsOf(missing).map((run): Unrepaired => {
+      const earlier = this.unrepaired.find(
+        (each) => each.fromSlot <= run.fromSlot && run.throughSlot <= each.throughSlot,
+      );
+      const refusedSince = isRefused ? (earlier?.refusedSince ?? this.ticks) : null;
+      const wasLost = earlier?.isLost === true;
+      const isLost =
+        wasLost || (refusedSince !== null && this.ticks - refusedSince >= toTicks(REFUSED_UNTIL_LOST_MS));
+      if (isLost && !wasLost) newlyLost.push(run);
+      return { ...run, wasRefused: (answered?.length ?? 0) > 0, refusedSince, isLost };
     });
+    const before = this.unrepaired
+      .filter((each) => each.fromSlot < fromSlot)
+      .map((each) => ({ ...each, throughSlot: Math.min(each.throughSlot, fromSlot - 1) }));
+    const after = this.unrepaired
+      .filter((each) => each.throughSlot > throughSlot)
+      .map((each) => ({ ...each, fromSlot: Math.max(each.fromSlot, throughSlot + 1) }));
+    const room = Math.max(0, UNREPAIRED_RUNS_MAX - before.length - after.length);
+    this.unrepaired = [...before, ...runs.slice(0, room), ...after];
+    for (const run of newlyLost) onLost(run.fromSlot, run.throughSlot, run.reason);
   }
+}
+
+const errorOf = ({ reason, wasRefused }: Unrepaired): UnrepairedError =>
+  new UnrepairedError(reason, wasRefused);
+
+function runsOf(damaged: readonly DamagedSlot[]): Pick<Unrepaired, 'fromSlot' | 'throughSlot' | 'reason'>[] {
+  const runs: { fromSlot: Slot; throughSlot: Slot; reason: string }[] = [];
+  for (const { slot, reason } of damaged) {
+    const last = runs.at(-1);
+    if (last?.throughSlot === slot - 1) last.throughSlot = slot;
+    else runs.push({ fromSlot: slot, throughSlot: slot, reason });
+  }
+  return runs;
 }

@@ -4,8 +4,8 @@
  * persist before sending). It also tracks what the log on disk holds, and reloads the log after a failure or when a
  * Paxos role that chaos testing killed is restored.
  */
-import type { Envelope, WriteNumber, Persist, RecoveredLog, ReplicaId, Slot } from '@kvd/paxos';
-import { withoutRole } from '@kvd/paxos';
+import type { Envelope, LogGap, WriteNumber, Persist, RecoveredLog, ReplicaId, Slot } from '@kvd/paxos';
+import { truncationOf, withoutRole } from '@kvd/paxos';
 import type { PaxosRole } from '../api.js';
 import type { LogStore } from '../ports.js';
 
@@ -21,7 +21,11 @@ export class LogDriver {
   writeNumber: WriteNumber = 0;
   /** The log holds every chosen value through this slot, except those that were truncated. */
   chosenThrough: Slot = 0;
+  /** For Paxos and the state, the log begins after this slot. */
   truncatedThrough: Slot = 0;
+  /** For readers, it begins after this one. The two differ only if there are gaps, of which the last ends with `truncatedThrough`. */
+  deletedThrough: Slot = 0;
+  gaps: readonly LogGap[] = [];
   /** The slot through which the log was last truncated because a snapshot was installed. */
   installedThrough: Slot = 0;
   /**
@@ -70,7 +74,12 @@ export class LogDriver {
       this.failureMessage = '';
       this.writeNumber = writeNumber;
       this.chosenThrough = Math.max(this.chosenThrough, persist.chosenThrough ?? 0);
-      this.truncatedThrough = Math.max(this.truncatedThrough, persist.truncatedThrough ?? 0);
+      this.truncatedThrough = Math.max(this.truncatedThrough, truncationOf(persist));
+      this.deletedThrough = Math.max(this.deletedThrough, persist.truncatedThrough ?? 0);
+      if (truncationOf(persist) > 0)
+        this.gaps = [...this.gaps, ...(persist.gaps ?? [])].filter(
+          ({ lastSlot }) => lastSlot > this.deletedThrough,
+        );
       this.installedThrough = Math.max(this.installedThrough, persist.installedThrough ?? 0);
       const released = this.deferredMessages;
       this.deferredMessages = [];
@@ -113,6 +122,8 @@ export class LogDriver {
     this.writeNumber = recovered.writeNumber;
     this.chosenThrough = recovered.chosenThrough;
     this.truncatedThrough = recovered.truncatedThrough;
+    this.deletedThrough = recovered.older?.deletedThrough ?? recovered.truncatedThrough;
+    this.gaps = recovered.older?.gaps ?? [];
     this.installedThrough = recovered.installedThrough ?? 0;
   }
 

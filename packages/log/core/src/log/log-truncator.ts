@@ -1,13 +1,14 @@
 /**
- * Log truncation (Raft: log compaction): deletes old slots whose effects are already in the state on disk (safety rule
- * S9 of PROTOCOL.md). Safety also keeps slots for the receiver of a snapshot, and in clusters with a witness (a voter
- * without state). Within those bounds, the retention decides (retention.ts). A service may override the retention to have
- * the log truncated early, and so does the loss of damaged slots.
+ * Decides three things about old slots, each with a bound of its own (WAL.md, "History"):
  *
- * What is safe to truncate, and is kept all the same, is *history* (WAL.md).
+ * - when Paxos no longer needs them. They are then *history*, whose damage costs no vote (L9);
+ * - when the state no longer needs them, so that it is safe to truncate them (Raft: log compaction; S9 of PROTOCOL.md);
+ * - when they are deleted. Nothing else deletes history, and this does so only for the retention (retention.ts), for an
+ *   erasure, or because the history is not the cluster's (L14).
  */
-import type { PaxosNode, Slot } from '@kvd/paxos';
-import { hasWitness } from '@kvd/paxos';
+import type { Configuration, PaxosNode, Slot } from '@kvd/paxos';
+import { clusterVersionOf, hasWitness } from '@kvd/paxos';
+import { supports } from '@kvd/protocol/base';
 import type { StateMachine } from '../ports.js';
 import type { LogDriver } from './log-driver.js';
 import type { Retention } from './retention.js';
@@ -16,28 +17,37 @@ import type { Retention } from './retention.js';
 const TRUNCATE_STEP_SLOTS = 256;
 /** With large batches, a smaller step is taken whenever this many bytes have been applied. */
 const TRUNCATE_STEP_BYTES = 16 * 1024 * 1024;
+/** Fewer slots than a step are marked as history after this long. Each mark costs a checkpoint. */
+export const MARK_HISTORY_MS = 5_000;
 
 export interface LogTruncatorHandler {
   /** The slot of the oldest snapshot that is being sent. Its receiver needs the log from there on. */
   snapshotNeedsFrom(): Slot;
   /** Every data voter (a voter that is not a witness) has everything through this slot on disk. */
   heldThrough(): Slot;
+  /** A quorum has reported that it has everything through this slot on disk. */
+  quorumDurableThrough(): Slot;
   /** The service wants the slots through this one deleted as soon as that is safe. 0 if there are none. */
   serviceTruncatesThrough(): Slot;
-  /** Damaged slots of which no member has a copy. */
-  lostSlots(): readonly Slot[];
+  /** The last damaged slot of which no member has a copy, or 0. */
+  lostThrough(): Slot;
   markHistory(throughSlot: Slot): void;
 }
 
 export class LogTruncator {
+  /** The log's store was told that the slots through this one are history. */
+  historyThrough: Slot = 0;
+  /** Until they are deleted: the log's slots through this one may not be those of the cluster (S12). */
+  divergedThrough: Slot | null = null;
   private requestedThrough: Slot = 0;
   /** The retention's `appliedBytes` at the last truncation. */
   private truncatedAtBytes = 0;
-  private historyThrough: Slot = 0;
+  private unmarkedTicks = 0;
 
   constructor(
     /** How many applied slots stay in the log, so that a lagging replica needs no snapshot. */
     private readonly snapshotSlots: number,
+    private readonly markTicks: number,
     private readonly state: StateMachine,
     private readonly node: PaxosNode,
     private readonly driver: LogDriver,
@@ -50,64 +60,106 @@ export class LogTruncator {
     return Math.max(this.requestedThrough, this.driver.truncatedThrough);
   }
 
+  /** The same for the history before any gaps. */
+  get deletedThrough(): Slot {
+    return Math.max(this.requestedThrough, this.driver.deletedThrough);
+  }
+
+  /** Must not be called while the state is distrusted. */
+  tick(): void {
+    const stepSlots = Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots);
+    this.unmarkedTicks = this.historyThrough < this.driver.chosenThrough ? this.unmarkedTicks + 1 : 0;
+    // Lost slots may be among the writes that a start would replay, until they are marked.
+    const isUrgent = this.unmarkedTicks >= this.markTicks || this.handler.lostThrough() > this.historyThrough;
+    this.markHistory(isUrgent ? 1 : stepSlots);
+    this.truncate(stepSlots);
+  }
+
   /**
-   * Truncates, if there is enough to truncate. Must not be called while the state is distrusted. Alpha is the
-   * number of slots after which a new configuration takes effect, and so the furthest that a leader may propose ahead.
+   * Whether the log keeps its history when a peer's snapshot of this slot is installed. `latest` is the snapshot's last
+   * configuration. If the snapshot is ahead of the log, that takes a gap.
    *
-   * Rule: only slots in the durable state are truncated, and the last alpha slots are always kept. (S9)
-   * Why safe: a replica that accepted a slot had everything alpha slots below it on disk (S11). So a majority has what
-   *   is truncated here, and one of them can supply a newer state if ours is lost later.
+   * Rule: it does, unless the history has diverged, or it ends before the snapshot and no reader needs it. (L14)
    */
-  truncate(): void {
-    const { truncatedThrough } = this.driver;
+  keepsHistory(slot: Slot, latest: Configuration | undefined): boolean {
+    if (this.divergedThrough !== null) return false;
+    return (
+      slot <= this.node.chosenThrough ||
+      (this.hasReadHistory && supports(clusterVersionOf(latest), 'log-gaps'))
+    );
+  }
+
+  /** True if the log has slots that the retention keeps for readers. */
+  get hasReadHistory(): boolean {
+    const { chosenThrough } = this.node;
+    return chosenThrough > this.deletedThrough && this.retention.isReadThrough(chosenThrough);
+  }
+
+  /** Tells the log's store what has become history, if that is at least this many slots. */
+  markHistory(slotsMin: number): void {
+    if (this.driver.chosenThrough - this.historyThrough < slotsMin) return;
+    const through = this.historyBound();
+    if (through - this.historyThrough < slotsMin) return;
+    this.historyThrough = through;
+    this.unmarkedTicks = 0;
+    this.handler.markHistory(through);
+  }
+
+  /**
+   * Rule: history is the slots that this log has as chosen, and that a quorum is known to have as chosen too. (L9)
+   * Why safe: a promise reports such a slot only as chosen, never by its value, so its damage changes no vote. And whoever
+   *   needs the value can get it from that quorum. Its reports show that it has the slot, and so does a chosen slot
+   *   alpha further on (S11).
+   */
+  historyBound(): Slot {
+    const { chosenThrough } = this.driver;
+    const quorumThrough = Math.max(
+      chosenThrough - this.node.history.alpha,
+      this.handler.quorumDurableThrough(),
+    );
+    return Math.min(chosenThrough, quorumThrough, this.witnessBound());
+  }
+
+  private truncate(stepSlots: number): void {
+    const { deletedThrough } = this.driver;
     const { retainFrom, appliedBytes } = this.retention;
     const safeThrough = this.safeThrough();
-    const earlyThrough = Math.max(
-      this.earlyBound(safeThrough),
-      ...this.handler.lostSlots().filter((slot) => slot <= safeThrough),
-    );
+    const earlyThrough = this.earlyBound(safeThrough);
     const through = Math.max(earlyThrough, Math.min(safeThrough, retainFrom - 1));
-    const stepSlots = Math.min(TRUNCATE_STEP_SLOTS, this.snapshotSlots);
-    // Damaged slots may be among the writes that a start would replay, until they are marked.
-    this.markHistory(earlyThrough > truncatedThrough ? 1 : stepSlots);
     const hasManyBytes = appliedBytes - this.truncatedAtBytes >= TRUNCATE_STEP_BYTES;
-    const isWorthwhile = through - truncatedThrough >= (hasManyBytes ? 1 : stepSlots);
-    if (!isWorthwhile && earlyThrough <= truncatedThrough) return;
+    const isWorthwhile = through - deletedThrough >= (hasManyBytes ? 1 : stepSlots);
+    if (!isWorthwhile && earlyThrough <= deletedThrough) return;
     this.truncatedAtBytes = appliedBytes;
     this.requestedThrough = through;
     this.node.step({ type: 'truncate', through });
   }
 
   /**
-   * Tells the log's store what has become history, if that is at least this many slots.
+   * Alpha is the number of slots after which a new configuration takes effect, and so the furthest that a leader may propose
+   * ahead. The receiver of a snapshot also needs the slots after it.
    *
-   * Rule: history is exactly what this replica may truncate. (L9)
-   * Why safe: to lose it is then no worse than to have truncated it.
+   * Rule: only slots in the durable state are truncated, and the last alpha slots are always kept. (S9)
+   * Why safe: a replica that accepted a slot had everything alpha slots below it on disk (S11). So a majority has what
+   *   is truncated here, and one of them can supply a newer state if ours is lost later.
    */
-  markHistory(slotsMin: number): void {
-    const through = this.historyBound();
-    if (through - this.historyThrough < slotsMin) return;
-    this.historyThrough = through;
-    this.handler.markHistory(through);
-  }
-
-  /** The highest slot whose loss endangers no value (S9, W1). */
-  historyBound(): Slot {
-    return Math.min(this.state.durableThrough - this.node.history.alpha, this.witnessBound());
-  }
-
-  /** The receiver of a snapshot also needs the slots after it. */
   private safeThrough(): Slot {
-    return Math.min(this.historyBound(), this.handler.snapshotNeedsFrom() - 1);
+    return Math.min(
+      this.state.durableThrough - this.node.history.alpha,
+      this.witnessBound(),
+      this.handler.snapshotNeedsFrom() - 1,
+    );
   }
 
   /**
-   * The slot through which the log is truncated now at the service's request. That overrides the retention, but no safety
-   * rule. It waits until the whole range is safe, because a part of it would gain nothing.
+   * The slot through which the log is truncated now for an erasure, or because it has diverged. That overrides the retention,
+   * but no safety rule. It waits until a whole range is safe, because a part of it would gain nothing.
+   *
+   * An erasure also takes the lost slots, because a purge cannot tell which bytes of a damaged segment are in use.
    */
   earlyBound(safeThrough: Slot): Slot {
-    const through = this.handler.serviceTruncatesThrough();
-    return through <= safeThrough ? through : 0;
+    const erased = this.handler.serviceTruncatesThrough();
+    const bounds = [erased, erased > 0 ? this.handler.lostThrough() : 0, this.divergedThrough ?? 0];
+    return Math.max(0, ...bounds.filter((through) => through <= safeThrough));
   }
 
   /**

@@ -49,6 +49,11 @@ export class Retention {
     return slot;
   }
 
+  /** True if the service's readers need this slot or an earlier one. */
+  isReadThrough(slot: Slot): boolean {
+    return this.serviceNeedsFrom() <= slot;
+  }
+
   onApplied({ slot, value }: ChosenEntry): void {
     const bytes = value.type === 'batch' ? value.bytes.length : 0;
     this.appliedBytes += bytes;

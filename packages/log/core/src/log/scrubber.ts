@@ -1,22 +1,35 @@
 /**
- * Reads all chosen slots of the log in the background, and then the service's snapshots, so that damage is repaired
- * before a second copy suffers it too. It takes one small step per tick, and fewer while commands arrive.
+ * Reads the service's snapshots and all chosen slots of the log in the background, so that damage is repaired before a
+ * second copy suffers it too. It takes one small step per tick, and fewer while commands arrive.
+ *
+ * Rule: it reads the disk and not the page cache, takes turns between the log and the service, and continues after a
+ *   restart where it has stopped. (L10)
+ * Why: otherwise a large replica that restarts daily would check the same slots each day, and never its snapshot.
  */
 import type { Slot } from '@kvd/paxos';
-import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import type { DamagedSlot, LogHistory } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { HistoryRepairer } from './history-repairer.js';
 
 const FIRST_PASS_MS = 1_000;
+/** A pass records its position this often, and when the replica stops. */
+const SAVE_EVERY_MS = 60_000;
 /** A step ends at either limit. */
 const IDLE_STEP = { slots: 1024, bytes: PAGE_BYTES_MAX };
 /** While the log is being written, a smaller step is taken, once in BUSY_TICKS. That is about 1 MiB a second. */
 const BUSY_STEP = { slots: 256, bytes: PAGE_BYTES_MAX / 4 };
 const BUSY_TICKS = 5;
 
-type Pass =
-  | { readonly type: 'log'; fromSlot: Slot; readonly throughSlot: Slot }
-  | { readonly type: 'service' };
+interface Pass {
+  /** The slot after which an earlier process has left it, or 0. */
+  readonly resumedAfter: Slot;
+  scrubbedThrough: Slot;
+  readonly throughSlot: Slot;
+  isServiceDone: boolean;
+  isServiceNext: boolean;
+  unsavedTicks: number;
+}
 
 export interface ScrubberDependencies
   extends Pick<
@@ -32,10 +45,15 @@ export class Scrubber {
   private isStepping = false;
   private ticksSinceStep = 0;
   private chosenAtLastTick: Slot = 0;
+  /** The position on disk. */
+  private savedSlot: Slot = 0;
 
   constructor(private readonly deps: ScrubberDependencies) {
     const isEnabled = deps.options.scrubIntervalMs !== undefined;
     this.ticksUntilPass = isEnabled ? deps.toTicks(FIRST_PASS_MS) : Number.POSITIVE_INFINITY;
+    this.tolerateFailure(() => {
+      this.savedSlot = deps.ports.scrubPosition?.read() ?? 0;
+    });
   }
 
   /** Begins a pass as soon as none is running. */
@@ -43,61 +61,114 @@ export class Scrubber {
     this.ticksUntilPass = 0;
   }
 
-  tick(): void {
-    const { options, logDriver, toTicks } = this.deps;
-    const { truncatedThrough, chosenThrough } = logDriver;
-    const isBusy = chosenThrough !== this.chosenAtLastTick;
-    this.chosenAtLastTick = chosenThrough;
-    this.ticksUntilPass -= 1;
-    this.ticksSinceStep += 1;
-    if (this.pass === null && this.ticksUntilPass <= 0) {
-      this.pass = { type: 'log', fromSlot: truncatedThrough + 1, throughSlot: chosenThrough };
-      this.ticksUntilPass = toTicks(options.scrubIntervalMs ?? Number.POSITIVE_INFINITY);
-    }
-    if (
-      this.pass === null ||
-      this.isStepping ||
-      logDriver.hasFailed ||
-      (isBusy && this.ticksSinceStep < BUSY_TICKS)
-    )
-      return;
-    this.isStepping = true;
-    this.ticksSinceStep = 0;
-    if (this.pass.type === 'log') this.scrubLog(this.pass, isBusy ? BUSY_STEP : IDLE_STEP);
-    else this.scrubService();
+  close(): void {
+    if (this.pass !== null)
+      this.save(this.pass.scrubbedThrough < this.pass.throughSlot ? this.pass.scrubbedThrough : 0);
   }
 
-  private scrubLog(pass: Extract<Pass, { type: 'log' }>, step: typeof IDLE_STEP): void {
-    const { ports, logDriver, repairer, tracer } = this.deps;
+  tick(): void {
+    const { logDriver, toTicks } = this.deps;
+    const isBusy = logDriver.chosenThrough !== this.chosenAtLastTick;
+    this.chosenAtLastTick = logDriver.chosenThrough;
+    this.ticksUntilPass -= 1;
+    this.ticksSinceStep += 1;
+    if (this.pass === null && this.ticksUntilPass <= 0) this.beginPass();
+    const { pass } = this;
+    if (pass === null) return;
+    pass.unsavedTicks += 1;
+    if (pass.unsavedTicks % toTicks(SAVE_EVERY_MS) === 0) this.save(pass.scrubbedThrough);
+    if (this.isStepping || logDriver.hasFailed || (isBusy && this.ticksSinceStep < BUSY_TICKS)) return;
+    this.ticksSinceStep = 0;
+    this.step(pass, isBusy ? BUSY_STEP : IDLE_STEP);
+  }
+
+  private beginPass(): void {
+    const { options, logDriver, service, toTicks } = this.deps;
+    const resumedAfter = this.savedSlot;
+    this.pass = {
+      resumedAfter,
+      scrubbedThrough: resumedAfter,
+      throughSlot: logDriver.chosenThrough,
+      isServiceDone: service.scrub === undefined,
+      isServiceNext: true,
+      unsavedTicks: 0,
+    };
+    this.ticksUntilPass = toTicks(options.scrubIntervalMs ?? Number.POSITIVE_INFINITY);
+  }
+
+  private step(pass: Pass, size: typeof IDLE_STEP): void {
+    const { ports, logDriver, service } = this.deps;
     const { history } = ports.log;
-    const fromSlot = Math.max(pass.fromSlot, logDriver.truncatedThrough + 1);
-    if (history === undefined || fromSlot > pass.throughSlot) return this.scrubService();
+    pass.scrubbedThrough = Math.max(pass.scrubbedThrough, logDriver.deletedThrough);
+    const isLogDone = history === undefined || pass.scrubbedThrough >= pass.throughSlot;
+    if (isLogDone && pass.isServiceDone) return this.endPass(pass);
+    const isServiceTurn = isLogDone || (pass.isServiceNext && !pass.isServiceDone);
+    pass.isServiceNext = !isServiceTurn;
+    this.isStepping = true;
+    if (!isServiceTurn) return this.scrubLog(history, pass, size);
+    service.scrub?.(pass.resumedAfter, (isFinished) => {
+      this.isStepping = false;
+      pass.isServiceDone = isFinished;
+    });
+  }
+
+  private endPass({ resumedAfter }: Pass): void {
+    this.pass = null;
+    this.save(0);
+    // The slots before that position have not been read since this process started.
+    if (resumedAfter > 0) this.scrubSoon();
+  }
+
+  private scrubLog(history: LogHistory, pass: Pass, size: typeof IDLE_STEP): void {
+    const fromSlot = pass.scrubbedThrough + 1;
+    const throughSlot = Math.min(pass.throughSlot, fromSlot + size.slots - 1);
+    const end = (slot: Slot): void => {
+      pass.scrubbedThrough = slot;
+      this.isStepping = false;
+    };
     history.scan(
       fromSlot,
-      Math.min(pass.throughSlot, fromSlot + step.slots - 1),
-      step.bytes,
+      throughSlot,
+      size.bytes,
       (error, page) => {
         if (this.deps.isStopped()) return;
-        if (error !== null) tracer.event('error', 'log-read-failed', { error: error.message });
-        pass.fromSlot = error === null ? page.throughSlot + 1 : fromSlot + step.slots;
-        const damaged = error === null ? page.damaged.map(({ slot }) => slot) : [];
-        const slot = damaged.find((each) => !repairer.awaitsRepair(each));
-        if (slot === undefined) this.isStepping = false;
-        else
-          repairer.repair(slot, () => {
-            this.isStepping = false;
-          });
+        if (error === null) return this.repair(history, page.damaged, () => end(page.throughSlot));
+        this.deps.tracer.event('error', 'log-read-failed', { error: error.message });
+        end(throughSlot);
       },
+      'disk',
     );
   }
 
-  private scrubService(): void {
-    const end = (isFinished: boolean): void => {
-      this.isStepping = false;
-      this.pass = isFinished ? null : { type: 'service' };
-    };
-    const { service } = this.deps;
-    if (service.scrub === undefined) end(true);
-    else service.scrub(end);
+  /** The page cache may still have what the disk has lost. The peers are asked for the rest. */
+  private repair(history: LogHistory, found: readonly DamagedSlot[], done: () => void): void {
+    const { repairer, tracer, isStopped } = this.deps;
+    const damaged = found.filter(({ slot }) => !repairer.isKnownDamaged(slot));
+    const [first] = damaged;
+    if (first === undefined) return done();
+    const slots = new Set(damaged.map(({ slot }) => slot));
+    const askPeers = (): void => repairer.repair(first.slot, done);
+    history.scan(first.slot, Math.max(...slots), PAGE_BYTES_MAX, (error, page) => {
+      if (isStopped()) return;
+      const cached = error === null ? page.entries.filter(({ slot }) => slots.has(slot)) : [];
+      if (cached.length === 0) return askPeers();
+      tracer.event('warn', 'log-damaged', { slot: first.slot, slots: cached.length, reason: first.reason });
+      repairer.store(cached, `${first.reason}; it was copied from the page cache`, askPeers);
+    });
+  }
+
+  private save(slot: Slot): void {
+    if (slot === this.savedSlot) return;
+    this.savedSlot = slot;
+    this.tolerateFailure(() => this.deps.ports.scrubPosition?.write(slot));
+  }
+
+  /** Without its position, a pass only begins earlier. */
+  private tolerateFailure(work: () => void): void {
+    try {
+      work();
+    } catch (error) {
+      this.deps.tracer.event('warn', 'not-noted', { reason: messageOf(error) });
+    }
   }
 }

@@ -15,6 +15,7 @@ import type {
   ReplicaId,
   Slot,
 } from '@kvd/paxos';
+import { faultToleranceOf, majorityOf, votersOf } from '@kvd/paxos';
 import { isSlower, LeaderEligibility } from '../sites/leader-eligibility.js';
 import type { ProgressReport } from '../wire/peer-messages.js';
 import { ReportTable } from './reports.js';
@@ -129,6 +130,16 @@ export class ProgressTracker {
   /** The slot through which the replica has every chosen value on disk, or null if it has not reported. */
   durableThrough(identity: Identity): Slot | null {
     return this.isSelf(identity) ? this.deps.durableThrough() : this.reports.durableThrough(identity);
+  }
+
+  /** The slot through which a majority and a phase-2 quorum of each configuration have reported the log on disk. */
+  get quorumDurableThrough(): Slot {
+    const bounds = this.configurations.map((configuration) => {
+      const slots = votersOf(configuration).map((voter) => this.durableThrough(voter) ?? 0);
+      const quorum = Math.max(majorityOf(slots.length), faultToleranceOf(configuration).acceptQuorum);
+      return slots.sort((a, b) => b - a)[quorum - 1] ?? 0;
+    });
+    return bounds.length === 0 ? 0 : Math.min(...bounds);
   }
 
   /**

@@ -277,7 +277,7 @@ export class Applier {
       if (error && this.driver.hasFailed) return;
       this.damage = error instanceof UnrepairedError ? error : null;
       if (this.damage !== null) {
-        // A snapshot would cost the history before it, so the peers are first asked for the slot.
+        // A snapshot costs far more than the slot, so the peers are first asked for that.
         if (this.damage.wasRefused) this.handler.onStateBehindLog();
         return this.handler.onAppliedAsync();
       }

@@ -201,7 +201,13 @@ export class DivergenceDetector {
         if (own === null) return;
         if (!conflict(own.digest, verdict.digest)) return this.onMajority(slot, own, verdict.digest);
         confirmation.onOverruled(verdict.digest.contents !== null);
-        return onDiverged({ isSplit: false, slot, index: own.index, agreedIndex });
+        return onDiverged({
+          isSplit: false,
+          isLogIntact: own.digest.history === verdict.digest.history,
+          slot,
+          index: own.index,
+          agreedIndex,
+        });
     }
   }
 

@@ -11,11 +11,18 @@
  * - S10: a snapshot replaces the state atomically.
  * - S12: replicas that applied the same slots have the same state.
  */
-import { type ChosenEntry, type PaxosNode, type RecoveredLog, type ReplicaId, type Slot } from '@kvd/paxos';
+import {
+  type ChosenEntry,
+  type ConfigurationAt,
+  type PaxosNode,
+  type RecoveredLog,
+  type ReplicaId,
+  type Slot,
+} from '@kvd/paxos';
 import { KvdError, messageOf } from '@kvd/protocol/base';
 import type { LogOptions, LogPorts, LogStatus } from '../api.js';
 import type { HistoryRepairer } from '../log/history-repairer.js';
-import { LogTruncator } from '../log/log-truncator.js';
+import { LogTruncator, MARK_HISTORY_MS } from '../log/log-truncator.js';
 import type { LogDriver } from '../log/log-driver.js';
 import { logBaseOf } from '../log/log-head.js';
 import { LogWindow } from '../log/log-window.js';
@@ -63,8 +70,8 @@ export interface StateManagerDependencies
     | 'toTicks'
   > {
   /** `heldThrough`: all voters other than witnesses have every chosen value through this slot on disk. */
-  readonly membership: Pick<MembershipManager, 'heldThrough' | 'wantsProposalPause'>;
-  readonly repairer: Pick<HistoryRepairer, 'read' | 'lostSlots' | 'onTruncating'>;
+  readonly membership: Pick<MembershipManager, 'heldThrough' | 'progress' | 'wantsProposalPause'>;
+  readonly repairer: Pick<HistoryRepairer, 'read' | 'lostThrough'>;
   /** Called after a slot was applied. */
   readonly onApplied: (entry: ChosenEntry, results: readonly unknown[]) => void;
   /** Called when the slots through `slot` were skipped by installing a snapshot. */
@@ -88,6 +95,8 @@ export class StateManager {
   private isDistrustedForBug = false;
   /** The slot at which the state was found to have diverged, until it is repaired, and otherwise 0. */
   private divergedAt: Slot = 0;
+  /** True if the divergence may be in the log too, and not only in the state. */
+  private hasLogDiverged = false;
   /** The slot of a peer's snapshot that is on disk and has not been loaded yet, or else Infinity. */
   private unloadedSnapshot = Number.POSITIVE_INFINITY;
   /** The number of ticks on which a repair of the distrusted state was possible. */
@@ -180,7 +189,7 @@ export class StateManager {
         // The log continues from the snapshot while the state is being loaded, however long that takes. So no peer has
         // to retain those slots, and this replica votes meanwhile.
         onStored: (slot, configurations, from) => {
-          node.step({ type: 'snapshot-installed', slot, configurations, from });
+          this.continueLogFrom(slot, configurations, from);
           this.unloadedSnapshot = slot;
           handler.yieldThen(() => deps.onProgress());
         },
@@ -189,13 +198,23 @@ export class StateManager {
       },
       options.witness ?? false,
     );
-    this.truncator = new LogTruncator(options.snapshotSlots, state, node, logDriver, this.retention, {
-      snapshotNeedsFrom: () => this.sender.logNeededFrom,
-      heldThrough: () => deps.membership.heldThrough,
-      serviceTruncatesThrough: () => service.truncateThrough?.() ?? 0,
-      lostSlots: () => deps.repairer.lostSlots,
-      markHistory: (slot) => log.history?.markHistory(slot),
-    });
+    this.truncator = new LogTruncator(
+      options.snapshotSlots,
+      deps.toTicks(MARK_HISTORY_MS),
+      state,
+      node,
+      logDriver,
+      this.retention,
+      {
+        snapshotNeedsFrom: () => this.sender.logNeededFrom,
+        heldThrough: () => deps.membership.heldThrough,
+        quorumDurableThrough: () => deps.membership.progress.quorumDurableThrough,
+        serviceTruncatesThrough: () => service.truncateThrough?.() ?? 0,
+        lostThrough: () => deps.repairer.lostThrough,
+        markHistory: (slot) => log.history?.markHistory(slot),
+      },
+    );
+    if (ports.stateFlags?.has('log-diverged') === true) this.truncator.divergedThrough = state.durableThrough;
   }
 
   /** Why the state serves nothing, or '' if it is healthy. */
@@ -204,6 +223,16 @@ export class StateManager {
     // Also applies while a stuck replica retries, so that it does not briefly appear ready.
     if (stuckOn !== null) return `it is stuck: ${stuckOn.message} repeatedly; see docs/guide/BACKUP.md`;
     return this.trust.reason;
+  }
+
+  /** Which damaged command the replay needs next, and what the operator can do, or '' if there is none. */
+  get whyReplayWaits(): string {
+    const { damage } = this.applier;
+    if (damage === null) return '';
+    const { index, appliedThrough } = this.ports.state;
+    const next =
+      index === undefined ? `slot ${appliedThrough + 1}` : `the commands from index ${index + 1} on`;
+    return `its state needs ${next}, but ${damage.message}. Start any member that is down. If none has a copy or a later snapshot, ${this.deps.service.hints.howToRecover}`;
   }
 
   /** The failure that this replica is stuck on, or null if it is not stuck. */
@@ -235,7 +264,11 @@ export class StateManager {
 
   /** True while this replica's history may differ from that of the others (S12). */
   get isDisputed(): boolean {
-    return this.divergedAt > 0 || this.divergence.confirmation.contest !== null;
+    return (
+      this.divergedAt > 0 ||
+      this.truncator.divergedThrough !== null ||
+      this.divergence.confirmation.contest !== null
+    );
   }
 
   /** Through this slot the replica has every chosen value on its disk. */
@@ -253,7 +286,29 @@ export class StateManager {
    */
   finishInstall(recovered: RecoveredLog): void {
     const { appliedThrough: slot, configurations } = this.ports.state;
-    if (slot > recovered.chosenThrough) this.node.step({ type: 'snapshot-installed', slot, configurations });
+    if (slot > recovered.chosenThrough) this.continueLogFrom(slot, configurations);
+  }
+
+  /** Called when a peer's snapshot is on disk. */
+  private continueLogFrom(slot: Slot, configurations: readonly ConfigurationAt[], from?: ReplicaId): void {
+    const { truncator, node } = this;
+    const { chosenThrough } = node;
+    const keepsHistory =
+      this.options.witness !== true && truncator.keepsHistory(slot, configurations.at(-1)?.configuration);
+    if (keepsHistory && slot > chosenThrough)
+      this.tracer.event('warn', 'log-gap', { slot: chosenThrough + 1, throughSlot: slot });
+    if (!keepsHistory && truncator.hasReadHistory) {
+      const why =
+        truncator.divergedThrough === null
+          ? "below cluster version 12, a log cannot keep what precedes a peer's snapshot"
+          : "it differed from the majority's";
+      this.reportLoss(
+        truncator.deletedThrough + 1,
+        Math.min(slot, chosenThrough),
+        `the history through slot ${slot} was deleted, because ${why}`,
+      );
+    }
+    node.step({ type: 'snapshot-installed', slot, configurations, from, keepsHistory });
   }
 
   tick(): void {
@@ -266,21 +321,58 @@ export class StateManager {
     this.receiver.tick();
     this.repair();
     if (!this.trust.isTrusted || this.driver.hasFailed) return;
-    this.truncator.truncate();
+    this.truncator.tick();
     this.coverLostSlots();
+    this.forgetDivergedLog();
   }
 
-  /** A lost slot can be truncated only when a snapshot covers it and alpha further slots (S9). */
+  /** True while a start would need this slot: as a vote, or to replay it. */
+  isNeeded(slot: Slot): boolean {
+    const inState = this.options.witness === true ? slot : this.ports.state.durableThrough;
+    return slot > Math.min(this.truncator.historyThrough, inState);
+  }
+
+  /** No member has a copy of these damaged slots. */
+  onSlotsLost(slot: Slot, throughSlot: Slot, reason: string): void {
+    const consequence =
+      slot > this.ports.state.appliedThrough && this.whyReplayWaits !== ''
+        ? `The replica serves nothing: ${this.whyReplayWaits}`
+        : 'The state is intact, and all other history stays readable. Take a backup';
+    const slots = slot === throughSlot ? `slot ${slot}` : `slots ${slot} to ${throughSlot}`;
+    this.reportLoss(
+      slot,
+      throughSlot,
+      `no member had a copy of ${slots} of the log (${reason}). ${consequence}`,
+    );
+  }
+
+  private reportLoss(slot: Slot, throughSlot: Slot, reason: string): void {
+    this.tracer.event('error', 'log-history-lost', { slot, throughSlot, reason });
+    this.ports.listeners?.onHistoryLost?.(reason);
+  }
+
+  /** Makes the lost slots history, and has a snapshot cover them, so that no start and no peer needs them. */
   private coverLostSlots(): void {
-    const { lostSlots } = this.deps.repairer;
-    if (lostSlots.length === 0) return;
-    this.deps.repairer.onTruncating(this.truncator.truncatedThrough);
-    const lost = Math.max(...lostSlots);
-    const needed = lost + this.node.history.alpha;
+    const { lostThrough } = this.deps.repairer;
+    if (lostThrough === 0) return;
+    const isErasing = (this.deps.service.truncateThrough?.() ?? 0) > 0;
+    // An erasure truncates them, which takes alpha further slots (S9).
+    const needed = lostThrough + (isErasing ? this.node.history.alpha : 0);
     const { appliedThrough, durableThrough: snapshotSlot } = this.ports.state;
-    this.proposeNoopsAfter(lost);
+    if (isErasing || this.truncator.historyThrough < lostThrough) this.proposeNoopsAfter(lostThrough);
     if (snapshotSlot < needed && appliedThrough >= needed && !this.applier.isTakingSnapshot)
       this.deps.service.onSnapshotWanted?.();
+  }
+
+  private forgetDivergedLog(): void {
+    const { divergedThrough } = this.truncator;
+    if (divergedThrough === null || this.driver.deletedThrough < divergedThrough) return;
+    try {
+      this.ports.stateFlags?.set('log-diverged', false);
+      this.truncator.divergedThrough = null;
+    } catch {
+      // The next tick tries again.
+    }
   }
 
   /** See LogSlots. */
@@ -364,6 +456,8 @@ export class StateManager {
         : preferred;
     this.lastPeerWithoutSnapshot = 0;
     this.tracer.event('info', 'snapshot-wanted', { from, appliedThrough: this.ports.state.appliedThrough });
+    // Whatever history the snapshot finds in the log can then be recorded as such.
+    this.node.step({ type: 'persist-chosen-through' });
     this.receiver.start(from);
   }
 
@@ -386,6 +480,11 @@ export class StateManager {
     if (refusal !== '') return refusal;
     try {
       if (this.options.witness !== true) this.divergence.provenance.markAsCopy();
+      // After a crash, nothing else would show that the history before the snapshot must go. (L14)
+      if (this.hasLogDiverged) {
+        this.ports.stateFlags?.set('log-diverged', true);
+        this.truncator.divergedThrough = slot;
+      }
     } catch (error) {
       return messageOf(error);
     }
@@ -413,6 +512,7 @@ export class StateManager {
     this.divergence.onSnapshotInstalled(slot, { isAgreed, hadDiverged: this.divergedAt > 0 });
     this.retention.onSnapshot();
     this.divergedAt = 0;
+    this.hasLogDiverged = false;
     this.deps.onSkipped(slot);
     this.resumeTrusted('snapshot');
     this.deps.onProgress();
@@ -502,6 +602,7 @@ export class StateManager {
     this.tracer.event('error', 'state-diverged', { slot, what });
     const reason = `${what} about the state after slot ${slot}`;
     this.divergedAt = slot;
+    this.hasLogDiverged = divergence.isLogIntact !== true;
     this.trust.onDiverged(reason, from);
     this.onDistrusted(new Error(reason), divergence);
     // A restart may interrupt the repair, and would leave no trace of the divergence.
@@ -562,7 +663,7 @@ export class StateManager {
         isTrustworthy &&
         (appliedThrough > this.node.chosenThrough || appliedThrough >= this.unloadedSnapshot)
       ) {
-        this.node.step({ type: 'snapshot-installed', slot: appliedThrough, configurations });
+        this.continueLogFrom(appliedThrough, configurations);
         this.onSnapshotInstalled(appliedThrough, false);
       } else if (isTrustworthy) this.resumeTrusted('reload');
       this.deps.onProgress();

@@ -119,8 +119,8 @@ function verifyEntries(
 
 /** Reads the chosen slots that are not history. Loading the log has read the later ones. */
 function* verifyVotes(store: OrderedStore, files: WalFiles, { head, sealed }: LoadedLog): Coroutine {
-  const { chosenThrough } = head;
-  const log = { store, files, sealed, recent: () => undefined, chosenThrough };
+  const { chosenThrough, gaps } = head;
+  const log = { store, files, sealed, gaps, recent: () => undefined, chosenThrough };
   for (let fromSlot = Math.max(head.truncatedThrough, head.historyThrough) + 1; fromSlot <= chosenThrough; ) {
     const query = { fromSlot, throughSlot: chosenThrough, bytesMax: PAGE_BYTES };
     let page = yield* scanLog(log, query);

@@ -67,7 +67,7 @@ async function stage(disk: LogFileDisk): Promise<number> {
   const log = await openSurvivorLog(disk);
   try {
     return await stageClusterOfOne(disk, identity.replicaId, (replica) =>
-      createFromSurvivor({ inspected, log, files }, replica),
+      createFromSurvivor({ inspected, log, files, hasDivergedLog: disk.exists('log-diverged') }, replica),
     );
   } finally {
     await closeStore(log);

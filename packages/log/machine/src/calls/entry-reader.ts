@@ -13,7 +13,7 @@ import {
   withCause,
 } from '@kvd/protocol/base';
 import type { EntriesOptions, LogEntry } from '../api.js';
-import type { AppliedSlot } from '../state/index-files.js';
+import type { AppliedSlot } from '../state/index-records.js';
 import type { MachineState } from '../state/machine-state.js';
 import { decodeValue } from '../values.js';
 import { entryCodec } from '../wire.js';
@@ -32,6 +32,7 @@ export class EntryReader {
   constructor(
     private readonly log: LogHandle,
     private readonly state: MachineState,
+    private readonly indexRepairer: { isPendingBefore(slot: Slot): boolean },
   ) {}
 
   get isWaiting(): boolean {
@@ -59,6 +60,7 @@ export class EntryReader {
     };
     check();
     let mustBeginAtFirst = from === undefined;
+    if (mustBeginAtFirst) await waitFor(() => !this.isBeginningPending);
     for (let next = from ?? commands.firstIndex; next <= lastIndex; ) {
       await waitFor(() => next <= commands.lastIndex && (!follow || this.log.serving.isConfirmed));
       check();
@@ -104,9 +106,14 @@ export class EntryReader {
     await call.promise;
   }
 
+  /** True while commands before `firstIndex` may yet be indexed. */
+  private get isBeginningPending(): boolean {
+    return this.indexRepairer.isPendingBefore(this.state.commands.firstIndexedSlot);
+  }
+
   /**
-   * The batch with this command, and perhaps later ones. None if the state was replaced meanwhile, if the batch was damaged
-   * and can be read again now, or if `maySkip` is set and the command was truncated.
+   * The batch with this command, and perhaps later ones. None if the state was replaced meanwhile, if the batch or its index
+   * was damaged and should be read again now, or if `maySkip` is set and the command was truncated.
    * @throws KvdError
    */
   private async readBatches(
@@ -115,35 +122,70 @@ export class EntryReader {
     waitFor: (isDone: () => boolean) => Promise<void>,
   ): Promise<readonly (readonly [AppliedSlot, Uint8Array])[]> {
     const { commands } = this.state;
-    if (!(await this.checkRetained(index, maySkip)) || index > commands.lastIndex) return [];
+    const { slots: log } = this.log;
+    const retryAfter = (isDone: () => boolean): Promise<[]> => waitFor(isDone).then(() => []);
+    const isRetained = async (): Promise<boolean> => {
+      await this.settle();
+      if (index < commands.firstIndex)
+        await waitFor(() => index >= commands.firstIndex || !this.isBeginningPending);
+      return this.checkRetained(index, maySkip);
+    };
+    if (!(await isRetained()) || index > commands.lastIndex) return [];
+    const { generation } = commands;
     let slots: readonly AppliedSlot[] = [];
+    let cause: unknown;
     try {
       slots = await commands.slotsFrom(index);
-      const batches = await this.batchesOf(slots.map(({ slot }) => slot));
-      const found = slots
-        .slice(0, batches.length)
-        .map((slot, at) => [slot, batches[at] as Uint8Array] as const);
-      if (found.length === 0) throw new Error('the log lacks its slot');
-      return found;
-    } catch (cause) {
-      if (!(await this.checkRetained(index, maySkip))) return [];
-      const slot = slots[0]?.slot ?? 0;
-      if (cause instanceof UnrepairedError) {
-        await waitFor(() => !this.log.slots.awaitsRepair(slot));
-        return [];
-      }
-      throw withCause(
-        new KvdError('KVD_STORAGE', `command ${index} cannot be read: ${messageOf(cause)}`),
-        cause,
+      const isIndexed = slots[0] !== undefined && slots[0].firstIndex <= index;
+      const batches = isIndexed ? await this.batchesOf(slots.map(({ slot }) => slot)) : [];
+      if (batches.length > 0) return batches.map((batch, at) => [slots[at] as AppliedSlot, batch]);
+    } catch (error) {
+      cause = error;
+    }
+    if (!(await isRetained())) return [];
+    if (cause !== undefined && !(cause instanceof UnrepairedError)) throw unreadable(index, cause);
+    if (generation !== commands.generation) return [];
+    const [first] = slots;
+    if (first === undefined || first.firstIndex > index) {
+      const isPending = (): boolean =>
+        this.indexRepairer.isPendingBefore(first?.slot ?? Number.POSITIVE_INFINITY);
+      if (isPending()) return retryAfter(() => !isPending() || generation !== commands.generation);
+      throw await this.holeAt(
+        index,
+        "a peer's snapshot has skipped it at this replica, or its index is lost",
       );
     }
+    if (log.holeThrough(first.slot) !== null)
+      throw await this.holeAt(index, cause === undefined ? 'this replica has no copy' : messageOf(cause));
+    if (cause === undefined) throw unreadable(index, new Error('the log lacks its slot'));
+    return retryAfter(() => !log.awaitsRepair(first.slot));
   }
 
-  private async checkRetained(index: number, maySkip: boolean): Promise<boolean> {
+  /** The error for a command in a hole, with the first command after the hole. (L16) */
+  private async holeAt(index: number, reason: string): Promise<KvdError> {
     const { commands } = this.state;
-    commands.trim(this.log.slots.truncatingThrough, this.log.slots.durableChosenThrough);
+    let nextIndex = index + 1;
+    while (nextIndex <= commands.lastIndex) {
+      const { lastIndex } = commands;
+      const slots = await commands
+        .slotsFrom(nextIndex)
+        .catch((cause: unknown) => Promise.reject(unreadable(index, cause)));
+      const readable = slots.find(({ slot }) => this.log.slots.holeThrough(slot) === null);
+      if (readable !== undefined) return holeError(index, reason, Math.max(nextIndex, readable.firstIndex));
+      nextIndex = (slots.at(-1)?.lastIndex ?? lastIndex) + 1;
+    }
+    return holeError(index, reason, nextIndex);
+  }
+
+  private async settle(): Promise<void> {
+    const { commands } = this.state;
+    commands.trim(this.log.slots.deletingThrough, this.log.slots.durableChosenThrough);
     // If that fails, so does the read.
     await commands.settle().catch(() => undefined);
+  }
+
+  private checkRetained(index: number, maySkip: boolean): boolean {
+    const { commands } = this.state;
     if (index < commands.firstIndex && !maySkip)
       throw new KvdError(
         'KVD_COMPACTED',
@@ -168,6 +210,18 @@ export class EntryReader {
       wanted.has(slot) && value.type === 'batch' ? value.bytes : [],
     );
   }
+}
+
+function unreadable(index: number, cause: unknown): KvdError {
+  return withCause(
+    new KvdError('KVD_STORAGE', `command ${index} cannot be read: ${messageOf(cause)}`),
+    cause,
+  );
+}
+
+export function holeError(index: number, reason: string, nextIndex: number): KvdError {
+  const message = `command ${index} cannot be read: ${reason}; continue from index ${nextIndex}`;
+  return Object.assign(new KvdError('KVD_STORAGE', message), { nextIndex });
 }
 
 /** @throws KvdError KVD_BAD_REQUEST */

@@ -6,7 +6,6 @@ import { asPromise } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
 import { type LogTail, tailOf } from '../recovery/new-cluster.js';
 import { CommandIndex } from '../state/command-index.js';
-import { IndexFiles } from '../state/index-files.js';
 import { EMPTY_HEAD, type Head, Metadata } from '../state/metadata.js';
 import { numberedFiles } from '../state/numbered-files.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../state/snapshot-store.js';
@@ -25,6 +24,9 @@ export interface Gap {
   readonly throughSlot: Slot;
   readonly reason: string;
 }
+
+/** The reason of a gap that is no damage. */
+export const SKIPPED = "a peer's snapshot has skipped its slot at this replica";
 
 export const isGap = (found: SlotEntry | Gap): found is Gap => 'reason' in found;
 
@@ -59,9 +61,7 @@ export class ClosedReplica {
     this.tail = tailOf({ ...this.recovered, identity, logDamage: null }, snapshotHead);
     this.committedThrough = this.tail.provenThrough;
     this.keptThrough = this.tail.accepted.at(-1)?.slot ?? this.committedThrough;
-    // As in a recovery: the replica has crashed between installing a snapshot and truncating its log.
-    const isLogBehind = closed.damage === null && snapshotHead.slot > this.recovered.chosenThrough;
-    this.truncatedThrough = isLogBehind ? snapshotHead.slot : this.recovered.truncatedThrough;
+    this.truncatedThrough = this.recovered.older?.deletedThrough ?? this.recovered.truncatedThrough;
   }
 
   static async open(closed: ClosedLog, files: MachineFiles): Promise<ClosedReplica> {
@@ -89,29 +89,18 @@ export class ClosedReplica {
     return (await this.snapshot?.readMetadata()) ?? (this.isUntruncated ? new Metadata() : null);
   }
 
-  /** The index of the commands that precede the snapshot. */
+  /** The index of the commands that precede the snapshot, and perhaps of later ones. */
   async openCommandIndex(): Promise<CommandIndex> {
     const commands = new CommandIndex(this.files);
-    const slot = await this.lastIndexedSlot();
-    const chain = await commands.readChain(slot);
-    const index = chain.reduce(
-      (last, { summary }) => Math.max(last, summary.lastIndex),
-      this.snapshotHead.index,
-    );
-    commands.reset({ ...this.snapshotHead, slot, index }, chain);
+    await commands.open(this.committedThrough);
+    const { slot, index } = commands.storedThrough;
+    commands.continueFrom({
+      slot: Math.max(slot, this.snapshotHead.slot),
+      index: Math.max(index, this.snapshotHead.index),
+    });
     commands.trim(this.truncatedThrough, slot);
     await commands.settle();
     return commands;
-  }
-
-  /** Where the snapshot is lost, and no replay can take its place, the names of the index's files still have its slot. */
-  private async lastIndexedSlot(): Promise<Slot> {
-    if (this.snapshotHead !== EMPTY_HEAD || this.isUntruncated) return this.snapshotHead.slot;
-    const slots = [...(await new IndexFiles(this.files, () => undefined).list())];
-    return slots.reduce(
-      (last, slot) => (slot <= this.recovered.chosenThrough ? Math.max(last, slot) : last),
-      0,
-    );
   }
 
   /** Accounts for every slot of the range, in order. `throughSlot` must not exceed `keptThrough`. */
@@ -134,12 +123,14 @@ export class ClosedReplica {
         throughSlot: each.slot,
         reason: each.reason,
       }));
+      if (page.entries.length + gaps.length === 0)
+        yield { slot, throughSlot: page.throughSlot, reason: SKIPPED };
       yield* [...page.entries, ...gaps].sort((a, b) => a.slot - b.slot);
       slot = page.throughSlot + 1;
     }
     const missingThrough = Math.min(this.snapshotHead.slot, throughSlot);
-    if (slot <= missingThrough)
-      yield { slot, throughSlot: missingThrough, reason: damage ?? 'the log ends early' };
+    // Without damage, the replica has crashed between installing a snapshot and recording that in its log.
+    if (slot <= missingThrough) yield { slot, throughSlot: missingThrough, reason: damage ?? SKIPPED };
     yield* accepted.filter((entry) => entry.slot >= fromSlot && entry.slot <= throughSlot);
   }
 }

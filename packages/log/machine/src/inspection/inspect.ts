@@ -7,7 +7,7 @@ import { createNumberer } from '../recovery/offline-applier.js';
 import { IndexFiles } from '../state/index-files.js';
 import { EMPTY_HEAD, type Head } from '../state/metadata.js';
 import { headIn } from '../state/snapshot-file.js';
-import { type ClosedReplica, type Gap, isGap } from './closed-replica.js';
+import { type ClosedReplica, type Gap, isGap, SKIPPED } from './closed-replica.js';
 import type { LogInspection } from './results.js';
 
 /** @throws StoreError damaged: the bytes are of another kind */
@@ -34,14 +34,16 @@ export async function inspectBackup(backup: SnapshotChunks): Promise<LogInspecti
 export async function inspectReplica(replica: ClosedReplica, id: number | null): Promise<LogInspection> {
   const { snapshot, snapshotHead, files } = replica;
   const damage = [replica.logDamage ?? [], (await snapshot?.verify()) ?? []].flat();
-  if (snapshotHead.slot < replica.truncatedThrough)
+  if (snapshotHead.slot < replica.recovered.truncatedThrough)
     damage.push('the snapshot is missing, or older than the beginning of the log');
   const isStateIntact = damage.length === 0;
   damage.push(...(await new IndexFiles(files, () => undefined).verify()));
   const { firstIndex, lastIndex } = await replica.openCommandIndex();
   const { head, committedIndex, gaps } = await readLog(replica);
   // The slots that a damaged log lacks are reported with it.
-  damage.push(...gaps.filter(({ reason }) => reason !== replica.logDamage).map(describeGap));
+  damage.push(
+    ...gaps.filter(({ reason }) => reason !== replica.logDamage && reason !== SKIPPED).map(describeGap),
+  );
   const { configurations } = head.configurations.length > 0 ? head : replica.recovered;
   return describe(
     { ...head, configurations, index: Math.max(head.index, lastIndex) },
@@ -87,7 +89,8 @@ async function readLog(replica: ClosedReplica): Promise<LogContents> {
 
 function addGap(gaps: Gap[], gap: Gap): void {
   const last = gaps.at(-1);
-  if (last?.throughSlot === gap.slot - 1) gaps[gaps.length - 1] = { ...last, throughSlot: gap.throughSlot };
+  if (last?.throughSlot === gap.slot - 1 && (last.reason === SKIPPED) === (gap.reason === SKIPPED))
+    gaps[gaps.length - 1] = { ...last, throughSlot: gap.throughSlot };
   else gaps.push(gap);
 }
 

@@ -7,7 +7,7 @@ import type { Slot } from '@kvd/paxos';
 import { type ErrorCode, KvdError } from '@kvd/protocol/base';
 import { createNumberer } from '../recovery/offline-applier.js';
 import type { Head, Metadata } from '../state/metadata.js';
-import { type ClosedReplica, isGap } from './closed-replica.js';
+import { type ClosedReplica, isGap, SKIPPED } from './closed-replica.js';
 import type { StoredSnapshot } from './stored-snapshot.js';
 
 export type ReplayTarget =
@@ -112,7 +112,7 @@ async function follow(
   if (replica === null || head.slot < replica.truncatedThrough) return { base, metadata, problem: null };
   const number = createNumberer(metadata, replica.files);
   for await (const found of replica.slots(head.slot + 1, Math.min(throughSlot, replica.committedThrough))) {
-    if (isGap(found)) return { base, metadata, problem: found.reason };
+    if (isGap(found)) return { base, metadata, problem: found.reason === SKIPPED ? null : found.reason };
     const indexBefore = head.index;
     number(found);
     finder.onSlot(base, indexBefore, head);

@@ -5,10 +5,10 @@
 import type { Slot, SlotEntry } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol/base';
 import type { LogEntry } from '../api.js';
-import { appliedCommandsOf } from '../calls/entry-reader.js';
+import { appliedCommandsOf, holeError } from '../calls/entry-reader.js';
 import { createNumberer } from '../recovery/offline-applier.js';
 import type { CommandIndex } from '../state/command-index.js';
-import type { AppliedSlot } from '../state/index-files.js';
+import type { AppliedSlot } from '../state/index-records.js';
 import { Metadata } from '../state/metadata.js';
 import { decodeValue } from '../values.js';
 import { type ClosedReplica, type Gap, isGap } from './closed-replica.js';
@@ -23,13 +23,20 @@ export async function* readStoredEntries(replica: ClosedReplica, from?: number):
       'KVD_COMPACTED',
       `command ${from} is no longer in this replica's log, which begins at index ${firstIndex}; the option retainBytes keeps more`,
     );
-  if (replica.isUntruncated && reader.next < commands.firstIndex)
-    yield* reader.numbered(new Metadata(), replica.snapshotHead.slot);
   yield* reader.indexed();
-  const metadata = await replica.readLatestMetadata();
-  if (metadata === null)
-    throw await reader.unreadable(replica.logDamage ?? 'the snapshot is damaged or missing');
-  yield* reader.numbered(metadata, replica.committedThrough);
+  const { slot: indexedSlot } = commands.storedThrough;
+  if (reader.next <= commands.lastIndex && replica.isUntruncated)
+    yield* reader.numbered(new Metadata(), Math.max(indexedSlot, replica.snapshotHead.slot));
+  if (reader.next <= commands.lastIndex)
+    throw await reader.unreadable(
+      replica.logDamage ?? "a peer's snapshot has skipped it at this replica, or its index is lost",
+    );
+  if (indexedSlot < replica.committedThrough) {
+    const metadata = await replica.readLatestMetadata();
+    if (metadata === null)
+      throw await reader.unreadable(replica.logDamage ?? 'the snapshot is damaged or missing');
+    yield* reader.numbered(metadata, replica.committedThrough);
+  }
   if (replica.logDamage !== null) throw await reader.unreadable(replica.logDamage);
 }
 
@@ -50,26 +57,19 @@ class StoredEntryReader {
     }
   }
 
+  /** Ends before the first command that is unindexed. */
   async *indexed(): AsyncGenerator<LogEntry> {
     for await (const { applied, found } of this.indexedSlots(this.next)) {
       if (applied.firstIndex > this.next) break;
       if (isGap(found)) throw await this.unreadable(found.reason);
       yield* this.entriesIn(applied, found);
     }
-    if (this.next <= this.commands.lastIndex)
-      throw await this.unreadable(
-        this.replica.logDamage ?? 'both copies of the index of the commands are damaged',
-      );
   }
 
   /** The error has `nextIndex` if later commands can still be numbered. */
   async unreadable(reason: string): Promise<KvdError> {
-    const message = `command ${this.next} cannot be read: ${reason}`;
-    if (this.next > this.commands.lastIndex) return new KvdError('KVD_STORAGE', message);
-    const nextIndex = await this.nextReadable();
-    return Object.assign(new KvdError('KVD_STORAGE', `${message}; continue from index ${nextIndex}`), {
-      nextIndex,
-    });
+    if (this.next <= this.commands.lastIndex) return holeError(this.next, reason, await this.nextReadable());
+    return new KvdError('KVD_STORAGE', `command ${this.next} cannot be read: ${reason}`);
   }
 
   private async nextReadable(): Promise<number> {
@@ -83,14 +83,10 @@ class StoredEntryReader {
     fromIndex: number,
   ): AsyncGenerator<{ readonly applied: AppliedSlot; readonly found: SlotEntry | Gap }> {
     const { replica, commands } = this;
-    // The index begins later once it has met a file that is lost.
     for (let index = fromIndex; (index = Math.max(index, commands.firstIndex)) <= commands.lastIndex; ) {
       const page = [...(await commands.slotsFrom(index))];
       const [first, last] = [page[0], page.at(-1)];
-      if (first === undefined || last === undefined) {
-        if (commands.firstIndex <= index) return;
-        continue;
-      }
+      if (first === undefined || last === undefined) return;
       for await (const found of replica.slots(first.slot, last.slot)) {
         const throughSlot = isGap(found) ? found.throughSlot : found.slot;
         while (page[0] !== undefined && page[0].slot <= throughSlot)

@@ -12,11 +12,21 @@ import {
   evidenceOf,
   type InspectedLog,
   type LeaderBallot,
-  type LogStore,
+  type LogHistory,
+  type ScannedPage,
 } from '@kvd/log-core';
-import type { Configuration, ConfigurationAt, Identity, SlotEntry, Persist, Slot } from '@kvd/paxos';
-import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol/base';
-import { asPromise, type Block, damaged } from '@kvd/storage';
+import {
+  clusterVersionOf,
+  type Configuration,
+  type ConfigurationAt,
+  type Identity,
+  type SlotEntry,
+  type Persist,
+  type RecoveredLog,
+  type Slot,
+} from '@kvd/paxos';
+import { KvdError, PAGE_BYTES_MAX, supports } from '@kvd/protocol/base';
+import { asPromise, type Block, damaged, type Hash64 } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles, ReadableFile } from '../ports.js';
 import { RESTORING } from '../state/machine-driver.js';
@@ -46,8 +56,10 @@ export interface NewCluster {
 /** A closed replica with a verified log. */
 export interface Survivor {
   readonly inspected: InspectedLog;
-  readonly log: Pick<LogStore, 'read'>;
+  readonly log: Pick<LogHistory, 'scan'> & { readonly recovered: RecoveredLog };
   readonly files: MachineFiles;
+  /** True if the history before its snapshot was about to be deleted, because it is not the cluster's. */
+  readonly hasDivergedLog: boolean;
 }
 
 /** @throws StoreError damaged */
@@ -63,13 +75,20 @@ export async function createFromBackup(backup: SnapshotChunks, replica: NewRepli
 
 /** @throws StoreError damaged */
 export async function createFromSurvivor(survivor: Survivor, replica: NewReplica): Promise<NewCluster> {
-  const metadata = await copyFiles(survivor.files, replica);
-  const { inspected } = survivor;
+  const { inspected, files } = survivor;
+  const snapshot = (await numberedFiles(files, SNAPSHOT_PREFIX)).at(-1);
+  const metadata =
+    snapshot === undefined ? new Metadata() : (await withFile(files, snapshot.name, readMetadata)).metadata;
   const { head } = metadata;
-  if (head.slot < inspected.truncatedThrough)
+  const snapshotSlot = head.slot;
+  if (snapshotSlot < survivor.log.recovered.truncatedThrough)
     throw damaged('its snapshot is missing, or older than the beginning of its log');
+  if (snapshotSlot < inspected.truncatedThrough)
+    throw damaged(
+      `slot ${inspected.truncatedThrough} of its log is damaged, and its snapshot does not cover that; replayLog() can make a backup of all that precedes the damage`,
+    );
   const { accepted } = tailOf(inspected, head);
-  // After a crash between installing a snapshot and truncating the log, the log is of no use below the snapshot.
+  // That follows a crash between installing a snapshot and recording that in the log.
   const isLogBehind = head.slot > inspected.chosenThrough;
   let configurations = isLogBehind ? head.configurations : inspected.configurations;
   for (const { slot, value } of accepted)
@@ -77,23 +96,47 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
       configurations = addConfiguration(configurations, slot, value.configuration);
   configurations = reconfigured(configurations, replica);
   const configuration = latestOf(configurations);
-  // A snapshot sums up the old configurations, so no new member may reach its slot by a replay of the new ones. Without
-  // slot 1, which has no commands, each needs a snapshot.
-  const truncatedThrough = isLogBehind
-    ? head.slot
-    : Math.max(inspected.truncatedThrough, Math.min(head.slot, 1));
+  const { older, truncatedThrough } = survivor.log.recovered;
+  // Without gaps, the log can only begin after the last slot that it lacks.
+  const hasGaps = supports(clusterVersionOf(configuration), 'log-gaps') && !survivor.hasDivergedLog;
+  const lastMissing = isLogBehind || survivor.hasDivergedLog ? snapshotSlot : inspected.truncatedThrough;
+  const deletedThrough = hasGaps ? (older?.deletedThrough ?? truncatedThrough) : lastMissing;
   const applyToMetadata = createNumberer(metadata, replica.files);
+  // The snapshot's hash chain (S12) covers the old configurations. If the new log can be replayed from its first slot, the chain must be that of the replay.
+  const replayed = new Metadata();
+  const replay = createNumberer(replayed, replica.files);
 
   async function* writes(): AsyncGenerator<Persist> {
-    yield { entries: [], chosenThrough: truncatedThrough, truncatedThrough, configurations };
-    for await (const page of pagesOf(survivor, truncatedThrough + 1, accepted)) {
-      for (const entry of page) if (entry.slot > head.slot) applyToMetadata(entry);
-      const entries = page.map((entry) => asChosen(entry, replica));
-      yield { entries, chosenThrough: (page.at(-1) as SlotEntry).slot };
+    let through = deletedThrough;
+    const skipThrough = (lastSlot: Slot): Persist[] =>
+      lastSlot > through
+        ? [{ entries: [], chosenThrough: lastSlot, gaps: [{ firstSlot: through + 1, lastSlot }] }]
+        : [];
+    yield { entries: [], chosenThrough: through, truncatedThrough: through, configurations };
+    for await (const run of runsOf(survivor, deletedThrough + 1, accepted)) {
+      const firstSlot = (run[0] as SlotEntry).slot;
+      if (firstSlot - 1 > Math.max(through, snapshotSlot))
+        throw damaged(`slot ${firstSlot - 1} is missing from its log`);
+      const entries = run.map((entry) => asChosen(entry, replica));
+      for (const entry of entries) {
+        if (entry.slot > snapshotSlot) applyToMetadata(entry);
+        else if (entry.slot === replayed.head.slot + 1) replay(entry);
+      }
+      yield* skipThrough(firstSlot - 1);
+      through = firstSlot + run.length - 1;
+      yield { entries, chosenThrough: through };
     }
+    if (Math.max(through, snapshotSlot) < inspected.chosenThrough)
+      throw damaged(`slot ${through + 1} is missing from its log`);
+    yield* skipThrough(snapshotSlot);
     yield promiseAbove(head.leader, replica);
   }
   await replica.createLog(writes());
+  await copyOtherFiles(files, replica);
+  if (snapshot !== undefined) {
+    const history = replayed.head.slot === snapshotSlot ? replayed.history : null;
+    await withFile(files, snapshot.name, (file) => writeSnapshot(readBlocks(file), replica, history));
+  }
   return { index: head.index, configuration };
 }
 
@@ -141,42 +184,44 @@ function promiseAbove({ counter }: LeaderBallot, { identity }: NewReplica): Pers
   return { entries: [], promised: { ...identity, counter: counter + 1 } };
 }
 
-/** The survivor's chosen entries from `fromSlot` on, and then the accepted ones. No page is empty. */
-async function* pagesOf(
+/** The survivor's intact chosen entries from `fromSlot` on, and then the accepted ones, in runs of consecutive slots. */
+async function* runsOf(
   { log, inspected: { chosenThrough } }: Survivor,
   fromSlot: Slot,
   accepted: readonly SlotEntry[],
 ): AsyncGenerator<readonly SlotEntry[]> {
   for (let slot = fromSlot; slot <= chosenThrough; ) {
-    const page = await asPromise<SlotEntry[]>((done) => log.read(slot, chosenThrough, PAGE_BYTES_MAX, done));
-    if (page.length === 0) throw damaged(`slot ${slot} is missing from its log`);
-    slot += page.length;
-    yield page;
+    const page = await asPromise<ScannedPage>((done) => log.scan(slot, chosenThrough, PAGE_BYTES_MAX, done));
+    let start = 0;
+    for (const [at, entry] of page.entries.entries()) {
+      if (page.entries[at + 1]?.slot === entry.slot + 1) continue;
+      yield page.entries.slice(start, at + 1);
+      start = at + 1;
+    }
+    slot = page.throughSlot + 1;
   }
   for (const entry of accepted) yield [entry];
 }
 
-/** Copies the latest snapshot, and all files that are not snapshots. Returns the metadata of that snapshot. */
-async function copyFiles(files: MachineFiles, replica: NewReplica): Promise<Metadata> {
+/** Copies all files that are not snapshots. */
+async function copyOtherFiles(files: MachineFiles, replica: NewReplica): Promise<void> {
   for (const name of await files.list())
     if (!name.startsWith(SNAPSHOT_PREFIX))
       await withFile(files, name, (file) => writeFile(replica.files, name, chunksOf(file)));
-  const latest = (await numberedFiles(files, SNAPSHOT_PREFIX)).at(-1);
-  if (latest === undefined) return new Metadata();
-  return withFile(files, latest.name, async (file) => {
-    await writeSnapshot(readBlocks(file), replica);
-    return (await readMetadata(file)).metadata;
-  });
 }
 
 /** Returns the new head. */
-async function writeSnapshot(blocks: AsyncIterable<Block>, replica: NewReplica): Promise<Head> {
+async function writeSnapshot(
+  blocks: AsyncIterable<Block>,
+  replica: NewReplica,
+  history: Hash64 | null = null,
+): Promise<Head> {
   let head = EMPTY_HEAD;
   const changeHead = (old: Head): Head => {
     head = { ...old, configurations: reconfigured(old.configurations, replica) };
     return head;
   };
-  await writeFile(replica.files, `${SNAPSHOT_PREFIX}1`, withHead(blocks, changeHead));
+  await writeFile(replica.files, `${SNAPSHOT_PREFIX}1`, withHead(blocks, changeHead, history));
   // A machine's own storage may be of another history, which no index reveals. So the next start restores it.
   await writeFile(replica.files, RESTORING, []);
   return head;

@@ -2,7 +2,7 @@
 import type { SlotEntry } from '@kvd/paxos';
 import type { Machine } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
-import type { AppliedSlot } from '../state/index-files.js';
+import type { AppliedSlot } from '../state/index-records.js';
 import { MachineDriver } from '../state/machine-driver.js';
 import type { Metadata } from '../state/metadata.js';
 import { SESSION_IDLE_MS } from '../state/sessions.js';

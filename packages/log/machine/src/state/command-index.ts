@@ -2,24 +2,28 @@
  * Records which commands of the log's batches apply() has received, so that entries() can read them from the log again.
  * The log alone does not say that: it also has retries, duplicates and the batches of superseded leaders.
  *
- * The records form pages. Those since the last snapshot are in memory, and a replay creates them again. Each snapshot is
- * preceded by a file with its pages (index-files.ts), which is named for the snapshot's slot and names that of the
- * previous one. So the files that count form a chain back from the current snapshot, and any other is left over from a
- * crash. Of most files, memory has only a summary.
+ * The records form pages. The latest are in memory, and a replay creates them again. Before each snapshot, they are written
+ * to a file (index-files.ts), which covers the slots after its `previousSlot` through its own. Of most files, memory has only a
+ * summary.
  *
- * The index is local. A replica that installs a peer's snapshot begins a new chain.
+ * Rule: the index belongs to the log, and outlasts every snapshot. It is cleared only if the log has diverged. (L17)
+ * Why safe: its records follow from the chosen slots alone, and a file has only slots that the log on disk records as
+ *   chosen. So any file is right, whichever state this replica has now, and so is a peer's record.
+ *
+ * Slots that no file or page covers are *unindexed*, as after a peer's snapshot or the loss of a file (index-repairer.ts).
  */
 import type { Slot } from '@kvd/paxos';
 import { isDamage, isUnreadable } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
 import {
-  type AppliedSlot,
   type Extent,
+  extentOf,
   type FileSummary,
   IndexFiles,
-  PAGE_SLOTS,
+  type Page,
   type StoredPage,
 } from './index-files.js';
+import { type AppliedSlot, PAGE_SLOTS } from './index-records.js';
 import type { Head } from './metadata.js';
 
 /** A page ends when it has PAGE_SLOTS slots, or its commands have this many bytes. */
@@ -29,47 +33,89 @@ const FILES_WITH_CONTENTS = 4;
 /** The summaries are saved when a start would have to read this many files. */
 const UNSAVED_FILES_MAX = 16;
 
-interface Page extends Extent {
-  lastIndex: number;
+interface OpenPage extends Page {
   commandBytes: number;
   readonly slots: AppliedSlot[];
 }
 
-export interface IndexedFile {
+interface IndexedFile {
   readonly summary: FileSummary;
   /** Null unless the table of contents is in memory. */
   pages: readonly StoredPage[] | null;
 }
 
-/** The pages of one snapshot. */
-export interface CapturedPages {
-  readonly previousSlot: Slot;
-  readonly slot: Slot;
+/** The slots after `previousSlot` through `slot`. */
+export type SlotRange = Pick<FileSummary, 'previousSlot' | 'slot'>;
+
+/** All records of a range of slots. */
+export interface IndexPart extends SlotRange {
   readonly pages: readonly Page[];
 }
 
 export interface IndexListener {
   onRepaired(reason: string): void;
-  /** Both copies of a file are damaged. */
-  onLost(message: string): void;
+  /** Both copies of a file are damaged, so its slots are unindexed now. */
+  onDamaged(reason: string): void;
 }
+
+/** Collects the records of consecutive slots. */
+export class PageList {
+  pages: OpenPage[] = [];
+  private isOpen = false;
+
+  add(applied: AppliedSlot, commandBytes: number): void {
+    if (!this.isOpen) this.pages.push({ slots: [], commandBytes: 0 });
+    const page = this.pages.at(-1) as OpenPage;
+    page.slots.push(applied);
+    page.commandBytes += commandBytes;
+    this.isOpen = page.slots.length < PAGE_SLOTS && page.commandBytes < PAGE_BYTES;
+  }
+
+  endPage(): void {
+    this.isOpen = false;
+  }
+
+  dropThrough(slot: Slot): void {
+    this.pages = pagesIn(this.pages, { previousSlot: slot, slot: Number.POSITIVE_INFINITY });
+    this.isOpen &&= this.pages.length > 0;
+  }
+}
+
+/** Copies the records of these slots. A page's bytes count for the part with its first slot, so that retention errs on the safe side. */
+function pagesIn(pages: readonly Page[], { previousSlot, slot }: SlotRange): OpenPage[] {
+  return pages.flatMap((page) => {
+    const slots = page.slots.filter((each) => each.slot > previousSlot && each.slot <= slot);
+    return slots.length === 0
+      ? []
+      : { slots, commandBytes: slots[0] === page.slots[0] ? page.commandBytes : 0 };
+  });
+}
+
+/** A read error may pass, and so gives up nothing. */
+const isLost = (error: unknown): boolean => isDamage(error) && !isUnreadable(error);
 
 export class CommandIndex {
   /** The batches of the latest slots, until the log on disk has them as chosen. */
   readonly recentBatches = new Map<Slot, Uint8Array>();
-  /** The last command of the last slot that was applied completely. */
+  /** The last command of the last slot that was applied completely. The files may go further. */
   lastIndex = 0;
+  /** Changes whenever the slots that the files cover do, or the state is replaced. */
+  generation = 0;
   private readonly files: IndexFiles;
   /** The files that have slots of the log, the oldest first, and the total size of their commands. */
   private chain: IndexedFile[] = [];
   private chainBytes = 0;
   private unsavedFiles = 0;
-  private pages: Page[] = [];
-  private openPage: Page | null = null;
-  private snapshotSlot: Slot = 0;
-  private truncatedThrough: Slot = 0;
+  private knownUnindexed = { generation: -1, ranges: [] as readonly SlotRange[] };
+  /** The records of the slots after `recentAfter`, which are in no file yet. */
+  private readonly recent = new PageList();
+  private recentAfter: Slot = 0;
+  private deletedThrough: Slot = 0;
+  private chosenThrough: Slot = 0;
   /** Reads the table of contents of the file in which the log begins. */
   private loading: Promise<void> | null = null;
+  /** The last change of the files. They run one at a time. */
+  private lastChange: Promise<unknown> = Promise.resolve();
 
   constructor(
     files: MachineFiles,
@@ -78,87 +124,96 @@ export class CommandIndex {
     this.files = new IndexFiles(files, (reason) => listener?.onRepaired(reason));
   }
 
-  /** Finds the files up to the snapshot of this slot. */
-  async readChain(snapshotSlot: Slot): Promise<readonly IndexedFile[]> {
-    const existing = await this.files.list();
-    const saved = new Map(
-      (existing.size > UNSAVED_FILES_MAX ? await this.files.readSummaries() : []).map((each) => [
-        each.slot,
-        each,
-      ]),
-    );
-    const chain: IndexedFile[] = [];
-    this.unsavedFiles = 0;
-    for (let slot = snapshotSlot; existing.has(slot); ) {
+  /** Finds the files, once. A crash may have left one that a later file covers, which is passed over. */
+  async open(throughSlot: Slot): Promise<void> {
+    const existing = [...(await this.files.list())].sort((a, b) => b - a);
+    const summaries = existing.length > UNSAVED_FILES_MAX ? await this.files.readSummaries() : [];
+    const saved = new Map(summaries.map((each) => [each.slot, each]));
+    let wanted = throughSlot;
+    for (const slot of existing) {
+      if (slot > wanted) continue;
       const summary = saved.get(slot);
-      const file =
-        summary === undefined
-          ? await this.unlessLost(slot, () => this.files.readContents(slot))
-          : { summary, pages: null };
-      if (file === null || file.summary.previousSlot >= slot) break;
+      const file = summary === undefined ? await this.readContentsIfIntact(slot) : { summary, pages: null };
+      if (file === null || file.summary.previousSlot >= slot) continue;
       if (summary === undefined) this.unsavedFiles += 1;
-      chain.push({ summary: file.summary, pages: chain.length < FILES_WITH_CONTENTS ? file.pages : null });
-      slot = file.summary.previousSlot;
+      this.chain.push({
+        summary: file.summary,
+        pages: this.chain.length < FILES_WITH_CONTENTS ? file.pages : null,
+      });
+      this.chainBytes += file.summary.commandBytes;
+      wanted = file.summary.previousSlot;
     }
-    return chain.reverse();
+    this.chain.reverse();
+    this.recentAfter = this.storedThrough.slot;
   }
 
-  /** Continues from a snapshot. */
-  reset({ slot, index }: Head, chain: readonly IndexedFile[]): void {
-    this.chain = [...chain];
-    this.chainBytes = chain.reduce((bytes, { summary }) => bytes + summary.commandBytes, 0);
-    this.pages = [];
-    this.openPage = null;
+  /** The last slot and the last command that the files cover. */
+  get storedThrough(): Pick<Head, 'slot' | 'index'> {
+    const index = this.chain.findLast(({ summary }) => summary.lastIndex > 0)?.summary.lastIndex ?? 0;
+    return { slot: this.chain.at(-1)?.summary.slot ?? 0, index };
+  }
+
+  /** True if a file has later slots, as during the replay after a close. */
+  isAhead(slot: Slot): boolean {
+    return slot < this.recentAfter;
+  }
+
+  private get indexedThrough(): Slot {
+    return this.recent.pages.at(-1)?.slots.at(-1)?.slot ?? this.recentAfter;
+  }
+
+  /** Continues from a state that was loaded. */
+  continueFrom({ slot, index }: Pick<Head, 'slot' | 'index'>): void {
+    const lastIndexed = this.recent.pages.at(-1)?.slots.at(-1)?.lastIndex ?? this.storedThrough.index;
+    if (slot > this.indexedThrough && index !== lastIndexed) this.dropRecentThrough(slot);
+    this.generation += 1;
     this.recentBatches.clear();
-    this.snapshotSlot = slot;
-    this.truncatedThrough = 0;
     this.lastIndex = index;
   }
 
+  /** A replay adds slots that the index has already. */
   add(applied: AppliedSlot, commandBytes: number, batch: Uint8Array): void {
-    const { slot, firstIndex, lastIndex } = applied;
-    if (this.openPage === null) {
-      this.openPage = { firstSlot: slot, firstIndex, lastIndex, commandBytes: 0, slots: [] };
-      this.pages.push(this.openPage);
-    }
-    const page = this.openPage;
-    page.slots.push(applied);
-    page.lastIndex = lastIndex;
-    page.commandBytes += commandBytes;
-    if (page.slots.length >= PAGE_SLOTS || page.commandBytes >= PAGE_BYTES) this.openPage = null;
-    this.recentBatches.set(slot, batch);
-    this.lastIndex = lastIndex;
+    if (applied.slot > this.indexedThrough) this.recent.add(applied, commandBytes);
+    this.recentBatches.set(applied.slot, batch);
+    this.lastIndex = applied.lastIndex;
   }
 
   /** Forgets what the log no longer has, and the batches that it can supply. */
-  trim(truncatedThrough: Slot, chosenThrough: Slot): void {
+  trim(deletedThrough: Slot, chosenThrough: Slot): void {
+    this.chosenThrough = chosenThrough;
     for (const slot of this.recentBatches.keys()) {
       if (slot > chosenThrough) break;
       this.recentBatches.delete(slot);
     }
-    if (truncatedThrough <= this.truncatedThrough) return;
-    this.truncatedThrough = truncatedThrough;
-    this.dropFilesThrough(truncatedThrough);
-    while (this.pages[0] !== undefined && this.pages[0].firstSlot <= truncatedThrough)
-      if (this.pages.shift() === this.openPage) this.openPage = null;
+    if (deletedThrough <= this.deletedThrough) return;
+    this.deletedThrough = deletedThrough;
+    this.dropFiles(({ slot }) => slot <= deletedThrough);
+    if (deletedThrough > this.recentAfter) this.dropRecentThrough(deletedThrough);
     void this.settle().catch(() => undefined);
   }
 
   /** The oldest command that can be read. If there is none, the next one. It may be too low until settle() has resolved. */
   get firstIndex(): number {
+    const next = this.lastIndex + 1;
     for (const { summary, pages } of this.chain) {
-      const first =
-        pages === null ? summary : pages.find(({ firstSlot }) => firstSlot > this.truncatedThrough);
-      if (first !== undefined && first.firstIndex > 0) return first.firstIndex;
+      const first = pages === null ? summary : pages.find(({ firstSlot }) => firstSlot > this.deletedThrough);
+      if (first !== undefined && first.firstIndex > 0) return Math.min(first.firstIndex, next);
     }
-    return this.pages[0]?.firstIndex ?? this.lastIndex + 1;
+    return Math.min(this.recent.pages[0]?.slots[0]?.firstIndex ?? next, next);
+  }
+
+  /** No earlier slot has an indexed command. */
+  get firstIndexedSlot(): Slot {
+    return (
+      (this.chain.find(({ summary }) => summary.firstIndex > 0)?.summary.previousSlot ?? this.recentAfter) + 1
+    );
   }
 
   /** Finds out where in its oldest file the log begins. @throws if the disk fails */
   async settle(): Promise<void> {
     for (
       let [first] = this.chain;
-      first?.pages === null && first.summary.firstSlot <= this.truncatedThrough;
+      first?.pages === null && first.summary.firstSlot <= this.deletedThrough;
       [first] = this.chain
     ) {
       const file = first;
@@ -169,105 +224,266 @@ export class CommandIndex {
     }
   }
 
-  /** The slot from which the log has the newest commands with this many bytes, or all that it has. It keeps whole files. */
+  /** The slot from which the log has the newest commands with this many bytes. It keeps whole files, and unindexed slots count as empty. */
   slotOfLast(bytes: number): Slot {
-    let laterBytes = this.pages.reduce((sum, { commandBytes }) => sum + commandBytes, this.chainBytes);
-    if (laterBytes < bytes && this.firstIndex === 1 && this.lastIndex > 0) return 1;
+    let laterBytes = this.recent.pages.reduce((sum, { commandBytes }) => sum + commandBytes, this.chainBytes);
+    if (laterBytes < bytes) return 1;
     for (const { summary } of this.chain) {
       laterBytes -= summary.commandBytes;
       if (laterBytes < bytes) return summary.firstSlot;
     }
-    return this.pages[0]?.firstSlot ?? Number.POSITIVE_INFINITY;
+    return this.recent.pages[0]?.slots[0]?.slot ?? Number.POSITIVE_INFINITY;
   }
 
   /**
-   * The slot with this command, which must be from firstIndex through lastIndex, and a few later ones. None if their file
-   * turns out to be lost. @throws if the disk fails
+   * The slot with this command, which must not precede firstIndex, and a few later ones through lastIndex. If that slot is
+   * unindexed, they begin with the next one that is not. @throws if the disk fails
    */
   async slotsFrom(index: number): Promise<readonly AppliedSlot[]> {
     const hasCommand = ({ lastIndex }: Pick<Extent, 'lastIndex'>): boolean => lastIndex >= index;
-    const recent =
-      this.pages[0] !== undefined && this.pages[0].firstIndex <= index
-        ? this.pages.find(hasCommand)
+    const isWanted = (slot: AppliedSlot): boolean => hasCommand(slot) && slot.lastIndex <= this.lastIndex;
+    for (;;) {
+      const file = hasCommand({ lastIndex: this.storedThrough.index })
+        ? this.chain.find(({ summary }) => hasCommand(summary))
         : undefined;
-    if (recent !== undefined) return recent.slots.filter(hasCommand);
-    const file = this.chain.find(({ summary }) => hasCommand(summary));
-    const page = file && (await this.contentsOf(file))?.find(hasCommand);
-    if (!page) return [];
-    const { slot } = file.summary;
-    return (await this.unlessLost(slot, () => this.files.readPage(slot, page)))?.filter(hasCommand) ?? [];
+      if (file === undefined)
+        return this.recent.pages.find((page) => hasCommand(extentOf(page)))?.slots.filter(isWanted) ?? [];
+      const page = (await this.contentsOf(file))?.find(hasCommand);
+      const slots = page && (await this.readPage(file, page));
+      if (slots) return slots.filter(isWanted);
+      if (this.chain.includes(file)) return [];
+    }
+  }
+
+  // Unindexed slots
+
+  /** In ascending order. */
+  get unindexed(): readonly SlotRange[] {
+    if (this.knownUnindexed.generation === this.generation) return this.knownUnindexed.ranges;
+    const ranges: SlotRange[] = [];
+    this.knownUnindexed = { generation: this.generation, ranges };
+    let previousSlot = this.deletedThrough;
+    const onCovered = (covered: SlotRange): void => {
+      if (covered.previousSlot > previousSlot) ranges.push({ previousSlot, slot: covered.previousSlot });
+      previousSlot = Math.max(previousSlot, covered.slot);
+    };
+    for (const { summary } of this.chain) onCovered(summary);
+    onCovered({ previousSlot: this.recentAfter, slot: this.recentAfter });
+    return ranges;
+  }
+
+  /**
+   * For a peer: the first part of the range that is indexed, in at most this many pages. Null if there is none. The pages in
+   * memory cover the slots through `appliedThrough`. @throws if the disk fails
+   */
+  async partOf(wanted: SlotRange, appliedThrough: Slot, pagesMax: number): Promise<IndexPart | null> {
+    const file = this.chain.find(({ summary }) => summary.slot > wanted.previousSlot);
+    const covered = file?.summary ?? { previousSlot: this.recentAfter, slot: appliedThrough };
+    const previousSlot = Math.max(wanted.previousSlot, covered.previousSlot);
+    const stored = file === undefined ? [] : await this.contentsOf(file);
+    if (stored === null) return null;
+    const extents: readonly Extent[] = file === undefined ? this.recent.pages.map(extentOf) : stored;
+    const first = Math.max(
+      0,
+      extents.findLastIndex(({ firstSlot }) => firstSlot <= previousSlot + 1),
+    );
+    const nextPageSlot = extents[first + pagesMax]?.firstSlot ?? Number.POSITIVE_INFINITY;
+    const range = { previousSlot, slot: Math.min(wanted.slot, covered.slot, nextPageSlot - 1) };
+    if (range.slot <= previousSlot) return null;
+    if (file === undefined) return { ...range, pages: pagesIn(this.recent.pages, range) };
+    const pages: Page[] = [];
+    for (const page of stored.slice(first, first + pagesMax)) {
+      const slots = await this.readPage(file, page);
+      if (slots === null) return null;
+      pages.push({ slots, commandBytes: page.commandBytes });
+    }
+    return { ...range, pages: pagesIn(pages, range) };
+  }
+
+  /** The first part of an unindexed range that intact pages of a damaged file still cover, or null. @throws if the disk fails */
+  async salvage(wanted: SlotRange): Promise<IndexPart | null> {
+    const nullIfLost = (error: unknown): null => {
+      if (isLost(error)) return null;
+      throw error;
+    };
+    const slots = [...(await this.files.list())].filter(
+      (slot) => slot > wanted.previousSlot && slot <= wanted.slot,
+    );
+    for (const slot of slots) {
+      const file = await this.files.readContents(slot).catch(nullIfLost);
+      if (file === null) continue;
+      const range = { previousSlot: Math.max(wanted.previousSlot, file.summary.previousSlot), slot };
+      const pages: Page[] = [];
+      for (const [at, page] of file.pages.entries()) {
+        const lastSlot = (file.pages[at + 1]?.firstSlot ?? slot + 1) - 1;
+        if (lastSlot <= range.previousSlot) continue;
+        const records = await this.files.readPage(slot, page).catch(nullIfLost);
+        if (records !== null) pages.push({ slots: records, commandBytes: page.commandBytes });
+        else if (pages.length === 0) range.previousSlot = lastSlot;
+        else {
+          range.slot = page.firstSlot - 1;
+          break;
+        }
+      }
+      if (range.slot > range.previousSlot) return { ...range, pages: pagesIn(pages, range) };
+    }
+    return null;
+  }
+
+  /** Stores the records of slots that the log on disk has as chosen, unless some are indexed by now. */
+  insert(part: IndexPart): Promise<void> {
+    return this.change(async () => {
+      const isUnindexed = this.unindexed.some(
+        ({ previousSlot, slot }) => previousSlot <= part.previousSlot && part.slot <= slot,
+      );
+      if (!isUnindexed) return;
+      // A damaged file may have had the same name, and other contents.
+      await this.files.removeSummaries();
+      await this.files.removeExcept((slot) => slot !== part.slot);
+      const { summary } = await this.files.write(part.slot, part.previousSlot, part.pages);
+      this.unsavedFiles = this.chain.length;
+      this.addFile({ summary, pages: null });
+    });
   }
 
   // Files
 
-  /** Called when a snapshot is captured. */
-  capture(slot: Slot): CapturedPages {
-    this.openPage = null;
-    return { previousSlot: this.snapshotSlot, slot, pages: [...this.pages] };
+  /** Called when a snapshot is captured, so that its file has whole pages. */
+  endPage(): void {
+    this.recent.endPage();
   }
 
-  /** Writes the file. Returns the function to call once the snapshot is on disk too. */
-  async write({ previousSlot, slot, pages }: CapturedPages): Promise<() => void> {
-    // A snapshot of the same slot has replaced a damaged one.
-    if (slot === previousSlot) return () => undefined;
-    const file = await this.files.write(slot, previousSlot, pages);
-    return () => {
-      this.snapshotSlot = slot;
-      this.pages = this.pages.filter(({ firstSlot }) => firstSlot > slot);
-      this.chain.push({ ...file });
-      this.chainBytes += file.summary.commandBytes;
-      this.unsavedFiles += 1;
+  /** Writes the records through this slot, which is applied and which the log on disk has as chosen. */
+  flush(slot: Slot): Promise<void> {
+    return this.change(async () => {
+      const previousSlot = this.recentAfter;
+      if (slot <= previousSlot) return;
+      const file = await this.files.write(
+        slot,
+        previousSlot,
+        pagesIn(this.recent.pages, { previousSlot, slot }),
+      );
+      this.dropRecentThrough(slot);
+      this.addFile({ ...file });
       const older = this.chain.at(-1 - FILES_WITH_CONTENTS);
-      if (older !== undefined && older.summary.firstSlot > this.truncatedThrough) older.pages = null;
-    };
+      if (older !== undefined && older.summary.firstSlot > this.deletedThrough) older.pages = null;
+    });
   }
 
-  /** Removes the files that are not in the chain, and saves the summaries of the others if that is due. */
-  async tidy(): Promise<void> {
-    await this.files.removeExcept(
-      (slot) =>
-        slot >= (this.chain[0]?.summary.slot ?? Number.POSITIVE_INFINITY) && slot <= this.snapshotSlot,
-    );
-    if (Math.min(this.unsavedFiles, this.chain.length) < UNSAVED_FILES_MAX) return;
-    await this.files.writeSummaries(this.chain.map(({ summary }) => summary));
-    this.unsavedFiles = 0;
+  /** Writes the records that no snapshot has caused to be written, because no replay may be able to create them again. */
+  async flushAll(appliedThrough: Slot): Promise<void> {
+    if (this.recent.pages.length > 0) await this.flush(Math.min(appliedThrough, this.chosenThrough));
+  }
+
+  /** Removes all records, because the log has diverged. */
+  clear(): Promise<void> {
+    return this.change(async () => {
+      this.dropFiles(() => true);
+      this.dropRecentThrough(this.indexedThrough);
+      await this.files.removeSummaries();
+      await this.files.removeExcept(() => false);
+      this.recentAfter = 0;
+      this.generation += 1;
+    });
+  }
+
+  /** Removes the files of deleted slots and those that others cover, and saves the summaries of the rest if that is due. */
+  tidy(): Promise<void> {
+    return this.change(async () => {
+      const used = new Set(this.chain.map(({ summary }) => summary.slot));
+      const { unindexed } = this;
+      await this.files.removeExcept(
+        (slot) =>
+          used.has(slot) || unindexed.some((range) => range.previousSlot < slot && slot <= range.slot),
+      );
+      if (Math.min(this.unsavedFiles, this.chain.length) < UNSAVED_FILES_MAX) return;
+      await this.files.writeSummaries(this.chain.map(({ summary }) => summary));
+      this.unsavedFiles = 0;
+    });
   }
 
   /** Verifies and repairs the first file after this slot, and returns its slot. Null if there is none. */
-  async scrubAfter(afterSlot: Slot): Promise<Slot | null> {
-    const slot = this.chain.find(({ summary }) => summary.slot > afterSlot)?.summary.slot;
-    if (slot === undefined) return null;
-    await this.unlessLost(slot, () => this.files.scrub(slot));
-    return slot;
+  scrubAfter(afterSlot: Slot): Promise<Slot | null> {
+    return this.change(async () => {
+      const file = this.chain.find(({ summary }) => summary.slot > afterSlot);
+      if (file === undefined) return null;
+      await this.unlessLost(file, () => this.files.scrub(file.summary.slot));
+      return file.summary.slot;
+    });
   }
 
-  private async contentsOf({ summary: { slot }, pages }: IndexedFile): Promise<readonly StoredPage[] | null> {
-    return pages ?? (await this.unlessLost(slot, () => this.files.readContents(slot)))?.pages ?? null;
+  /** Resolves when the changes that have been requested so far have ended. */
+  get idle(): Promise<unknown> {
+    return this.lastChange;
   }
 
-  /**
-   * Null if both copies of the file are missing or wrong. The commands through its slot cannot be read then, but the state
-   * is intact. A read error may pass, and so gives up nothing.
-   */
-  private async unlessLost<T>(slot: Slot, read: () => Promise<T>): Promise<T | null> {
+  private change<T>(work: () => Promise<T>): Promise<T> {
+    const result = this.lastChange.then(work);
+    this.lastChange = result.catch(() => undefined);
+    return result;
+  }
+
+  private async contentsOf(file: IndexedFile): Promise<readonly StoredPage[] | null> {
+    return (
+      file.pages ??
+      (await this.unlessLost(file, () => this.files.readContents(file.summary.slot)))?.pages ??
+      null
+    );
+  }
+
+  private readPage(file: IndexedFile, page: StoredPage): Promise<readonly AppliedSlot[] | null> {
+    return this.unlessLost(file, () => this.files.readPage(file.summary.slot, page));
+  }
+
+  /** The file stays on disk, because a read error may pass. */
+  private async readContentsIfIntact(slot: Slot): Promise<IndexedFile | null> {
     try {
-      return await read();
+      return await this.files.readContents(slot);
     } catch (error) {
-      if (!isDamage(error) || isUnreadable(error)) throw error;
-      // A file that was truncated meanwhile is rightly gone.
-      const isKnown = this.chain.some(({ summary }) => summary.slot === slot);
-      if (isKnown || slot > this.truncatedThrough)
-        this.listener?.onLost(
-          `both copies of the index of the commands through slot ${slot} are damaged; the log now begins after them, and the state is intact`,
-        );
-      if (isKnown) this.dropFilesThrough(slot);
+      if (!isDamage(error)) throw error;
+      this.reportDamage(slot);
       return null;
     }
   }
 
-  private dropFilesThrough(slot: Slot): void {
-    const count = this.chain.findIndex(({ summary }) => summary.slot > slot);
-    for (const { summary } of this.chain.splice(0, count < 0 ? this.chain.length : count))
-      this.chainBytes -= summary.commandBytes;
+  /** Null if both copies of the file are missing or wrong. */
+  private async unlessLost<T>(file: IndexedFile, read: () => Promise<T>): Promise<T | null> {
+    try {
+      return await read();
+    } catch (error) {
+      if (!isLost(error)) throw error;
+      // A file that was truncated meanwhile is rightly gone.
+      if (this.chain.includes(file)) this.reportDamage(file.summary.slot);
+      this.dropFiles((summary) => summary === file.summary);
+      return null;
+    }
+  }
+
+  private reportDamage(slot: Slot): void {
+    this.listener?.onDamaged(`both copies of the file commands-${slot} are damaged`);
+  }
+
+  private addFile(file: IndexedFile): void {
+    if (file.summary.slot <= this.deletedThrough) return;
+    this.chain.splice(
+      this.chain.findLastIndex(({ summary }) => summary.slot < file.summary.slot) + 1,
+      0,
+      file,
+    );
+    this.chainBytes += file.summary.commandBytes;
+    this.unsavedFiles += 1;
+    this.generation += 1;
+  }
+
+  private dropFiles(isDropped: (summary: FileSummary) => boolean): void {
+    this.generation += 1;
+    this.chain = this.chain.filter(({ summary }) => !isDropped(summary));
+    this.chainBytes = this.chain.reduce((bytes, { summary }) => bytes + summary.commandBytes, 0);
+  }
+
+  private dropRecentThrough(slot: Slot): void {
+    this.recentAfter = Math.max(this.recentAfter, slot);
+    this.recent.dropThrough(slot);
+    this.generation += 1;
   }
 }

@@ -10,9 +10,9 @@ export class FileScrubber {
 
   constructor(private readonly state: StateParts) {}
 
-  /** Resolves with true at the end of a pass. It never rejects. */
-  async step(): Promise<boolean> {
-    this.pass ??= this.scrub();
+  /** Resolves with true at the end of a pass. It never rejects. A pass skips the index through `afterSlot`. */
+  async step(afterSlot: Slot): Promise<boolean> {
+    this.pass ??= this.scrub(afterSlot);
     const { done = false } = await this.pass.next().catch((error: unknown) => {
       this.state.ports.trace.event('error', 'snapshot-read-failed', { error: messageOf(error) });
       return { done: true };
@@ -25,16 +25,19 @@ export class FileScrubber {
     await this.pass?.return(undefined);
   }
 
-  private async *scrub(): AsyncGenerator<void> {
+  private async *scrub(afterSlot: Slot): AsyncGenerator<void> {
     yield* this.scrubSnapshot();
-    for (let slot = await this.scrubIndexAfter(0); slot !== null; slot = await this.scrubIndexAfter(slot))
+    for (
+      let slot = await this.scrubIndexAfter(afterSlot);
+      slot !== null;
+      slot = await this.scrubIndexAfter(slot)
+    )
       yield;
   }
 
-  /** See CommandIndex.scrubAfter(). A repair must not overlap with the removal of files. */
-  private scrubIndexAfter(slot: Slot): Promise<Slot | null> {
+  private async scrubIndexAfter(slot: Slot): Promise<Slot | null> {
     const { queue, commands } = this.state;
-    return queue.run(async () => (queue.isClosed ? null : commands.scrubAfter(slot)));
+    return queue.isClosed ? null : commands.scrubAfter(slot);
   }
 
   private async *scrubSnapshot(): AsyncGenerator<void> {
@@ -42,7 +45,7 @@ export class FileScrubber {
     const stored = snapshots.latest;
     if (stored === null) return;
     try {
-      const file = await this.state.ports.files.open(stored.name);
+      const file = await this.state.ports.files.open(stored.name, 'disk');
       try {
         // A newer snapshot makes this one irrelevant, and the open file would keep its space.
         for (

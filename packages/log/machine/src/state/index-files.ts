@@ -1,14 +1,16 @@
 /**
  * The files of the command index (command-index.ts), which are made of checksummed blocks:
  *
- *     commands-SLOT           contents | page | page | …     the pages that precede the snapshot of that slot
- *     mirror-commands-SLOT    the same bytes. No peer has these pages in this form, so each is stored twice
+ *     commands-SLOT           contents | page | page | …     the pages after the previous file, through that slot
+ *     mirror-commands-SLOT    the same bytes. A replica may have no peer with these pages, so each is stored twice
  *     command-files           a summary of each file, so that a start need not read them all. It may be missing or behind
  */
+import type { ReadSource } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import { type Decoded, decodeAs, encodeAs, list, record, uint } from '@kvd/protocol/base';
 import { type Block, damaged, decodeBlock, encodeBlockFrame, isDamage, isUnreadable } from '@kvd/storage';
 import type { MachineFiles, ReadableFile } from '../ports.js';
+import { type AppliedSlot, pageCodec, UNLIMITED } from './index-records.js';
 import { numberedFiles } from './numbered-files.js';
 import { readBlockAt } from './snapshot-file.js';
 
@@ -16,21 +18,7 @@ const PREFIX = 'commands-';
 const MIRROR_PREFIX = 'mirror-commands-';
 const SUMMARIES = 'command-files';
 const KIND = { contents: 1, page: 2, summaries: 3 } as const;
-export const PAGE_SLOTS = 256;
-/** The lengths of lists and blocks are limited only by the size of their file. */
-const UNLIMITED = 2 ** 32 - 1;
 
-const slotCodec = record('slot', {
-  slot: uint('slot'),
-  /** The indexes of its first and last command. */
-  firstIndex: uint('index'),
-  lastIndex: uint('index'),
-  timeMs: uint('time'),
-  version: uint('version'),
-  /** The commands that were not applied, by their positions among all commands of the batch, in ascending order. */
-  skipped: list('skipped', UNLIMITED, uint('position')),
-});
-const pageCodec = list('slots', PAGE_SLOTS, slotCodec);
 const extent = {
   firstSlot: uint('slot'),
   firstIndex: uint('index'),
@@ -45,12 +33,21 @@ const contentsCodec = record('contents', {
 const summaryCodec = record('file', { slot: uint('slot'), previousSlot: uint('slot'), ...extent });
 const summariesCodec = list('files', UNLIMITED, summaryCodec);
 
-/** A slot in which at least one command was applied. */
-export type AppliedSlot = Decoded<typeof slotCodec>;
 /** The commands of a page or a file. */
 export type Extent = Decoded<typeof extent>;
 /** `firstIndex` is 0 if the file has no commands. */
 export type FileSummary = Decoded<typeof summaryCodec>;
+
+/** A page without slots is never stored. */
+export interface Page {
+  readonly slots: readonly AppliedSlot[];
+  readonly commandBytes: number;
+}
+
+export function extentOf({ slots, commandBytes }: Page): Extent {
+  const { slot: firstSlot, firstIndex } = slots[0] as AppliedSlot;
+  return { firstSlot, firstIndex, lastIndex: (slots.at(-1) as AppliedSlot).lastIndex, commandBytes };
+}
 
 export interface StoredPage extends Extent {
   readonly position: number;
@@ -73,17 +70,13 @@ export class IndexFiles {
     return new Set((await this.listCopies()).map(({ number }) => number));
   }
 
-  async write(
-    slot: Slot,
-    previousSlot: Slot,
-    pages: readonly (Extent & { readonly slots: readonly AppliedSlot[] })[],
-  ): Promise<FileContents> {
+  async write(slot: Slot, previousSlot: Slot, pages: readonly Page[]): Promise<FileContents> {
     const blocks = pages.map(({ slots }) => encodeBlockFrame(KIND.page, encodeAs(pageCodec, slots)));
     let length = 0;
     const offsets = pages.map((page, at) => {
       const offset = length;
       length += (blocks[at] as Buffer).length;
-      return { ...page, offset };
+      return { ...extentOf(page), offset };
     });
     const contents = encodeBlockFrame(
       KIND.contents,
@@ -151,6 +144,10 @@ export class IndexFiles {
     return this.writeFile(SUMMARIES, encodeBlockFrame(KIND.summaries, encodeAs(summariesCodec, summaries)));
   }
 
+  removeSummaries(): Promise<void> {
+    return this.files.remove(SUMMARIES);
+  }
+
   async removeExcept(isNeeded: (slot: Slot) => boolean): Promise<void> {
     for (const { name, number } of await this.listCopies())
       if (!isNeeded(number)) await this.files.remove(name);
@@ -171,8 +168,12 @@ export class IndexFiles {
     return this.withFile(name, (file) => blockIn(file, position));
   }
 
-  private async withFile<T>(name: string, read: (file: ReadableFile) => Promise<T>): Promise<T> {
-    const file = await this.files.open(name);
+  private async withFile<T>(
+    name: string,
+    read: (file: ReadableFile) => Promise<T>,
+    source?: ReadSource,
+  ): Promise<T> {
+    const file = await this.files.open(name, source);
     try {
       return await read(file);
     } finally {
@@ -180,10 +181,10 @@ export class IndexFiles {
     }
   }
 
-  /** Null if the file is missing or unreadable. */
+  /** Reads past the page cache. Null if the file is missing or unreadable. */
   private async readFile(name: string): Promise<Buffer | null> {
     try {
-      return await this.withFile(name, (file) => file.read(0, file.size));
+      return await this.withFile(name, (file) => file.read(0, file.size), 'disk');
     } catch (error) {
       if (isDamage(error)) return null;
       throw error;

@@ -72,10 +72,7 @@ export class MachineState implements StateMachine, StateParts {
         ports.trace.event('warn', 'file-damaged', { reason });
         ports.listeners?.onRepair?.('history', reason);
       },
-      onLost: (reason) => {
-        ports.trace.event('warn', 'file-damaged', { reason });
-        ports.listeners?.onHistoryLost?.(reason);
-      },
+      onDamaged: (reason) => ports.trace.event('warn', 'file-damaged', { reason }),
     });
     this.guard = new ReplayGuard(ports.log.recovered.identity, this.driver.version);
     this.sessionIdleMs = options.sessionIdleMs ?? SESSION_IDLE_MS;
@@ -98,6 +95,7 @@ export class MachineState implements StateMachine, StateParts {
 
   async open(): Promise<void> {
     await this.driver.recover();
+    await this.commands.open(Number.POSITIVE_INFINITY);
     if (this.driver.hasOwnStorage) {
       await this.journal.recover();
       // A machine need not store the index of a rejected command, and a start must not restore it for that.
@@ -112,9 +110,13 @@ export class MachineState implements StateMachine, StateParts {
 
   /** Resolves when the machine is no longer in use. */
   close(): Promise<void> {
-    this.queue.isClosed = true;
+    const { queue, commands } = this;
+    // The retained commands then stay readable even if the snapshot is lost before the next start.
+    if (!queue.isClosed && (this.options.retainBytes ?? 0) > 0)
+      commands.flushAll(this.appliedThrough).catch(() => undefined);
+    queue.isClosed = true;
     this.writer.cancel();
-    return this.queue.idle;
+    return queue.idle.then(async () => void (await commands.idle));
   }
 
   /** Makes close() stop waiting for the machine, unless that is writing to storage which the next start will use. */
@@ -225,6 +227,8 @@ export class MachineState implements StateMachine, StateParts {
   get isSnapshotDue(): boolean {
     const { head } = this.metadata;
     if (!this.isAtSlotBoundary || !this.mayCapture) return false;
+    // Release 0.9.0 finds the index only through a file of the snapshot's own slot.
+    if (this.commands.isAhead(head.slot) && !this.schedule.isWanted) return false;
     // The last two cases let a later version of the program recover without a peer.
     return this.schedule.isDue(
       this.durableThrough < head.preparedSlot ||

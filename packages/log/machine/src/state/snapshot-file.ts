@@ -181,16 +181,22 @@ export async function* readMachineBytes(
   for await (const { kind, body } of readBlocks(file, from)) if (kind === KIND.machine) yield body;
 }
 
-/** The same snapshot with another head. All other blocks are kept, whatever their kind. */
+/** The same snapshot with another head, and perhaps another hash chain. All other blocks are kept, whatever their kind. */
 export async function* withHead(
   blocks: AsyncIterable<Block>,
   change: (head: Head) => Head,
+  history: Hash64 | null = null,
 ): AsyncGenerator<Buffer> {
   let checksum = 0;
   for await (const { kind, body, bytes } of blocks) {
     let block = bytes;
     if (kind === KIND.head)
       block = encodeBlockFrame(kind, encodeAs(headCodec, change(decodeAs(headCodec, body, 'head'))));
+    if (kind === KIND.extension && history !== null)
+      block = encodeBlockFrame(
+        kind,
+        encodeAs(extensionCodec, { ...decodeAs(extensionCodec, body, 'extension'), history }),
+      );
     if (kind === KIND.end) block = encodeBlockFrame(kind, encodeAs(endCodec, checksum));
     checksum = withBlock(checksum, block);
     yield block;

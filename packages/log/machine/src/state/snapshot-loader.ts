@@ -8,7 +8,6 @@
 import { type Done, type SnapshotInstaller, SnapshotRefusedError } from '@kvd/log-core';
 import { asBuffer, damaged, isDamage } from '@kvd/storage';
 import type { DraftFile, ReadableFile } from '../ports.js';
-import type { IndexedFile } from './command-index.js';
 import { type Head, Metadata } from './metadata.js';
 import type { ReplayBase } from './replay-guard.js';
 import {
@@ -25,6 +24,8 @@ import type { StateParts } from './state-parts.js';
 export class SnapshotLoader {
   /** True if the next snapshot from a peer must replace the machine, whatever its index. */
   hasDiverged = false;
+  /** True if that snapshot also ends the history before it. */
+  hasLogDiverged = false;
 
   constructor(
     private readonly parts: StateParts,
@@ -46,7 +47,7 @@ export class SnapshotLoader {
    * if it is behind the snapshot's `required`, or with 'always' in any case.
    */
   async load(required: 'index' | 'changedIndex' | 'always' = 'index'): Promise<void> {
-    const { ports, driver, commands, snapshots } = this.parts;
+    const { ports, driver, snapshots } = this.parts;
     const name = await snapshots.findLatest();
     if (name === null) return this.adopt(new Metadata(), 'nothing');
     const file = await ports.files.open(name);
@@ -54,11 +55,10 @@ export class SnapshotLoader {
       const { metadata, end } = await readMetadata(file);
       const { head } = metadata;
       driver.requireVersion(head.version);
-      const chain = await commands.readChain(head.slot);
       const isBehind = required === 'always' || driver.index < head[required];
       if (isBehind || (driver.index <= head.index && driver.mayJustHaveMigrated(head)))
         await this.restore(file, end, head);
-      this.adopt(metadata, 'snapshot', chain);
+      this.adopt(metadata, 'snapshot');
       snapshots.onStored(name, { ...head }, file.size);
     } catch (error) {
       if (!isDamage(error)) throw error;
@@ -79,11 +79,11 @@ export class SnapshotLoader {
     await driver.restore(queue.untilCanceled(readMachineBytes(file, from)), { index, version });
   }
 
-  private adopt(metadata: Metadata, base: ReplayBase, chain: readonly IndexedFile[] = []): void {
+  private adopt(metadata: Metadata, base: ReplayBase): void {
     const { commands, guard, schedule, snapshots } = this.parts;
     this.onLoaded(metadata);
     guard.base = base;
-    commands.reset(metadata.head, chain);
+    commands.continueFrom(metadata.head);
     snapshots.latest = null;
     schedule.restart(true);
   }
@@ -120,9 +120,10 @@ export class SnapshotLoader {
   }
 
   private async commit(draft: DraftFile): Promise<void> {
-    const { driver, journal, snapshots } = this.parts;
+    const { driver, journal, commands, snapshots } = this.parts;
     // After a crash, the peer's metadata must not seem to confirm a machine that has diverged.
     if (this.hasDiverged) await Promise.all([driver.discard(), journal.clear()]);
+    await (this.hasLogDiverged ? commands.clear() : commands.flushAll(this.parts.appliedThrough));
     await snapshots.commit(draft);
   }
 
@@ -131,7 +132,7 @@ export class SnapshotLoader {
     await this.load();
     if (snapshots.latest === null) throw damaged('the snapshot was damaged on this disk');
     this.hasDiverged = false;
-    commands.trim(snapshots.slot, snapshots.slot);
+    this.hasLogDiverged = false;
     await snapshots.removeOlder();
     await commands.tidy();
   }

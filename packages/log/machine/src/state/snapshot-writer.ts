@@ -2,7 +2,6 @@
 import type { Done } from '@kvd/log-core';
 import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol/base';
 import { iterateUntilAborted } from '../until-aborted.js';
-import type { CapturedPages } from './command-index.js';
 import { inBlocks, MachineError } from './machine-driver.js';
 import type { Head, Metadata } from './metadata.js';
 import { captureMetadata, encodeSnapshot } from './snapshot-file.js';
@@ -15,7 +14,6 @@ interface CapturedSnapshot {
   readonly machineBlocks: AsyncIterableIterator<Uint8Array>;
   /** The outcomes in the journal's files before this one are in the snapshot. */
   readonly journalFile: number;
-  readonly pages: CapturedPages;
 }
 
 export class SnapshotWriter {
@@ -33,8 +31,9 @@ export class SnapshotWriter {
 
   capture(metadata: Metadata): void {
     const { driver, commands, journal, schedule, snapshots, queue } = this.parts;
-    const { slot, index, version, preparedSlot } = metadata.head;
+    const { index, version, preparedSlot } = metadata.head;
     schedule.restart(snapshots.slot < preparedSlot);
+    commands.endPage();
     try {
       const machineBlocks = iterateUntilAborted(
         inBlocks(driver.snapshot({ index, version }), this.blockBytes),
@@ -48,7 +47,6 @@ export class SnapshotWriter {
         ),
         machineBlocks,
         journalFile: journal.rotate(),
-        pages: commands.capture(slot),
       };
     } catch (error) {
       this.onFailure(error);
@@ -79,9 +77,8 @@ export class SnapshotWriter {
   private async write(captured: CapturedSnapshot, generation: number): Promise<void> {
     const { driver, commands, journal, guard, snapshots, queue } = this.parts;
     try {
-      const onStored = await commands.write(captured.pages);
+      await commands.flush(captured.head.slot);
       const { name, bytes } = await snapshots.write(captured.blocks, () => queue.checkWanted(generation));
-      onStored();
       snapshots.onStored(name, captured.head, bytes);
       guard.base = 'snapshot';
       this.error = '';

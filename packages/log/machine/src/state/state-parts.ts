@@ -1,4 +1,5 @@
 /** What MachineState shares with the classes that write and load its snapshots. */
+import type { Slot } from '@kvd/paxos';
 import type { MachinePorts } from '../ports.js';
 import type { CommandIndex } from './command-index.js';
 import type { MachineDriver } from './machine-driver.js';
@@ -9,6 +10,7 @@ import type { SnapshotSchedule } from './snapshot-schedule.js';
 import type { SnapshotStore } from './snapshot-store.js';
 
 export interface StateParts {
+  readonly appliedThrough: Slot;
   readonly ports: MachinePorts;
   readonly driver: MachineDriver;
   readonly commands: CommandIndex;

@@ -31,7 +31,7 @@ import { LevelPurger } from './level-purge.js';
 import { closedError, LevelRangeReader } from './level-range-reader.js';
 import { ReaderBarrier, lastLevelLogFile } from './reader-barrier.js';
 import { memtableBytesOf } from './memtable-estimate.js';
-import { isInOrder, markInOrder, misorderedVersions } from './legacy/misordered-versions.js';
+import { isInOrder, markInOrder, misorderedVersions } from './misordered-versions.js';
 
 export type { LevelStoreOptions } from './level-database.js';
 

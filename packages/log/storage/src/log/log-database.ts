@@ -13,7 +13,7 @@
  * deleted, and only when it owns nothing, so old records are sometimes rewritten just to free it.
  */
 import type { Done } from '@kvd/log-core';
-import type { ConfigurationAt, Identity, Slot, WriteNumber } from '@kvd/paxos';
+import type { ConfigurationAt, Identity, LogGap, Slot, WriteNumber } from '@kvd/paxos';
 import { storedCrc } from '../bytes/record-envelope.js';
 import type { OrderedStore, StoreOp } from '../database/ordered-store.js';
 import { asStoreError, damaged } from '../errors.js';
@@ -42,6 +42,7 @@ import {
   type WalCheckpoint,
 } from './log-records.js';
 import type { CommitSeries } from './commit-series.js';
+import { isInGap, nextSlot } from './gaps.js';
 import type { SealedTable } from './sealed-table.js';
 
 /**
@@ -111,7 +112,11 @@ export class LogDatabase {
     const commitNumber = this.series.last + 1;
     const truncatedThrough = Math.max(batch.truncatedThrough ?? 0, this.head.truncatedThrough);
     const sealedThrough = Math.max(batch.sealed?.lastSlot ?? 0, this.head.sealedThrough);
-    const deletedThrough = Math.max(truncatedThrough, sealedThrough);
+    const newGaps = batch.gaps ?? [];
+    if (newGaps.some(({ firstSlot }) => firstSlot <= this.head.chosenThrough))
+      throw new Error('L15: a gap has slots that the log holds as chosen');
+    const gaps = [...this.head.gaps, ...newGaps].filter(({ lastSlot }) => lastSlot > truncatedThrough);
+    const deletedThrough = recordsAfter({ truncatedThrough, sealedThrough, gaps });
     const ops: StoreOp[] = [];
     const writeIdentity = this.shouldRewrite(this.series.identityOwner, commitNumber);
     const writeConfigurations =
@@ -119,7 +124,11 @@ export class LogDatabase {
     this.configurations = batch.configurations ?? this.configurations;
 
     // The records of this write: entries, then the identity and configurations if needed.
-    const records = this.entryRecords(batch, commitNumber, deletedThrough);
+    const records = this.entryRecords(
+      batch,
+      commitNumber,
+      (slot) => slot <= deletedThrough || isInGap(gaps, slot),
+    );
     let checksum = 0;
     let lastSlot = this.head.lastSlot;
     for (const [slot, op] of records) {
@@ -146,7 +155,10 @@ export class LogDatabase {
     // nothing.
     for (const { lastSlot: slot } of this.sealed.through(truncatedThrough))
       ops.push({ key: sealedKey(slot), value: null });
-    const deletedCount = this.deleteEntries(deletedThrough, ops);
+    const deletedCount = this.deleteEntries(
+      [{ firstSlot: recordsAfter(this.head) + 1, lastSlot: deletedThrough }, ...newGaps],
+      ops,
+    );
     const slots = [...records.keys()];
     this.series.add({ slots, identity: writeIdentity, configurations: writeConfigurations });
     for (const dropped of this.series.dropUnusedOldest(commitNumber))
@@ -169,6 +181,7 @@ export class LogDatabase {
       historyThrough: Math.max(batch.historyThrough ?? 0, this.head.historyThrough),
       sealedThrough,
       salts: batch.salts ?? this.head.salts,
+      gaps,
     };
     const commit = {
       promised,
@@ -187,11 +200,11 @@ export class LogDatabase {
   private entryRecords(
     batch: LogUpdate,
     commitNumber: CommitNumber,
-    deletedThrough: Slot,
+    isDeleted: (slot: Slot) => boolean,
   ): Map<Slot, StoreOp> {
     const records = new Map<Slot, StoreOp>();
     const add = (entry: StoredEntry): void => {
-      if (entry.slot <= deletedThrough) return;
+      if (isDeleted(entry.slot)) return;
       const key = entryKey(entry.slot);
       records.set(entry.slot, { key, value: encodeEntryRecord(commitNumber, key, entry) });
     };
@@ -212,14 +225,16 @@ export class LogDatabase {
     return records;
   }
 
-  /** Appends to `ops` the deletions of the stored entries through this slot, and returns their number. */
-  private deleteEntries(deletedThrough: Slot, ops: StoreOp[]): number {
+  /** Appends to `ops` the deletions of the stored entries in these ranges, and returns their number. */
+  private deleteEntries(ranges: readonly LogGap[], ops: StoreOp[]): number {
     const { slotCount } = this.series;
-    const through = Math.min(deletedThrough, this.head.lastSlot);
-    for (let slot = recordsAfter(this.head) + 1; slot <= through; slot += 1) {
-      if (this.series.ownerOf(slot) === undefined) continue;
-      ops.push({ key: entryKey(slot), value: null });
-      this.series.truncate(slot);
+    for (const { firstSlot, lastSlot } of ranges) {
+      const through = Math.min(lastSlot, this.head.lastSlot);
+      for (let slot = firstSlot; slot <= through; slot = nextSlot(this.head.gaps, slot)) {
+        if (this.series.ownerOf(slot) === undefined) continue;
+        ops.push({ key: entryKey(slot), value: null });
+        this.series.truncate(slot);
+      }
     }
     return slotCount - this.series.slotCount;
   }

@@ -18,6 +18,7 @@ import {
   type WriteNumber,
   type RecoveredLog,
   sameBallot,
+  truncationOf,
   ZERO_BALLOT,
 } from '@kvd/paxos';
 import type { Done } from '@kvd/log-core';
@@ -51,6 +52,7 @@ import {
   sealedKey,
 } from './log-records.js';
 import { CommitSeries } from './commit-series.js';
+import { isInGap, nextSlot } from './gaps.js';
 import { SealedTable } from './sealed-table.js';
 
 export interface LoadedLog {
@@ -120,13 +122,14 @@ export function loadLog(
         const { identity, configurations } = readIdentityAndConfigurations(store, series);
         readAccepted(store, files, head, series, (failure, accepted) => {
           if (failure !== null) return done(failure, null);
-          const { promised, chosenThrough, truncatedThrough, installedThrough } = head;
+          const { promised, chosenThrough, truncatedThrough: deletedThrough, installedThrough, gaps } = head;
           const recovered = {
             identity,
             writeNumber: lastWriteOf({ commitNumber: last, head }),
             promised,
             chosenThrough,
-            truncatedThrough,
+            truncatedThrough: truncationOf(head),
+            ...(gaps.length > 0 && { older: { deletedThrough, gaps } }),
             installedThrough,
             configurations,
             accepted,
@@ -187,6 +190,7 @@ function emptyHead(): StoredLogHead {
     historyThrough: 0,
     sealedThrough: 0,
     salts: [],
+    gaps: [],
   };
 }
 
@@ -201,13 +205,14 @@ function readSeries(
   done: Done<CommitSeries | null>,
 ): void {
   const series = new CommitSeries(head.oldestCommit);
+  const deletedThrough = recordsAfter(head);
   let last: CommitRecord | null = null;
   const visit = ([key, record]: Pair): void => {
     const number = keyNumber(key);
     if (number !== series.last + 1)
       throw damaged(`commit record ${series.last + 1} is missing: found ${number} instead`);
     last = decodeCommitRecord(key, record);
-    const slots = last.slots.filter((slot) => slot > recordsAfter(head));
+    const slots = last.slots.filter((slot) => slot > deletedThrough && !isInGap(head.gaps, slot));
     series.add({ slots, identity: last.identity, configurations: last.configurations });
     onCommit(number, last);
   };
@@ -230,7 +235,7 @@ function checkSeries(series: CommitSeries, last: CommitNumber, head: StoredLogHe
     throw damaged(
       `the head was written by commit record ${last}, but the last commit record is ${series.last}`,
     );
-  for (let slot = recordsAfter(head) + 1; slot <= head.chosenThrough; slot += 1) {
+  for (let slot = recordsAfter(head) + 1; slot <= head.chosenThrough; slot = nextSlot(head.gaps, slot)) {
     if (series.ownerOf(slot) === undefined)
       throw damaged(`slot ${slot} is chosen, but no commit record lists it`);
   }
@@ -264,7 +269,13 @@ function readAccepted(
 ): void {
   const accepted: StoredEntry[] = [];
   // checkSeries() has found every chosen slot.
-  const expectedCount = series.slotCount - Math.max(0, head.chosenThrough - recordsAfter(head));
+  const chosenCount = head.gaps
+    .filter(({ firstSlot }) => firstSlot > recordsAfter(head))
+    .reduce(
+      (count, { firstSlot, lastSlot }) => count - (lastSlot - firstSlot + 1),
+      Math.max(0, head.chosenThrough - recordsAfter(head)),
+    );
+  const expectedCount = series.slotCount - chosenCount;
   forEachPair(
     store.range(entriesFrom(head.chosenThrough + 1)),
     (pair) => accepted.push(checkedEntry(series, pair)),
@@ -289,21 +300,21 @@ function readAccepted(
   );
 }
 
-/** Reads the records of the sealed segments, and checks that they cover their slots without a gap. */
+/** Reads the records of the sealed segments, and checks that they cover every slot that is in no gap. */
 function readSealed(store: OrderedStore, head: StoredLogHead, done: Done<SealedTable>): void {
   const table = new SealedTable();
-  let through = head.truncatedThrough;
+  let through = nextSlot(head.gaps, head.truncatedThrough) - 1;
   if (through >= head.sealedThrough) return done(null, table);
-  const gap = (): Error => damaged(`no sealed segment has slot ${through + 1}`);
+  const missing = (): Error => damaged(`no sealed segment has slot ${through + 1}`);
   const visit = ([key, record]: Pair): void => {
     const sealed = decodeSealedRecord(key, record);
-    if (sealed.firstSlot > through + 1) throw gap();
+    if (sealed.firstSlot > through + 1) throw missing();
     table.all.push(sealed);
-    through = sealed.lastSlot;
+    through = nextSlot(head.gaps, sealed.lastSlot) - 1;
   };
   const range = { gte: sealedKey(through + 1), lt: sealedKey(head.sealedThrough + 1) };
   forEachPair(store.range(range), visit, (error) =>
-    done(error ?? (through < head.sealedThrough ? gap() : null), table),
+    done(error ?? (through < head.sealedThrough ? missing() : null), table),
   );
 }
 

@@ -13,7 +13,16 @@
  * batch (`commitNumber`) that stores it (record-envelope.ts). Each `decode…Record` function verifies and decodes one.
  * No I/O.
  */
-import type { Ballot, ConfigurationAt, Identity, SlotEntry, Persist, Slot, WriteNumber } from '@kvd/paxos';
+import type {
+  Ballot,
+  ConfigurationAt,
+  Identity,
+  LogGap,
+  SlotEntry,
+  Persist,
+  Slot,
+  WriteNumber,
+} from '@kvd/paxos';
 import { bin, bool, encodeAs, list, optional, record, str, uint } from '@kvd/protocol/base';
 import {
   ballotCodec,
@@ -33,6 +42,7 @@ import {
 } from '../bytes/record-envelope.js';
 import type { KeyRange } from '../database/ordered-store.js';
 import { damaged } from '../errors.js';
+import { nextSlot } from './gaps.js';
 
 export const CONFIGURATIONS_KEY = Buffer.from('c');
 export const HEAD_KEY = Buffer.from('h');
@@ -127,11 +137,17 @@ export interface StoredLogHead {
   readonly sealedThrough: Slot;
   /** Those of the segments that a replay reads, which then need no header. None before cluster version 11. */
   readonly salts: readonly { readonly segment: number; readonly salt: Uint8Array }[];
+  /** Those that end after `truncatedThrough`, in ascending order. None before cluster version 12. (L15) */
+  readonly gaps: readonly LogGap[];
 }
 
-/** The slots after this one have records of their own. */
-export function recordsAfter({ truncatedThrough, sealedThrough }: StoredLogHead): Slot {
-  return Math.max(truncatedThrough, sealedThrough);
+/** The slots after this one have records of their own, unless they are in a gap. The next slot is in none. */
+export function recordsAfter({
+  truncatedThrough,
+  sealedThrough,
+  gaps,
+}: Pick<StoredLogHead, 'truncatedThrough' | 'sealedThrough' | 'gaps'>): Slot {
+  return nextSlot(gaps, Math.max(truncatedThrough, sealedThrough)) - 1;
 }
 
 /**
@@ -226,6 +242,17 @@ const HEAD = extendedRecord(
     }),
     omitsFields: ({ historyThrough, sealedThrough, salts }) =>
       historyThrough + sealedThrough + salts.length === 0,
+  },
+  {
+    added: {
+      gaps: list(
+        'gaps',
+        Number.MAX_SAFE_INTEGER,
+        record<LogGap>('gap', { firstSlot: uint('first slot'), lastSlot: uint('last slot') }),
+      ),
+    },
+    defaults: (): Pick<StoredLogHead, 'gaps'> => ({ gaps: [] }),
+    omitsFields: ({ gaps }) => gaps.length === 0,
   },
 );
 

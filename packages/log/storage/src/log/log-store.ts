@@ -16,7 +16,7 @@ import {
   type RecoveredLog,
   type Slot,
 } from '@kvd/paxos';
-import type { Done, LogHistory, LogStore, ScannedPage } from '@kvd/log-core';
+import type { Done, LogHistory, LogStore, ReadSource, ScannedPage } from '@kvd/log-core';
 import { supports } from '@kvd/protocol/base';
 import { type Coroutine, run } from '../coroutines.js';
 import type { CompactableStore } from '../database/ordered-store.js';
@@ -145,7 +145,7 @@ export class OrderedLogStore implements LogStore, LogHistory {
     }
   }
 
-  /** See LogStore. Returns none if `fromSlot` is truncated. */
+  /** See LogStore. Returns none if `fromSlot` is deleted, or in a gap. */
   read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<SlotEntry[]>): void {
     this.scan(fromSlot, throughSlot, bytesMax, (error, page) => {
       if (error !== null) return done(error, []);
@@ -156,9 +156,15 @@ export class OrderedLogStore implements LogStore, LogHistory {
   }
 
   /** See LogHistory. A scan that arrives during a reload waits for the reload to finish. */
-  scan(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<ScannedPage>): void {
+  scan(
+    fromSlot: Slot,
+    throughSlot: Slot,
+    bytesMax: number,
+    done: Done<ScannedPage>,
+    source?: ReadSource,
+  ): void {
     if (this.reloading) {
-      this.afterReload.push(() => this.scan(fromSlot, throughSlot, bytesMax, done));
+      this.afterReload.push(() => this.scan(fromSlot, throughSlot, bytesMax, done, source));
       return;
     }
     const query = { fromSlot, throughSlot, bytesMax };
@@ -170,21 +176,25 @@ export class OrderedLogStore implements LogStore, LogHistory {
       if (this.reads === 0) this.onReadsEnd();
     };
     this.reads += 1;
-    run(this.dependencies.store, this.scanNow(query), (error, page) => {
+    run(this.dependencies.store, this.scanNow(query, source), (error, page) => {
       // A checkpoint, a sealing or a purge may have moved the entries meanwhile. (L1)
-      if (error === null && page.damaged.length > 0) this.wal.enqueue(this.scanNow(query), end);
+      if (error === null && page.damaged.length > 0) this.wal.enqueue(this.scanNow(query, source), end);
       else end(error, page);
     });
   }
 
-  private *scanNow(query: EntryQuery): Coroutine<ScannedPage> {
+  private *scanNow(query: EntryQuery, source: ReadSource | undefined): Coroutine<ScannedPage> {
     const { store, walFiles: files } = this.dependencies;
     const { fromSlot, throughSlot } = query;
     if (fromSlot <= this.truncationFloor || throughSlot < fromSlot)
       return { throughSlot: fromSlot - 1, entries: [], damaged: [] };
-    const { sealed } = this.wal.database;
+    const { sealed, head } = this.wal.database;
     const { chosenThrough } = this.durable;
-    return yield* scanLog({ store, files, sealed, recent: this.wal.recentEntries(), chosenThrough }, query);
+    return yield* scanLog(
+      { store, files, sealed, gaps: head.gaps, recent: this.wal.recentEntries(), chosenThrough },
+      query,
+      source,
+    );
   }
 
   repair(copies: readonly SlotEntry[], done: Done<void>): void {

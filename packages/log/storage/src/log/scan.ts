@@ -1,11 +1,12 @@
 /** Reads a page of the log, from wherever its slots are, and verifies each entry. (L10) */
-import type { ScannedPage } from '@kvd/log-core';
-import type { Slot } from '@kvd/paxos';
+import type { ReadSource, ScannedPage } from '@kvd/log-core';
+import type { LogGap, Slot } from '@kvd/paxos';
 import { type Coroutine, wait } from '../coroutines.js';
 import type { OrderedStore } from '../database/ordered-store.js';
 import { readEntries, readIndex } from '../wal/entry-runs.js';
 import type { WalFiles } from '../wal/wal-files.js';
 import { collectEntries, type EntryQuery } from './collect-entries.js';
+import { contiguousThrough, isInGap, nextSlot } from './gaps.js';
 import type { SealedSegment, StoredEntry } from './log-records.js';
 import type { SealedTable } from './sealed-table.js';
 
@@ -18,7 +19,8 @@ export interface ScannedLog {
   readonly sealed: SealedTable;
   /** The entries that the database may not have yet. */
   readonly recent: (slot: Slot) => StoredEntry | undefined;
-  /** The slots through this one must exist. */
+  readonly gaps: readonly LogGap[];
+  /** The slots through this one must exist, unless they are in a gap. */
   readonly chosenThrough: Slot;
 }
 
@@ -26,31 +28,40 @@ export interface ScannedLog {
  * `fromSlot` must not be truncated. A checkpoint that runs meanwhile may make a slot seem damaged, but never yields a
  * wrong entry. Errors: those of the disk that are no damage.
  */
-export function* scanLog(log: ScannedLog, query: EntryQuery): Coroutine<ScannedPage> {
-  const { fromSlot } = query;
+export function* scanLog(log: ScannedLog, wanted: EntryQuery, source?: ReadSource): Coroutine<ScannedPage> {
+  const { fromSlot, throughSlot } = wanted;
+  if (isInGap(log.gaps, fromSlot))
+    return { throughSlot: Math.min(throughSlot, nextSlot(log.gaps, fromSlot) - 1), entries: [], damaged: [] };
+  const query = { ...wanted, throughSlot: contiguousThrough(log.gaps, fromSlot, throughSlot) };
   const sealed = log.sealed.find(fromSlot);
   const stored =
     sealed === undefined
       ? yield* wait<readonly StoredEntry[]>((done) => collectEntries(log.store, log.recent, query, done))
-      : yield* findSealed(log.files, sealed, query);
+      : yield* findSealed(log.files, sealed, query, source);
   // LevelDB may also end an iteration early at a damaged table, without an error.
   if (stored.length === 0 && fromSlot <= log.chosenThrough) {
     const reason = `slot ${fromSlot} is chosen, but its record is missing or damaged`;
     return { throughSlot: fromSlot, entries: [], damaged: [{ slot: fromSlot, checksum: 0, reason }] };
   }
-  return { throughSlot: fromSlot + stored.length - 1, ...(yield* readEntries(log.files, stored)) };
+  return {
+    throughSlot: fromSlot + stored.length - 1,
+    ...(yield* readEntries(log.files, stored, source)),
+    ...(sealed && { segmentThrough: sealed.lastSlot }),
+  };
 }
 
 function* findSealed(
   files: WalFiles,
   sealed: SealedSegment,
   { fromSlot, throughSlot, bytesMax }: EntryQuery,
+  source: ReadSource | undefined,
 ): Coroutine<readonly StoredEntry[]> {
   const pointers = yield* readIndex(
     files,
     sealed,
     fromSlot,
     Math.min(throughSlot, sealed.lastSlot, fromSlot + ROWS_MAX - 1),
+    source,
   );
   let bytes = 0;
   const count = pointers.findIndex(({ length }, i) => (bytes += length) > bytesMax && i > 0);

@@ -3,11 +3,12 @@ import { randomBytes } from 'node:crypto';
 import { closeSync, constants, fstatSync, openSync, readdirSync, rmSync, writev } from 'node:fs';
 import { type FileHandle, open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
-import type { Done } from '@kvd/log-core';
+import type { Done, ReadSource } from '@kvd/log-core';
 import { messageOf } from '@kvd/protocol/base';
 import { nextTick } from '@kvd/socket/timers';
 import { type Durability, DURABILITY } from '../durability.js';
 import { asStoreError, damaged, StoreError } from '../errors.js';
+import { FileReader } from '../file-reader.js';
 import {
   isUnreadable,
   readBytes,
@@ -17,7 +18,13 @@ import {
   withReadRetries,
 } from '../read-retry.js';
 import { syncDirectory, syncDirectoryAsync, syncFile, syncFileData } from '../synced-files.js';
-import type { ByteRange, SegmentNumber, WalFiles, WalLimits } from './wal-files.js';
+import {
+  type ByteRange,
+  MissingSegmentError,
+  type SegmentNumber,
+  type WalFiles,
+  type WalLimits,
+} from './wal-files.js';
 import { WriterThread } from './writer-thread.js';
 
 const KIB = 1024;
@@ -64,16 +71,13 @@ export class DiskWalFiles implements WalFiles {
     }
   }
 
-  read(segment: SegmentNumber, { start, end }: ByteRange, done: Done<Buffer>): void {
-    const reading = withHandle(this.pathOf(segment), 'r', async (file) => {
-      const bytes = Buffer.allocUnsafe(Math.max(0, Math.min(end, (await file.stat()).size) - start));
-      let length = 0;
-      while (length < bytes.length) {
-        const { bytesRead } = await file.read(bytes, length, bytes.length - length, start + length);
-        if (bytesRead === 0) break;
-        length += bytesRead;
+  read(segment: SegmentNumber, { start, end }: ByteRange, done: Done<Buffer>, source?: ReadSource): void {
+    const reading = FileReader.open(this.pathOf(segment), source).then(async (file) => {
+      try {
+        return await file.read(start, end - start);
+      } finally {
+        await file.close();
       }
-      return bytes.subarray(0, length);
     });
     complete(
       reading.catch((error: unknown) => Promise.reject(asReadError(segment, error))),
@@ -209,7 +213,7 @@ const isMissing = (error: unknown): boolean => (error as NodeJS.ErrnoException).
 
 function asReadError(segment: SegmentNumber, error: unknown): StoreError {
   if (isMissing(error) || (error as NodeJS.ErrnoException).code === 'EISDIR')
-    return damaged(`WAL segment ${segment} is missing`);
+    return new MissingSegmentError(segment);
   return isUnreadable(error)
     ? damaged(`WAL segment ${segment} cannot be read: ${messageOf(error)}`)
     : asStoreError(error);

@@ -1,12 +1,12 @@
 /** Reads the entries that pointers refer to from the segments of the write-ahead log. */
-import type { DamagedSlot, ScannedPage } from '@kvd/log-core';
+import type { DamagedSlot, ReadSource, ScannedPage } from '@kvd/log-core';
 import type { SlotEntry, Slot } from '@kvd/paxos';
 import { type Coroutine, wait } from '../coroutines.js';
 import { isDamage } from '../errors.js';
 import { type EntryPointer, isPointer, type SealedSegment, type StoredEntry } from '../log/log-records.js';
-import { decodeRows, pointerToNothing, rangeOfRows } from './sealed-index.js';
+import { decodeRows, rangeOfRows } from './sealed-index.js';
 import { checkedEntryAt } from './segment-format.js';
-import type { ByteRange, WalFiles } from './wal-files.js';
+import { type ByteRange, MissingSegmentError, type WalFiles } from './wal-files.js';
 
 /** Entries that are no further apart than this share one read, of at most RUN_BYTES_MAX. */
 const GAP_BYTES_MAX = 4096;
@@ -75,7 +75,8 @@ export function readEntriesSync(files: WalFiles, entries: readonly StoredEntry[]
 export function* readEntries(
   files: WalFiles,
   stored: readonly StoredEntry[],
-): Coroutine<Omit<ScannedPage, 'throughSlot'>> {
+  source?: ReadSource,
+): Coroutine<Pick<ScannedPage, 'entries' | 'damaged'>> {
   const entries: SlotEntry[] = [];
   const damaged: DamagedSlot[] = [];
   const onDamage = ({ slot, valueCrc }: EntryPointer, error: unknown): void => {
@@ -83,14 +84,18 @@ export function* readEntries(
     damaged.push({ slot, checksum: valueCrc, reason: error.message });
   };
   function* readRun(run: EntryRun): Coroutine {
-    let bytes: Buffer;
+    let bytes: Buffer = Buffer.alloc(0);
     try {
-      bytes = yield* wait<Buffer>((done) => files.read(run.segment, run, done));
+      if (run.end > run.start)
+        bytes = yield* wait<Buffer>((done) => files.read(run.segment, run, done, source));
     } catch (error) {
       // One unreadable sector fails the whole read.
-      if (run.pointers.length === 1 || !isDamage(error))
-        return onDamage(run.pointers[0] as EntryPointer, error);
-      for (const pointer of run.pointers) yield* readRun(new EntryRun(pointer));
+      const mayHaveIntact =
+        run.pointers.length > 1 && isDamage(error) && !(error instanceof MissingSegmentError);
+      for (const pointer of run.pointers) {
+        if (mayHaveIntact) yield* readRun(new EntryRun(pointer));
+        else onDamage(pointer, error);
+      }
       return;
     }
     for (const pointer of run.pointers) {
@@ -114,17 +119,19 @@ export function* readIndex(
   sealed: SealedSegment,
   fromSlot: Slot,
   throughSlot: Slot,
+  source?: ReadSource,
 ): Coroutine<EntryPointer[]> {
   try {
     const range = rangeOfRows(sealed, fromSlot, throughSlot);
-    const rows = yield* wait<Buffer>((done) => files.read(sealed.segment, range, done));
+    const rows = yield* wait<Buffer>((done) => files.read(sealed.segment, range, done, source));
     return decodeRows(rows, sealed, fromSlot, throughSlot);
   } catch (error) {
     if (!isDamage(error)) throw error;
+    if (fromSlot === throughSlot || error instanceof MissingSegmentError)
+      return decodeRows(Buffer.alloc(0), sealed, fromSlot, throughSlot);
   }
-  if (fromSlot === throughSlot) return [pointerToNothing(fromSlot, sealed.segment)];
   // One unreadable sector fails the whole read.
   const middle = Math.floor((fromSlot + throughSlot) / 2);
-  const first = yield* readIndex(files, sealed, fromSlot, middle);
-  return first.concat(yield* readIndex(files, sealed, middle + 1, throughSlot));
+  const first = yield* readIndex(files, sealed, fromSlot, middle, source);
+  return first.concat(yield* readIndex(files, sealed, middle + 1, throughSlot, source));
 }

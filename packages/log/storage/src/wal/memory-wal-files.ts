@@ -10,7 +10,13 @@ import type { Pair, StoreOp } from '../database/ordered-store.js';
 import { SerialQueue } from '../database/serial-queue.js';
 import { asStoreError, damaged } from '../errors.js';
 import { SECTOR_BYTES, wholeSectors } from './segment-format.js';
-import type { ByteRange, SegmentNumber, WalFiles, WalLimits } from './wal-files.js';
+import {
+  type ByteRange,
+  MissingSegmentError,
+  type SegmentNumber,
+  type WalFiles,
+  type WalLimits,
+} from './wal-files.js';
 
 /** Kept small, so that simulations exercise many checkpoints and segments. */
 const LIMITS: WalLimits = {
@@ -80,7 +86,7 @@ export class MemoryWalFiles implements WalFiles {
     )
       throw damaged(`WAL segment ${segment} cannot be read`);
     const last = sectors.at(-1);
-    if (last === undefined) throw damaged(`WAL segment ${segment} is missing`);
+    if (last === undefined) throw new MissingSegmentError(segment);
     const file = Buffer.allocUnsafe(offsetOf(last[0]) + SECTOR_BYTES).fill(0);
     for (const [key, sector] of sectors) file.set(sector, offsetOf(key));
     return file.subarray(start, end);

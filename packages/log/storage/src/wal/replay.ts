@@ -14,7 +14,7 @@ import { LogDatabase } from '../log/log-database.js';
 import { loadLog, readHead } from '../log/log-loader.js';
 import { type LogUpdate, lastWriteOf, type StoredLogHead, type WalCheckpoint } from '../log/log-records.js';
 import { readEntriesSync } from './entry-runs.js';
-import { migrateAheadFile } from './legacy/ahead-file.js';
+import { migrateAheadFile } from './ahead-file.js';
 import {
   FIRST_FRAME_OFFSET,
   type Frame,

@@ -9,6 +9,7 @@ import type { SlotEntry, Slot } from '@kvd/paxos';
 import { type Coroutine, nextPairs, wait, withReaders } from '../coroutines.js';
 import type { RangeReader } from '../database/ordered-store.js';
 import { damaged, StoreError } from '../errors.js';
+import { contiguousThrough } from '../log/gaps.js';
 import type { LogDatabase } from '../log/log-database.js';
 import { checkedEntry } from '../log/log-loader.js';
 import {
@@ -30,9 +31,10 @@ const PAIRS_PER_READ = 4096;
 /**
  * Seals the slots from the first that has a record through `lastSlot`, which are chosen. Most are in `segment` already,
  * and stay where they are. The others are copied: votes that a later segment has replaced, and entries in the database.
- * If those would fill a segment, as in a log of an earlier release, only they are sealed, in the file `unused`.
+ * If those would fill a segment, as in a log of an earlier release, only they are sealed, in the file `unused`. So are the
+ * slots before a gap. A damaged entry is sealed as such, because it may never be repaired.
  *
- * Errors: StoreError damaged, until the entry is repaired or truncated; or a disk error.
+ * Errors: StoreError damaged, until the slot's record in the database is repaired or truncated; or a disk error.
  */
 export function* sealSegment(
   database: LogDatabase,
@@ -41,29 +43,36 @@ export function* sealSegment(
   unused: SegmentNumber,
 ): Coroutine<SealedSegment> {
   const firstSlot = recordsAfter(database.head) + 1;
-  const reader = database.store.range({ gte: entryKey(firstSlot), lt: entryKey(lastSlot + 1) });
-  const stored = yield* withReaders([reader], collect(database, reader, files, segment, firstSlot, lastSlot));
+  const throughSlot = contiguousThrough(database.head.gaps, firstSlot, lastSlot);
+  const reader = database.store.range({ gte: entryKey(firstSlot), lt: entryKey(throughSlot + 1) });
+  const stored = yield* withReaders(
+    [reader],
+    collect(database, reader, files, segment, firstSlot, throughSlot),
+  );
   const isInPlace = firstSlot + stored.length > lastSlot && stored.some((entry) => isIn(segment, entry));
   const target = isInPlace ? segment : unused;
   const found = yield* readEntries(
     files,
     stored.filter((entry) => !isIn(target, entry)),
   );
-  if (found.damaged[0] !== undefined) throw damaged(found.damaged[0].reason);
-  const copies = new Map(found.entries.map((entry) => [entry.slot, entry]));
-  return yield* writeSealed(
+  const copies = new Map<Slot, StoredEntry>(found.entries.map((entry) => [entry.slot, entry]));
+  const leftOut = new Set(found.damaged.map(({ slot }) => slot));
+  for (const { slot, checksum } of found.damaged) copies.set(slot, pointerToNothing(slot, target, checksum));
+  const sealed = yield* writeSealed(
     files,
     target,
     stored.map((entry) => copies.get(entry.slot) ?? entry),
   );
+  yield* checkStillDamaged(
+    files,
+    stored.filter(isPointer).filter(({ slot }) => leftOut.has(slot)),
+  );
+  return sealed;
 }
 
 /**
  * Writes the file `unused` with the slots of `sealed` that are not truncated: its intact entries, and `copies` in place of
  * the others. The old file is not used again, because its sectors may be failing.
- *
- * Rule: a slot is left out only if it cannot be read both before and after the new file is synced. (L12)
- * Why: a disk that is away for a moment fails every read, but also that write.
  */
 export function* rewriteSegment(
   files: WalFiles,
@@ -84,8 +93,17 @@ export function* rewriteSegment(
   const isLeftOut = ({ slot }: EntryPointer): boolean => !bySlot.has(slot);
   if (!pointers.some(isLeftOut)) return rewritten;
   const again = yield* readIndex(files, sealed, fromSlot, sealed.lastSlot);
-  if ((yield* readIntact(files, again.filter(isLeftOut))).length === 0) return rewritten;
-  throw new StoreError('io', `reads of segment ${sealed.segment} fail intermittently`);
+  yield* checkStillDamaged(files, again.filter(isLeftOut));
+  return rewritten;
+}
+
+/**
+ * Rule: a slot is left out only if it cannot be read both before and after the new file is synced. (L12)
+ * Why: a disk that is away for a moment fails every read, but also that write.
+ */
+function* checkStillDamaged(files: WalFiles, leftOut: readonly EntryPointer[]): Coroutine {
+  const [intact] = yield* readIntact(files, leftOut);
+  if (intact !== undefined) throw new StoreError('io', `reads of slot ${intact.slot} fail intermittently`);
 }
 
 function* readIntact(files: WalFiles, pointers: readonly EntryPointer[]): Coroutine<readonly SlotEntry[]> {

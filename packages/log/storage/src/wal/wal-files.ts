@@ -2,7 +2,8 @@
  * The files of the write-ahead log (WAL), which are called segments. They are in the directory of the log's database, so
  * copying, moving or removing a log includes them. disk-wal-files.ts and memory-wal-files.ts implement this interface.
  */
-import type { Done } from '@kvd/log-core';
+import type { Done, ReadSource } from '@kvd/log-core';
+import { StoreError } from '../errors.js';
 
 export type SegmentNumber = number;
 
@@ -24,6 +25,13 @@ export interface ByteRange {
   readonly end: number;
 }
 
+/** Unlike an unreadable sector, this fails every read of the segment. */
+export class MissingSegmentError extends StoreError {
+  constructor(segment: SegmentNumber) {
+    super('damaged', `WAL segment ${segment} is missing`);
+  }
+}
+
 /** All changes are on disk when `done` is called. A read that reaches the end of the file returns fewer bytes. */
 export interface WalFiles {
   readonly limits: WalLimits;
@@ -34,7 +42,7 @@ export interface WalFiles {
   /** For startup. @throws StoreError damaged: the file is missing, or the disk cannot read it */
   readSync(segment: SegmentNumber, range: ByteRange): Buffer;
   /** Fails like readSync(), but does not retry. */
-  read(segment: SegmentNumber, range: ByteRange, done: Done<Buffer>): void;
+  read(segment: SegmentNumber, range: ByteRange, done: Done<Buffer>, source?: ReadSource): void;
   /** Bytes that no client can guess. */
   randomBytes(length: number): Buffer;
   /** Makes the file end with `bytes`, at `offset`. It is created if necessary. */
@@ -44,7 +52,7 @@ export interface WalFiles {
   /** Overwrites the ranges with zeros. The file keeps its size, and may be missing. */
   clear(segment: SegmentNumber, ranges: readonly ByteRange[], done: Done<void>): void;
   removeExcept(segments: ReadonlySet<SegmentNumber>, done: Done<void>): void;
-  /** The WAL of releases up to 0.7.0 (legacy/ahead-file.ts), or null. @throws StoreError damaged */
+  /** The WAL of releases up to 0.7.0 (ahead-file.ts), or null. @throws StoreError damaged */
   readAheadFile(): Buffer | null;
   removeAheadFile(): void;
   /** No write may be in flight. The files can be used again afterwards. */

@@ -1,6 +1,6 @@
 /**
  * The write-ahead log (WAL), which makes the writes of the Paxos log durable and stores its entries (WAL.md has the
- * design and the rules L1 to L13). Each write is one frame that is appended to a segment file. A *checkpoint* gives the log's
+ * design and the rules L1 to L17). Each write is one frame that is appended to a segment file. A *checkpoint* gives the log's
  * database all writes since the last one, with pointers in place of the entries. It runs in the background, and so
  * does the *sealing* of a full segment, which moves those pointers into the file.
  *
@@ -13,6 +13,7 @@ import type { SlotEntry, WriteNumber, Persist, Slot } from '@kvd/paxos';
 import { type Coroutine, run, runInSerialQueue, wait } from '../coroutines.js';
 import { SerialQueue } from '../database/serial-queue.js';
 import { asStoreError, StoreError } from '../errors.js';
+import { isInGap } from '../log/gaps.js';
 import type { LogDatabase } from '../log/log-database.js';
 import {
   type DatabaseUpdate,
@@ -85,6 +86,7 @@ export class WriteAheadLog {
   /** Writes the batch with the number `lastWrite + 1`. Only one write may be in flight. */
   write(batch: Persist, done: Done<void>): void {
     if (this.active === null) this.enqueue(this.begin(batch), done);
+    else if (batch.gaps !== undefined) this.enqueue(this.writeWithGaps(batch, this.active), done);
     else if (this.isTailAbove(OVERDUE_CHECKPOINTS_MAX)) this.whenIdle(() => this.append(batch, done));
     else this.append(batch, done);
   }
@@ -153,6 +155,20 @@ export class WriteAheadLog {
     this.enqueue(this.removeUnlistedFiles(), () => undefined);
     this.queueSeal();
     if (this.hasUnrecordedHistory) this.queueCheckpoint();
+  }
+
+  /**
+   * Rule: a write with a gap is a checkpoint of its own, and has no frame. (L15)
+   * Why safe: the database then has all earlier writes, so one batch records the gap and deletes the votes in it.
+   */
+  private *writeWithGaps(batch: Persist, active: OpenSegment): Coroutine {
+    yield* this.checkpoint();
+    try {
+      yield* this.commit(batch, this.lastWrite + 1, active);
+      this.lastWrite += 1;
+    } catch (error) {
+      throw this.fail(error);
+    }
   }
 
   private append(batch: Persist, done: Done<void>): void {
@@ -344,9 +360,9 @@ export class WriteAheadLog {
     const { database, files } = this;
     // No replay may meet the damaged frames, and no later checkpoint may point to them.
     yield* this.checkpoint();
-    const { truncatedThrough, sealedThrough } = database.head;
+    const { truncatedThrough, sealedThrough, gaps } = database.head;
     const wanted = copies
-      .filter(({ slot }) => slot > truncatedThrough)
+      .filter(({ slot }) => slot > truncatedThrough && !isInGap(gaps, slot))
       .map((entry) => ({ ...entry, chosen: true }));
     for (const old of new Set(wanted.flatMap(({ slot }) => database.sealed.find(slot) ?? [])))
       yield* this.storeSealed(rewriteSegment(files, old, truncatedThrough, wanted, this.unusedNumber));

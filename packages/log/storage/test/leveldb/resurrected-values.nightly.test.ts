@@ -16,7 +16,7 @@ import { type Database, databaseAt, type CompactionApi } from '../../src/leveldb
 import { LevelRangeReader } from '../../src/leveldb/level-range-reader.js';
 import { LevelStore } from '../../src/leveldb/level-store.js';
 import { MemtableEstimate, memtableBytesOf } from '../../src/leveldb/memtable-estimate.js';
-import { isInOrder, misorderedVersions } from '../../src/leveldb/legacy/misordered-versions.js';
+import { isInOrder, misorderedVersions } from '../../src/leveldb/misordered-versions.js';
 import { levelLogFiles } from '../../src/leveldb/level-log-file.js';
 import { call, randomFrom, scratch } from '../../../../store/state/test/helpers.js';
 import { testSeed } from '../../../../../test/support/random.js';

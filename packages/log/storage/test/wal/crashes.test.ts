@@ -7,6 +7,8 @@ import { seededRandom, testSeeds } from '../../../../../test/support/random.js';
 import { ALL_KEYS } from '../../src/database/ordered-store.js';
 import { StoreError } from '../../src/errors.js';
 import { call, entry, INCARNATION, persist } from '../../../../store/state/test/helpers.js';
+import type { ScannedPage } from '@kvd/log-core';
+import type { Persist } from '@kvd/paxos';
 import { contents, initialMembers, read, readAll, REQUEST, write } from './helpers.js';
 
 const OPTIONS = { ...REQUEST, newIncarnation: () => INCARNATION };
@@ -57,6 +59,31 @@ test('a checkpoint that hangs delays no write, until the replay would become too
   await writing;
 });
 
+/** Completes the operations of the disk in any order. */
+function inAnyOrder(disk: MemoryDisk, below: (n: number) => number) {
+  const tasks: (() => void)[] = [];
+  /** Returns false if `work` is unfinished after `steps`. */
+  const runUntil = async (work: Promise<unknown>, steps = Number.POSITIVE_INFINITY): Promise<boolean> => {
+    let isDone = false;
+    const watched = work.finally(() => (isDone = true));
+    watched.catch(() => undefined);
+    for (let step = 0; step < steps; step += 1) {
+      await new Promise(setImmediate);
+      if (isDone) return watched.then(() => true);
+      tasks.splice(below(tasks.length), 1)[0]?.();
+    }
+    return false;
+  };
+  const finish = async <T>(work: Promise<T>): Promise<T> => runUntil(work).then(() => work);
+  const open = (): Promise<OpenedDirectory> =>
+    finish(openMemoryDirectory(disk, OPTIONS, (task) => tasks.push(task)));
+  const crash = (): void => {
+    disk.crash();
+    tasks.length = 0;
+  };
+  return { runUntil, finish, open, crash };
+}
+
 test('what was acknowledged can be read, and what was purged is gone, wherever the power fails', async (t) => {
   const seeds = testSeeds(20);
   t.comment(`seeds from ${seeds[0]}`);
@@ -66,22 +93,7 @@ test('what was acknowledged can be read, and what was purged is gone, wherever t
     const random = seededRandom(seed);
     const below = (n: number): number => Math.floor(random() * n);
     const disk = new MemoryDisk();
-    const tasks: (() => void)[] = [];
-    /** Completes operations in any order. Returns false if `work` is unfinished after `steps`. */
-    const runUntil = async (work: Promise<unknown>, steps = Number.POSITIVE_INFINITY): Promise<boolean> => {
-      let isDone = false;
-      const watched = work.finally(() => (isDone = true));
-      watched.catch(() => undefined);
-      for (let step = 0; step < steps; step += 1) {
-        await new Promise(setImmediate);
-        if (isDone) return watched.then(() => true);
-        tasks.splice(below(tasks.length), 1)[0]?.();
-      }
-      return false;
-    };
-    const finish = async <T>(work: Promise<T>): Promise<T> => runUntil(work).then(() => work);
-    const open = (): Promise<OpenedDirectory> =>
-      finish(openMemoryDirectory(disk, OPTIONS, (task) => tasks.push(task)));
+    const { runUntil, finish, open, crash } = inAnyOrder(disk, below);
     let opened = await open();
     // Half of the runs seal their segments.
     await finish(
@@ -125,8 +137,7 @@ test('what was acknowledged can be read, and what was purged is gone, wherever t
         if (left.length > 0) return void t.fail(`seed ${seed}, step ${step}: the purge left ${left.join()}`);
         purges += Number(isPurging);
       } else {
-        disk.crash();
-        tasks.length = 0;
+        crash();
         crashes += 1;
         opened = await open();
         const isKept = opened.log.recovered.writeNumber === number;
@@ -145,4 +156,82 @@ test('what was acknowledged can be read, and what was purged is gone, wherever t
     }
   }
   t.ok(crashes > 50 && purges > 50, `${crashes} crashes and ${purges} purges`);
+});
+
+test('the slots around gaps survive sealing, truncation, repair, a purge and a power failure at any point', async (t) => {
+  const seeds = testSeeds(12);
+  t.comment(`seeds from ${seeds[0]}`);
+  const seen = { crashes: 0, gaps: 0, sealedGaps: 0 };
+  for (const seed of seeds) {
+    const random = seededRandom(seed);
+    const below = (n: number): number => Math.floor(random() * n);
+    const disk = new MemoryDisk();
+    const { runUntil, finish, open, crash } = inAnyOrder(disk, below);
+    let opened = await open();
+    await finish(write(opened, initialMembers(opened, versionOf('log-gaps'))));
+    const scanAll = async (from: number, through: number): Promise<number[]> => {
+      if (from > through) return [];
+      const page = await call<ScannedPage>((done) => opened.log.scan(from, through, 1e9, done));
+      if (page.damaged.length > 0) throw new Error(`seed ${seed}: ${page.damaged[0]?.reason}`);
+      const slots = contents(page.entries).map((text) => Number.parseInt(text, 10));
+      return [...slots, ...(await scanAll(page.throughSlot + 1, through))];
+    };
+    // The slots that the log must have. Two votes follow the last chosen one.
+    let model = { slots: [] as number[], chosenThrough: 1, deletedThrough: 1, gapThrough: 0 };
+    for (let step = 1; step <= 120; step += 1) {
+      const { slots, chosenThrough: before } = model;
+      const skips = random() < 0.08;
+      const gapThrough = skips ? before + 1 + below(random() < 0.5 ? 3 : 1e9) : model.gapThrough;
+      const chosen = skips && random() < 0.5 ? [] : [Math.max(before, gapThrough) + 1];
+      const chosenThrough = chosen[0] ?? gapThrough;
+      const deletedThrough = Math.max(
+        model.deletedThrough,
+        random() < 0.03 ? (slots[below(slots.length)] ?? 0) + below(2) : 0,
+      );
+      const next = {
+        slots: [...slots, ...chosen].filter((slot) => slot > deletedThrough),
+        chosenThrough,
+        deletedThrough,
+        gapThrough,
+      };
+      const update: Persist = {
+        entries: [...chosen, chosenThrough + 1, chosenThrough + 2].map((slot) =>
+          entry(slot, `${slot}${' '.repeat(below(600))}`),
+        ),
+        chosenThrough,
+        truncatedThrough: deletedThrough,
+        ...(skips && { gaps: [{ firstSlot: before + 1, lastSlot: gapThrough }] }),
+      };
+      const number = opened.log.wal.lastWrite + 1;
+      const copied = Math.max(2, before - below(20));
+      let isAcknowledged = false;
+      const work = Promise.all([
+        write(opened, update).then(() => (isAcknowledged = true)),
+        random() < 0.05 && call((done) => opened.log.purge(done)),
+        random() < 0.2 && call((done) => opened.log.repair([entry(copied, `${copied}`)], done)),
+      ]);
+      if (await runUntil(work, random() < (skips ? 0.5 : 0.1) ? below(14) : undefined)) model = next;
+      else {
+        crash();
+        seen.crashes += 1;
+        opened = await open();
+        const { writeNumber, truncatedThrough, chosenThrough: found } = opened.log.recovered;
+        if (isAcknowledged || writeNumber === number) model = next;
+        const expected = [[], model.chosenThrough, Math.max(model.deletedThrough, model.gapThrough)];
+        if (!isDeepStrictEqual([opened.repairNotices, found, Math.max(1, truncatedThrough)], expected))
+          return void t.fail(
+            `seed ${seed}, step ${step}: the log has changed: ${opened.repairNotices.join()}`,
+          );
+      }
+      const { gaps, sealedThrough } = opened.log.wal.database.head;
+      seen.gaps += Number(skips);
+      seen.sealedGaps += Number(gaps.some(({ lastSlot }) => lastSlot < sealedThrough));
+      if (
+        step % 4 === 0 &&
+        !isDeepStrictEqual(await finish(scanAll(model.deletedThrough + 1, model.chosenThrough)), model.slots)
+      )
+        return void t.fail(`seed ${seed}, step ${step}`);
+    }
+  }
+  t.ok(Math.min(...Object.values(seen)) > 20, JSON.stringify(seen));
 });

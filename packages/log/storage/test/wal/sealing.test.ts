@@ -206,3 +206,15 @@ for (const [name, fails] of Object.entries(UNREADABLE))
     t.same(await damagedSlots(opened), []);
     await opened.close();
   });
+
+test('a missing segment is found with a few reads, however many slots it has', async (t) => {
+  const path = used(t);
+  rmSync(fileWith(path, 30));
+  const opened = await openDirectory(path, REQUEST);
+  const { walFiles } = opened.log.dependencies;
+  const reads = t.capture(walFiles, 'read', walFiles.read.bind(walFiles));
+  const { damaged } = await call<ScannedPage>((done) => opened.log.scan(30, LAST_SLOT, 1e9, done));
+  t.ok(damaged.length > 5);
+  t.ok(reads().length <= 2);
+  await opened.close();
+});

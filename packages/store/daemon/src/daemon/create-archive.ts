@@ -1,6 +1,7 @@
 /** Wires up the retention of the Paxos log for archivers (`kvctl archive run`), which copy it to a backup. */
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
+import type { LogSlots } from '@kvd/log-core';
 import type { Replica } from '@kvd/store-service';
 import type { KvState } from '@kvd/state';
 import { freeBytes, systemClock } from '@kvd/host';
@@ -10,7 +11,7 @@ import type { LogSource } from '../archive/log-source.js';
 import type { DaemonContext } from './context.js';
 
 export interface Archive {
-  readonly source: LogSource & { readonly state: KvState | null };
+  readonly source: LogSource & { readonly state: KvState | null; readonly log: LogSlots };
   /** How far each archiver has copied the log. */
   readonly readers: LogReaders;
   /** Retains the log entries that archivers still need when they are offline for a long time. */

@@ -37,6 +37,7 @@ export function createReplica(
     log: host.observe(slowLog ?? opened.log),
     state: opened.state,
     stateFlags: opened.stateFlags,
+    scrubPosition: opened.scrubPosition,
     purger: daemonPurger(opened.purger, () => later().archive.spool),
     transport: host.mesh,
     trace,

@@ -53,7 +53,10 @@ export async function inspect(
     const identityFile = readIdentity(copy);
     if (identityFile !== null && serviceOf(identityFile) !== 'kvd')
       throw new DirectoryError('foreign', 'it belongs to kvd/log, not to kvd');
-    const logFields = await inspectSurvivorLog(new FileDisk(copy, 0, waitOptions), identityFile);
+    const { lastDamage, ...logFields } = await inspectSurvivorLog(
+      new FileDisk(copy, 0, waitOptions),
+      identityFile,
+    );
     const stateFields = await inspectState(copy, waitOptions);
     const clusterId =
       identityFile?.clusterId ||
@@ -63,6 +66,11 @@ export async function inspect(
       directory,
       copy,
       ...logFields,
+      // Salvage finds the slots between the state and the damage.
+      ...(lastDamage !== undefined &&
+        lastDamage.slot > (stateFields.state?.appliedThrough ?? Number.POSITIVE_INFINITY) && {
+          logDamage: lastDamage.reason,
+        }),
       ...stateFields,
       repairedStateDamage: null,
       stateCopy: copy,

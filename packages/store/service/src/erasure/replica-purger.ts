@@ -86,7 +86,7 @@ export class ReplicaPurger {
     if (!(error instanceof UnvacuumedSnapshotError)) return;
     const previousId = this.refusedSnapshotIds.get(from) ?? Number.POSITIVE_INFINITY;
     this.refusedSnapshotIds.delete(from);
-    if (slot < this.deps.log.slots.truncatedThrough) return;
+    if (slot < this.deps.log.slots.deletedThrough) return;
     if (snapshotId > previousId) this.correctedRevision = error.vacuumedRevision;
     else this.refusedSnapshotIds.set(from, snapshotId);
   }
@@ -133,7 +133,7 @@ export class ReplicaPurger {
     if (log.state.isReceivingSnapshot) return 'it is receiving a snapshot';
     // Even if the log is truncated, the archiver may need the spool, which the rewrite deletes.
     if (this.isKeepingLogForArchive(target.slot)) return this.whyLogIsKept(target);
-    if (log.slots.truncatedThrough < target.slot) return this.whyNotTruncated(target);
+    if (log.slots.deletedThrough < target.slot) return this.whyNotTruncated(target);
     const isVacuumed = state === null || state.erasures.vacuumedThrough >= target.erasureId;
     return isVacuumed ? '' : 'the erased values are being deleted from its state';
   }
@@ -166,7 +166,7 @@ export class ReplicaPurger {
 
   private logDelay(target: PurgeTarget): void {
     const { log, tracer } = this.deps;
-    if (this.delayedTarget === target || log.slots.truncatedThrough >= target.slot) return;
+    if (this.delayedTarget === target || log.slots.deletedThrough >= target.slot) return;
     const reason = this.whyLogIsKept(target);
     if (reason === '') return;
     this.delayedTarget = target;

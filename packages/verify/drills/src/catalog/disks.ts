@@ -90,13 +90,21 @@ export const DISK_DRILLS: readonly DrillDefinition[] = [
       await context.sleep(200, 400);
       const logOffset = context.cluster.log(victim).length;
       await flipBits(context, victim, 'log');
-      await checkVotesAgain(context, victim, oldIncarnation);
-      // This log event means that the replica has quarantined its damaged directory.
-      const wasDetected = context.cluster.log(victim).includes('directory-set-aside', logOffset);
+      // The damaged command is a vote, unless it has become history just before the kill.
+      const hasLogged = (event: string): boolean => context.cluster.log(victim).includes(event, logOffset);
+      const wasDetected = await context.cluster.waitFor(
+        CHANGE_TIMEOUT_MS,
+        () => hasLogged('directory-set-aside') || hasLogged('log-repaired'),
+      );
+      const isQuarantined = hasLogged('directory-set-aside');
+      if (isQuarantined) await checkVotesAgain(context, victim, oldIncarnation);
+      const remedy = isQuarantined
+        ? 'the damaged directory was quarantined'
+        : 'the command was copied from a peer';
       context.check(
         'the damage was noticed',
         wasDetected,
-        wasDetected ? 'the damaged directory was quarantined' : 'the log does not mention it',
+        wasDetected ? remedy : 'the log does not mention it',
       );
       await context.sleepUntilEnd();
     },

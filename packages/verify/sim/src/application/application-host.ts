@@ -1,7 +1,7 @@
 /** A simulated computer that runs the application's state machine, with all its calls checked. */
 import type { LogDirectory } from '@kvd/log-directory';
 import type { MachineOptions, MachineReplica } from '@kvd/machine';
-import type { Incarnation } from '@kvd/paxos';
+import type { Incarnation, Slot } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol/base';
 import { StoreError } from '@kvd/storage';
 import { safety } from '../checkers/violation.js';
@@ -10,7 +10,7 @@ import { CheckedMachine, type Checks } from './checked-machine.js';
 import type { CommandChecker, NumberedCommand } from './command-checker.js';
 import { HostedMachine } from './hosted-machine.js';
 import { MachineHost } from './machine-host.js';
-import type { ApplicationPlan, HashOutage } from './plan.js';
+import { type ApplicationPlan, type HashOutage, RETAINS_ALL_BYTES } from './plan.js';
 
 /** The mean virtual time that the application's asynchronous work takes. */
 const WORK_MS = 10;
@@ -19,6 +19,7 @@ export interface ApplicationContext extends LogContext {
   readonly plan: ApplicationPlan;
   readonly checks: Checks;
   readonly commands: CommandChecker;
+  readonly history: { onApplied(slot: Slot, index: number): void };
   readonly corruption: { onOverruled(host: ApplicationHost): void };
   /** Runs `work` to its end before the next event. If it fails, so does the run. */
   betweenEvents(work: () => Promise<void>): void;
@@ -30,6 +31,7 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
   inheritedIndex = 0;
   /** True while the task of whileLeader() runs. */
   hasLeaderTask = false;
+  readonly appliedSlots = new Set<Slot>();
   private readonly storages = new Map<Incarnation, Map<string, unknown>>();
 
   protected createMachine(directory: LogDirectory): Promise<HostedMachine> {
@@ -68,8 +70,21 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
   }
 
   protected override machineOptions(): Partial<MachineOptions> {
-    const { sessionIdleMs, retainBytes } = this.world.plan;
-    return { sessionIdleMs, retainBytes };
+    return { sessionIdleMs: this.world.plan.sessionIdleMs, retainBytes: this.retainBytes };
+  }
+
+  get retainsAll(): boolean {
+    return this.retainBytes === RETAINS_ALL_BYTES;
+  }
+
+  private get retainBytes(): number {
+    const { retainBytes, retainingReplica = this.id } = this.world.plan;
+    return retainingReplica === this.id ? retainBytes : 0;
+  }
+
+  protected override onApplied(slot: Slot, index: number): void {
+    this.appliedSlots.add(slot);
+    this.world.history.onApplied(slot, index);
   }
 
   /** Runs a task that checks the promises of whileLeader(). It takes a while to end. */

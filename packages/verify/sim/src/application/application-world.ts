@@ -12,6 +12,7 @@ import { ApplicationHost } from './application-host.js';
 import type { Checks } from './checked-machine.js';
 import { CommandChecker } from './command-checker.js';
 import { CorruptionChecker, isCopy } from './corruption-checker.js';
+import { HistoryChecker } from './history-checker.js';
 import type { ApplicationPlan } from './plan.js';
 import { Readers } from './readers.js';
 import { TimeChecker } from './time-checker.js';
@@ -25,6 +26,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
   declare readonly plan: ApplicationPlan;
   readonly commands: CommandChecker;
   readonly corruption = new CorruptionChecker(this);
+  readonly history: HistoryChecker = new HistoryChecker(this);
   private readonly workload: Workload;
   private readonly readers: Readers;
   private readonly time: TimeChecker;
@@ -67,6 +69,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
       this.guard(() => this.time.check());
       this.corruption.observe();
       if (this.plan.hashOutages !== undefined) this.guard(() => this.corruption.checkContest());
+      for (const host of this.hosts) this.guard(() => this.history.checkRetention(host));
       if (this.clock.nowMs > this.plan.faultsEndMs + UNDECIDED_MS && this.corruption.lacksMajority) break;
       if (this.pendingWork.length > 0) await this.finishWork();
       if (!this.hasUpgraded && this.commands.appliedVersion === this.checks.application.upgradesTo)
@@ -177,7 +180,10 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
         return `the task of ${host.name} does not follow its leadership`;
     }
     if (readers.index < finalIndex) return `a reader is at index ${readers.index} of ${finalIndex}`;
-    if (this.bitRot.whyNotRepaired !== '') return this.bitRot.whyNotRepaired;
+    const whyNotWhole = this.bitRot.whyNotRepaired || this.bitRot.whyNotHistory;
+    if (whyNotWhole !== '') return whyNotWhole;
+    const [unread] = dataMembers.map((member) => this.history.whyNotRead(member)).filter((why) => why !== '');
+    if (unread !== undefined) return unread;
     const [host] = dataMembers;
     return this.time.whyNotDone((done) => host?.deliver(() => this.workload.probeCommand(host, done)));
   }

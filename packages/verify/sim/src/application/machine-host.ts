@@ -38,6 +38,9 @@ export abstract class MachineHost<Context extends LogContext, Command> extends L
 
   protected onApplying(_slot: Slot, _value: Value): void {}
 
+  /** `index` is that of the slot's last command. */
+  protected onApplied(_slot: Slot, _index: number): void {}
+
   /** Called when the replica finds that its state differs from the others'. `isOverruled`: they have a majority. */
   protected onDiverged(_isOverruled: boolean): void {}
 
@@ -124,7 +127,9 @@ export abstract class MachineHost<Context extends LogContext, Command> extends L
     const apply = this.state.apply.bind(this.state);
     this.state.apply = (slot, value) => {
       this.onApplying(slot, value);
-      return apply(slot, value);
+      const results = apply(slot, value);
+      if (results !== null) this.onApplied(slot, replica.state?.index ?? 0);
+      return results;
     };
     const { service } = log.internals;
     const onStateDistrusted = service.onStateDistrusted.bind(service);

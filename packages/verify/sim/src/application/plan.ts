@@ -18,6 +18,8 @@ import type { Application } from './application.js';
 const FAULTS_END_MS = 6_000;
 /** A run ends as soon as the cluster has recovered, so a generous limit costs nothing. */
 const RECOVERY_MS_MAX = 90_000;
+/** No run has this many bytes of commands. */
+export const RETAINS_ALL_BYTES = 1_000_000;
 const DAY_MS = 86_400_000;
 const DISK_DAMAGE: readonly Fault['kind'][] = [
   'flip-bit',
@@ -37,6 +39,8 @@ export interface ApplicationPlan extends Plan {
   /** It is short, so that sessions are forgotten during a suspension. */
   readonly sessionIdleMs: number;
   readonly retainBytes: number;
+  /** If present, only this replica has `retainBytes`. */
+  readonly retainingReplica?: number;
   /** While a replica's hash() throws, or is missing from the program of a process that starts with a disputed state. */
   readonly hashOutages?: readonly HashOutage[];
 }
@@ -73,6 +77,7 @@ export function applicationPlan(
   if (hasRemovedMember) return withRemovedMember(base, faultRandom);
   if (hasContestedState) return withContestedState(base, faultRandom);
   if (upgradesTo === undefined && seed % 10 === 7) return withBitRot(base, faultRandom);
+  if (upgradesTo === undefined && seed % 10 === 3) return withMixedRetention(base, faultRandom);
   const plan = withMembershipChanges(random, {
     ...base,
     faults: [...drawFaults(faultRandom), ...drawRestores(faultRandom), ...drawWrongStates(seed, shape)],
@@ -96,7 +101,7 @@ function drawSettings(
   return {
     suspendProbability: random.pick([0, 0, 0.2]),
     sessionIdleMs: random.pick([300, 600, 7_200_000]),
-    retainBytes: random.pick([0, 0, 300, 1_000_000]),
+    retainBytes: random.pick([0, 0, 300, RETAINS_ALL_BYTES]),
     scrubIntervalMs: random.pick([1000, DAY_MS]),
   };
 }
@@ -124,11 +129,33 @@ function withBitRot(
   const others = drawFaults(random).filter(({ kind }) => !DISK_DAMAGE.includes(kind));
   return {
     ...base,
-    snapshotSlots: random.pick([2, 4, 8]),
-    retainBytes: 1_000_000,
+    snapshotSlots: random.pick([2, 4, 8, 10_000]),
+    retainBytes: RETAINS_ALL_BYTES,
     scrubIntervalMs: random.pick([500, 5000]),
     newProgramMs: [],
-    faults: sortedByTime([...others, ...drawBitRot(random, FAULTS_END_MS)]),
+    faultsEndMs: 2 * FAULTS_END_MS,
+    faults: sortedByTime([...others, ...drawRestores(random), ...drawBitRot(random, 2 * FAULTS_END_MS)]),
+  };
+}
+
+/** Only one replica keeps all commands. It falls behind the logs of the others, twice, and so needs their snapshots. */
+function withMixedRetention(
+  base: Omit<ApplicationPlan, 'faults' | 'newProgramMs'>,
+  random: FaultRandom,
+): ApplicationPlan {
+  const retainingReplica = random.initialMember();
+  const others = drawFaults(random).filter(({ kind }) => !DISK_DAMAGE.includes(kind));
+  const absences = [
+    isolate(retainingReplica, random.between(1000, 1500), random.between(1500, 2500)),
+    crash(retainingReplica, random.between(500, 1500), random.writes(), null, random.between(3500, 4500)),
+  ];
+  return {
+    ...base,
+    snapshotSlots: random.pick([2, 4, 8]),
+    retainBytes: RETAINS_ALL_BYTES,
+    retainingReplica,
+    newProgramMs: [],
+    faults: sortedByTime([...others, ...absences]),
   };
 }
 

@@ -11,6 +11,7 @@ import { Random } from '../run/random.js';
 import type { ApplicationContext, ApplicationHost } from './application-host.js';
 import type { NumberedCommand } from './command-checker.js';
 import { show } from './fields.js';
+import type { HistoryChecker } from './history-checker.js';
 
 const READERS = 2;
 /** A reader checks this often whether its replica is still there, and sometimes moves on anyway. */
@@ -30,7 +31,7 @@ export class Readers {
   private readonly random: Random;
 
   constructor(
-    private readonly world: ApplicationContext,
+    private readonly world: ApplicationContext & { readonly history: HistoryChecker },
     /** The replicas at which a reader may begin. */
     private readonly candidates: () => readonly ApplicationHost[],
   ) {
@@ -97,12 +98,11 @@ export class Readers {
 
   private onError(reader: Reader, host: ApplicationHost, firstIndex: number, error: unknown): void {
     if (!(error instanceof KvdError)) throw error;
-    // A replica that has installed a snapshot begins there.
-    const isDamageMet =
-      error.code === 'KVD_COMPACTED'
-        ? !host.hasLostHistory && host.log?.internals.logDriver.installedThrough === 0
-        : error.code === 'KVD_STORAGE' && !(error.cause instanceof StoreError && !isDamage(error.cause));
-    if (this.world.bitRot.isPlanned && isDamageMet)
+    const { history } = this.world;
+    const nextIndex = error.code === 'KVD_COMPACTED' ? firstIndex : error.nextIndex;
+    const isDiskFailure = error.cause instanceof StoreError && !isDamage(error.cause);
+    if (nextIndex !== undefined) history.onMissed(host, reader.next, nextIndex, error);
+    else if (history.isStrict && error.code === 'KVD_STORAGE' && !isDiskFailure)
       throw safety('entries', `a reader at ${host.name} misses a command: ${error.message}`);
     if (error.code === 'KVD_COMPACTED') {
       if (firstIndex <= reader.next && !host.disk.isTampered && !host.isDiskLost)
@@ -111,7 +111,8 @@ export class Readers {
           `${host.name} refuses index ${reader.next}, although it has index ${firstIndex}`,
         );
       reader.next = Math.max(reader.next, firstIndex);
-    } else if (error.code !== 'KVD_CLOSED' && !host.isExpected(error))
+    } else if (nextIndex !== undefined) reader.next = nextIndex;
+    else if (error.code !== 'KVD_CLOSED' && !host.isExpected(error))
       throw safety('entries', `a reader at ${host.name} failed: ${error.message}`);
   }
 }

@@ -4,7 +4,7 @@
  * an id that changes when the disk is lost. In the comments below, "it" is the directory, and its "state" is the
  * key-value data that results from applying the log.
  */
-import type { Ballot, Identity, Incarnation, Slot } from '@kvd/paxos';
+import type { Ballot, Identity, Incarnation, LogGap, Slot } from '@kvd/paxos';
 
 export class DirectoryRecord {
   promised: Ballot | null = null;
@@ -16,7 +16,12 @@ export class DirectoryRecord {
   chosenThrough: Slot = 0;
   /** Slots of the configurations that its log keeps. */
   configurations: ReadonlySet<Slot> = new Set();
+  /** What it knew to be chosen when its log was last opened. */
+  chosenAtOpening: Slot = 0;
   truncatedThrough: Slot = 0;
+  /** It keeps the history after this slot, except for the gaps. */
+  deletedThrough: Slot = 0;
+  gaps: readonly LogGap[] = [];
   /** The slot through which its state is on disk. */
   stateThrough: Slot = 0;
   /** The slot of a peer's snapshot that is on its disk, while the state is being loaded from that. */
@@ -40,6 +45,8 @@ export class DirectoryRecords {
   private readonly records = new Map<Incarnation, DirectoryRecord>();
   /** The highest slot that any directory has recorded as chosen. */
   private knownThrough: Slot = 0;
+  /** The same for each directory, even if it was lost or rolled back since. */
+  private readonly everChosenThrough = new Map<Incarnation, Slot>();
 
   recordOf(identity: Identity): DirectoryRecord {
     const record = this.records.get(identity.incarnation) ?? new DirectoryRecord(identity, this.knownThrough);
@@ -47,8 +54,14 @@ export class DirectoryRecords {
     return record;
   }
 
-  recordChosenThrough(through: Slot): void {
+  recordChosenThrough({ incarnation }: Identity, through: Slot): void {
     this.knownThrough = Math.max(this.knownThrough, through);
+    this.everChosenThrough.set(incarnation, Math.max(this.everChosenThrough.get(incarnation) ?? 0, through));
+  }
+
+  /** True if the directory has ever recorded the slot as chosen. */
+  hasHad({ incarnation }: Identity, slot: Slot): boolean {
+    return (this.everChosenThrough.get(incarnation) ?? 0) >= slot;
   }
 
   forget({ incarnation }: Identity): void {

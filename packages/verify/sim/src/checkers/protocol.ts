@@ -30,11 +30,12 @@ import type {
   Slot,
   Value,
 } from '@kvd/paxos';
+import { truncationOf } from '@kvd/paxos';
 import { encodeConfigurations, type PeerMessage } from '@kvd/log-core';
 import { crc32 } from 'node:zlib';
 import { safety } from './violation.js';
 import { isLowerBallot, higherBallot, ballotKey, showBallot } from './ballots.js';
-import { ConfigurationChain, isAcceptedBy } from './configurations.js';
+import { ConfigurationChain, isAcceptedBy, quorumsOf, votingMembers } from './configurations.js';
 import { type DirectoryRecord, DirectoryRecords } from './directory-record.js';
 import { MembershipChecker } from './membership.js';
 
@@ -100,7 +101,14 @@ export class ProtocolChecker {
   }
 
   /** Called when a directory is opened. Everything that it promised and reported to peers must still be on disk. */
-  onOpened({ identity, promised, chosenThrough, truncatedThrough, configurations }: RecoveredLog): void {
+  onOpened({
+    identity,
+    promised,
+    chosenThrough,
+    truncatedThrough,
+    configurations,
+    older,
+  }: RecoveredLog): void {
     if (this.isSuspended) return;
     const directory = this.directories.recordOf(identity);
     if (directory.reportedBallot && isLowerBallot(promised, directory.reportedBallot)) {
@@ -118,7 +126,11 @@ export class ProtocolChecker {
     // A write that was reported as failed may have reached the disk all the same.
     directory.promised = promised;
     directory.truncatedThrough = Math.max(directory.truncatedThrough, truncatedThrough);
+    directory.deletedThrough = older?.deletedThrough ?? truncatedThrough;
+    directory.gaps = older?.gaps ?? [];
+    directory.chosenAtOpening = chosenThrough;
     directory.configurations = slotsOf(configurations);
+    this.directories.recordChosenThrough(identity, chosenThrough);
   }
 
   /** Called when the directory is replaced by an older copy, which lacks the later promises. */
@@ -134,10 +146,10 @@ export class ProtocolChecker {
     if (this.isSuspended) return;
     const directory = this.directories.recordOf(identity);
     const durableThrough = Math.max(loadedThrough, directory.unloadedSnapshot);
-    if ((batch.truncatedThrough ?? 0) > durableThrough) {
+    if (truncationOf(batch) > durableThrough) {
       throw safety(
         'S9',
-        `replica ${identity.replicaId} truncated its log through slot ${batch.truncatedThrough}, but its state is on disk only through ${durableThrough}`,
+        `replica ${identity.replicaId} truncated its log through slot ${truncationOf(batch)}, but its state is on disk only through ${durableThrough}`,
       );
     }
     for (const entry of batch.entries) {
@@ -173,7 +185,9 @@ export class ProtocolChecker {
     }
     const truncatedBefore = directory.truncatedThrough;
     directory.chosenThrough = Math.max(directory.chosenThrough, batch.chosenThrough ?? 0);
-    directory.truncatedThrough = Math.max(truncatedBefore, batch.truncatedThrough ?? 0);
+    directory.truncatedThrough = Math.max(truncatedBefore, truncationOf(batch));
+    directory.deletedThrough = Math.max(directory.deletedThrough, batch.truncatedThrough ?? 0);
+    if (batch.gaps) directory.gaps = [...directory.gaps, ...batch.gaps];
     directory.stateThrough = durableThrough;
     this.assertChosen(directory);
     if (batch.configurations) directory.configurations = slotsOf(batch.configurations);
@@ -184,12 +198,19 @@ export class ProtocolChecker {
       this.members.onTruncated(directory, batch.installedThrough ?? 0);
   }
 
-  /** Called when a replica stops treating the slots through this one as votes. */
-  onHistory({ replicaId }: Identity, slot: Slot, durableThrough: Slot): void {
-    if (!this.isSuspended && slot > durableThrough - this.chain.alpha)
+  /** Called when a replica stops treating the slots through this one as votes. A quorum must have had them as chosen. */
+  onHistory({ replicaId }: Identity, slot: Slot): void {
+    const { chain, directories } = this;
+    // The votes for a later slot prove that. (S11)
+    if (this.isSuspended || slot <= Math.max(0, chain.chosenThrough - chain.alpha)) return;
+    const isHeld = chain.governingFrom(slot).some(({ configuration }) => {
+      const holders = votingMembers(configuration).filter((member) => directories.hasHad(member, slot));
+      return holders.length >= quorumsOf(configuration).accept;
+    });
+    if (!isHeld)
       throw safety(
         'L9',
-        `replica ${replicaId} treats slot ${slot} as history, but its state is on disk only through ${durableThrough}`,
+        `replica ${replicaId} treats slot ${slot} as history, but no quorum has it as chosen`,
       );
   }
 
@@ -233,6 +254,11 @@ export class ProtocolChecker {
     switch (message.type) {
       case 'promise':
         this.assertPromised(directory, message.ballot, 'promises');
+        if (message.chosenThrough < directory.chosenAtOpening)
+          throw safety(
+            'L9',
+            `${who} reports slot ${message.chosenThrough + 1} as empty, although it has it as chosen`,
+          );
         directory.reportedBallot = higherBallot(directory.reportedBallot, message.ballot);
         return;
       case 'accepted':
@@ -287,7 +313,7 @@ export class ProtocolChecker {
         'quorum',
         `replica ${identity.replicaId} has on disk that slots through ${chosenThrough} are chosen; no quorum has slot ${this.chain.chosenThrough + 1}`,
       );
-    this.directories.recordChosenThrough(chosenThrough);
+    this.directories.recordChosenThrough(identity, chosenThrough);
   }
 
   /**

@@ -8,6 +8,7 @@ import {
   decodeSealedRecord,
   entryKey,
   HEAD_KEY,
+  isInGap,
   MemoryStore,
   MemoryWalFiles,
   rangeOfRows,
@@ -45,13 +46,18 @@ export function storedSlotsOf({ log, wal }: MemoryDisk, truncatedSince: Slot): S
   const truncatedThrough = Math.max(head.truncatedThrough, truncatedSince);
   const damaged: Slot[] = [];
   for (let slot = truncatedThrough + 1; slot <= head.lastSlot; slot += 1) {
-    const exists = slot <= head.chosenThrough || log.get(entryKey(slot)) !== undefined;
+    const exists =
+      slot <= head.chosenThrough ? !isInGap(head.gaps, slot) : log.get(entryKey(slot)) !== undefined;
     if (exists && orNull(() => readEntriesSync(files, [entryOf(slot)])) === null) damaged.push(slot);
   }
   return {
     head,
     damaged,
-    isIntact: (slot) => slot > truncatedThrough && slot <= head.chosenThrough && !damaged.includes(slot),
+    isIntact: (slot) =>
+      slot > truncatedThrough &&
+      slot <= head.chosenThrough &&
+      !isInGap(head.gaps, slot) &&
+      !damaged.includes(slot),
   };
 }
 

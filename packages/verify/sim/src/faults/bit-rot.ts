@@ -1,11 +1,12 @@
 /**
- * Damages the history of all replicas at once, and checks what WAL.md promises for that: no replica loses its vote, no slot
- * is given up while a member has an intact copy, and in the end no damage is left.
+ * Damages the history, the snapshots and the indexes of all replicas at once, and checks what WAL.md promises for that: no
+ * replica loses its vote, no slot is given up while a member has an intact copy, and in the end all chosen slots are history,
+ * and no damage is left of which a member has a copy.
  */
 import type { MemoryDisk } from '@kvd/data-directory';
 import type { Identity, ReplicaId, Slot } from '@kvd/paxos';
 import { type MemoryContent, readU53, U53_BYTES } from '@kvd/storage';
-import type { DirectoryRecords } from '../checkers/directory-record.js';
+import type { DirectoryRecord, DirectoryRecords } from '../checkers/directory-record.js';
 import { type StoredSlots, storedSlotsOf } from '../checkers/stored-slots.js';
 import { safety } from '../checkers/violation.js';
 import type { VirtualDisk } from '../host/disk.js';
@@ -31,6 +32,8 @@ interface DiskOwner {
 
 export class BitRot {
   private readonly random: Random;
+  /** What was chosen when the end of the run was first checked. */
+  private finalSlot: Slot | null = null;
 
   constructor(
     private readonly plan: Plan,
@@ -46,14 +49,21 @@ export class BitRot {
     return this.plan.faults.some(({ kind }) => kind === 'bit-rot');
   }
 
-  /** With `sparesOneCopy`, every slot keeps an intact copy on some member. */
+  /** With `sparesOneCopy`, every slot keeps an intact copy on some member. Otherwise only those do that a state still needs. */
   inject(sparesOneCopy: boolean): void {
     const hosts = this.members();
     const stored = new Map(hosts.map((host) => [host, this.slotsOf(host)]));
+    // Without spared copies, only the snapshot of replica 1 is ever damaged.
+    const isInSnapshot = (slot: Slot): boolean =>
+      hosts.some(
+        (host) =>
+          !this.mayLoseSnapshot(host, sparesOneCopy) && slot <= (this.recordOf(host)?.stateThrough ?? 0),
+      );
     const isSpared = (host: DiskOwner, slot: Slot): boolean =>
-      !sparesOneCopy || hosts.some((other) => other !== host && stored.get(other)?.isIntact(slot) === true);
+      (!sparesOneCopy && isInSnapshot(slot)) ||
+      hosts.some((other) => other !== host && stored.get(other)?.isIntact(slot) === true);
     for (const host of hosts) {
-      this.damageFile(host);
+      this.damageFiles(host, sparesOneCopy);
       // The disk does not show yet what the write in flight will point to.
       if (host.disk.writesInFlight > 0) continue;
       for (let attempt = 0; attempt < ATTEMPTS_PER_DISK; attempt += 1) {
@@ -73,29 +83,51 @@ export class BitRot {
     }
   }
 
+  /** Called when a replica gives up damaged slots. */
   onHistoryLost(host: DiskOwner, slot: Slot): void {
-    const holder = this.members().find(
-      (other) => other !== host && this.slotsOf(other)?.isIntact(slot) === true,
-    );
-    if (holder !== undefined && this.isPlanned)
+    const holder = this.isPlanned ? this.holderOf(slot) : undefined;
+    if (holder !== undefined)
       throw safety(
         'L12',
         `replica ${host.id} has given up slot ${slot}, of which replica ${holder.id} has an intact copy`,
       );
   }
 
-  /** Says which damage is left, or returns ''. */
+  /** A member that has an intact copy of the slot. */
+  holderOf(slot: Slot): DiskOwner | undefined {
+    return this.members().find((host) => this.slotsOf(host)?.isIntact(slot) === true);
+  }
+
+  /** Says which damage is left, or which slot is still a vote, or returns ''. */
   get whyNotRepaired(): string {
     if (!this.isPlanned) return '';
-    for (const host of this.members()) {
-      const [slot] = this.slotsOf(host)?.damaged ?? [];
-      if (slot !== undefined) return `slot ${slot} of replica ${host.id} is still damaged`;
+    const hosts = this.members();
+    const stored = hosts.map((host) => this.slotsOf(host));
+    for (const [at, slots] of stored.entries()) {
+      const slot = slots?.damaged.find((each) => stored.some((other) => other?.isIntact(each)));
+      if (slot !== undefined) return `slot ${slot} of replica ${hosts[at]?.id} is still damaged`;
     }
     return '';
   }
 
-  private slotsOf({ disk, identity }: DiskOwner, memory = disk.copy()): StoredSlots | null {
-    return identity && storedSlotsOf(memory, this.directories.recordOf(identity).truncatedThrough);
+  /** Says which replica could still lose its vote to damage of a slot that all have long had, or returns ''. */
+  get whyNotHistory(): string {
+    if (!this.isPlanned) return '';
+    const hosts = this.members();
+    const slot = (this.finalSlot ??= Math.min(
+      ...hosts.map((host) => this.recordOf(host)?.chosenThrough ?? 0),
+    ));
+    const host = hosts.find((each) => (this.slotsOf(each)?.head.historyThrough ?? 0) < slot);
+    return host === undefined ? '' : `replica ${host.id} still counts slot ${slot} as a vote`;
+  }
+
+  private recordOf({ identity }: DiskOwner): DirectoryRecord | null {
+    return identity && this.directories.recordOf(identity);
+  }
+
+  private slotsOf(host: DiskOwner, memory = host.disk.copy()): StoredSlots | null {
+    const record = this.recordOf(host);
+    return record && storedSlotsOf(memory, record.deletedThrough);
   }
 
   /** Draws damage to bytes that no replay reads. */
@@ -132,20 +164,38 @@ export class BitRot {
     return { what: `a ${kind} at offset ${offsetOf(key)} of segment ${segment}`, apply };
   }
 
-  /** Damages one copy of a file of an application's command index, or the snapshot of one particular replica. */
-  private damageFile(host: DiskOwner): void {
+  /** All may lose theirs at once if every slot has a copy, and no log has a gap that a replay would have to cross. */
+  private mayLoseSnapshot(host: DiskOwner, sparesOneCopy: boolean): boolean {
+    const isLogComplete = (each: DiskOwner): boolean => this.recordOf(each)?.truncatedThrough === 0;
+    return sparesOneCopy ? this.members().every(isLogComplete) : host.id === 1 && this.plan.replicas >= 3;
+  }
+
+  /**
+   * Damages files of an application: its snapshot, and one copy or both of a file of its command index. Both are damaged only
+   * if the index can be rebuilt from the log.
+   */
+  private damageFiles(host: DiskOwner, sparesOneCopy: boolean): void {
+    const { random } = this;
     const { state } = host.disk.memory;
-    const mayLoseSnapshot = host.id === 1 && this.plan.replicas >= 3;
-    const keys = (state?.keys() ?? []).filter(
-      (key) =>
-        key.toString('latin1').startsWith(host.id % 2 === 0 ? 'commands-' : 'mirror-') ||
-        (mayLoseSnapshot && key.toString('latin1').startsWith('snapshot-')),
-    );
-    if (keys.length === 0) return;
-    const key = this.random.pick(keys);
-    state?.corrupt(key, this.random.integer(0, 4096));
-    host.disk.isTampered = true;
-    this.trace(host, `a flipped bit damages the file ${key.toString('latin1')}`);
+    const names = (state?.keys() ?? []).map((key) => key.toString('latin1'));
+    const pick = (prefix: string): string[] => {
+      const found = names.filter((name) => name.startsWith(prefix));
+      return found.length === 0 ? [] : [random.pick(found)];
+    };
+    const mayLoseSnapshot = this.mayLoseSnapshot(host, sparesOneCopy);
+    const copies = pick(host.id % 2 === 0 ? 'commands-' : 'mirror-');
+    const losesBoth = sparesOneCopy && mayLoseSnapshot && random.chance(0.3);
+    for (const name of [
+      ...copies,
+      ...(losesBoth
+        ? copies.map((copy) => (copy.startsWith('mirror-') ? copy.slice(7) : `mirror-${copy}`))
+        : []),
+      ...(mayLoseSnapshot && random.chance(0.4) ? pick('snapshot-') : []),
+    ]) {
+      state?.corrupt(Buffer.from(name, 'latin1'), random.integer(0, 4096));
+      host.disk.isTampered = true;
+      this.trace(host, `a flipped bit damages the file ${name}`);
+    }
   }
 }
 

@@ -84,8 +84,6 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
   isInstalled: boolean;
   /** True if the replica was notified of its removal from the cluster, and has stopped. */
   isRemoved = false;
-  /** True once the replica has given up damaged slots. */
-  hasLostHistory = false;
   /** The error of the machine's wall clock, which clock-jump faults change. */
   wallOffsetMs = 0;
   /** The rate of its clock. At 2, it ticks twice as often. */
@@ -549,9 +547,12 @@ export abstract class LogHost<Context extends LogContext = LogContext> implement
           `replica ${id} reported damage on an intact disk: ${String(fields['reason'])}`,
         );
       });
-    if (name === 'log-history-lost')
+    // The command index and a divergence have oracles of their own.
+    if (
+      name === 'log-history-lost' &&
+      this.log?.internals.repairer.isKnownDamaged(fields['slot'] as number) === true
+    )
       world.guard(() => world.bitRot.onHistoryLost(this, fields['slot'] as number));
-    if (name === 'log-history-lost') this.hasLostHistory = true;
     if (name === 'leader' && fields['leading'] === true) world.onLeading(id);
     world.eventLog.trace(
       id,

@@ -45,7 +45,7 @@ export function observeLog(log: LogStore, identity: Identity, host: StorageProce
   const markHistory = history?.markHistory.bind(history);
   if (history !== undefined)
     history.markHistory = (slot) => {
-      world.guard(() => protocol.onHistory(identity, slot, host.durableThrough()));
+      world.guard(() => protocol.onHistory(identity, slot));
       markHistory?.(slot);
     };
   log.write = (batch, done) => {
@@ -83,6 +83,7 @@ function describePersist({
   chosenThrough,
   configurations,
   truncatedThrough,
+  gaps = [],
 }: Persist): string {
   const parts: string[] = [];
   if (promised) parts.push(`promise ${promised.counter}.${promised.replicaId}`);
@@ -93,6 +94,7 @@ function describePersist({
   if (chosenThrough !== undefined) parts.push(`chosen through ${chosenThrough}`);
   if (configurations) parts.push(`${configurations.length} configurations`);
   if (truncatedThrough !== undefined) parts.push(`truncate through ${truncatedThrough}`);
+  for (const { firstSlot, lastSlot } of gaps) parts.push(`gap from ${firstSlot} to ${lastSlot}`);
   return parts.join(', ');
 }
 

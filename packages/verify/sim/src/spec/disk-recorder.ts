@@ -5,6 +5,7 @@ import {
   type Persist,
   type RecoveredLog,
   type Slot,
+  truncationOf,
   ZERO_BALLOT,
 } from '@kvd/paxos';
 import type { LogStore, StateMachine } from '@kvd/log-core';
@@ -143,11 +144,12 @@ export class DiskRecorder {
   }
 }
 
-function headAfter(head: LogHead, { promised, chosenThrough = 0, truncatedThrough = 0 }: Persist): LogHead {
+function headAfter(head: LogHead, persist: Persist): LogHead {
+  const { promised, chosenThrough = 0 } = persist;
   return {
     promised: promised ?? head.promised,
     chosenThrough: Math.max(head.chosenThrough, chosenThrough),
-    truncatedThrough: Math.max(head.truncatedThrough, truncatedThrough),
+    truncatedThrough: Math.max(head.truncatedThrough, truncationOf(persist)),
   };
 }
 

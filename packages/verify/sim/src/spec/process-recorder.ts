@@ -182,9 +182,9 @@ export class ProcessRecorder {
       'earlyBound',
       (bound) => (safeThrough) => (purgeThrough = bound(safeThrough)),
     );
-    wrap(out, 'persistInstalled', (persist) => (slot) => {
+    wrap(out, 'persistInstalled', (persist) => (slot, gap) => {
       disk.onSnapshotInstalled(slot);
-      persist(slot);
+      persist(slot, gap);
     });
     wrap(out, 'persistTruncation', (persist) => (slot) => {
       if (slot > disk.truncatedThrough) disk.record(slot <= purgeThrough ? 'Purge' : 'Truncate', slot);

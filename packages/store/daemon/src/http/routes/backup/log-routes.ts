@@ -19,6 +19,7 @@
  */
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
+import type { LogSlots } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import {
   KvdError,
@@ -51,6 +52,7 @@ const LEADER_CHECK_MS = 1_000;
 const LEADER_CHECK_TIMEOUT_MS = 5_000;
 
 interface LogPorts extends LogSource {
+  readonly log: Pick<LogSlots, 'read' | 'holeThrough'>;
   /** The state machine, whose `durable` describes what is on disk. Null on a witness, which keeps no state. */
   readonly state: Pick<KvState, 'durable'> | null;
 
@@ -90,6 +92,12 @@ export class LogStreams {
     const { truncatedThrough } = storedSlots();
     if (firstSlot <= truncatedThrough && !spool.has(firstSlot))
       throw new KvdError('KVD_COMPACTED', `the log of this replica begins with slot ${truncatedThrough + 1}`);
+    const holeThrough = this.ports.log.holeThrough(firstSlot);
+    if (holeThrough !== null)
+      throw new KvdError(
+        'KVD_COMPACTED',
+        `the log of this replica lacks slot ${firstSlot}, and continues with slot ${holeThrough + 1}`,
+      );
     // A reader that reconnects may not have saved what it last received, so its recorded position is not advanced to
     // `from`. The checkpoint estimates from elapsed time how much the reader has saved.
     const recordedPosition =

@@ -7,12 +7,12 @@
  */
 import type { Done } from '@kvd/log-core';
 import { bin, type Codec, list, optional, record } from '@kvd/protocol/base';
-import { asBuffer, readU53, U53_BYTES } from '../../bytes/bytes.js';
-import { decodeRecord, verifyChecksum } from '../../bytes/record-envelope.js';
-import type { OrderedStore, StoreOp } from '../../database/ordered-store.js';
-import { asStoreError, damaged } from '../../errors.js';
-import { readHead } from '../../log/log-loader.js';
-import type { WalFiles } from '../wal-files.js';
+import { asBuffer, readU53, U53_BYTES } from '../bytes/bytes.js';
+import { decodeRecord, verifyChecksum } from '../bytes/record-envelope.js';
+import type { OrderedStore, StoreOp } from '../database/ordered-store.js';
+import { asStoreError, damaged } from '../errors.js';
+import { readHead } from '../log/log-loader.js';
+import type { WalFiles } from './wal-files.js';
 
 const SECTOR_BYTES = 512;
 const FILE_BYTES = 512 * SECTOR_BYTES;

@@ -15,13 +15,13 @@
 import { closeSync, existsSync, openSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
-import type { StoreOp } from '../../database/ordered-store.js';
-import { StoreError } from '../../errors.js';
-import { isUnreadable, readText } from '../../read-retry.js';
-import { readManifest, type LiveTable } from '../level-manifest.js';
-import { entriesIn, blockHandlesIn, TableFile } from '../table-file.js';
-import { TRAILER_BYTES } from '../table-ranges.js';
-import { batchesIn, operationsOf, levelLogFiles } from '../level-log-file.js';
+import type { StoreOp } from '../database/ordered-store.js';
+import { StoreError } from '../errors.js';
+import { isUnreadable, readText } from '../read-retry.js';
+import { readManifest, type LiveTable } from './level-manifest.js';
+import { entriesIn, blockHandlesIn, TableFile } from './table-file.js';
+import { TRAILER_BYTES } from './table-ranges.js';
+import { batchesIn, operationsOf, levelLogFiles } from './level-log-file.js';
 
 /** LevelDB ignores files with such names. */
 const IN_ORDER_FILE = 'IN-ORDER';

@@ -1,0 +1,190 @@
+/**
+ * Fills in the command index (command-index.ts) for slots that the log has, but that are unindexed: those that a peer's
+ * snapshot has covered before this replica could apply them, and those of a lost file. It asks each member in turn for its
+ * records, and answers such requests. If none has them, it uses the intact pages of a damaged file, or numbers the commands
+ * anew if its log has all slots from the first.
+ *
+ * Rule: the commands of unindexed slots are a hole only once every member has said that it has no record of them. (L17)
+ */
+import { type LogHandle, UnrepairedError } from '@kvd/log-core';
+import type { ReplicaId, Slot, SlotEntry } from '@kvd/paxos';
+import { messageOf, PAGE_BYTES_MAX, supports } from '@kvd/protocol/base';
+import { asPromise, contiguousThrough, nextSlot } from '@kvd/storage';
+import { appliedCommandsOf } from '../calls/entry-reader.js';
+import { createNumberer } from '../recovery/offline-applier.js';
+import { INDEX_PAGES_MAX, type Message } from '../wire.js';
+import { type IndexPart, PageList, type SlotRange } from './command-index.js';
+import type { MachineState } from './machine-state.js';
+import { Metadata } from './metadata.js';
+
+const RETRY_MS = 1_000;
+
+interface Search extends SlotRange {
+  /** The members that have no record of these slots. */
+  readonly lacking: Set<ReplicaId>;
+  waitTicks: number;
+}
+
+export class IndexRepairer {
+  /** By `previousSlot`. */
+  private searches = new Map<Slot, Search>();
+  /** The ranges that nothing can index. */
+  private readonly lost: SlotRange[] = [];
+  private isWorking = false;
+  private isClosed = false;
+  /** The peers for which records are being read. */
+  private readonly serving = new Set<ReplicaId>();
+
+  constructor(
+    private readonly log: LogHandle,
+    private readonly state: MachineState,
+  ) {}
+
+  /** True while the commands of a slot before this one may yet be indexed. */
+  isPendingBefore(slot: Slot): boolean {
+    return this.pending.some(({ previousSlot }) => previousSlot < slot);
+  }
+
+  close(): void {
+    this.isClosed = true;
+  }
+
+  tick(): void {
+    const { log } = this;
+    if (this.isWorking) return;
+    const earlier = this.searches;
+    const searchOf = (range: SlotRange): Search => {
+      const search = earlier.get(range.previousSlot);
+      return search?.slot === range.slot
+        ? search
+        : { ...range, lacking: new Set([log.identity.replicaId]), waitTicks: 0 };
+    };
+    this.searches = new Map(this.pending.map((range) => [range.previousSlot, searchOf(range)]));
+    if (log.state.isDisputed) return;
+    for (const search of this.searches.values()) {
+      search.waitTicks -= 1;
+      if (search.waitTicks > 0) continue;
+      search.waitTicks = log.toTicks(RETRY_MS);
+      const members = supports(log.cluster.version, 'index-repair') ? log.cluster.members : [];
+      const others = members.filter(
+        ({ replicaId, role }) => role !== 'witness' && !search.lacking.has(replicaId),
+      );
+      if (others.length === 0) return this.work(this.rebuild(search));
+      const { previousSlot, slot } = search;
+      for (const { replicaId } of others)
+        if (supports(log.peers.versionOf(replicaId) ?? 0, 'index-repair'))
+          log.peers.send<Message>(replicaId, { type: 'index-query', previousSlot, slot });
+    }
+  }
+
+  onQuery(from: ReplicaId, query: Message<'index-query'>): void {
+    const { log, state } = this;
+    if (log.state.isDisputed || !log.serving.isConfirmed || this.serving.has(from)) return;
+    // A state that replays its own log will have indexed these slots soon.
+    const isReplaying =
+      state.appliedThrough < Math.min(query.slot, log.slots.durableChosenThrough) &&
+      !log.serving.isStateBehindLog;
+    this.serving.add(from);
+    void state.commands
+      .partOf(query, state.appliedThrough, INDEX_PAGES_MAX)
+      .then((part) => {
+        if (this.isClosed || (part === null && isReplaying)) return;
+        const { previousSlot, slot, pages } = part ?? { previousSlot: 0, slot: 0, pages: [] };
+        log.peers.send<Message>(from, {
+          type: 'index-reply',
+          querySlot: query.previousSlot,
+          previousSlot,
+          slot,
+          pages,
+        });
+      })
+      // The peer asks again.
+      .catch(() => undefined)
+      .finally(() => this.serving.delete(from));
+  }
+
+  onReply(from: ReplicaId, reply: Message<'index-reply'>): void {
+    const search = this.searches.get(reply.querySlot);
+    if (search === undefined || this.isWorking) return;
+    if (reply.slot === 0) search.lacking.add(from);
+    else if (reply.previousSlot >= search.previousSlot && reply.slot <= search.slot)
+      this.work(this.store(reply, 'it was copied from a peer'));
+  }
+
+  /** The unindexed slots that the log on disk has, and that are not given up. */
+  private get pending(): readonly SlotRange[] {
+    const { gaps, durableChosenThrough } = this.log.slots;
+    const ranges: SlotRange[] = [];
+    for (const unindexed of this.state.commands.unindexed) {
+      const last = Math.min(unindexed.slot, durableChosenThrough);
+      for (let first = nextSlot(gaps, unindexed.previousSlot); first <= last; ) {
+        const slot = contiguousThrough(gaps, first, last);
+        if (!this.lost.some((each) => each.previousSlot < first && slot <= each.slot))
+          ranges.push({ previousSlot: first - 1, slot });
+        first = nextSlot(gaps, slot);
+      }
+    }
+    return ranges;
+  }
+
+  /** After a failure, the search goes on. */
+  private work(task: Promise<void>): void {
+    this.isWorking = true;
+    void task
+      .catch((error: unknown) => {
+        if (!this.isClosed)
+          this.state.ports.trace.event('warn', 'log-repair-failed', { reason: messageOf(error) });
+      })
+      .finally(() => (this.isWorking = false));
+  }
+
+  private async store(part: IndexPart, how: string): Promise<void> {
+    if (this.isClosed) return;
+    await this.state.commands.insert(part);
+    const reason = `the index of the commands in slots ${part.previousSlot + 1} to ${part.slot} was missing; ${how}`;
+    this.state.ports.trace.event('warn', 'file-damaged', { reason });
+  }
+
+  private async rebuild(range: SlotRange): Promise<void> {
+    const part = await this.state.commands.salvage(range);
+    await (part === null ? this.renumber(range) : this.store(part, 'the intact pages of its file were kept'));
+  }
+
+  /** Numbers the commands from slot 1 on, as a replay would. Gives the range up if the log lacks a slot that this needs. */
+  private async renumber({ previousSlot, slot }: SlotRange): Promise<void> {
+    const { slots } = this.log;
+    const number = createNumberer(new Metadata(), this.state.ports.files);
+    const records = new PageList();
+    let through = 0;
+    while (through < slot && !this.isClosed) {
+      const entries = await asPromise<SlotEntry[]>((done) =>
+        slots.read(through + 1, slot, PAGE_BYTES_MAX, done),
+      ).catch((error: unknown) => {
+        if (error instanceof UnrepairedError && slots.holeThrough(through + 1) !== null) return [];
+        throw error;
+      });
+      if (entries.length === 0) break;
+      for (const entry of entries) {
+        const applied = number(entry);
+        through = entry.slot;
+        if (applied === null || through <= previousSlot || entry.value.type !== 'batch') continue;
+        records.add(
+          applied,
+          appliedCommandsOf(applied, entry.value.bytes).reduce((sum, { length }) => sum + length, 0),
+        );
+      }
+    }
+    if (through > previousSlot)
+      return this.store({ previousSlot, slot: through, pages: records.pages }, 'it was rebuilt from the log');
+    if (!this.isClosed) this.giveUp({ previousSlot, slot });
+  }
+
+  private giveUp(range: SlotRange): void {
+    const { trace, listeners } = this.state.ports;
+    const [slot, throughSlot] = [range.previousSlot + 1, range.slot];
+    const reason = `no member had the index of the commands in slots ${slot} to ${throughSlot}, so entries() cannot read them. The state is intact, and all other history stays readable`;
+    this.lost.push(range);
+    trace.event('error', 'log-history-lost', { slot, throughSlot, reason });
+    listeners?.onHistoryLost?.(reason);
+  }
+}
