@@ -4,6 +4,7 @@ import path from 'node:path';
 import { op } from '@kvd/client';
 import t from 'tap';
 import { jsonLines, kvctlBin, runProgram, startCluster } from '../support/cluster.js';
+import { releasedProgram } from '../support/released.js';
 
 const cluster = await startCluster({ replicas: 1 });
 const kv = await cluster.connect();
@@ -63,15 +64,47 @@ t.test('a range deletion spares kvd/, unless it lies inside it', async (t) => {
     await remove();
     t.strictSame([await kv.count({ prefix: 'kvd/' }), await kv.count()], [system, system], name);
   }
+  t.match((await kvctl('del', '--prefix', 'kvd')).stderr, /below kvd\/ .* were spared/);
+  t.equal((await kvctl('del', '--prefix', 'kvd/none')).stderr, '');
   t.match(await kv.delete({ prefix: 'kvd/' }), { deleted: system });
+});
+
+t.test('the client spares kvd/ also in a cluster of the previous release', async (t) => {
+  const old = await startCluster({ replicas: 1, programOf: () => releasedProgram('0.9.0').kvd });
+  const kv = await old.connect();
+  t.teardown(async () => {
+    await kv.close();
+    await old.close();
+  });
+  await kv.queue('mails').add('hello');
+  const system = await kv.count({ prefix: 'kvd/' });
+  const fill = () => Promise.all(['a', 'k1', 'kz'].map((key) => kv.put(key, 'mine')));
+  await fill();
+  t.match(await kv.delete({ prefix: 'k' }), { deleted: 2 });
+  await fill();
+  t.match(await kv.deleteRange({ to: 'kvd/z' }, { inParts: true }), { deleted: 2 });
+  await fill();
+  const { results } = await kv.txn().then(op.deletePrefix('k'), op.delete('a')).commit();
+  t.strictSame(results, [
+    { type: 'deleted', deleted: 2 },
+    { type: 'deleted', deleted: 1 },
+  ]);
+  t.strictSame([await kv.count({ prefix: 'kvd/' }), await kv.count()], [system, system]);
 });
 
 t.test('no part of a large deletion falls into kvd/', async (t) => {
   await Promise.all(Array.from({ length: 3 }, (_, i) => kv.journal('parts').append(`${i}`)));
   const value = Buffer.alloc(1_000_000);
   for (let i = 0; i < 68; i += 1) await kv.put(`${i % 2 === 0 ? 'k' : 'kz'}${i}`, value);
-  await t.rejects(kv.delete({ prefix: 'k' }), { code: 'KVD_TOO_LARGE' }, 'both sides count toward one limit');
-  t.match(await kv.delete({ prefix: 'k' }, { inParts: true }), { deleted: 68 });
+  t.match(
+    await http('DELETE', 'kv?prefix=k'),
+    { code: 'KVD_TOO_LARGE' },
+    'both sides count toward one limit',
+  );
+  // The client sends each side as a deletion of its own.
+  for (let i = 68; i < 102; i += 1) await kv.put(`k${i}`, value);
+  await t.rejects(kv.delete({ prefix: 'k' }), { code: 'KVD_TOO_LARGE' });
+  t.match(await kv.delete({ prefix: 'k' }, { inParts: true }), { deleted: 102 });
   t.match(await kv.journal('parts').bounds(), { first: 1, last: 3 });
 });
 
@@ -140,6 +173,27 @@ t.test('a load skips erased keys, unless it is told to include them', async (t) 
   t.match(skipped.stderr, /patient\/17.*--include-erased/);
   t.equal(await kv.get('patient/17'), undefined);
   t.match(jsonLines(await kvctl('load', file, '--include-erased')), [{ loaded: 2 }]);
+});
+
+t.test('a load under a prefix skips the entries of a dump whose original key is erased', async (t) => {
+  for (const id of [17, 18]) await kv.put(`guest/${id}`, 'name');
+  const dump = (await kvctl('dump', 'guest/')).stdout;
+  await kv.erase({ prefix: 'guest/17' });
+  const load = async (name: string, text: string, ...options: string[]): Promise<string[]> => {
+    writeFileSync(path.join(directory, name), text);
+    await kvctl('load', path.join(directory, name), '--under', name, ...options);
+    return (await kv.list({ prefix: `${name}/` })).map(({ key }) => key.slice(name.length));
+  };
+  t.strictSame(await load('lines.jsonl', dump), ['/guest/18']);
+  t.strictSame(await load('array.json', `[${dump.trim().split('\n').join()}]`), ['/guest/18']);
+  t.strictSame(await load('all.jsonl', dump, '--include-erased'), ['/guest/17', '/guest/18']);
+  t.strictSame(await load('settings.json', '{"guest":{"17":"x"}}'), ['/guest/17'], 'settings are no dump');
+});
+
+t.test('a job id that is not a string is refused as such', async (t) => {
+  await t.rejects(kv.queue('values').add(1, { id: 17 as never }), {
+    message: /must be a string, not number/,
+  });
 });
 
 t.test('the restore of a backup with tokens says that revoked ones are valid again', async (t) => {

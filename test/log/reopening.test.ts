@@ -131,7 +131,8 @@ test('an instance arrives with all its data, or is refused', async (t) => {
   });
   const hidden = Object.defineProperty(new Order(), 'secret', { value: 1 });
   for (const bad of [new Money(), [{ price: new Price() }], hidden, Object.create({ cents: 5 })])
-    await t.rejects(log.submit(bad), { code: 'KVD_BAD_REQUEST', message: /more than its public fields/ });
+    await t.rejects(log.submit(bad), { code: 'KVD_BAD_REQUEST', message: /an instance of .*plain objects/ });
+  await t.rejects(log.submit({ order: [new Price()] }), { message: /an instance of Price with methods/ });
   await t.rejects(log.submit('price'), { code: 'KVD_RESULT_LOST', message: /an instance of Price/ });
   const bare: unknown = Object.assign(Object.create(null), { cents: 5 });
   for (const good of [new Order(), bare, runInNewContext('({ cents: 5 })')])

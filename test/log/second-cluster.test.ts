@@ -13,7 +13,7 @@ test('the founder of a cluster that has grown needs join, or the others in peers
   await first.addMember(2, PATIENT);
   await first.submit(5, PATIENT);
   await first.close();
-  const remedy = new RegExp(`second cluster.* join ${two} advertise ${one}$`);
+  const remedy = new RegExp(`second cluster.* join: '${two}', advertise: '${one}'$`);
   for (const options of [{}, { listen: one }, { peers: { 1: one } }])
     await t.rejects(counters.open('1', options), { code, message: remedy });
   for (const options of [{ join: two, advertise: one }, { peers: { 1: one, 2: two } }]) {

@@ -194,6 +194,7 @@ t.test(
       [[Number.NEGATIVE_INFINITY], 'data[0] is not JSON: -Infinity'],
       [[1, undefined], 'data[1] is not JSON: undefined'],
       [Array(1), 'data[0] is not JSON: undefined'],
+      [new Response('x'), 'data is not JSON: Response'],
       [new Error('x'), 'data is not JSON: Error'],
       [{ point: new Point() }, 'data.point is not JSON: Point'],
       [{ n: 7n }, 'data.n is not JSON: bigint'],

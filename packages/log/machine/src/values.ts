@@ -136,7 +136,10 @@ function toEncodable(value: unknown, conversion: Conversion, depth: number): unk
 }
 
 const notEncodable = (what: string, problem: string): KvdError =>
-  new KvdError('KVD_BAD_REQUEST', `${what} contains ${problem}, which MessagePack cannot carry`);
+  new KvdError(
+    'KVD_BAD_REQUEST',
+    `${what} contains ${problem}, which MessagePack cannot carry; copy the data into plain objects and arrays`,
+  );
 
 /** Describes a value that cannot be encoded, whatever its fields hold. Returns null for any other. */
 function problemOf(value: unknown): string | null {
@@ -148,8 +151,10 @@ function problemOf(value: unknown): string | null {
     return Buffer.isBuffer(value) || isBuiltIn(value, 'BYTES_PER_ELEMENT')
       ? null
       : 'a subclass of Uint8Array';
-  const hidden = hiddenFieldsOf(value);
-  if (hidden !== null) return hidden;
+  return problemOfClass(value) ?? hiddenFieldsOf(value);
+}
+
+function problemOfClass(value: object): string | null {
   if (Array.isArray(value)) return isSparse(value) ? 'a sparse array' : null;
   if (isDate(value)) return problemOfDate(value);
   // The encoder would turn a Map, a Set or an Error into an empty object.
@@ -177,7 +182,10 @@ function problemOfInstance(instance: object): string | null {
     fields > 0 &&
     fields === Reflect.ownKeys(instance).length;
   if (isOnlyData) return null;
-  return `an instance of ${instance.constructor?.name || 'a class'} that is more than its public fields`;
+  // An instance may have a field named `constructor`, and Object.create() makes instances without a class.
+  const [prototype] = prototypes;
+  const name = prototype && Object.hasOwn(prototype, 'constructor') ? prototype.constructor?.name : '';
+  return `an instance of ${name || 'an unnamed class'} with methods, getters or hidden fields`;
 }
 
 const prototypeOf = (value: object): object | null => Object.getPrototypeOf(value) as object | null;

@@ -11,6 +11,7 @@ import {
   checkOptions,
   checkValue,
   type Compare,
+  crossesSystemKeyspace,
   KvdError,
   toDeleteRange,
   type TxnOperation,
@@ -46,6 +47,7 @@ import {
   type DeleteResult,
   type PutResult,
 } from './results.js';
+import { commitScoped } from './scoped-deletions.js';
 import { commitTraced } from './tracing.js';
 import { compare, op, type Transact, TxnBuilder, type TxnResult } from './txn.js';
 
@@ -118,9 +120,17 @@ export class Writes {
     if (typeof onPart !== 'function') throw badRequest('onPart: expected a function');
     const note = noteOf(options);
     const deleteAtOnce = (part: KeyRange): Promise<DeleteResult> =>
-      this.caller.submit({ type: 'delete-range', ...part, note }, asDeleted, commonOptionsOf(options));
+      crossesSystemKeyspace(part)
+        ? this.deleteAroundSystemKeys(part, commonOptionsOf(options))
+        : this.caller.submit({ type: 'delete-range', ...part, note }, asDeleted, commonOptionsOf(options));
     if (!checkFlag('inParts', inParts)) return deleteAtOnce(fullRange);
     return deleteInParts(this.reads, { range: fullRange, options, deleteAtOnce, onPart });
+  }
+
+  /** A transaction deletes the keys on both sides of `kvd/` in one revision. */
+  private async deleteAroundSystemKeys(range: KeyRange, options: MutationOptions): Promise<DeleteResult> {
+    const success = [{ type: 'delete-range', ...range } as const];
+    return asDeleteResult(await this.transact({ compares: [], success, failure: [] }, options));
   }
 
   // Atomically adds `delta` to the counter stored in `key`, and returns the new value.
@@ -143,10 +153,8 @@ export class Writes {
     checkFields('a transaction has no field', checkObject('transaction', parts), names);
     const { compares = [], ranges = [], success = [], failure = [] } = parts as Partial<TxnParts>;
     return commitTraced([success, failure], (branches) =>
-      this.caller.mutate(
-        { type: 'txn', compares, ranges, success: branches[0], failure: branches[1] },
-        asTxn,
-        options,
+      commitScoped(branches[0], branches[1], (success, failure) =>
+        this.caller.mutate({ type: 'txn', compares, ranges, success, failure }, asTxn, options),
       ),
     );
   };
@@ -180,10 +188,13 @@ export async function deleteInTransaction(
   key: KeyOrPrefix,
   options: DeleteOptions = {},
 ): Promise<DeleteResult> {
-  const { revision, results } = await (isPrefix(key)
+  const result = await (isPrefix(key)
     ? transact({ compares: [], success: [op.deleteRange(key)], failure: [] }, options)
     : applyConditionally(transact, key, op.delete(key), options));
-  const [result] = results;
+  return asDeleteResult(result);
+}
+
+function asDeleteResult({ revision, results: [result] }: TxnResult): DeleteResult {
   return { revision, deleted: result?.type === 'deleted' ? result.deleted : 0 };
 }
 

@@ -210,7 +210,7 @@ test('clients of the JSON gateway are served as by etcd', async (t) => {
     // Rejections of unauthenticated clients are logged at most once per second.
     await until(async () => {
       t.match(await post('/v3/auth/user/list', {}), refused);
-      return lines(cluster.log(1), 'none came that is valid').length > 0;
+      return lines(cluster.log(1), 'the request has no valid one').length > 0;
     }, 'a call without a token to be logged');
     await until(async () => {
       const answer = await post('/v3/auth/authenticate', { name: 'admin', password: 'guessed' });

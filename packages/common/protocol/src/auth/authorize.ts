@@ -63,7 +63,7 @@ export interface Refusal {
 /** There is no valid token. */
 const UNAUTHENTICATED: Refusal = {
   code: 'KVD_UNAUTHENTICATED',
-  message: `${REASON_TEXTS['token-required']}, and none came that is valid`,
+  message: `${REASON_TEXTS['token-required']}, and the request has no valid one`,
 };
 
 const ALL_KEYS = new KeyRanges([rangeOfPrefix(new Uint8Array(0))]);

@@ -86,15 +86,15 @@ function write(
     return (value as { readonly rawJSON: string }).rawJSON;
   if (ancestors.includes(value)) refuse('it contains itself');
   if (ancestors.length >= JSON_DEPTH_MAX) throw tooDeep(path);
+  const prototype: unknown = Object.getPrototypeOf(value);
+  // Only arrays and plain objects are allowed. In any realm, the latter's prototype is null or has no prototype itself.
+  if (!Array.isArray(value) && prototype !== null && Object.getPrototypeOf(prototype) !== null)
+    refuse(value.constructor?.name || 'a class instance');
   const hidden = hiddenFieldsOf(value);
   if (hidden !== null) refuse(hidden);
   const inside = [...ancestors, value];
   if (Array.isArray(value))
     return `[${Array.from(value, (each, i) => write(each === undefined ? missingItem : each, `${path}[${i}]`, `${i}`, inside, missingItem)).join()}]`;
-  const prototype: unknown = Object.getPrototypeOf(value);
-  // Only plain objects are allowed. In any realm, their prototype is null or has no prototype itself.
-  if (prototype !== null && Object.getPrototypeOf(prototype) !== null)
-    refuse(value.constructor?.name || 'a class instance');
   const members = Object.entries(value).filter(([, each]) => each !== undefined);
   const texts = members.map(
     ([key, each]) =>

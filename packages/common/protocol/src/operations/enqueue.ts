@@ -270,9 +270,11 @@ export function readName(fields: JsonObject, name: string): string {
 
 /** Validates a job id. An empty string means no id. */
 export function checkJobId(text: string): void {
+  if (typeof text !== 'string')
+    throw badRequest(`the id of a job must be a string, not ${text === null ? 'null' : typeof text}`);
   // Fast path for printable ASCII.
-  if (typeof text === 'string' && text.length <= JOB_ID_BYTES_MAX && /^[ -~]*$/.test(text)) return;
-  if (typeof text !== 'string' || /\p{Cc}/u.test(text) || !text.isWellFormed())
+  if (text.length <= JOB_ID_BYTES_MAX && /^[ -~]*$/.test(text)) return;
+  if (/\p{Cc}/u.test(text) || !text.isWellFormed())
     throw badRequest('the id of a job is text without control characters');
   checkText('id of a job', text, JOB_ID_BYTES_MAX);
 }

@@ -10,6 +10,7 @@
 import { badUsage } from '../start-error.js';
 import type { PeerAddress } from './addresses.js';
 import type { HostOptions } from './host-options.js';
+import { formatOptions } from './option-names.js';
 
 export interface StoredMembership {
   /** This replica's advertised address. */
@@ -35,7 +36,7 @@ export function refuseSecondCluster(
       : `neither ${nameOf('peers')} nor ${nameOf('join')} is given`;
     const remedy = hasPeers ? `replace ${nameOf('peers')} with` : 'add';
     throw badUsage(
-      `the cluster has other members, but ${problem}, so it would found a second cluster if it lost its disk: ${remedy} ${nameOf('join')} ${others.join()} ${nameOf('advertise')} ${address}`,
+      `the cluster has other members, but ${problem}, so it would found a second cluster if it lost its disk: ${remedy} ${formatOptions(nameOf, { join: others.join(), advertise: address })}`,
     );
   }
   if (members.length === 1 && others.length === 0 && initialMembers?.length === 1 && namesOthers) {

@@ -8,6 +8,7 @@ import { DirectoryError } from '@kvd/storage';
 import type { DiscoveredCluster } from '../network/discovery.js';
 import { type FailureKind } from '../start-error.js';
 import type { HostOptions } from '../options/host-options.js';
+import { formatOptions } from '../options/option-names.js';
 
 export interface DirectoryMarkersPorts {
   status(): Pick<LogStatus, 'id' | 'address' | 'clusterId'>;
@@ -76,7 +77,7 @@ export class DirectoryMarkers {
       return true;
     }
     const path = this.#options.dataDirectory;
-    const message = `${problem}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with ${this.#options.nameOf('join')} ${otherAddresses.join()}. To keep using this data instead, delete ${this.#directory.name}/removed and start on an address other than ${address}`;
+    const message = `${problem}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with ${formatOptions(this.#options.nameOf, { join: otherAddresses.join() })}. To keep using this data instead, delete ${this.#directory.name}/removed and start on an address other than ${address}`;
     this.writeMarker(() => this.#directory.recordRemoval(message));
     this.#ports.shutDown(message, 'removed');
     return false;

@@ -26,6 +26,7 @@ import {
 } from '../network/discovery.js';
 import { formatPeers, NO_ADDRESS, parseAddress, parsePeers, type PeerAddress } from '../options/addresses.js';
 import type { HostOptions } from '../options/host-options.js';
+import { formatOptions } from '../options/option-names.js';
 import { connectableAddressOf } from '../options/derive-options.js';
 import { refuseSecondCluster } from '../options/second-cluster.js';
 import { type FailureKind, StartError } from '../start-error.js';
@@ -233,7 +234,7 @@ function warnAboutOldAddress(
     isIP(parseAddress(storedAddress).host) === 0
   )
     return;
-  const reason = `peers and clients still connect to it at ${storedAddress}: if it has moved, specify ${nameOf('advertise')} ${bound}`;
+  const reason = `peers and clients still connect to it at ${storedAddress}: if it has moved, specify ${formatOptions(nameOf, { advertise: bound })}`;
   warnAndPrint(trace, 'address-kept', { address: storedAddress, reason }, `replica ${id}: ${reason}`);
 }
 

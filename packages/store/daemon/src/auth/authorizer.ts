@@ -85,7 +85,8 @@ const PROTECTED: Refusal = {
   code: 'KVD_UNAUTHENTICATED',
   message:
     `${REASON_TEXTS['protected-mode']}: while authentication is disabled, it serves other machines only if they have a ` +
-    'client certificate; run kvctl auth enable with one or over loopback, or start the replica with --insecure',
+    'client certificate. Create one with kvctl cert create --dir CA_DIRECTORY --client setup, and pass it to ' +
+    'kvctl auth enable with --tls-cert and --tls-key; or start the replica with --insecure',
 };
 
 export class Authorizer {

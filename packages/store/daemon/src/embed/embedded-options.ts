@@ -27,7 +27,10 @@ export async function readEmbeddedOptions(
 
 /** Turns `--tls-cert` into `tlsCert` in a message. */
 export function flagsToCamelCase(message: string): string {
-  return message.replace(/(?<![^\s(])--([a-z]+(?:-[a-z]+)*)/g, (flag, name: string) =>
+  const withValues = message
+    .replace(/--join (\S+:\d+) --advertise /, '--join $1, --advertise ')
+    .replace(/(--join|--advertise) (\S+:\d+)/g, "$1: '$2'");
+  return withValues.replace(/(?<![^\s(])--([a-z]+(?:-[a-z]+)*)/g, (flag, name: string) =>
     Object.hasOwn(OPTION_TABLE, name) ? asProperty(name) : flag,
   );
 }

@@ -8,11 +8,13 @@
  */
 import { type Entry, KvdError } from '@kvd/client';
 import {
+  crossesSystemKeyspace,
   isExpiredBy,
   type JsonFields,
   JsonObject,
   KEY_TTL_MS_MAX,
   REQUEST_BYTES_MAX,
+  toDeleteRange,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
 import { isUtf8 } from 'node:buffer';
@@ -160,6 +162,10 @@ export const KEY_COMMANDS: CommandRows = {
           onPart: (part) => context.out.log(`deleted ${part.deleted} so far`),
         });
         await context.out.result({ revision, deleted }, `deleted ${deleted}, revision ${revision}`);
+        if ('prefix' in target && crossesSystemKeyspace(toDeleteRange(target)))
+          context.out.log(
+            'kvctl: the keys below kvd/ (jobs, journals and locks) were spared; only a prefix that begins with kvd/ deletes them',
+          );
       });
     },
   }),

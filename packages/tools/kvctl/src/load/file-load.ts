@@ -54,6 +54,7 @@ export class FileLoad {
   private readonly lineByKey = new Map<string, number>();
   /** The items of the file, once it is open. */
   private items: AsyncIterable<LoadItem> | undefined;
+  private isDump = false;
   private reader: AsyncGenerator<LoadItem> | undefined;
 
   constructor(
@@ -95,7 +96,10 @@ export class FileLoad {
         yield chunk;
       }
     }
-    const items = readEntries(chunks(), { ...options, file, validate });
+    const onDump = (): void => {
+      this.isDump = true;
+    };
+    const items = readEntries(chunks(), { ...options, file, validate, onDump });
     this.reader = items;
     const first = await items.next();
     if (first.done !== true && isBadEntry(first.value)) {
@@ -122,7 +126,11 @@ export class FileLoad {
     const { options } = this;
     const { lease, stop, note: reasonOption } = options;
     const prefix = this.keyPrefix();
-    const erasedKeys = new ErasedKeys(client, options.includeErased ?? false);
+    const erasedKeys = new ErasedKeys(
+      client,
+      options.includeErased ?? false,
+      this.isDump ? prefix.length : 0,
+    );
     const count = (handled: number): void => {
       this.erasureNotices = [...erasedKeys.notices()];
       this.erasedCount = erasedKeys.skipped.count;

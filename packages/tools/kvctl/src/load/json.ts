@@ -152,6 +152,7 @@ class JsonFileParser {
     const { line } = node;
     if (node.type !== 'object') return { line, problem: NOT_AN_ENTRY };
     const fields = JSON.parse(this.rawTextOf(node)) as JsonFields;
+    this.file.isDump = true;
     // Some of consul's output capitalizes the field names.
     const { key = fields['Key'], value, lease } = fields;
     switch (exportFormat === 'auto' ? exportFormatOf(fields) : exportFormat) {

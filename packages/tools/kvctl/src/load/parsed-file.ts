@@ -31,6 +31,8 @@ export class BadEntryError extends Error {
 }
 
 export class ParsedFile {
+  /** Whether it has entries as a key-value store exports them, unlike settings and tables. */
+  isDump = false;
   private readonly collected: (PackedEntry | LineNote)[] = [];
   private entryCount = 0;
   private noteCount = 0;

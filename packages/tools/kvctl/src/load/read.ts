@@ -27,6 +27,8 @@ export interface ReadOptions {
   readonly fromLine?: number | undefined;
   /** Throws a KvdError for an entry that the cluster would reject, so that no part of the file is stored. */
   readonly validate?: (entry: LoadEntry) => void;
+  /** Called before the first item if the file is a dump: its keys are those that the values had in a store. */
+  readonly onDump?: () => void;
 }
 
 /** A file that is read as a whole yields all its entries and notes, or only its first problem. */
@@ -39,11 +41,13 @@ export async function* readEntries(
   const head: Buffer[] = [];
   try {
     if (format === 'jsonl' || (format === 'auto' && (await beginsWithEntry(input, head)))) {
+      options.onDump?.();
       yield* readJsonLines(prepend(head, input), encoding, fromLine);
       return;
     }
     const parsed = new ParsedFile(fromLine, validate);
     await parse(decodeText(await readWhole(prepend(head, input))), format, parsed, options);
+    if (parsed.isDump) options.onDump?.();
     yield* parsed.items();
   } catch (error) {
     if (error instanceof BadEntryError) yield error.entry;
