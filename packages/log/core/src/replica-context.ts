@@ -1,7 +1,6 @@
 /**
  * The replica context: the basic dependencies that a replica's components choose from, such as the Paxos core, the log
- * and the peers. No object implements all of it. Each component declares the members that it uses, and the replica's
- * constructor passes it exactly those.
+ * and the peers. Each component declares the members that it uses.
  *
  * The components are layered in this order, and reach a higher layer only through callbacks:
  *

@@ -95,19 +95,15 @@ export {
   lostTailError,
 } from './log/log-loader.js';
 export {
-  CONFIGURATIONS_KEY,
   entriesFrom,
   entryKey,
   type StoredEntry,
   HEAD_KEY,
-  IDENTITY_KEY,
   type CommitNumber,
   type CommitRecord,
   type StoredLogHead,
-  decodeConfigurationsRecord,
   decodeEntryRecord,
   decodeHeadRecord,
-  decodeIdentityRecord,
   decodeSealedRecord,
   recordsAfter,
   sealedKey,
@@ -118,16 +114,15 @@ export { DiskAckFile, formatAckFile, MemoryAckFile, type AckFile } from './log/a
 export { FileReader } from './file-reader.js';
 export { contiguousThrough, isInGap, nextSlot } from './log/gaps.js';
 export { DISK_WAL_LIMITS, DiskWalFiles, segmentFileName } from './wal/disk-wal-files.js';
+export { type SalvagedLog, salvageLog } from './log/salvage-log.js';
 export { scanLog } from './log/scan.js';
 export { readEntriesSync } from './wal/entry-runs.js';
 export { decodeRows, rangeOfRows } from './wal/sealed-index.js';
-export { decodeAheadFile } from './wal/ahead-file.js';
 export { MemoryWalFiles } from './wal/memory-wal-files.js';
-export { PartialWalReplay, readFrames, salvageFrames, WalReplay } from './wal/replay.js';
+export { PartialWalReplay, readFrames, WalReplay } from './wal/replay.js';
 export { FIRST_FRAME_OFFSET } from './wal/segment-format.js';
 export { SegmentTable } from './wal/segment-table.js';
 export type { WalFiles, WalLimits } from './wal/wal-files.js';
-export { WalTail } from './wal/wal-tail.js';
 export { WriteAheadLog } from './wal/write-ahead-log.js';
 export {
   checkReadable,

@@ -58,7 +58,6 @@ export type { SlotStatus } from '@kvd/log-core';
 export type { PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from './recover/plan.js';
 export { RecoverError, type RecoverErrorKind } from './recover/recover-error.js';
 export { type NewCluster, openRecovery, type Recovery, type RecoveryOptions } from './recover/recovery.js';
-export { salvageLog } from './recover/salvage-log.js';
 export type { SkippedCommand, SkipRequest } from './recover/skipped-commands.js';
 export {
   bootstrapCluster,

@@ -8,10 +8,9 @@ import type { SlotEntry, Slot } from '@kvd/paxos';
 import { decodeConfigurations, decodeSlotEntry } from '@kvd/log-core';
 import { setTimeout } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
-import { asStoreError } from '@kvd/storage';
+import { asStoreError, type SalvagedLog } from '@kvd/storage';
 import { type DiskWaitOptions, runReaderProcess } from '@kvd/data-directory';
 import { RecoverError, type RecoverErrorKind } from './recover-error.js';
-import type { SalvagedLog } from './salvage-log.js';
 
 /** The compiled file, even when this module runs from source. */
 const INSPECT_MAIN_PATH = fileURLToPath(new URL('../../dist/recover/inspect-main.js', import.meta.url));

@@ -14,12 +14,11 @@ import { encodeConfigurations, encodeSlotEntry } from '@kvd/log-core';
 import { Level } from 'level';
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { asStoreError, DiskWalFiles, LevelStore } from '@kvd/storage';
+import { asStoreError, DiskWalFiles, LevelStore, salvageLog } from '@kvd/storage';
 import { levelDbOptions } from '@kvd/data-directory';
 import { INSPECT_HEARTBEAT_MS, type InspectMessage } from './inspect-child.js';
 import { copyPrivately } from './private-copy.js';
 import { RecoverError } from './recover-error.js';
-import { salvageLog } from './salvage-log.js';
 import { extractIntactRecords } from './extract-records.js';
 
 const [copy = '', task, argument = '', end] = process.argv.slice(2);

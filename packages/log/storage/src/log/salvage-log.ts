@@ -16,34 +16,30 @@ import {
   type Slot,
 } from '@kvd/paxos';
 import type { Done } from '@kvd/log-core';
+import { keyBytes, keyText } from '../bytes/bytes.js';
+import { verifyChecksum } from '../bytes/record-envelope.js';
+import { forEachPair, type OrderedStore, type Pair } from '../database/ordered-store.js';
+import { readEntriesSync } from '../wal/entry-runs.js';
+import { decodeAheadFile } from '../wal/ahead-file.js';
+import { salvageFrames } from '../wal/replay.js';
+import { decodeRows, rangeOfRows } from '../wal/sealed-index.js';
+import { FIRST_FRAME_OFFSET } from '../wal/segment-format.js';
+import type { WalFiles } from '../wal/wal-files.js';
+import { WalTail } from '../wal/wal-tail.js';
 import {
   CONFIGURATIONS_KEY,
-  decodeAheadFile,
   decodeConfigurationsRecord,
   decodeEntryRecord,
   decodeHeadRecord,
   decodeIdentityRecord,
-  decodeRows,
   decodeSealedRecord,
   entriesFrom,
-  FIRST_FRAME_OFFSET,
-  forEachPair,
   HEAD_KEY,
   IDENTITY_KEY,
-  keyBytes,
-  keyText,
-  type OrderedStore,
-  type Pair,
-  rangeOfRows,
-  readEntriesSync,
-  salvageFrames,
   sealedKey,
   type StoredEntry,
   type StoredLogHead,
-  verifyChecksum,
-  type WalFiles,
-  WalTail,
-} from '@kvd/storage';
+} from './log-records.js';
 
 export interface SalvagedLog {
   readonly identity: Identity | null;
