@@ -52,7 +52,7 @@ t.test('successors and children can use an id again', async (t) => {
   const finished = once(events, 'finished');
   const workers = [
     children.work((job) => job.data),
-    parents.work(async (job) => {
+    parents.workflow(async (job) => {
       rounds.push(await job.call('child', children.name, job.data, { id: 'child' }));
       if (rounds.length < 3) await job.finish(op.enqueue(parents, rounds.length, { id: job.id }));
       else events.emit('finished');
