@@ -44,7 +44,7 @@ export async function main(): Promise<string | undefined> {
   await db.put('x', String(revision));
   const replica: Replica = await startReplica({ data: 'data', peers: { 1: 'a:1' }, log: (line) => line.length });
   const own: KvdClient = await replica.connect({ principal: (await replica.status()).clusterId });
-  kv.queue<{ at: Date }>('q').work(async (job) => job.data.at.toUpperCase() + (await job.fail('internal')));
+  kv.queue<{ at: Date }>('q').work(async (job) => job.data.at.toUpperCase());
   await own.close();
   const log = await openLog({ data: 'log', machine: { apply: (text: string) => text.length, snapshot: () => [], restore() {} } });
   const typed: Log<string, number> = log.on('error', (error) => error.index?.toFixed());
