@@ -282,6 +282,46 @@ t.test('code without the call postpones a patched job, and finishes one that is 
   }
 });
 
+t.test('a patch is false if the old worker has closed during the step that follows it', async (t) => {
+  const queue = newQueue();
+  const keys: string[] = [];
+  const charge = (job: Job, name: string): Promise<unknown> =>
+    job.step(name, ({ idempotencyKey }) =>
+      keys.push(idempotencyKey) === 1 ? new Promise(() => undefined) : name,
+    );
+  const old = deploy(t, queue, (job) => charge(job, 'card'));
+  await queue.add(null, { id: 'a' });
+  await until(async () => keys.length === 1, 'the charge');
+  await old.close({ timeoutMs: 3_000 });
+  deploy(t, queue, async (job) => charge(job, (await job.patched('debit')) ? 'debit' : 'card'));
+  t.strictSame([await resultOf(queue), new Set(keys).size], ['card', 1]);
+});
+
+t.test(
+  'code without the call postpones a patched job after a retry, which may pass over a later patch',
+  async (t) => {
+    const queue = newQueue();
+    const debit = failsOnce();
+    const after: Handler = async (job) => {
+      await job.patched('debit');
+      return job.step('debit', debit, { attempts: 1 }).catch(async (error: Error) => {
+        if (await job.patched('audit')) await job.step('audit', String);
+        throw error;
+      });
+    };
+    const first = deploy(t, queue, after);
+    await queue.add(null, { id: 'a' });
+    await reaches(queue, 'failed');
+    await first.close();
+    await queue.retry('a', { force: true });
+    const old = deploy(t, queue, (job) => job.step('card', () => t.fail('the old path runs')));
+    t.match(await postponement(queue), /'kvd:patch:debit'/);
+    await old.close();
+    deploy(t, queue, after);
+    t.equal(await resultOf(queue), null);
+  },
+);
+
 t.test('a patch in a catch block is no compensation, and is decided in a canceled job', async (t) => {
   const charge = failsOnce();
   const queue = await start(t, async (job) => {

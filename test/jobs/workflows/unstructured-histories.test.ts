@@ -36,6 +36,10 @@ interface Case {
   readonly options?: WorkOptions;
   /** What happens while the old worker runs, once the job is suspended or delayed. */
   readonly begin?: (queue: Queue) => Promise<unknown>;
+  /** The old worker never ends this step: it is lost, or closes after its timeout. */
+  readonly interruption?: { readonly step: string; readonly how: 'lost' | 'closed' };
+  /** From cluster version 12 on, the job counts as a new one. */
+  readonly isOnlyDuringUpgrade?: true;
   /** What happens while there is no worker. Default: the signal `go`. */
   readonly resume?: (queue: Queue) => Promise<unknown>;
   /** Why the job is postponed. Without it, the worker of this release finishes the job. */
@@ -137,6 +141,43 @@ const CASES: Record<string, Case> = {
     reason: /would now skip 'go'/,
     effects: ['reserve', 'refund'],
   },
+  'a compensation in finish()': {
+    handler: saga((job) => job.finish(op.add('refunds', 1))),
+    options: { structured: true },
+    resume: cancel,
+    reason: /would now skip job\.finish\(\)/,
+    effects: ['reserve'],
+  },
+  'a compensation whose worker is lost, although the next claims to be structured': {
+    handler: saga(release),
+    options: { structured: true },
+    begin: cancel,
+    interruption: { step: 'release', how: 'lost' },
+    reason: /would now skip 'release'/,
+    effects: ['reserve', 'release', 'release'],
+  },
+  'a compensation whose worker is closed, although the next claims to be structured': {
+    handler: saga(release),
+    options: { structured: true },
+    begin: cancel,
+    interruption: { step: 'release', how: 'closed' },
+    reason: /would now skip 'release'/,
+    effects: ['reserve', 'release', 'release'],
+  },
+  'a first step whose worker is lost': {
+    handler: saga(release),
+    interruption: { step: 'reserve', how: 'lost' },
+    isOnlyDuringUpgrade: true,
+    resume: cancel,
+    reason: /would now skip 'release'/,
+    effects: ['reserve', 'reserve', 'release'],
+  },
+  'a structured handler that ignores the error of its cancellation': {
+    handler: saga((job, step) => step(job, 'charge').catch(String)),
+    options: { structured: true },
+    resume: cancel,
+    effects: ['reserve'],
+  },
   'a compensation of work() that has failed': {
     method: 'work',
     handler: async (job, step) => {
@@ -163,18 +204,31 @@ const CASES: Record<string, Case> = {
 
 /** Lets the old worker begin the job, and returns the function that checks how it continues. */
 async function store(t: Test, name: string, each: Case): Promise<() => Promise<void>> {
-  const { method = 'workflow', handler, converted = handler, options, begin, reason } = each;
+  const { method = 'workflow', handler, converted = handler, options, begin, interruption, reason } = each;
   const { resume = (queue: Queue) => queue.signal('a', 'go') } = each;
   const effects: string[] = [];
-  const step: Step = (job, label) => job.step(label, () => effects.push(label));
+  let isStuck = false;
+  const step: Step = (job, label) =>
+    job.step(label, () => {
+      effects.push(label);
+      if (isStuck || label !== interruption?.step) return null;
+      isStuck = true;
+      return new Promise(() => undefined);
+    });
   const workerOf = (client: KvdClient, code: Case['handler'], more?: WorkOptions) =>
     client.queue(name)[method]((job) => code(job, step), { ttlMs: 600_000, ...more });
   const queue = kv.queue(name, { keepMs: DAY_MS });
   const first = workerOf(old, handler);
   await queue.add(null, { id: 'a', backoffMs: DAY_MS });
-  await until(async () => /suspended|delayed/.test((await queue.get('a'))?.state ?? ''), name);
+  await until(async () => isStuck || /suspended|delayed/.test((await queue.get('a'))?.state ?? ''), name);
   await begin?.(queue);
-  await first.close();
+  if (interruption !== undefined) await until(async () => isStuck, `the step ${interruption.step}`);
+  if (interruption?.how === 'lost') {
+    await queue.pause();
+    await kv.delete((await kv.list({ prefix: `kvd/queue/${name}/worker/` }))[0]?.key ?? '');
+  }
+  await first.close(interruption && { timeoutMs: 3_000 });
+  await queue.resume();
   return async () => {
     await resume(queue);
     const workers = [workerOf(kv, converted, options)];
@@ -185,7 +239,8 @@ async function store(t: Test, name: string, each: Case): Promise<() => Promise<v
       await until(async () => (await record()) !== undefined, `the postponement of ${name}`);
       t.match(await record(), reason, name);
       // Below cluster version 12, a job that has had a failed attempt is not passed to a particular worker.
-      if (method === 'work' && (await cluster.members())?.level === 11) await workers[0]?.close();
+      if ((method === 'work' || interruption?.how === 'lost') && (await cluster.members())?.level === 11)
+        await workers[0]?.close();
       workers.push(workerOf(old, handler));
     }
     await queue.result('a', { timeoutMs: 60_000 });
@@ -194,9 +249,11 @@ async function store(t: Test, name: string, each: Case): Promise<() => Promise<v
   };
 }
 
-async function storeAll(t: Test, when: string): Promise<() => Promise<unknown>> {
+async function storeAll(t: Test, when: string, isDuringUpgrade = true): Promise<() => Promise<unknown>> {
   const checks = await Promise.all(
-    Object.entries(CASES).map(([name, each]) => store(t, `${name}, ${when}`, each)),
+    Object.entries(CASES)
+      .filter(([, each]) => isDuringUpgrade || !each.isOnlyDuringUpgrade)
+      .map(([name, each]) => store(t, `${name}, ${when}`, each)),
   );
   return () => Promise.all(checks.map((check) => check()));
 }
@@ -208,7 +265,7 @@ t.test('the jobs of unstructured handlers lose nothing', async (t) => {
   await reachVersion(11);
   const checkBefore = await storeAll(t, 'before the upgrade');
   const checkHeld = await storeAll(t, 'during a held upgrade');
-  const checkAfter = await storeAll(t, 'after the upgrade');
+  const checkAfter = await storeAll(t, 'after the upgrade', false);
   await checkBefore();
 
   await cluster.kill(1);

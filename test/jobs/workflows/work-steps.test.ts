@@ -156,3 +156,23 @@ t.test('a compensation whose worker is lost is completed', async (t) => {
   await kv.delete(worker?.key ?? '');
   t.strictSame([await resultOf(queue), effects], ['undone', ['book', 'undo', 'undo']]);
 });
+
+t.test('so is the compensation of a job that was canceled between two steps', async (t) => {
+  let undos = 0;
+  const queue = await start(t, async (job, own) => {
+    await job.step('book', String);
+    await own.requestCancel('a');
+    await job.setProgress('booked');
+    return job
+      .step('ship', ({ signal }) => once(signal, 'abort').then(down))
+      .catch(() =>
+        job.nonCancelable((job) =>
+          job.step('undo', () => (++undos === 1 ? new Promise(() => undefined) : 'undone')),
+        ),
+      );
+  });
+  await until(async () => undos === 1, 'the compensation');
+  const [worker] = await kv.list({ prefix: `kvd/queue/${queue.name}/worker/` });
+  await kv.delete(worker?.key ?? '');
+  t.equal(await resultOf(queue), 'undone');
+});

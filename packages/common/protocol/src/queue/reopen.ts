@@ -19,6 +19,7 @@ import {
   baseNameOf,
   callEventOf,
   NESTED_STEP_SEPARATOR,
+  PATCH_STEP_PREFIX,
   REPETITIONS_STEP,
   repetitionsIn,
   RETRY_STEP,
@@ -84,11 +85,14 @@ export function applyRetry(
   const waits = history.waits.filter((wait) => isForgotten({ wait }));
   // The record stays if the handler may now pass over outcomes that followed the reopened ones, and no earlier one says so.
   const others = orderedEntries(history).filter(({ step }) => step !== record);
-  const isFollowed = others
-    .slice(Math.max(0, others.findIndex(isForgotten)))
-    .some((each) => !isForgotten(each));
+  const later = others.slice(Math.max(0, others.findIndex(isForgotten)));
+  const isFollowed = later.some((each) => !isForgotten(each));
+  // A retry from the request has already removed that, so its place is unknown.
+  const laterPatches = (retry.waits.includes(CANCEL_REQUEST) ? others : later).flatMap(({ step }) =>
+    step?.name.startsWith(PATCH_STEP_PREFIX) ? step.name : [],
+  );
   const lastSequence = history.waits.reduce((highest, { sequence = 0 }) => Math.max(highest, sequence), 0);
-  const applied = stepValue({ ...record, event: { ...APPLIED_RETRY, lastSequence } });
+  const applied = stepValue({ ...record, event: { ...APPLIED_RETRY, lastSequence, laterPatches } });
   const last =
     isFollowed || isCanceled ? op.put(record.key as string, applied) : op.delete(record.key as string);
   return inTransactions([...forget(job, history, steps, waits), last]);

@@ -51,6 +51,8 @@ export interface RetryEvent extends ReopenedCalls {
   readonly isApplied: boolean;
   /** The highest `sequence` among the waits that had ended by then. Releases up to 0.7.0 do not store it. */
   readonly lastSequence?: number;
+  /** The steps of patches that followed a reopened outcome. Any other patch is still required (rule H18). Release 0.9.0 does not store it. */
+  readonly laterPatches?: readonly string[];
 }
 
 export interface StepRecord {
@@ -62,6 +64,8 @@ export interface StepRecord {
 
 export const NO_CALLS: ReopenedCalls = { steps: [], waits: [] };
 export const RETRY_STEP = 'kvd:retry';
+/** The names of the steps that `job.patched()` stores begin with this text. */
+export const PATCH_STEP_PREFIX = 'kvd:patch:';
 /** The result of this record counts, for each call, how often a retry has forgotten its success. */
 export const REPETITIONS_STEP = 'kvd:repetitions';
 /** What remains of the record of a retry when it has been carried out. */
@@ -109,10 +113,11 @@ function validEvent(json: unknown): CallEvent | RetryEvent | undefined {
     reactions,
     forced = NO_CALLS,
     compensations = NO_CALLS,
+    laterPatches = [],
   } = (json ?? {}) as Record<string, unknown>;
   const isValid =
     type === 'retry'
-      ? areNames(reactions) && [{ steps, waits }, forced, compensations].every(areCalls)
+      ? [reactions, laterPatches].every(areNames) && [{ steps, waits }, forced, compensations].every(areCalls)
       : (type === 'step' || type === 'transaction') &&
         typeof call === 'string' &&
         typeof backoff === 'string' &&

@@ -18,10 +18,12 @@ import {
   type StoredHistory,
   storeRetry,
   trailingFailuresOf,
+  waitKey,
 } from '@kvd/protocol';
 import type { Dispatch } from './dispatch.js';
 import type { RunEnd } from './handler-run.js';
 import { cancelRequestError, quoted, replayError } from './replay/call.js';
+import { compensationFlagOf } from './replay/call-ids.js';
 import { hasUnmarkedStep } from './replay/history-origin.js';
 import { historyReader } from './replay/history-store.js';
 import { LINEARIZABLE, retryTransient } from './retry.js';
@@ -42,10 +44,12 @@ export async function checkStart({ context, reference, assigned }: Dispatch): Pr
   }
   const request = waits.find(({ name, outcome }) => name === CANCEL_REQUEST && outcome !== undefined);
   if (request === undefined || dueRetryOf(history)?.waits.includes(CANCEL_REQUEST)) return undefined;
+  const flagKey = keys.prefix + waitKey(reference.id, compensationFlagOf(request));
   const hasBegunToCompensate =
     steps.some((step) => (callEventOf(step)?.after ?? -1) >= (request.sequence ?? 0)) ||
     // Rule H17: an earlier release stored nothing before the first step of a compensation had ended.
-    (hasLostWorker(assigned) && hasUnmarkedStep(steps));
+    (hasLostWorker(assigned) && hasUnmarkedStep(steps)) ||
+    (await retryTransient(() => kv.get(flagKey, LINEARIZABLE), session.signal)) !== undefined;
   if (hasBegunToCompensate) return undefined;
   const operations = steps.length === 0 ? [] : storeRetry(keys, reference, history, canceledRetryOf(history));
   return { type: 'failed', error: cancelRequestError(reference.id), isPermanent: true, operations };

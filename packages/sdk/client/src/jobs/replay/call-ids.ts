@@ -14,12 +14,14 @@ import {
   backoffWaitsOf,
   CALL_RECORD_PREFIX,
   PARENT_RECORD,
+  PATCH_STEP_PREFIX,
   CANCEL_REQUEST,
   callEventOf,
   jsonMembers,
   type StoredHistory,
+  type StoredWait,
 } from '@kvd/protocol';
-import { type Call, PATCH_STEP_PREFIX, SKIPPED_STEP } from './call.js';
+import { type Call, SKIPPED_STEP } from './call.js';
 
 /** A record is rewritten until it is full, so it has to be small. */
 const ENTRIES_PER_RECORD = 64;
@@ -73,6 +75,11 @@ export class CallIds {
       this.owned.add(id);
     }
     if (number >= this.lastRecord.number) this.lastRecord = { number, entries };
+  }
+
+  /** True if a structured handler has opened a scope in this job. */
+  get hasEntries(): boolean {
+    return this.owned.size > 0;
   }
 
   /** True if a call in this history has no entry, as when a released worker has made it. Only the order of the calls then identifies it. */
@@ -172,6 +179,11 @@ export class CallIds {
       },
     };
   }
+}
+
+/** Rule J12: in work(), this flag says that a compensation for the request to cancel has begun, even if no step has ended since. */
+export function compensationFlagOf(request: StoredWait): string {
+  return `${CALL_RECORD_PREFIX}compensating/${request.endMs}`;
 }
 
 export function kindOf({ type }: Call): Kind {

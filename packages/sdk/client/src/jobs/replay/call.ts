@@ -7,8 +7,6 @@ import { markPermanent } from '../permanent-error.js';
 export const NAME_SHOWN_MAX = 200;
 /** The record that skipped-calls.ts writes. */
 export const SKIPPED_STEP = 'kvd:skipped';
-/** The names of the records that patches.ts writes begin with this text. */
-export const PATCH_STEP_PREFIX = 'kvd:patch:';
 /** More canceled calls than a job can have come from a loop that catches every error. */
 export const CANCELED_CALLS_MAX = JOB_STEPS_MAX + JOB_WAITS_MAX;
 /** The step in which `job.finishIfSignalsRead()` runs. */

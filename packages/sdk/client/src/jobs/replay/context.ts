@@ -50,9 +50,10 @@ export interface CallContext {
   /** See history-origin.ts. */
   readonly origin: {
     readonly mayBeUnstructured: boolean;
-    onLoaded(history: StoredHistory): void;
+    onLoaded(history: StoredHistory, clusterVersion: number): void;
     onMatched(call: Call): void;
     onCanceled(call: Call, isNew: boolean): void;
+    onFinishCanceled(): void;
   };
   /** The job and its current claim. */
   readonly target: Omit<WaitTarget, 'name'>;

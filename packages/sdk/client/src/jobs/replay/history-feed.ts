@@ -50,7 +50,7 @@ export class HistoryFeed {
     const { lastSequence = 0 } = (entries[lastRetry]?.step?.event ?? {}) as Partial<RetryEvent>;
     for (const [index, entry] of entries.entries()) {
       const isAfterRetry = index > lastRetry && (entry.wait === undefined || entry.sequence > lastSequence);
-      this.loadEntry(entry, isAfterRetry, backoffs);
+      this.loadEntry(entry, history, isAfterRetry, backoffs);
     }
     order.stored.outcomes = order.length;
   }
@@ -67,14 +67,19 @@ export class HistoryFeed {
     return hasOutcome;
   }
 
-  private loadEntry(entry: HistoryEntry, isRequired: boolean, backoffs: ReadonlySet<string>): void {
+  private loadEntry(
+    entry: HistoryEntry,
+    history: StoredHistory,
+    isRequired: boolean,
+    backoffs: ReadonlySet<string>,
+  ): void {
     const { order, store } = this.context;
     if (entry.step?.name === SKIPPED_STEP) {
       this.skippedCalls.stored = entry.step.result;
       return;
     }
     if (entry.step !== undefined) {
-      if (this.patches.load(entry.step, isRequired) || this.steps.load(entry.step, isRequired))
+      if (this.patches.load(entry.step, history.steps) || this.steps.load(entry.step, isRequired))
         order.stored.steps = order.length;
       return;
     }

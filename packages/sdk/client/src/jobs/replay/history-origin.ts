@@ -9,11 +9,14 @@ import {
   CALL_RECORD_PREFIX,
   callEventOf,
   CANCEL_REQUEST,
+  cancelRequestIn,
   NESTED_STEP_SEPARATOR,
+  PATCH_STEP_PREFIX,
   type StoredHistory,
   type StoredStep,
+  supports,
 } from '@kvd/protocol';
-import { type Call, PATCH_STEP_PREFIX, quoted, replayError, SKIPPED_STEP } from './call.js';
+import { type Call, quoted, replayError, SKIPPED_STEP } from './call.js';
 import { StepCall } from './steps.js';
 import type { TurnContext } from './turns.js';
 import { WaitCall } from './wait-call.js';
@@ -35,14 +38,38 @@ export class HistoryOrigin {
   mayBeUnstructured = false;
   /** True if the job has a marked step. */
   private hasStep = false;
+  /** True if an earlier run may have been compensating for the request to cancel without a scope. */
+  private mayHaveBegunToCompensate = false;
 
   constructor(private readonly context: TurnContext) {}
 
-  onLoaded({ steps, waits }: StoredHistory): void {
+  onLoaded(history: StoredHistory, clusterVersion: number): void {
+    const { steps, waits } = history;
+    const { ids, wasInterrupted, options } = this.context;
+    // A worker that is lost in the first step stores nothing. During an upgrade, it has probably been of the earlier release.
+    const hasBegun =
+      waits.some(({ name }) => name !== CANCEL_REQUEST) ||
+      (options.isWorkflow && wasInterrupted && !supports(clusterVersion, 'postponed-jobs'));
     this.hasStep = steps.some(isOfCall);
     this.mayBeUnstructured = this.hasStep
       ? hasUnmarkedStep(steps)
-      : waits.some(({ name }) => name !== CANCEL_REQUEST) && !this.context.ids.hasFlag(STRUCTURED_FLAG);
+      : hasBegun && !ids.hasFlag(STRUCTURED_FLAG);
+    this.mayHaveBegunToCompensate =
+      this.mayBeUnstructured && !ids.hasEntries && this.mayHaveReceivedRequest(history);
+  }
+
+  /** A run that receives the request stores the outcomes of its steps, and withdraws its waits. */
+  private mayHaveReceivedRequest(history: StoredHistory): boolean {
+    const request = cancelRequestIn(history);
+    if (request === undefined) return false;
+    const { wasInterrupted, store } = this.context;
+    return (
+      wasInterrupted ||
+      history.steps.some((step) => (callEventOf(step)?.after ?? -1) >= (request.sequence ?? 0)) ||
+      [...store.withdrawals].some(
+        ([name, revision]) => revision > request.revision && !name.startsWith(CALL_RECORD_PREFIX),
+      )
+    );
   }
 
   /** Must be called for every call, once it has been looked up in the history. */
@@ -59,14 +86,26 @@ export class HistoryOrigin {
     if (!this.mayBeUnstructured) return;
     const hasRunEarlier =
       isNew && (call instanceof StepCall ? steps.isStored(call) : waits.isStored(call as WaitCall));
-    const followsError =
-      Number.isFinite(flow.cancelRequest.raisedAt) || (calls.isHandlingFailure && !call.isSleepOrSignal);
-    if (hasRunEarlier || (followsError && !options.wasStructured))
-      this.context.postpone(
-        replayError(
-          `an earlier release has begun it, and its cancellation would now skip ${quoted(call.id)}, which may be a compensation. ` +
-            'Put that call into job.nonCancelable(), or let a worker of that release finish the job',
-        ),
-      );
+    const followsCancellation = Number.isFinite(flow.cancelRequest.raisedAt);
+    const followsError = followsCancellation || (calls.isHandlingFailure && !call.isSleepOrSignal);
+    // The option may have been added since, and a step that was cut off then has stored nothing.
+    const mayCompensate = options.wasStructured
+      ? followsCancellation && this.mayHaveBegunToCompensate
+      : followsError;
+    if (hasRunEarlier || mayCompensate) this.postponeFor(quoted(call.id));
+  }
+
+  /** The handler has caught the error of a request to cancel, and calls `job.finish()`. Earlier releases committed that in any handler. */
+  onFinishCanceled(): void {
+    if (this.mayBeUnstructured) this.postponeFor('job.finish()');
+  }
+
+  private postponeFor(call: string): void {
+    this.context.postpone(
+      replayError(
+        `an earlier release has begun it, and its cancellation would now skip ${call}, which may be a compensation. ` +
+          'Put that call into job.nonCancelable(), or let a worker of that release finish the job',
+      ),
+    );
   }
 }

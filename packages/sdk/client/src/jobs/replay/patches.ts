@@ -6,8 +6,8 @@
  * Persists: true as the step `kvd:patch:NAME`, which a handler without the call cannot replay. False as a flag (call-ids.ts), which such
  *   a handler ignores, so that it can still take the job.
  */
-import { CALL_RECORD_PREFIX, type StoredStep } from '@kvd/protocol';
-import { isRefusal, PATCH_STEP_PREFIX, quoted, refusalError } from './call.js';
+import { CALL_RECORD_PREFIX, PATCH_STEP_PREFIX, RETRY_STEP, type StoredStep } from '@kvd/protocol';
+import { isRefusal, quoted, refusalError } from './call.js';
 import { hashOf } from './call-ids.js';
 import { type Deferred, deferred } from './deferred.js';
 import type { Outcome } from './replay-order.js';
@@ -29,9 +29,19 @@ export class Patches {
     return this.undecided.size > 0;
   }
 
-  /** Returns false if the step is not that of a patch. */
-  load({ name }: StoredStep, isRequired: boolean): boolean {
+  /**
+   * Returns false if the step is not that of a patch. `steps` is the whole history. A retry frees the handler from making the earlier
+   * calls again, but code without this one would repeat an effect on the old path, under another key.
+   */
+  load(step: StoredStep, steps: readonly StoredStep[]): boolean {
+    const { name } = step;
     if (!name.startsWith(PATCH_STEP_PREFIX)) return false;
+    const mayPassOver = ({ name: record, event }: StoredStep): boolean =>
+      record === RETRY_STEP &&
+      event?.type === 'retry' &&
+      event.isApplied &&
+      event.laterPatches?.includes(name) !== false;
+    const isRequired = !steps.slice(steps.indexOf(step)).some(mayPassOver);
     if (!this.stored.has(name)) this.stored.set(name, this.context.order.append(name, 'step', isRequired));
     return true;
   }
@@ -88,10 +98,10 @@ export class Patches {
       waits.hasUnclaimedPending
     )
       return true;
-    // A retry has just forgotten these calls.
+    // A retry has just forgotten these calls, or a release has cut them off.
     const { steps: stepIds = [], waits: waitIds = [] } = store.appliedRetry ?? {};
     const made = new Set(calls.calls.flatMap(({ id, storedId }) => [id, storedId]));
-    return [...stepIds, ...waitIds].some((id) => !made.has(id) && !id.startsWith('kvd:'));
+    return [...stepIds, ...waitIds, ...steps.cutOff].some((id) => !made.has(id) && !id.startsWith('kvd:'));
   }
 
   private store(name: string, answer: Deferred<boolean>): void {

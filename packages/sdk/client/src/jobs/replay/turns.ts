@@ -144,15 +144,25 @@ export class Turns {
 
   /** Rule H13. This run receives what is stored and starts nothing. It stores the ids of its calls, for the run that carries out the retry. */
   private replayFailure(dispatch: Dispatch): void {
-    const { check, writes, isUsed } = this.context;
-    // The handler may be awaiting something of its own before its next call.
-    if (this.handlerEnd === undefined && (!isUsed || this.deliverNext() || check.firstMissing !== undefined))
-      return;
+    const { writes, isUsed } = this.context;
+    if (this.handlerEnd === undefined && (!isUsed || this.deliverNext() || this.mayMakeMissingCall())) return;
     this.saveCallRecords(dispatch, () => {
       writes.clear();
       dispatch.hasReplayedFailure = true;
       this.host.onEnd('replay');
     });
+  }
+
+  /**
+   * The handler may be awaiting something of its own before its next call. One that has gone on to another call has changed, and would
+   * wait for ever. The run that carries out the retry decides whether that code fits.
+   */
+  private mayMakeMissingCall(): boolean {
+    const { check, calls } = this.context;
+    const missing = check.firstMissing;
+    if (missing === undefined) return false;
+    const hasGoneOn = calls.calls.some((call) => !call.isSettled);
+    return !hasGoneOn || !this.timer.hasElapsed(`missing ${missing.index}`, MISSING_CALL_WAIT_MS);
   }
 
   /** Rule H6. An earlier run has received every outcome that a stored step follows. */
@@ -206,7 +216,7 @@ export class Turns {
   private onLoaded(history: StoredHistory): void {
     if (this.phase === 'closed') return;
     for (const { endMs, sinceMs } of history.waits) this.context.rechecks.onEvent(endMs ?? sinceMs ?? 0);
-    this.context.origin.onLoaded(history);
+    this.context.origin.onLoaded(history, this.host.dispatch.context.clusterVersion);
     this.context.ids.onLoaded(history);
     const { record, notes } = this.host.dispatch;
     // Rule J12: after a timeout in its first step, the parent would take a job without a history for one with nothing to undo.

@@ -14,7 +14,7 @@ import {
   type JobScope,
   type ScopeTask,
 } from '../call.js';
-import { kindOf } from '../call-ids.js';
+import { compensationFlagOf, kindOf } from '../call-ids.js';
 import { cancelChildren } from '../cancel-children.js';
 import { deferred } from '../deferred.js';
 import { withCauses } from '../error-causes.js';
@@ -84,6 +84,9 @@ export class StructuredFlow implements BranchRunner {
         needsEntry: this.hasForked,
         alias: scope.aliasOf(call),
       });
+    const { request } = this.turns.feed;
+    if (request !== undefined && !this.context.options.mayWait && isProtectedStep(call))
+      this.context.ids.setFlag(compensationFlagOf(request));
     if (isHeld || isProtectedStep(call)) this.ends.addCleanup(call);
     return !isHeld;
   }
@@ -252,6 +255,7 @@ export class StructuredFlow implements BranchRunner {
     const { cancelRequest, context } = this;
     const { error, loss } = this.cancellations.of(scope as Scope) ?? {};
     if (error === undefined) return;
+    if (scope === this.root && Number.isFinite(cancelRequest.raisedAt)) context.origin.onFinishCanceled();
     if (loss === undefined) cancelRequest.raisedAt = Math.min(cancelRequest.raisedAt, context.clock);
     throw ignoreIfUnhandled(error);
   }
