@@ -108,6 +108,35 @@ t.test('a postponement is hidden from the parent, and shown to the operator unti
   t.strictSame(await resultOf(parents), [1, 2]);
 });
 
+t.test('jobs that cannot be replayed do not starve a healthy one', async (t) => {
+  const ids = Array.from({ length: 8 }, (_, index) => `old ${index}`);
+  // Each wait for a missing call takes 5 s. The number is how many of them the worker may make.
+  const cases: Record<string, [Handler, number]> = {
+    'a patch': [(job) => job.patched(job.id), 0],
+    'one name': [(job) => job.step('screen', String), 1],
+    'a name for each job': [(job) => job.step(`screen ${job.id}`, String), 3],
+  };
+  const check = async ([what, [removed, waitsMax]]: [string, [Handler, number]]): Promise<void> => {
+    const queue = newQueue();
+    const old = deploy(t, queue, async (job) => [await removed(job), await job.waitFor('go')]);
+    for (const id of ids) await queue.add(null, { id });
+    for (const id of ids) await reaches(queue, 'suspended', id);
+    await old.close();
+    for (const id of ids) await queue.signal(id, 'go');
+    await queue.add(null, { id: 'a' });
+    let waits = 0;
+    deploy(t, queue, (job) => {
+      if (job.id === 'a') return waits;
+      const startMs = performance.now();
+      job.signal.addEventListener('abort', () => (waits += performance.now() - startMs > 4_900 ? 1 : 0));
+      return job.waitFor('go');
+    });
+    t.equal(await queue.result('a'), waitsMax, what);
+    t.match((await queue.get('old 7'))?.postponed, /Run a worker with the code/);
+  };
+  await Promise.all(Object.entries(cases).map(check));
+});
+
 t.test('the backoff doubles up to a minute, and runNow() ends it', async (t) => {
   const queue = await suspendedIn(t, ORIGINAL);
   await queue.signal('a', 'go');

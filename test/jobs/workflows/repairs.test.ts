@@ -75,6 +75,25 @@ t.test('a compensation whose fallback has succeeded is not repeated', async (t) 
   await t.rejects(queue.retry('a'), { message: /no compensation has failed/ });
 });
 
+t.test('a retry is refused once a cancellation has completed the compensation of a failure', async (t) => {
+  const { down, step, effects } = services('ship', 'refund');
+  const queue = await start(t, (job) =>
+    step('pay')(job).then(() => undoing(step('ship'), step('refund'))(job)),
+  );
+  t.match(await failure(queue), /refund is down/);
+  down.delete('refund');
+  await queue.requestCancel('a');
+  t.match(await failure(queue), /ship is down/);
+  await t.rejects(queue.retry('a'), {
+    message: /no compensation has failed.*the earliest step that 'refund' has undone(?!.*kvd:cancel)/,
+  });
+  t.match(await failure(queue), /ship is down/);
+  down.clear();
+  await queue.retry('a', { from: 'pay' });
+  await resultOf(queue);
+  t.strictSame(effects(), ['pay', 'ship', 'refund', 'refund', 'pay', 'ship']);
+});
+
 t.test('op.retry() does not revive a canceled job', async (t) => {
   const { step, effects } = services();
   const queue = await start(t, (job) => job.waitFor('go').then(() => step('dose')(job)));

@@ -157,6 +157,6 @@ t.test('a parent sees what its child has thrown, and needs `from` once it has co
   await reaches(queue, 'failed');
   t.type(cause, RangeError);
   await t.rejects(queue.retry('a', { force: true }), {
-    message: /was canceled.*the first step of its history/,
+    message: /was canceled.*the earliest step that 'release' has undone/,
   });
 });

@@ -37,11 +37,10 @@ import {
   storeRetry,
   trailingFailuresOf,
 } from './reopen.js';
-import type { ReopenedCalls, RetryEvent } from './step-records.js';
+import { callEventOf, type ReopenedCalls, type RetryEvent } from './step-records.js';
 import { CANCEL_REQUEST } from './waits.js';
 
 const NAMES_SHOWN_MAX = 5;
-const FROM_FIRST_STEP = "with 'from' set to the first step of its history that must run again";
 
 /** How `prepareRetry()` reaches a queue. */
 export interface RetryAccess {
@@ -130,7 +129,7 @@ async function obstacleToResuming(failed: FailedJob, retry: RetryEvent): Promise
   const ancestor = await relatives.canceledAncestorOf(job);
   if (ancestor !== undefined) {
     const problem = `was canceled, and so is its descendant '${job.id}'`;
-    return { job: ancestor, problem, remedy: `to compensate, or ${FROM_FIRST_STEP}`, isDeliberate: true };
+    return { job: ancestor, problem, remedy: `to compensate, or ${fromUndoneStep([])}`, isDeliberate: true };
   }
   const below = await obstacleAmong(relatives, job, history, retry.forced ?? retry);
   if (!retry.needsFrom) return below;
@@ -243,21 +242,42 @@ function hasReacted(job: JobName, history: StoredHistory, { reactions }: RetryEv
   const request = cancelRequestIn(history);
   if (request !== undefined && !request.afterFailure)
     return { ...wasCanceled(job, history), isDeliberate: false };
-  const names = reactions.slice(0, NAMES_SHOWN_MAX).map((name) => `'${name}'`);
   const force = request === undefined ? ", or with 'force' if nothing was undone" : '';
   return {
     job,
-    problem: `ran ${names.join(', ')} after its failure, which may have undone earlier steps`,
-    remedy: FROM_FIRST_STEP + force,
+    problem: `ran ${listOf(reactions)} after its failure, which may have undone earlier steps`,
+    remedy: fromUndoneStep(reactions) + force,
     isDeliberate: false,
   };
 }
 
 function wasCanceled(job: JobName, history: StoredHistory): Obstacle {
-  const remedy = pendingRetryOf(history)?.needsFrom
-    ? `${FROM_FIRST_STEP}, which must be '${CANCEL_REQUEST}' or precede it`
-    : `with 'from' set to '${CANCEL_REQUEST}'`;
+  const retry = pendingRetryOf(history);
+  const compensations = retry?.needsFrom ? retry.reactions : stepsAfterRequest(history, retry);
+  const remedy =
+    retry?.needsFrom || compensations.length > 0
+      ? `${fromUndoneStep(compensations)}, and no later than the request to cancel`
+      : `with 'from' set to '${CANCEL_REQUEST}'`;
   return { job, problem: 'was canceled', remedy, isDeliberate: true };
+}
+
+/** These may have compensated, unless the record lists the request, which says that nothing has reacted to it. */
+function stepsAfterRequest(history: StoredHistory, retry: RetryEvent | undefined): string[] {
+  if (retry?.waits.includes(CANCEL_REQUEST)) return [];
+  const sequence = cancelRequestIn(history)?.sequence ?? Infinity;
+  const events = history.steps.flatMap((step) => callEventOf(step) ?? []);
+  const later = events.filter(({ call, after }) => after >= sequence && !call.startsWith('kvd:'));
+  return [...new Set(later.map(({ call }) => call))];
+}
+
+function fromUndoneStep(compensations: readonly string[]): string {
+  const subject = compensations.length === 0 ? 'its compensations' : listOf(compensations);
+  return `with 'from' set to the earliest step that ${subject} ${compensations.length === 1 ? 'has' : 'have'} undone`;
+}
+
+function listOf(names: readonly string[]): string {
+  const shown = names.slice(0, NAMES_SHOWN_MAX).map((name) => `'${name}'`);
+  return shown.join(', ') + (names.length > shown.length ? ' and others' : '');
 }
 
 function childIsGone(job: JobName, { name }: StoredWait): Obstacle {

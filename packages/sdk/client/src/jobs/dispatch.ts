@@ -40,6 +40,7 @@ import type { ClusterVersionCache } from './cluster-version.js';
 import { commit, type QueueClient } from './operations.js';
 import { isRefusal } from './replay/call.js';
 import { encodeError } from './replay/error-codec.js';
+import type { MissingCalls } from './replay/missing-calls.js';
 import { commitResolvingOutcome, isTransientError, retryTransient } from './retry.js';
 import type { TransactionBatcher } from './transaction-batcher.js';
 import type { WorkerSession } from './worker-session.js';
@@ -63,6 +64,7 @@ export interface WorkerContext {
   readonly defaults: QueueOptions;
   /** Combines the steps and transitions of several jobs into one transaction. */
   readonly completions: TransactionBatcher;
+  readonly missingCalls: MissingCalls;
   /** Emits a process warning, unless the worker has already emitted one on this subject. */
   readonly warnOnce: (subject: string, what: string, reason: unknown) => void;
 }

@@ -119,6 +119,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    *
    * In `queue.work()`, a name is used once in an attempt, or the job fails. Only the code that catches a step's error may call it
    * again, before it awaits anything else. The next attempt repeats a failed step, unless a later step has begun: its error is then final.
+   * There, `task` is called without its context unless the step has options. To get the `idempotencyKey`, pass at least `{}`.
    *
    * A step may contain other steps, which are numbered within it. The backoff between its attempts is durable, and
    * occupies no worker.

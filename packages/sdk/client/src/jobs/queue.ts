@@ -395,12 +395,13 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   /**
    * Asks a job to cancel itself. Its handler receives KVD_JOB_CANCELED from the wait that it awaits or from its next
    * step or wait, and can then compensate (see `job.nonCancelable()`). Returns false if there is no such job, or if it has completed.
-   * A failed job runs again to compensate. Below cluster version 12, the result for it is false.
+   * A failed job of `workflow()` runs again to compensate. Below cluster version 12, the result for a failed job is false.
    *
-   * A handler that makes no further call does not notice the request, and runs to its end. A job of `work()` starts no new attempt. If it
-   * fails, `retryAll()` leaves it alone. The
-   * history records the request as `kvd:cancel`. If the request keeps steps, transactions or children from starting, a
-   * final entry `kvd:skipped` names them.
+   * A handler that makes no further call does not notice the request, and runs to its end. A job of `work()` starts no new attempt,
+   * so one that is failed or in its backoff does not compensate: compensations need `workflow()`.
+   *
+   * `retryAll()` leaves a canceled job alone. The history records the request as `kvd:cancel`. If the request keeps steps,
+   * transactions or children from starting, a final entry `kvd:skipped` names them.
    */
   async requestCancel(id: string, options: MutationOptions = {}): Promise<boolean> {
     return this.changeJob('request-cancel', id, options);

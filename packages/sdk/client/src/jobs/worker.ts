@@ -43,6 +43,7 @@ import { Job } from './job.js';
 import type { Jsonified } from './json-types.js';
 import type { QueryJobs, QueueClient } from './operations.js';
 import { postpone } from './postponement.js';
+import { MissingCalls } from './replay/missing-calls.js';
 import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
 import { StartGate } from './start-gate.js';
 import { checkStart } from './work-start.js';
@@ -335,6 +336,7 @@ export class Worker<Data = unknown> {
       ...this.queue,
       session,
       completions: new TransactionBatcher(kv, () => session.signal),
+      missingCalls: new MissingCalls(),
       warnOnce: this.warnOnce,
       get clusterVersion(): number {
         return versionCache.known;

@@ -138,6 +138,13 @@ export function replayError(problem: string): KvdError {
   return new KvdError('KVD_NONDETERMINISTIC', `the job cannot be replayed: ${problem}`);
 }
 
+/** The handler makes other calls than the run that has stored the history. */
+export function changedHandlerError(problem: string): KvdError {
+  return replayError(
+    `${problem}. Run a worker with the code that has stored this history, and put changes behind job.patched()`,
+  );
+}
+
 export function cancelRequestError(id: string): KvdError {
   return canceledError(`job '${id}' was asked to cancel`);
 }

@@ -253,6 +253,7 @@ export class Execution implements TurnContext {
         options,
         cancelRequest,
         isRequested,
+        isRetriedSinceRequest: this.turns.feed.isRetriedSinceRequest,
         hiddenErrors,
         hasPassedOverOutcomes,
       });

@@ -25,6 +25,8 @@ export interface FailedAttempt {
   readonly cancelRequest: CancelRequest;
   /** True if the job was asked to cancel, even if its handler has ended before receiving that. */
   readonly isRequested: boolean;
+  /** True if the job has already run again to compensate for that request. */
+  readonly isRetriedSinceRequest: boolean;
   /** The errors of compensations that an earlier error has hidden. */
   readonly hiddenErrors: ReadonlySet<unknown>;
   /** True if the history has outcomes that the handler no longer asks for, because a retry has led it past them. */
@@ -102,8 +104,12 @@ export function retryEventOf(attempt: FailedAttempt): RetryEvent | undefined {
     (failure) => failure.call?.mayCompensate && failure.name !== FINISH_STEP && isLeftUndone(failure),
   );
   const forced = [...new Set([...unanswered, ...causes])].filter(({ name }) => name !== CANCEL_REQUEST);
+  // Rule R3: a failure that such a run replays has been compensated for, so another retry would only replace its error.
   const isEarlierFailure = ({ call, failure }: Failure): boolean =>
-    call !== undefined && !call.mayCompensate && !isCancellation(failure?.error);
+    call !== undefined &&
+    !call.mayCompensate &&
+    !isCancellation(failure?.error) &&
+    !(attempt.isRetriedSinceRequest && call.isReplayed);
   const isCanceled = attempt.isRequested && !causes.some(isEarlierFailure) && !isBug(attempt.thrown);
   const { steps, waits } = callsToReopen(calls, [...reopened], unanswered);
   return {

@@ -22,6 +22,8 @@ import type { Waits } from './waits.js';
 export class HistoryFeed {
   /** The request to cancel the job, whether or not the handler has received it. It is reported again when it changes. */
   request: StoredWait | undefined;
+  /** True if the job has been retried since that request, which it does only to compensate (rule R1). */
+  isRetriedSinceRequest = false;
 
   constructor(
     private readonly context: CallContext,
@@ -52,6 +54,7 @@ export class HistoryFeed {
       const isAfterRetry = index > lastRetry && (entry.wait === undefined || entry.sequence > lastSequence);
       this.loadEntry(entry, history, isAfterRetry, backoffs);
     }
+    this.isRetriedSinceRequest = (this.request?.sequence ?? Infinity) <= lastSequence;
     order.stored.outcomes = order.length;
   }
 

@@ -4,7 +4,7 @@
  * name could get the wrong outcome. No I/O.
  */
 import { baseNameOf, type KvdError } from '@kvd/protocol';
-import { type Call, quoted, replayError } from './call.js';
+import { type Call, changedHandlerError, quoted, replayError } from './call.js';
 import type { CallContext } from './context.js';
 import type { Outcome } from './replay-order.js';
 
@@ -66,25 +66,19 @@ export class ReplayCheck {
       outcome.name === instead
         ? 'has made another kind of call with that name'
         : `has gone on to ${quoted(instead)}`;
-    return replayError(
-      `its history continues with ${quoted(outcome.name)}, but the handler ${change}${this.advice}`,
-    );
+    return this.mismatchError(outcome, change);
   }
 
   /** After the handler has ended: why its job is postponed, if it has left out a call of the history. */
   omittedCall(): KvdError | undefined {
     const missing = this.isStrict ? this.firstMissing : undefined;
-    return (
-      missing &&
-      replayError(
-        `its history continues with ${quoted(missing.name)}, but the handler has ended${this.advice}`,
-      )
-    );
+    return missing && this.mismatchError(missing, 'has ended');
   }
 
-  private get advice(): string {
+  private mismatchError(missing: Outcome, change: string): KvdError {
+    const problem = `its history continues with ${quoted(missing.name)}, but the handler ${change}`;
     return this.context.options.isWorkflow || !this.isStrict
-      ? ''
-      : '. If it tests the class of an error, add that to errorClasses';
+      ? changedHandlerError(problem)
+      : replayError(`${problem}. If it tests the class of an error, add that to errorClasses`);
   }
 }

@@ -32,7 +32,7 @@ import {
   isRefusal,
   quoted,
   refusalError,
-  replayError,
+  changedHandlerError,
 } from './call.js';
 import type { CallContext } from './context.js';
 import { deferred } from './deferred.js';
@@ -242,7 +242,9 @@ export class Steps {
     if (step === undefined || outcome === undefined) return false;
     const { error, type } = step.event as CallEvent;
     if (type !== call.type && this.context.options.isWorkflow)
-      this.context.postpone(replayError(`${quoted(call.id)} was a ${type}, and is now a ${call.type}`));
+      this.context.postpone(
+        changedHandlerError(`${quoted(call.id)} was a ${type}, and is now a ${call.type}`),
+      );
     if (error !== undefined) call.failure = { error: this.context.options.decoder.decode(error) };
     call.recordId = call.id;
     this.stored.delete(call.id);

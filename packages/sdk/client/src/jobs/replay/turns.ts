@@ -5,7 +5,14 @@
  * Rule H2: the handler has reacted to an outcome before it receives the next, and receives none while a write is in flight.
  * Why: the order in which it receives outcomes is then the order in which they are stored, which a replay follows.
  */
-import type { CachedHandler, KvdError, StoredHistory, StoredWait, TxnOperation } from '@kvd/protocol';
+import {
+  type CachedHandler,
+  type KvdError,
+  PATCH_STEP_PREFIX,
+  type StoredHistory,
+  type StoredWait,
+  type TxnOperation,
+} from '@kvd/protocol';
 import type { Dispatch } from '../dispatch.js';
 import { type Call, isRefusal, refusalError } from './call.js';
 import type { CallIds } from './call-ids.js';
@@ -314,10 +321,19 @@ export class Turns {
   }
 
   private awaitMissingCall(outcome: Outcome, instead: string): void {
-    const mayCome =
-      this.handlerEnd === undefined &&
-      !this.timer.hasElapsed(`missing ${outcome.index}`, MISSING_CALL_WAIT_MS);
-    if (!mayCome) this.context.postpone(this.context.check.missingCallError(outcome, instead));
+    if (!this.waitsForCall(outcome))
+      this.context.postpone(this.context.check.missingCallError(outcome, instead));
+  }
+
+  /** Rule H14. A handler without an open call may be awaiting something of its own, so nothing shows yet that it has changed. */
+  private waitsForCall({ index, name }: Outcome): boolean {
+    if (this.handlerEnd !== undefined) return false;
+    const { missingCalls } = this.host.dispatch.context;
+    const isUnlikely = name.startsWith(PATCH_STEP_PREFIX) || !missingCalls.mayWaitFor(name);
+    if (isUnlikely && this.context.calls.calls.some((call) => !call.isSettled)) return false;
+    if (!this.timer.hasElapsed(`missing ${index}`, MISSING_CALL_WAIT_MS)) return true;
+    missingCalls.onWaitedInVain(name);
+    return false;
   }
 
   /** The handler has received all that it can. Starts its new steps, writes, and ends or suspends the job. */

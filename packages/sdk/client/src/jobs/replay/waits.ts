@@ -15,7 +15,7 @@ import {
   type WaitTarget,
 } from '@kvd/protocol';
 import { badRequest } from '../../checks.js';
-import { isRefusal, quoted, refusalError, replayError } from './call.js';
+import { isRefusal, quoted, refusalError, changedHandlerError } from './call.js';
 import type { CallContext } from './context.js';
 import type { Outcome } from './replay-order.js';
 import { type End, WaitCall } from './wait-call.js';
@@ -195,7 +195,8 @@ export class Waits {
     this.unclaimed.delete(wait.storedId);
     this.byName.set(wait.storedId, wait);
     const problem = record && mismatchOf(wait, record);
-    if (problem !== undefined) return this.context.postpone(replayError(`${quoted(wait.id)}: ${problem}`));
+    if (problem !== undefined)
+      return this.context.postpone(changedHandlerError(`${quoted(wait.id)}: ${problem}`));
     if (record === undefined && wait.operation.refusal !== undefined)
       return this.refuse(wait, wait.operation.refusal);
     wait.isReplayed = record !== undefined;
