@@ -188,7 +188,10 @@ test('the founder of a cluster that has grown needs join', async (t) => {
   await promisify(execFile)(kvctlBin, ['-e', one, '--timeout', '60000', 'member', 'add', '2']);
   await first.stop();
   for (const options of [founder, { ...founder, peers: { 1: one } }])
-    await t.rejects(startReplica(options), { code: 'KVD_BAD_REQUEST', message: /second cluster.* join 127/ });
+    await t.rejects(startReplica(options), {
+      code: 'KVD_BAD_REQUEST',
+      message: /second cluster.* join: '127/,
+    });
   await start(t, { ...founder, join: two });
 });
 
