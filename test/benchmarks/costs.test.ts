@@ -111,6 +111,7 @@ test('an idle cluster becomes quiescent, and wakes up for a put', async (t) => {
   // Each step is one millisecond.
   cluster.rest(2_000);
   t.strictSame(cluster.quiet, [true, true, true]);
+  t.equal(cluster.rest(5_000).logSyncs, 3, 'each replica records once that the slots are history');
   const { messages, frames, logSyncs, stateSyncs } = cluster.rest(10_000);
   t.strictSame({ logSyncs, stateSyncs }, { logSyncs: 0, stateSyncs: 0 }, 'nothing is written');
   t.ok(frames <= 400, `${frames} frames in ten seconds: a heartbeat each 100 ms to and from each follower`);

@@ -584,7 +584,8 @@ t.test('jitter and keepFailedMs apply to queue defaults, schedules and child cal
   };
   const call = async (child: Queue, options: object): Promise<void> => {
     const parents = manual.queue(`${child.name}-parents`);
-    workflow(t, parents, (job) => job.call('child', child, null, options));
+    // A failed child is kept until its parent has completed.
+    workflow(t, parents, (job) => job.call('child', child, null, options).catch(() => null));
     for (const id of ids) await parents.add(null, { id });
   };
   const sources: Record<string, (name: string) => Promise<unknown>> = {
@@ -607,6 +608,7 @@ t.test('jitter and keepFailedMs apply to queue defaults, schedules and child cal
     await advance(HOUR_MS);
     await until(async () => (await queue.status()).failed === ids.length, `${name}: the failures`);
     await worker.close();
+    if (name.startsWith('call')) for (const id of ids) await manual.queue(`${name}-parents`).result(id);
     await advance(added.keepFailedMs);
     t.strictSame(await leftovers(manual, queue), [], name);
   }
@@ -630,7 +632,10 @@ t.test('with keepFailedMs: 0, onFailed and a parent still learn of the failure',
   const [queue, parents] = [kv.queue('unkept', { keepFailedMs: 0 }), kv.queue('unkept-parents')];
   const { failures } = work(t, queue, fail);
   workflow(t, parents, (job) => job.call('child', queue, null, { id: 'child', attempts: 1 }));
-  t.match(await errorOf(parents, (await parents.add(null)).id), /out of paper/);
+  const { id } = await parents.add(null);
+  t.match(await errorOf(parents, id), /out of paper/);
+  // A failed child is kept for the retry of its parent.
+  await parents.drop(id);
   await until(async () => failures.length > 0 && (await queue.get('child')) === undefined, 'the deletion');
   t.strictSame(failures, ['child: out of paper']);
   t.match(await errorOf(queue, 'child'), /^KVD_NOT_FOUND/);

@@ -51,7 +51,7 @@ t.test(
       const priority = Math.floor(random() * 3) - 1;
       const data = { takesMs: Math.floor(random() * 20), stumbles: random() < 0.05 };
       const options = { id: `job${++added}:${priority}`, priority, delayMs: random() < 0.1 ? 300 : 0 };
-      await queue.add(data, { ...options, attempts: 1_000, backoffMs: 0, timeoutMs: 60_000 });
+      await queue.add(data, { ...options, keepMs: 0, attempts: 1_000, backoffMs: 0, timeoutMs: 60_000 });
     };
     for (let round = 0; round < ROUNDS; round += 1) {
       await until(

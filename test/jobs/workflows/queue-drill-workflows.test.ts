@@ -171,7 +171,14 @@ async function addWorkflows(
     const operations = workflows
       .slice(start, start + JOBS_PER_TRANSACTION)
       .flatMap(({ id, group, data }) => [
-        op.enqueue('workflows', data, { id, group, attempts: 1_000, backoffMs: 20, maxBackoffMs: 100 }),
+        op.enqueue('workflows', data, {
+          id,
+          group,
+          attempts: 1_000,
+          backoffMs: 20,
+          maxBackoffMs: 100,
+          keepMs: 0,
+        }),
         op.signal('workflows', id, 'go', signalData(id, 1)),
       ]);
     await kv
