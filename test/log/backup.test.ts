@@ -258,7 +258,9 @@ test('a backup outlives its snapshot, and reports one that is damaged or cannot 
 
   await log.submit(1);
   rmSync(snapshots, { recursive: true, maxRetries: 5 });
-  await t.rejects(log.backup({ timeoutMs: 2_000 }), { code: 'KVD_TIMEOUT', message: /ENOENT/ });
+  // A folder that is only missing would be created again.
+  writeFileSync(snapshots, '');
+  await t.rejects(log.backup({ timeoutMs: 2_000 }), { code: 'KVD_TIMEOUT', message: /ENOTDIR|EEXIST/ });
 });
 
 test('bad arguments are refused', async (t) => {
