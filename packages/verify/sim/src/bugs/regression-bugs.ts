@@ -18,7 +18,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'the ids of forwarded requests restart at 1 with every process (seed 1133)',
     replicas: 3,
     scenario: 'quick-restarts',
-    seed: 1,
+    seed: 25,
     replica: ({
       log: {
         internals: {
@@ -51,7 +51,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a state with a damaged record is repeatedly reloaded and trusted (seed 10218)',
     replicas: 3,
     scenario: 'damaged-record',
-    seed: 22,
+    seed: 30,
     replica: ({
       log: {
         internals: {
@@ -109,8 +109,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     name: 'never-its-own-disk',
     title: 'a failed state waits for a snapshot although no peer has one (disk-full, seed 9)',
     replicas: 3,
-    scenario: 'disk-full',
-    seed: 1589,
+    scenario: 'all-disks-full',
     replica: ({
       log: {
         internals: {
@@ -140,7 +139,7 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     title: 'a failed state installs a snapshot older than the start of its log (seed 514023)',
     replicas: 3,
     scenario: 'read-error-and-laggard',
-    seed: 104,
+    seed: 34,
     replica: ({
       log: {
         internals: { stateManager },

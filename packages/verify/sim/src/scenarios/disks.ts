@@ -229,6 +229,22 @@ export const DISKS: readonly Scenario[] = [
     })),
   },
   {
+    name: 'all-disks-full',
+    title: 'the states of all replicas fail together, so that none has a snapshot for another',
+    faults: (random) => {
+      const atMs = random.between(2000, 6000);
+      return random.ids.map((replica) => ({
+        kind: 'write-error',
+        replica,
+        part: 'state',
+        error: 'no-space',
+        extent: 'always',
+        forMs: random.between(6000, 9000),
+        atMs,
+      }));
+    },
+  },
+  {
     name: 'write-error-once',
     title: 'single writes fail',
     replicasMin: 1,
