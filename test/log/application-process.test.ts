@@ -1,6 +1,6 @@
 /** The log shares a process with the application: its async context, fake timers and streams. */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { createReadStream, readdirSync, rmSync } from 'node:fs';
+import { createReadStream, readdirSync, renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { mock } from 'node:test';
 import { openLog } from '@kvd/log-library';
@@ -45,12 +45,15 @@ test('status() reports a snapshot that cannot be written', async (t) => {
   while ((await log.status()).snapshotIndex === 0) await log.submit(1, PATIENT);
   const files = readdirSync(dataOf(1), { recursive: true, encoding: 'utf8' });
   const snapshot = files.find((name) => path.basename(name).startsWith('snapshot-')) ?? '';
-  rmSync(path.join(dataOf(1), path.dirname(snapshot)), { recursive: true, maxRetries: 5 });
+  const folder = path.join(dataOf(1), path.dirname(snapshot));
+  renameSync(folder, `${folder}.moved`);
+  // A folder that is only missing would be created again.
+  writeFileSync(folder, '');
   while ((await log.status()).snapshotError === '') await log.submit(1, PATIENT);
-  t.match((await log.status()).snapshotError, /ENOENT/);
+  t.match((await log.status()).snapshotError, /ENOTDIR|EEXIST/);
 });
 
-test('a signal cancels a replay, and a reused machine causes a warning', async (t) => {
+test('a signal cancels a replay', async (t) => {
   const { open, closeAll, dataOf } = await logCluster(t, 1);
   const machine = new Counter();
   const log = await open(machine);

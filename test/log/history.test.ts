@@ -6,6 +6,7 @@ import {
   openSync,
   readdirSync,
   readFileSync,
+  renameSync,
   rmSync,
   writeFileSync,
   writeSync,
@@ -258,7 +259,8 @@ test('the only replica with a retention keeps its history when it has fallen beh
 
 test('a deleted folder of snapshots is made again, with the snapshot and the index of commands', async (t) => {
   const { open, logs, dataOf, closeAll } = await filled(t, 1);
-  rmSync(path.join(dataOf(1), 'kvd-log/snapshots'), { recursive: true, maxRetries: 5 });
+  // Unlike a recursive deletion, this cannot collide with a snapshot that is being written.
+  renameSync(path.join(dataOf(1), 'kvd-log/snapshots'), `${dataOf(1)}.snapshots`);
   await (await logs[0].backup(PATIENT)).toArray();
   t.strictSame(await commandsOf(logs[0]), ALL);
   await closeAll();
