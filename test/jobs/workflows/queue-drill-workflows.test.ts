@@ -168,19 +168,17 @@ async function addWorkflows(
 ): Promise<void> {
   for (const workflow of workflows) checker.expect(workflow);
   for (let start = 0; start < workflows.length; start += JOBS_PER_TRANSACTION) {
-    const operations = workflows
-      .slice(start, start + JOBS_PER_TRANSACTION)
-      .flatMap(({ id, group, data }) => [
-        op.enqueue('workflows', data, {
-          id,
-          group,
-          attempts: 1_000,
-          backoffMs: 20,
-          maxBackoffMs: 100,
-          keepMs: 0,
-        }),
-        op.signal('workflows', id, 'go', signalData(id, 1)),
-      ]);
+    const operations = workflows.slice(start, start + JOBS_PER_TRANSACTION).flatMap(({ id, group, data }) => [
+      op.enqueue('workflows', data, {
+        id,
+        group,
+        attempts: 1_000,
+        backoffMs: 20,
+        maxBackoffMs: 100,
+        keepMs: 0,
+      }),
+      op.signal('workflows', id, 'go', signalData(id, 1)),
+    ]);
     await kv
       .txn()
       .then(...operations)
