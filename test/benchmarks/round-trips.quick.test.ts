@@ -111,7 +111,7 @@ t.test('replicated objects', async (t) => {
 
 t.test('job queues', async (t) => {
   const queue = kv.queue('q');
-  await takes(t, 'pause a queue, the first time', TWO, () => queue.pause());
+  await takes(t, 'pause a queue', ONE, () => queue.pause());
   await takes(t, 'resume a queue', ONE, () => queue.resume());
   const { id } = await takes(t, 'add a job', ONE, () => queue.add(null));
   let onStart = (_job: Job): void => undefined;

@@ -6,7 +6,6 @@ import type { ErrorDecoder } from './error-codec.js';
 import type { HistoryStore } from './history-store.js';
 import type { ReplayOrder } from './replay-order.js';
 import type { StepScope } from './step-scope.js';
-import type { StructuredFlow } from './structured/structured-flow.js';
 import type { WriteQueue } from './write-queue.js';
 
 /** How a worker runs its handlers. */
@@ -39,10 +38,28 @@ export interface ExecutionHost {
   failAttempt(error: unknown): void;
 }
 
+export interface CancelRequest {
+  /** Set once the job has been asked to cancel. */
+  error: KvdError | undefined;
+  /** The number of the outcome with which the handler received the error, or infinity. */
+  raisedAt: number;
+}
+
+/** What the other parts need of the handler's branches and cancellations (structured/structured-flow.ts). */
+export interface ControlFlow {
+  readonly cancelRequest: CancelRequest;
+  readonly hasWork: boolean;
+  hasLost(call: Call): boolean;
+  onCancelRequest(): void;
+  beforeWrites(): void;
+  takeTurn(): boolean;
+  needsRecheck(): boolean;
+}
+
 export interface CallContext {
   readonly options: ReplayOptions;
   readonly record: JobRecord;
-  readonly flow: StructuredFlow;
+  readonly flow: ControlFlow;
   readonly scope: StepScope;
   readonly order: ReplayOrder;
   readonly writes: WriteQueue;

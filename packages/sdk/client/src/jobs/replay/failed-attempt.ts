@@ -7,10 +7,9 @@
 import { CANCEL_REQUEST, isError, type ReopenedCalls, type RetryEvent } from '@kvd/protocol';
 import { type Call, FINISH_STEP, type JobScope, protectorsOf } from './call.js';
 import type { CallLog } from './call-log.js';
-import type { ReplayOptions } from './context.js';
+import type { CancelRequest, ReplayOptions } from './context.js';
 import { withCauses } from './error-causes.js';
 import { StepCall } from './steps.js';
-import type { CancelRequest } from './structured/structured-flow.js';
 import { isCancellation } from './unhandled.js';
 import { WaitCall } from './wait-call.js';
 

@@ -16,6 +16,7 @@ import {
 } from '../call.js';
 import { compensationFlagOf, kindOf } from '../call-ids.js';
 import { cancelChildren } from '../cancel-children.js';
+import type { CancelRequest, ControlFlow } from '../context.js';
 import { deferred } from '../deferred.js';
 import { withCauses } from '../error-causes.js';
 import type { TurnContext, Turns } from '../turns.js';
@@ -34,14 +35,7 @@ interface End {
   readonly scope?: JobScope | undefined;
 }
 
-export interface CancelRequest {
-  /** Set once the job has been asked to cancel. */
-  error: KvdError | undefined;
-  /** The number of the outcome with which the handler received the error, or infinity. */
-  raisedAt: number;
-}
-
-export class StructuredFlow implements BranchRunner {
+export class StructuredFlow implements ControlFlow, BranchRunner {
   readonly cancelRequest: CancelRequest = { error: undefined, raisedAt: Number.POSITIVE_INFINITY };
   private readonly root = new Scope();
   private readonly cancellations: Cancellations;
