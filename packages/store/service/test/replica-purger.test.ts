@@ -5,7 +5,7 @@ import { UnvacuumedSnapshotError } from '../src/erasure/unvacuumed-snapshot-erro
 
 /** The replica has truncated its log through slot 100 and recorded revision 50. Each snapshot has vacuumed revision 7. */
 function requiredAfter(...refused: [from: number, snapshotId: number, slot: number][]): number {
-  const deps = { log: { slots: { truncatedThrough: 100 } }, ports: { purger: { purgedRevision: 50 } } };
+  const deps = { log: { slots: { deletedThrough: 100 } }, ports: { purger: { purgedRevision: 50 } } };
   const purger = new ReplicaPurger(deps as unknown as ReplicaPurgerDependencies);
   for (const [from, snapshotId, slot] of refused)
     purger.onSnapshotRefused({ from, snapshotId, slot, error: new UnvacuumedSnapshotError(7, 50) });
