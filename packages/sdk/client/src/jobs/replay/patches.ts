@@ -8,14 +8,24 @@
  */
 import { CALL_RECORD_PREFIX, PATCH_STEP_PREFIX, RETRY_STEP, type StoredStep } from '@kvd/protocol';
 import { isRefusal, quoted, refusalError } from './call.js';
-import { hashOf } from './call-ids.js';
+import { type CallIds, hashOf } from './call-ids.js';
+import type { CallLog } from './call-log.js';
+import type { CallContext } from './context.js';
 import { type Deferred, deferred } from './deferred.js';
 import type { Outcome } from './replay-order.js';
-import { StepCall } from './steps.js';
-import type { TurnContext } from './turns.js';
+import { StepCall, type Steps } from './steps.js';
+import type { Waits } from './waits.js';
 
 /** An upper bound for the size of the step. */
 const RECORD_BYTES = 4_096;
+
+interface PatchContext extends CallContext {
+  readonly steps: Steps;
+  readonly waits: Waits;
+  readonly calls: CallLog;
+  readonly ids: CallIds;
+  react(action: () => void): void;
+}
 
 export class Patches {
   /** These three are by the name of the step. */
@@ -23,7 +33,7 @@ export class Patches {
   private readonly undecided = new Map<string, Deferred<boolean>>();
   private readonly stored = new Map<string, Outcome>();
 
-  constructor(private readonly context: TurnContext) {}
+  constructor(private readonly context: PatchContext) {}
 
   get hasUndecided(): boolean {
     return this.undecided.size > 0;
