@@ -256,7 +256,7 @@ console.log(createRequire(import.meta.url)('kvd').KvdError === KvdError); ${get}
   const declarations = readdirSync(lib).filter((name) => /\.d\.[cm]ts$/.test(name));
   const text = declarations.map((name) => readFileSync(path.join(lib, name), 'utf8')).join('');
   t.same(text.match(/.*@internal.*/g), null, 'nothing internal is declared');
-  t.notMatch(text, 'stopKeepAlive(', 'nor is a member without its comment');
+  t.notMatch(text, 'checkExpiry(', 'nor is a member without its comment');
 
   t.comment('test runners');
   writeFileSync(path.join(folder, 'kvd.test.js'), IN_JEST);
