@@ -172,7 +172,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
     title: 'a lagging witness skips to where a snapshot truncated the log of a peer',
     replicas: 7,
     scenario: 'witness-far-behind',
-    seed: 97,
+    seed: 113,
     replica: ignoreSnapshotInstalls,
   },
   {
