@@ -105,18 +105,9 @@ importers:
 
   packages/common/protocol:
     dependencies:
-      '@exodus/bytes':
-        specifier: ^1.16.0
-        version: 1.16.0(@noble/hashes@1.8.2)
       '@msgpack/msgpack':
         specifier: ^3.1.3
         version: 3.1.3
-      croner:
-        specifier: ^11.2.0
-        version: 11.2.0
-      jsonc-parser:
-        specifier: ^3.3.1
-        version: 3.3.1
 
   packages/common/socket:
     dependencies:
@@ -130,6 +121,25 @@ importers:
       '@types/ws':
         specifier: ^8.18.2
         version: 8.18.2
+
+  packages/common/store-protocol:
+    dependencies:
+      '@exodus/bytes':
+        specifier: ^1.16.0
+        version: 1.16.0(@noble/hashes@1.8.2)
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../protocol
+      croner:
+        specifier: ^11.2.0
+        version: 11.2.0
+      jsonc-parser:
+        specifier: ^3.3.1
+        version: 3.3.1
+    devDependencies:
+      '@msgpack/msgpack':
+        specifier: ^3.1.3
+        version: 3.1.3
 
   packages/log/core:
     dependencies:
@@ -290,12 +300,12 @@ importers:
 
   packages/sdk/client:
     dependencies:
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../../common/protocol
       '@kvd/socket':
         specifier: workspace:*
         version: link:../../common/socket
+      '@kvd/store-protocol':
+        specifier: workspace:*
+        version: link:../../common/store-protocol
     devDependencies:
       immer:
         specifier: ^11.2.15
@@ -306,9 +316,9 @@ importers:
       '@kvd/client':
         specifier: workspace:*
         version: link:../client
-      '@kvd/protocol':
+      '@kvd/store-protocol':
         specifier: workspace:*
-        version: link:../../common/protocol
+        version: link:../../common/store-protocol
       abstract-level:
         specifier: ^3.1.1
         version: 3.1.1
@@ -318,9 +328,9 @@ importers:
       '@kvd/client':
         specifier: workspace:*
         version: link:../client
-      '@kvd/protocol':
+      '@kvd/store-protocol':
         specifier: workspace:*
-        version: link:../../common/protocol
+        version: link:../../common/store-protocol
       '@opentelemetry/api':
         specifier: ~1.9.0
         version: 1.9.1
@@ -333,12 +343,12 @@ importers:
       '@kvd/processes':
         specifier: workspace:*
         version: link:../../common/processes
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../../common/protocol
       '@kvd/socket':
         specifier: workspace:*
         version: link:../../common/socket
+      '@kvd/store-protocol':
+        specifier: workspace:*
+        version: link:../../common/store-protocol
 
   packages/store/daemon:
     dependencies:
@@ -360,9 +370,6 @@ importers:
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../../log/paxos
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../../common/protocol
       '@kvd/recovery':
         specifier: workspace:*
         version: link:../recovery
@@ -375,6 +382,9 @@ importers:
       '@kvd/storage':
         specifier: workspace:*
         version: link:../../log/storage
+      '@kvd/store-protocol':
+        specifier: workspace:*
+        version: link:../../common/store-protocol
       '@kvd/store-service':
         specifier: workspace:*
         version: link:../service
@@ -412,15 +422,15 @@ importers:
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../../log/paxos
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../../common/protocol
       '@kvd/state':
         specifier: workspace:*
         version: link:../state
       '@kvd/storage':
         specifier: workspace:*
         version: link:../../log/storage
+      '@kvd/store-protocol':
+        specifier: workspace:*
+        version: link:../../common/store-protocol
       '@kvd/store-service':
         specifier: workspace:*
         version: link:../service
@@ -436,18 +446,18 @@ importers:
       '@kvd/processes':
         specifier: workspace:*
         version: link:../../common/processes
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../../common/protocol
       '@kvd/socket':
         specifier: workspace:*
         version: link:../../common/socket
+      '@kvd/store-protocol':
+        specifier: workspace:*
+        version: link:../../common/store-protocol
 
   packages/store/etcd:
     dependencies:
-      '@kvd/protocol':
+      '@kvd/store-protocol':
         specifier: workspace:*
-        version: link:../../common/protocol
+        version: link:../../common/store-protocol
       '@kvd/store-service':
         specifier: workspace:*
         version: link:../service
@@ -476,15 +486,15 @@ importers:
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../../log/paxos
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../../common/protocol
       '@kvd/state':
         specifier: workspace:*
         version: link:../state
       '@kvd/storage':
         specifier: workspace:*
         version: link:../../log/storage
+      '@kvd/store-protocol':
+        specifier: workspace:*
+        version: link:../../common/store-protocol
       '@kvd/store-service':
         specifier: workspace:*
         version: link:../service
@@ -500,9 +510,9 @@ importers:
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../../log/paxos
-      '@kvd/protocol':
+      '@kvd/store-protocol':
         specifier: workspace:*
-        version: link:../../common/protocol
+        version: link:../../common/store-protocol
     devDependencies:
       '@msgpack/msgpack':
         specifier: ^3.1.3
@@ -516,12 +526,12 @@ importers:
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../../log/paxos
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../../common/protocol
       '@kvd/storage':
         specifier: workspace:*
         version: link:../../log/storage
+      '@kvd/store-protocol':
+        specifier: workspace:*
+        version: link:../../common/store-protocol
       '@kvd/store-service':
         specifier: workspace:*
         version: link:../service
@@ -584,9 +594,6 @@ importers:
       '@kvd/processes':
         specifier: workspace:*
         version: link:../../common/processes
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../../common/protocol
       '@kvd/recovery':
         specifier: workspace:*
         version: link:../../store/recovery
@@ -596,6 +603,9 @@ importers:
       '@kvd/state':
         specifier: workspace:*
         version: link:../../store/state
+      '@kvd/store-protocol':
+        specifier: workspace:*
+        version: link:../../common/store-protocol
       '@peculiar/x509':
         specifier: ^3.1.0
         version: 3.1.0(@peculiar/asn1-schema@3.1.1(asn1js@4.1.0))(asn1js@4.1.0)
@@ -633,12 +643,12 @@ importers:
       '@kvd/paxos':
         specifier: workspace:*
         version: link:../../log/paxos
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../../common/protocol
       '@kvd/sim':
         specifier: workspace:*
         version: link:../../verify/sim
+      '@kvd/store-protocol':
+        specifier: workspace:*
+        version: link:../../common/store-protocol
       '@kvd/store-service':
         specifier: workspace:*
         version: link:../../store/service
@@ -678,9 +688,9 @@ importers:
       '@kvd/processes':
         specifier: workspace:*
         version: link:../../common/processes
-      '@kvd/protocol':
+      '@kvd/store-protocol':
         specifier: workspace:*
-        version: link:../../common/protocol
+        version: link:../../common/store-protocol
 
   packages/verify/checker: {}
 
@@ -698,12 +708,12 @@ importers:
       '@kvd/processes':
         specifier: workspace:*
         version: link:../../common/processes
-      '@kvd/protocol':
-        specifier: workspace:*
-        version: link:../../common/protocol
       '@kvd/socket':
         specifier: workspace:*
         version: link:../../common/socket
+      '@kvd/store-protocol':
+        specifier: workspace:*
+        version: link:../../common/store-protocol
 
   packages/verify/load-generator:
     dependencies:
@@ -753,6 +763,9 @@ importers:
       '@kvd/storage':
         specifier: workspace:*
         version: link:../../log/storage
+      '@kvd/store-protocol':
+        specifier: workspace:*
+        version: link:../../common/store-protocol
       '@kvd/store-service':
         specifier: workspace:*
         version: link:../../store/service

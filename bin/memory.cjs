@@ -2,7 +2,7 @@
 // them.
 //
 // The C library's allocator retains several times what values of 128 KiB and more need, unless it is told otherwise.
-// Code that spawns replicas can set its variables directly (packages/common/protocol/src/limits.ts).
+// Code that spawns replicas can set its variables directly (packages/common/store-protocol/src/limits.ts).
 //
 // V8's memory reducer collects garbage in an idle process in a way that discards the optimized code of the request path.
 // kvd releases memory by itself, and only after a burst (packages/store/daemon/src/process/gc-scheduler.ts).

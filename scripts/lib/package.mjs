@@ -36,7 +36,7 @@ const PROGRAMS = {
   'shifted-clock': 'packages/verify/drills/dist/subprocess/shifted-clock.js',
 };
 /** Packages that `lib/core.cjs` contains for all entry points, so that each class exists only once. */
-const CORE = ['client', 'protocol', 'socket'];
+const CORE = ['client', 'store-protocol', 'socket'];
 /** Packages that do not load the client. Their KvdError is a copy, which `instanceof` recognizes. */
 const STANDALONE = ['log-library', 'sim/simulate'];
 
@@ -240,7 +240,7 @@ const workspaceTypesPlugin = {
   resolveId: (id) => (id.startsWith('@kvd/') ? compiledFile(id.slice('@kvd/'.length), 'd.ts') : null),
 };
 
-/** `source` is the name of a workspace package without its scope, or one of its entry points, such as `protocol/base`. */
+/** `source` is the name of a workspace package without its scope, or one of its entry points, such as `sim/simulate`. */
 function compiledFile(source, extension) {
   const [name, file = 'index'] = source.split('/');
   const folder = packageFolders().find((each) => readJson(`${each}/package.json`).name === `@kvd/${name}`);

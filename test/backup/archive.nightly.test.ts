@@ -6,7 +6,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
-import { CLUSTER_VERSION } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/store-protocol';
 import { MixedLoad, runArchiveScenario } from './support/archive-scenario.js';
 import { Archiver, contentOf, restored } from './support/archiver.js';
 import {

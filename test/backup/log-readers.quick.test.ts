@@ -1,5 +1,5 @@
 /** The log is retained for an archive that is briefly disconnected, but not indefinitely. */
-import { type Command, NO_ORIGIN } from '@kvd/protocol';
+import { type Command, NO_ORIGIN } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { startWithRoles } from '../replication/support/cluster-roles.js';
 

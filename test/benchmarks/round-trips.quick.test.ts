@@ -3,7 +3,7 @@
  * leader to a quorum. They are counted, not timed. BENCHMARKS.md, "Round trips", lists them: change both together.
  */
 import { connect, type Job, op } from '@kvd/client';
-import { RANGE_COMPARE_KEYS_MAX, toRange } from '@kvd/protocol';
+import { RANGE_COMPARE_KEYS_MAX, toRange } from '@kvd/store-protocol';
 import t, { type Test } from 'tap';
 import { RoundTripCounter, type RoundTrips } from './support/round-trip-counter.js';
 

@@ -15,7 +15,7 @@ import {
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { freePorts } from '@kvd/processes';
-import { MEMORY_SETTINGS } from '@kvd/protocol';
+import { MEMORY_SETTINGS } from '@kvd/store-protocol';
 import { type Test, test } from 'tap';
 import { environmentOf } from '../support/environment.js';
 import { http, KVD, KvdProcess, peersOf, status, until, untilReady } from '../support/kvd-process.js';

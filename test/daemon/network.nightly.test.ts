@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { freePorts } from '@kvd/processes';
-import { ClientSocket } from '@kvd/socket';
+import { ClientSocket } from '@kvd/client/socket';
 import { type Test, test } from 'tap';
 import { http, KvdProcess, peersOf, status, until, untilReady } from '../support/kvd-process.js';
 

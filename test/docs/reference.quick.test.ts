@@ -6,7 +6,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { test } from 'tap';
-import * as limits from '../../packages/common/protocol/src/limits.js';
+import * as limits from '../../packages/common/store-protocol/src/limits.js';
 import { alertsReference } from './support/reference/alerts.js';
 import { commandsReference } from './support/reference/commands.js';
 import { errorsReference } from './support/reference/errors.js';
@@ -63,13 +63,17 @@ test('a citation of the manual becomes a link from docs/reference', async (t) =>
 
 test('a constant that is read from the source has the value that the program uses', async (t) => {
   for (const [name, value] of Object.entries(limits))
-    if (typeof value === 'number') t.equal(constantOf('common/protocol/src/limits.ts', name), value, name);
-  t.throws(() => constantOf('common/protocol/src/limits.ts', 'ABSENT'), /does not declare ABSENT/);
-  t.throws(() => constantOf('common/protocol/src/limits.ts', 'MEMORY_SETTINGS'), /cannot evaluate/);
+    if (typeof value === 'number')
+      t.equal(constantOf('common/store-protocol/src/limits.ts', name), value, name);
+  t.throws(() => constantOf('common/store-protocol/src/limits.ts', 'ABSENT'), /does not declare ABSENT/);
+  t.throws(() => constantOf('common/store-protocol/src/limits.ts', 'MEMORY_SETTINGS'), /cannot evaluate/);
 });
 
 test('a member without a docstring is an error', async (t) => {
-  t.throws(() => docstringsOf('common/protocol/src/limits.ts', 'MEMORY_SETTINGS'), /add a docstring to/);
+  t.throws(
+    () => docstringsOf('common/store-protocol/src/limits.ts', 'MEMORY_SETTINGS'),
+    /add a docstring to/,
+  );
 });
 
 test('the declared log events match the calls that log them', async (t) => {

@@ -1,6 +1,6 @@
 /** After an erasure, no route of a follower returns the value from memory: retries, watches, traces and etcd's API. */
 /* oxlint-disable unicorn/no-thenable -- the `then` of a transaction in JSON is a list, which nobody awaits */
-import { tokenIdOf } from '@kvd/protocol';
+import { tokenIdOf } from '@kvd/store-protocol';
 import t from 'tap';
 import { base64, startMembers } from '../../packages/store/etcd/test/json-cluster.js';
 import { runCli } from '../../packages/tools/kvctl/src/cli/run-cli.js';

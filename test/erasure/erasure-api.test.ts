@@ -1,6 +1,6 @@
 /** Erasure as users reach it: through the client, HTTP and kvctl, at a follower (docs/guide/PERSONAL-DATA.md). */
 import { connect, type KvdError } from '@kvd/client';
-import { readErasure } from '@kvd/protocol';
+import { readErasure } from '@kvd/store-protocol';
 import t from 'tap';
 import { runCli } from '../../packages/tools/kvctl/src/cli/run-cli.js';
 import { Context } from '../../packages/tools/kvctl/src/context.js';

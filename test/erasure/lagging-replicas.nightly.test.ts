@@ -1,5 +1,5 @@
 /** How a replica that lags behind or needs repair catches up while keys are erased. Time advances manually. */
-import { type Command, NO_ORIGIN } from '@kvd/protocol';
+import { type Command, NO_ORIGIN } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { type ClusterRoles, commit, startWithRoles } from '../replication/support/cluster-roles.js';
 

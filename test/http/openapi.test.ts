@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { freePorts } from '@kvd/processes';
-import { tokenIdOf } from '@kvd/protocol';
+import { tokenIdOf } from '@kvd/store-protocol';
 import { Validator } from '@seriousme/openapi-schema-validator';
 import t, { type Test } from 'tap';
 import { kvctlBin, localClusterDirectory, root, runProgram } from '../support/cluster.js';

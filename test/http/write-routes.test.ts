@@ -1,5 +1,5 @@
 /** Walks all write routes of the OpenAPI document: each honors Idempotency-Key, and none fails internally on a bad body. */
-import { tokenIdOf } from '@kvd/protocol';
+import { tokenIdOf } from '@kvd/store-protocol';
 import t from 'tap';
 import { cluster, DAY_MS, follower, kv } from '../jobs/workflows/support/workflow-cluster.js';
 import { until } from '../support/kvd-process.js';

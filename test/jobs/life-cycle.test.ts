@@ -9,7 +9,7 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { createInterface } from 'node:readline';
 import { connect, type Job, type JobState, type JobView, type KvdClient, op, type Queue } from '@kvd/client';
-import { CLUSTER_VERSION, type TxnOperation } from '@kvd/protocol';
+import { CLUSTER_VERSION, type TxnOperation } from '@kvd/store-protocol';
 import { startCluster as startTestCluster } from '@kvd/test';
 import t, { type Test } from 'tap';
 import { RoundTripCounter } from '../benchmarks/support/round-trip-counter.js';

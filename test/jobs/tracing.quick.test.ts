@@ -2,7 +2,7 @@
 import path from 'node:path';
 import { connect, type Job, op } from '@kvd/client';
 import { instrument } from '@kvd/otel';
-import { JOB_DATA_BYTES_MAX } from '@kvd/protocol';
+import { JOB_DATA_BYTES_MAX } from '@kvd/store-protocol';
 import { context, ROOT_CONTEXT, SpanKind, SpanStatusCode, trace } from '@opentelemetry/api';
 import {
   InMemorySpanExporter,

@@ -7,7 +7,7 @@ import { writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { KvdError, op } from '@kvd/client';
 import { freePorts } from '@kvd/processes';
-import { CLUSTER_VERSION, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { CLUSTER_VERSION, VALUE_BYTES_MAX } from '@kvd/store-protocol';
 import fc from 'fast-check';
 import t from 'tap';
 import { switchEndpoint } from '../../packages/tools/console/src/api/call.js';

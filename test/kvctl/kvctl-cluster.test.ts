@@ -5,7 +5,7 @@ import { existsSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { freePorts } from '@kvd/processes';
-import { MEMORY_SETTINGS } from '@kvd/protocol';
+import { MEMORY_SETTINGS } from '@kvd/store-protocol';
 import t from 'tap';
 import { jsonLines, kvctlBin, localClusterDirectory, root, runProgram } from '../support/cluster.js';
 import { environmentOf } from '../support/environment.js';

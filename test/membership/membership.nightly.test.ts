@@ -5,7 +5,7 @@
 import { rmSync } from 'node:fs';
 import path from 'node:path';
 import { freePorts } from '@kvd/processes';
-import type { MemberReport, MembersReport } from '@kvd/protocol';
+import type { MemberReport, MembersReport } from '@kvd/store-protocol';
 import { type Test, test } from 'tap';
 import {
   jsonLines,

@@ -15,7 +15,7 @@ import {
   type Response,
   tokenIdOf,
   type WatchMessage,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { decodePeerFrame, encodePeerMessage, type PeerMessage } from '@kvd/store-service';
 import { test } from 'tap';
 import { startWithRoles } from './support/cluster-roles.js';

@@ -4,7 +4,7 @@
  * these cases take an hour or need an unlikely order of events.
  */
 import type { ReplicaId } from '@kvd/paxos';
-import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
+import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/store-protocol';
 import { decodePeerFrame, encodePeerMessage } from '@kvd/store-service';
 import { KvState } from '@kvd/state';
 import { test } from 'tap';

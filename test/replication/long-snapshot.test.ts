@@ -1,6 +1,6 @@
 /** A replica catches up under writes, even if its snapshot takes longer to transfer than the log is retained. */
 import { randomBytes } from 'node:crypto';
-import { type Command, NO_ORIGIN } from '@kvd/protocol';
+import { type Command, NO_ORIGIN } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { commit, startWithRoles } from './support/cluster-roles.js';
 

@@ -3,7 +3,7 @@
  * replicas manually, because each case needs two faults within one write.
  */
 import type { ReplicaId } from '@kvd/paxos';
-import { type Command, NO_ORIGIN, type WatchMessage } from '@kvd/protocol';
+import { type Command, NO_ORIGIN, type WatchMessage } from '@kvd/store-protocol';
 import { decodePeerFrame } from '@kvd/store-service';
 import { StoreError } from '@kvd/storage';
 import { type Test, test } from 'tap';

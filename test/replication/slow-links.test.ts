@@ -4,7 +4,7 @@
  * manually.
  */
 import type { ReplicaId } from '@kvd/paxos';
-import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
+import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { commit, startWithRoles } from './support/cluster-roles.js';
 import type { PendingResponse, ManualCluster } from './support/manual-cluster.js';

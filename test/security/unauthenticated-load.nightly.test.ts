@@ -14,7 +14,7 @@ import {
   EXTENDED_WELCOME_HEADER,
   PROTOCOL_VERSION,
   type Response,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { dialWebSocket } from '@kvd/socket';
 import path from 'node:path';
 import t from 'tap';

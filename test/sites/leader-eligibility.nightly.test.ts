@@ -1,6 +1,6 @@
 /** The leader preference passes over a voter that would serve worse, or not at all. Time advances manually. */
 import type { ReplicaId } from '@kvd/paxos';
-import { NO_ORIGIN } from '@kvd/protocol';
+import { NO_ORIGIN } from '@kvd/store-protocol';
 import type { Replica } from '@kvd/store-service';
 import { test } from 'tap';
 import { defaultOptions } from '../replication/support/default-options.js';

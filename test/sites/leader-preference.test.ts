@@ -1,5 +1,5 @@
 /** Sites and the leader preference on real processes: crashes, restarts, and an operator's `move-leader`. */
-import type { MembersReport } from '@kvd/protocol';
+import type { MembersReport } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { startCluster } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import t from 'tap';
 import type { KvdClient } from '@kvd/client';
-import { decodeServerFrame, EXTENDED_WELCOME_HEADER, type Welcome } from '@kvd/protocol';
+import { decodeServerFrame, EXTENDED_WELCOME_HEADER, type Welcome } from '@kvd/store-protocol';
 import { dialWebSocket } from '@kvd/socket';
 import { ClientNetwork } from './support/client-network.js';
 import { startCluster } from '../support/cluster.js';

@@ -17,7 +17,7 @@ import { fileURLToPath } from 'node:url';
 import type { Test } from 'tap';
 import { connect, type KvdClient } from '@kvd/client';
 import { freePorts, getJson, hasExited, ProcessCluster } from '@kvd/processes';
-import type { MembersReport } from '@kvd/protocol';
+import type { MembersReport } from '@kvd/store-protocol';
 import type { ReplicaStatus } from '@kvd/store-service';
 
 export const root = fileURLToPath(new URL('../..', import.meta.url));

@@ -24,7 +24,7 @@ const PACKAGES = workspacePackages();
 /** What the packages of a group may import besides each other: whole groups, or single packages. */
 const GROUP_IMPORTS: Record<string, readonly string[]> = {
   common: [],
-  log: ['common'],
+  log: ['common/protocol', 'common/socket', 'common/processes'],
   sdk: ['common'],
   store: ['common', 'log', 'sdk/client'],
   verify: ['common', 'log', 'sdk', 'store'],
@@ -34,12 +34,20 @@ const GROUP_IMPORTS: Record<string, readonly string[]> = {
 /** Packages that may import less than their group may. */
 const PACKAGE_IMPORTS: Record<string, readonly string[]> = {
   'common/protocol': [],
+  'common/socket': ['common/protocol'],
   'log/paxos': [],
   // The simulator replaces the disk and the network, which these reach only through ports.
   'log/core': ['common/protocol', 'log/paxos'],
   'log/machine': ['common/protocol', 'log/paxos', 'log/core', 'log/storage'],
-  'store/service': ['common/protocol', 'log/paxos', 'log/core'],
-  'store/state': ['common/protocol', 'log/paxos', 'log/core', 'log/storage', 'store/service'],
+  'store/service': ['common/protocol', 'common/store-protocol', 'log/paxos', 'log/core'],
+  'store/state': [
+    'common/protocol',
+    'common/store-protocol',
+    'log/paxos',
+    'log/core',
+    'log/storage',
+    'store/service',
+  ],
   // A judge shares no code with what it judges.
   'verify/checker': [],
 };
@@ -88,6 +96,7 @@ test('the rules for imports reject an import from a higher layer', async (t) => 
   t.ok(mayImport('store/embed', 'sdk/client'));
   t.notOk(mayImport('store/embed', 'sdk/level'));
   t.notOk(mayImport('log/host', 'store/service'));
+  t.notOk(mayImport('log/host', 'common/store-protocol'));
   t.notOk(mayImport('sdk/client', 'log/core'));
   t.notOk(mayImport('log/core', 'log/storage'));
   const otel = PACKAGES.find(({ folder }) => folder === 'sdk/otel') as WorkspacePackage;
@@ -121,24 +130,6 @@ for (const importer of PACKAGES) {
     t.same(cycleIn(imports), []);
   });
 }
-
-test('the packages of the log import no code for keys, jobs or tokens', async (t) => {
-  const files = PACKAGES.filter(({ folder }) => groupOf(folder) === 'log').flatMap(({ folder }) =>
-    sourceFiles(folder),
-  );
-  t.strictSame(
-    files.filter((file) => importsOf(file).includes('@kvd/protocol')),
-    [],
-    'they import @kvd/protocol/base',
-  );
-  const base = new Set(['packages/common/protocol/src/base.ts']);
-  for (const file of base) for (const next of relativeImportsOf(file)) base.add(next);
-  const feature = /\/(auth|commands|cron|erasure|journal|operations|queue|restore)\//;
-  t.strictSame(
-    [...base].filter((file) => feature.test(file)),
-    [],
-  );
-});
 
 test('only the simulator reaches into the components of the log', async (t) => {
   const others = PACKAGES.filter(({ folder }) => folder !== 'log/core' && folder !== 'verify/sim');

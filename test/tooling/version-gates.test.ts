@@ -42,7 +42,7 @@ const NOT_GATES = [
   'verify/sim/src/application/reference.ts: version > 1',
   'log/storage/src/bytes/record-envelope.ts: version !== VERSION',
   // Compares the requirements of two command types.
-  "common/protocol/src/commands/command-codec.ts: > versionOf('guards')",
+  "common/store-protocol/src/commands/command-codec.ts: > versionOf('guards')",
 ];
 
 function comparisonsIn(source: string): string[] {
@@ -58,7 +58,9 @@ test('source code compares no cluster version with a number or a constant', asyn
         .readdirSync(path.join(packages, folder), { recursive: true, encoding: 'utf8' })
         .map((file) => path.join(folder, file)),
     )
-    .filter((file) => /\.tsx?$/.test(file) && file !== 'common/protocol/src/cluster-version.ts')
+    .filter(
+      (file) => /\.tsx?$/.test(file) && !/protocol\/src\/(cluster-version|capabilities)\.ts$/.test(file),
+    )
     .flatMap((file) =>
       comparisonsIn(fs.readFileSync(path.join(packages, file), 'utf8')).map((text) => `${file}: ${text}`),
     );

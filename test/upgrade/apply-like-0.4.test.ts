@@ -4,7 +4,14 @@
  */
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
-import { type Command, encodeCommand, NO_ORIGIN, op, type TxnOperation, versionOf } from '@kvd/protocol';
+import {
+  type Command,
+  encodeCommand,
+  NO_ORIGIN,
+  op,
+  type TxnOperation,
+  versionOf,
+} from '@kvd/store-protocol';
 import { encodeBatch } from '@kvd/log-core';
 import { createMemoryState, type KvState } from '@kvd/state';
 import { test } from 'tap';

@@ -4,7 +4,7 @@
  */
 import path from 'node:path';
 import { type Job, type KvdClient, op } from '@kvd/client';
-import { CLUSTER_VERSION_MIN, supports } from '@kvd/protocol';
+import { CLUSTER_VERSION_MIN, supports } from '@kvd/store-protocol';
 import { type Test, test } from 'tap';
 import { Archiver, contentOf, restored } from '../backup/support/archiver.js';
 import { kvdBin, runProgram, startCluster } from '../support/cluster.js';

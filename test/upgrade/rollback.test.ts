@@ -1,6 +1,6 @@
 /** Held upgrades: real processes of the previous release are upgraded, rolled back, upgraded again and finalized, under load. */
 import path from 'node:path';
-import { CLUSTER_VERSION } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { jsonLines, kvctlBin, kvdBin, runProgram, startCluster } from '../support/cluster.js';
 import { MixedWorkload } from './support/mixed-workload.js';

@@ -1,7 +1,7 @@
 /** Real processes of this release beside those of the previous one, and of releases that it refuses. */
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
-import { CLUSTER_VERSION, CLUSTER_VERSION_MIN } from '@kvd/protocol';
+import { CLUSTER_VERSION, CLUSTER_VERSION_MIN } from '@kvd/store-protocol';
 import { type Test, test } from 'tap';
 import { kvctlBin, kvdBin, runProgram, startCluster, type TestCluster } from '../support/cluster.js';
 import { type Release, releasedClient, releasedProgram } from '../support/released.js';

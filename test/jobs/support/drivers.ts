@@ -9,7 +9,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { type EnqueueOptions, type Job, type JobState, type KvdClient, PermanentError } from '@kvd/client';
-import { JOB_OPTIONS, type JobOptionName, parameterOfJobOption } from '@kvd/protocol';
+import { JOB_OPTIONS, type JobOptionName, parameterOfJobOption } from '@kvd/store-protocol';
 import { jsonLines, kvctlBin, root, runProgram } from '../../support/cluster.js';
 import { until } from '../../support/kvd-process.js';
 

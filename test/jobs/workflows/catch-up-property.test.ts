@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import type { Job, KvdClient } from '@kvd/client';
-import { errorMessage, NO_ORIGIN } from '@kvd/protocol';
+import { errorMessage, NO_ORIGIN } from '@kvd/store-protocol';
 import t from 'tap';
 import { WaitOrder } from '../../../packages/sdk/client/src/jobs/replay/wait-order.js';
 import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';

@@ -1,7 +1,7 @@
 /** Groups and workflows in the TypeScript client, connected to a follower. */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { connect, type Job, KvdError, op, PermanentError, type Queue, type WorkOptions } from '@kvd/client';
-import { tokenIdOf } from '@kvd/protocol';
+import { tokenIdOf } from '@kvd/store-protocol';
 import t, { type Test } from 'tap';
 import { startDaemonCluster } from '../../support/daemon-cluster.js';
 import { until } from '../../support/kvd-process.js';

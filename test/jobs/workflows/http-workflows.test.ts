@@ -1,6 +1,6 @@
 /** Groups and workflows over HTTP, at a follower. */
 import { PermanentError } from '@kvd/client';
-import { tokenIdOf } from '@kvd/protocol';
+import { tokenIdOf } from '@kvd/store-protocol';
 import t from 'tap';
 import { startDaemonCluster } from '../../support/daemon-cluster.js';
 

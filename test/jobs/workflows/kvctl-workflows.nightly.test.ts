@@ -3,7 +3,7 @@
 import { readFileSync } from 'node:fs';
 import path from 'node:path';
 import { op } from '@kvd/client';
-import { TXN_OPERATIONS_MAX } from '@kvd/protocol';
+import { TXN_OPERATIONS_MAX } from '@kvd/store-protocol';
 import t from 'tap';
 import { runCli } from '../../../packages/tools/kvctl/src/cli/run-cli.js';
 import { Context } from '../../../packages/tools/kvctl/src/context.js';

@@ -4,7 +4,7 @@
  */
 import path from 'node:path';
 import { connect, type Job, type KvdClient, op, type Queue, type WorkOptions } from '@kvd/client';
-import { CLUSTER_VERSION } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/store-protocol';
 import t, { type Test } from 'tap';
 import { kvctlBin, kvdBin, runProgram, startCluster } from '../../support/cluster.js';
 import { until } from '../../support/kvd-process.js';

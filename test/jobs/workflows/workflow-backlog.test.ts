@@ -1,6 +1,6 @@
 /** A workflow that catches up with many or large signals and results receives them in the order of their events. */
 import { type Job, op, type Queue } from '@kvd/client';
-import { JOB_DATA_BYTES_MAX } from '@kvd/protocol';
+import { JOB_DATA_BYTES_MAX } from '@kvd/store-protocol';
 import t from 'tap';
 import { until } from '../../support/kvd-process.js';
 import {

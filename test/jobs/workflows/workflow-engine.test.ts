@@ -2,7 +2,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { connect, type Job, KvdError, op, PermanentError, type Queue } from '@kvd/client';
-import { tokenIdOf } from '@kvd/protocol';
+import { tokenIdOf } from '@kvd/store-protocol';
 import t from 'tap';
 import { runProgram } from '../../support/cluster.js';
 import { until } from '../../support/kvd-process.js';

@@ -1,7 +1,7 @@
 /** A manually stepped cluster of three, with its replicas named by role: the leader and two followers. */
 import type { KvdOptions } from '@kvd/daemon';
 import type { ReplicaId } from '@kvd/paxos';
-import type { Command } from '@kvd/protocol';
+import type { Command } from '@kvd/store-protocol';
 import { defaultOptions } from './default-options.js';
 import { ManualCluster } from './manual-cluster.js';
 

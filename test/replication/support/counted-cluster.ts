@@ -5,7 +5,7 @@
  * load gives the same counts on every machine.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
-import { type CommandResult, encodeCommand, type Response, type WatchMessage } from '@kvd/protocol';
+import { type CommandResult, encodeCommand, type Response, type WatchMessage } from '@kvd/store-protocol';
 import type { KvdOptions } from '@kvd/daemon';
 import type { Replica } from '@kvd/store-service';
 import type { MemoryContent } from '@kvd/storage';

@@ -4,7 +4,13 @@
  * of events.
  */
 import type { ReplicaId } from '@kvd/paxos';
-import { type Command, type CommandResult, encodeCommand, type Request, type Response } from '@kvd/protocol';
+import {
+  type Command,
+  type CommandResult,
+  encodeCommand,
+  type Request,
+  type Response,
+} from '@kvd/store-protocol';
 import type { KvdOptions } from '@kvd/daemon';
 import { DEFAULT_STATE_OPTIONS } from '@kvd/state';
 import { connectAll, type OpenedReplica, openReplica, REPLICAS, type Wiring } from './open-replica.js';

@@ -4,7 +4,7 @@
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import type { KvdOptions } from '@kvd/daemon';
-import { CLUSTER_VERSION } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/store-protocol';
 import { type LogEvent, type Purger, Replica } from '@kvd/store-service';
 import type { Transport } from '@kvd/log-core';
 import { DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';

@@ -5,8 +5,8 @@
 import type { Test } from 'tap';
 import { type ConnectOptions, KvdClient } from '@kvd/client';
 import { LinkProxy } from '@kvd/processes';
-import type { Request } from '@kvd/protocol';
-import { ClientSocket } from '@kvd/socket';
+import type { Request } from '@kvd/store-protocol';
+import { ClientSocket } from '@kvd/client/socket';
 
 export class ClientNetwork {
   /** The id of the replica for each connection attempt, request and watch, in order. */

@@ -1,5 +1,5 @@
 /** Planted bug: all transactions are rejected, except the one that opens the bank. */
-import { decodeCommand } from '@kvd/protocol';
+import { decodeCommand } from '@kvd/store-protocol';
 import { Replica } from '@kvd/store-service';
 import { wrap } from '../../../packages/verify/sim/src/bugs/patch.js';
 

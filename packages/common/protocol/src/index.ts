@@ -1,169 +1,40 @@
 /**
- * The wire protocol between clients and replicas: commands, requests, responses, errors and limits, with their binary
- * and JSON encodings. It does no I/O and depends on no other kvd package, so a client pulls in no server code.
+ * What the replicated log shares with its clients: errors, limits, cluster versions, membership and the MessagePack
+ * codecs. It knows no keys, jobs or tokens; those are in `@kvd/store-protocol`.
  */
-export * from './base.js';
-export * from './error-reasons.js';
-export * from './journal/journal-gap.js';
-export * from './journal/journals.js';
-export type * from './erasure/erasures.js';
-export * from './erasure/erasure-codec.js';
-export * from './erasure/erasure-json.js';
-export * from './erasure/erasure-ranges.js';
-export * from './erasure/job-relatives.js';
-export * from './erasure/unscoped-prefix.js';
-export * from './erasure/partial-object.js';
-export * from './erasure/purge-status.js';
-export { prefixEnd, rangeOfKey } from './prefix.js';
-export * from './system-keyspace.js';
-export * from './queue/queues.js';
-export * from './queue/bulk-changes.js';
-export * from './queue/event-history.js';
-export * from './queue/job-options.js';
-export * from './queue/jobs-query.js';
-export * from './queue/queue-changes.js';
-export * from './queue/queue-reference.js';
-export * from './queue/trace-context.js';
-export * from './queue/pending-retry.js';
-export * from './queue/reopen.js';
-export * from './queue/repair.js';
-export * from './queue/schedules.js';
-export * from './queue/step-records.js';
-export * from './queue/waits.js';
-
-export { decodeCommand, decodeLoggedCommand, encodeCommand, splitToken } from './commands/command-codec.js';
-export { checkKey, checkValue, NO_ORIGIN } from './commands/command-fields.js';
-export * from './commands/command-peek.js';
-export * from './commands/replace-origin.js';
-export type * from './commands/commands.js';
-export { parseInt64 } from './commands/int64.js';
-export { checkLeaseId, leaseNumber } from './commands/lease-id.js';
+export * from './copies.js';
+export * from './errors.js';
+export * from './membership/founding.js';
+export * from './limits.js';
+export type * from './membership/members.js';
+export * from './membership/sites.js';
+export type * from './membership/identifiers.js';
+export { unsupportedPlatformReason } from './platforms.js';
+export * from './cluster-version.js';
+export * from './capacity-reserve.js';
+export * from './fifo.js';
+export * from './msgpack/codec.js';
+export { HEADROOM_BYTES, payloadOf, TAILROOM_BYTES } from './msgpack/headroom.js';
+export { identifier } from './msgpack/identifier-codec.js';
+export { MsgpackReader, type ReaderPurpose } from './msgpack/msgpack-reader.js';
+export { MsgpackWriter } from './msgpack/msgpack-writer.js';
+export * from './msgpack/packed.js';
+export * from './json/json-object.js';
 export {
-  decodeResult,
-  encodeResult,
-  operationResultBytesHint,
-  resultBytesHint,
-  resultCodec,
-  createdRevisionOf,
-} from './commands/result-codec.js';
-export type { TxnParts } from './commands/txn-codec.js';
-
-export {
-  type Bytes,
-  checkKeepLease,
-  checkLease,
-  checkOptions,
-  checkNotUndefined,
-  copyBytes,
-  type KeyRange,
-  ownedBytes,
-  RANGE_OPTIONS,
-  type RangeOptions,
-  toBytes,
-  toDeleteRange,
-  toRange,
-} from './operations/arguments.js';
-export type { AddDone } from './operations/add.js';
-export type { AppendDone } from './operations/append.js';
-export type { DeleteDone } from './operations/delete.js';
-export type { Enqueue, EnqueueDone } from './operations/enqueue.js';
-export type { JobMoved, JobState, JobTarget, MoveJob } from './operations/move-job.js';
-export type { AddWait, CallJob, WaitAdded, WaitOptions, WaitTarget } from './operations/add-wait.js';
-export {
-  type AttemptEnd,
-  attemptEnd,
-  type AttemptOptions,
-  type AttemptReference,
-  type CachedHandler,
-  type CompleteJob,
-  type CompleteOptions,
-  ERROR_CAUSE_BYTES_MAX,
-  type FailJob,
-  type FailOptions,
-  type JobChanged,
-  type JobChangeOptions,
-  type JobEventOperation,
-  type JobReference,
-  type ReleaseJob,
-  type ReleaseJobOptions,
-  type RemoveJob,
-  type RequestCancel,
-  type ResumeJob,
-  type RetryJob,
-  type RunJobNow,
-  type SuspendJob,
-} from './operations/job-events.js';
-export { type RecordStep, recordStepOperation, type StepRecorded } from './operations/record-step.js';
-export { checkChildGroup, waitDurationOf } from './operations/add-wait.js';
-export type { CancelJob, JobCanceled } from './operations/cancel-job.js';
-export type { MoveWait, WaitMoved } from './operations/move-wait.js';
-export type { JobSignaled, SignalJob } from './operations/signal-job.js';
-export type { WaitWithdrawn, WithdrawWait } from './operations/withdraw-wait.js';
-export type { PutDone } from './operations/put.js';
-export {
-  hasChanged,
-  requiredPermissionsOfOperation,
-  op,
-  type Operations,
-  type TxnOperation,
-  txnOperationJson,
-  type TxnOperationResult,
-} from './operations/operations.js';
-
-export { requiredPermissionsOfCommand } from './auth/command-permissions.js';
-export {
-  ADMIN,
-  ANY_ERASE,
-  ANY_TOKEN,
-  BACKUP,
-  type RequiredPermission,
-  NO_PERMISSIONS,
-  journalPermission,
-  queuePermission,
-  rangePermission,
-  readPermission,
-  ANY_WRITE,
-  writePermission,
-  newKeyPermission,
-} from './auth/required-permission.js';
-export * from './auth/erase-permissions.js';
-export * from './auth/job-quota.js';
-export * from './auth/quotas.js';
-export * from './auth/tokens.js';
-export * from './auth/token-records.js';
-export * from './auth/admin-token-recovery.js';
-export * from './auth/auth-report.js';
-export * from './auth/authorize.js';
-export * from './auth/key-ranges.js';
-
-export * from './requests/frame-codec.js';
-export * from './requests/history.js';
-export * from './requests/requests.js';
-export * from './requests/responses.js';
-
-export { commandSummary, requestSummary } from './json/command-json.js';
-export { countedAttempt, hasLostWorker, jobDataOf, isIsolated, jobJson, validJson } from './json/job-json.js';
-export * from './json/entry-json.js';
-export * from './json/json.js';
-export * from './commands/operation-id.js';
-export * from './json/error-json.js';
-export { jsonDocuments, JsonError, type JsonNode, parseJson } from './json/json-reader.js';
-export * from './text/plain-text.js';
-export * from './json/json-scan.js';
-export * from './json/json-text.js';
-export * from './json/txn-json.js';
-
-export * from './requests/read-at-time.js';
-export * from './restore/erased-past.js';
-export * from './restore/pack-parts.js';
-export * from './restore/presence-keys.js';
-export * from './restore/queue-copy.js';
-export * from './restore/restore.js';
-
-export {
-  type ManualClockRequest,
-  type ManualClockResponse,
-  WORKER_REGISTRATION_CHANNEL,
-} from './manual-clock.js';
-export * from './operations/traced-jobs.js';
-export * from './instrumentation.js';
+  changesMembers,
+  LIST_MEMBERS,
+  membersQueryJson,
+  parseMembersQuery,
+  parseMembersReport,
+  readMembersQuery,
+} from './json/members-json.js';
+export { hiddenFieldsOf } from './hidden-fields.js';
+export * from './text/certificates.js';
+export * from './text/error-text.js';
+export * from './text/option-names.js';
+export { closestName } from './text/did-you-mean.js';
+export * from './text/tls-errors.js';
+export * from './text/wrong-endpoint.js';
+export { fsErrorReason } from './text/fs-error-reason.js';
+export { parseTime } from './text/time-text.js';
+export * from './requests/log-requests.js';

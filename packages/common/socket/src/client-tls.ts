@@ -2,7 +2,7 @@
  * Client-side TLS for connections to replicas: reads certificates, and builds the options for each new connection.
  * Files are reread for each connection, so that a program need not restart when certificates are rotated.
  */
-import { fsErrorReason } from '@kvd/protocol/base';
+import { fsErrorReason } from '@kvd/protocol';
 import { X509Certificate } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { isIP } from 'node:net';

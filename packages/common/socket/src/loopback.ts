@@ -1,7 +1,7 @@
 /** Recognizes loopback addresses, and keeps connections that carry credentials without TLS on this machine. */
 import { lookup as systemLookup } from 'node:dns';
 import { isIP, type LookupFunction } from 'node:net';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import { HAS_LOOKUP_OPTION, hostOf } from './dialing.js';
 
 /** Matches loopback addresses: IPv4, IPv4-mapped IPv6, and ::1 with any number of zeros. */

@@ -10,7 +10,7 @@
  */
 import perfHooks from 'node:perf_hooks';
 import timers from 'node:timers';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 
 export const performance: { readonly timeOrigin: number; now(): number } = perfHooks.performance;
 export let setTimeout: typeof globalThis.setTimeout;

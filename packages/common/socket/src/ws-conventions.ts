@@ -10,7 +10,7 @@ import type { ConnectionOptions } from 'node:tls';
 import { type ClientOptions, type ServerOptions, WebSocket } from 'ws';
 import type { Duplex } from 'node:stream';
 import type { IncomingMessage } from 'node:http';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import type { DialDeadline } from './dialing.js';
 
 /** Codes of close frames, which WIRE.md lists. 4000 to 4999 are free for applications. */

@@ -15,7 +15,7 @@ import type {
   ReplicaId,
   Slot,
 } from '@kvd/paxos';
-import type { SiteLayout } from '@kvd/protocol/base';
+import type { SiteLayout } from '@kvd/protocol';
 import type { ApplyFailure } from './state/apply-failure.js';
 import type {
   LogStore,

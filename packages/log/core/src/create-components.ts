@@ -6,7 +6,7 @@
  * and because the simulator injects bugs by replacing methods.
  */
 import { type PaxosNode, ZERO_BALLOT } from '@kvd/paxos';
-import { CLUSTER_VERSION } from '@kvd/protocol/base';
+import { CLUSTER_VERSION } from '@kvd/protocol';
 import { ChangeNotifier } from './change-notifier.js';
 import type { ReplicaComponents } from './components.js';
 import { createCore } from './create-core.js';

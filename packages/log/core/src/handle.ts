@@ -3,7 +3,7 @@
  * are private, and a service knows only this interface.
  */
 import type { Identity, Member, LogGap, ReplicaId, Slot, SlotEntry } from '@kvd/paxos';
-import type { ClusterMs, MembersQuery } from '@kvd/protocol/base';
+import type { ClusterMs, MembersQuery } from '@kvd/protocol';
 import type { LogOptions } from './api.js';
 import type { RequestSummarizer } from './live-trace/step.js';
 import type { Done } from './ports.js';

@@ -16,7 +16,7 @@ import type {
   ReplicaId,
   Slot,
 } from '@kvd/paxos';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import type { ReplicaComponents } from './components.js';
 import type { ChangeNotifier } from './change-notifier.js';
 import type { ReplicaFailure } from './api.js';

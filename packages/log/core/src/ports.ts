@@ -18,7 +18,7 @@ import type {
   Slot,
   Value,
 } from '@kvd/paxos';
-import type { ClusterMs } from '@kvd/protocol/base';
+import type { ClusterMs } from '@kvd/protocol';
 import type { LogEvent } from './log-events.js';
 import type { LeaderBallot } from './wire/batch.js';
 import type { SlotStage, Step } from './live-trace/step.js';

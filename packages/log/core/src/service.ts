@@ -7,7 +7,7 @@
  * There are two services: the key-value store (@kvd/store-service), and an application's own state machine (@kvd/machine).
  */
 import type { ChosenEntry, Identity, ReplicaId, Slot } from '@kvd/paxos';
-import type { LogRequest } from '@kvd/protocol/base';
+import type { LogRequest } from '@kvd/protocol';
 import type { PeerCodec, ServiceMessage } from './wire/peer-codec.js';
 import type { PendingRequest, ResponseSink } from './requests/pending-request.js';
 import type { Divergence } from './state/digest-voting.js';

@@ -9,13 +9,13 @@ import {
   type Slot,
   ZERO_BALLOT,
 } from '@kvd/paxos';
-import type { MemberChange, MembersReport, Response } from '@kvd/protocol';
+import type { MemberChange, MembersReport, Response } from '@kvd/store-protocol';
 import { test } from 'tap';
 import type { PeerMessage, ProgressReport } from '../src/wire/peer-messages.js';
 import { MembershipManager } from '../src/membership/membership.js';
 import { Neighbors } from '../src/peers/neighbors.js';
 import { PendingRequest } from '../src/requests/pending-request.js';
-import { CLUSTER_VERSION_MIN } from '@kvd/protocol/base';
+import { CLUSTER_VERSION_MIN } from '@kvd/protocol';
 import { ClusterVersionManager } from '../src/membership/cluster-version-manager.js';
 import { SiteTracker } from '../src/sites/site-tracker.js';
 import { Tracer } from '../src/tracer.js';

@@ -1,7 +1,7 @@
 /** Which peer messages bypass queued values on a congested link, and what they contain. */
 import type { Message } from '@kvd/paxos';
-import { requestBytesHint, requestCodec, responseBytesHint, responseCodec } from '@kvd/protocol';
-import type { LogRequest, LogResponse } from '@kvd/protocol/base';
+import { requestBytesHint, requestCodec, responseBytesHint, responseCodec } from '@kvd/store-protocol';
+import type { LogRequest, LogResponse } from '@kvd/protocol';
 import type { LogDriver } from '../src/log/log-driver.js';
 import { PeerTraffic } from '../src/peers/peer-traffic.js';
 import type { Transport } from '../src/ports.js';

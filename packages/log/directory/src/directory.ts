@@ -15,7 +15,7 @@
  * The reserve is a ballast file. `withReserveFallback()` deletes it and tries again if the disk is full.
  */
 import type { ClusterId, Identity, ReplicaId } from '@kvd/paxos';
-import { initialIdsAndRoles, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol/base';
+import { initialIdsAndRoles, CLUSTER_VERSION, matchesMembers } from '@kvd/protocol';
 import type { Done, ScrubPosition, StateFlags } from '@kvd/log-core';
 import {
   closeStore,

@@ -16,7 +16,7 @@ import {
   memberOf,
   type Persist,
 } from '@kvd/paxos';
-import { WITNESS_SUFFIX } from '@kvd/protocol/base';
+import { WITNESS_SUFFIX } from '@kvd/protocol';
 import type { Done } from '@kvd/log-core';
 import {
   asPromise,

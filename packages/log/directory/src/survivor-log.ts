@@ -4,7 +4,7 @@
  */
 import { type Identity, ZERO_BALLOT } from '@kvd/paxos';
 import type { DamagedSlot, InspectedLog, ScannedPage } from '@kvd/log-core';
-import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import { PAGE_BYTES_MAX } from '@kvd/protocol';
 import { asPromise, closeStore, type LoadedLog, loadFrom, loadLog, OrderedLogStore } from '@kvd/storage';
 import type { DirectoryDisk } from './directory-disk.js';
 import type { DirectoryIdentity } from './identity-file.js';

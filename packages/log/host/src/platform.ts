@@ -1,5 +1,5 @@
 /** Refuses to start a replica on an operating system or a runtime that cannot run one. */
-import { unsupportedPlatformReason } from '@kvd/protocol/base';
+import { unsupportedPlatformReason } from '@kvd/protocol';
 import * as perfHooks from 'node:perf_hooks';
 import { badUsage } from './start-error.js';
 

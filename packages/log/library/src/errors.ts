@@ -1,6 +1,6 @@
 /** Translates the failures of the host's parts into error codes. */
 import { type FailureKind, OtherServiceError, StartError } from '@kvd/host';
-import { type ErrorCode, KvdError, messageOf, withCause } from '@kvd/protocol/base';
+import { type ErrorCode, KvdError, messageOf, withCause } from '@kvd/protocol';
 
 const ERROR_CODES: Readonly<Record<FailureKind | 'internal', ErrorCode>> = {
   badUsage: 'KVD_BAD_REQUEST',

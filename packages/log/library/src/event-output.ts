@@ -2,7 +2,7 @@
 import { appendFileSync, closeSync, openSync } from 'node:fs';
 import { badUsage, type HostOptions, LOG_LEVELS } from '@kvd/host';
 import type { Trace } from '@kvd/log-core';
-import { fsErrorReason } from '@kvd/protocol/base';
+import { fsErrorReason } from '@kvd/protocol';
 import { queueMicrotask } from '@kvd/socket';
 import type { OpenLogOptions } from './options.js';
 

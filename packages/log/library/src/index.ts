@@ -19,7 +19,7 @@ export {
   type SubmitOptions,
   type Timer,
 } from '@kvd/machine';
-export { KvdError } from '@kvd/protocol/base';
+export { KvdError } from '@kvd/protocol';
 export { inspectLog, storedEntries } from './inspection/inspect-log.js';
 export type { InspectLogOptions, ReplayLogOptions, StoredEntriesOptions } from './inspection/options.js';
 export { replayLog } from './inspection/replay-log.js';

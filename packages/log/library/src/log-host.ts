@@ -15,7 +15,7 @@ import {
 } from '@kvd/host';
 import { WitnessState } from '@kvd/log-core';
 import { type Machine, type MachinePorts, MachineReplica, untilAborted } from '@kvd/machine';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import { clearTimeout, exactSteadyMs, performance, setImmediate, setTimeout, sleep } from '@kvd/socket';
 import { asStoreError, DURABILITY } from '@kvd/storage';
 import type { AdminPorts } from './admin/admin-api.js';

@@ -12,7 +12,7 @@ import type {
   MachineStatus,
   SubmitOptions,
 } from '@kvd/machine';
-import { checkNoOptions, type KvdError } from '@kvd/protocol/base';
+import { checkNoOptions, type KvdError } from '@kvd/protocol';
 import { setImmediate } from '@kvd/socket';
 
 /** The events of a {@link Log}. Listeners run outside the log's main loop, so they may call any of its methods. */

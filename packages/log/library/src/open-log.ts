@@ -14,7 +14,7 @@ import {
 } from '@kvd/host';
 import { LOG_VERIFIER } from '@kvd/log-directory';
 import { untilAborted } from '@kvd/machine';
-import { KvdError, withCause } from '@kvd/protocol/base';
+import { KvdError, withCause } from '@kvd/protocol';
 import { requireRealTimers } from '@kvd/socket';
 import { asKvdError } from './errors.js';
 import { EventOutput } from './event-output.js';

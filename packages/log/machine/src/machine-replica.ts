@@ -19,7 +19,7 @@ import {
   type MembersResponse,
   messageOf,
   withCause,
-} from '@kvd/protocol/base';
+} from '@kvd/protocol';
 import type {
   AddMemberOptions,
   BackupOptions,

@@ -1,7 +1,7 @@
 /** The components that work on an application's machine, and the hooks that drive them while it is in use. */
 import type { Divergence, LogHandle } from '@kvd/log-core';
 import type { Identity, Member } from '@kvd/paxos';
-import { IDEMPOTENCY_TTL_MS, KvdError } from '@kvd/protocol/base';
+import { IDEMPOTENCY_TTL_MS, KvdError } from '@kvd/protocol';
 import { EntryReader } from './calls/entry-reader.js';
 import { OutcomeFinder } from './calls/outcome-finder.js';
 import { Reader } from './calls/reader.js';

@@ -1,5 +1,5 @@
 /** The contract between the log and an application's state machine. */
-import { recognizeAcrossCopies } from '@kvd/protocol/base';
+import { recognizeAcrossCopies } from '@kvd/protocol';
 
 /** What the log says about a command. It is the same on every replica, and in every replay. */
 export interface ApplyContext {

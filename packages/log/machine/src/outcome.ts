@@ -12,7 +12,7 @@ import {
   supports,
   Union,
   VALUE_BYTES_MAX,
-} from '@kvd/protocol/base';
+} from '@kvd/protocol';
 import { Rejection } from './machine.js';
 import { decodeRejection, encodeRejection } from './stored-rejection.js';
 import { decodeValue, encodeValue } from './values.js';

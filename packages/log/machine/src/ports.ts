@@ -1,6 +1,6 @@
 /** What a replica of an application's machine needs from its host, which is `openLog()` or the simulator. */
 import type { LogOptions, LogPorts, ReadSource, WitnessState } from '@kvd/log-core';
-import type { KvdError } from '@kvd/protocol/base';
+import type { KvdError } from '@kvd/protocol';
 
 /** A directory for snapshots and a few small files. Its methods reject if the disk fails. */
 export interface MachineFiles {

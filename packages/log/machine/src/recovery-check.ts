@@ -1,6 +1,6 @@
 /** Decides whether a replica may go on with what it has recovered from its disk, and says what to do if it may not. */
 import type { LogHandle } from '@kvd/log-core';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import { MachineError } from './state/machine-driver.js';
 import type { MachineState } from './state/machine-state.js';
 

@@ -1,6 +1,6 @@
 /** Passes this service's requests to the log, which brings them to the leader. */
 import { PendingRequest, type LogHandle, type ResponseSink, STOPPING_REFUSAL } from '@kvd/log-core';
-import { encodeAs, errorResponse } from '@kvd/protocol/base';
+import { encodeAs, errorResponse } from '@kvd/protocol';
 import { type Entry, entryCodec, type Request, type Response } from './wire.js';
 
 /** The timeout of one request. A call that waits for longer sends another. */

@@ -1,5 +1,5 @@
 /** Copies a Rejection to bytes and back, so that the retry of a command gets the same one as the first attempt. */
-import { isError, messageOf } from '@kvd/protocol/base';
+import { isError, messageOf } from '@kvd/protocol';
 import { Rejection } from './machine.js';
 import { decodeValue, encodeValue } from './values.js';
 

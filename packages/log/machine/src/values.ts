@@ -5,7 +5,7 @@
  * them apart: JSON begins with an ASCII character, and MessagePack does so only for small integers, which are JSON.
  */
 import { isDate, isUint8Array } from 'node:util/types';
-import { hiddenFieldsOf, KvdError, MsgpackWriter, VALUE_BYTES_MAX } from '@kvd/protocol/base';
+import { hiddenFieldsOf, KvdError, MsgpackWriter, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { Decoder, Encoder, ExtData } from '@msgpack/msgpack';
 
 const DEPTH_MAX = 100;

@@ -22,7 +22,7 @@ import {
   uint,
   Union,
   VALUE_BYTES_MAX,
-} from '@kvd/protocol/base';
+} from '@kvd/protocol';
 import { OUTCOME_BYTES_MAX } from './outcome.js';
 import { pageCodec } from './state/index-records.js';
 

@@ -1,6 +1,6 @@
 /** A slot is applied to a machine, and the callers of this process get the outcomes of their commands. */
 import { encodeBatch } from '@kvd/log-core';
-import { encodeAs } from '@kvd/protocol/base';
+import { encodeAs } from '@kvd/protocol';
 import { test } from 'tap';
 import { GroupQueue } from '../src/calls/group-queue.js';
 import { SentGroups } from '../src/calls/sent-groups.js';

@@ -1,4 +1,4 @@
-import { IDEMPOTENCY_TTL_MS } from '@kvd/protocol/base';
+import { IDEMPOTENCY_TTL_MS } from '@kvd/protocol';
 import { test } from 'tap';
 import { IdTable } from '../src/state/id-table.js';
 

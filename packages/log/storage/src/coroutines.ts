@@ -6,7 +6,7 @@
  * A coroutine yields a function that starts an operation. `run()` calls that function, and resumes the coroutine with
  * the result. For example: `yield* wait((done) => store.batch(ops, done))`.
  */
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import type { Done } from '@kvd/log-core';
 import { forEachPair, type OrderedStore, type Pair, type RangeReader } from './database/ordered-store.js';
 import type { SerialQueue } from './database/serial-queue.js';

@@ -2,7 +2,7 @@
  * The errors of kvd's storage layer: StoreError (disk failure), and DirectoryError (a replica's data directory must not be
  * used). Each error has a `kind`.
  */
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 
 /**
  * - `damaged`: the bytes read differ from those written.

@@ -9,7 +9,7 @@
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
-import { INITIAL_CLUSTER_BYTES_MAX, KvdError } from '@kvd/protocol/base';
+import { INITIAL_CLUSTER_BYTES_MAX, KvdError } from '@kvd/protocol';
 import {
   decodePeerHello,
   DIALED_HEADER,

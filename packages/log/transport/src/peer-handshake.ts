@@ -7,7 +7,7 @@
  * with which it bootstraps the cluster. `clusterId` and `founding` are compared only if neither end's is empty.
  */
 import type { IncomingHttpHeaders } from 'node:http';
-import { initialIdsAndRoles, isBelowMinimum, OLDEST_PEER_RELEASE } from '@kvd/protocol/base';
+import { initialIdsAndRoles, isBelowMinimum, OLDEST_PEER_RELEASE } from '@kvd/protocol';
 import type { PeerHello } from '@kvd/log-core';
 import { CLOSE, type CloseCode } from '@kvd/socket';
 import type { Duplex } from 'node:stream';

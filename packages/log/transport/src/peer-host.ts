@@ -2,7 +2,7 @@
  * The limits for WebSocket connections between replicas (peers), and the interface through which a connection calls its
  * "host": the PeerMesh that owns all connections. A "hello" is the handshake message that each end sends first.
  */
-import { MEMBERS_MAX } from '@kvd/protocol/base';
+import { MEMBERS_MAX } from '@kvd/protocol';
 import type { LogEvent } from '@kvd/log-core';
 import type { LivenessCheck } from '@kvd/socket';
 import type { PeerHandshake, PeerTls } from './peer-handshake.js';

@@ -13,7 +13,7 @@
  */
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
-import { errorMessage, PEER_FRAME_BYTES_MAX, describeTlsError } from '@kvd/protocol/base';
+import { errorMessage, PEER_FRAME_BYTES_MAX, describeTlsError } from '@kvd/protocol';
 import {
   decodePeerHello,
   DIALED_HEADER,

@@ -16,7 +16,7 @@
 import type { IncomingMessage } from 'node:http';
 import type { Duplex } from 'node:stream';
 import type { ClusterId, Identity, Incarnation, ReplicaId } from '@kvd/paxos';
-import { CLUSTER_VERSION, PEER_FRAME_BYTES_MAX, PROTOCOL_VERSION } from '@kvd/protocol/base';
+import { CLUSTER_VERSION, PEER_FRAME_BYTES_MAX, PROTOCOL_VERSION } from '@kvd/protocol';
 import {
   CLUSTER_VERSION_HEADER,
   type PeerAddresses,

@@ -7,7 +7,7 @@ import { createServer, type IncomingMessage, type Server } from 'node:http';
 import { type AddressInfo, connect, createServer as createTcpServer, type Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
-import { CLUSTER_VERSION, EXTENDED_WELCOME_HEADER, KvdError } from '@kvd/protocol';
+import { CLUSTER_VERSION, EXTENDED_WELCOME_HEADER, KvdError } from '@kvd/store-protocol';
 import { encodePeerHello, type PeerHello, type Trace } from '@kvd/log-core';
 import type { Test } from 'tap';
 import { WebSocket } from 'ws';

@@ -1,5 +1,5 @@
 import { CLUSTER_VERSION_HEADER } from '@kvd/log-core';
-import { CLUSTER_VERSION } from '@kvd/protocol/base';
+import { CLUSTER_VERSION } from '@kvd/protocol';
 import { type Test, test } from 'tap';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { DEFAULT_PEER_LIMITS } from '../src/index.js';

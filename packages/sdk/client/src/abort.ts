@@ -2,7 +2,7 @@
  * Shares one AbortSignal listener among all waiters. An application may pass the same signal to a thousand operations,
  * and Node.js warns of a leak at the eleventh listener.
  */
-import { isError } from '@kvd/protocol';
+import { isError } from '@kvd/store-protocol';
 
 const waiting = new WeakMap<AbortSignal, Set<() => void>>();
 

@@ -8,7 +8,7 @@
  * async stack traces nothing is detected, and the call waits for its timeout.
  */
 import { runInNewContext } from 'node:vm';
-import { sharedAcrossCopies } from '@kvd/protocol';
+import { sharedAcrossCopies } from '@kvd/store-protocol';
 import { setImmediate } from '@kvd/socket';
 
 const FRAMES_MAX = 200;

@@ -11,7 +11,7 @@ import {
   ownedBytes,
   toBytes,
   toRange,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 
 export { type Bytes, copyBytes, type KeyRange, ownedBytes, toBytes, toRange };
 

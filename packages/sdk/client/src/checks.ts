@@ -9,7 +9,7 @@ import {
   REASON_BYTES_MAX,
   TIMEOUT_MS_MAX,
   whyInvalidSite,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Note } from './core/task.js';
 import { type TlsDialler, tlsDialer } from '@kvd/socket';
 import type { ConnectOptions, MutationOptions, ReadOptions } from './options.js';

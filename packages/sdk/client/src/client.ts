@@ -3,8 +3,8 @@
  * module that implements it. A "mutation" is any write. All requests go through a `Caller`, which hands them to a
  * `SenderDriver`; the driver owns the connections, the timers and the retries.
  */
-import { checkNoOptions, closeTimeoutOf } from '@kvd/protocol';
-import type { PurgeProgress, TxnParts } from '@kvd/protocol';
+import { checkNoOptions, closeTimeoutOf } from '@kvd/store-protocol';
+import type { PurgeProgress, TxnParts } from '@kvd/store-protocol';
 import { requireRealTimers } from '@kvd/socket';
 import { HeldResources } from './held-resources.js';
 import type { Bytes } from './bytes.js';

@@ -3,7 +3,7 @@
  * deleted in batches, in key order. Each batch (a "part" in the API) is a separate revision, so that other requests are
  * served in between.
  */
-import { KvdError, scopedRanges } from '@kvd/protocol';
+import { KvdError, scopedRanges } from '@kvd/store-protocol';
 import type { KeyRange } from './bytes.js';
 import type { MutationOptions } from './options.js';
 import type { Reads } from './reads.js';

@@ -1,5 +1,5 @@
 /** The key-value entry type of the public API. */
-import { type Entry as WireEntry, fsErrorReason } from '@kvd/protocol';
+import { type Entry as WireEntry, fsErrorReason } from '@kvd/store-protocol';
 import { copyBytes, utf8 } from './bytes.js';
 
 /** A stored value: bytes that can also be read as text or JSON. */

@@ -1,5 +1,5 @@
 /** What restores, imports and kvctl need from the cluster's erasure table besides its list. Not part of the public API. */
-import type { ErasedKeysRequest, Response, ResponseOf } from '@kvd/protocol';
+import type { ErasedKeysRequest, Response, ResponseOf } from '@kvd/store-protocol';
 import type { OperationOptions } from './options.js';
 import { type Caller, unexpectedResponse } from './requests/caller.js';
 import { asDone } from './results.js';

@@ -14,7 +14,7 @@ import {
   type PurgeProgress,
   type Response,
   withCause,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { performance } from '@kvd/socket';
 import { type Bytes, toBytes } from './bytes.js';
 import { badRequest, checkFlag, checkNonNegativeInteger, checkSignal, checkTimeout } from './checks.js';

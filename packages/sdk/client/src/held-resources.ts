@@ -1,5 +1,5 @@
 /** Tracks the resources that a client releases when it closes, such as semaphore permits and group memberships. */
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 import { nextTurn } from '@kvd/socket';
 import { settlesWithin } from './timeouts.js';
 

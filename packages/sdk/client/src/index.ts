@@ -51,7 +51,7 @@ export {
   type WaitOutcome,
   type WaitRecord,
   type WaitTarget,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 export type { TlsDialler, TlsOptions } from '@kvd/socket';
 export type { Bytes } from './bytes.js';
 export type { QueueStatus, QueueSummary } from './jobs/list-queues.js';

@@ -13,7 +13,7 @@ import {
   type Response,
   TIMEOUT_MS_MAX,
   withCause,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { clearTimeout, setTimeout, steadyMs } from '@kvd/socket';
 import { copyBytes } from './bytes.js';
 import { type Caller, unexpectedResponse } from './requests/caller.js';

@@ -1,5 +1,5 @@
 /** The options of the client's connect() and of its key-value operations, with units and defaults. */
-import type { Bytes, Consistency, RangeOptions } from '@kvd/protocol';
+import type { Bytes, Consistency, RangeOptions } from '@kvd/store-protocol';
 import type { TlsOptions } from '@kvd/socket';
 import type { Entry } from './entry.js';
 

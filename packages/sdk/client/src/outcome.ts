@@ -10,7 +10,7 @@ import {
   type OperationOutcome as WireOutcome,
   parseOperationId,
   type Response,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Bytes, toBytes } from './bytes.js';
 import { type Caller, unexpectedResponse } from './requests/caller.js';
 import type { OperationOptions } from './options.js';

@@ -14,7 +14,7 @@
  * The tests that catch a violation: pending-lease.test.ts.
  */
 import { randomBytes } from 'node:crypto';
-import { type ErrorCode, KvdError } from '@kvd/protocol';
+import { type ErrorCode, KvdError } from '@kvd/store-protocol';
 import type { GrantOptions, Lease, Leases } from './lease.js';
 import type { MutationOptions } from './options.js';
 

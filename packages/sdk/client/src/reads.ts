@@ -19,7 +19,7 @@ import {
   type Response,
   type ScanPage,
   withoutExpired,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import {
   type Bytes,
   copyBytes,

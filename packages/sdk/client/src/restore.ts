@@ -18,7 +18,7 @@ import {
   type RestoreCounts,
   restoreParts,
   restoreReason,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Bytes, toKeys, utf8 } from './bytes.js';
 import { badRequest, checkFlag, checkRevision, commonOptionsOf } from './checks.js';
 import { Entry } from './entry.js';

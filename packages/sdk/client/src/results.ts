@@ -2,7 +2,7 @@
  * The result types of mutations, and the functions that extract them from a replica's response. A response of the wrong
  * type throws with the outcome 'unknown', because the mutation may have been applied.
  */
-import type { Response } from '@kvd/protocol';
+import type { Response } from '@kvd/store-protocol';
 import { unexpectedResponse } from './requests/caller.js';
 import { toOperationResult, type TxnResult } from './txn.js';
 

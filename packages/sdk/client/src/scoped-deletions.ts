@@ -3,7 +3,7 @@
  * `scoped-deletion`, as during an upgrade, would otherwise delete the jobs, journals and locks in between.
  */
 import { isUint8Array } from 'node:util/types';
-import { crossesSystemKeyspace, scopedRanges, type TxnOperation } from '@kvd/protocol';
+import { crossesSystemKeyspace, scopedRanges, type TxnOperation } from '@kvd/store-protocol';
 import type { TxnResult } from './txn.js';
 
 type RangeDeletion = Extract<TxnOperation, { type: 'delete-range' }>;

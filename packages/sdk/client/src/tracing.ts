@@ -8,7 +8,7 @@ import {
   type SendSpan,
   type TxnOperation,
   withTraceContext,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 
 /** A property instead of a WeakMap, so that it survives when the operation is copied. */
 const CALLER = Symbol.for('kvd.caller');

@@ -11,7 +11,7 @@ import {
   type TxnOperation,
   type TxnOperationResult,
   type TxnParts,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Bytes, ownedBytes } from './bytes.js';
 import { Entry } from './entry.js';
 import type { MutationOptions } from './options.js';

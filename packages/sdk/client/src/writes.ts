@@ -16,7 +16,7 @@ import {
   toDeleteRange,
   type TxnOperation,
   type TxnParts,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Bytes, type KeyRange, toBytes } from './bytes.js';
 import {
   badRequest,

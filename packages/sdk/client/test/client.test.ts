@@ -3,7 +3,7 @@
  * and how its promises settle.
  */
 import { compare, connect, KvdClient, op, parseEndpoints, tlsFor } from '@kvd/client';
-import { type Response, SESSION_IN_FLIGHT_MAX } from '@kvd/protocol';
+import { type Response, SESSION_IN_FLIGHT_MAX } from '@kvd/store-protocol';
 import path from 'node:path';
 import { freePorts } from '@kvd/processes';
 import t from 'tap';

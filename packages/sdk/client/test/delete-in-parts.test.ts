@@ -1,5 +1,5 @@
 /** Tests batched range deletion (`inParts`) against a fake replica that simulates a large number of keys. */
-import { decodeCommand, type Request, type Response } from '@kvd/protocol';
+import { decodeCommand, type Request, type Response } from '@kvd/store-protocol';
 import t from 'tap';
 import { failure, setUp } from './support/set-up.js';
 import type { FakeCluster } from './support/fake-cluster.js';

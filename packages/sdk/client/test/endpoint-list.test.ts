@@ -1,5 +1,5 @@
 /** Tests client logic that needs no socket: endpoint selection, key ranges and the FIFO queue. */
-import { Fifo, KvdError, prefixEnd, type Welcome } from '@kvd/protocol';
+import { Fifo, KvdError, prefixEnd, type Welcome } from '@kvd/store-protocol';
 import t from 'tap';
 import { isEmptyRange, toRange } from '../src/bytes.js';
 import { EndpointList } from '../src/connection/endpoint-list.js';

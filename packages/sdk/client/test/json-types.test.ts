@@ -2,7 +2,7 @@
  * Tests that the types of job data and step results match their values after a JSON round trip. The compiler checks
  * most of this file.
  */
-import { JsonText, writeJson } from '@kvd/protocol';
+import { JsonText, writeJson } from '@kvd/store-protocol';
 import t from 'tap';
 import type { FailedJob, Job, JobView, Jsonified, Queue, Schedule, StepResult, Worker } from '@kvd/client';
 

@@ -1,5 +1,5 @@
 /** Tests liveness detection: when a silent replica is pinged, and when it is considered dead. */
-import type { Request, WatchRequest } from '@kvd/protocol';
+import type { Request, WatchRequest } from '@kvd/store-protocol';
 import t from 'tap';
 import { Link } from '../src/connection/link.js';
 

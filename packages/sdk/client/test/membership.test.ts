@@ -1,5 +1,5 @@
 /** Tests a group member that leaves while it is rejoining. */
-import { type Command, decodeCommand } from '@kvd/protocol';
+import { type Command, decodeCommand } from '@kvd/store-protocol';
 import t, { type Test } from 'tap';
 import { setUp, until } from './support/set-up.js';
 

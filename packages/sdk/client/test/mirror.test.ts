@@ -1,5 +1,5 @@
 /** Tests a mirror against a replica that returns small pages and whose watch lags. */
-import type { Response } from '@kvd/protocol';
+import type { Response } from '@kvd/store-protocol';
 import t from 'tap';
 import { setUp } from './support/set-up.js';
 

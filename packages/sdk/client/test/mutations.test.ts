@@ -3,7 +3,7 @@
  * an unknown outcome that can be queried from the cluster. Each test injects its own faults into the fake replicas.
  */
 import { compare, connect, op } from '@kvd/client';
-import { type Command, decodeCommand, type Request, type Response } from '@kvd/protocol';
+import { type Command, decodeCommand, type Request, type Response } from '@kvd/store-protocol';
 import t from 'tap';
 import { type FakeCluster, type FakeReplica, isUserMutation, refusal } from './support/fake-cluster.js';
 import { failure, setUp, until } from './support/set-up.js';

@@ -1,5 +1,5 @@
 /** Tests a lock whose grant and transaction, which are sent together, are reordered, rejected or not answered. */
-import { type Command, decodeCommand, type ErrorCode, type Response } from '@kvd/protocol';
+import { type Command, decodeCommand, type ErrorCode, type Response } from '@kvd/store-protocol';
 import t, { type Test } from 'tap';
 import { failure, setUp, until } from './support/set-up.js';
 

@@ -1,6 +1,12 @@
 /** Tests the Sender with a fake connection and a clock that the test advances. */
 import { test } from 'tap';
-import { type Command, type CommandResult, decodeCommand, type ErrorCode, KvdError } from '@kvd/protocol';
+import {
+  type Command,
+  type CommandResult,
+  decodeCommand,
+  type ErrorCode,
+  KvdError,
+} from '@kvd/store-protocol';
 import { KEEP_ALIVE_MS, type SenderLink, Sender } from '../src/core/sender.js';
 import { Operation } from '../src/core/operation.js';
 

@@ -1,6 +1,6 @@
 /** Tests when an instance of a replicated object writes a snapshot, and when it leaves that to other instances. */
 import { setImmediate as endOfTurn } from 'node:timers/promises';
-import type { TxnParts } from '@kvd/protocol';
+import type { TxnParts } from '@kvd/store-protocol';
 import t from 'tap';
 import { Entry } from '../src/entry.js';
 import { ObjectSnapshotter } from '../src/replicate/snapshotter.js';

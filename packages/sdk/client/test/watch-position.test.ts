@@ -1,5 +1,5 @@
 /** Tests that each event is delivered exactly once and in order, however often a watch resubscribes. */
-import type { KvEvent, WatchMessage } from '@kvd/protocol';
+import type { KvEvent, WatchMessage } from '@kvd/store-protocol';
 import fc from 'fast-check';
 import t from 'tap';
 import { type WatchDelivery, WatchPosition } from '../src/watch/watch-position.js';

@@ -3,7 +3,7 @@
  * what its reader receives.
  */
 import { connect, type KvdClient, KvdError, type Watch, type WatchEvent } from '@kvd/client';
-import type { KvEvent, WatchMessage } from '@kvd/protocol';
+import type { KvEvent, WatchMessage } from '@kvd/store-protocol';
 import t, { type Test } from 'tap';
 import { FakeCluster, type FakeWatch } from './support/fake-cluster.js';
 

@@ -1,6 +1,6 @@
 /** Deletes keys one by one, for ranges that a single range deletion cannot express, or that are too large for one. */
 import type { Entry } from '@kvd/client';
-import { TXN_OPERATIONS_MAX } from '@kvd/protocol';
+import { TXN_OPERATIONS_MAX } from '@kvd/store-protocol';
 import type { Write } from './remote.js';
 
 /** The maximum number of key bytes in one transaction. The rest of its size limit is left for everything else. */

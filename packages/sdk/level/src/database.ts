@@ -4,7 +4,7 @@
  * one entry is made at one revision, which provides the snapshot guarantee of Level.
  */
 import { CONNECT_OPTIONS, type ConnectOptions } from '@kvd/client';
-import { checkValue } from '@kvd/protocol';
+import { checkValue } from '@kvd/store-protocol';
 import { isUint8Array } from 'node:util/types';
 import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
 import { type Format, fromBytes, type Encoded, toBytes } from './bytes.js';

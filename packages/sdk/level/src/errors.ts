@@ -3,7 +3,7 @@
  * KvdError, with its exact code and outcome.
  */
 import { ERRORS, KvdError } from '@kvd/client';
-import { recognizeAcrossCopies } from '@kvd/protocol';
+import { recognizeAcrossCopies } from '@kvd/store-protocol';
 
 /** The `code` of a LevelError. */
 export type LevelErrorCode =

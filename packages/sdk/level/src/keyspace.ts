@@ -4,7 +4,7 @@
  * have 1 to 4,096 bytes. In Level each bound may be included or excluded and have any length. Each Level bound is
  * therefore converted to the next possible kvd key.
  */
-import { checkKey, KEY_BYTES_MAX, prefixEnd, scopedRanges } from '@kvd/protocol';
+import { checkKey, KEY_BYTES_MAX, prefixEnd, scopedRanges } from '@kvd/store-protocol';
 import { concat, type Encoded, toBytes } from './bytes.js';
 import { LevelError } from './errors.js';
 

@@ -6,7 +6,7 @@
  * revision to read at.
  */
 import { connect, type ConnectOptions, type Entry, type KvdClient, KvdError, op } from '@kvd/client';
-import { TXN_OPERATIONS_MAX } from '@kvd/protocol';
+import { TXN_OPERATIONS_MAX } from '@kvd/store-protocol';
 import { LevelError, toLevelError } from './errors.js';
 import { onlyKey, partsOf, type Range } from './keyspace.js';
 

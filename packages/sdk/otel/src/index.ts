@@ -4,7 +4,7 @@
  *     import { instrument } from 'kvd/otel';
  *     instrument();
  */
-import { checkOptionNames, currentInstrumentation, setInstrumentation } from '@kvd/protocol';
+import { checkOptionNames, currentInstrumentation, setInstrumentation } from '@kvd/store-protocol';
 import { trace, type TracerProvider } from '@opentelemetry/api';
 import { JobTracing } from './job-tracing.js';
 import { traceRequests } from './request-tracing.js';

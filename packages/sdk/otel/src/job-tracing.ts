@@ -7,7 +7,7 @@ import {
   type SendSpan,
   type TraceContext,
   type TracedJob,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import {
   type Attributes,
   type Context,

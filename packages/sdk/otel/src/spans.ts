@@ -1,5 +1,5 @@
 /** What the spans of jobs and requests share: their parent, and how they record an error. */
-import { errorMessage } from '@kvd/protocol';
+import { errorMessage } from '@kvd/store-protocol';
 import {
   type Context,
   context,

@@ -7,7 +7,7 @@
  */
 import { connect, type ConnectOptions, type KvdClient } from '@kvd/client';
 import { ephemeralPorts, getJson, HOST, LinkProxy, OPEN } from '@kvd/processes';
-import { checkNoOptions, checkOptionNames, unsupportedPlatformReason } from '@kvd/protocol';
+import { checkNoOptions, checkOptionNames, unsupportedPlatformReason } from '@kvd/store-protocol';
 import { mkdtemp, rm } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';

@@ -3,7 +3,7 @@
  * restarts. The leader says when a step is complete, and when the next one is due (manual-clock/ in @kvd/daemon).
  */
 import { subscribe, unsubscribe } from 'node:diagnostics_channel';
-import { WORKER_REGISTRATION_CHANNEL } from '@kvd/protocol';
+import { WORKER_REGISTRATION_CHANNEL } from '@kvd/store-protocol';
 import { clearTimeout, performance, setTimeout } from '@kvd/socket';
 import type { ReplicaProcess } from './replica-process.js';
 

@@ -2,7 +2,7 @@
 import { type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
 import { hasExited, killAndWait, replicaEnvironment } from '@kvd/processes';
-import type { ManualClockRequest, ManualClockResponse } from '@kvd/protocol';
+import type { ManualClockRequest, ManualClockResponse } from '@kvd/store-protocol';
 
 const PROGRAM = fileURLToPath(new URL('../../../../bin/kvd', import.meta.url));
 const MANUAL_CLOCK_PROGRAM = fileURLToPath(new URL('../../../../bin/kvd-manual-clock', import.meta.url));

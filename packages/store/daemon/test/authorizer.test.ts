@@ -2,7 +2,7 @@
  * Tests authorization of the requests that a replica serves locally, including when its state is stale or it has no
  * state.
  */
-import { ADMIN, ANY_TOKEN, type AuthReport, type Refusal, type Response } from '@kvd/protocol';
+import { ADMIN, ANY_TOKEN, type AuthReport, type Refusal, type Response } from '@kvd/store-protocol';
 import { Socket } from 'node:net';
 import { test } from 'tap';
 import { Authorizer } from '../src/auth/authorizer.js';

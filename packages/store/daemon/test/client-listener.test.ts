@@ -14,9 +14,9 @@ import {
   type WatchMessage,
   type WatchRequest,
   type Welcome,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { ReplySink, WatchSink } from '@kvd/store-service';
-import { ClientSocket, type ClientSocketOptions } from '@kvd/socket';
+import { ClientSocket, type ClientSocketOptions } from '@kvd/client/socket';
 import { type Test, test } from 'tap';
 import { WebSocketServer } from 'ws';
 import type { ClientListenerLimits } from '../src/clients/client-connection.js';

@@ -4,7 +4,7 @@
  */
 import { once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
-import { INTERNAL_TOKEN } from '@kvd/protocol';
+import { INTERNAL_TOKEN } from '@kvd/store-protocol';
 import { type Test, test } from 'tap';
 import { ConnectionLimiter } from '../src/flow-control/connection-limiter.js';
 

@@ -11,7 +11,7 @@ import {
   type Response,
   type ScanRequest,
   type WatchRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { PaxosRole } from '@kvd/log-core';
 import type { ReplicaApi, ReplicaStatus, ReplySink, WatchSink } from '@kvd/store-service';
 

@@ -1,7 +1,7 @@
 /** Tests the HTTP endpoints for browsing data on a real replica: folder listings, search and restore. */
 /* oxlint-disable unicorn/no-thenable -- the `then` of a transaction in JSON is a list, which nobody awaits */
 import { type Test, test } from 'tap';
-import { tokenIdOf } from '@kvd/protocol';
+import { tokenIdOf } from '@kvd/store-protocol';
 import type { Reply } from './http-call.js';
 import { linesOf, refuses, type Send, serve } from './one-replica.js';
 

@@ -1,4 +1,4 @@
-import type { MembersReport } from '@kvd/protocol';
+import type { MembersReport } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { unavailable } from './fake-replica.js';
 import { call } from './http-call.js';

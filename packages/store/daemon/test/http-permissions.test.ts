@@ -1,7 +1,7 @@
 /** Tests that over HTTP a permission error takes precedence over any validation error in the request. */
 import { join } from 'node:path';
 import { freePorts } from '@kvd/processes';
-import { tokenIdOf } from '@kvd/protocol';
+import { tokenIdOf } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { optionsOf, ports, untilReady } from './daemons.js';

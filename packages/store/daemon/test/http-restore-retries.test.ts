@@ -1,6 +1,6 @@
 /** Tests POST /v1/restore with an Idempotency-Key on a real replica. */
 import { test } from 'tap';
-import { tokenIdOf } from '@kvd/protocol';
+import { tokenIdOf } from '@kvd/store-protocol';
 import { refuses, type Send, serve } from './one-replica.js';
 
 const KEYED = { 'Idempotency-Key': 'k' };

@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { get, type IncomingMessage } from 'node:http';
 import { test } from 'tap';
 import type { Value } from '@kvd/paxos';
-import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
+import { encodeCommand, NO_ORIGIN } from '@kvd/store-protocol';
 import { encodeBatch } from '@kvd/log-core';
 import { BackupDecoder, checkBackup } from '@kvd/recovery';
 import { createMemoryState, type KvState } from '@kvd/state';

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { sendResponse } from '@kvd/host';
 import { freePorts } from '@kvd/processes';
 import { EventSource } from 'eventsource';
-import type { Entry, WatchMessage, WatchRequest } from '@kvd/protocol';
+import type { Entry, WatchMessage, WatchRequest } from '@kvd/store-protocol';
 import type { WatchSink } from '@kvd/store-service';
 import { test, type Test } from 'tap';
 import type { TableRoute } from '../src/http/route.js';

@@ -1,5 +1,5 @@
 /** Tests logins at several replicas that share a state. */
-import { decodeCommand, type Password, type Request, type Response, tokenIdOf } from '@kvd/protocol';
+import { decodeCommand, type Password, type Request, type Response, tokenIdOf } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { withWrongSignature } from '../../../../test/security/support/forged-token.js';
 import { verifyLoginToken } from '../src/auth/login-tokens.js';

@@ -10,7 +10,7 @@ import { OPTION_NAMES } from '../src/options/option-table.js';
 import { parseCommandLine } from '../src/options/options.js';
 import { FakeReplica } from './fake-replica.js';
 import path from 'node:path';
-import * as protocol from '@kvd/protocol';
+import * as protocol from '@kvd/store-protocol';
 
 const pageOf = (name: string): string =>
   readFileSync(new URL(`../../../../docs/${name}.md`, import.meta.url), 'utf8');

@@ -9,7 +9,7 @@ import {
   type Request,
   type Response,
   SESSION_TTL_MS,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { Socket } from 'node:net';
 import { test } from 'tap';
 import { GatewaySession } from '../src/requests/gateway-session.js';

@@ -1,6 +1,6 @@
 /** The metrics of queues, from statistics, a history and a clock that the test sets. */
 import { renderMetrics } from '@kvd/host';
-import { NO_TOKEN } from '@kvd/protocol';
+import { NO_TOKEN } from '@kvd/store-protocol';
 import type { QueueStatistics } from '@kvd/state';
 import { test } from 'tap';
 import { QUEUE_METRICS, QueueMetrics } from '../src/metrics/queue-metrics.js';

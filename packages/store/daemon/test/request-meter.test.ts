@@ -1,5 +1,5 @@
 import { renderMetrics } from '@kvd/host';
-import type { Request, Response } from '@kvd/protocol';
+import type { Request, Response } from '@kvd/store-protocol';
 import type { ReplySink } from '@kvd/store-service';
 import { test } from 'tap';
 import { RequestMeter } from '../src/metrics/request-meter.js';

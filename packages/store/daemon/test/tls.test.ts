@@ -3,7 +3,7 @@
  */
 import { X509Certificate } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
-import { describeWrongEndpoint, describeCertificateError } from '@kvd/protocol';
+import { describeWrongEndpoint, describeCertificateError } from '@kvd/store-protocol';
 import { type Test, test } from 'tap';
 import {
   asFlag,

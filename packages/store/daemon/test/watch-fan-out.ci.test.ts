@@ -11,8 +11,8 @@ import {
   prefixEnd,
   type Response,
   type WatchMessage,
-} from '@kvd/protocol';
-import { ClientSocket } from '@kvd/socket';
+} from '@kvd/store-protocol';
+import { ClientSocket } from '@kvd/client/socket';
 import { type Test, test } from 'tap';
 import { startDaemon } from '../src/daemon/daemon.js';
 import { optionsOf, ports, untilReady } from './daemons.js';

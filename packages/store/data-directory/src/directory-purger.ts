@@ -3,7 +3,7 @@
  * (docs/internals/ERASURE.md, "Purging the files").
  */
 import type { Incarnation } from '@kvd/paxos';
-import type { Erasure, ErasureId, Revision } from '@kvd/protocol';
+import type { Erasure, ErasureId, Revision } from '@kvd/store-protocol';
 import type { Done } from '@kvd/log-core';
 import type { Purger, PurgeTarget } from '@kvd/store-service';
 import { type KvState, purgeState } from '@kvd/state';

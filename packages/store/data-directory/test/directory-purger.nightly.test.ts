@@ -2,7 +2,7 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { SlotEntry, Persist } from '@kvd/paxos';
-import { CLUSTER_VERSION, type Command } from '@kvd/protocol';
+import { CLUSTER_VERSION, type Command } from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { UnvacuumedSnapshotError } from '@kvd/store-service';
 import { DEFAULT_STATE_OPTIONS, StateSnapshot } from '@kvd/state';

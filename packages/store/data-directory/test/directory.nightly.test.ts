@@ -25,7 +25,7 @@ import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
 import { crc32 } from 'node:zlib';
 import type { RecoveredLog } from '@kvd/paxos';
-import { type Command, type Entry, CLUSTER_VERSION } from '@kvd/protocol';
+import { type Command, type Entry, CLUSTER_VERSION } from '@kvd/store-protocol';
 import { type Done, WitnessState } from '@kvd/log-core';
 import {
   DirectoryError,

@@ -5,7 +5,7 @@
  */
 import type { FromReplica, EmbeddedOptions, ToReplica } from '@kvd/daemon';
 import { replicaEnvironment } from '@kvd/processes';
-import { KvdError, MEMORY_SETTINGS } from '@kvd/protocol';
+import { KvdError, MEMORY_SETTINGS } from '@kvd/store-protocol';
 import { type ChildProcess, fork } from 'node:child_process';
 import { existsSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';

@@ -4,7 +4,7 @@
  * to start another run after this one.
  */
 import type { FromReplica, ToReplica } from '@kvd/daemon';
-import { type ErrorCode, KvdError } from '@kvd/protocol';
+import { type ErrorCode, KvdError } from '@kvd/store-protocol';
 import { clearTimeout, setTimeout } from '@kvd/socket';
 import type { LogOutput } from './log-output.js';
 

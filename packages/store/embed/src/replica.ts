@@ -13,7 +13,7 @@ import {
   fsErrorReason,
   TIMEOUT_MS_MAX,
   unsupportedPlatformReason,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { clearTimeout, performance, requireRealTimers, setTimeout } from '@kvd/socket';
 import { LogOutput } from './log-output.js';
 import type { ReplicaOptions } from './options.js';

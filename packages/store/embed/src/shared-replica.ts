@@ -8,7 +8,7 @@
 import { connect, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
 import type { EmbeddedOptions, FromReplica, ToReplica } from '@kvd/daemon';
-import { KvdError, parseRecordJson } from '@kvd/protocol';
+import { KvdError, parseRecordJson } from '@kvd/store-protocol';
 import type { LogOutput } from './log-output.js';
 import { ReplicaProcess } from './replica-process.js';
 import { type ProcessExit, type ReadyMessage, ReplicaRun } from './replica-run.js';

@@ -18,7 +18,7 @@ import { promisify } from 'node:util';
 import { connect, KvdError } from '@kvd/client';
 import { type KvdSettings, type Replica, startReplica } from '@kvd/embed';
 import type { OptionName } from '@kvd/daemon';
-import { MEMORY_SETTINGS } from '@kvd/protocol';
+import { MEMORY_SETTINGS } from '@kvd/store-protocol';
 import { freePorts } from '@kvd/processes';
 import { type Test, test } from 'tap';
 import { kvctlBin } from '../../../../test/support/cluster.js';

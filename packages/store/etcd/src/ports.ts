@@ -6,7 +6,7 @@
  * `TokenId`. A client authenticates with a client certificate or an auth token, which is either the user's secret or
  * the temporary token that a password login returns. A refusal is the reason for denying a client access.
  */
-import type { Origin, Password, Refusal, Request, Response, Revision, TokenId } from '@kvd/protocol';
+import type { Origin, Password, Refusal, Request, Response, Revision, TokenId } from '@kvd/store-protocol';
 import type { LogEvent, ReplicaApi } from '@kvd/store-service';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';

@@ -1,6 +1,6 @@
 /** Tests the response to a write that was applied, but whose return values can no longer be read. */
-import type { CommandResult, Response } from '@kvd/protocol';
-import { NO_TOKEN, tokenIdOf } from '@kvd/protocol';
+import type { CommandResult, Response } from '@kvd/store-protocol';
+import { NO_TOKEN, tokenIdOf } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { FakeReplica } from '../../daemon/test/fake-replica.js';
 import { deleteRange, put } from '../src/services/kv-service.js';

@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto';
 import { type IncomingMessage, request } from 'node:http';
 import { text } from 'node:stream/consumers';
-import { TOKEN_PREFIX, tokenHeaders, tokenIdOf } from '@kvd/protocol';
+import { TOKEN_PREFIX, tokenHeaders, tokenIdOf } from '@kvd/store-protocol';
 
 type Headers = Readonly<Record<string, string>>;
 

@@ -6,7 +6,7 @@ import { once } from 'node:events';
 import { connect as connectHttp2 } from 'node:http2';
 import type { AddressInfo } from 'node:net';
 import { freePorts } from '@kvd/processes';
-import type { MembersReport } from '@kvd/protocol';
+import type { MembersReport } from '@kvd/store-protocol';
 import { Etcd3 } from 'etcd3';
 import { test } from 'tap';
 import { startDaemonCluster } from '../../../../test/support/daemon-cluster.js';

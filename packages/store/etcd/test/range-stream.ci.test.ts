@@ -1,5 +1,5 @@
 /** Tests RangeStream on a follower in a cluster of real replicas. */
-import { KEY_BYTES_MAX } from '@kvd/protocol';
+import { KEY_BYTES_MAX } from '@kvd/store-protocol';
 import { connect } from 'node:http2';
 import { test } from 'tap';
 import { startDaemonCluster } from '../../../../test/support/daemon-cluster.js';

@@ -10,7 +10,7 @@ import { type AddressInfo, connect, type Server } from 'node:net';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { freePorts } from '@kvd/processes';
-import type { Refusal } from '@kvd/protocol';
+import type { Refusal } from '@kvd/store-protocol';
 import { type Test, test } from 'tap';
 import { WebSocket } from 'ws';
 import { kvdBin, startCluster } from '../../../../test/support/cluster.js';

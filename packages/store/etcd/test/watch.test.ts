@@ -1,6 +1,6 @@
 /** Tests what watches send to their client: revisions that arrive in fragments, and how a watch ends. */
-import type { Request, Response, WatchMessage, WatchRequest } from '@kvd/protocol';
-import { NO_TOKEN } from '@kvd/protocol';
+import type { Request, Response, WatchMessage, WatchRequest } from '@kvd/store-protocol';
+import { NO_TOKEN } from '@kvd/store-protocol';
 import type { WatchSink } from '@kvd/store-service';
 import { type Test, test } from 'tap';
 import { until } from '../../../../test/support/kvd-process.js';

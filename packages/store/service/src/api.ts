@@ -13,7 +13,7 @@ import type {
   TokenId,
   WatchMessage,
   WatchRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type {
   ClockTrust,
   LogApi,

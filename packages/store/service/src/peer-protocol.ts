@@ -11,7 +11,7 @@ import {
   type OneOf,
   list,
   uint,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { PeerCodec } from '@kvd/log-core';
 
 const PURGE_TEXT_BYTES_MAX = 256;

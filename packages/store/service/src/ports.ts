@@ -39,7 +39,7 @@ import type {
   ScheduleTime,
   Timetable,
   TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Done, SnapshotInstaller, SnapshotReader, StateMachine } from '@kvd/log-core';
 import type { ExpiryTime } from './expiry/expiry-time.js';
 

@@ -15,7 +15,7 @@ import {
   errorResponse,
   NO_TOKEN,
   wireIdOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { ClusterId, Identity, ReplicaId, Slot } from '@kvd/paxos';
 import {
   type ForwardedRequest,

@@ -2,7 +2,7 @@
  * The components that work on the key-value state: its request server, watches, and the leader's background work. A
  * witness has none of them.
  */
-import { isBelowMinimum } from '@kvd/protocol';
+import { isBelowMinimum } from '@kvd/store-protocol';
 import type { LogHandle } from '@kvd/log-core';
 import type { Trace } from './log-events.js';
 import type { KvStateMachine } from './ports.js';

@@ -1,5 +1,5 @@
 import type { Value } from '@kvd/paxos';
-import type { Response } from '@kvd/protocol';
+import type { Response } from '@kvd/store-protocol';
 import { test } from 'tap';
 import type { PendingRequest } from '@kvd/log-core';
 import { Batcher } from '../../../log/core/src/requests/batcher.js';

@@ -1,5 +1,5 @@
 /** Clients cannot send the commands that only the leader may send. */
-import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
+import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { refusalOfCommand } from '../src/requests/client-commands.js';
 

@@ -9,7 +9,7 @@ import {
   type Request,
   type Response,
   NO_ORIGIN,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import type { ReplySink } from '../src/api.js';
 import { LeaderMaintenance } from '../src/leadership/leader-maintenance.js';

@@ -1,5 +1,5 @@
 /** The leader's timer for keys with a TTL, and what a replica does while its clock is not confirmed (EXPIRY.md). */
-import { decodeCommand, encodeCommand, op, type Response, type TxnOperation } from '@kvd/protocol';
+import { decodeCommand, encodeCommand, op, type Response, type TxnOperation } from '@kvd/store-protocol';
 import { test } from 'tap';
 import type { ClockTrust } from '../src/api.js';
 import { LeaderClock } from '../src/expiry/leader-clock.js';

@@ -7,7 +7,7 @@ import {
   type Request,
   type Response,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import type { PendingRequest } from '@kvd/log-core';
 import { ClusterClock } from '../../../log/core/src/leadership/cluster-clock.js';

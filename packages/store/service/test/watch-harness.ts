@@ -6,7 +6,7 @@ import {
   type RevisionEvents,
   type WatchMessage,
   KvdError,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Done } from '@kvd/log-core';
 import type { WatchSink } from '../src/api.js';
 import type { HistoryQuery } from '../src/ports.js';

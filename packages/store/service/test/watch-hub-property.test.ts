@@ -4,7 +4,7 @@
  * to resume.
  */
 import assert from 'node:assert/strict';
-import type { KvEvent, WatchMessage, WatchRequest } from '@kvd/protocol';
+import type { KvEvent, WatchMessage, WatchRequest } from '@kvd/store-protocol';
 import fc from 'fast-check';
 import { test } from 'tap';
 import { WatchHub } from '../src/watches/watch-hub.js';

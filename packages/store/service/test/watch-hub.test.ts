@@ -3,7 +3,7 @@
  * resume.
  */
 import assert from 'node:assert/strict';
-import type { WatchMessage } from '@kvd/protocol';
+import type { WatchMessage } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { WatchHub, type WatchHubOptions } from '../src/watches/watch-hub.js';
 import { ALL, FakeSink, FakeState, key, prefix, utf8 } from './watch-harness.js';

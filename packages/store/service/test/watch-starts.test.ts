@@ -1,4 +1,4 @@
-import type { CommandResult } from '@kvd/protocol';
+import type { CommandResult } from '@kvd/store-protocol';
 import { test } from 'tap';
 import type { KvRequest } from '../src/requests/kv-request.js';
 import type { Watcher } from '../src/watches/watcher.js';

@@ -12,7 +12,7 @@ import {
   text,
   uint,
   value,
-} from '../../../common/protocol/test/arbitraries.js';
+} from '../../../common/store-protocol/test/arbitraries.js';
 import type { PeerMessage } from '../src/peer-protocol.js';
 import fc from 'fast-check';
 

@@ -1,7 +1,7 @@
 /** Fuzzes the decoders of peer frames with random and corrupted input. */
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 import { decodePeerHello, encodePeerHello } from '@kvd/log-core';
-import { fuzz, sample } from '../../../common/protocol/test/fuzzer.js';
+import { fuzz, sample } from '../../../common/store-protocol/test/fuzzer.js';
 import { decodePeerFrame, encodePeerMessage } from '../src/peer-protocol.js';
 import * as gen from './wire-arbitraries.js';
 

@@ -7,7 +7,7 @@ import {
   decodeAs,
   encodeAs,
   encodeCommand,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { decode, decodeMulti, encode } from '@msgpack/msgpack';
 import {
   decodeBatch,
@@ -22,8 +22,8 @@ import {
   encodePeerHello,
   type PeerEnvelope,
 } from '@kvd/log-core';
-import { uint } from '../../../common/protocol/test/arbitraries.js';
-import { hex, holds, unhex, utf8 } from '../../../common/protocol/test/frames.js';
+import { uint } from '../../../common/store-protocol/test/arbitraries.js';
+import { hex, holds, unhex, utf8 } from '../../../common/store-protocol/test/frames.js';
 import { decodePeerFrame, encodePeerMessage, type PeerMessage } from '../src/peer-protocol.js';
 import fc from 'fast-check';
 import t from 'tap';

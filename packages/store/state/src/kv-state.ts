@@ -17,7 +17,7 @@
  * to detect that the state it began with is gone.
  */
 import type { Slot, Value } from '@kvd/paxos';
-import type { CommandResult, Revision } from '@kvd/protocol';
+import type { CommandResult, Revision } from '@kvd/store-protocol';
 import type { Done, SnapshotInstaller, SnapshotReader } from '@kvd/log-core';
 import type { ErasureState, KvStateMachine, AppliedRevision } from '@kvd/store-service';
 import {

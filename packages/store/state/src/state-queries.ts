@@ -35,7 +35,7 @@ import {
   type ScanPage,
   type ScanRequest,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Done, LeaderBallot } from '@kvd/log-core';
 import type {
   HistoryBackQuery,

@@ -7,7 +7,7 @@ import {
   INTERNAL_TOKEN,
   tokenIdOf,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { encodeBatch } from '@kvd/log-core';
 import type { MemoryStore } from '@kvd/storage';
 import { KvState } from '../src/kv-state.js';

@@ -1,5 +1,5 @@
 /** Test helpers: empty state stores, in memory and on disk, and a shorthand for running one command. */
-import type { Command, CommandResult } from '@kvd/protocol';
+import type { Command, CommandResult } from '@kvd/store-protocol';
 import type { Test } from 'tap';
 import { LevelStore, MemoryContent, MemoryStore, type OrderedStore } from '@kvd/storage';
 import { levelDbOptions } from '@kvd/data-directory';

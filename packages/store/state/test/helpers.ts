@@ -7,7 +7,7 @@ import {
   type Entry,
   type ScanPage,
   type ScanRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Batch, encodeBatch, type SnapshotReader, type WitnessState } from '@kvd/log-core';
 import type { KvStateMachine } from '@kvd/store-service';
 import { mkdtempSync, rmSync } from 'node:fs';

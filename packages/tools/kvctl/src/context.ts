@@ -13,7 +13,7 @@ import {
   tlsFor,
   type TlsOptions,
 } from '@kvd/client';
-import { PRINCIPAL_BYTES_MAX, reasonOf } from '@kvd/protocol';
+import { PRINCIPAL_BYTES_MAX, reasonOf } from '@kvd/store-protocol';
 import { once } from 'node:events';
 import { createConnection } from 'node:net';
 import { hostname, userInfo } from 'node:os';

@@ -1,8 +1,8 @@
 /** The exit codes of kvctl, and the formatting of errors. docs/guide/TOOLS.md lists the codes. */
 import { ERRORS, KvdError } from '@kvd/client';
-import { type ErrorCode, errorMessage } from '@kvd/protocol';
+import { type ErrorCode, errorMessage } from '@kvd/store-protocol';
 
-export { fsErrorReason } from '@kvd/protocol';
+export { fsErrorReason } from '@kvd/store-protocol';
 
 /**
  * `negative`: the command worked, but the answer is no, as for a missing key. `unknown`: a write may or may not have

@@ -4,7 +4,7 @@
  * reading JSON responses.
  */
 import type { TlsDialler } from '@kvd/client';
-import { errorMessage, type JsonFields, tokenHeaders, describeWrongEndpoint } from '@kvd/protocol';
+import { errorMessage, type JsonFields, tokenHeaders, describeWrongEndpoint } from '@kvd/store-protocol';
 import { loopbackOnly, PlaintextCredentialsError } from '@kvd/socket';
 import { once } from 'node:events';
 import http from 'node:http';

@@ -1,5 +1,5 @@
 /** Refuses the commands that this operating system cannot run. */
-import { unsupportedPlatformReason } from '@kvd/protocol';
+import { unsupportedPlatformReason } from '@kvd/store-protocol';
 import { refused } from './errors.js';
 
 /**

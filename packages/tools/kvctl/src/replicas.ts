@@ -5,7 +5,7 @@
  * is counted once.
  */
 import { KvdError, type TlsDialler } from '@kvd/client';
-import { type JsonFields, readErrorJson } from '@kvd/protocol';
+import { type JsonFields, readErrorJson } from '@kvd/store-protocol';
 import { unavailable } from './errors.js';
 import {
   fieldsIn,

@@ -1,5 +1,5 @@
 /** The archiver of `kvctl archive run` learns of erasures from a fake replica, which serves a state in memory. */
-import { encodeCommand, NO_ORIGIN, versionOf } from '@kvd/protocol';
+import { encodeCommand, NO_ORIGIN, versionOf } from '@kvd/store-protocol';
 import * as recovery from '@kvd/recovery';
 import { type Test, test } from 'tap';
 import { until } from '../../../../test/support/kvd-process.js';

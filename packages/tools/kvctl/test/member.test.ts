@@ -8,7 +8,7 @@ import {
   type MembersReport,
   type SiteLayout,
   type Tolerance,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import t, { type Test } from 'tap';
 import { completeSites } from '../src/cli/completion.js';
 import { parseChange } from '../src/cli/define/member.js';

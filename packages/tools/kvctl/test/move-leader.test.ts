@@ -1,6 +1,6 @@
 /** Tests how kvctl handles a leadership transfer that the replicas did not complete. */
 import { KvdError } from '@kvd/client';
-import type { MembersReport } from '@kvd/protocol';
+import type { MembersReport } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { moveLeader } from '../src/members/move-leader.js';
 

@@ -1,6 +1,6 @@
 /** Tests that a bulk load does not fail because its own concurrent puts delay each other. */
 import type { KvdClient } from '@kvd/client';
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 import t from 'tap';
 import { PutWindow } from '../src/load/put-window.js';
 

@@ -1,6 +1,6 @@
 /** `--erasures` in the commands that restore a backup or an archive. */
 import { clusterVersionOf } from '@kvd/paxos';
-import { erasureJson, NO_ORIGIN, versionOf } from '@kvd/protocol';
+import { erasureJson, NO_ORIGIN, versionOf } from '@kvd/store-protocol';
 import { ArchiveDirectory, ArchivePurger } from '@kvd/recovery';
 import type { KvState } from '@kvd/state';
 import { closeStore } from '@kvd/storage';

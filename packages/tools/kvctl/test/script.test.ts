@@ -1,6 +1,6 @@
 /** Tests script parsing and execution: word splitting, operations, byte encodings and input lines. */
 import type { KvdClient } from '@kvd/client';
-import { bytesField } from '@kvd/protocol';
+import { bytesField } from '@kvd/store-protocol';
 import t from 'tap';
 import { escapeOperands, splitFlags } from '../src/cli/operands.js';
 import { parseScript, ScriptError } from '../src/script/parse-script.js';

@@ -25,7 +25,7 @@ import {
   NO_ORIGIN,
   type Request,
   type Response,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { decodePeerFrame } from '@kvd/store-service';
 import {
   type Host,

@@ -7,7 +7,7 @@
  * any.
  */
 import { readTrace, type Trace } from '@kvd/console';
-import { fsErrorReason } from '@kvd/protocol';
+import { fsErrorReason } from '@kvd/store-protocol';
 import { planOf, simulate } from '@kvd/sim';
 import { batch, effect, signal } from '@preact/signals';
 import type { Game, GameSnapshot } from './game.js';

@@ -5,7 +5,7 @@
  * warmUp: 2 }`.
  */
 import { parseArgs } from 'node:util';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import type { Sandbox } from './harness/sandbox.js';
 
 export class UsageError extends Error {}

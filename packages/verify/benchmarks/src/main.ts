@@ -1,5 +1,5 @@
 /** `npm run bench -- NAME [options]` runs one benchmark. Without a name it lists them. See BENCHMARKS.md. */
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import { type Benchmark, parseOptions, UsageError, usageOf } from './benchmark.js';
 import { Sandbox } from './harness/sandbox.js';
 

@@ -4,7 +4,7 @@
  * also has seeded random choices and ways to wait, and collects the injected faults and check results for the report.
  */
 import { connect, type KvdClient } from '@kvd/client';
-import type { MemberChange, MembersQuery, MembersReport } from '@kvd/protocol';
+import type { MemberChange, MembersQuery, MembersReport } from '@kvd/store-protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { sample, seededRandom } from '@kvd/load-generator';
 import type { DrillCluster, ReplicaState, Condition } from './cluster/drill-cluster.js';

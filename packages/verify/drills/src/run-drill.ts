@@ -14,7 +14,7 @@ import { mkdirSync, rmSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import path from 'node:path';
 import { EFFECTS } from '@kvd/processes';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import { DrillCluster } from './cluster/drill-cluster.js';
 import type { Templates } from './cluster/templates.js';
 import { type Drill, DrillUnsupportedError } from './drill.js';

@@ -1,7 +1,7 @@
 /** `kvd/log/test`: deterministic simulation testing of an application's state machine. */
 import { setImmediate } from 'node:timers/promises';
 import type { Machine } from '@kvd/machine';
-import { checkOptionNames, KvdError } from '@kvd/protocol/base';
+import { checkOptionNames, KvdError } from '@kvd/protocol';
 import type { Application } from './application/application.js';
 import { Mistake } from './application/mistake.js';
 import { runApplication } from './application/run-application.js';

@@ -8,7 +8,7 @@ import {
   type Request,
   type Response,
   type WatchRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Batch } from '@kvd/log-core';
 import { test } from 'tap';
 import { checkRead } from '../src/checkers/responses.js';

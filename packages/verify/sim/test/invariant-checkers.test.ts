@@ -1,7 +1,7 @@
 /** Tests that the invariant checkers report violations, and nothing else. */
 import type { Ballot, Configuration, Identity, SlotEntry, Persist, Value } from '@kvd/paxos';
-import { CLUSTER_VERSION } from '@kvd/protocol/base';
-import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/protocol';
+import { encodeCommand, NO_ORIGIN } from '@kvd/store-protocol';
 import { encodeBatch } from '@kvd/log-core';
 import { test } from 'tap';
 import { HistoryChecker } from '../src/checkers/history.js';

@@ -3,7 +3,7 @@
  * releases, ending leases and direct writes to queue keys. The state is occasionally reloaded from disk. The keys must
  * be the same after each slot.
  */
-import { type Command, NO_ORIGIN, op, supports, versionOf } from '@kvd/protocol';
+import { type Command, NO_ORIGIN, op, supports, versionOf } from '@kvd/store-protocol';
 import t from 'tap';
 import { text } from '../src/reference/entries.js';
 import { Random } from '../src/run/random.js';

@@ -2,7 +2,7 @@
  * Tests of the simulator's own tools: clock, random numbers, plans, journal, network, shrinking and the command
  * line.
  */
-import { CLUSTER_VERSION } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { VirtualClock } from '../src/run/clock.js';
 import { randomPlan } from '../src/plan/generate.js';

@@ -9,7 +9,7 @@ import {
   type TxnOperation,
   type TxnOperationResult,
   type WaitRecord,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import t from 'tap';
 import { WorkflowChecker } from '../src/checkers/workflows.js';
 import { WORKFLOW_QUEUE as queue } from '../src/workload/keys.js';

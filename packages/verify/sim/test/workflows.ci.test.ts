@@ -14,7 +14,7 @@ import {
   recordStepOperation,
   type TxnOperation,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import t from 'tap';
 import { showResult } from '../src/checkers/responses.js';
 import { Random, times } from '../src/run/random.js';

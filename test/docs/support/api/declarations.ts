@@ -117,15 +117,12 @@ function createProgram(packages: string, files: readonly string[]): ts.Program {
       strict: true,
       exactOptionalPropertyTypes: true,
       // Compiled declarations lack the docstrings of inferred types.
-      paths: {
-        '@kvd/protocol/base': [path.join(packages, 'common/protocol/src/base.ts')],
-        ...Object.fromEntries(
-          workspacePackages(packages).map(({ name, directory }) => [
-            name,
-            [path.join(directory, 'src/index.ts')],
-          ]),
-        ),
-      },
+      paths: Object.fromEntries(
+        workspacePackages(packages).map(({ name, directory }) => [
+          name,
+          [path.join(directory, 'src/index.ts')],
+        ]),
+      ),
     },
   );
 }

@@ -1,5 +1,5 @@
 /** The tables of docs/reference/ERRORS.md, from the docstrings of the error codes and the statuses that they map to. */
-import { type ErrorCode, ERRORS, KvdError } from '@kvd/protocol';
+import { type ErrorCode, ERRORS, KvdError } from '@kvd/store-protocol';
 import { describeError, EXIT, exitCodeOf } from '../../../../packages/tools/kvctl/src/errors.js';
 import { type Reference, row, table, withLinks } from './markdown.js';
 import { docstringsOf, sourcesOf } from './source.js';

@@ -1,7 +1,7 @@
 /** The tables of docs/reference/LIMITS.md. Each figure comes from the constant that enforces it. */
+import * as limits from '@kvd/store-protocol';
 import { DEFAULT_CLIENT_LISTENER_LIMITS } from '../../../../packages/store/daemon/src/clients/client-connection.js';
 import { DEFAULT_HTTP_LIMITS } from '../../../../packages/store/daemon/src/http/http-limits.js';
-import * as limits from '../../../../packages/common/protocol/src/limits.js';
 import { type Reference, row, table } from './markdown.js';
 import { constantOf } from './source.js';
 
@@ -19,7 +19,7 @@ const settings = constantsIn('tools/kvctl/src/load/settings.ts');
 const tomlLimits = constantsIn('tools/kvctl/src/load/toml-limits.ts');
 const parsedFile = constantsIn('tools/kvctl/src/load/parsed-file.ts');
 const csv = constantsIn('tools/kvctl/src/load/csv.ts');
-const jsonReader = constantsIn('common/protocol/src/json/json-reader.ts');
+const jsonReader = constantsIn('common/store-protocol/src/json/json-reader.ts');
 const yaml = constantsIn('tools/kvctl/src/load/yaml.ts');
 const emitEach = constantsIn('tools/kvctl/src/program/emit-each.ts');
 const script = constantsIn('tools/kvctl/src/script/operations.ts');
@@ -36,12 +36,12 @@ const requestRouter = constantsIn('log/core/src/requests/request-router.ts');
 const reader = constantsIn('log/machine/src/calls/reader.ts');
 const submitter = constantsIn('log/machine/src/calls/submitter.ts');
 const machineValues = constantsIn('log/machine/src/values.ts');
-const jobQuota = constantsIn('common/protocol/src/auth/job-quota.ts');
-const cron = constantsIn('common/protocol/src/cron/expression.ts');
+const jobQuota = constantsIn('common/store-protocol/src/auth/job-quota.ts');
+const cron = constantsIn('common/store-protocol/src/cron/expression.ts');
 const sites = constantsIn('common/protocol/src/membership/sites.ts');
-const jobEvents = constantsIn('common/protocol/src/operations/job-events.ts');
-const jobOptions = constantsIn('common/protocol/src/queue/job-options.ts');
-const queueChanges = constantsIn('common/protocol/src/queue/queue-changes.ts');
+const jobEvents = constantsIn('common/store-protocol/src/operations/job-events.ts');
+const jobOptions = constantsIn('common/store-protocol/src/queue/job-options.ts');
+const queueChanges = constantsIn('common/store-protocol/src/queue/queue-changes.ts');
 const requestServer = constantsIn('store/service/src/requests/request-server.ts');
 const deleteRanges = constantsIn('store/state/src/kv/delete-ranges.ts');
 

@@ -6,6 +6,7 @@ import { readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import ts from 'typescript';
+import * as logLimits from '../../../../packages/common/protocol/src/limits.js';
 
 export interface Docstring {
   /** The text before the first tag, as one line. */
@@ -83,7 +84,8 @@ function originOf(file: string, name: string): string {
   for (const { importClause, moduleSpecifier } of parse(file).statements.filter(ts.isImportDeclaration)) {
     if (!importClause?.getText().split(/\W+/).includes(name)) continue;
     const specifier = moduleSpecifier.getText().slice(1, -1);
-    if (specifier === '@kvd/protocol') return 'common/protocol/src/limits.ts';
+    if (specifier === '@kvd/protocol' || specifier === '@kvd/store-protocol')
+      return name in logLimits ? 'common/protocol/src/limits.ts' : 'common/store-protocol/src/limits.ts';
     return path.join(path.dirname(file), specifier.replace(/\.js$/, '.ts'));
   }
   return file;

@@ -3,7 +3,7 @@
  * `concurrency`, by the durations of steps, and by the loss of workers. Each call has a unique path, which is also its result.
  */
 import { type Job, type KvdClient, op, PermanentError, type Queue, type Worker } from '@kvd/client';
-import { CALL_RECORD_PREFIX, NO_ORIGIN } from '@kvd/protocol';
+import { CALL_RECORD_PREFIX, NO_ORIGIN } from '@kvd/store-protocol';
 import { seededRandom } from '../../../support/random.js';
 import { MemoryCluster } from './memory-cluster.js';
 

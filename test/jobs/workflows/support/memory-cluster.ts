@@ -4,7 +4,7 @@
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { KvdClient } from '@kvd/client';
-import { type Command, encodeCommand } from '@kvd/protocol';
+import { type Command, encodeCommand } from '@kvd/store-protocol';
 import { type Clock, connectInMemory, EPOCH_MS, MemoryReplica, type Pending } from './memory-replica.js';
 
 const LATENCY_MS_MAX = 3;

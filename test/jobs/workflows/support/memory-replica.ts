@@ -7,7 +7,7 @@ import {
   type JobsRequest,
   type Request,
   type Response,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { encodeBatch } from '@kvd/log-core';
 import { createMemoryState, DEFAULT_STATE_OPTIONS } from '@kvd/state';
 import { asPromise } from '@kvd/storage';

@@ -1,6 +1,6 @@
 /** Runs one program as a job in a new cluster, from its beginning to its end, and interrupts it. */
 import type { Job, KvdClient, Queue, Worker } from '@kvd/client';
-import { NO_ORIGIN, op, POSTPONEMENT_RECORD } from '@kvd/protocol';
+import { NO_ORIGIN, op, POSTPONEMENT_RECORD } from '@kvd/store-protocol';
 import { pick, seededRandom } from '../../../support/random.js';
 import { CardDeclined } from './errors.js';
 import { COUNTERS, type Environment, JOB_OPTIONS, NOT_A_COUNTER, QUEUE } from './environment.js';

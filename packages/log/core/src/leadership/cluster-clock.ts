@@ -6,7 +6,7 @@
  * So no lease expires early: a jump of the wall clock has no effect, a suspended process does not tick, and a
  * partitioned leader runs out of allowance.
  */
-import type { ClusterMs } from '@kvd/protocol/base';
+import type { ClusterMs } from '@kvd/protocol';
 import { compareLeaders, type LeaderBallot, NO_LEADER } from '../wire/batch.js';
 
 export class ClusterClock {

@@ -3,7 +3,7 @@
  * stream their steps to the web console, which shows Paxos at work (LIVE.md).
  */
 import type { ReplicaId, Role, Slot } from '@kvd/paxos';
-import type { ErrorCode, LogRequest, LogResponse } from '@kvd/protocol/base';
+import type { ErrorCode, LogRequest, LogResponse } from '@kvd/protocol';
 
 /** The stages of a slot on one replica, in order. `arrived` is when the first of its requests reached the leader. */
 export type SlotStage = 'arrived' | 'proposed' | 'accepted' | 'durable' | 'chosen' | 'applied';

@@ -7,7 +7,7 @@
  * values that were accepted but never chosen. (Safety rule S4 of PROTOCOL.md: one value for each slot and ballot.)
  */
 import type { Message, ReplicaId, Slot } from '@kvd/paxos';
-import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX } from '@kvd/protocol/base';
+import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX } from '@kvd/protocol';
 import type { LogDriver } from './log-driver.js';
 import type { LogStore } from '../ports.js';
 

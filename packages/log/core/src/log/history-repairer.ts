@@ -9,7 +9,7 @@
  * Rule: lost slots are a hole, which is reported. Nothing is deleted for it, and the peers are still asked now and then. (L16)
  */
 import { type SlotEntry, type ReplicaId, RetransmitTimer, type Slot } from '@kvd/paxos';
-import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX } from '@kvd/protocol/base';
+import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX } from '@kvd/protocol';
 import type { DamagedSlot, Done, LogHistory, ScannedPage } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
 import { checksumOfValue } from '../wire/log-codec.js';

@@ -8,7 +8,7 @@
  */
 import type { Configuration, PaxosNode, Slot } from '@kvd/paxos';
 import { clusterVersionOf, hasWitness } from '@kvd/paxos';
-import { supports } from '@kvd/protocol/base';
+import { supports } from '@kvd/protocol';
 import type { StateMachine } from '../ports.js';
 import type { LogDriver } from './log-driver.js';
 import type { Retention } from './retention.js';

@@ -7,7 +7,7 @@
  * Why: otherwise a large replica that restarts daily would check the same slots each day, and never its snapshot.
  */
 import type { Slot } from '@kvd/paxos';
-import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import type { DamagedSlot, LogHistory } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { HistoryRepairer } from './history-repairer.js';

@@ -23,7 +23,7 @@ import {
   withMember,
   withoutRemovedMember,
 } from '@kvd/paxos';
-import type { MemberChange, PlanStep, Tolerance } from '@kvd/protocol/base';
+import type { MemberChange, PlanStep, Tolerance } from '@kvd/protocol';
 import type { OperatorHints } from '../service.js';
 import type { ProgressTracker, NonMember } from './progress-tracker.js';
 

@@ -3,7 +3,7 @@
  * member supports (PROTOCOL.md, "Cluster versions").
  */
 import { type Identity, clusterVersionOf, type Member, type PaxosNode } from '@kvd/paxos';
-import { CLUSTER_VERSION_MIN, isBelowMinimum, OLDEST_PEER_RELEASE } from '@kvd/protocol/base';
+import { CLUSTER_VERSION_MIN, isBelowMinimum, OLDEST_PEER_RELEASE } from '@kvd/protocol';
 import type { Neighbors } from '../peers/neighbors.js';
 import type { InitialReplica } from '../api.js';
 

@@ -8,7 +8,7 @@
  *   transfer to a successor for which it has just failed twice.
  */
 import type { ReplicaId } from '@kvd/paxos';
-import type { MembersReport } from '@kvd/protocol/base';
+import type { MembersReport } from '@kvd/protocol';
 import type { PendingRequest } from '../requests/pending-request.js';
 import type { MembershipDependencies } from './dependencies.js';
 

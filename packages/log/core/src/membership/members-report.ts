@@ -3,7 +3,7 @@
  * cluster's fault tolerance. An incarnation is the id of a replica's data directory; it changes if the disk is lost.
  */
 import { clusterVersionOf, type Configuration, type Member, type ReplicaId } from '@kvd/paxos';
-import type { MemberReport, MembersReport, PlanStep, SiteLayout, WaitingReplica } from '@kvd/protocol/base';
+import type { MemberReport, MembersReport, PlanStep, SiteLayout, WaitingReplica } from '@kvd/protocol';
 import { type MembershipStep, toleranceOf } from './change-planner.js';
 import type { ProgressTracker } from './progress-tracker.js';
 import type { MembershipDependencies } from './dependencies.js';

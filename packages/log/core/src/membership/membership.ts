@@ -41,12 +41,7 @@ import {
   withPromotion,
   ZERO_BALLOT,
 } from '@kvd/paxos';
-import {
-  CLUSTER_VERSION_MIN,
-  isBelowMinimum,
-  type MemberChange,
-  type MembersQuery,
-} from '@kvd/protocol/base';
+import { CLUSTER_VERSION_MIN, isBelowMinimum, type MemberChange, type MembersQuery } from '@kvd/protocol';
 import type { MessageOf, ProgressReport } from '../wire/peer-messages.js';
 import type { PendingRequest } from '../requests/pending-request.js';
 import { readmitted, type ChangePlan, planChange } from './change-planner.js';

@@ -6,7 +6,7 @@
  * configuration is a member list from the log, with each member's address.
  */
 import type { Configuration, Identity, Incarnation, Member, ReplicaId } from '@kvd/paxos';
-import { type Capability, supports } from '@kvd/protocol/base';
+import { type Capability, supports } from '@kvd/protocol';
 import type { LogOptions } from '../api.js';
 import type { PeerAddresses } from '../ports.js';
 

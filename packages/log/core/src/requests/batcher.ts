@@ -6,7 +6,7 @@
  * Batches take the commands in the order of their arrival, unless the service has a scheduler.
  */
 import type { ChosenEntry, Slot, Value } from '@kvd/paxos';
-import { Fifo, hasCapacityFor } from '@kvd/protocol/base';
+import { Fifo, hasCapacityFor } from '@kvd/protocol';
 import { compareLeaders, encodeBatch, type LeaderBallot, peekBatchBallot } from '../wire/batch.js';
 import type { ClusterClock } from '../leadership/cluster-clock.js';
 import type { PendingRequest } from './pending-request.js';

@@ -24,7 +24,7 @@ import {
   isMutateRequest,
   isMutation,
   outcomeOf,
-} from '@kvd/protocol/base';
+} from '@kvd/protocol';
 import type { ReplicaId } from '@kvd/paxos';
 import type { TracedRequest } from '../live-trace/step.js';
 

@@ -7,7 +7,7 @@
  * (deferred-responses.ts).
  */
 import type { ReplicaId } from '@kvd/paxos';
-import type { LogRequest, LogResponse } from '@kvd/protocol/base';
+import type { LogRequest, LogResponse } from '@kvd/protocol';
 import type { PendingRequest } from './pending-request.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { ForwardScheduler } from './scheduler.js';

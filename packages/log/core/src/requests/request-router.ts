@@ -7,7 +7,7 @@
  * request gets a response, at the latest when it times out.
  */
 import type { Ballot, ChosenEntry, PaxosNode, Ready, ReplicaId, Slot } from '@kvd/paxos';
-import { type ErrorCode, type LogResponse, isErrorResponse, isMembersRequest } from '@kvd/protocol/base';
+import { type ErrorCode, type LogResponse, isErrorResponse, isMembersRequest } from '@kvd/protocol';
 import { Batcher } from './batcher.js';
 import { DeferredResponses } from './deferred-responses.js';
 import { type ForwardingDependencies, RequestForwarder } from './request-forwarder.js';

@@ -2,7 +2,7 @@
  * The port through which a service decides whose requests go first. Without it, the log serves requests in the order of
  * their arrival. A scheduler is given only requests of its own service.
  */
-import type { LogResponse } from '@kvd/protocol/base';
+import type { LogResponse } from '@kvd/protocol';
 import type { PendingRequest } from './pending-request.js';
 
 export interface Scheduler {

@@ -14,7 +14,7 @@ import {
   type Placement,
   type ReplicaId,
 } from '@kvd/paxos';
-import { describeLayout, type SiteLayout, whyInvalidSite } from '@kvd/protocol/base';
+import { describeLayout, type SiteLayout, whyInvalidSite } from '@kvd/protocol';
 import type { ReplicaContext } from '../replica-context.js';
 import { SendTimes } from '../peers/send-times.js';
 import { type MessageOf, PING_ROUND_TRIPS_MAX } from '../wire/peer-messages.js';

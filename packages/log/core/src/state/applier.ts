@@ -7,7 +7,7 @@
  * index), so that the state on disk is never ahead of the log.
  */
 import type { ChosenEntry, SlotEntry, Slot } from '@kvd/paxos';
-import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import { PAGE_BYTES_MAX } from '@kvd/protocol';
 import type { LogDriver } from '../log/log-driver.js';
 import { UnrepairedError } from '../log/history-repairer.js';
 import type { LogStore, StateMachine } from '../ports.js';

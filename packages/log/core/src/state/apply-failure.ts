@@ -3,7 +3,7 @@
  * usually recur on every replica (APPLY-FAILURES, "Detection").
  */
 import type { Slot } from '@kvd/paxos';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 
 /** Where applying a slot threw, and what it threw. It never contains values, passwords or token ids. */
 export interface ApplyFailure {

@@ -3,7 +3,7 @@
  * collects the voters' digests, and announces the verdict in its heartbeats.
  */
 import { type Digest, majorityOf, type Member, type Message, type ReplicaId, type Slot } from '@kvd/paxos';
-import { supports } from '@kvd/protocol/base';
+import { supports } from '@kvd/protocol';
 import type { ReplicaContext } from '../replica-context.js';
 import type { Confirmation } from './confirmation.js';
 import {

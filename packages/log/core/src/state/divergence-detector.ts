@@ -7,7 +7,7 @@
  * state is served (confirmation.ts), and whether it counts as an opinion of its own (provenance.ts).
  */
 import { type Digest, type Member, type Slot, votersOf } from '@kvd/paxos';
-import { messageOf } from '@kvd/protocol/base';
+import { messageOf } from '@kvd/protocol';
 import type { ContentHash, StateFlag } from '../ports.js';
 import type { ReplicaContext } from '../replica-context.js';
 import { Confirmation } from './confirmation.js';

@@ -8,7 +8,7 @@
  * retains them.
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
-import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import { PAGE_BYTES_MAX } from '@kvd/protocol';
 import type { MessageOf, PeerMessage } from '../wire/peer-messages.js';
 import type { SnapshotReader, StateMachine } from '../ports.js';
 import type { Retention } from '../log/retention.js';

@@ -19,7 +19,7 @@ import {
   type ReplicaId,
   type Slot,
 } from '@kvd/paxos';
-import { KvdError, messageOf } from '@kvd/protocol/base';
+import { KvdError, messageOf } from '@kvd/protocol';
 import type { LogOptions, LogPorts, LogStatus } from '../api.js';
 import type { HistoryRepairer } from '../log/history-repairer.js';
 import { LogTruncator, MARK_HISTORY_MS } from '../log/log-truncator.js';

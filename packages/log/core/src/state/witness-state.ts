@@ -6,7 +6,7 @@
  * deletes the log entries in between, and a witness could delete entries that no other replica has.
  */
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import { decodeBatch, NO_LEADER } from '../wire/batch.js';
 import type { Done, SnapshotInstaller, SnapshotReader, StateMachine } from '../ports.js';
 import { addConfiguration, trimConfigurations } from './configurations.js';

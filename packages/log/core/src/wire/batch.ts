@@ -17,7 +17,7 @@ import {
   MsgpackReader,
   MsgpackWriter,
   REQUEST_BYTES_MAX,
-} from '@kvd/protocol/base';
+} from '@kvd/protocol';
 
 /** The ballot at which a leader proposes, as stored in a batch. */
 export interface LeaderBallot {

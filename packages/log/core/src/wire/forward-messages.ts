@@ -1,5 +1,5 @@
 /** The messages with which replicas forward a service's requests to the leader, and return its responses. */
-import { type Codec, KvdError, type OneOf, codec, identifier, uint } from '@kvd/protocol/base';
+import { type Codec, KvdError, type OneOf, codec, identifier, uint } from '@kvd/protocol';
 import { ballotCodec as ballot } from './log-codec.js';
 
 const forwardId = uint('forward id');

@@ -44,7 +44,7 @@ import {
   uint,
   Union,
   stringEnum,
-} from '@kvd/protocol/base';
+} from '@kvd/protocol';
 import { BATCH_ENCODED_BYTES_MAX } from './batch.js';
 
 /**

@@ -8,7 +8,7 @@ import {
   MsgpackWriter,
   Union,
   type Variants,
-} from '@kvd/protocol/base';
+} from '@kvd/protocol';
 import type { ChosenEntry, WriteNumber } from '@kvd/paxos';
 import { PAXOS_MESSAGES, REPLICA_MESSAGES, type PeerMessage } from './peer-messages.js';
 import { forwardMessages } from './forward-messages.js';

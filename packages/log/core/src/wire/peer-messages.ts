@@ -56,7 +56,7 @@ import {
   type LogRequest,
   type LogResponse,
   type Variants,
-} from '@kvd/protocol/base';
+} from '@kvd/protocol';
 import { ballotCodec, configurationsCodec, slotEntryCodec, valueCodec } from './log-codec.js';
 import type { ForwardMessage } from './forward-messages.js';
 

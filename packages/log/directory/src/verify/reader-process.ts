@@ -9,7 +9,7 @@
  */
 import { type ChildProcess, type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
-import { messageOf } from '@kvd/protocol/base';
+import { messageOf } from '@kvd/protocol';
 import { StoreError } from '@kvd/storage';
 import { helperEnvironment } from '@kvd/processes';
 

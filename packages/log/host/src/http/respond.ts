@@ -5,7 +5,7 @@
  */
 import type { IncomingMessage, OutgoingHttpHeaders, ServerResponse } from 'node:http';
 import { TLSSocket } from 'node:tls';
-import { type ErrorCode, ERRORS, MESSAGE_TEXT_BYTES_MAX } from '@kvd/protocol/base';
+import { type ErrorCode, ERRORS, MESSAGE_TEXT_BYTES_MAX } from '@kvd/protocol';
 import { clearTimeout, setTimeout } from '@kvd/socket';
 
 /**

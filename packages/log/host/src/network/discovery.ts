@@ -4,7 +4,7 @@
  * membership is in the log.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { errorMessage, initialIdsAndRoles, matchesMembers } from '@kvd/protocol/base';
+import { errorMessage, initialIdsAndRoles, matchesMembers } from '@kvd/protocol';
 import type { Trace } from '@kvd/log-core';
 import type { Service } from '@kvd/log-directory';
 import { performance } from '@kvd/socket';

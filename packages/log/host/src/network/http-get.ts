@@ -5,7 +5,7 @@
 import http, { type IncomingMessage } from 'node:http';
 import https from 'node:https';
 import type { ConnectionOptions } from 'node:tls';
-import { describeTlsError } from '@kvd/protocol/base';
+import { describeTlsError } from '@kvd/protocol';
 import { DialDeadline } from '@kvd/socket';
 
 const RESPONSE_BYTES_MAX = 1024 * 1024;

@@ -2,7 +2,7 @@
  * Parses HOST:PORT, the list ID=HOST:PORT,… of --peers, and the list HOST:PORT,… of --join. No I/O: host names are not
  * resolved. Errors name the part that is wrong.
  */
-import { ADDRESS_BYTES_MAX, MEMBERS_MAX, WITNESS_SUFFIX } from '@kvd/protocol/base';
+import { ADDRESS_BYTES_MAX, MEMBERS_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
 
 export interface HostPort {
   /** A name, an IPv4 address, or an IPv6 address without brackets. */

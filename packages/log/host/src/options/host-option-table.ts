@@ -1,11 +1,5 @@
 /** Defines the options that kvd and kvd/log share: the name of the flag, its help text, allowed values and default. */
-import {
-  ALPHA_MAX,
-  BATCH_COMMANDS_MAX,
-  MEMBERS_MAX,
-  REQUEST_BYTES_MAX,
-  whyInvalidSite,
-} from '@kvd/protocol/base';
+import { ALPHA_MAX, BATCH_COMMANDS_MAX, MEMBERS_MAX, REQUEST_BYTES_MAX, whyInvalidSite } from '@kvd/protocol';
 import {
   formatAddress,
   type HostPort,

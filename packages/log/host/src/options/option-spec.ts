@@ -1,5 +1,5 @@
 /** The kinds of entries in a table of options. */
-import { messageOf } from '@kvd/protocol/base';
+import { messageOf } from '@kvd/protocol';
 import { integerIn } from './integer-schema.js';
 import * as v from 'valibot';
 

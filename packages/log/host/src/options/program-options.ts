@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs';
 import { isUint8Array } from 'node:util/types';
 import { type DiskWaitOptions, waitUntilDiskResponds } from '@kvd/log-directory';
-import { closestName } from '@kvd/protocol/base';
+import { closestName } from '@kvd/protocol';
 import { isWildcard, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import { expandHome } from '../options/home-path.js';
 import { badUsage, type StartError } from '../start-error.js';

@@ -12,7 +12,7 @@
 import { isIP } from 'node:net';
 import type { LogDirectory, LogDirectoryOptions } from '@kvd/log-directory';
 import type { Configuration } from '@kvd/paxos';
-import { messageOf } from '@kvd/protocol/base';
+import { messageOf } from '@kvd/protocol';
 import type { InitialReplica } from '@kvd/log-core';
 import { DirectoryError, type DirectoryErrorKind } from '@kvd/storage';
 import { warnAndPrint, type HostTrace } from '../warn.js';

@@ -5,7 +5,7 @@
  */
 import type { X509Certificate } from 'node:crypto';
 import { type ConnectionOptions, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
-import { describeCertificateError, messageOf } from '@kvd/protocol/base';
+import { describeCertificateError, messageOf } from '@kvd/protocol';
 import type { Trace } from '@kvd/log-core';
 import { clearInterval, setInterval } from '@kvd/socket';
 import type { PeerTls } from '@kvd/transport';

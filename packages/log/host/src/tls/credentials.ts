@@ -2,7 +2,7 @@
  * Parses the certificate, key and CA of a replica, and determines why other replicas and clients would reject them.
  * Keeps no state and logs nothing.
  */
-import { certificatesIn, isForClients, isForServers, matchesHost, namesHost } from '@kvd/protocol/base';
+import { certificatesIn, isForClients, isForServers, matchesHost, namesHost } from '@kvd/protocol';
 import { createPrivateKey, X509Certificate } from 'node:crypto';
 import { pemSourceName } from './pem-files.js';
 import type { OptionNamer } from '../options/option-names.js';

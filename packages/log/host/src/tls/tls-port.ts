@@ -5,7 +5,7 @@
  */
 import type { Server, Socket } from 'node:net';
 import { createServer, type Server as TlsServer, TLSSocket } from 'node:tls';
-import { KvdError, describeTlsError, describeCertificateError } from '@kvd/protocol/base';
+import { KvdError, describeTlsError, describeCertificateError } from '@kvd/protocol';
 import type { LogEvent } from '@kvd/log-core';
 import { clearTimeout, setTimeout } from '@kvd/socket';
 import type { Certificates } from './certificates.js';

@@ -5,7 +5,7 @@
 import type { IncomingMessage } from 'node:http';
 import { TLSSocket } from 'node:tls';
 import { type Certificates, hostRefusalOf, isFromBrowser, requestSourceOf, type TlsPort } from '@kvd/host';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import { pathOf } from './request.js';
 
 /**

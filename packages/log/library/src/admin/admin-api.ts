@@ -15,7 +15,7 @@ import {
   type TlsPort,
 } from '@kvd/host';
 import type { MachineReplica } from '@kvd/machine';
-import { KvdError, LIST_MEMBERS, messageOf } from '@kvd/protocol/base';
+import { KvdError, LIST_MEMBERS, messageOf } from '@kvd/protocol';
 import { type AccessRules, type Caller, checkAccess } from './access.js';
 import { sendBackup } from './backup-route.js';
 import { askLeader, readMembersBody } from './members-route.js';

@@ -4,7 +4,7 @@ import type { Readable } from 'node:stream';
 import { pipeline } from 'node:stream/promises';
 import { COMMON_HEADERS, STALLED_RESPONSE_MS } from '@kvd/host';
 import type { MachineReplica } from '@kvd/machine';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import { clearInterval, setInterval } from '@kvd/socket';
 import { pathOf, timeoutOf } from './request.js';
 

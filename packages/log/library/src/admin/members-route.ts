@@ -10,7 +10,7 @@ import {
   type MembersResponse,
   parseMembersQuery,
   writeErrorCodeOf,
-} from '@kvd/protocol/base';
+} from '@kvd/protocol';
 
 const BODY_BYTES_MAX = 64 * 1024;
 

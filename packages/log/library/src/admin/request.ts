@@ -1,6 +1,6 @@
 /** Reads the parts of a request that several routes share. */
 import type { IncomingMessage } from 'node:http';
-import { KvdError, TIMEOUT_MS_MAX } from '@kvd/protocol/base';
+import { KvdError, TIMEOUT_MS_MAX } from '@kvd/protocol';
 
 const DEFAULT_TIMEOUT_MS = 5_000;
 

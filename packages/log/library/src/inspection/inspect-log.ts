@@ -7,7 +7,7 @@ import {
   type LogInspection,
   readStoredEntries,
 } from '@kvd/machine';
-import { checkOptionNames, KvdError } from '@kvd/protocol/base';
+import { checkOptionNames, KvdError } from '@kvd/protocol';
 import { checkChunks, withBackupStream } from '../recovery/backup-stream.js';
 import { failureOf } from '../recovery/cluster-of-one.js';
 import type { InspectLogOptions, StoredEntriesOptions } from './options.js';

@@ -7,7 +7,7 @@ import {
   replay,
   type ReplayTarget,
 } from '@kvd/machine';
-import { checkOptionNames, KvdError } from '@kvd/protocol/base';
+import { checkOptionNames, KvdError } from '@kvd/protocol';
 import { DiskFiles } from '../disk-files.js';
 import { checkChunks, withBackupStream } from '../recovery/backup-stream.js';
 import type { ReplayLogOptions } from './options.js';

@@ -11,7 +11,7 @@ import {
   readMarkerFile,
 } from '@kvd/log-directory';
 import { ClosedReplica } from '@kvd/machine';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import { closeStore, StoreError } from '@kvd/storage';
 import { DiskFiles } from '../disk-files.js';
 import { LOG_SUBDIRECTORY, refuseReplicaDirectory } from '../machine-directory.js';

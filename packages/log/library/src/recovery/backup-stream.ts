@@ -1,7 +1,7 @@
 /** Checks the option that has the bytes of a backup, and takes care of a Node.js stream that is given for it. */
 import { Readable } from 'node:stream';
 import { isUint8Array } from 'node:util/types';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 
 /** @throws KvdError KVD_BAD_REQUEST */
 export function checkChunks(name: string, chunks: unknown): void {

@@ -10,7 +10,7 @@ import {
   writeIdentity,
 } from '@kvd/log-directory';
 import type { NewCluster, NewReplica } from '@kvd/machine';
-import { KvdError, messageOf, withCause } from '@kvd/protocol/base';
+import { KvdError, messageOf, withCause } from '@kvd/protocol';
 import { DiskFiles } from '../disk-files.js';
 import { Replacement } from './replacement.js';
 

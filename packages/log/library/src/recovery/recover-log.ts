@@ -10,7 +10,7 @@ import {
   readMarkerFile,
 } from '@kvd/log-directory';
 import { createFromSurvivor } from '@kvd/machine';
-import { checkOptionNames, KvdError } from '@kvd/protocol/base';
+import { checkOptionNames, KvdError } from '@kvd/protocol';
 import { closeStore } from '@kvd/storage';
 import { DiskFiles } from '../disk-files.js';
 import { LOG_SUBDIRECTORY, refuseReplicaDirectory } from '../machine-directory.js';

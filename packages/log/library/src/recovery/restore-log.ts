@@ -3,7 +3,7 @@ import { existsSync, readdirSync, rmdirSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { lockDirectory, LogFileDisk, makeDirectory, restrictToOwner } from '@kvd/log-directory';
 import { createFromBackup } from '@kvd/machine';
-import { checkOptionNames, KvdError, REPLICA_ID_MAX } from '@kvd/protocol/base';
+import { checkOptionNames, KvdError, REPLICA_ID_MAX } from '@kvd/protocol';
 import { LOG_SUBDIRECTORY, refuseReplicaDirectory } from '../machine-directory.js';
 import { checkChunks, withBackupStream } from './backup-stream.js';
 import { dataDirectoryOf, failureOf, stageClusterOfOne } from './cluster-of-one.js';

@@ -1,5 +1,5 @@
 /** A call of the application that waits for the cluster, with its deadline and its AbortSignal. */
-import { checkOptionNames, type ErrorCode, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol/base';
+import { checkOptionNames, type ErrorCode, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
 import type { CallOptions } from '../api.js';
 import { unwatchSignal, watchSignal } from './abort-listeners.js';
 

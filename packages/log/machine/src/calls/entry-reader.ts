@@ -4,14 +4,7 @@
  */
 import { decodeBatch, type LogHandle, UnrepairedError } from '@kvd/log-core';
 import type { Slot, SlotEntry } from '@kvd/paxos';
-import {
-  checkOptionNames,
-  decodeAs,
-  KvdError,
-  messageOf,
-  PAGE_BYTES_MAX,
-  withCause,
-} from '@kvd/protocol/base';
+import { checkOptionNames, decodeAs, KvdError, messageOf, PAGE_BYTES_MAX, withCause } from '@kvd/protocol';
 import type { EntriesOptions, LogEntry } from '../api.js';
 import type { AppliedSlot } from '../state/index-records.js';
 import type { MachineState } from '../state/machine-state.js';

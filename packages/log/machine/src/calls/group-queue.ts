@@ -3,7 +3,7 @@
  * memory that many groups share. The later layers wrap a large group in place (headroom.ts), and copy it only to join it
  * with others in a batch.
  */
-import { Fifo, HEADROOM_BYTES, MsgpackWriter, payloadOf, TAILROOM_BYTES } from '@kvd/protocol/base';
+import { Fifo, HEADROOM_BYTES, MsgpackWriter, payloadOf, TAILROOM_BYTES } from '@kvd/protocol';
 import { type PreparedValue, writeValue } from '../values.js';
 import { GROUP_COMMANDS_MAX, writeCommandHeader } from '../wire.js';
 import { Call } from './call.js';

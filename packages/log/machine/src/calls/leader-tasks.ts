@@ -1,5 +1,5 @@
 /** Starts and aborts the tasks of whileLeader(). The application's code runs outside the log's main loop. */
-import { KvdError, messageOf } from '@kvd/protocol/base';
+import { KvdError, messageOf } from '@kvd/protocol';
 import type { LeaderTask } from '../api.js';
 import type { MachinePorts } from '../ports.js';
 

@@ -3,7 +3,7 @@
  * result, and requests the change while the report shows that it has not begun. So it survives changes of the leader.
  */
 import type { LogHandle } from '@kvd/log-core';
-import { KvdError, type MemberChange, type MembersReport, REPLICA_ID_MAX } from '@kvd/protocol/base';
+import { KvdError, type MemberChange, type MembersReport, REPLICA_ID_MAX } from '@kvd/protocol';
 import type { AddMemberOptions, CallOptions } from '../api.js';
 import { REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import type { Response } from '../wire.js';

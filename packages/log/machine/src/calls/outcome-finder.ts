@@ -4,7 +4,7 @@
  */
 import type { LogHandle } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import { decodeOutcome, errorOf } from '../outcome.js';
 import type { MachineState } from '../state/machine-state.js';
 import type { Message } from '../wire.js';

@@ -4,7 +4,7 @@
  */
 import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import type { CallOptions } from '../api.js';
 import { REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';

@@ -2,7 +2,7 @@
  * The groups that this process has sent, until they are applied here or given up. The state passes it the outcome of each
  * of their commands. So results never cross the network, and a caller finds its command in the local state.
  */
-import { decodeAs } from '@kvd/protocol/base';
+import { decodeAs } from '@kvd/protocol';
 import { detached, errorOf, MISSING, type Outcome } from '../outcome.js';
 import type { Metadata } from '../state/metadata.js';
 import { type OutcomeListener, outcomeOfRetry } from '../state/slot-applier.js';

@@ -4,7 +4,7 @@
  * happen at most once (sessions.ts).
  */
 import type { LogHandle } from '@kvd/log-core';
-import { type ClusterMs, encodeAs, IDEMPOTENCY_KEY_BYTES_MAX, KvdError } from '@kvd/protocol/base';
+import { type ClusterMs, encodeAs, IDEMPOTENCY_KEY_BYTES_MAX, KvdError } from '@kvd/protocol';
 import type { SubmitOptions } from '../api.js';
 import type { MachinePorts } from '../ports.js';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';

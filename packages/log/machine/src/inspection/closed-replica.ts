@@ -1,7 +1,7 @@
 /** Reads the snapshot and the slots of a replica that is not running, and tolerates damage to either. It writes nothing. */
 import type { LogHistory, ScannedPage } from '@kvd/log-core';
 import { type SlotEntry, type RecoveredLog, type Slot, ZERO_BALLOT } from '@kvd/paxos';
-import { PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import { PAGE_BYTES_MAX } from '@kvd/protocol';
 import { asPromise } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
 import { type LogTail, tailOf } from '../recovery/new-cluster.js';

@@ -4,7 +4,7 @@
  * shows what each base can reach, which index a time stands for, and whether the bases are of one history.
  */
 import type { Slot } from '@kvd/paxos';
-import { type ErrorCode, KvdError } from '@kvd/protocol/base';
+import { type ErrorCode, KvdError } from '@kvd/protocol';
 import { createNumberer } from '../recovery/offline-applier.js';
 import type { Head, Metadata } from '../state/metadata.js';
 import { type ClosedReplica, isGap, SKIPPED } from './closed-replica.js';

@@ -1,6 +1,6 @@
 /** Brings a new machine to a state of a closed replica or a backup. It only restores and applies: no timer fires. */
 import { Readable } from 'node:stream';
-import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { damaged } from '@kvd/storage';
 import type { LogEntry } from '../api.js';
 import type { Machine, SnapshotChunks } from '../machine.js';

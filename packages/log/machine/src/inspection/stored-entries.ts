@@ -3,7 +3,7 @@
  * a replay would number them. Those that precede the snapshot are found through the command index, as by entries().
  */
 import type { Slot, SlotEntry } from '@kvd/paxos';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import type { LogEntry } from '../api.js';
 import { appliedCommandsOf, holeError } from '../calls/entry-reader.js';
 import { createNumberer } from '../recovery/offline-applier.js';

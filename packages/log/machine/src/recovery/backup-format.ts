@@ -1,6 +1,6 @@
 /** The format of a backup: a line that names it, and then a snapshot (snapshot-file.ts). */
 import { isUint8Array } from 'node:util/types';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import { type Block, type BlockFile, BlockReader, damaged, StoreError } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import { SnapshotVerifier } from '../state/snapshot-file.js';

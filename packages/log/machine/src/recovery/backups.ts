@@ -10,7 +10,7 @@
 import { Readable } from 'node:stream';
 import type { LogHandle, SnapshotReader } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
-import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
 import type { BackupOptions } from '../api.js';
 import { Call, checkCallOptions, DEFAULT_TIMEOUT_MS } from '../calls/call.js';
 import type { Reader } from '../calls/reader.js';

@@ -25,7 +25,7 @@ import {
   type RecoveredLog,
   type Slot,
 } from '@kvd/paxos';
-import { KvdError, PAGE_BYTES_MAX, supports } from '@kvd/protocol/base';
+import { KvdError, PAGE_BYTES_MAX, supports } from '@kvd/protocol';
 import { asPromise, type Block, damaged, type Hash64 } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles, ReadableFile } from '../ports.js';

@@ -1,6 +1,6 @@
 /** Asks the application's machine for the hash of its contents, which the replicas compare (S12). */
 import type { ContentHash } from '@kvd/log-core';
-import { messageOf } from '@kvd/protocol/base';
+import { messageOf } from '@kvd/protocol';
 import type { MachinePorts } from '../ports.js';
 import type { MachineDriver } from './machine-driver.js';
 import type { Head } from './metadata.js';

@@ -1,6 +1,6 @@
 /** Verifies the latest snapshot and the files of the command index, in the small steps of the log's scrubber. */
 import type { Slot } from '@kvd/paxos';
-import { messageOf } from '@kvd/protocol/base';
+import { messageOf } from '@kvd/protocol';
 import { isDamage } from '@kvd/storage';
 import { readBlocks } from './snapshot-file.js';
 import type { StateParts } from './state-parts.js';

@@ -5,7 +5,7 @@
  * copies nothing, and expiry drops whole segments. id-index.ts finds a record by the hash of its id.
  */
 import { hash } from 'node:crypto';
-import { type ClusterMs, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_TTL_MS } from '@kvd/protocol/base';
+import { type ClusterMs, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_TTL_MS } from '@kvd/protocol';
 import { hashOf, IdIndex } from './id-index.js';
 
 const SEGMENT_BYTES = 256 * 1024;

@@ -7,7 +7,7 @@
  */
 import type { ReadSource } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
-import { type Decoded, decodeAs, encodeAs, list, record, uint } from '@kvd/protocol/base';
+import { type Decoded, decodeAs, encodeAs, list, record, uint } from '@kvd/protocol';
 import { type Block, damaged, decodeBlock, encodeBlockFrame, isDamage, isUnreadable } from '@kvd/storage';
 import type { MachineFiles, ReadableFile } from '../ports.js';
 import { type AppliedSlot, pageCodec, UNLIMITED } from './index-records.js';

@@ -1,5 +1,5 @@
 /** The records of the command index, as they are stored in its files and sent to peers. */
-import { type Decoded, list, record, uint } from '@kvd/protocol/base';
+import { type Decoded, list, record, uint } from '@kvd/protocol';
 
 export const PAGE_SLOTS = 256;
 /** The lengths of lists and blocks are limited only by the size of their file. */

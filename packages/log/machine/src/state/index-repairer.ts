@@ -8,7 +8,7 @@
  */
 import { type LogHandle, UnrepairedError } from '@kvd/log-core';
 import type { ReplicaId, Slot, SlotEntry } from '@kvd/paxos';
-import { messageOf, PAGE_BYTES_MAX, supports } from '@kvd/protocol/base';
+import { messageOf, PAGE_BYTES_MAX, supports } from '@kvd/protocol';
 import { asPromise, contiguousThrough, nextSlot } from '@kvd/storage';
 import { appliedCommandsOf } from '../calls/entry-reader.js';
 import { createNumberer } from '../recovery/offline-applier.js';

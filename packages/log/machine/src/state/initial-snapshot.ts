@@ -6,7 +6,7 @@
  * The file has the format of a snapshot, and only the version of its head is used. It is local: no peer gets it, and the log
  * is not truncated for it. A machine with storage of its own needs none, because it knows its index.
  */
-import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { isDamage } from '@kvd/storage';
 import { writeFile } from '../recovery/new-cluster.js';
 import { iterateUntilAborted } from '../until-aborted.js';

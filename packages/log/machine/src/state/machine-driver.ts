@@ -2,7 +2,7 @@
 import { hash } from 'node:crypto';
 import { Readable } from 'node:stream';
 import { isPromise, isUint8Array } from 'node:util/types';
-import { KvdError, messageOf } from '@kvd/protocol/base';
+import { KvdError, messageOf } from '@kvd/protocol';
 import {
   type ApplyContext,
   type Machine,

@@ -11,7 +11,7 @@ import type {
   StateMachine,
 } from '@kvd/log-core';
 import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
-import type { ClusterMs } from '@kvd/protocol/base';
+import type { ClusterMs } from '@kvd/protocol';
 import type { SentGroups } from '../calls/sent-groups.js';
 import type { Machine } from '../machine.js';
 import type { MachineOptions, MachinePorts } from '../ports.js';

@@ -8,7 +8,7 @@ import {
   NO_LEADER,
 } from '@kvd/log-core';
 import type { Slot, Value } from '@kvd/paxos';
-import { type Decoded, record, supports, uint } from '@kvd/protocol/base';
+import { type Decoded, record, supports, uint } from '@kvd/protocol';
 import { Hash64 } from '@kvd/storage';
 import { IdTable } from './id-table.js';
 import { Sessions } from './sessions.js';

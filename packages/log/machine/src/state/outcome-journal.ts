@@ -5,7 +5,7 @@
  * The files are not synced. That a command is applied once never depends on them, because that follows from the log. An
  * outcome that is missing here is requested from the peers (outcome-finder.ts).
  */
-import { bin, decodeAs, encodeAs, record, uint } from '@kvd/protocol/base';
+import { bin, decodeAs, encodeAs, record, uint } from '@kvd/protocol';
 import { BlockReader, damaged, encodeBlockFrame } from '@kvd/storage';
 import { OUTCOME_BYTES_MAX } from '../outcome.js';
 import type { MachineFiles } from '../ports.js';

@@ -10,7 +10,7 @@
  * Why safe: the stamp is the cluster time of a state in which its sender saw that the group had not been applied. If it
  *   was applied since, its session is still known. So "at most once" depends on no machine's clock.
  */
-import { type ClusterMs, TIMEOUT_MS_MAX } from '@kvd/protocol/base';
+import { type ClusterMs, TIMEOUT_MS_MAX } from '@kvd/protocol';
 import type { Group } from '../wire.js';
 
 /** Groups without a stamp rely on this being longer than a process resends them. Cluster time never runs fast. */

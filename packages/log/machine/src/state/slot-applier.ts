@@ -4,7 +4,7 @@
  */
 import { addConfiguration, compareLeaders, decodeBatch, trimConfigurations } from '@kvd/log-core';
 import { clusterVersionOf, type Slot, type Value } from '@kvd/paxos';
-import { decodeAs } from '@kvd/protocol/base';
+import { decodeAs } from '@kvd/protocol';
 import { decodeOutcome, encodeOutcome, MISSING, type Outcome } from '../outcome.js';
 import { decodeValue } from '../values.js';
 import { type EncodedCommand, type Entry, entryCodec, type Group } from '../wire.js';

@@ -6,7 +6,7 @@
  * The extension exists from the capability `confirmed-history` on. The end block has a checksum of the other blocks' checksums, so that none can be missing or out of order.
  */
 import { crc32 } from 'node:zlib';
-import { decodeAs, encodeAs, identifier, list, record, uint } from '@kvd/protocol/base';
+import { decodeAs, encodeAs, identifier, list, record, uint } from '@kvd/protocol';
 import {
   type Block,
   BLOCK_HEADER_BYTES,

@@ -1,7 +1,7 @@
 /** Keeps the latest snapshot in a file, notices its damage, and streams it to peers. Each chunk of a transfer is one block. */
 import { type SnapshotReader, SnapshotRefusedError } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
-import { KvdError, messageOf } from '@kvd/protocol/base';
+import { KvdError, messageOf } from '@kvd/protocol';
 import { isDamage, type StoreError } from '@kvd/storage';
 import type { DraftFile, MachinePorts } from '../ports.js';
 import type { Head } from './metadata.js';

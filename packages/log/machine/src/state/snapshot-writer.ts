@@ -1,6 +1,6 @@
 /** Captures the state for a snapshot, and writes it while applying continues. */
 import type { Done } from '@kvd/log-core';
-import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol/base';
+import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { iterateUntilAborted } from '../until-aborted.js';
 import { inBlocks, MachineError } from './machine-driver.js';
 import type { Head, Metadata } from './metadata.js';

@@ -5,7 +5,7 @@
  * sets of appended fields. The length of the array (its "width") tells which stages are present. For example, with 5
  * original fields and 1 added field, an array of 5 is an old record, whose sixth field gets a default.
  */
-import { type Codec, codec, type Fields, fields } from '@kvd/protocol/base';
+import { type Codec, codec, type Fields, fields } from '@kvd/protocol';
 
 /** A further set of fields that was appended to a record's schema. */
 interface RecordExtension<Before extends object, More extends object> {

@@ -8,7 +8,7 @@
  * So the commit number tells which batch stored the record. The CRC covers the key, the commit number and the body, so
  * it also detects a record stored under the wrong key.
  */
-import { type Codec, decodeAs, messageOf } from '@kvd/protocol/base';
+import { type Codec, decodeAs, messageOf } from '@kvd/protocol';
 import { damaged } from '../errors.js';
 import { asBuffer, readU53, U53_BYTES, writeU32, writeU53 } from './bytes.js';
 import { crc32Of } from './crc32.js';

@@ -7,7 +7,7 @@
  * Why it is not automatic: LevelDB skips a block that it cannot read, and reports the error only at the end of an
  *   iteration. So each page is a separate iteration that runs to its end.
  */
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import type { Done } from '@kvd/log-core';
 import { keyAfter } from '../bytes/bytes.js';
 import {

@@ -23,7 +23,7 @@ import type {
   Slot,
   WriteNumber,
 } from '@kvd/paxos';
-import { bin, bool, encodeAs, list, optional, record, str, uint } from '@kvd/protocol/base';
+import { bin, bool, encodeAs, list, optional, record, str, uint } from '@kvd/protocol';
 import {
   ballotCodec,
   decodeConfigurations,

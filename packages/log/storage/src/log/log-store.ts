@@ -17,7 +17,7 @@ import {
   type Slot,
 } from '@kvd/paxos';
 import type { Done, LogHistory, LogStore, ReadSource, ScannedPage } from '@kvd/log-core';
-import { supports } from '@kvd/protocol/base';
+import { supports } from '@kvd/protocol';
 import { type Coroutine, run } from '../coroutines.js';
 import type { CompactableStore } from '../database/ordered-store.js';
 import { Reclaimer } from '../database/reclaimer.js';

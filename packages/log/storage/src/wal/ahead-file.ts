@@ -6,7 +6,7 @@
  * operations. The file was overwritten from its start once the database had its writes, so it also has older sectors.
  */
 import type { Done } from '@kvd/log-core';
-import { bin, type Codec, list, optional, record } from '@kvd/protocol/base';
+import { bin, type Codec, list, optional, record } from '@kvd/protocol';
 import { asBuffer, readU53, U53_BYTES } from '../bytes/bytes.js';
 import { decodeRecord, verifyChecksum } from '../bytes/record-envelope.js';
 import type { OrderedStore, StoreOp } from '../database/ordered-store.js';

@@ -4,7 +4,7 @@ import { closeSync, constants, fstatSync, openSync, readdirSync, rmSync, writev 
 import { type FileHandle, open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Done, ReadSource } from '@kvd/log-core';
-import { messageOf } from '@kvd/protocol/base';
+import { messageOf } from '@kvd/protocol';
 import { nextTick } from '@kvd/socket/timers';
 import { type Durability, DURABILITY } from '../durability.js';
 import { asStoreError, damaged, StoreError } from '../errors.js';

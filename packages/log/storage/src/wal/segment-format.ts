@@ -18,7 +18,7 @@
  */
 import { ballotCodec, checksumOfValue, configurationsCodec, slotEntryCodec } from '@kvd/log-core';
 import type { SlotEntry, WriteNumber, Persist } from '@kvd/paxos';
-import { decodeAs, encodeAs, MsgpackReader, optional, record, uint } from '@kvd/protocol/base';
+import { decodeAs, encodeAs, MsgpackReader, optional, record, uint } from '@kvd/protocol';
 import { readU53, U53_BYTES, writeU32, writeU53 } from '../bytes/bytes.js';
 import { combineCrc32, crc32Of } from '../bytes/crc32.js';
 import { damaged } from '../errors.js';

@@ -23,7 +23,7 @@ import {
   type WatchMessage,
   type Welcome,
   withCause,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Operation } from '../core/operation.js';
 import type { SenderHost } from '../core/sender.js';
 import { isNearer, LOCAL_MS } from './distance.js';

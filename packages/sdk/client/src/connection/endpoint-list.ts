@@ -4,7 +4,7 @@
  * cluster has replaced this client's cluster at the same addresses, as after a restore from a backup. Opens no
  * connections.
  */
-import { KvdError, type Welcome, type WelcomeMember } from '@kvd/protocol';
+import { KvdError, type Welcome, type WelcomeMember } from '@kvd/store-protocol';
 import type { Distance } from './distance.js';
 
 const BACK_OFF_MS_MIN = 50;

@@ -1,5 +1,5 @@
 /** Waits until a new client is connected or has definitely failed to connect. */
-import { type ErrorCode, KvdError, withCause } from '@kvd/protocol';
+import { type ErrorCode, KvdError, withCause } from '@kvd/store-protocol';
 import { setTimeout } from '@kvd/socket';
 import { type Connector, PROCESS_STALL_MS } from './connector.js';
 import { checkSameCluster } from './same-cluster.js';

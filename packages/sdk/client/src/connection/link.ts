@@ -4,8 +4,8 @@
  */
 import type { SenderLink } from '../core/sender.js';
 import type { Operation } from '../core/operation.js';
-import type { WatchMessage, WatchRequest, Welcome, WelcomeMember } from '@kvd/protocol';
-import { ClientSocket, type ClientSocketEvents, type ClientSocketOptions } from '@kvd/socket';
+import type { WatchMessage, WatchRequest, Welcome, WelcomeMember } from '@kvd/store-protocol';
+import { ClientSocket, type ClientSocketEvents, type ClientSocketOptions } from './client-socket.js';
 import { type Distance, LOCAL_MS } from './distance.js';
 
 /** Opens a connection to a replica. Tests inject their own. */

@@ -2,8 +2,8 @@
  * Connects a client to one replica through a Unix socket or a named pipe. All requests use that connection: the replica
  * forwards those that other replicas must handle, so the client needs neither their addresses nor TLS.
  */
-import type { Welcome } from '@kvd/protocol';
-import { ClientSocket } from '@kvd/socket';
+import type { Welcome } from '@kvd/store-protocol';
+import { ClientSocket } from './client-socket.js';
 import { badRequest } from '../checks.js';
 import { KvdClient } from '../client.js';
 import type { ConnectOptions } from '../options.js';

@@ -1,6 +1,6 @@
 /** Detects, right after the first handshake, that a new client's endpoints belong to different clusters. */
-import { KvdError, type Welcome } from '@kvd/protocol';
-import type { ClientSocketOptions } from '@kvd/socket';
+import { KvdError, type Welcome } from '@kvd/store-protocol';
+import type { ClientSocketOptions } from './client-socket.js';
 import { clearTimeout, setTimeout } from '@kvd/socket';
 import type { Connector } from './connector.js';
 import type { OpenSocket } from './link.js';

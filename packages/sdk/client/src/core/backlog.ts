@@ -4,7 +4,7 @@
  * wait must not block reads. An operation has "settled" once it has succeeded or failed, for example by timing out
  * here.
  */
-import { Fifo, KvdError } from '@kvd/protocol';
+import { Fifo, KvdError } from '@kvd/store-protocol';
 import type { Operation } from './operation.js';
 import { isWrite } from './task.js';
 

@@ -22,7 +22,7 @@ import {
   type Response,
   withCause,
   withOrigin,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { RevisionFloor } from './revision-floor.js';
 import type { SequenceNumber } from './session.js';
 import type { IdempotentTask, ReadTask, SequencedTask, Task } from './task.js';

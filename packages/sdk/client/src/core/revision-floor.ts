@@ -6,7 +6,7 @@
  * Why safe: all replicas apply the same revisions in the same order, so a state at or above the floor includes all that
  *   the client has seen. A replica enforces `minRevision` itself.
  */
-import type { CommandResult, ReadBounds, Response, Revision } from '@kvd/protocol';
+import type { CommandResult, ReadBounds, Response, Revision } from '@kvd/store-protocol';
 import type { ReadTask } from './task.js';
 
 export class RevisionFloor {

@@ -25,7 +25,7 @@ import {
   SESSION_IN_FLIGHT_MAX,
   SESSION_TTL_MS,
   withCause,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { Backlog, type BacklogBounds } from './backlog.js';
 import { Operation, REFUSALS_BY_APPLY, unexpectedResponse } from './operation.js';
 import type { Task } from './task.js';

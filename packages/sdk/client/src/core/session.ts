@@ -8,7 +8,7 @@
  *   waiting for therefore finds the result of an earlier attempt, and so does an outcome query. (Safety rule S8 in
  *   PROTOCOL.md)
  */
-import { Fifo, type Origin, SESSION_TTL_MS, type SessionId } from '@kvd/protocol';
+import { Fifo, type Origin, SESSION_TTL_MS, type SessionId } from '@kvd/store-protocol';
 
 /** A session that was idle for longer, as when this machine slept, has expired or is about to. */
 const STALE_MS = SESSION_TTL_MS / 2;

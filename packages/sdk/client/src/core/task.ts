@@ -1,5 +1,5 @@
 /** What an operation asks of the cluster. */
-import type { MutateRequest, Origin, Request, SessionId } from '@kvd/protocol';
+import type { MutateRequest, Origin, Request, SessionId } from '@kvd/store-protocol';
 
 /**
  * The author (`principal`) and reason that the history records for a mutation. An empty principal means the author

@@ -9,7 +9,7 @@
  *   either rejected, or causes the key to be deleted with that lease, which the member also notices.
  * The tests that catch a violation: groups.nightly.test.ts, whose members are killed and paused, and membership.test.ts.
  */
-import { checkOptions, ERRORS, KvdError, type TxnOperation } from '@kvd/protocol';
+import { checkOptions, ERRORS, KvdError, type TxnOperation } from '@kvd/store-protocol';
 import type { Bytes } from '../bytes.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
 import { PendingLease, REVOKE_TIMEOUT_MS } from '../pending-lease.js';

@@ -3,7 +3,7 @@
  * an in-memory copy of the prefix up to date. A `WatchReader` is the async iterator: it calls `take` for the next item
  * when its consumer is waiting, so a slow consumer gets only the latest state.
  */
-import { checkOptions, KvdError } from '@kvd/protocol';
+import { checkOptions, KvdError } from '@kvd/store-protocol';
 import { checkObject, checkSignal } from '../checks.js';
 import { isTimeout, onAbort } from '../abort.js';
 import type { Entry } from '../entry.js';

@@ -1,6 +1,6 @@
 /** Tells a test cluster with a manual clock, if this process has one, that a worker is about to take jobs. */
 import { channel } from 'node:diagnostics_channel';
-import { WORKER_REGISTRATION_CHANNEL } from '@kvd/protocol';
+import { WORKER_REGISTRATION_CHANNEL } from '@kvd/store-protocol';
 
 const registrations = channel(WORKER_REGISTRATION_CHANNEL);
 

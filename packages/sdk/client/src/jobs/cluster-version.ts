@@ -2,7 +2,13 @@
  * The client's cache of the cluster version: a number for the set of features that all replicas support, which rises
  * after a rolling upgrade. The version never decreases, so the cached value is a lower bound.
  */
-import { CLUSTER_VERSION, CLUSTER_VERSION_MIN, isBelowMinimum, KvdError, type Response } from '@kvd/protocol';
+import {
+  CLUSTER_VERSION,
+  CLUSTER_VERSION_MIN,
+  isBelowMinimum,
+  KvdError,
+  type Response,
+} from '@kvd/store-protocol';
 import { performance } from '@kvd/socket';
 import { type Caller, unexpectedResponse } from '../requests/caller.js';
 import type { OperationOptions } from '../options.js';

@@ -5,7 +5,13 @@
  * A client may ask about thousands of jobs at once, and one revision often deletes many of them. So the lookups of a queue run in
  * batches, which share their reads.
  */
-import { cancellationReason, CANCELLED, KvdError, parseRecordJson, type QueueKeys } from '@kvd/protocol';
+import {
+  cancellationReason,
+  CANCELLED,
+  KvdError,
+  parseRecordJson,
+  type QueueKeys,
+} from '@kvd/store-protocol';
 import type { HistoryRevision, Reads } from '../reads.js';
 import { wasCompletedWithoutRecord } from './unrecorded-completion.js';
 import { LINEARIZABLE } from './retry.js';

@@ -33,7 +33,7 @@ import {
   type TxnOperation,
   waitKey,
   writeJson,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { performance } from '@kvd/socket';
 import { op, type OperationDone, type TxnResult } from '../txn.js';
 import type { ClusterVersionCache } from './cluster-version.js';

@@ -8,7 +8,7 @@ import {
   queueNameOf,
   type QueueOptions,
   type QueueReference,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { badRequest } from '../checks.js';
 import { rememberCaller } from '../tracing.js';
 import { withDefaults } from './job-defaults.js';

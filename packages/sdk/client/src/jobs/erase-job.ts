@@ -7,7 +7,7 @@ import {
   KvdError,
   type VersionReader,
   withCause,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { commonOptionsOf } from '../checks.js';
 import { checkEraseOptions, erase, type EraseOptions, type EraseResult } from '../erasures.js';
 import type { Reads } from '../reads.js';

@@ -15,7 +15,7 @@ import {
   parseTraceContext,
   type TxnOperation,
   withCause,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { clearTimeout, performance, setTimeout } from '@kvd/socket';
 import type { TaskRunner } from '../awaiters.js';
 import { TIMER_MS_MAX } from '../timeouts.js';

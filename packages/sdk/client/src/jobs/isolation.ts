@@ -3,7 +3,7 @@
  * that another crash can be attributed to it. The cluster dispatches such a job to an idle worker, but it cannot know
  * which workers of other queues share the process and would crash with it.
  */
-import { ISOLATION_WAIT_MS_MAX, sharedAcrossCopies } from '@kvd/protocol';
+import { ISOLATION_WAIT_MS_MAX, sharedAcrossCopies } from '@kvd/store-protocol';
 import { pause } from './retry.js';
 
 const suspects = sharedAcrossCopies('suspects', {

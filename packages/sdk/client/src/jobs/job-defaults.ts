@@ -1,5 +1,5 @@
 /** The options of `kv.queue()`, which are defaults for the jobs that are added through that handle. */
-import { type EnqueueOptions, QUEUE_OPTION_NAMES, type QueueOptions } from '@kvd/protocol';
+import { type EnqueueOptions, QUEUE_OPTION_NAMES, type QueueOptions } from '@kvd/store-protocol';
 
 export function withDefaults<Options extends QueueOptions>(
   options: Options,

@@ -15,7 +15,7 @@ import {
   type SkipReason,
   type StoredJob,
   type WaitRecord,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Entry } from '../entry.js';
 import type { Jsonified } from './json-types.js';
 

@@ -14,7 +14,7 @@ import {
   type TxnOperation,
   type WaitTarget,
   writeJson,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { badRequest } from '../checks.js';
 import type { OperationDone } from '../txn.js';
 import { resultJsonOf } from './dispatch.js';

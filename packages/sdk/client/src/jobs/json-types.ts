@@ -1,5 +1,5 @@
 /** Types that describe a value after a JSON round trip. */
-import type { JsonText } from '@kvd/protocol';
+import type { JsonText } from '@kvd/store-protocol';
 
 /**
  * What a value of type `T` is after it was stored as JSON and read again: a `Date` is a string, and any other object

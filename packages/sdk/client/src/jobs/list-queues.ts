@@ -5,7 +5,7 @@ import {
   type QueuesRequest,
   type QueueSummary,
   type Response,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { ReadOptions } from '../options.js';
 import { type Caller, unexpectedResponse } from '../requests/caller.js';
 

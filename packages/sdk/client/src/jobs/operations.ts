@@ -1,5 +1,5 @@
 /** The client operations that queues and workers use, and the query for the jobs of a queue. */
-import { type JobsPage, type JobsQuery, type TxnParts, wireFieldsOf } from '@kvd/protocol';
+import { type JobsPage, type JobsQuery, type TxnParts, wireFieldsOf } from '@kvd/store-protocol';
 import type { Bytes } from '../bytes.js';
 import { type Caller, unexpectedResponse } from '../requests/caller.js';
 import type { Entry } from '../entry.js';

@@ -3,7 +3,7 @@
  * together may take effect in any order, so those of one queue are in flight together only if they have no group in
  * common. The adds that arrive in the meantime share the next transactions.
  */
-import { type Enqueue, KvdError, withCause } from '@kvd/protocol';
+import { type Enqueue, KvdError, withCause } from '@kvd/store-protocol';
 import { setImmediate } from '@kvd/socket';
 import type { MutationOptions } from '../options.js';
 import { untraced } from '../tracing.js';

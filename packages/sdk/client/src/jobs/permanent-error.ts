@@ -1,5 +1,5 @@
 /** Errors that fail a job without further attempts. */
-import { recognizeAcrossCopies } from '@kvd/protocol';
+import { recognizeAcrossCopies } from '@kvd/store-protocol';
 
 /** A registered symbol, so that a worker also recognizes the errors of another copy of this package. */
 const PERMANENT = Symbol.for('kvd.permanentError');

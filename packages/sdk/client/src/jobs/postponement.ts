@@ -13,7 +13,7 @@ import {
   type KvdError,
   supports,
   type TxnOperation,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { op } from '../txn.js';
 import type { Dispatch } from './dispatch.js';
 import { integerFieldOrZero } from './job-view.js';

@@ -43,7 +43,7 @@ import {
   type ScheduleOptions,
   type Timetable,
   type TxnParts,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { HeldResources } from '../held-resources.js';
 import { badRequest, checkObject } from '../checks.js';
 import { onAbort } from '../abort.js';

@@ -10,7 +10,7 @@ import {
   type QueueKeys,
   withCause,
   validJson,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { clearTimeout, performance, setTimeout } from '@kvd/socket';
 import { onAbort } from '../abort.js';
 import { checkTimeout } from '../checks.js';

@@ -1,5 +1,5 @@
 /** Retry helpers for job queue operations that must eventually succeed, however long the cluster is unavailable. */
-import { ERRORS, KvdError } from '@kvd/protocol';
+import { ERRORS, KvdError } from '@kvd/store-protocol';
 import { clearTimeout, setTimeout } from '@kvd/socket';
 import type { QueueClient } from './operations.js';
 import { onAbort } from '../abort.js';

@@ -4,7 +4,7 @@
  * after a JSON round trip, so what one accepts, the other does too.
  */
 import { inspect, isDeepStrictEqual } from 'node:util';
-import { JsonText, type KvdError, writeJson } from '@kvd/protocol';
+import { JsonText, type KvdError, writeJson } from '@kvd/store-protocol';
 import { badRequest } from '../checks.js';
 import { markPermanent } from './permanent-error.js';
 import { warn } from './warn.js';

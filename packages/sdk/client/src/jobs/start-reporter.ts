@@ -8,7 +8,7 @@
  * Why: an unreported attempt is not counted when the worker is lost. A handler that crashes the process immediately
  *   would otherwise be retried forever.
  */
-import { sortableDigits, KvdError, type QueueKeys, type TxnOperation } from '@kvd/protocol';
+import { sortableDigits, KvdError, type QueueKeys, type TxnOperation } from '@kvd/store-protocol';
 import { compare, op } from '../txn.js';
 import type { QueueClient } from './operations.js';
 import { retryTransient } from './retry.js';

@@ -3,7 +3,7 @@
  * result of its own operation. If the cluster rejects a batch because of one operation, the operations are resent one
  * by one.
  */
-import { isQuotaError, KvdError, movedValueOf, type TxnOperation } from '@kvd/protocol';
+import { isQuotaError, KvdError, movedValueOf, type TxnOperation } from '@kvd/store-protocol';
 import { setImmediate } from '@kvd/socket';
 import { untraced } from '../tracing.js';
 import type { OperationDone } from '../txn.js';

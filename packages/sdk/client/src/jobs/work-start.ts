@@ -19,7 +19,7 @@ import {
   storeRetry,
   trailingFailuresOf,
   waitKey,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Dispatch } from './dispatch.js';
 import type { RunEnd } from './handler-run.js';
 import { cancelRequestError, quoted, replayError } from './replay/call.js';

@@ -1,5 +1,5 @@
 /** The options of a worker, and their validation. */
-import { LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, WORKER_CONCURRENCY_MAX } from '@kvd/protocol';
+import { LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, WORKER_CONCURRENCY_MAX } from '@kvd/store-protocol';
 import { badRequest, checkObject, checkSignal } from '../checks.js';
 import type { Job } from './job.js';
 import type { Jsonified } from './json-types.js';

@@ -9,7 +9,7 @@ import {
   type TxnOperation,
   withCause,
   type WorkerRecord,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Lease } from '../lease.js';
 import { op } from '../txn.js';
 import type { QueueClient } from './operations.js';

@@ -22,7 +22,7 @@ import {
   type QueueOptions,
   TRIAL_JOBS_QUERY,
   WORKER_PAGE,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { clearTimeout, performance, setTimeout } from '@kvd/socket';
 import { awaitingTaskName, TaskRunner } from '../awaiters.js';
 import type { HeldResources } from '../held-resources.js';

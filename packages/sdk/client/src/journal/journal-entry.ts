@@ -1,5 +1,5 @@
 /** One entry of a journal (an append-only log in the cluster), as `journal.read()` yields it. */
-import type { JournalEntry as WireEntry } from '@kvd/protocol';
+import type { JournalEntry as WireEntry } from '@kvd/store-protocol';
 import { copyBytes, utf8 } from '../bytes.js';
 import { parseValue, type Value } from '../entry.js';
 

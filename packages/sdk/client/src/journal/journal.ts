@@ -11,7 +11,7 @@ import {
   KvdError,
   type Response,
   TXN_OPERATIONS_MAX,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Bytes } from '../bytes.js';
 import { badRequest, checkFields, checkId, checkObject, checkNonNegativeInteger } from '../checks.js';
 import { type Caller, unexpectedResponse } from '../requests/caller.js';

@@ -1,5 +1,5 @@
 /** Implements `kv.journals()`: lists the journals (append-only logs) in name order, page by page. */
-import type { JournalsPage, JournalState, Response } from '@kvd/protocol';
+import type { JournalsPage, JournalState, Response } from '@kvd/store-protocol';
 import { type Caller, unexpectedResponse } from '../requests/caller.js';
 import type { ReadOptions } from '../options.js';
 

@@ -17,7 +17,7 @@ import {
   journalPrefix,
   KvdError,
   readJournalAcrossGap,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { badRequest, checkFlag, checkSignal } from '../checks.js';
 import type { ReadOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';

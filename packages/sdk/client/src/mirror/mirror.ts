@@ -18,7 +18,7 @@ import {
   KvdError,
   RANGE_OPTIONS,
   TIMEOUT_MS_MAX,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { clearTimeout, performance, setTimeout } from '@kvd/socket';
 import { type Bytes, toKeys } from '../bytes.js';
 import { checkNoStalenessBound, checkObject, commonOptionsOf } from '../checks.js';

@@ -2,7 +2,7 @@
  * The deadline for acquiring a lock or leadership. It covers the whole wait, across retries: the contender (the client
  * that is trying to acquire it) waits in a queue of leased keys, and must queue again if its lease expires.
  */
-import { KvdError, withCause } from '@kvd/protocol';
+import { KvdError, withCause } from '@kvd/store-protocol';
 import { clearTimeout, setTimeout } from '@kvd/socket';
 import { onAbort } from '../abort.js';
 

@@ -23,7 +23,7 @@ import {
   type RangeCompare,
   TIMEOUT_MS_MAX,
   withCause,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Bytes, toBytes, toRange } from '../bytes.js';
 import { badRequest } from '../checks.js';
 import { onAbort } from '../abort.js';

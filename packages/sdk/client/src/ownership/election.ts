@@ -3,7 +3,7 @@
  * not the cluster's Paxos leader. Each candidate creates a leased key under `kvd/election/NAME/`, and the candidate
  * with the oldest key leads, as with a lock (wait-queue.ts).
  */
-import { KvdError, TIMEOUT_MS_MAX } from '@kvd/protocol';
+import { KvdError, TIMEOUT_MS_MAX } from '@kvd/store-protocol';
 import { isTimeout } from '../abort.js';
 import type { Bytes } from '../bytes.js';
 import { type Entry, toValue, type Value } from '../entry.js';

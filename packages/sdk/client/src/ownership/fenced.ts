@@ -3,7 +3,7 @@
  * (ownership.ts). Each is a transaction with one extra condition: the owner's key must still exist, with the same
  * createRevision.
  */
-import { checkNoOptions, KvdError } from '@kvd/protocol';
+import { checkNoOptions, KvdError } from '@kvd/store-protocol';
 import type { Bytes } from '../bytes.js';
 import type { DeleteOptions, PutOptions } from '../options.js';
 import { badRequest } from '../checks.js';

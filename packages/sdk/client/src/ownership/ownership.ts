@@ -7,7 +7,14 @@
  * conditional on that revision, so the state machine rejects the writes of a former owner, even one that considers
  * itself the owner. The signal that reports lost ownership is advisory: safety does not depend on it.
  */
-import { checkOptions, type Compare, errorMessage, KvdError, TIMEOUT_MS_MAX, withCause } from '@kvd/protocol';
+import {
+  checkOptions,
+  type Compare,
+  errorMessage,
+  KvdError,
+  TIMEOUT_MS_MAX,
+  withCause,
+} from '@kvd/store-protocol';
 import { toBytes } from '../bytes.js';
 import type { Lease } from '../lease.js';
 import type { MutationOptions } from '../options.js';

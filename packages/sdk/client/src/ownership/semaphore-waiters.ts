@@ -4,7 +4,7 @@
  * (wait-queue.ts). The contenders share one mirror (a watch-backed cache) of those keys, so a thousand waiters put no
  * more load on the cluster than one.
  */
-import { TIMEOUT_MS_MAX } from '@kvd/protocol';
+import { TIMEOUT_MS_MAX } from '@kvd/store-protocol';
 import { setImmediate } from '@kvd/socket';
 import { Mirror } from '../mirror/mirror.js';
 import { onAbort } from '../abort.js';

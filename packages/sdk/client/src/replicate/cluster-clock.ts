@@ -4,7 +4,7 @@
  * leader's time with every write. This class reads the timestamp of one fresh write, and extrapolates from it with the
  * local monotonic clock.
  */
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 import { performance } from '@kvd/socket';
 import type { OperationOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';

@@ -7,7 +7,7 @@
 import { createHash } from 'node:crypto';
 import { isNativeError, isPromise } from 'node:util/types';
 import { crc32 } from 'node:zlib';
-import { KvdError, messageOf, withCause, writeJson } from '@kvd/protocol';
+import { KvdError, messageOf, withCause, writeJson } from '@kvd/store-protocol';
 import { type ApplyResult, ApplyResultCache, type ApplyResultCacheJson } from './result-cache.js';
 import { freezeTree, isNode } from './json-tree.js';
 import { StateTransaction } from './state-transaction.js';

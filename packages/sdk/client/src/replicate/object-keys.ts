@@ -5,7 +5,14 @@
  * to be trimmed, and a manifest (the key `manifest`) points to the latest snapshot. No I/O.
  */
 import { randomBytes } from 'node:crypto';
-import { sortableDigits, journalPrefix, KvdError, op, type TxnOperation, writeJson } from '@kvd/protocol';
+import {
+  sortableDigits,
+  journalPrefix,
+  KvdError,
+  op,
+  type TxnOperation,
+  writeJson,
+} from '@kvd/store-protocol';
 import type { CommandJson } from './machine.js';
 
 /** The hash that the state had, shortly before a version entry, in the instance that wrote it. Earlier releases omit it. */

@@ -3,7 +3,7 @@
  * A replicated object is an application-defined state machine: every process applies the same commands in the same
  * order.
  */
-import { checkOptions } from '@kvd/protocol';
+import { checkOptions } from '@kvd/store-protocol';
 import { badRequest, checkObject, checkSignal } from '../checks.js';
 import type { MutationOptions, OperationOptions } from '../options.js';
 import type { ApplyContext } from './machine.js';

@@ -15,7 +15,7 @@
  * The test that catches a violation: replicate.nightly.test.ts replays what processes did while they were killed and paused,
  * and compares their states at equal log positions.
  */
-import { closeTimeoutOf, Fifo, journalIndex, KvdError } from '@kvd/protocol';
+import { closeTimeoutOf, Fifo, journalIndex, KvdError } from '@kvd/store-protocol';
 import { performance, queueMicrotask, setTimeout } from '@kvd/socket';
 import { badRequest, checkId, checkObject } from '../checks.js';
 import { randomBytes } from 'node:crypto';

@@ -26,7 +26,7 @@
  *   existed. Entries and older snapshots are deleted after that.
  * The test that catches a violation: snapshotter.test.ts.
  */
-import { sortableDigits, type TxnParts } from '@kvd/protocol';
+import { sortableDigits, type TxnParts } from '@kvd/store-protocol';
 import { setTimeout } from '@kvd/socket';
 import type { Entry } from '../entry.js';
 import type { Membership } from '../groups/membership.js';

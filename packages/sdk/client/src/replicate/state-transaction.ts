@@ -5,7 +5,7 @@
  * Rule: the state is unchanged by a JSON round trip, because other instances start from a snapshot. So undefined
  * properties are removed, -0 becomes 0, and later commands change a node with two parents separately in each place.
  */
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 import { ArrayDraft, type DraftScope, ObjectDraft } from './draft.js';
 import { copyObject, freezeTree, isNode, type JsonNode } from './json-tree.js';
 

@@ -1,5 +1,5 @@
 /** Applies a timeout and an abort signal to work that has no limit of its own. */
-import type { KvdError } from '@kvd/protocol';
+import type { KvdError } from '@kvd/store-protocol';
 import { clearTimeout, performance, setTimeout } from '@kvd/socket';
 import { onAbort } from '../abort.js';
 import type { OperationOptions } from '../options.js';

@@ -18,7 +18,7 @@ import {
   type Origin,
   type Response,
   withCause,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { queueMicrotask } from '@kvd/socket';
 import { Operation, REFUSALS_BY_APPLY, usesNearest } from '../core/operation.js';
 import { isWrite, type Task } from '../core/task.js';

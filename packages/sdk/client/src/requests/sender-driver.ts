@@ -4,7 +4,7 @@
  * session is the client's registration in the cluster, which numbers its writes so that a retry is applied only once.
  * One timer, the sweeper, serves all operations. Watches (watch-manager.ts) share that timer and the links.
  */
-import { type ErrorCode, KvdError, type SessionId, withCause } from '@kvd/protocol';
+import { type ErrorCode, KvdError, type SessionId, withCause } from '@kvd/store-protocol';
 import { KEEP_ALIVE_MS, Sender, type SenderOptions } from '../core/sender.js';
 import type { Operation } from '../core/operation.js';
 import { clearInterval, exactSteadyMs, setImmediate, setInterval } from '@kvd/socket';

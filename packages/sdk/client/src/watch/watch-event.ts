@@ -1,5 +1,5 @@
 /** The event type of the public API, used by watches and by the history. */
-import type { KvEvent } from '@kvd/protocol';
+import type { KvEvent } from '@kvd/store-protocol';
 import { copyBytes, utf8 } from '../bytes.js';
 import { Entry, parseValue } from '../entry.js';
 

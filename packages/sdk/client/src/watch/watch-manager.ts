@@ -2,7 +2,12 @@
  * Manages all watches of a client. A link is a connection to one replica. Each watch has a Subscription, which
  * registers it on a link, and registers it again on the next link after a failover.
  */
-import { KvdError, WATCHES_PER_CONNECTION_MAX, type WatchMessage, type WatchRequest } from '@kvd/protocol';
+import {
+  KvdError,
+  WATCHES_PER_CONNECTION_MAX,
+  type WatchMessage,
+  type WatchRequest,
+} from '@kvd/store-protocol';
 import { clearInterval, setInterval } from '@kvd/socket';
 import { isTimeout, onAbort } from '../abort.js';
 import type { Link } from '../connection/link.js';

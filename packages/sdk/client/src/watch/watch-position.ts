@@ -10,7 +10,7 @@
  * events delivered from an incomplete revision are counted, because the next subscription starts at that revision and
  * must skip that many events.
  */
-import type { KvEvent, Revision, WatchMessage } from '@kvd/protocol';
+import type { KvEvent, Revision, WatchMessage } from '@kvd/store-protocol';
 import { revisionOf } from './watch-event.js';
 
 /** The part of a message to deliver. */

@@ -1,5 +1,5 @@
 /** Checks the options of a watch and fills in defaults. */
-import { checkOptions, RANGE_OPTIONS, type WatchRequest } from '@kvd/protocol';
+import { checkOptions, RANGE_OPTIONS, type WatchRequest } from '@kvd/store-protocol';
 import { toKeys } from '../bytes.js';
 import type { WatchOptions } from '../options.js';
 import { badRequest, checkNoStalenessBound, checkRevision } from '../checks.js';

@@ -3,7 +3,7 @@
  * replica's events into the Watch, the buffer that the application reads. Unsubscribes when the reader falls behind
  * (backpressure), the link is lost or a message is missing, and then resubscribes from the position reached.
  */
-import { KvdError, type WatchMessage, type WatchRequest } from '@kvd/protocol';
+import { KvdError, type WatchMessage, type WatchRequest } from '@kvd/store-protocol';
 import type { Link } from '../connection/link.js';
 import { Watch, type WatchBounds } from './watch.js';
 import { WatchPosition } from './watch-position.js';

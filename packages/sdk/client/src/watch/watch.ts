@@ -4,7 +4,7 @@
  * replica and pushes them in. The subscription stops fetching while the buffer is full, and is notified when it has
  * drained.
  */
-import { checkNoOptions, Fifo, KvdError } from '@kvd/protocol';
+import { checkNoOptions, Fifo, KvdError } from '@kvd/store-protocol';
 import type { WatchDelivery } from './watch-position.js';
 import { WatchEvent } from './watch-event.js';
 import { WatchReader } from './watch-reader.js';

@@ -20,7 +20,7 @@ import {
   type TxnOperationResult,
   type WatchMessage,
   type WatchRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { WatchSink } from '@kvd/store-service';
 import { ClientListener } from '../../../../store/daemon/src/clients/client-listener.js';
 

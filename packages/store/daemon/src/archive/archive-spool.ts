@@ -10,7 +10,7 @@
  */
 import { rm } from 'node:fs/promises';
 import type { Slot } from '@kvd/paxos';
-import { fsErrorReason } from '@kvd/protocol';
+import { fsErrorReason } from '@kvd/store-protocol';
 import type { LogEvent } from '@kvd/store-service';
 import {
   ArchiveError,

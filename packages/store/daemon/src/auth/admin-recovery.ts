@@ -10,7 +10,7 @@ import {
   type AdminRecoveryRequest,
   type AdminRecoveryResponse,
   type Response,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Trace } from '@kvd/store-service';
 import { systemClock, type Timer } from '@kvd/host';
 import type { Requester } from '../requests/requester.js';

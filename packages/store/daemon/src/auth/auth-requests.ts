@@ -1,5 +1,5 @@
 /** The authentication requests that the daemon itself sends to its replica. */
-import { type Command, encodeCommand, type MutateRequest } from '@kvd/protocol';
+import { type Command, encodeCommand, type MutateRequest } from '@kvd/store-protocol';
 
 const TIMEOUT_MS = 5_000;
 

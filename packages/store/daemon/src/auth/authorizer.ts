@@ -25,7 +25,7 @@ import {
   type RequiredPermission,
   type Response,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type ProtectedMode, withTimeout } from '@kvd/host';
 import { CapacityLimiter } from '../flow-control/capacity-limiter.js';
 

@@ -14,7 +14,7 @@ import {
   NO_TOKEN,
   parseAltNames,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { isLoopback } from '@kvd/host';
 
 /** `kvctl cert` writes the name of a client after this URI prefix. */

@@ -3,7 +3,7 @@
  * and so bypass authentication by tokens.
  */
 import { isIP } from 'node:net';
-import { errorMessage } from '@kvd/protocol';
+import { errorMessage } from '@kvd/store-protocol';
 import { httpGet, isLoopback, parseAddress, type PeerAddress, TLS_REQUIRED_MESSAGE } from '@kvd/host';
 import { isLocalhost } from '../network/loopback-only.js';
 

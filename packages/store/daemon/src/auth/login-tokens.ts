@@ -7,7 +7,7 @@
  * contain only the public keys, which the functions here take as `keys`, concatenated. So read access to a backup, an
  * archive or a disk is not enough to forge a login token.
  */
-import { LOGIN_KEY_BYTES, type TokenId } from '@kvd/protocol';
+import { LOGIN_KEY_BYTES, type TokenId } from '@kvd/store-protocol';
 import { createPublicKey, generateKeyPairSync, sign, verify } from 'node:crypto';
 
 /** Distinguishes a login token from an ordinary kvd token, which begins with TOKEN_PREFIX. */

@@ -7,7 +7,14 @@
  * Permissions are looked up by a `TokenId`. For a user who has logged in, the password id serves as that id.
  */
 import { createHmac, randomBytes, timingSafeEqual } from 'node:crypto';
-import { KvdError, NO_ORIGIN, type Password, type Response, type TokenId, tokenIdOf } from '@kvd/protocol';
+import {
+  KvdError,
+  NO_ORIGIN,
+  type Password,
+  type Response,
+  type TokenId,
+  tokenIdOf,
+} from '@kvd/store-protocol';
 import type { Requester } from '../requests/requester.js';
 import { idempotentWrite, WHO_AM_I } from './auth-requests.js';
 import { setBounded } from './bounded-map.js';

@@ -6,7 +6,7 @@
  * requests. So a brute-force attacker mainly delays its own network.
  */
 import { Worker } from 'node:worker_threads';
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 import { setBounded } from './bounded-map.js';
 import type { PasswordTask } from './password-thread.js';
 

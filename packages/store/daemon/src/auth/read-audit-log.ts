@@ -12,7 +12,7 @@ import {
   type Request,
   type TokenId,
   type WatchRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Trace } from '@kvd/store-service';
 
 const NO_KEY = new Uint8Array(0);

@@ -34,7 +34,7 @@ import {
   type WatchMessage,
   type WatchRequest,
   type Welcome,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { LogEvent, ReplySink, WatchSink } from '@kvd/store-service';
 import { WebSocket } from 'ws';
 import {

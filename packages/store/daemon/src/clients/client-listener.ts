@@ -10,7 +10,7 @@ import {
   EXTENDED_WELCOME_HEADER,
   type TokenId,
   type Welcome,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { LogEvent, Trace } from '@kvd/store-service';
 import { WebSocketServer } from 'ws';
 import { CLOSE, LivenessCheck, refuseUpgrade, remoteAddressOf, serverOptions } from '@kvd/socket';

@@ -2,7 +2,7 @@
 import { Socket } from 'node:net';
 import { checkTablesInChild } from '@kvd/data-directory';
 import { ReplicaHost, systemClock } from '@kvd/host';
-import { INTERNAL_TOKEN } from '@kvd/protocol';
+import { INTERNAL_TOKEN } from '@kvd/store-protocol';
 import type { Replica } from '@kvd/store-service';
 import type { ConnectionGate } from '@kvd/transport';
 import { withLinkDelays } from '../faults/link-delays.js';

@@ -1,5 +1,5 @@
 /** Wires the HTTP server on the replica's port to the components that its routes and WebSocket upgrades use. */
-import { ADMIN, BACKUP, INTERNAL_TOKEN, type Refusal, type TokenId } from '@kvd/protocol';
+import { ADMIN, BACKUP, INTERNAL_TOKEN, type Refusal, type TokenId } from '@kvd/store-protocol';
 import type { Replica } from '@kvd/store-service';
 import type { ReplicaHost } from '@kvd/host';
 import type { Chaos } from '../faults/chaos.js';

@@ -1,5 +1,5 @@
 /** Wires the replica to its stores and its transport, and routes its events to the components that handle them. */
-import { nextTime } from '@kvd/protocol';
+import { nextTime } from '@kvd/store-protocol';
 import { Replica } from '@kvd/store-service';
 import { exactSteadyMs } from '@kvd/socket';
 import { isUnreadable } from '@kvd/storage';

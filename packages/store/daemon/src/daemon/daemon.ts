@@ -9,7 +9,7 @@
  */
 import { join } from 'node:path';
 import { performance } from 'node:perf_hooks';
-import { ANY_TOKEN, INTERNAL_TOKEN } from '@kvd/protocol';
+import { ANY_TOKEN, INTERNAL_TOKEN } from '@kvd/store-protocol';
 import type { ReplicaStatus, Trace } from '@kvd/store-service';
 import { KvState } from '@kvd/state';
 import { DURABILITY } from '@kvd/storage';

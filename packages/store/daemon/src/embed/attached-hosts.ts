@@ -8,7 +8,7 @@
  */
 import { createServer, type Socket } from 'node:net';
 import { createInterface } from 'node:readline';
-import { parseRecordJson } from '@kvd/protocol';
+import { parseRecordJson } from '@kvd/store-protocol';
 import { listen } from '@kvd/host';
 import type { FromReplica, ToReplica } from './messages.js';
 

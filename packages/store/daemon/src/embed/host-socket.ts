@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto';
 import { mkdirSync, realpathSync, rmSync, utimes } from 'node:fs';
 import { createServer, type Server } from 'node:http';
 import { tmpdir } from 'node:os';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import { listen } from '@kvd/host';
 import type { UpgradeHandler } from '../http/http-server.js';
 import path from 'node:path';

@@ -6,7 +6,7 @@
  */
 import { createHash } from 'node:crypto';
 import type { DiskWaitListener } from '@kvd/data-directory';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import { DirectoryError } from '@kvd/storage';
 import { buildVersion, NO_ADDRESS, StartError, requireReplicaPlatform } from '@kvd/host';
 import { EXIT, type ExitCode, exitCodeOf } from '../process/exit-codes.js';

@@ -7,7 +7,7 @@ import { lstat } from 'node:fs/promises';
 import { connect } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { makeDirectory, SHARED_DIRECTORY } from '@kvd/data-directory';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import { asStoreError, LevelStore } from '@kvd/storage';
 import { StartError } from '@kvd/host';
 import { STOP_DEADLINE_MS } from '../process/process-setup.js';

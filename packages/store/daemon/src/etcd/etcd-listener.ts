@@ -9,7 +9,7 @@
 import type { IncomingMessage } from 'node:http';
 import type { Server, Socket } from 'node:net';
 import type { Caller, EtcdServer } from '@kvd/etcd';
-import { ADMIN, ANY_TOKEN, KvdError, INTERNAL_TOKEN } from '@kvd/protocol';
+import { ADMIN, ANY_TOKEN, KvdError, INTERNAL_TOKEN } from '@kvd/store-protocol';
 import type { ReplicaApi, Trace } from '@kvd/store-service';
 import type { KeysHash, KeysHashQuery, KvState } from '@kvd/state';
 import { LogLimiter } from '@kvd/transport';

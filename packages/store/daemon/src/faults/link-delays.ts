@@ -7,7 +7,7 @@
  */
 import { readFileSync } from 'node:fs';
 import type { Identity, ReplicaId } from '@kvd/paxos';
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 import type { Trace } from '@kvd/store-service';
 import type { TransportHandler } from '@kvd/log-core';
 import { systemClock } from '@kvd/host';

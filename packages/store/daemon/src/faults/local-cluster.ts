@@ -7,7 +7,7 @@ import { type ChildProcessByStdio, spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
 import type { Readable, Writable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 import type { Clock, Timer } from '@kvd/host';
 import type { Fields } from '../logging/fields.js';
 

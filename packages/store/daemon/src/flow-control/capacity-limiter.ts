@@ -2,7 +2,7 @@
  * Limits the use of a resource, such as connections, in-flight requests or memory, with accounting per auth token so
  * that one client cannot starve the others.
  */
-import { hasCapacityFor, type TokenId, UsageByOwner } from '@kvd/protocol';
+import { hasCapacityFor, type TokenId, UsageByOwner } from '@kvd/store-protocol';
 
 /**
  * Up to `max`, every request is admitted. Beyond `max` there is a reserve of another 10%, on which a token may draw

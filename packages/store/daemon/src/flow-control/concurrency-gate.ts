@@ -2,7 +2,7 @@
  * A concurrency limiter (weighted semaphore). When it is full, requests wait in FIFO order, up to a timeout. Clients
  * (auth tokens) that use little of the capacity may still draw on a small reserve (capacity-limiter.ts).
  */
-import { KvdError, type TokenId } from '@kvd/protocol';
+import { KvdError, type TokenId } from '@kvd/store-protocol';
 import { CapacityLimiter } from './capacity-limiter.js';
 
 interface GateWaiter {

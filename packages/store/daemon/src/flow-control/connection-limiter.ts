@@ -9,7 +9,7 @@
  *   the least likely to be theirs.
  */
 import type { Socket } from 'node:net';
-import { NO_TOKEN, INTERNAL_TOKEN, type TokenId } from '@kvd/protocol';
+import { NO_TOKEN, INTERNAL_TOKEN, type TokenId } from '@kvd/store-protocol';
 import { CapacityLimiter } from './capacity-limiter.js';
 
 /**

@@ -7,7 +7,7 @@
  * The budget is accounted per auth token, so that one client cannot use all of it.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 import { tokenOf } from '../auth/identity.js';
 import { ConcurrencyGate } from '../flow-control/concurrency-gate.js';
 import { MIB } from '../options/units.js';

@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { type HttpResponse, sendResponse } from '@kvd/host';
-import { ERRORS, KvdError, type Request, type Response, type TokenId } from '@kvd/protocol';
+import { ERRORS, KvdError, type Request, type Response, type TokenId } from '@kvd/store-protocol';
 import type { Requester } from '../requests/requester.js';
 import { percentDecode, type Query } from './query.js';
 import type { RequestHeaders } from './request-headers.js';

@@ -1,5 +1,5 @@
 /** Checks the JSON of a request against its declared schema. An error names the field. */
-import { JsonObject, readArray, rejectField } from '@kvd/protocol';
+import { JsonObject, readArray, rejectField } from '@kvd/store-protocol';
 import { type Properties, resolve, type Schema } from './openapi/json-schema.js';
 
 /** The keywords that the schemas of requests use. Their objects are all closed. */

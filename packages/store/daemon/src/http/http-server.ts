@@ -19,7 +19,7 @@ import {
 } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { ANY_TOKEN, KvdError, messageOf, type TokenId } from '@kvd/protocol';
+import { ANY_TOKEN, KvdError, messageOf, type TokenId } from '@kvd/store-protocol';
 import type { Trace } from '@kvd/store-service';
 import { type Certificates, type HostPort, listen, type Pems, sendResponse, TlsPort } from '@kvd/host';
 import { tokenOf } from '../auth/identity.js';

@@ -7,7 +7,7 @@
  */
 import type { ServerResponse } from 'node:http';
 import { COMMON_HEADERS, type HttpResponse, STALLED_RESPONSE_MS } from '@kvd/host';
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import type { HttpCall } from './call.js';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
 

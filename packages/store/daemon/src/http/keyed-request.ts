@@ -9,7 +9,7 @@
  * A stored response must contain no values of users, because an erasure would not find them.
  */
 import { type HttpResponse, OK } from '@kvd/host';
-import { encodeCommand, ERRORS, KvdError, type TxnParts } from '@kvd/protocol';
+import { encodeCommand, ERRORS, KvdError, type TxnParts } from '@kvd/store-protocol';
 import type { HttpCall } from './call.js';
 import {
   type CommandKey,

@@ -21,7 +21,7 @@ import {
   resultJson,
   type Revision,
   writeErrorCodeOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { expectResponse, type HttpCall } from './call.js';
 import { badRequest } from './query.js';
 import { httpErrorResponse } from './respond.js';

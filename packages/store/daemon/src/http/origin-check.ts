@@ -5,7 +5,7 @@
  * checkOrigin() makes the decision, and enforceOriginCheck() applies it.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 import {
   COMMON_HEADERS,
   hostIn,

@@ -13,7 +13,7 @@ import {
   type ReadBounds,
   type Revision,
   type ScanRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Properties, Schema } from './openapi/json-schema.js';
 
 /** The fields of a read request that say how current its result must be. */

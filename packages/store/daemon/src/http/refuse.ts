@@ -3,7 +3,7 @@
  * upgrades. The response is written directly to the socket, which is then closed.
  */
 import type { Duplex } from 'node:stream';
-import type { ErrorCode } from '@kvd/protocol';
+import type { ErrorCode } from '@kvd/store-protocol';
 import { httpErrorResponse } from './respond.js';
 
 /**

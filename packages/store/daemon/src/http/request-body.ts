@@ -6,7 +6,7 @@ import {
   parseJson,
   parseTxnBody,
   REQUEST_BYTES_MAX,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { checkJson } from './check-json.js';
 import { binary, type Body, json } from './openapi/content.js';
 import { anyJson, type Schema } from './openapi/json-schema.js';

@@ -1,7 +1,7 @@
 /** Parses the headers that a route declares, within the limits of their schemas. A handler sees no others. */
 import { isUtf8 } from 'node:buffer';
 import type { IncomingMessage } from 'node:http';
-import { parseTraceContext, type Revision, type TraceContext } from '@kvd/protocol';
+import { parseTraceContext, type Revision, type TraceContext } from '@kvd/store-protocol';
 import type { Properties, Schema } from './openapi/json-schema.js';
 import { badRequest, parseInteger } from './query.js';
 

@@ -1,6 +1,6 @@
 /** What the daemon adds to the responses of @kvd/host: the reasons of errors, and server-sent events. */
 import { COMMON_HEADERS, errorJsonResponse, type HttpResponse } from '@kvd/host';
-import { type ErrorCode, KvdError, reasonOf } from '@kvd/protocol';
+import { type ErrorCode, KvdError, reasonOf } from '@kvd/store-protocol';
 
 export const EVENT_STREAM_HEADERS = {
   ...COMMON_HEADERS,

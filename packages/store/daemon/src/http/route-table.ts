@@ -3,7 +3,7 @@
  * not normalized, so that keys containing `//` or `..` can be addressed.
  */
 import { unescape as decodeLeniently } from 'node:querystring';
-import { NO_PERMISSIONS } from '@kvd/protocol';
+import { NO_PERMISSIONS } from '@kvd/store-protocol';
 import { AUTH_ROUTES } from './api/auth.js';
 import { CLUSTER_ROUTES } from './api/cluster.js';
 import { ERASURE_ROUTES } from './api/erasures.js';

@@ -9,7 +9,7 @@
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { HttpResponse, ProtectedMode } from '@kvd/host';
-import type { Refusal, RequiredPermission, TokenId } from '@kvd/protocol';
+import type { Refusal, RequiredPermission, TokenId } from '@kvd/store-protocol';
 import type { ReplicaApi } from '@kvd/store-service';
 import type { Authorizer } from '../auth/authorizer.js';
 import type { ReadAuditLog } from '../auth/read-audit-log.js';

@@ -9,7 +9,7 @@ import {
   NO_PERMISSIONS,
   type RequiredPermission,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { tokenOf } from '../auth/identity.js';
 import { readBody } from './body.js';
 import { HttpCall, type RequestInput } from './call.js';

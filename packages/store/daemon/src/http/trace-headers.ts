@@ -8,7 +8,7 @@ import {
   type TxnOperation,
   type TxnParts,
   withTraceContext,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 
 export function submitTraced<Command extends { readonly type: string }>(
   trace: TraceContext | undefined,

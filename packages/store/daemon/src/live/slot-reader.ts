@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import { formatBallot, type SlotEntry } from '@kvd/paxos';
-import { commandSummary, type JsonFields } from '@kvd/protocol';
+import { commandSummary, type JsonFields } from '@kvd/store-protocol';
 import { decodeBatch, type LeaderBallot, type LogStore } from '@kvd/log-core';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
 import { readLog } from '../storage/read-log.js';

@@ -6,7 +6,7 @@
  * Under load the recorder samples only some requests and slots, but it records every step of a sampled one. So if a
  * sampled slot lacks the step `durable`, that slot is really not on disk yet.
  */
-import type { JsonFields } from '@kvd/protocol';
+import type { JsonFields } from '@kvd/store-protocol';
 import { type SlotStage, type Step, stepJson } from '@kvd/log-core';
 import type { KvRecorder } from '@kvd/store-service';
 import { SlotTimes } from './slot-times.js';

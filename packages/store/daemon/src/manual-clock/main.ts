@@ -6,7 +6,7 @@
  * Why: a clock that jumps ahead expires keys and starts jobs for good, so nothing may enable it on real data.
  */
 import { once } from 'node:events';
-import type { ManualClockRequest } from '@kvd/protocol';
+import type { ManualClockRequest } from '@kvd/store-protocol';
 import { EXIT } from '../process/exit-codes.js';
 import { runProgram } from '../process/run-program.js';
 import { ManualClock } from './manual-clock.js';

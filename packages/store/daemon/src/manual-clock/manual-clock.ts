@@ -6,7 +6,12 @@
  * and waits for the workers until nothing is left to do, and then reports the next due time.
  */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { encodeCommand, errorIn, type ManualClockRequest, type ManualClockResponse } from '@kvd/protocol';
+import {
+  encodeCommand,
+  errorIn,
+  type ManualClockRequest,
+  type ManualClockResponse,
+} from '@kvd/store-protocol';
 import type { Replica } from '@kvd/store-service';
 import type { KvState } from '@kvd/state';
 import type { ManualClockPort } from '../daemon/daemon-types.js';

@@ -6,7 +6,7 @@
  *
  * `npm run docs:reference` copies the names, labels and help texts to docs/reference/METRICS.md.
  */
-import { NO_TOKEN, type TokenId } from '@kvd/protocol';
+import { NO_TOKEN, type TokenId } from '@kvd/store-protocol';
 import type { ReplicaStatus } from '@kvd/store-service';
 import {
   byName,

@@ -10,7 +10,7 @@ import {
   type RequiredPermission,
   type Revision,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { QueueStatistics } from '@kvd/state';
 import { byName, defineMetrics, type Reading, withTimeout } from '@kvd/host';
 import { RevisionTimes } from './revision-times.js';

@@ -5,7 +5,7 @@
  * numbers per request and allocates no object.
  */
 import { performance } from 'node:perf_hooks';
-import { NO_TOKEN, type Request, type Response, type TokenId } from '@kvd/protocol';
+import { NO_TOKEN, type Request, type Response, type TokenId } from '@kvd/store-protocol';
 import type { ReplicaApi, ReplySink } from '@kvd/store-service';
 import { Histogram, type Metric, type Sample } from '@kvd/host';
 

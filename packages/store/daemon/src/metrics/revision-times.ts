@@ -3,7 +3,7 @@
  * after a restart, but a job may wait for longer than the history is retained. So each scrape also leaves a mark, which
  * says that its revision existed at its time. An estimate is never too early, so an age is never too high.
  */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 
 interface Mark {
   readonly revision: Revision;

@@ -2,7 +2,7 @@
  * Builds the welcome message, which gives a client the members and the leader. It is sent when a client connects, and
  * whenever it changes.
  */
-import { PROTOCOL_VERSION, type Welcome } from '@kvd/protocol';
+import { PROTOCOL_VERSION, type Welcome } from '@kvd/store-protocol';
 import type { ReplicaStatus } from '@kvd/store-service';
 import type { PeerAddress } from '@kvd/host';
 

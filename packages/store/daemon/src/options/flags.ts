@@ -1,5 +1,5 @@
 /** Parses the command-line flags and prints --help. The options are defined in option-table.ts. */
-import { closestName } from '@kvd/protocol';
+import { closestName } from '@kvd/store-protocol';
 import type { Argv } from 'yargs';
 import { badUsage } from '@kvd/host';
 import { helpText, isList, OPTION_NAMES, OPTION_TABLE, type OptionName } from './option-table.js';

@@ -3,7 +3,7 @@
  * configuration file, --help and docs/reference/OPTIONS.md (`npm run docs:reference`) are all derived from this table. options.ts
  * parses them.
  */
-import { DEFAULT_HISTORY_BYTES, DEFAULT_HISTORY_MS } from '@kvd/protocol';
+import { DEFAULT_HISTORY_BYTES, DEFAULT_HISTORY_MS } from '@kvd/store-protocol';
 import { LEADER_HOLD_DOWN_MS, type PaxosRole } from '@kvd/log-core';
 import {
   parseAddress,

@@ -3,7 +3,7 @@
  * no file except the --config file, and prints nothing. Every error is a StartError (exit 2).
  */
 import { readFileSync } from 'node:fs';
-import { decodeText, JsonError, parseJson, fsErrorReason } from '@kvd/protocol';
+import { decodeText, JsonError, parseJson, fsErrorReason } from '@kvd/store-protocol';
 import {
   badUsage,
   type StartError,

@@ -4,7 +4,7 @@
  * the log level is debug.
  */
 import { constants } from 'node:os';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import { buildVersion, requireReplicaPlatform } from '@kvd/host';
 import { EXIT, type ExitCode, exitCodeOf } from './exit-codes.js';
 import type { Daemon, ManualClockPort } from '../daemon/daemon-types.js';

@@ -16,7 +16,7 @@ import {
   type Request,
   type Response,
   SESSION_IN_FLIGHT_MAX,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { Session } from '@kvd/client/core';
 import { steadyMs } from '@kvd/socket';
 import type { Socket } from 'node:net';

@@ -3,7 +3,7 @@
  * each auth token, and one for requests without a token. A Requester may hold a session, which makes retried writes
  * apply only once.
  */
-import { NO_TOKEN, type TokenId } from '@kvd/protocol';
+import { NO_TOKEN, type TokenId } from '@kvd/store-protocol';
 import type { ReplicaApi } from '@kvd/store-service';
 import type { ReadAuditLog } from '../auth/read-audit-log.js';
 import { Requester } from './requester.js';

@@ -11,7 +11,7 @@ import {
   type Request,
   type Response,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Socket } from 'node:net';
 import type { ReadAuditLog } from '../auth/read-audit-log.js';
 import { GatewaySession } from './gateway-session.js';

@@ -9,7 +9,7 @@
  *
  * An absent field has its default value: 0, false, empty, or null for a message. Default values are not encoded.
  */
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import protobuf, { type Long, type Reader, type Writer } from 'protobufjs/minimal.js';
 
 /** Thrown when the bytes are not a valid message of the expected type. */

@@ -6,7 +6,7 @@
  * and none has a negative number. A condition such as `mod_revision = 1` is therefore always false, and its negation
  * always true.
  */
-import type { Compare as KvdCompare, Comparison, Entry, RangeCompare } from '@kvd/protocol';
+import type { Compare as KvdCompare, Comparison, Entry, RangeCompare } from '@kvd/store-protocol';
 import type { Int64 } from '../codec/message.js';
 import type { Compare } from '../codec/kv-messages.js';
 import { etcdRevision, leaseIdOf, leaseNumberOf } from '../services/id-mapping.js';

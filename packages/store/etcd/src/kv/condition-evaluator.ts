@@ -6,7 +6,7 @@
  * Every read also adds a condition to `compares` (single keys) or `ranges`, which says "this is still unchanged".
  * txn.ts then sends the writes under those conditions, and starts over if one fails (optimistic concurrency).
  */
-import type { Consistency, Entry, Compare as KvdCompare, RangeCompare, Revision } from '@kvd/protocol';
+import type { Consistency, Entry, Compare as KvdCompare, RangeCompare, Revision } from '@kvd/store-protocol';
 import type { Compare, RangeRequest, TxnRequest } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { kvdRevision } from '../services/id-mapping.js';

@@ -3,7 +3,7 @@
  * without the cache a paginating client would cause all keys to be counted each time. Only an erasure changes a past
  * revision, so an entry is valid until the next one.
  */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import type { ReplicaClient } from '../ports.js';
 import type { KeyRange } from './ranges.js';
 

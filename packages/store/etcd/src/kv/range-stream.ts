@@ -7,7 +7,7 @@
  * A page is read only when the gRPC server pulls the next chunk, so a slow client costs a bounded amount of memory. If
  * the revision is compacted in the meantime, the stream fails.
  */
-import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, rangeOfKey } from '@kvd/protocol';
+import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, rangeOfKey } from '@kvd/store-protocol';
 import type { RangeRequest, RangeResponse } from '../codec/kv-messages.js';
 import type { DraftOf } from '../codec/message.js';
 import type { Caller } from '../ports.js';

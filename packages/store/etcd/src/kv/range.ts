@@ -4,7 +4,7 @@
  * Revisions in requests and responses are etcd's, which are one higher than kvd's (`etcdRevision()`, `kvdRevision()`).
  * kvd's consistency `stale` is what etcd calls serializable. `caller` is the context of the client's call.
  */
-import type { Consistency, Entry, Revision } from '@kvd/protocol';
+import type { Consistency, Entry, Revision } from '@kvd/store-protocol';
 import type { DraftOf } from '../codec/message.js';
 import type { KeyValue, RangeRequest, RangeResponse, ResponseHeader } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';

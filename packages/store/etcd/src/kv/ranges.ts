@@ -1,5 +1,5 @@
 /** Converts key ranges from etcd's representation to kvd's, and provides operations on them. */
-import { KEY_BYTES_MAX, rangeOfKey } from '@kvd/protocol';
+import { KEY_BYTES_MAX, rangeOfKey } from '@kvd/store-protocol';
 import { status } from '../services/status.js';
 
 /** The keys k with from <= k < to. An empty `to` means no upper bound. */

@@ -20,7 +20,7 @@ import {
   type Revision,
   type ScanRequest,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Caller } from '../ports.js';
 import { isStatus, status, statusOf } from '../services/status.js';
 import { cacheCount, cachedCount } from './count-cache.js';

@@ -2,7 +2,7 @@
  * Reads a range as a write found it. That is the preceding revision, less the keys whose TTL ran out between the two
  * revisions (EXPIRY.md, X4).
  */
-import { type Entry, type Revision, scopedRanges } from '@kvd/protocol';
+import { type Entry, type Revision, scopedRanges } from '@kvd/store-protocol';
 import type { Caller } from '../ports.js';
 import type { KeyRange } from './ranges.js';
 import { read, readRange } from './reads.js';

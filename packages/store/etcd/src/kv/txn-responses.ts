@@ -6,7 +6,7 @@
  * therefore read at the revision before the transaction, and the second at the transaction's own revision. The builder
  * goes through the operations in order, and tracks which ranges have been written so far.
  */
-import { type Entry, type Revision, rangeOfKey, scopedRanges } from '@kvd/protocol';
+import { type Entry, type Revision, rangeOfKey, scopedRanges } from '@kvd/store-protocol';
 import type { DraftOf } from '../codec/message.js';
 import type {
   DeleteRangeRequest,

@@ -1,5 +1,5 @@
 /** Rejects the transactions that etcd rejects: too many operations, a missing key, or two changes to one key. */
-import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/store-protocol';
 import type { PutRequest, RequestOp, TxnRequest } from '../codec/kv-messages.js';
 import { status } from '../services/status.js';
 import { checkRange } from './range.js';

@@ -4,7 +4,7 @@
  * etcd allows deletions to overlap, but kvd allows only one change per key. So keys covered by an earlier deletion are
  * cut out of later ones: after deleting [b, c), a deletion of [a, d) becomes two operations, [a, b) and [c, d).
  */
-import { scopedRanges, type TxnOperation, type TxnOperationResult } from '@kvd/protocol';
+import { scopedRanges, type TxnOperation, type TxnOperationResult } from '@kvd/store-protocol';
 import type { DeleteRangeRequest, PutRequest, RequestOp } from '../codec/kv-messages.js';
 import { leaseNumberOf } from '../services/id-mapping.js';
 import { isEmpty, isSingleKey, type KeyRange, rangeOf, subtractRange } from './ranges.js';

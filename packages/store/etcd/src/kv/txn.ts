@@ -13,7 +13,7 @@
  * A transaction's `path` lists the branches that it took, including those of nested transactions, with their
  * operations. `caller` is the context of the client's call.
  */
-import { type Consistency, rangeOfKey } from '@kvd/protocol';
+import { type Consistency, rangeOfKey } from '@kvd/store-protocol';
 import type { RequestOp, TxnRequest, TxnResponseDraft } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { status } from '../services/status.js';

@@ -16,7 +16,7 @@ import {
   type Origin,
   type Revision,
   type TxnOperation,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Caller } from '../ports.js';
 import { status } from '../services/status.js';
 import type { TxnConditions } from './compares.js';

@@ -6,7 +6,7 @@
  * A header may hold an auth token: either the temporary one from a password login, or a user's secret. Without one, the
  * call is made as the user that the connection's client certificate maps to, if any.
  */
-import { bearerOf, NO_TOKEN, type TokenId, tokenIdOf } from '@kvd/protocol';
+import { bearerOf, NO_TOKEN, type TokenId, tokenIdOf } from '@kvd/store-protocol';
 import type { Socket } from 'node:net';
 import type { Caller, EtcdPorts } from '../ports.js';
 import { ResponseHeaders } from '../services/id-mapping.js';

@@ -10,7 +10,7 @@
  * shared by all connections, which aborts the call if memory runs out or the message takes too long. A `Caller` is the
  * context of one call, with the authenticated user.
  */
-import { REQUEST_BYTES_MAX } from '@kvd/protocol';
+import { REQUEST_BYTES_MAX } from '@kvd/store-protocol';
 import { encodeHeaders } from '../http2/hpack.js';
 import type { Stream, StreamHandler } from '../http2/stream.js';
 import type { Caller } from '../ports.js';

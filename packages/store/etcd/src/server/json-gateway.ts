@@ -6,7 +6,7 @@
 import { createServer, type IncomingMessage, type Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 import { WebSocketServer } from 'ws';
 import { fromJson, toJson } from '../codec/message-json.js';
 import type { Caller } from '../ports.js';

@@ -1,5 +1,5 @@
 /** Parses and formats the messages of the JSON gateway, for both HTTP and WebSocket. */
-import { REQUEST_BYTES_MAX } from '@kvd/protocol';
+import { REQUEST_BYTES_MAX } from '@kvd/store-protocol';
 import { toJson } from '../codec/message-json.js';
 import type { StreamMethod } from '../services/method.js';
 import { CODE, StatusError } from '../services/status.js';

@@ -1,5 +1,5 @@
 /** The checks and requests that kvd's implementations of etcd's Cluster and Maintenance services share. */
-import type { MemberChange, MembersReport } from '@kvd/protocol';
+import type { MemberChange, MembersReport } from '@kvd/store-protocol';
 import { currentRevision, read } from '../kv/reads.js';
 import type { Caller } from '../ports.js';
 import { statusOf } from './status.js';

@@ -24,7 +24,7 @@ import {
   ROOT_ROLE,
   TOKEN_PREFIX,
   tokenIdOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import {
   bool,
   bytes,

@@ -6,7 +6,7 @@
  * list of the leader's report until it is added. So a member is added after it has started, whereas etcd adds it
  * before.
  */
-import type { MemberReport, MembersReport } from '@kvd/protocol';
+import type { MemberReport, MembersReport } from '@kvd/store-protocol';
 import { ById, response } from '../codec/kv-messages.js';
 import {
   bool,

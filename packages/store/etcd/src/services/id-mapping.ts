@@ -2,7 +2,7 @@
  * Maps kvd's identifiers to those of the etcd API (version, revisions and lease ids), and builds the header of every
  * response.
  */
-import { type LeaseId, leaseNumber, type Revision } from '@kvd/protocol';
+import { type LeaseId, leaseNumber, type Revision } from '@kvd/store-protocol';
 import type { ReplicaApi } from '@kvd/store-service';
 import { createHash } from 'node:crypto';
 import type { DraftOf, Int64 } from '../codec/message.js';

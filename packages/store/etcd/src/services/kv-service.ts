@@ -5,7 +5,7 @@
  * result that the command must return. Revisions in the etcd API are one higher than kvd's: `kvdRevision()` converts a
  * request's, and `caller.headers.at()` builds a response header from a kvd revision.
  */
-import { rangeOfKey, type Revision } from '@kvd/protocol';
+import { rangeOfKey, type Revision } from '@kvd/store-protocol';
 import {
   DeleteRangeRequest,
   DeleteRangeResponse,

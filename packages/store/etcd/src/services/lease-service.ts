@@ -5,7 +5,7 @@
  * `sendIdempotent()` and `read()` is the expected type of the result. etcd's lease ids have up to 63 bits and kvd's 53:
  * `leaseNumberOf()` converts to kvd's, and `leaseIdOf()` back. `caller` is the context of the client's call.
  */
-import { type Lease, type LeaseId, LEASE_TTL_MS_MAX, rangeOfKey } from '@kvd/protocol';
+import { type Lease, type LeaseId, LEASE_TTL_MS_MAX, rangeOfKey } from '@kvd/store-protocol';
 import { bool, define, type Int64, int64, repeatedBytes, messages, safeInteger } from '../codec/message.js';
 import { checkReadable, read } from '../kv/reads.js';
 import { mutate, mutateAtRevision, sendIdempotent } from '../kv/writes.js';

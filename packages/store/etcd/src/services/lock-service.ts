@@ -12,7 +12,7 @@
  * a method from the connection's limit on concurrent calls. In `bytes(1)`, the number is the protobuf field number.
  * `caller` is the context of the client's call. The last argument of `mutate()` is the expected type of the result.
  */
-import { type Entry, prefixEnd, rangeOfKey, type Revision, type TxnOperation } from '@kvd/protocol';
+import { type Entry, prefixEnd, rangeOfKey, type Revision, type TxnOperation } from '@kvd/store-protocol';
 import type { WatchSink } from '@kvd/store-service';
 import {
   bytes,

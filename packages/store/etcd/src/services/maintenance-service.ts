@@ -6,7 +6,7 @@
  * field number.
  */
 import { crc32 } from 'node:zlib';
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import { Empty, HeaderOnlyResponse, response } from '../codec/kv-messages.js';
 import {
   bool,

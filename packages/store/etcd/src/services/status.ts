@@ -10,7 +10,7 @@ import {
   NO_TOKEN,
   reasonOf,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { ProtoError } from '../codec/message.js';
 
 /** The status codes of gRPC. */

@@ -3,7 +3,7 @@
  * watch only at 101. etcd also allows 100, and its lock and election clients rely on that. This file supplies the
  * events of revision 100: either exactly the original ones, or a "compacted" error.
  */
-import type { Entry, KvEvent, Revision } from '@kvd/protocol';
+import type { Entry, KvEvent, Revision } from '@kvd/store-protocol';
 import type { WatchCreateRequest } from '../codec/kv-messages.js';
 import { isSingleKey, rangeOf } from '../kv/ranges.js';
 import { checkReadable, readKey } from '../kv/reads.js';

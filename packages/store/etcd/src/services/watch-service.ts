@@ -10,7 +10,11 @@
  * from the revision after the last one that they saw. Losing the leader ends only the streams whose client asked for
  * that with etcd's require-leader option (interceptor.ts).
  */
-import type { TokenId, WatchMessage as ReplicaMessage, WatchRequest as ReplicaRequest } from '@kvd/protocol';
+import type {
+  TokenId,
+  WatchMessage as ReplicaMessage,
+  WatchRequest as ReplicaRequest,
+} from '@kvd/store-protocol';
 import type { WatchSink } from '@kvd/store-service';
 import type { DraftOf } from '../codec/message.js';
 import { isEmpty, rangeOf, SMALLEST_KEY } from '../kv/ranges.js';

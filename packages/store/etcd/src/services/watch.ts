@@ -5,7 +5,7 @@
  *
  * Revisions here are kvd's, which are one lower than etcd's. Only the snake_case fields hold etcd revisions.
  */
-import type { KvEvent, Revision, WatchMessage } from '@kvd/protocol';
+import type { KvEvent, Revision, WatchMessage } from '@kvd/store-protocol';
 import type { DraftOf } from '../codec/message.js';
 import { keyValue } from '../kv/range.js';
 import type { Event, WatchCreateRequest, WatchResponse } from '../codec/kv-messages.js';

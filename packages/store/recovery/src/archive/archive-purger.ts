@@ -9,7 +9,7 @@
  *   its log. The purge is recorded as done last, so the next run repeats what is left of it.
  */
 import type { Slot, Value } from '@kvd/paxos';
-import type { Erasure, ErasureId } from '@kvd/protocol';
+import type { Erasure, ErasureId } from '@kvd/store-protocol';
 import { decodeSlot, plainCommandOf } from '@kvd/state';
 import { ArchiveError } from '../errors.js';
 import { checkBackup, erasuresOfBackup } from '../backup/backup-source.js';

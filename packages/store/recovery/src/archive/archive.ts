@@ -5,7 +5,7 @@
  * base backup: any point in it can be restored.
  */
 import type { ClusterId, Slot } from '@kvd/paxos';
-import { fsErrorReason } from '@kvd/protocol';
+import { fsErrorReason } from '@kvd/store-protocol';
 import { ArchiveError, BackupError } from '../errors.js';
 import { BackupDecoder } from '../backup/backup-decoder.js';
 import { checkBackup } from '../backup/backup-source.js';

@@ -25,7 +25,7 @@ import {
   type Revision,
   str,
   uint,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { decodeBatch, valueBytesHint, valueCodec } from '@kvd/log-core';
 import {
   type Block,

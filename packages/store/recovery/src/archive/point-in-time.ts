@@ -10,7 +10,7 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import type { ClusterId, Slot } from '@kvd/paxos';
-import type { Erasure, ExportedErasure, Revision } from '@kvd/protocol';
+import type { Erasure, ExportedErasure, Revision } from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { asPromise } from '@kvd/storage';
 import { ArchiveError, BackupError } from '../errors.js';

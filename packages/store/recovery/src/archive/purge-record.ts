@@ -3,7 +3,7 @@
  * before the files that it describes, so after a crash it may overstate the outstanding work, but never understates it.
  */
 import type { Slot } from '@kvd/paxos';
-import { type Erasure, type ErasureId, erasureJson, KvdError, readErasure } from '@kvd/protocol';
+import { type Erasure, type ErasureId, erasureJson, KvdError, readErasure } from '@kvd/store-protocol';
 import { ArchiveError } from '../errors.js';
 import { type ArchiveDirectory, isMissing } from './archive-directory.js';
 

@@ -4,7 +4,7 @@
  * of the log together with the base backups in it: every point from its first base backup on can be restored. No I/O.
  */
 import type { Slot } from '@kvd/paxos';
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import { ArchiveError } from '../errors.js';
 import { timeText } from '@kvd/state';
 import type { BaseBackupName, SegmentName, ArchiveProgress } from './archive-directory.js';

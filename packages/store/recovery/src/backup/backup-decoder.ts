@@ -8,7 +8,7 @@
  * it did with them.
  */
 import { createHash } from 'node:crypto';
-import type { Erasure, Revision } from '@kvd/protocol';
+import type { Erasure, Revision } from '@kvd/store-protocol';
 import { type Block, BlockReader, readU53, U53_BYTES } from '@kvd/storage';
 import { decodeChunk, isCurrentRecord, KIND_ERASURE, StateRecords } from '@kvd/state';
 import { SHA256_BYTES } from '../end-block.js';

@@ -30,7 +30,7 @@ import {
   packed,
   REPLICA_ID_MAX,
   type Revision,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type LeaderBallot, NO_LEADER } from '@kvd/log-core';
 import { type BlockFile, encodeBlockFrame, U53_BYTES } from '@kvd/storage';
 import { SHA256_BYTES } from '../end-block.js';

@@ -6,7 +6,7 @@
  * snapshot stream, the form in which replicas install a state: a `head` item, `record` items, and an `end` item.
  */
 import { type ClusterId, type ConfigurationAt, clusterVersionOf } from '@kvd/paxos';
-import type { Entry, Erasure } from '@kvd/protocol';
+import type { Entry, Erasure } from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { asBuffer, asPromise } from '@kvd/storage';
 import { BackupError } from '../errors.js';

@@ -1,5 +1,5 @@
 /** Reads the keys of a state that has been rebuilt in a scratch directory, as `entriesOfBackup` reads a backup's. */
-import type { Entry, ScanPage, ScanRequest } from '@kvd/protocol';
+import type { Entry, ScanPage, ScanRequest } from '@kvd/store-protocol';
 import { type KvState, PLAIN_SCAN } from '@kvd/state';
 import { asPromise } from '@kvd/storage';
 

@@ -20,7 +20,7 @@ import {
   whyInvalid,
   withPlacement,
 } from '@kvd/paxos';
-import { PAGE_BYTES_MAX } from '@kvd/protocol';
+import { PAGE_BYTES_MAX } from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { asPromise } from '@kvd/storage';
 import { BackupError } from '../errors.js';

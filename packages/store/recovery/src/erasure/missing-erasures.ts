@@ -12,7 +12,7 @@ import {
   type Revision,
   rangesOfErasure,
   unscopedTarget,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 
 /** A state that is being restored. */
 export interface RestorePoint {

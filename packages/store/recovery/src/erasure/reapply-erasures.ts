@@ -11,7 +11,7 @@ import {
   rangesOfErasure,
   supports,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { applyOffline, eraseOffline, flushOffline, type KvState, storedKeysIn } from '@kvd/state';
 import type { CheckedBackup } from '../backup/backup-decoder.js';
 import { type MissingErasure, missingErasures, type RestorePoint } from './missing-erasures.js';

@@ -4,7 +4,7 @@
  */
 import { mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import type { Erasure } from '@kvd/protocol';
+import type { Erasure } from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
 import { asPromise, closeStore } from '@kvd/storage';

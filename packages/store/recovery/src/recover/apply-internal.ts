@@ -1,5 +1,5 @@
 /** Applies one of kvd's own commands to the state that a disaster recovery has rebuilt, in an additional slot. */
-import { encodeCommand, INTERNAL_TOKEN } from '@kvd/protocol';
+import { encodeCommand, INTERNAL_TOKEN } from '@kvd/store-protocol';
 import { encodeBatch, NO_LEADER } from '@kvd/log-core';
 import { applyOffline, type KvState } from '@kvd/state';
 

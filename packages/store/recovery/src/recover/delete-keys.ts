@@ -3,7 +3,7 @@
  * starts from it. This is for keys that trigger a bug in the state machine, and so would make the new cluster fail
  * again (APPLY-FAILURES, "Skipping a command").
  */
-import { encodeCommand, NO_ORIGIN } from '@kvd/protocol';
+import { encodeCommand, NO_ORIGIN } from '@kvd/store-protocol';
 import { ApplyError } from '@kvd/log-core';
 import type { KvState } from '@kvd/state';
 import { applyInternal } from './apply-internal.js';

@@ -8,7 +8,7 @@ import {
   rangesOfErasure,
   requiredPermissionsOfOperation,
   type TxnCommand,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type DecodedCommand, decodeSlot, type PlainCommand } from '@kvd/state';
 
 export interface DescribedCommand {

@@ -3,7 +3,13 @@
  * and keys, and trims journals. Their cause is in the state, so skipping one that fails does not keep the next leader
  * from proposing it again (APPLY-FAILURES, "Failures outside a client's command").
  */
-import { decodeCommand, encodeCommand, EXPIRE_KEYS_MAX, EXPIRE_LEASES_MAX, nextTime } from '@kvd/protocol';
+import {
+  decodeCommand,
+  encodeCommand,
+  EXPIRE_KEYS_MAX,
+  EXPIRE_LEASES_MAX,
+  nextTime,
+} from '@kvd/store-protocol';
 import { ApplyError } from '@kvd/log-core';
 import { journalTrimCommand, LeaderQueueTimers } from '@kvd/store-service';
 import { describeLoggedCommand, flushOffline, type KvState } from '@kvd/state';

@@ -20,7 +20,7 @@ import {
 } from 'node:fs';
 import { basename, join, resolve } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import { asStoreError, isUnreadable, LevelStore, readFully } from '@kvd/storage';
 import { probeDisk } from '@kvd/data-directory';
 import { RecoverError } from './recover-error.js';

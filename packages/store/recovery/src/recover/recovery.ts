@@ -10,7 +10,7 @@
  * 4. Describe the result, and what may be lost, in the plan. `bootstrap()` then creates the new data directories.
  */
 import { clusterVersionOf } from '@kvd/paxos';
-import { type Erasure, versionOf } from '@kvd/protocol';
+import { type Erasure, versionOf } from '@kvd/store-protocol';
 import { mkdtempSync, realpathSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';

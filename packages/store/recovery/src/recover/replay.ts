@@ -7,7 +7,7 @@
  * that, through `keepThrough`, every slot has an accepted value, which is applied even if it may not have been chosen.
  */
 import type { SlotEntry, Slot } from '@kvd/paxos';
-import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
+import { KvdError, PAGE_BYTES_MAX } from '@kvd/store-protocol';
 import { FileDisk, openSurvivorLog } from '@kvd/data-directory';
 import { decodeBatch, type LogAnalysis } from '@kvd/log-core';
 import { DEFAULT_STATE_OPTIONS, flushOffline, type KvState } from '@kvd/state';

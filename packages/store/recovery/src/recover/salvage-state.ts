@@ -22,7 +22,7 @@
  *   notified that it has ended.
  */
 import { clusterVersionOf, type Slot } from '@kvd/paxos';
-import { type ClusterMs, type Revision, supports } from '@kvd/protocol';
+import { type ClusterMs, type Revision, supports } from '@kvd/store-protocol';
 import {
   decodeRevisions,
   emptyHead,

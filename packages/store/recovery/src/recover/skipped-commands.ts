@@ -17,7 +17,7 @@ import {
   NO_TOKEN,
   peekCommand,
   splitToken,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { ApplyError, type ApplyFailure, decodeBatch, encodeBatch } from '@kvd/log-core';
 import { asPromise } from '@kvd/storage';
 import { applyOffline, describeLoggedCommand, flushOffline, type KvState } from '@kvd/state';

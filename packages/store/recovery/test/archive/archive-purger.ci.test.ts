@@ -1,6 +1,6 @@
 /** Purging an archive after an erasure: what remains in its files, and what can be restored after a crash. */
 import type { Value } from '@kvd/paxos';
-import { versionOf } from '@kvd/protocol';
+import { versionOf } from '@kvd/store-protocol';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';

@@ -2,7 +2,7 @@
  * Point-in-time recovery: which states can be restored from an archive directory, and that they match what the replicas
  * had.
  */
-import { type Command, versionOf } from '@kvd/protocol';
+import { type Command, versionOf } from '@kvd/store-protocol';
 import { readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';

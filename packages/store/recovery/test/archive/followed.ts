@@ -1,6 +1,6 @@
 /** Writes an archive from a state in memory, as `kvctl archive run` does from a replica. */
 import type { Value } from '@kvd/paxos';
-import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/protocol';
+import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/store-protocol';
 import { encodeBatch } from '@kvd/log-core';
 import { createMemoryState, type KvState, type StateSnapshot } from '@kvd/state';
 import { readdirSync, readFileSync } from 'node:fs';

@@ -1,5 +1,5 @@
 /** After any number of purges, each revision is restored as the cluster had it, except for what was erased later. */
-import { CLUSTER_VERSION, type Command, type Entry, NO_ORIGIN, type TxnOperation } from '@kvd/protocol';
+import { CLUSTER_VERSION, type Command, type Entry, NO_ORIGIN, type TxnOperation } from '@kvd/store-protocol';
 import type { KvState } from '@kvd/state';
 import { cpSync } from 'node:fs';
 import t, { test } from 'tap';

@@ -1,5 +1,5 @@
 /** Retention keeps every point of its period, and no value that was deleted one and a half periods ago. */
-import { versionOf } from '@kvd/protocol';
+import { versionOf } from '@kvd/store-protocol';
 import t, { test } from 'tap';
 import { useSmallCache } from '../../../data-directory/test/disk-stubs.js';
 import { put } from '../../../state/test/helpers.js';

@@ -1,4 +1,4 @@
-import { CLUSTER_VERSION } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/store-protocol';
 import fc from 'fast-check';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';

@@ -1,5 +1,5 @@
 /** Which erasures a restore applies again, and which keys they erase. */
-import { type Erasure, versionOf } from '@kvd/protocol';
+import { type Erasure, versionOf } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { put } from '../../../state/test/helpers.js';
 import { missingErasures } from '../../src/erasure/missing-erasures.js';

@@ -1,5 +1,5 @@
 /** How recovery describes the commands in a slot that may be lost. */
-import { encodeCommand } from '@kvd/protocol';
+import { encodeCommand } from '@kvd/store-protocol';
 import t from 'tap';
 import { describeValue } from '../../src/recover/describe-commands.js';
 import { batch, bytes, del, delRange, keyed, put, text } from '../../../state/test/helpers.js';

@@ -3,7 +3,13 @@
  * original data.
  */
 import type { Configuration } from '@kvd/paxos';
-import { type Command, encodeCommand, type JournalPage, CLUSTER_VERSION, tokenIdOf } from '@kvd/protocol';
+import {
+  type Command,
+  encodeCommand,
+  type JournalPage,
+  CLUSTER_VERSION,
+  tokenIdOf,
+} from '@kvd/store-protocol';
 import { closeSync, cpSync, openSync, readdirSync, readFileSync, truncateSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test } from 'tap';

@@ -1,6 +1,6 @@
 /** Recovery from a log with commands that fail to apply: it finds every failing command and loses nothing else. */
 import type { SlotEntry, Value } from '@kvd/paxos';
-import { type Command, encodeCommand, CLUSTER_VERSION, NO_ORIGIN } from '@kvd/protocol';
+import { type Command, encodeCommand, CLUSTER_VERSION, NO_ORIGIN } from '@kvd/store-protocol';
 import { ApplyError } from '@kvd/log-core';
 import { join } from 'node:path';
 import { type Test, test } from 'tap';

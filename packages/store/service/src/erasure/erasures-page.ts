@@ -4,7 +4,7 @@ import {
   type ErasuresPage,
   type ErasuresRequest,
   type PurgeProgress,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { ErasureState } from '../ports.js';
 
 export function erasuresPage(

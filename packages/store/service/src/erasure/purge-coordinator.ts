@@ -6,7 +6,7 @@
  * A new leader starts without reports, and asks again.
  */
 import type { Identity, Incarnation, Member, Slot } from '@kvd/paxos';
-import { encodeCommand, type ErasureId, type PurgeProgress } from '@kvd/protocol';
+import { encodeCommand, type ErasureId, type PurgeProgress } from '@kvd/store-protocol';
 import type { LogHandle } from '@kvd/log-core';
 import type { PurgeTarget, KvStateMachine } from '../ports.js';
 import type { MessageOf } from '../peer-protocol.js';

@@ -6,7 +6,7 @@
  * Why it matters: a rewrite removes only deleted records, and its success is reported as proof that the values are gone.
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import type { LogHandle, RefusedSnapshot } from '@kvd/log-core';
 import type { PurgeTarget, KvStateMachine } from '../ports.js';
 import { type MessageOf, QUARANTINED_MAX } from '../peer-protocol.js';

@@ -1,4 +1,4 @@
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import { SnapshotRefusedError } from '@kvd/log-core';
 
 /** The refusal of a snapshot under rule E4 of ERASURE.md. */

@@ -8,7 +8,7 @@
  * A stale read must work without any other replica, so it hides due keys by this replica's clock, even if that is unchecked.
  */
 import type { Slot } from '@kvd/paxos';
-import { hasOnlySystemKeys, type ScanPage, type ScanRequest } from '@kvd/protocol';
+import { hasOnlySystemKeys, type ScanPage, type ScanRequest } from '@kvd/store-protocol';
 import type { ReplySink } from '../api.js';
 import type { KvStateMachine } from '../ports.js';
 import type { KvRequest } from '../requests/kv-request.js';

@@ -1,5 +1,5 @@
 /** What a replica tells the state machine about the time of a read (EXPIRY.md, X4 and X6). */
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 
 export interface ExpiryTime {
   /** The read also hides the keys that expire by this time, although its revision contains them. Stale reads only. */

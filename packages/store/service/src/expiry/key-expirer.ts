@@ -5,7 +5,7 @@
  * Rule: one command of bounded size is in flight at a time. (X1 in EXPIRY.md)
  * Why: other writes then get their turn between any two, however many keys expire at once.
  */
-import { encodeCommand, errorIn, EXPIRE_KEYS_MAX, KvdError, type Response } from '@kvd/protocol';
+import { encodeCommand, errorIn, EXPIRE_KEYS_MAX, KvdError, type Response } from '@kvd/store-protocol';
 import type { KvStateMachine } from '../ports.js';
 import { CLOCK_TOLERANCE_MS, type LeaderClock } from './leader-clock.js';
 

@@ -1,6 +1,6 @@
 /** Keeps a wrong machine clock out of the log, where it would expire keys early or late (EXPIRY.md, X5). */
 import type { LogLeadership } from '@kvd/log-core';
-import { clusterVersionOfCommand, supports } from '@kvd/protocol';
+import { clusterVersionOfCommand, supports } from '@kvd/store-protocol';
 import type { ClockTrust, HostClock } from '../api.js';
 import type { KvStateMachine } from '../ports.js';
 import { operationsOf } from '../requests/client-commands.js';

@@ -4,7 +4,7 @@
  *
  * Why it matters: a thousand concurrent scans would take memory and time from all other requests.
  */
-import { UsageByOwner, type TokenId } from '@kvd/protocol';
+import { UsageByOwner, type TokenId } from '@kvd/store-protocol';
 import { RoundRobinQueue } from './round-robin-queue.js';
 import type { KvRequest } from '../requests/kv-request.js';
 

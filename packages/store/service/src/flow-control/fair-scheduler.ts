@@ -12,7 +12,7 @@
  * Why safe: only the choice of what is proposed next changes, and the commands of a token keep their order. A read that
  *   is served later sees a newer state.
  */
-import { UsageByOwner, NO_TOKEN, INTERNAL_TOKEN, type TokenId } from '@kvd/protocol';
+import { UsageByOwner, NO_TOKEN, INTERNAL_TOKEN, type TokenId } from '@kvd/store-protocol';
 import type { TokenUse } from '../api.js';
 import type { KvRequest } from '../requests/kv-request.js';
 import { operationsOf } from '../requests/client-commands.js';

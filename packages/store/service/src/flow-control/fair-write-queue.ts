@@ -3,7 +3,7 @@
  * token that has used more than its share (fair-scheduler.ts).
  */
 import type { WriteScheduler } from '@kvd/log-core';
-import { UsageByOwner } from '@kvd/protocol';
+import { UsageByOwner } from '@kvd/store-protocol';
 import type { KvRequest } from '../requests/kv-request.js';
 import type { FairScheduler } from './fair-scheduler.js';
 import { RoundRobinQueue } from './round-robin-queue.js';

@@ -7,7 +7,7 @@ import {
   responseBytesHint,
   type TokenId,
   UsageByOwner,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { KvRequest } from '../requests/kv-request.js';
 import type { FairScheduler } from './fair-scheduler.js';
 import { RoundRobinQueue } from './round-robin-queue.js';

@@ -8,7 +8,7 @@
  * A rate of 0 means no limit. Each replica counts on its own. But requests that followers forward are counted again at
  * the leader, so for requests that only the leader serves, such as writes, the limit holds across the cluster.
  */
-import { hasCapacityFor, NO_TOKEN, type Request, type TokenId } from '@kvd/protocol';
+import { hasCapacityFor, NO_TOKEN, type Request, type TokenId } from '@kvd/store-protocol';
 import type { OutstandingCounter } from '@kvd/log-core';
 import type { AuthState } from '../ports.js';
 import { operationsOf } from '../requests/client-commands.js';

@@ -2,7 +2,7 @@
  * A fair queue that serves tokens round-robin, so that no token waits behind the whole backlog of
  * another. The items of one token stay in order.
  */
-import { Fifo } from '@kvd/protocol';
+import { Fifo } from '@kvd/store-protocol';
 
 export class RoundRobinQueue<T> {
   /**

@@ -14,7 +14,7 @@ import {
   sortableDigits,
   NO_ORIGIN,
   type Response,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { KvStateMachine } from '../ports.js';
 
 const TRIM_EVERY_MS = 1_000;

@@ -8,7 +8,7 @@
  * The leader decides from its own view of the time and from a state that may lag. The state machine checks each lease
  * again when it applies the command, so no lease expires early.
  */
-import { type ClusterMs, encodeCommand, EXPIRE_LEASES_MAX, type Revision } from '@kvd/protocol';
+import { type ClusterMs, encodeCommand, EXPIRE_LEASES_MAX, type Revision } from '@kvd/store-protocol';
 import type { KvStateMachine } from '../ports.js';
 import {
   DEFAULT_HISTORY_BOUNDS,

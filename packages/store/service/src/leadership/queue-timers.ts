@@ -7,7 +7,7 @@
  * Rule: each queue gets a command of its own.
  * Why: each command has its own limit on the jobs that it may move, and one that fails affects no other queue.
  */
-import { encodeCommand, errorIn, type NextTime, type Response, type ScheduleTime } from '@kvd/protocol';
+import { encodeCommand, errorIn, type NextTime, type Response, type ScheduleTime } from '@kvd/store-protocol';
 import type { ClockReading, DueQueueWork, DueSchedule, KvStateMachine } from '../ports.js';
 import type { Trace } from '../log-events.js';
 

@@ -16,7 +16,7 @@ import {
   DEFAULT_KEEP_REVISIONS,
   rangeOfKey,
   type Revision,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { HistoryMark, KvStateMachine } from '../ports.js';
 
 /** How much history is kept, by age and by size. The age applies only until an operator sets a retention. */

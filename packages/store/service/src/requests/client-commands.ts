@@ -12,7 +12,7 @@ import {
   wireIdOf,
   splitToken,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 
 interface BadRequest {
   readonly code: 'KVD_BAD_REQUEST';

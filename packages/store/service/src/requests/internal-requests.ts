@@ -1,5 +1,5 @@
 /** Internal requests, which a replica sends to the cluster on its own behalf, for instance to expire leases. */
-import { NO_TOKEN, INTERNAL_TOKEN, type Response } from '@kvd/protocol';
+import { NO_TOKEN, INTERNAL_TOKEN, type Response } from '@kvd/store-protocol';
 import type { CurrentRevisionResult } from '../watches/watch-starts.js';
 import type { KvRequest } from './kv-request.js';
 import type { RequestServer } from './request-server.js';

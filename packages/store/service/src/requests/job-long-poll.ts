@@ -2,7 +2,7 @@
  * Long polling for jobs: holds requests until there is a result. Workers wait for jobs, and other clients wait for a
  * job to finish.
  */
-import type { JobsPage, JobsRequest } from '@kvd/protocol';
+import type { JobsPage, JobsRequest } from '@kvd/store-protocol';
 import type { KvStateMachine } from '../ports.js';
 import type { KvRequest } from './kv-request.js';
 

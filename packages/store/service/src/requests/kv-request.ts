@@ -7,7 +7,7 @@ import {
   errorIn,
   isRetrySafe,
   peekCommand,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { PendingRequest, type RequestTime } from '@kvd/log-core';
 import type { ReplySink } from '../api.js';
 

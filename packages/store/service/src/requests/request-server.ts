@@ -10,7 +10,7 @@ import {
   errorIn,
   errorResponse,
   requestSummary,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { ForwardedRequest, LogHandle, RequestSummarizer } from '@kvd/log-core';
 import type { Identity } from '@kvd/paxos';
 import type { FairScheduler } from '../flow-control/fair-scheduler.js';

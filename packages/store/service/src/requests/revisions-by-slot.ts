@@ -3,7 +3,7 @@
  * confirmed, and a watch "from now" must start exactly at that slot.
  */
 import type { Slot } from '@kvd/paxos';
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 
 /** More slots than can be applied between the confirmation of a read and its response. */
 const CAPACITY_SLOTS = 4096;

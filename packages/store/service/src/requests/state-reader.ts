@@ -13,7 +13,7 @@ import {
   type Request,
   type Response,
   type ScanRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { ExpiryBarrier } from '../expiry/expiry-barrier.js';
 import { ExpiryUndecidedError } from '../expiry/expiry-time.js';
 import type { ClockReading, KvStateMachine } from '../ports.js';

@@ -16,7 +16,7 @@ import {
   newKeyPermission,
   queuePrefix,
   requiredPermissionsOfRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import type { ClockReading, KvStateMachine } from '../ports.js';

@@ -1,5 +1,10 @@
 /** Keeps requests out of the log until every member supports them (PROTOCOL.md, "Cluster versions"). */
-import { type Request, CLUSTER_VERSION, CLUSTER_VERSION_MIN, clusterVersionOfRequest } from '@kvd/protocol';
+import {
+  type Request,
+  CLUSTER_VERSION,
+  CLUSTER_VERSION_MIN,
+  clusterVersionOfRequest,
+} from '@kvd/store-protocol';
 import type { ConnectedPeer, LogHandle } from '@kvd/log-core';
 import type { Identity, ReplicaId } from '@kvd/paxos';
 

@@ -19,7 +19,7 @@ import {
   op,
   QueueKeys,
   type Response,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { ReplySink } from '../api.js';
 import type { KvStateMachine } from '../ports.js';
 

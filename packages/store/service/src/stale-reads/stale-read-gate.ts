@@ -8,7 +8,7 @@
  * A client that has just written through the leader is often slightly ahead of its nearest replica. So a read waits for
  * its revision here for up to an election timeout, which is cheaper than a request to another site.
  */
-import type { ReadBounds, Revision } from '@kvd/protocol';
+import type { ReadBounds, Revision } from '@kvd/store-protocol';
 import type { LogState } from '@kvd/log-core';
 import type { KvRequest } from '../requests/kv-request.js';
 

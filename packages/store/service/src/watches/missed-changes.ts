@@ -2,7 +2,7 @@
  * Groups the changes since a revision by watched range. When many watchers catch up from the same revision, the recent
  * revisions are then scanned once, and not once for each watcher.
  */
-import type { Revision, RevisionEvents } from '@kvd/protocol';
+import type { Revision, RevisionEvents } from '@kvd/store-protocol';
 import type { WatchGroup } from './watcher.js';
 import { type PositionedEvent, keyOf } from './watch-messages.js';
 import type { WatchRanges } from './watch-ranges.js';

@@ -7,7 +7,7 @@
  * Why safe: every method that adds or finds a revision first checks for new erasures. The state has already removed the
  *   erased values from the revisions that are added afterward.
  */
-import { type ErasureId, eventBytes, type Revision, type RevisionEvents } from '@kvd/protocol';
+import { type ErasureId, eventBytes, type Revision, type RevisionEvents } from '@kvd/store-protocol';
 
 const REVISIONS_MAX = 1_024;
 const BYTES_MAX = 8 * 1024 * 1024;

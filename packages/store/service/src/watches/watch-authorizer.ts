@@ -5,7 +5,7 @@
  * Watches are authorized against this replica's own state, which may lag behind a revocation. That is acceptable,
  * because a replica that has no contact with a leader has no new events to deliver either.
  */
-import { requiredPermissionsOfWatch, NO_TOKEN, type Refusal, type WatchRequest } from '@kvd/protocol';
+import { requiredPermissionsOfWatch, NO_TOKEN, type Refusal, type WatchRequest } from '@kvd/store-protocol';
 import type { WatchSink } from '../api.js';
 import type { AuthState, KvStateMachine } from '../ports.js';
 import type { Trace } from '../log-events.js';

@@ -40,7 +40,7 @@ import {
   type TokenId,
   WATCHES_MAX,
   type WatchRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { WatchSink } from '../api.js';
 import type { ErasureState, KvStateMachine } from '../ports.js';
 import type { KvRequest } from '../requests/kv-request.js';

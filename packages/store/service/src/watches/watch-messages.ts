@@ -14,7 +14,7 @@ import {
   type Revision,
   type RevisionEvents,
   type WatchMessage,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 
 /** An event and its position in the history. */
 export interface PositionedEvent extends HistoryPosition {

@@ -4,7 +4,7 @@
  * requested, so that they do not delay each other or other work. Watchers with the same key range and the same position
  * in the history share a read.
  */
-import { type HistoryPage, KvdError } from '@kvd/protocol';
+import { type HistoryPage, KvdError } from '@kvd/store-protocol';
 import type { KvStateMachine } from '../ports.js';
 import type { Watcher } from './watcher.js';
 

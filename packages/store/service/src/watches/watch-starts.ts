@@ -15,7 +15,7 @@
  *
  * Watches share one request as long as no write arrives between them.
  */
-import { type ErrorCode, type Response, type Revision, createdRevisionOf } from '@kvd/protocol';
+import { type ErrorCode, type Response, type Revision, createdRevisionOf } from '@kvd/store-protocol';
 import type { KvRequest } from '../requests/kv-request.js';
 import type { Watcher } from './watcher.js';
 

@@ -2,7 +2,7 @@
  * The records that WatchHub keeps about open watches. `Watcher` is one watch, `WatchClient` is a client connection with
  * all its watches, and `WatchGroup` is a key range with all watches on it. WatchHub makes all decisions about a watch.
  */
-import type { HistoryPosition, Revision, WatchMessage, WatchRequest } from '@kvd/protocol';
+import type { HistoryPosition, Revision, WatchMessage, WatchRequest } from '@kvd/store-protocol';
 import type { WatchSink } from '../api.js';
 import type { EventChunk } from './watch-messages.js';
 

@@ -4,7 +4,13 @@
  * users' values (APPLY-FAILURES, "Detection").
  */
 import type { Slot, Value } from '@kvd/paxos';
-import { commandSummary, decodeCommand, type JsonFields, INTERNAL_TOKEN, splitToken } from '@kvd/protocol';
+import {
+  commandSummary,
+  decodeCommand,
+  type JsonFields,
+  INTERNAL_TOKEN,
+  splitToken,
+} from '@kvd/store-protocol';
 import { ApplyError, decodeBatch } from '@kvd/log-core';
 import type { AuthState } from '@kvd/store-service';
 import { StoreError } from '@kvd/storage';

@@ -24,7 +24,7 @@ import {
   type TxnOperation,
   versionOf,
   withoutTraceContext,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { deletedRangesOf } from '../kv/deletion-scope.js';
 import { decodeBatch, type LeaderBallot, NO_LEADER } from '@kvd/log-core';
 import { readsOfErasure } from '../erasure/erasure-reads.js';

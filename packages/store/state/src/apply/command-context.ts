@@ -2,7 +2,13 @@
  * The context in which a command is applied, and the revision note: the metadata (author, time, reason) that the
  * history stores with each revision.
  */
-import { type Command, nameOfOwner, type Origin, type Principal, type RevisionNote } from '@kvd/protocol';
+import {
+  type Command,
+  nameOfOwner,
+  type Origin,
+  type Principal,
+  type RevisionNote,
+} from '@kvd/store-protocol';
 import type { QuotaOwner } from '../auth/quota-owner.js';
 import type { PreparedRanges, SlotTally } from '../kv/delete-ranges.js';
 import type { Session } from '../session/session-table.js';

@@ -6,7 +6,7 @@
  * sequence number (its `origin`). `ExactlyOnce` returns the stored result for a retry, and otherwise calls back into
  * `run()` or `mutate()`.
  */
-import type { CommandResult } from '@kvd/protocol';
+import type { CommandResult } from '@kvd/store-protocol';
 import { applyAuthCommand, createToken, revokeToken } from '../auth/apply-auth.js';
 import { ErasureCommands } from '../erasure/apply-erasure.js';
 import { expireKeys } from '../expiry/apply-expiry.js';

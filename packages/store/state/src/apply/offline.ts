@@ -6,7 +6,7 @@
  * set to disk while new changes accumulate separately.
  */
 import type { Slot, Value } from '@kvd/paxos';
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import { asPromise } from '@kvd/storage';
 import type { KvState } from '../kv-state.js';
 

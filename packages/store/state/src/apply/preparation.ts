@@ -13,7 +13,7 @@
  * processes together: the compares of a transaction, or the deletions of one of its branches.
  */
 import type { Value } from '@kvd/paxos';
-import { type CommandResult, splitToken } from '@kvd/protocol';
+import { type CommandResult, splitToken } from '@kvd/store-protocol';
 import type { Done } from '@kvd/log-core';
 import { run, type Coroutine } from '@kvd/storage';
 import { asApplyError } from './apply-errors.js';

@@ -13,7 +13,7 @@ import {
   type Revision,
   type RevisionNote,
   supports,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { withEntryAuthorship } from '../journal/entry-authorship.js';
 import { DeleteSet } from '../kv/delete-set.js';
 import type { KeyRecordChange } from '../kv/kv-record.js';

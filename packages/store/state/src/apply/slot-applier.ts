@@ -10,7 +10,7 @@
  * `…_VERSION` constants are the versions that introduced each feature.
  */
 import type { Slot, Value } from '@kvd/paxos';
-import { type ClusterMs, type CommandResult, NO_TOKEN, INTERNAL_TOKEN, supports } from '@kvd/protocol';
+import { type ClusterMs, type CommandResult, NO_TOKEN, INTERNAL_TOKEN, supports } from '@kvd/store-protocol';
 import { compareLeaders, type LeaderBallot, addConfiguration, trimConfigurations } from '@kvd/log-core';
 import { releaseUnusedNames } from '../journal/apply-journal.js';
 import type { PreparedRanges } from '../kv/delete-ranges.js';

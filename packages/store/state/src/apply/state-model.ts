@@ -14,7 +14,7 @@ import {
   overlapsSystemKeys,
   type Revision,
   supports,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type LeaderBallot, clusterVersionAt } from '@kvd/log-core';
 import type { Hash64, OrderedStore, Coroutine } from '@kvd/storage';
 import type { AuthTable } from '../auth/auth-table.js';

@@ -1,5 +1,5 @@
 /** Applies the commands that manage tokens, roles and authentication. */
-import { type CommandResult, type AuthCommand, supports } from '@kvd/protocol';
+import { type CommandResult, type AuthCommand, supports } from '@kvd/store-protocol';
 import type { CommandContext, CommandOf } from '../apply/command-context.js';
 import type { StateModel } from '../apply/state-model.js';
 

@@ -4,7 +4,7 @@
  * The event is a public interface, so its field names must not change. `what` is the command's type, `name` the token,
  * and `by` the requester. `rights` describes permissions, and `given` is true for a grant and false for a revocation.
  */
-import type { TokenRangeGrant, AuthChange, AuthCommand } from '@kvd/protocol';
+import type { TokenRangeGrant, AuthChange, AuthCommand } from '@kvd/store-protocol';
 import type { TokenEntry } from './token-entry.js';
 
 /**

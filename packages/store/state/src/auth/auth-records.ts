@@ -25,7 +25,7 @@ import {
   type Token,
   tokenFields,
   uint,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { extendedRecord } from '@kvd/storage';
 
 /**

@@ -2,7 +2,7 @@
  * Builds the response to a request for tokens, roles and permissions. The field names are released: `rights` holds a
  * token's permissions, `used` its storage usage, and `held` counts its sessions, leases and idempotency keys.
  */
-import { type AuthReport, type HeldResourceCounts, type TokenId, supports } from '@kvd/protocol';
+import { type AuthReport, type HeldResourceCounts, type TokenId, supports } from '@kvd/store-protocol';
 import type { StateModel } from '../apply/state-model.js';
 
 /**

@@ -50,7 +50,7 @@ import {
   updatedQuota,
   supports,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { decodeRecord, recordHash, verifyChecksum } from '@kvd/storage';
 import { compareText } from '../kv/compare-text.js';
 import { KIND_AUTH } from '../persistence/state-records.js';

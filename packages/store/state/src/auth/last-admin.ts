@@ -1,5 +1,5 @@
 /** Prevents lockout: while authentication is enabled, the last admin can be neither revoked nor demoted. */
-import { type CommandResult, hasSecret, supports } from '@kvd/protocol';
+import { type CommandResult, hasSecret, supports } from '@kvd/store-protocol';
 import { errorResult } from '../apply/batches.js';
 import type { StoredToken } from './auth-records.js';
 import { isAdmin } from './token-entry.js';

@@ -11,7 +11,7 @@ import {
   refusalOf,
   type Refusal,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { keyBytes } from '@kvd/storage';
 import type { DecodedCommand } from '../apply/batches.js';
 import type { LeaseTable } from '../lease/lease-table.js';

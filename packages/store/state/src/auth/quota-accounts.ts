@@ -26,7 +26,7 @@ import {
   supports,
   type TokenStorageUsage,
   uint,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { decodeRecord } from '@kvd/storage';
 import { isWorkerWrittenKey } from '../queue/job-changes.js';
 import { type KeyRecordChange, accountOf, type KvRecord, valueLengthOf } from '../kv/kv-record.js';

@@ -3,7 +3,7 @@
  * that a new resource is charged to. Once a limit is reached, owners that hold few such resources may still exceed it
  * by a small reserve, so that one client cannot lock out the others (capacity-reserve.ts in protocol).
  */
-import { hasCapacityFor, type Quota, supports } from '@kvd/protocol';
+import { hasCapacityFor, type Quota, supports } from '@kvd/store-protocol';
 
 export interface QuotaOwner {
   /** The owner of whatever the command creates (`Principal.owner`). Empty if there is no token. */

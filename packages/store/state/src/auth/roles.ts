@@ -14,7 +14,7 @@ import {
   ROLE_GRANTS_MAX,
   roleRanges,
   ROLES_MAX,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { DONE, errorResult } from '../apply/batches.js';
 
 type RoleCommand = Extract<Command, { readonly type: 'role-create' | 'role-delete' | 'role-grant' }>;

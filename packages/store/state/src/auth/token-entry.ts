@@ -14,7 +14,7 @@ import {
   ROOT_ROLE,
   wireIdOf,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { RoleTable } from './roles.js';
 import type { StoredToken } from './auth-records.js';
 

@@ -4,7 +4,7 @@
  *
  * It is only for a scratch state that is never reloaded, because it takes the tables' changes away from the flush.
  */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import { keyBytes, type StoreOp } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { unprefixedKeyOf } from '../apply/table.js';

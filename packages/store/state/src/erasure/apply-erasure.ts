@@ -18,7 +18,7 @@ import {
   erasureRecordBytes,
   hasCapacityFor,
   supports,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import {
   type DecodedCommand,
   DONE,

@@ -1,5 +1,5 @@
 /** Tells a purge where on disk the values of erased keys may have been, so that it need not rewrite everything. */
-import { type Erasure, rangesOfErasure } from '@kvd/protocol';
+import { type Erasure, rangesOfErasure } from '@kvd/store-protocol';
 import { type KeyRange, normalizeRanges } from '@kvd/storage';
 import type { VersionSpans } from '../history/version-spans.js';
 import { diskRange, type KeyStringRange, keyStringRangeOf } from '../kv/key-range.js';

@@ -6,7 +6,7 @@ import {
   rangesOfErasure,
   type ScanPage,
   type ScanRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { asPromise, keyText, run } from '@kvd/storage';
 import { NO_IDEMPOTENCY_KEY } from '../apply/command-context.js';
 import { PLAIN_SCAN } from '../kv/key-range.js';

@@ -1,5 +1,5 @@
 /** Removes erased versions (E1) from events that were built before the erasure was applied, but not yet delivered. */
-import { type Entry, type KvEvent, rangeOfKey, type RevisionEvents } from '@kvd/protocol';
+import { type Entry, type KvEvent, rangeOfKey, type RevisionEvents } from '@kvd/store-protocol';
 import type { AppliedRevision } from '@kvd/store-service';
 import { keyText } from '@kvd/storage';
 import type { ErasureTable } from './erasure-table.js';

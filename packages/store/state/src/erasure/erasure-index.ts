@@ -4,7 +4,7 @@
  * The keyspace is divided at *boundaries*. Each boundary holds the revision for the keys from it up to the next one, or
  * 0 if no erasure covers them. The sorted boundaries are split into blocks, so that adding one moves only its block.
  */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import type { KeyStringRange } from '../kv/key-range.js';
 
 /** A block that has more boundaries than this is split. */

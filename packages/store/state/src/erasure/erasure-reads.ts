@@ -1,5 +1,5 @@
 /** The key ranges that must be read from disk before an `erase` command is applied (apply/preparation.ts). */
-import { type ErasureTarget, erasureTargetAt, rangesOfErasure, type TxnOperation } from '@kvd/protocol';
+import { type ErasureTarget, erasureTargetAt, rangesOfErasure, type TxnOperation } from '@kvd/store-protocol';
 import { keyText } from '@kvd/storage';
 
 type RangeDeletion = Extract<TxnOperation, { type: 'delete-range' }>;

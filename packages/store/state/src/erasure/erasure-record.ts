@@ -9,7 +9,7 @@ import {
   type Revision,
   str,
   uint,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { extendedRecord } from '@kvd/storage';
 
 /** The highest revision and the latest time among the erasures whose records were removed (E6). */

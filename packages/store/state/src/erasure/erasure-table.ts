@@ -16,7 +16,7 @@ import {
   type ErasureId,
   rangesOfErasure,
   type Revision,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { damaged, decodeRecord, numberKey, recordHash, verifyChecksum } from '@kvd/storage';
 import { Table } from '../apply/table.js';
 import { type KeyStringRange, keyStringRangeOf } from '../kv/key-range.js';

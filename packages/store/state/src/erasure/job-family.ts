@@ -15,7 +15,7 @@ import {
   jobTargetOf,
   rangesOfErasure,
   waitKey,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { keyBytes } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { compareText } from '../kv/compare-text.js';

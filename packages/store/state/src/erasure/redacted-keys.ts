@@ -2,7 +2,7 @@
  * The erasure of a single key usually deletes it. The keys that hold the outcome of another job, or may quote its error, are
  * rewritten instead, because a job that goes on depends on them (SYSTEM-KEYS.md).
  */
-import { type ErasureTarget, joinJsonMembers, jsonMembers, supports } from '@kvd/protocol';
+import { type ErasureTarget, joinJsonMembers, jsonMembers, supports } from '@kvd/store-protocol';
 import { asBuffer, keyBytes, keyText } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { accountOf, type KeyRecordChange, valueOf } from '../kv/kv-record.js';

@@ -11,7 +11,7 @@
  * Revision records are kept. They hold keys and revisions, but no values. In the result store, the payloads that contain
  * an erased value are emptied.
  */
-import { type Erasure, rangesOfErasure, type Revision } from '@kvd/protocol';
+import { type Erasure, rangesOfErasure, type Revision } from '@kvd/store-protocol';
 import {
   type Coroutine,
   keyAfter,

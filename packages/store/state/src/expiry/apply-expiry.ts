@@ -1,5 +1,5 @@
 /** Deletes expired keys in apply: those that the leader names, and those that a command is about to write. */
-import type { CommandResult } from '@kvd/protocol';
+import type { CommandResult } from '@kvd/store-protocol';
 import { keyText } from '@kvd/storage';
 import { DONE, errorResult } from '../apply/batches.js';
 import { type CommandContext, type CommandOf, systemNote } from '../apply/command-context.js';

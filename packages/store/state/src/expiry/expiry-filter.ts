@@ -4,7 +4,7 @@
  * Rule: a revision contains the versions that expire after the time at which it was created. (X4 in EXPIRY.md)
  * Why: that depends only on the log, so all pages of a scan agree, whenever and wherever they are read.
  */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import { type ExpiryTime, ExpiryUndecidedError } from '@kvd/store-service';
 import type { Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';

@@ -2,7 +2,7 @@
  * What the state knows about the keys that have an expiry time: their number, the expiry clock, and their index
  * (EXPIRY.md). The first two are replicated in one record, the summary, which exists from the first such key on.
  */
-import { encodeAs, record as recordCodec, uint } from '@kvd/protocol';
+import { encodeAs, record as recordCodec, uint } from '@kvd/store-protocol';
 import { decodeRecord, recordHash, type StoreOp, verifyChecksum } from '@kvd/storage';
 import { Table } from '../apply/table.js';
 import { expiresMsOf, type KvRecord } from '../kv/kv-record.js';

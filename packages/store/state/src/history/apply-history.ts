@@ -1,5 +1,5 @@
 /** Applies the commands that limit how much history is retained. */
-import { type CommandResult, supports } from '@kvd/protocol';
+import { type CommandResult, supports } from '@kvd/store-protocol';
 import { DONE, errorResult } from '../apply/batches.js';
 import type { CommandOf } from '../apply/command-context.js';
 import type { StateModel } from '../apply/state-model.js';

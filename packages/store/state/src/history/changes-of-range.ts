@@ -6,7 +6,7 @@
  * revision that created it and the revision that superseded it. On disk, earlier versions are partitioned by revision
  * into spans, and sorted by key within a span (version-spans.ts).
  */
-import type { Revision, ScanRequest } from '@kvd/protocol';
+import type { Revision, ScanRequest } from '@kvd/store-protocol';
 import { nextPairs, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { isInRange, PLAIN_SCAN, keyStringRangeOf } from '../kv/key-range.js';

@@ -5,7 +5,7 @@
  *
  * Each record holds one part, a run of consecutive events, in the format of a revision record.
  */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import { addChecksum, type Pair, verifyChecksum } from '@kvd/storage';
 import { NO_IDEMPOTENCY_KEY } from '../apply/command-context.js';
 import type { StateModel } from '../apply/state-model.js';

@@ -18,7 +18,7 @@
  * A disk key is a prefix for the `generation` (one copy of the state) followed by the `unprefixedKey`. `checksummed` is
  * a record's value as it is stored, with its checksum.
  */
-import { type HistoryPosition, isSystemKey, type Revision } from '@kvd/protocol';
+import { type HistoryPosition, isSystemKey, type Revision } from '@kvd/store-protocol';
 import {
   addRecordToHash,
   eachPair,

@@ -6,7 +6,7 @@
  * revisions therefore costs no more than any other. If the range has too many keys for that, the sequential scan
  * continues.
  */
-import type { HistoryPage, HistoryPosition, Revision } from '@kvd/protocol';
+import type { HistoryPage, HistoryPosition, Revision } from '@kvd/store-protocol';
 import type { HistoryBackQuery } from '@kvd/store-service';
 import type { Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';

@@ -10,7 +10,7 @@
  * - A *row* is a key-value pair in the store on disk. A flush writes one for each version and each event batch
  *   (history-records.ts).
  */
-import type { HistoryPosition, Revision } from '@kvd/protocol';
+import type { HistoryPosition, Revision } from '@kvd/store-protocol';
 import { addRecordToHash, Hash64, addChecksum, type StoreOp } from '@kvd/storage';
 import type { DeleteSet } from '../kv/delete-set.js';
 import { isOutOfLine, type KvRecord, modRevisionOf } from '../kv/kv-record.js';

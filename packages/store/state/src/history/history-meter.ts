@@ -7,7 +7,7 @@
  * that only the leader advances), and the cumulative number of revisions and bytes. When there are too many, the meter
  * drops a mark where the marks are densest, so that each mark covers about the same share of the retained history.
  */
-import type { ClusterMs, Revision } from '@kvd/protocol';
+import type { ClusterMs, Revision } from '@kvd/store-protocol';
 import type { HistoryMark } from '@kvd/store-service';
 
 export const MARKS_MAX = 64;

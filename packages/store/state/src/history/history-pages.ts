@@ -16,7 +16,7 @@ import {
   PAGE_ENTRIES_MAX,
   type Revision,
   type RevisionEvents,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { damaged, keyBytes } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { withoutErasedVersions } from '../erasure/erased-events.js';

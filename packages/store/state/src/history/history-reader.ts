@@ -7,7 +7,7 @@
  * event within the revision, and `part.more` says that another part follows. Earlier versions are stored in partitions
  * called spans (version-spans.ts).
  */
-import type { Entry, HistoryPage, HistoryPosition, Revision } from '@kvd/protocol';
+import type { Entry, HistoryPage, HistoryPosition, Revision } from '@kvd/store-protocol';
 import { BY_REVISION, type HistoryQuery } from '@kvd/store-service';
 import { keyBytes, keyText, nextPairs, type Coroutine } from '@kvd/storage';
 import { compactedError, type StateModel } from '../apply/state-model.js';

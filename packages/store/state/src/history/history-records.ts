@@ -26,7 +26,7 @@ import {
   noteCodec,
   type Revision,
   type RevisionNote,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import {
   decodeBody,
   keyBytes,

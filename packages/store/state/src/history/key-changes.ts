@@ -6,7 +6,7 @@
  * leaves (compacted-revision.ts). If events are missing, as when the revision is very large, `keyChangesAt()` returns
  * null, never an incomplete result.
  */
-import { overlapsSystemKeys, type Revision, type ScanRequest } from '@kvd/protocol';
+import { overlapsSystemKeys, type Revision, type ScanRequest } from '@kvd/store-protocol';
 import { keyBytes, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { isInRange, keyStringRangeOf } from '../kv/key-range.js';

@@ -7,7 +7,7 @@
  * A bulk deletion is held as one `DeleteSet`, the sorted keys with their last records, instead of one event object for
  * each key. A revision's `note` holds its author, reason and time.
  */
-import type { Revision, RevisionNote } from '@kvd/protocol';
+import type { Revision, RevisionNote } from '@kvd/store-protocol';
 import { DeleteSet } from '../kv/delete-set.js';
 import {
   encodePart,

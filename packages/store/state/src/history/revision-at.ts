@@ -4,7 +4,7 @@
  * equal length. time-search.ts reads the first stamp (pair of timestamps) of every segment, and then all stamps of the
  * segments near the requested time. In the result, `madeMs` is when the revision was created.
  */
-import { KvdError, type Revision, type RevisionAt, type RevisionAtRequest } from '@kvd/protocol';
+import { KvdError, type Revision, type RevisionAt, type RevisionAtRequest } from '@kvd/store-protocol';
 import type { ClockReading } from '@kvd/store-service';
 import { asPromise, type Coroutine, run } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';

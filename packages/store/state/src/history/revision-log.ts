@@ -7,7 +7,7 @@
  * part's `index` is the position of its first event in the revision, and `more` says that another part follows. A
  * revision's `note` holds its author, reason and time.
  */
-import type { Revision, RevisionNote } from '@kvd/protocol';
+import type { Revision, RevisionNote } from '@kvd/store-protocol';
 import {
   decodeRevisions,
   encodePart,

@@ -3,7 +3,7 @@
  * parts, each a run of consecutive events of one revision (history-records.ts). Parts that were being flushed may
  * appear twice, so callers must check the revision numbers.
  */
-import type { HistoryPosition, Revision } from '@kvd/protocol';
+import type { HistoryPosition, Revision } from '@kvd/store-protocol';
 import { nextPairs, type Pair, type RangeReader, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { isInRange, type KeyStringRange } from '../kv/key-range.js';

@@ -1,5 +1,5 @@
 /** Looks up when a revision was created. revision-at.ts answers the opposite question. */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import type { Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { RevisionPartReader } from './revision-parts.js';

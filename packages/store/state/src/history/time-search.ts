@@ -4,7 +4,7 @@
  * part, and then all timestamps of the parts around that time. A timestamp (stamp) pairs the leader's wall clock with
  * cluster time, a clock in the log that never jumps. time-index.ts compares the two to correct for wrong wall clocks.
  */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import { TimeIndex, type ClockStamp } from './time-index.js';
 
 /** A log divided into parts, in ascending order. */

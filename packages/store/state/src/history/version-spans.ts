@@ -15,7 +15,7 @@
  * one. In older data directories it may also be among the versions without spans (identity-file.ts). Those are sorted
  * by key, and compaction eventually removes them.
  */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import { damaged, type KeyRange, verifyChecksum } from '@kvd/storage';
 import type { KeyStringRange } from '../kv/key-range.js';
 import type { KvRecord } from '../kv/kv-record.js';

@@ -17,7 +17,7 @@
  * The stream starts with the scan. Once it has read more versions than there are revisions since, it tries the changes,
  * once. If there are too many, it continues the scan.
  */
-import { PAGE_BYTES_MAX, type Revision, type ScanRequest } from '@kvd/protocol';
+import { PAGE_BYTES_MAX, type Revision, type ScanRequest } from '@kvd/store-protocol';
 import { keyBytes, type Pair, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { isInRange, keyStringRangeOf } from '../kv/key-range.js';

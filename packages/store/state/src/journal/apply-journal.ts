@@ -3,7 +3,7 @@
  *
  * A journal is an append-only log for clients, whose entries are keys with consecutive sequence numbers.
  */
-import { type CommandResult, journalPrefix, supports } from '@kvd/protocol';
+import { type CommandResult, journalPrefix, supports } from '@kvd/store-protocol';
 import { DONE } from '../apply/batches.js';
 import type { CommandContext, CommandOf } from '../apply/command-context.js';
 import type { StateModel } from '../apply/state-model.js';

@@ -1,5 +1,5 @@
 /** Finds the time and author of journal entries that were written without capability `journal-metadata`, in the history. */
-import type { Revision, RevisionNote } from '@kvd/protocol';
+import type { Revision, RevisionNote } from '@kvd/store-protocol';
 import type { Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { RevisionPartReader } from '../history/revision-parts.js';

@@ -14,7 +14,7 @@ import {
   type JournalRequest,
   KvdError,
   type Revision,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Coroutine, keyBytes } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { PLAIN_SCAN } from '../kv/key-range.js';

@@ -1,7 +1,7 @@
 /** The records of the journal table (journal-table.ts), with their encodings and hashes. */
 import { crc32 } from 'node:zlib';
 import type { ClusterId } from '@kvd/paxos';
-import { type JournalRetention, list, OWNER_BYTES_MAX, record, str, uint } from '@kvd/protocol';
+import { type JournalRetention, list, OWNER_BYTES_MAX, record, str, uint } from '@kvd/store-protocol';
 import { decodeRecord, extendedRecord, Hash64, verifyChecksum } from '@kvd/storage';
 import { unprefixedKeyOf } from '../apply/table.js';
 import { KIND_JOURNAL } from '../persistence/state-records.js';

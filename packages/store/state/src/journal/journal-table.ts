@@ -18,7 +18,13 @@
  * read from disk when it is needed. A queue's record is deleted (`releaseUnusedQueues()`).
  */
 import type { ClusterId, Slot } from '@kvd/paxos';
-import { type ClusterMs, encodeAs, type JournalRetention, CLUSTER_VERSION, numberInKey } from '@kvd/protocol';
+import {
+  type ClusterMs,
+  encodeAs,
+  type JournalRetention,
+  CLUSTER_VERSION,
+  numberInKey,
+} from '@kvd/store-protocol';
 import type { ExpiredJournalEntries } from '@kvd/store-service';
 import { decodeRecord, Hash64, keyBytes, addChecksum, type StoreOp, verifyChecksum } from '@kvd/storage';
 import type { QuotaOwner } from '../auth/quota-owner.js';

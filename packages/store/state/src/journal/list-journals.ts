@@ -6,7 +6,7 @@ import {
   type JournalsPage,
   type JournalsRequest,
   prefixEnd,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Coroutine, nextPairs } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { compareText } from '../kv/compare-text.js';

@@ -4,7 +4,7 @@
  *
  * In clusters without capability `reusable-names`, it counts every name that was ever used.
  */
-import { JOURNALS_MAX, REASON_TEXTS, supports, UsageByOwner } from '@kvd/protocol';
+import { JOURNALS_MAX, REASON_TEXTS, supports, UsageByOwner } from '@kvd/store-protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import { isWithinSharedLimit, type QuotaOwner } from '../auth/quota-owner.js';
 import { QUEUES_PREFIX } from '../queue/queue-keys.js';

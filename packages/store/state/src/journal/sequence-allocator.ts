@@ -3,7 +3,7 @@
  * ends in its number, and each journal or queue has its own key prefix. The numbers are recorded in the journal table
  * only when `commit()` is called, together with the command's changes.
  */
-import type { ClusterMs } from '@kvd/protocol';
+import type { ClusterMs } from '@kvd/store-protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import type { QuotaOwner } from '../auth/quota-owner.js';
 import type { JournalTable } from './journal-table.js';

@@ -3,7 +3,7 @@
  * entries) that keeps entries for `keepMs` uses them to find the expired entries, without storing a time for each.
  * Times are in cluster time, a clock in the log that only the leader advances.
  */
-import type { ClusterMs } from '@kvd/protocol';
+import type { ClusterMs } from '@kvd/store-protocol';
 
 /** The retention period is divided into this many time buckets. An entry's age is known to within one bucket. */
 const TIME_BUCKETS = 16;

@@ -19,7 +19,7 @@ import {
   TXN_RESULT_BYTES_MAX,
   type TxnCommand,
   supports,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { keyText } from '@kvd/storage';
 import { type DecodedCommand, errorResult, plainCommandOf } from '../apply/batches.js';
 import { clientNote, type CommandContext, type CommandOf } from '../apply/command-context.js';

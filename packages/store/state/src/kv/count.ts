@@ -5,7 +5,7 @@
  *
  * The in-memory changes are those not yet flushed to disk. They are held in layers, like memtables (write-back.ts).
  */
-import type { Revision, ScanRequest } from '@kvd/protocol';
+import type { Revision, ScanRequest } from '@kvd/store-protocol';
 import { type KeyCount, keyText, type RangeReader, type Coroutine, wait } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { getMany, yieldToScheduler } from '../persistence/read-coroutines.js';

@@ -20,7 +20,7 @@ import {
   RANGE_COMPARE_KEYS_MAX,
   TXN_COMPARED_KEYS_MAX,
   supports,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { keyBytes, keyText, nextPairs, type OrderedStore, type Coroutine } from '@kvd/storage';
 import { getMany } from '../persistence/read-coroutines.js';
 import { QUEUES_PREFIX } from '../queue/queue-keys.js';

@@ -1,5 +1,5 @@
 /** The ranges that a range deletion covers: it spares the system keyspace, unless it lies inside it (K1). */
-import { crossesSystemKeyspace, scopedRanges, supports, type TxnOperation } from '@kvd/protocol';
+import { crossesSystemKeyspace, scopedRanges, supports, type TxnOperation } from '@kvd/store-protocol';
 
 type RangeDeletion = Extract<TxnOperation, { type: 'delete-range' }>;
 

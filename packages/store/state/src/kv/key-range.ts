@@ -2,7 +2,7 @@
  * Ranges of user keys, in memory and on disk. In memory a key is a key string: one character per byte, so that strings
  * sort in byte order.
  */
-import type { ScanRequest } from '@kvd/protocol';
+import type { ScanRequest } from '@kvd/store-protocol';
 import { type KeyRange, keyText } from '@kvd/storage';
 import { generationPrefix, KIND_KEY, kindRange, kvKey } from '../persistence/state-records.js';
 

@@ -10,7 +10,13 @@
  * Changes go to memory first: current records to `writeBack`, and superseded records to `history`. Both keep layers,
  * like memtables, until a flush writes them to disk.
  */
-import { isSystemKey, type KvEvent, type LeaseId, type Revision, type RevisionNote } from '@kvd/protocol';
+import {
+  isSystemKey,
+  type KvEvent,
+  type LeaseId,
+  type Revision,
+  type RevisionNote,
+} from '@kvd/store-protocol';
 import type { AppliedRevision } from '@kvd/store-service';
 import { damaged, type Hash64, keyBytes, type OrderedStore } from '@kvd/storage';
 import type { ExpiryTable } from '../expiry/expiry-table.js';

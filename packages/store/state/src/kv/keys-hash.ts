@@ -4,7 +4,7 @@
  * those of recent revisions. For an earlier revision, the records as of that revision are read page by page, without
  * their values.
  */
-import { KvdError, type Revision, type ScanRequest } from '@kvd/protocol';
+import { KvdError, type Revision, type ScanRequest } from '@kvd/store-protocol';
 import { Hash64, keyBytes, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { PLAIN_SCAN } from './key-range.js';

@@ -31,7 +31,7 @@
  * single flipped bit can cause that where LevelDB has compressed text that the key and the value share. The checksums
  * of LevelDB's tables detect such a bit (table-check.ts).
  */
-import type { Entry, LeaseId, RevisionNote } from '@kvd/protocol';
+import type { Entry, LeaseId, RevisionNote } from '@kvd/store-protocol';
 import { damaged, mixA, mixB, formatKey, crc32Of, writeU32 } from '@kvd/storage';
 import { type LeaseIdentity, longLeaseId, readLease, writeLease } from '../lease/lease-name.js';
 

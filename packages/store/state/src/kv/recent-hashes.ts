@@ -2,7 +2,7 @@
  * A ring buffer that holds, for each recent revision, the hash of all keys at that revision. keys-hash.ts uses it to
  * avoid scanning the keys. It is kept only in memory, and starts empty when the state is loaded.
  */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import { Hash64 } from '@kvd/storage';
 
 /** The number of revisions whose hash is retained. They take half a megabyte in total. */

@@ -6,7 +6,7 @@
  * The overlay is the sorted list of changes that are not on disk yet. It is merged with the disk records as they are
  * read.
  */
-import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, type ScanRequest } from '@kvd/protocol';
+import { PAGE_BYTES_MAX, PAGE_ENTRIES_MAX, type ScanRequest } from '@kvd/store-protocol';
 import { keyBytes, nextPairs, type Pair, type RangeReader, type Coroutine } from '@kvd/storage';
 import { compareText } from './compare-text.js';
 import { isStub, type KvRecord, sizeOf } from './kv-record.js';

@@ -19,7 +19,7 @@ import {
   type ScanPage,
   type ScanRequest,
   type ScanPrefilter,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { ExpiryTime } from '@kvd/store-service';
 import { keyBytes, keyText, type Pair, type Coroutine } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';

@@ -24,7 +24,7 @@ import {
   type TxnCommand,
   type TxnOperation,
   type TxnOperationResult,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { asBuffer, keyBytes, keyText } from '@kvd/storage';
 import type { ReplacedJobs } from '../queue/job-dispatcher.js';
 import type { JobBranch, JobContext } from '../queue/job-branch.js';

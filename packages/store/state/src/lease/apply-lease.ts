@@ -4,7 +4,7 @@
  * Leases work as in etcd. Their TTLs run on cluster time (`clusterMs`), a clock in the log that only the leader
  * advances, so all replicas agree on when a lease is due.
  */
-import type { CommandResult, LeaseId, RevisionNote } from '@kvd/protocol';
+import type { CommandResult, LeaseId, RevisionNote } from '@kvd/store-protocol';
 import { errorResult } from '../apply/batches.js';
 import { type CommandContext, type CommandOf, systemNote } from '../apply/command-context.js';
 import type { RevisionCommitter } from '../apply/revision-committer.js';

@@ -5,7 +5,7 @@
  * and all other code identifies the lease by a number: the id itself if it fits, otherwise a number that
  * `leaseNumber()` derives from it.
  */
-import { type LeaseId, leaseNumber } from '@kvd/protocol';
+import { type LeaseId, leaseNumber } from '@kvd/store-protocol';
 import { readU53, writeU53 } from '@kvd/storage';
 
 export interface LeaseIdentity {

@@ -28,7 +28,7 @@ import {
   type Revision,
   str,
   uint,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import {
   damaged,
   decodeRecord,

@@ -6,7 +6,7 @@
  * earlier versions (`history`), the tables of sessions, leases and the like (`tables`), and a metadata record (`head`).
  * Disk keys begin with a generation number, which changes when a snapshot replaces the state.
  */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import type { StoreOp } from '@kvd/storage';
 import type { HistoryLayer, HistoryRecords } from '../history/history-buffer.js';
 import { storedPartOf } from '../kv/kv-record.js';

@@ -9,7 +9,7 @@
  * A disk key is a prefix with the state's `generation` number, followed by the record's own key (state-records.ts).
  */
 import { crc32 } from 'node:zlib';
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import {
   damaged,
   Hash64,

@@ -1,5 +1,5 @@
 /** Works out where the state's databases may have stored erased values, and purges them there (ERASURE.md). */
-import type { Erasure } from '@kvd/protocol';
+import type { Erasure } from '@kvd/store-protocol';
 import {
   asPromise,
   firstRangeFrom,

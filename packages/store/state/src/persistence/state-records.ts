@@ -55,7 +55,7 @@ import {
   record,
   type Revision,
   uint,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { configurationsCodec, type LeaderBallot, NO_LEADER } from '@kvd/log-core';
 import type { HistoryMark, HistoryMarks } from '@kvd/store-service';
 import {

@@ -13,7 +13,7 @@ import {
   NO_ORIGIN,
   type SkipReason,
   type TxnOperation,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { DONE, type ErrorResult } from '../apply/batches.js';
 import { type CommandContext, type CommandOf, systemNote } from '../apply/command-context.js';
 import type { RevisionCommitter } from '../apply/revision-committer.js';

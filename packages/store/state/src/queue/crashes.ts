@@ -7,7 +7,7 @@
  *   held against them), and after repeated losses the job is isolated: it runs alone. This terminates, because an
  *   isolated attempt is never excused.
  */
-import type { CrashRecord } from '@kvd/protocol';
+import type { CrashRecord } from '@kvd/store-protocol';
 
 /** One loss is usually a deployment or a machine failure. Jobs are isolated from the second one on. */
 const LOSSES_BEFORE_ISOLATION = 2;

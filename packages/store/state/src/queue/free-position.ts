@@ -2,7 +2,7 @@
  * Finds the position at which a job goes back into its queue's waiting list, as for a retry. A position is a priority
  * (`rank`) and a sequence number. It is part of the key `ready/POSITION`, so two waiting jobs cannot share one.
  */
-import { CLUSTER_VERSION } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/store-protocol';
 import type { ErrorResult } from '../apply/batches.js';
 import type { QuotaOwner } from '../auth/quota-owner.js';
 import type { SequenceAllocator } from '../journal/sequence-allocator.js';

@@ -2,7 +2,7 @@
  * The jobs of one transaction branch: what the branch has done to each so far. The queues' in-memory indexes do not see
  * the branch's changes, so the operations on jobs look here first.
  */
-import { JOB_WAITS_MAX, type TxnOperationResult, type WaitOutcome } from '@kvd/protocol';
+import { JOB_WAITS_MAX, type TxnOperationResult, type WaitOutcome } from '@kvd/store-protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import type { SequenceAllocator } from '../journal/sequence-allocator.js';
 import type { KvRecord } from '../kv/kv-record.js';

@@ -14,7 +14,7 @@ import {
   joinJsonMembers,
   jsonMembers,
   supports,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
 import {
   type BlockedJob,

@@ -2,7 +2,7 @@
  * Pagination of job listings. A cursor is the sort key and the id of the first job of the next page, as text that sorts
  * in the order of the listing. It remains valid when that job is gone, and on any replica, so its form must not change.
  */
-import type { JobState } from '@kvd/protocol';
+import type { JobState } from '@kvd/store-protocol';
 import type { IndexedJob } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';
 import { formatKeyNumber, formatPosition } from './queue-position.js';

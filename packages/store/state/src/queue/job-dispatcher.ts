@@ -17,7 +17,7 @@
  * `running/ID` gives its state. `worker/NAME` is attached to a worker's lease; the worker is lost when that lease ends.
  * POSITION is the job's place in the queue order. `tries/ID` counts the job's attempts that have ended.
  */
-import { ISOLATION_WAIT_MS_MAX } from '@kvd/protocol';
+import { ISOLATION_WAIT_MS_MAX } from '@kvd/store-protocol';
 import type { ClockReading } from '@kvd/store-service';
 import type { JournalTable } from '../journal/journal-table.js';
 import { SequenceAllocator } from '../journal/sequence-allocator.js';

@@ -13,7 +13,7 @@ import {
   REASON_TEXTS,
   VALUE_BYTES_MAX,
   waitKey,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import { modRevisionOf, valueOf } from '../kv/kv-record.js';
 import { cancelRequestAfter } from './cancel-request.js';

@@ -6,7 +6,7 @@
  * scanning the disk. The keys are below `kvd/queue/NAME/` and contain the job's id, as in `tries/ID`. A step is an
  * intermediate result that a handler stores, so that a retry need not repeat the work.
  */
-import { type CrashRecord, stepKey } from '@kvd/protocol';
+import { type CrashRecord, stepKey } from '@kvd/store-protocol';
 
 export interface JobExtras {
   /** The number of attempts that ended without finishing the job. Null if there is no `tries` key. */

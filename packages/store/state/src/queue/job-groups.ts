@@ -6,7 +6,7 @@
  * failed, it is *active*, and occupies one of its group's slots. A state key such as `running/ID` takes precedence over
  * what `group/ID` says.
  */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import { compareText } from '../kv/compare-text.js';
 import type { AdmittedJob, BlockedJob, GroupMember, IndexedJob } from './indexed-job.js';
 import type { Ready, ReadyJobs } from './job-lists.js';

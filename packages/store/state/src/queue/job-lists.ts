@@ -5,7 +5,7 @@
  * `later/TIME-POSITION`, with the job's id as the value. POSITION is its place in the queue order. Jobs in the other
  * states have the keys `running/ID`, `failed/ID` and `done/ID`.
  */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import { compareText } from '../kv/compare-text.js';
 import {
   type AdmittedJob,

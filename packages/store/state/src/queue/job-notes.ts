@@ -25,7 +25,7 @@ import {
   POSTPONEMENT_RECORD,
   VALUE_BYTES_MAX,
   waitKey,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString } from './queue-keys.js';

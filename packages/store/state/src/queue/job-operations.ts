@@ -26,7 +26,7 @@ import {
   VALUE_BYTES_MAX,
   waitKey,
   type WithdrawWait,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import { BranchJobs, type JobBranch, type JobContext, type Outcome, type Target } from './job-branch.js';
 import { groupValue, type KeyChange } from './job-changes.js';

@@ -2,7 +2,7 @@
  * Counts the jobs of each queue that have completed or failed, for the metrics. The counts belong to this replica, and
  * begin at 0 whenever its state is loaded. Apply never reads them.
  */
-import type { JobTarget, Revision } from '@kvd/protocol';
+import type { JobTarget, Revision } from '@kvd/store-protocol';
 
 export interface JobOutcomeCounts {
   completed: number;

@@ -15,7 +15,7 @@ import {
   sortedJson,
   type TraceContext,
   VALUE_BYTES_MAX,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
 
 /** The options that the life cycle needs. An option that is missing or invalid has its default. */

@@ -17,7 +17,7 @@ import {
   POSTPONEMENT_RECORD,
   signalKey,
   waitKey,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { compareText } from '../kv/compare-text.js';
 import { JobClocks, type TimedEvent } from './job-clocks.js';
 import type { RulesHolder } from './queue-rules.js';

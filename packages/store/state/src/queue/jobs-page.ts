@@ -25,7 +25,7 @@ import {
   VALUE_BYTES_MAX,
   WORKER_CONCURRENCY_MAX,
   WORKER_PAGE,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
 import type { StateModel } from '../apply/state-model.js';
 import { valueOf } from '../kv/kv-record.js';

@@ -14,7 +14,7 @@ import {
   LAST_WORKER_GONE,
   type RemoveJob,
   type RequestCancel,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { crc32Of } from '@kvd/storage';
 import type { FailureCause, IndexedJob, RunningJob } from './indexed-job.js';
 import type { Move } from './job-changes.js';

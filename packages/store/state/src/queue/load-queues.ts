@@ -2,7 +2,7 @@
  * Rebuilds the in-memory indexes of all queues (queue-table.ts) from their keys on disk, whenever a state is loaded.
  * The keys `job/ID`, which hold the jobs' data, are not indexed. They are most of a queue's bytes, and are skipped.
  */
-import { prefixEnd } from '@kvd/protocol';
+import { prefixEnd } from '@kvd/store-protocol';
 import type { Done } from '@kvd/log-core';
 import { type Coroutine, keyText, nextPairs, type OrderedStore, run } from '@kvd/storage';
 import { checkRecord, isStub } from '../kv/kv-record.js';

@@ -2,7 +2,12 @@
  * The part of the job dispatcher that ends the attempts which their workers will not end: those of a worker whose lease has
  * ended (BullMQ calls them stalled jobs), and those that have timed out. See JOBS.md, "Worker crashes".
  */
-import { type CrashRecord, needsStartReport, VALUE_BYTES_MAX, WORKER_CONCURRENCY_MAX } from '@kvd/protocol';
+import {
+  type CrashRecord,
+  needsStartReport,
+  VALUE_BYTES_MAX,
+  WORKER_CONCURRENCY_MAX,
+} from '@kvd/store-protocol';
 import { compareText } from '../kv/compare-text.js';
 import { afterCrash } from './crashes.js';
 import type { GroupAdmitter } from './group-admitter.js';

@@ -14,7 +14,7 @@ import {
   JOB_PRIORITY_MAX,
   JOB_STEPS_MAX,
   QUEUE_RECORD_BYTES_MAX,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { keyText } from '@kvd/storage';
 import { isId, isQueueName, isScheduleId, type QueueKey, parseStepKey } from './queue-keys.js';
 import { parseSchedule, type ScheduledJobOptions } from './records.js';

@@ -20,7 +20,7 @@ import {
   type QueueLimit,
   type WaitRecord,
   WORKER_CONCURRENCY_MAX,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { crc32Of, keyText } from '@kvd/storage';
 import { compareText } from '../kv/compare-text.js';
 import { type KvRecord, leaseOf, modRevisionOf, valueOf } from '../kv/kv-record.js';

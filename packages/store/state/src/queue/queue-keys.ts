@@ -2,7 +2,7 @@
  * Parses and builds the keys under `kvd/queue/` (JOBS.md, "Keys"). Keys, queue names and job ids are held as key
  * strings, with one character per byte (bytes.ts).
  */
-import { JOB_ID_BYTES_MAX, JOURNAL_NAME_BYTES_MAX } from '@kvd/protocol';
+import { JOB_ID_BYTES_MAX, JOURNAL_NAME_BYTES_MAX } from '@kvd/store-protocol';
 import { keyBytes, keyText } from '@kvd/storage';
 import type { DeleteSet } from '../kv/delete-set.js';
 

@@ -1,5 +1,5 @@
 /** Collects what the metrics report about each queue. It reads only the sizes and first items of in-memory indexes. */
-import type { QueueSummary, Revision } from '@kvd/protocol';
+import type { QueueSummary, Revision } from '@kvd/store-protocol';
 import type { StateModel } from '../apply/state-model.js';
 import { authorshipOf, modRevisionOf, valueOf } from '../kv/kv-record.js';
 import { dueMsOf, isDue, stateKeyOf } from './indexed-job.js';

@@ -10,7 +10,7 @@
  * A client can write anything to these keys (malformed-records.ts). A key is *malformed* if no kvd client would have
  * written it. An *alias* is a key with a missing or superfluous slash, such as `paused/` for `paused`.
  */
-import { supports, versionOf } from '@kvd/protocol';
+import { supports, versionOf } from '@kvd/store-protocol';
 import { longPollKeyOf } from '@kvd/store-service';
 import { compareText } from '../kv/compare-text.js';
 import type { DeleteSet } from '../kv/delete-set.js';

@@ -7,7 +7,7 @@
  * Rule: the cost of one round is bounded, and queues with little work never wait for those with a lot.
  * Why: a queue with 100,000 due jobs or a huge schedule must not delay any other queue.
  */
-import { QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/protocol';
+import { QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/store-protocol';
 import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@kvd/store-service';
 import { type KvRecord, valueLengthOf } from '../kv/kv-record.js';
 import { dueMsOf, isDue } from './indexed-job.js';

@@ -4,7 +4,7 @@
  *
  * Rule: the answer depends only on the keys and the time, so a replica that has just restarted gives the same one.
  */
-import { QUEUE_PAGE_MAX, type QueuesPage, type QueuesRequest, type QueueSummary } from '@kvd/protocol';
+import { QUEUE_PAGE_MAX, type QueuesPage, type QueuesRequest, type QueueSummary } from '@kvd/store-protocol';
 import type { StateModel } from '../apply/state-model.js';
 import { isDue } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';

@@ -9,7 +9,7 @@
  * Rule: a mark counts until its newest job is older than the limit's window.
  * Why: this way no interval of that length, wherever it begins, contains more job starts than allowed.
  */
-import type { ClusterMs, QueueLimit } from '@kvd/protocol';
+import type { ClusterMs, QueueLimit } from '@kvd/store-protocol';
 import type { ClockReading } from '@kvd/store-service';
 import type { QueueRules } from './queue-rules.js';
 

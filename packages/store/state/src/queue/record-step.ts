@@ -5,7 +5,7 @@
  * Why: a worker may send a step again after a lost response. With `required`, the repetition aborts its transaction, so
  *   the operations that commit with a step are applied once.
  */
-import { JOB_STEPS_MAX, type RecordStep, stepKey, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { JOB_STEPS_MAX, type RecordStep, stepKey, VALUE_BYTES_MAX } from '@kvd/store-protocol';
 import { crc32Of } from '@kvd/storage';
 import { errorResult } from '../apply/batches.js';
 import { valueOf } from '../kv/kv-record.js';

@@ -33,7 +33,7 @@ import {
   supports,
   type Timetable,
   WORKER_CONCURRENCY_MAX,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
 import { FieldScanner } from './field-scanner.js';
 import type { DoneJob, FailedJob, GroupMember, RunningJob, SuspendedJob, Suspension } from './indexed-job.js';

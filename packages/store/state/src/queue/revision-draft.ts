@@ -5,7 +5,7 @@
  * Reads see the draft's changes on top of the committed keys (`keySpace`), and every write updates the in-memory queue
  * indexes at once. A change holds a key's record `before` and `after` the revision; null means that the key is absent.
  */
-import { QUEUE_RECORD_BYTES_MAX } from '@kvd/protocol';
+import { QUEUE_RECORD_BYTES_MAX } from '@kvd/store-protocol';
 import { keyBytes, keyText } from '@kvd/storage';
 import type { KeySpace } from '../kv/key-space.js';
 import {

@@ -24,7 +24,7 @@ import {
   type ScheduleTime,
   type SkipReason,
   type TxnOperation,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { KeySpace } from '../kv/key-space.js';
 import { accountOf, valueOf } from '../kv/kv-record.js';
 import type { QueueIndex } from './queue-index.js';

@@ -6,7 +6,7 @@
  * Why poison jobs are still found: if a worker is lost before the report, the job is marked as having lost a worker.
  * Why no innocent job fails: the replica never reports a job that waits for its worker's own report.
  */
-import { needsStartReport } from '@kvd/protocol';
+import { needsStartReport } from '@kvd/store-protocol';
 import type { StateModel } from '../apply/state-model.js';
 import { valueOf } from '../kv/kv-record.js';
 import { parseJobOptions } from './job-record.js';

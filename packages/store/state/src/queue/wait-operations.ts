@@ -15,7 +15,7 @@ import {
   type WaitTarget,
   waitWithoutValue,
   type WithdrawWait,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
 import { valueOf } from '../kv/kv-record.js';

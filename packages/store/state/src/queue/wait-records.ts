@@ -13,7 +13,7 @@ import {
   type WaitOutcome,
   type WaitRecord,
   waitWithoutValue,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
 import { FieldScanner } from './field-scanner.js';
 import { fromKeyString, isId, isLabel, isQueueName, parseJobSubkey, toKeyString } from './queue-keys.js';

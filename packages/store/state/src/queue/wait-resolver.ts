@@ -14,7 +14,7 @@ import {
   signalKey,
   VALUE_BYTES_MAX,
   waitKey,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
 import { cancelRequestAfter } from './cancel-request.js';
 import type { ChildLinks } from './child-links.js';

@@ -2,7 +2,7 @@
  * Numbers a job's ended waits and its signals (rule H1). Both start from the revision, so that a number is not used again
  * after its key was deleted, and no counter has to be stored.
  */
-import { firstNumberOf, type Revision } from '@kvd/protocol';
+import { firstNumberOf, type Revision } from '@kvd/store-protocol';
 import type { QueueIndex } from './queue-index.js';
 
 /** The sequence of a wait that ends in this revision. `unindexed` counts those that its transaction has ended already. */

@@ -1,5 +1,5 @@
 /** Finds and empties the result store's payloads that contain an erased value (RESULT-STORE.md, "Erasure"). */
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import {
   addChecksum,
   decodeBody,

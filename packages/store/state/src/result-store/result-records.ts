@@ -20,7 +20,7 @@ import {
   str,
   TXN_OPERATIONS_MAX,
   uint,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Hash64, keyBytes, type KeyRange, numberKey, recordHash } from '@kvd/storage';
 import { escapeKey } from '../history/history-records.js';
 import type { KeyStringRange } from '../kv/key-range.js';

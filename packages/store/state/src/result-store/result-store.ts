@@ -8,7 +8,7 @@
  *
  * Methods that read the disk throw StoreError.
  */
-import { type ClusterMs, IDEMPOTENCY_TTL_MS, STORED_RESULTS_BYTES_MAX } from '@kvd/protocol';
+import { type ClusterMs, IDEMPOTENCY_TTL_MS, STORED_RESULTS_BYTES_MAX } from '@kvd/store-protocol';
 import {
   damaged,
   decodeBody,

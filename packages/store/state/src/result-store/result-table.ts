@@ -2,7 +2,7 @@
  * The part of the result store that is in memory: its summary, the usage of each owner, and the records that are not
  * flushed yet. It turns entries into records, and never reads the disk. result-store.ts does that.
  */
-import { encodeAs } from '@kvd/protocol';
+import { encodeAs } from '@kvd/store-protocol';
 import { decodeRecord, Hash64, keyText, recordHash, type StoreOp, verifyChecksum } from '@kvd/storage';
 import { Table } from '../apply/table.js';
 import {

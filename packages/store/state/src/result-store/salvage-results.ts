@@ -2,7 +2,7 @@
  * Rebuilds the result store of a damaged state from its surviving entries. They are renumbered, and the indexes and the
  * summary are derived again. Sessions are dropped, because a salvage ends them all.
  */
-import { type ClusterMs, IDEMPOTENCY_TTL_MS, type Revision } from '@kvd/protocol';
+import { type ClusterMs, IDEMPOTENCY_TTL_MS, type Revision } from '@kvd/store-protocol';
 import {
   decodeRecord,
   type KeyRange,

@@ -22,7 +22,7 @@ import {
   type SessionId,
   supports,
   type TxnOperation,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type DecodedCommand, DONE, errorResult, plainCommandOf } from '../apply/batches.js';
 import type { CommandContext } from '../apply/command-context.js';
 import { keyStringRangeOf } from '../kv/key-range.js';

@@ -7,7 +7,7 @@
  * table until they expire.
  */
 import { createHash } from 'node:crypto';
-import { type ClusterMs, type CommandResult, supports } from '@kvd/protocol';
+import { type ClusterMs, type CommandResult, supports } from '@kvd/store-protocol';
 import { keyText } from '@kvd/storage';
 import type { QuotaOwner } from '../auth/quota-owner.js';
 import { NAMESPACES } from '../result-store/result-records.js';

@@ -21,7 +21,7 @@ import {
   TXN_STORED_RESULT_BYTES_MAX,
   uint,
   withReserve,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { damaged, decodeBody, keyBytes, keyText, recordHash, verifyChecksum } from '@kvd/storage';
 import { compareText } from '../kv/compare-text.js';
 import { KIND_IDEMPOTENCY } from '../persistence/state-records.js';

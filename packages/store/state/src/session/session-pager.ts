@@ -20,7 +20,7 @@ import {
   SESSIONS_MAX,
   str,
   uint,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { damaged } from '@kvd/storage';
 import { DONE } from '../apply/batches.js';
 import type { AuthTable } from '../auth/auth-table.js';

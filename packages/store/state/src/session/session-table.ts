@@ -30,7 +30,7 @@ import {
   type TxnOperationResult,
   uint,
   withReserve,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import {
   damaged,
   decodeBody,

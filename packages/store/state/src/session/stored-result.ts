@@ -16,7 +16,7 @@ import {
   TXN_OPERATIONS_MAX,
   type TxnCommand,
   type TxnOperationResult,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { keyBytes, keyText } from '@kvd/storage';
 import { errorResult } from '../apply/batches.js';
 

@@ -8,7 +8,7 @@
  * then switches to the new generation in one step.
  */
 import type { Slot } from '@kvd/paxos';
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import type { Done, SnapshotInstaller } from '@kvd/log-core';
 import { UnvacuumedSnapshotError } from '@kvd/store-service';
 import {

@@ -16,7 +16,7 @@
  * backup (the extent `present`) has only the current state, with all values inlined in their records.
  */
 import type { ConfigurationAt, Slot } from '@kvd/paxos';
-import { decodeAs, encodeAs, PAGE_BYTES_MAX } from '@kvd/protocol';
+import { decodeAs, encodeAs, PAGE_BYTES_MAX } from '@kvd/store-protocol';
 import type { Done, SnapshotReader } from '@kvd/log-core';
 import {
   asBuffer,

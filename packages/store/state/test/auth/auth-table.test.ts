@@ -10,7 +10,7 @@ import {
   encodeCommand,
   tokenIdOf,
   type TokenPermissions,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import type { MemoryStore } from '@kvd/storage';
 import { KvState } from '../../src/kv-state.js';

@@ -10,7 +10,7 @@ import {
   type GuardedCommand,
   NO_ORIGIN,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import { createMemoryState } from '../../src/memory-state.js';
 import type { KvState } from '../../src/kv-state.js';

@@ -12,7 +12,7 @@ import {
   type TokenAccess,
   tokenIdOf,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import { Cluster, WALL } from '../auth-cluster.js';
 import { bytes, keyed, put } from '../helpers.js';

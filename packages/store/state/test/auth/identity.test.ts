@@ -12,7 +12,7 @@ import {
   tokenIdOf,
   type TokenPermissions,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import { bytes, keyed, put } from '../helpers.js';
 import { Cluster, WALL } from '../auth-cluster.js';

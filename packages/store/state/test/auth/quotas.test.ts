@@ -11,7 +11,7 @@ import {
   type TokenStorageUsage,
   supports,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { accountOf, checkRecord, entryOf, putRecord } from '../../src/kv/kv-record.js';

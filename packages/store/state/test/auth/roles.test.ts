@@ -10,7 +10,7 @@ import {
   type TokenId,
   tokenIdOf,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import { bytes, put } from '../helpers.js';
 import { Cluster, WALL } from '../auth-cluster.js';

@@ -9,7 +9,7 @@ import {
   QueueKeys,
   type TxnOperation,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { encodeBatch, type SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { diskRangesOfErasures, PURGE_RANGES_MAX } from '../../src/erasure/disk-ranges.js';

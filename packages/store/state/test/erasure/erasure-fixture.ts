@@ -1,5 +1,5 @@
 /** Tools for the tests of erasure. */
-import { CLUSTER_VERSION, type Command, type ErasureTarget, NO_ORIGIN } from '@kvd/protocol';
+import { CLUSTER_VERSION, type Command, type ErasureTarget, NO_ORIGIN } from '@kvd/store-protocol';
 import { asPromise, MemoryContent, MemoryStore, type OrderedStore, type Pair } from '@kvd/storage';
 import { KvState } from '../../src/kv-state.js';
 import type { KvStateOptions } from '../../src/kv-state-options.js';

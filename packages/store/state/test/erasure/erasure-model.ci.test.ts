@@ -1,5 +1,5 @@
 /** Compares every read of the history with a simple model, under random erasures, flushes, compactions and crashes. */
-import type { Command, Entry, HistoryPage, HistoryPosition, KvEvent } from '@kvd/protocol';
+import type { Command, Entry, HistoryPage, HistoryPosition, KvEvent } from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { ErasureIndex } from '../../src/erasure/erasure-index.js';

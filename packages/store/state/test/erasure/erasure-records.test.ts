@@ -8,7 +8,7 @@ import {
   tokenIdOf,
   versionOf,
   withReserve,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import { Cluster, WALL } from '../auth-cluster.js';
 import { bytes, put } from '../helpers.js';

@@ -8,7 +8,7 @@ import {
   tokenIdOf,
   type TxnOperation,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import { Cluster } from '../auth-cluster.js';
 import { bytes, put, scanAll, text } from '../helpers.js';

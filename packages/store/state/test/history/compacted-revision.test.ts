@@ -1,5 +1,5 @@
 /** What a state returns for its compact revision: either all of that revision's changes in order, or nothing. */
-import { type Command, NO_ORIGIN } from '@kvd/protocol';
+import { type Command, NO_ORIGIN } from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { KvState } from '../../src/kv-state.js';

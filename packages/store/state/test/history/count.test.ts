@@ -2,7 +2,7 @@
  * Counts, which do not read records, agree with scans: at the current revision, at a past revision, and under
  * concurrent writes.
  */
-import type { Command, ScanPage, TxnOperation } from '@kvd/protocol';
+import type { Command, ScanPage, TxnOperation } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { KvState } from '../../src/kv-state.js';
 import { openDirectory } from '@kvd/data-directory';

@@ -1,5 +1,5 @@
 /** Revisions that an erasure changes before watchers have received them. */
-import { NO_ORIGIN, versionOf } from '@kvd/protocol';
+import { NO_ORIGIN, versionOf } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { Cluster } from '../auth-cluster.js';
 import { bytes, putAll } from '../helpers.js';

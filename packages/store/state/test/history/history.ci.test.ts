@@ -17,7 +17,7 @@ import {
   PRINCIPAL_BYTES_MAX,
   REASON_BYTES_MAX,
   type TxnOperation,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Value } from '@kvd/paxos';
 import type { Done } from '@kvd/log-core';
 import { test } from 'tap';

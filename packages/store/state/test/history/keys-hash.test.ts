@@ -2,7 +2,7 @@
  * The hash of all keys can be recomputed for any past revision, and is equal in all states that applied the same
  * commands.
  */
-import type { Command } from '@kvd/protocol';
+import type { Command } from '@kvd/store-protocol';
 import { test } from 'tap';
 import type { KeysHash } from '../../src/kv/keys-hash.js';
 import { KvState } from '../../src/kv-state.js';

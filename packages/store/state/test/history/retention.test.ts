@@ -1,5 +1,5 @@
 /** Which retention policies are subject to the size limit of the history. */
-import { NO_ORIGIN, versionOf } from '@kvd/protocol';
+import { NO_ORIGIN, versionOf } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { createMemoryState } from '../../src/memory-state.js';
 import { setClusterVersion } from '../cluster-version.js';

@@ -1,6 +1,6 @@
 /** Looking up the last revision at or before a given time in the history of a state. */
 import type { Value } from '@kvd/paxos';
-import { encodeCommand, CLUSTER_VERSION, type RevisionAt, supports, versionOf } from '@kvd/protocol';
+import { encodeCommand, CLUSTER_VERSION, type RevisionAt, supports, versionOf } from '@kvd/store-protocol';
 import { encodeBatch } from '@kvd/log-core';
 import { type Test, test } from 'tap';
 import { createMemoryState } from '../../src/memory-state.js';

@@ -11,7 +11,7 @@ import {
   NO_QUOTA,
   versionOf,
   type TxnOperation,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { encodeBatch, type SnapshotReader } from '@kvd/log-core';
 import { BackupWriter, restoreBackup } from '@kvd/recovery';
 import { openDirectory } from '@kvd/data-directory';

@@ -9,7 +9,7 @@ import {
   type ScanPage,
   type ScanRequest,
   type TxnCommand,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { encodeBatch, type SnapshotReader } from '@kvd/log-core';
 import type { ExpiryTime } from '@kvd/store-service';
 import { type Pair, run } from '@kvd/storage';

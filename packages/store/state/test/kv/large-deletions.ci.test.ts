@@ -3,7 +3,7 @@
  * same as if the keys were deleted one by one. The tests count reads rather than measure time.
  */
 import { deepStrictEqual, strictEqual } from 'node:assert';
-import { type Command, type CommandResult, encodeCommand } from '@kvd/protocol';
+import { type Command, type CommandResult, encodeCommand } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { LeaseTable } from '../../src/lease/lease-table.js';
 import { type KeyRange, MemoryContent, MemoryStore, type RangeReader } from '@kvd/storage';

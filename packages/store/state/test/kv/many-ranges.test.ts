@@ -7,7 +7,7 @@ import {
   NO_ORIGIN,
   type RangeCompare,
   type TxnOperation,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import { CommandTally } from '../../src/kv/delete-ranges.js';
 import { DeleteSet } from '../../src/kv/delete-set.js';

@@ -7,7 +7,7 @@ import {
   NO_ORIGIN,
   type RangeCompare,
   type TxnOperation,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { createMemoryState } from '../../src/memory-state.js';

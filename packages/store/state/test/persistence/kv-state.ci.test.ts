@@ -15,7 +15,7 @@ import {
   SESSION_IN_FLIGHT_MAX,
   SESSION_TTL_MS,
   type TxnCommand,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { encodeBatch, NO_LEADER, type SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { MemoryContent, MemoryStore, scheduleMicrotask } from '@kvd/storage';

@@ -1,7 +1,7 @@
 /**
  * Out-of-line values: they are written once, can be read, are removed with their record, and are detected when missing.
  */
-import type { Entry, HistoryPage, HistoryPosition } from '@kvd/protocol';
+import type { Entry, HistoryPage, HistoryPosition } from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { MemoryContent, MemoryStore, type Pair, type StoreOp } from '@kvd/storage';

@@ -1,5 +1,5 @@
 /** What a flush may leave out, and what loading may skip: the reopened state must be the same. */
-import { CLUSTER_VERSION, type Command, NO_ORIGIN, op } from '@kvd/protocol';
+import { CLUSTER_VERSION, type Command, NO_ORIGIN, op } from '@kvd/store-protocol';
 import { MemoryContent, MemoryStore } from '@kvd/storage';
 import { test } from 'tap';
 import { KvState } from '../../src/kv-state.js';

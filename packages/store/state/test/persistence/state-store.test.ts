@@ -1,5 +1,5 @@
 /** A state stored in two databases: a batch is atomic, wherever a crash interrupts it. */
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import type { Done } from '@kvd/log-core';
 import { randomBytes } from 'node:crypto';
 import { join } from 'node:path';

@@ -6,7 +6,7 @@ import {
   NO_ORIGIN,
   op,
   type TxnOperation,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { encodeBatch } from '@kvd/log-core';
 import { test } from 'tap';
 import { createMemoryState } from '../../src/memory-state.js';

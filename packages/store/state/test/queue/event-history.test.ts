@@ -11,7 +11,7 @@ import {
   tokenIdOf,
   type TxnOperation,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import { bytes, text } from '../helpers.js';
 import { startQueues, txn, waitOf } from './workflow-fixture.js';

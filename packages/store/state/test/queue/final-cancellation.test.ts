@@ -6,7 +6,7 @@ import {
   recordStepOperation,
   type TxnOperation,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import { text } from '../helpers.js';
 import { startQueues } from './workflow-fixture.js';

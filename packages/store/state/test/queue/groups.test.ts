@@ -1,5 +1,5 @@
 /** Groups and concurrency limits in the state machine (WORKFLOWS.md, J1 and J2). */
-import { type EnqueueOptions, JOB_DATA_BYTES_MAX, op, QueueKeys, versionOf } from '@kvd/protocol';
+import { type EnqueueOptions, JOB_DATA_BYTES_MAX, op, QueueKeys, versionOf } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { startQueues } from './workflow-fixture.js';
 import { moveJob } from './move-job.js';

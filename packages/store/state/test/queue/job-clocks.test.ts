@@ -1,5 +1,5 @@
 /** A job's events keep the order of the log when the leader's clock goes backward (WORKFLOWS.md, J11). */
-import { op, versionOf } from '@kvd/protocol';
+import { op, versionOf } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { startQueues, waitOf } from './workflow-fixture.js';
 

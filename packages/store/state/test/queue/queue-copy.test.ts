@@ -7,7 +7,7 @@ import {
   QueueCopy,
   type TxnOperation,
   waitKey,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import fc from 'fast-check';
 import { test } from 'tap';
 import type { KvState } from '../../src/kv-state.js';

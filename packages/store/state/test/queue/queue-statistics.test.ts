@@ -1,5 +1,5 @@
 /** The list of queues and their statistics, before and after a restart. */
-import { NO_ORIGIN, op, QUEUE_PAGE_MAX, tokenIdOf, type TxnOperation, versionOf } from '@kvd/protocol';
+import { NO_ORIGIN, op, QUEUE_PAGE_MAX, tokenIdOf, type TxnOperation, versionOf } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { Cluster } from '../auth-cluster.js';
 import { call } from '../helpers.js';

@@ -19,7 +19,7 @@ import {
   type TxnOperation,
   VALUE_BYTES_MAX,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import { bytes, call, scanAll, text } from '../helpers.js';
 import { Cluster } from '../auth-cluster.js';

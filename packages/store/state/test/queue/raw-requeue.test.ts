@@ -1,5 +1,5 @@
 /** Workers that claim jobs themselves requeue a job by deleting it and adding it again (JOBS.md). */
-import { op, type TxnOperation, versionOf } from '@kvd/protocol';
+import { op, type TxnOperation, versionOf } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { bytes, text } from '../helpers.js';
 import { startQueues } from './workflow-fixture.js';

@@ -1,5 +1,12 @@
 /** A child that has ended stays linked to its parent while a retry may need it (WORKFLOWS.md, J15). */
-import { attemptEnd, CANCEL_REQUEST, JOB_WAITS_MAX, op, type TxnOperation, versionOf } from '@kvd/protocol';
+import {
+  attemptEnd,
+  CANCEL_REQUEST,
+  JOB_WAITS_MAX,
+  op,
+  type TxnOperation,
+  versionOf,
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import { text } from '../helpers.js';
 import { startQueues, waitOf } from './workflow-fixture.js';

@@ -1,5 +1,5 @@
 /** The state machine and the leader's timers plan a schedule again after the clock was ahead (JOBS.md, J13). */
-import { decodeCommand, nextTime, op, type Timetable, versionOf } from '@kvd/protocol';
+import { decodeCommand, nextTime, op, type Timetable, versionOf } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { LeaderQueueTimers } from '../../../service/src/leadership/queue-timers.js';
 import { bytes, text } from '../helpers.js';

@@ -1,5 +1,5 @@
 /** The names of queues that are no longer used do not count against a limit. */
-import { type Command, JOURNALS_MAX, NO_ORIGIN, op, queuePrefix, versionOf } from '@kvd/protocol';
+import { type Command, JOURNALS_MAX, NO_ORIGIN, op, queuePrefix, versionOf } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { RELEASE_THRESHOLD } from '../../src/journal/journal-table.js';
 import type { KvState } from '../../src/kv-state.js';

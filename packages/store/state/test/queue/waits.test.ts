@@ -7,7 +7,7 @@ import {
   NO_ORIGIN,
   op,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { test } from 'tap';
 import { bytes, text } from '../helpers.js';
 import { startQueues, waitOf } from './workflow-fixture.js';

@@ -9,7 +9,7 @@ import {
   type WaitRecord,
   type WaitTarget,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { Cluster } from '../auth-cluster.js';
 import { bytes, scanAll, text } from '../helpers.js';
 

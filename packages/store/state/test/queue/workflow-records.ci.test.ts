@@ -3,7 +3,7 @@
  * must not throw, the two must stay equal, and the timers must run out of work.
  */
 import assert from 'node:assert/strict';
-import { encodeAs, op, responseCodec, type TxnOperation } from '@kvd/protocol';
+import { encodeAs, op, responseCodec, type TxnOperation } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { randomFrom } from '../helpers.js';
 import { startQueues, waitOf } from './workflow-fixture.js';

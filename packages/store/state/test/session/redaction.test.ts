@@ -9,7 +9,7 @@ import {
   type Origin,
   type TxnOperation,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { test } from 'tap';
 import { ResultIndex } from '../../src/session/result-index.js';

@@ -14,7 +14,7 @@ import {
   TOKENS_MAX,
   type TxnOperation,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { eachPair, type KeyRange, type Pair, run } from '@kvd/storage';
 import { test } from 'tap';

@@ -10,7 +10,7 @@ import {
   INTERNAL_TOKEN,
   tokenIdOf,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import t from 'tap';
 import { RecordCache } from '../../src/persistence/record-cache.js';
 import { keyed, put } from '../helpers.js';

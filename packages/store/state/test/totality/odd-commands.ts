@@ -18,7 +18,7 @@ import {
   TOKEN_RATE_MAX,
   tokenIdOf,
   type TxnOperation,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import fc from 'fast-check';
 import { anyKey, jobId, mostly, name, oddValue, reservedEntry, START_MS } from './odd-values.js';
 

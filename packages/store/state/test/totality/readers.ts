@@ -15,7 +15,7 @@ import {
   INTERNAL_TOKEN,
   type Response,
   type ScanPage,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { KvState } from '../../src/kv-state.js';
 import { call, scanPage } from '../helpers.js';
 

@@ -13,7 +13,7 @@ import {
   op,
   INTERNAL_TOKEN,
   tokenIdOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { encodeBatch, type SnapshotReader } from '@kvd/log-core';
 import { KvState } from '../../src/kv-state.js';
 import { DEFAULT_STATE_OPTIONS } from '../../src/kv-state-options.js';

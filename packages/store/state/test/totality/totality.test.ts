@@ -4,7 +4,7 @@
  * of logs for each cluster version.
  */
 import { inspect } from 'node:util';
-import { BATCH_BYTES_MAX, CLUSTER_VERSION, versionOf } from '@kvd/protocol';
+import { BATCH_BYTES_MAX, CLUSTER_VERSION, versionOf } from '@kvd/store-protocol';
 import fc from 'fast-check';
 import t from 'tap';
 import { type LoggedCommand, loggedCommand } from './odd-commands.js';

@@ -1,4 +1,4 @@
-import type { JsonFields } from '@kvd/protocol';
+import type { JsonFields } from '@kvd/store-protocol';
 import type {
   ArchiveDirectory,
   ArchiveProgress,

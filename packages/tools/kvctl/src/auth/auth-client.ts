@@ -10,7 +10,7 @@ import {
   TOKEN_PREFIX,
   tokenHeaders,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { randomBytes, randomUUID } from 'node:crypto';
 import { chownSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import path from 'node:path';

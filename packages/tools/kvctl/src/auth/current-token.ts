@@ -2,7 +2,7 @@
  * The token that kvctl authenticates with, from --token-file or KVCTL_TOKEN. It is never taken as an argument, which
  * every user of the machine could read in the process list.
  */
-import { decodeText } from '@kvd/protocol';
+import { decodeText } from '@kvd/store-protocol';
 import { readFileSync, statSync } from 'node:fs';
 import { fsErrorReason, usage } from '../errors.js';
 

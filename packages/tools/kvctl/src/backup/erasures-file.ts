@@ -10,7 +10,7 @@ import {
   KvdError,
   readErasure,
   timeJson,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { existsSync, realpathSync, statSync } from 'node:fs';
 import type { ReappliedErasures, UnpurgedErasures } from '@kvd/recovery';
 import { optionalText, single } from '../cli/option-kinds.js';

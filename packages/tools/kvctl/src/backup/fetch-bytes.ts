@@ -1,6 +1,6 @@
 /** Streams a backup (GET /v1/snapshot) or the log (GET /v1/log) from a replica. */
 import { KvdError, type TlsDialler } from '@kvd/client';
-import { errorMessage, readErrorJson, describeWrongEndpoint } from '@kvd/protocol';
+import { errorMessage, readErrorJson, describeWrongEndpoint } from '@kvd/store-protocol';
 import { once } from 'node:events';
 import type { IncomingMessage } from 'node:http';
 import { unavailable } from '../errors.js';

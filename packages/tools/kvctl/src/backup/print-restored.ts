@@ -1,5 +1,5 @@
 /** The output that `kvctl snapshot restore` and `kvctl archive restore` share. */
-import type { JsonFields } from '@kvd/protocol';
+import type { JsonFields } from '@kvd/store-protocol';
 import type { BootstrappedCluster } from '@kvd/recovery';
 import type { Context } from '../context.js';
 

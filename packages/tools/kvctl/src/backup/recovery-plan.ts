@@ -12,7 +12,7 @@
  * - `salvaged`: set if every state is damaged, so that only the readable keys of one are kept.
  * - `skipped`: commands left out because applying them fails, or at the operator's request.
  */
-import { bytesField, type JsonFields, operationId } from '@kvd/protocol';
+import { bytesField, type JsonFields, operationId } from '@kvd/store-protocol';
 import type { DescribedCommand, PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from '@kvd/recovery';
 import { pluralWithoutCommas, printable } from '../io/bytes.js';
 import { timeOf } from '../io/entries.js';

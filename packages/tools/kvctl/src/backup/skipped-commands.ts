@@ -6,7 +6,7 @@
  * which the slot advances the cluster's replicated clock. `--skip failing` skips everything that fails.
  */
 import { applyErrorText, loggedCommandText } from '@kvd/diagnostics';
-import type { JsonFields } from '@kvd/protocol';
+import type { JsonFields } from '@kvd/store-protocol';
 import type { SkippedCommand, SkipRequest } from '@kvd/recovery';
 import { usage } from '../errors.js';
 

@@ -1,5 +1,5 @@
 /** Describes the contents of a certificate as text and as JSON. */
-import { commonNameIn, isForServers, parseAltNames } from '@kvd/protocol';
+import { commonNameIn, isForServers, parseAltNames } from '@kvd/store-protocol';
 import type { X509Certificate } from 'node:crypto';
 import { isIPv6 } from 'node:net';
 import { HOUR_MS } from '../cli/option-kinds.js';

@@ -2,7 +2,7 @@
  * The certificate directory of a CA: ca.pem and ca.key, plus NAME.pem and NAME.key for each host and client. Files are
  * written atomically. Keys are readable by their owner only.
  */
-import { certificatesIn } from '@kvd/protocol';
+import { certificatesIn } from '@kvd/store-protocol';
 import { createPrivateKey, generateKeyPairSync, type KeyObject, X509Certificate } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import path from 'node:path';

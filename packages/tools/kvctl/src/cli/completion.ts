@@ -4,7 +4,7 @@
  * script statements such as GET and PUT (called operations), and kvctl subcommands such as `member list`.
  */
 import type { KvdClient, ScanOptions } from '@kvd/client';
-import { prefixEnd } from '@kvd/protocol';
+import { prefixEnd } from '@kvd/store-protocol';
 import { isUtf8 } from 'node:buffer';
 import { type Encoding, parseBytes } from '../io/bytes.js';
 import { OPERATIONS } from '../script/operations.js';

@@ -5,7 +5,7 @@ import {
   JOB_OPTIONS,
   type JobOption,
   type JobOptionName,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { usage } from '../errors.js';
 import { type OptionKind, optionalText, read, secondsAsMs } from './option-kinds.js';
 

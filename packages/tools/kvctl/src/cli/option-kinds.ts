@@ -3,7 +3,7 @@
  * `options: { limit: number('at most this many', 1, 100) }` gives yargs the help text and the validation of --limit,
  * and gives the handler a typed `limit`. `describe` is always the help text. Invalid input throws a usage error.
  */
-import { LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, parseLease, parseTime } from '@kvd/protocol';
+import { LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, parseLease, parseTime } from '@kvd/store-protocol';
 import { statSync } from 'node:fs';
 import type { Options } from 'yargs';
 import { usage } from '../errors.js';

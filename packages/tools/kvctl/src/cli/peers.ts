@@ -2,7 +2,7 @@
  * Parses the options of commands that create a new cluster from saved data. --peers has the syntax of kvd --peers:
  * `1=a:7000,2=b:7000,3=c:7000/witness`, where a witness is a member that votes but stores no keys.
  */
-import { ADDRESS_BYTES_MAX, MEMBERS_MAX, WITNESS_SUFFIX } from '@kvd/protocol';
+import { ADDRESS_BYTES_MAX, MEMBERS_MAX, WITNESS_SUFFIX } from '@kvd/store-protocol';
 import type { BootstrapMember } from '@kvd/recovery';
 import { usage } from '../errors.js';
 import { number, parsedOr, read, text } from './option-kinds.js';

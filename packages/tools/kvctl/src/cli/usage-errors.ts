@@ -8,7 +8,7 @@
  *
  * An operand is a positional argument. A group is the commands with one first word, such as `member`.
  */
-import { closestName } from '@kvd/protocol';
+import { closestName } from '@kvd/store-protocol';
 import type { Arguments } from 'yargs';
 import { usage } from '../errors.js';
 import { COMMAND_NAMES, commandNamed, COMMANDS, GROUPS } from './commands.js';

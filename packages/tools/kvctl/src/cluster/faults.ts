@@ -2,7 +2,7 @@
  * Fault injection for a local cluster (kvd processes on this machine that kvctl manages): finds a replica and injects
  * or clears a fault. Used by `kvctl cluster` and the web console.
  */
-import type { JsonFields } from '@kvd/protocol';
+import type { JsonFields } from '@kvd/store-protocol';
 import { refused, unavailable, usage } from '../errors.js';
 import { fieldsIn, httpCall } from '../http.js';
 import { clusterCommand } from '../paths.js';

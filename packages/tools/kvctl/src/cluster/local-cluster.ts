@@ -15,7 +15,7 @@
  */
 import type { TlsDialler } from '@kvd/client';
 import { hasExited, listenError, readLogTail, replicaEnvironment, spawnWithLog } from '@kvd/processes';
-import { type JsonFields, MEMORY_SETTINGS, messageOf } from '@kvd/protocol';
+import { type JsonFields, MEMORY_SETTINGS, messageOf } from '@kvd/store-protocol';
 import type { ChildProcess } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync, rmSync } from 'node:fs';

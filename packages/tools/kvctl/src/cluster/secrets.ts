@@ -8,7 +8,7 @@
  * A secure local cluster is a development cluster on this machine that kvctl starts with --secure: TLS and tokens.
  */
 import { type TlsDialler, tlsFor } from '@kvd/client';
-import { tokenIdOf } from '@kvd/protocol';
+import { tokenIdOf } from '@kvd/store-protocol';
 import { createPublicKey } from 'node:crypto';
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';

@@ -2,7 +2,7 @@
  * The topology of a local cluster: the site of each replica (--sites), and the simulated round trips between the sites
  * (--rtt). This file parses and validates both options. No I/O.
  */
-import { whyInvalidSite } from '@kvd/protocol';
+import { whyInvalidSite } from '@kvd/store-protocol';
 import { usage } from '../errors.js';
 
 export interface Topology {

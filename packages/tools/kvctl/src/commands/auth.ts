@@ -14,7 +14,7 @@ import {
   TOKEN_RATE_MAX,
   tokenIdOf,
   type TokenStorageUsage,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { CONNECTION_OPTIONS } from '../cli/define/globals.js';
 import {
   flag,

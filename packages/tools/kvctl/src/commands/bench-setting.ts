@@ -1,5 +1,5 @@
 /** Validates the options of `kvctl bench` and fills in defaults that depend on other options. No I/O. */
-import { VALUE_BYTES_MAX, WATCHES_PER_CONNECTION_MAX } from '@kvd/protocol';
+import { VALUE_BYTES_MAX, WATCHES_PER_CONNECTION_MAX } from '@kvd/store-protocol';
 import { usage } from '../errors.js';
 import { workloadOf } from '@kvd/load-generator';
 import {

@@ -5,7 +5,7 @@
  *
  * A CertificateFiles object reads and writes that directory by subject name. `CA` is the name of the CA's own files.
  */
-import { certificatesIn, matchesHost } from '@kvd/protocol';
+import { certificatesIn, matchesHost } from '@kvd/store-protocol';
 import { createPublicKey, X509Certificate } from 'node:crypto';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';

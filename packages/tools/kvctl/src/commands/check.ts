@@ -13,7 +13,7 @@ import {
   jsonReport,
   textReport,
 } from '@kvd/checker';
-import { decodeLines, JsonError, parseJson, TextError } from '@kvd/protocol';
+import { decodeLines, JsonError, parseJson, TextError } from '@kvd/store-protocol';
 import { writeFile } from 'node:fs/promises';
 import type { Context } from '../context.js';
 import { CliError, EXIT, type ExitCode, fsErrorReason, usage } from '../errors.js';

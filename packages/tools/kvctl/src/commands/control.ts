@@ -13,7 +13,7 @@
  * (cluster/faults.ts). When stdin closes, for example because the parent replica was killed, requests in progress are
  * still completed.
  */
-import type { JsonFields } from '@kvd/protocol';
+import type { JsonFields } from '@kvd/store-protocol';
 import { DRILLS } from '@kvd/drills';
 import { once } from 'node:events';
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';

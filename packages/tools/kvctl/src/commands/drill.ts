@@ -21,7 +21,7 @@ import { mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import type { Context } from '../context.js';
 import { CliError, describeError, EXIT, type ExitCode, usage } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';

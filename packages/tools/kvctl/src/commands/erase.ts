@@ -14,7 +14,7 @@ import {
   type PurgeProgress,
   TIMEOUT_MS_MAX,
   timeJson,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { saveErasures } from '../backup/erasures-file.js';
 import { type Args, command, type CommandRows } from '../cli/command-table.js';
 import { CONNECTION_OPTIONS, KEY_WRITE_OPTIONS, WRITE_OPTIONS } from '../cli/define/globals.js';

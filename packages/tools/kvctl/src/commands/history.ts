@@ -12,7 +12,12 @@
  */
 import { type HistoryOptions, type HistoryRevision, type KvdClient, KvdError } from '@kvd/client';
 import { historySentence } from '@kvd/diagnostics';
-import { DEFAULT_KEEP_MS, DEFAULT_KEEP_REVISIONS, type JsonFields, parseOperationId } from '@kvd/protocol';
+import {
+  DEFAULT_KEEP_MS,
+  DEFAULT_KEEP_REVISIONS,
+  type JsonFields,
+  parseOperationId,
+} from '@kvd/store-protocol';
 import { CONNECTION_OPTIONS, KEY_CONNECTION_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
 import { timeOption, flag, HOUR_MS, HOURS_MAX, optionalText, number, text } from '../cli/option-kinds.js';
 import { command, type CommandRows } from '../cli/command-table.js';

@@ -2,7 +2,7 @@
  * `kvctl journal`: appends to, reads, trims and lists journals. A journal is a named, append-only list of entries with
  * increasing indexes, like a Kafka partition. It is stored in kvd's keys, and is unrelated to the Paxos log.
  */
-import { journalEntryJson } from '@kvd/protocol';
+import { journalEntryJson } from '@kvd/store-protocol';
 import { CONNECTION_OPTIONS, WRITE_OPTIONS, KEY_WRITE_OPTIONS } from '../cli/define/globals.js';
 import { flag, HOUR_MS, HOURS_MAX, number, program, text } from '../cli/option-kinds.js';
 import { command, type CommandRows } from '../cli/command-table.js';

@@ -16,7 +16,7 @@ import {
   REQUEST_BYTES_MAX,
   toDeleteRange,
   VALUE_BYTES_MAX,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { isUtf8 } from 'node:buffer';
 import { KEY_WRITE_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
 import {

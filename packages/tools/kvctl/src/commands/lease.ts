@@ -1,6 +1,6 @@
 /** `kvctl lease`: grants, renews, shows, lists and revokes leases. */
 import type { LeaseStatus } from '@kvd/client';
-import { leaseJson } from '@kvd/protocol';
+import { leaseJson } from '@kvd/store-protocol';
 import { CONNECTION_OPTIONS, WRITE_OPTIONS, READ_OPTIONS } from '../cli/define/globals.js';
 import { parseLeaseId, parsedOr, parseTtl } from '../cli/option-kinds.js';
 import { command, type CommandRows } from '../cli/command-table.js';

@@ -2,7 +2,13 @@
  * Import and export. `kvctl load` imports entries from a file or from etcd, and `kvctl dump` prints entries in a format
  * that load reads.
  */
-import { DEFAULT_KEEP_REVISIONS, bytesField, decodeText, LEASE_TTL_MS_MAX, leaseField } from '@kvd/protocol';
+import {
+  DEFAULT_KEEP_REVISIONS,
+  bytesField,
+  decodeText,
+  LEASE_TTL_MS_MAX,
+  leaseField,
+} from '@kvd/store-protocol';
 import { readFileSync, statSync } from 'node:fs';
 import { AUTO, KEY_WRITE_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
 import { flag, lease, optionalText, number, oneOf } from '../cli/option-kinds.js';

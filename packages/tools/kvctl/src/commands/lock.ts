@@ -7,7 +7,7 @@
  * make its transactions conditional on that key still having that createRevision.
  */
 import { type Entry, type KvdClient, KvdError } from '@kvd/client';
-import { bytesField, type JsonFields } from '@kvd/protocol';
+import { bytesField, type JsonFields } from '@kvd/store-protocol';
 import { WRITE_OPTIONS, KEY_WRITE_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
 import { flag, optionalText, program, read, parsedOr, text, parseTtl } from '../cli/option-kinds.js';
 import { command, type CommandRows } from '../cli/command-table.js';

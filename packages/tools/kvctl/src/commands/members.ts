@@ -3,7 +3,7 @@
  * cluster carries out a change in steps, in the background. kvctl submits the change, and then polls the membership
  * report until it shows the requested result.
  */
-import type { MemberChange, MembersReport } from '@kvd/protocol';
+import type { MemberChange, MembersReport } from '@kvd/store-protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode } from '../errors.js';

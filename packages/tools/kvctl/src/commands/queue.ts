@@ -24,7 +24,7 @@ import {
   timeJson,
   type WaitRecord,
   writeJson,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { isUtf8 } from 'node:buffer';
 import { inspect } from 'node:util';
 import { jobOptionsOf } from '../cli/job-flags.js';

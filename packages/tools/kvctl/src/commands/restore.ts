@@ -13,7 +13,7 @@ import {
   rangeOfKey,
   restoreChangeJson,
   restoreCountsJson,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { RestorePoint, UnpurgedErasures } from '@kvd/recovery';
 import {
   checkUnpurgedErasures,

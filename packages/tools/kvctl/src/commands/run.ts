@@ -4,7 +4,7 @@
  * connection. This file also registers `kvctl shell` (shell.ts), which executes such statements as they are typed.
  */
 import type { KvdClient } from '@kvd/client';
-import type { JsonFields } from '@kvd/protocol';
+import type { JsonFields } from '@kvd/store-protocol';
 import { WRITE_OPTIONS, KEY_READ_OPTIONS } from '../cli/define/globals.js';
 import { flag, integerOr, text } from '../cli/option-kinds.js';
 import { type Args, command, type CommandRows } from '../cli/command-table.js';

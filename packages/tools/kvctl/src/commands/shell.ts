@@ -6,7 +6,7 @@
  * Without a terminal the shell reads lines from stdin, shows no prompt, and exits with the code of the first failure.
  */
 import { type KvdClient, KvdError } from '@kvd/client';
-import { bytesField } from '@kvd/protocol';
+import { bytesField } from '@kvd/store-protocol';
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { createInterface } from 'node:readline';

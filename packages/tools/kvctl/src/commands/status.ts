@@ -8,7 +8,7 @@
  */
 import { KvdError, type TlsDialler } from '@kvd/client';
 import { findings, historySentence, mebibytes } from '@kvd/diagnostics';
-import type { SiteLayout } from '@kvd/protocol';
+import type { SiteLayout } from '@kvd/store-protocol';
 import { fetchProcessStates, type ProcessStates, UNKNOWN_PROCESSES } from '../cluster/process-states.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode } from '../errors.js';

@@ -3,7 +3,7 @@
  * `kvd --hold-upgrade` (UPGRADING.md).
  */
 import { KvdError } from '@kvd/client';
-import { type MemberChange } from '@kvd/protocol';
+import { type MemberChange } from '@kvd/store-protocol';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, unavailable } from '../errors.js';
 import { MembersClient } from '../members/members-client.js';

@@ -3,7 +3,7 @@
  * A change is one command in a slot of the Paxos log, and a slot holds a batch of commands. The input is the response
  * of `GET /v1/slots` for that slot. No I/O.
  */
-import type { JsonFields } from '@kvd/protocol';
+import type { JsonFields } from '@kvd/store-protocol';
 import { printable } from '../io/bytes.js';
 
 type Stage = 'arrived' | 'proposed' | 'accepted' | 'durable' | 'chosen' | 'applied';

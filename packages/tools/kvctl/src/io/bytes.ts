@@ -1,7 +1,7 @@
 /**
  * Converts keys and values between command-line text and bytes, escapes them for terminals, and formats counts. No I/O.
  */
-import { parseBase64 } from '@kvd/protocol';
+import { parseBase64 } from '@kvd/store-protocol';
 import { isUtf8 } from 'node:buffer';
 import { usage } from '../errors.js';
 

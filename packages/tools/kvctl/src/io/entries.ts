@@ -13,7 +13,7 @@ import {
   resultJson,
   txnOperationJson,
   type Entry as WireEntry,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Encoding, printable, printableAs } from './bytes.js';
 
 export function entryFields(entry: Entry, keysOnly = false): JsonFields {

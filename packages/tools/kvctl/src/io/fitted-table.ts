@@ -1,5 +1,5 @@
 /** Draws tables for `kvctl status` and other commands, and fits them to the width of a terminal. No I/O. */
-import type { JsonFields } from '@kvd/protocol';
+import type { JsonFields } from '@kvd/store-protocol';
 import Table from 'cli-table3';
 
 /** Characters that a cell needs in addition to its text: a space on each side, and one border. */

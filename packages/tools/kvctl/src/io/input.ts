@@ -1,5 +1,5 @@
 /** Reads files or stdin (`-`), whole or line by line. Every read has a limit. */
-import { decodeLines, decodeText, TextError, type TextLine } from '@kvd/protocol';
+import { decodeLines, decodeText, TextError, type TextLine } from '@kvd/store-protocol';
 import { createReadStream } from 'node:fs';
 import { access, constants, stat } from 'node:fs/promises';
 import type { Readable } from 'node:stream';

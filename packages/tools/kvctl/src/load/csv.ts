@@ -4,7 +4,7 @@
  * data. An optional column lease marks keys that had a lease, and expiresMs says when a key expires. Other columns are
  * ignored. Whitespace is part of a key or value, except around quotes. No I/O.
  */
-import { countLineEndings, TextError } from '@kvd/protocol';
+import { countLineEndings, TextError } from '@kvd/store-protocol';
 import type { InfoField } from 'csv-parse';
 import { CsvError, parse } from 'csv-parse/sync';
 import type { Encoding } from '../io/bytes.js';

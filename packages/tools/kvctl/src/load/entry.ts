@@ -2,7 +2,7 @@
  * What the parsers of `kvctl load` return, whatever the file format: entries to store, errors, and notes for the user.
  * Also has the helpers that the parsers share. No I/O.
  */
-import { type ErrorCode, EXPIRES_MS_MAX, type JsonFields } from '@kvd/protocol';
+import { type ErrorCode, EXPIRES_MS_MAX, type JsonFields } from '@kvd/store-protocol';
 import { fsErrorReason } from '../errors.js';
 import { pluralWithoutCommas, type Encoding, parseBytes, printable } from '../io/bytes.js';
 

@@ -3,7 +3,7 @@
  * contain slashes. As in a shell, # starts a comment only after a space. Variables are not expanded. The dotenv
  * libraries are not used because they truncate values at any # and skip lines that they do not understand. No I/O.
  */
-import { countLineEndings } from '@kvd/protocol';
+import { countLineEndings } from '@kvd/store-protocol';
 import type { Encoding } from '../io/bytes.js';
 import { type LoadItem, readEntry } from './entry.js';
 

@@ -3,7 +3,7 @@
  * ever erased is skipped, unless the user passes --include-erased.
  */
 import { type KvdClient, KvdError, type MutationOptions, op } from '@kvd/client';
-import { checkKey, ERASED_KEYS_MAX, owningJobKey, timeJson } from '@kvd/protocol';
+import { checkKey, ERASED_KEYS_MAX, owningJobKey, timeJson } from '@kvd/store-protocol';
 import { defined } from '../context.js';
 import { KeySample } from './entry.js';
 import type { PutTarget } from './put-window.js';

@@ -3,7 +3,7 @@
  * served alongside gRPC since 3.4. The gateway encodes keys and values as base64 and 64-bit integers as strings, and
  * omits fields that are zero or empty.
  */
-import { errorMessage, type JsonFields, parseBase64, prefixEnd } from '@kvd/protocol';
+import { errorMessage, type JsonFields, parseBase64, prefixEnd } from '@kvd/store-protocol';
 import { loopbackOnly } from '@kvd/socket';
 import { once } from 'node:events';
 import http from 'node:http';

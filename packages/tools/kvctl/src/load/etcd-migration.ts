@@ -11,7 +11,7 @@ import {
   leaseNumber,
   prefixEnd,
   VALUE_BYTES_MAX,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { refused } from '../errors.js';
 import { printable } from '../io/bytes.js';
 import { KeySample } from './entry.js';

@@ -4,7 +4,7 @@
  * data.
  */
 import type { KvdClient } from '@kvd/client';
-import { checkKey, checkValue, isPresenceKey, KvdError } from '@kvd/protocol';
+import { checkKey, checkValue, isPresenceKey, KvdError } from '@kvd/store-protocol';
 import { defined } from '../context.js';
 import { refused } from '../errors.js';
 import { escaped, parseBytes, printable } from '../io/bytes.js';

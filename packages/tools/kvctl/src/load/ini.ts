@@ -4,7 +4,7 @@
  * choose an interpretation, it adds a note, which is shown to the user. The `ini` library is not used because it treats
  * `host: a` as a name, truncates values at any ; or #, and has no line numbers. No I/O.
  */
-import { TextError } from '@kvd/protocol';
+import { TextError } from '@kvd/store-protocol';
 import { type LineNote, linesOf, shortened } from './entry.js';
 import type { SettingsFlattener } from './settings.js';
 

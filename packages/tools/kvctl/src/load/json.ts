@@ -13,7 +13,7 @@ import {
   parseBase64,
   parseJson,
   TextError,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { LoadFormat } from './formats.js';
 import type { Encoding } from '../io/bytes.js';
 import { isBadEntry, type LoadItem, readEntry, shortened } from './entry.js';

@@ -2,7 +2,7 @@
  * Collects what a parser of `kvctl load` finds in a file that is read as a whole. It stops the parser at the first
  * problem and at the limit on entries, so that a refusal needs little memory. No I/O.
  */
-import { KvdError, TextError } from '@kvd/protocol';
+import { KvdError, TextError } from '@kvd/store-protocol';
 import {
   type BadEntry,
   isBadEntry,

@@ -2,7 +2,7 @@
  * Parses a .properties file for `kvctl load`, as `java.util.Properties.load` does. Each name becomes a key unchanged:
  * `db.port` does not become `db/port`. No I/O.
  */
-import { TextError } from '@kvd/protocol';
+import { TextError } from '@kvd/store-protocol';
 import { linesOf } from './entry.js';
 import type { SettingsFlattener } from './settings.js';
 

@@ -1,6 +1,6 @@
 /** Holds back the keys of queues that a load must store last and in order (queue-copy.ts in @kvd/protocol). */
 import { type MutationOptions, op } from '@kvd/client';
-import { packParts, QueueCopy } from '@kvd/protocol';
+import { packParts, QueueCopy } from '@kvd/store-protocol';
 import type { ErasedKeys } from './erased-keys.js';
 
 interface Put {

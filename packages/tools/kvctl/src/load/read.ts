@@ -3,7 +3,7 @@
  * comes from --format, else from the extension, else it is JSON. JSON lines are streamed and may be of any size. Other
  * formats are read and validated as a whole. The parsers that need a library are loaded only when they are used.
  */
-import { decodeLines, decodeText, TextError } from '@kvd/protocol';
+import { decodeLines, decodeText, TextError } from '@kvd/store-protocol';
 import type { Encoding } from '../io/bytes.js';
 import { withLineFeeds } from '../io/input.js';
 import type { LoadEntry, LoadItem } from './entry.js';

@@ -7,7 +7,7 @@
  * - two of its documents (YAML separates them with `---`) set the same value or list
  * - it expands to too many bytes.
  */
-import { TextError } from '@kvd/protocol';
+import { TextError } from '@kvd/store-protocol';
 import type { Encoding } from '../io/bytes.js';
 import { readEntry, shortened } from './entry.js';
 import type { ParsedFile } from './parsed-file.js';

@@ -2,7 +2,7 @@
  * Refuses TOML that would overflow the parser's stack or exhaust the memory, before the parser sees it. Part of `kvctl
  * load`. No I/O.
  */
-import { countLineEndings, TextError } from '@kvd/protocol';
+import { countLineEndings, TextError } from '@kvd/store-protocol';
 import { tooMany } from './entry.js';
 import { DEPTH_MAX, TOO_DEEP } from './settings.js';
 

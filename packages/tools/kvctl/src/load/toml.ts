@@ -3,7 +3,7 @@
  * `db/port`. The parser library was chosen because it reports the position of each value, so numbers and dates can be
  * stored verbatim; other parsers return 1.1 for 1.10. No I/O.
  */
-import { countLineEndings, TextError } from '@kvd/protocol';
+import { countLineEndings, TextError } from '@kvd/store-protocol';
 import { type AST, getStaticTOMLValue, ParseError, parseTOML } from 'toml-eslint-parser';
 import { DEPTH_MAX, type Path, type SettingsFlattener, TOO_DEEP } from './settings.js';
 import { checkTomlLimits } from './toml-limits.js';

@@ -3,7 +3,7 @@
  * `db/port`. js-yaml resolves aliases (*a) and merge keys (<<). Its values have no positions, so the lines are taken
  * from the events of its parser. A "name" is a YAML mapping key. No I/O.
  */
-import { countLineEndings, TextError } from '@kvd/protocol';
+import { countLineEndings, TextError } from '@kvd/store-protocol';
 import {
   constructFromEvents,
   defineScalarTag,

@@ -1,7 +1,7 @@
 /** Runs `kvctl inspect`. */
 import { statSync } from 'node:fs';
 import { inspectLog, type LogInspection, storedEntries } from '@kvd/log-library';
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { escaped } from '../io/bytes.js';

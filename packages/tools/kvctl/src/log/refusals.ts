@@ -1,5 +1,5 @@
 /** How the commands for the files of kvd/log refuse options and files. */
-import { KvdError } from '@kvd/protocol';
+import { KvdError } from '@kvd/store-protocol';
 import { toKebabCase } from '../cli/command-table.js';
 import { CliError, EXIT, usage } from '../errors.js';
 

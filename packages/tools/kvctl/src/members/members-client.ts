@@ -12,7 +12,7 @@ import {
   messageOf,
   parseMembersReport,
   readErrorJson,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { unavailable } from '../errors.js';
 import { checkTokenCanBeSent, type HttpCallResponse, HttpError, httpCall, notKvdMessage } from '../http.js';

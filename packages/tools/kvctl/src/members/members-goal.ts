@@ -3,7 +3,7 @@
  * member` polls the report and shows this progress. A change is complete when the member list matches the request, the
  * new configuration governs the next log slot (`inForce`), and a quorum knows it (`done`). No I/O.
  */
-import type { MemberChange, MemberReport, MembersReport } from '@kvd/protocol';
+import type { MemberChange, MemberReport, MembersReport } from '@kvd/store-protocol';
 import { lagText } from './members-text.js';
 
 export interface ChangeProgress {

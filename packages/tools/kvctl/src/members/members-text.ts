@@ -2,7 +2,7 @@
  * Formats the output of `kvctl member`: the member table, the fault tolerance of the cluster, and the plan of a
  * membership change (a dry run that lists its steps). A witness is a member that votes but stores no keys. No I/O.
  */
-import type { MemberChange, MemberReport, MembersReport, PlanStep, Tolerance } from '@kvd/protocol';
+import type { MemberChange, MemberReport, MembersReport, PlanStep, Tolerance } from '@kvd/store-protocol';
 import { tableOf } from '../io/fitted-table.js';
 import {
   durationText,

@@ -1,6 +1,6 @@
 /** Leadership transfer: requests it, then verifies which replica actually leads. */
 import { KvdError } from '@kvd/client';
-import type { MemberChange, MembersReport } from '@kvd/protocol';
+import type { MemberChange, MembersReport } from '@kvd/store-protocol';
 import type { MembersClient } from './members-client.js';
 import { progressOf } from './members-goal.js';
 

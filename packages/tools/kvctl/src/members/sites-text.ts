@@ -2,7 +2,7 @@
  * Formats the sites of a cluster for `kvctl member` and `kvctl status`: the layout with its round trips, the leader
  * preference, and the predicted latencies. Each function returns lines, and none for a cluster without sites. No I/O.
  */
-import type { MembersReport, SiteLayout } from '@kvd/protocol';
+import type { MembersReport, SiteLayout } from '@kvd/store-protocol';
 import { tableOf } from '../io/fitted-table.js';
 
 type Moment = 'now' | 'after the change';

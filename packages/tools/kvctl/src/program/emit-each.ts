@@ -2,7 +2,7 @@
  * Handles each item of a stream as it arrives: prints a line, or runs the user's program, as in `kvctl watch KEY --
  * CMD`. An item is a watch event, or an entry of a journal (an append-only log that clients write).
  */
-import type { JsonFields } from '@kvd/protocol';
+import type { JsonFields } from '@kvd/store-protocol';
 import { isUtf8 } from 'node:buffer';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode } from '../errors.js';

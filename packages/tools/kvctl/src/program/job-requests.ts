@@ -13,7 +13,7 @@ import {
   readOperationsJson,
   rejectField,
   waitDurationOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 
 export type WaitRequest =
   | { readonly type: 'sleep'; readonly name: string; readonly ms: number }

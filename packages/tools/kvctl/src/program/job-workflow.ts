@@ -10,7 +10,7 @@ import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { type Job, type JsonText, type KvdClient, KvdError } from '@kvd/client';
-import { joinJsonMembers, parseStoredWait, queuePrefix, waitsPrefix } from '@kvd/protocol';
+import { joinJsonMembers, parseStoredWait, queuePrefix, waitsPrefix } from '@kvd/store-protocol';
 import { type JobRequest, parseJobRequests } from './job-requests.js';
 
 /** Runs the program with these additional environment variables, and returns its exit code. */

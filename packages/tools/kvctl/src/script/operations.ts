@@ -12,7 +12,7 @@ import {
   type PutOptions,
   type WatchEvent,
 } from '@kvd/client';
-import { bytesField, type JsonFields, parseInt64, type TxnParts } from '@kvd/protocol';
+import { bytesField, type JsonFields, parseInt64, type TxnParts } from '@kvd/store-protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseInteger } from '../cli/option-kinds.js';
 import { type Context, defined } from '../context.js';

@@ -2,7 +2,7 @@
  * Reads transactions that users write in JSON. Keys and values are text, or hex or base64 with --hex or
  * --base64.
  */
-import { JsonText, parseTxnBody, parseTxnJson, readTxnJson, type TxnParts } from '@kvd/protocol';
+import { JsonText, parseTxnBody, parseTxnJson, readTxnJson, type TxnParts } from '@kvd/store-protocol';
 import { type Encoding, parseBytes } from '../io/bytes.js';
 
 /** The fields that hold keys and values. */

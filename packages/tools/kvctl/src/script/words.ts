@@ -3,7 +3,7 @@
  * quotes, $'…' with escapes such as \n, backslashes, and # comments. Unlike in a Unix shell, JSON is one word and keeps
  * its quotes and whitespace: `PUT k {"a": 1}` has three words. No I/O.
  */
-import { jsonDocuments, JsonError } from '@kvd/protocol';
+import { jsonDocuments, JsonError } from '@kvd/store-protocol';
 
 /** A line that cannot be split. `message` says why. */
 export class WordsError extends Error {

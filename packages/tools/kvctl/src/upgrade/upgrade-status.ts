@@ -2,7 +2,7 @@
  * Determines how far an upgrade has progressed, from the status of the replicas (GET /v1/status). Replicas
  * serve that status to any token, with or without a leader. No I/O.
  */
-import type { JsonFields } from '@kvd/protocol';
+import type { JsonFields } from '@kvd/store-protocol';
 import { objectsIn } from '../http.js';
 import { leaderOf, numberOf, type ReplicaReport, textOf } from '../replicas.js';
 

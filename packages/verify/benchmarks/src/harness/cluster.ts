@@ -6,7 +6,7 @@
 import type { ChildProcess } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { hasExited, killAndWait, stopGracefully } from '@kvd/processes';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import type { Sandbox } from './sandbox.js';
 import type { Member, System } from './system.js';
 import { waitFor } from './wait.js';

@@ -1,6 +1,6 @@
 /** Polling and timeouts. */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 
 /**
  * Polls until `probe` returns something other than undefined or false. A probe that throws is retried.

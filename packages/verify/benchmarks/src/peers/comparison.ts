@@ -2,7 +2,7 @@
  * The state of one run of the `peers` benchmark, which compares kvd with other systems. All its measurements (parts/)
  * share it.
  */
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import { type Cluster, withCluster } from '../harness/cluster.js';
 import type { Sandbox } from '../harness/sandbox.js';
 import type { System } from '../harness/system.js';

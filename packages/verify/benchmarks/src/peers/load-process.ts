@@ -9,7 +9,7 @@
 import { randomBytes } from 'node:crypto';
 import { createHistogram } from 'node:perf_hooks';
 import { setImmediate } from 'node:timers/promises';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import { ownCpuUs } from '../harness/measure.js';
 import type { SystemName } from '../harness/system.js';
 import { waitFor, withTimeout } from '../harness/wait.js';

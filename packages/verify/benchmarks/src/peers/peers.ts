@@ -4,7 +4,7 @@
  * --only and --without select by name. Each part starts its own clusters and records its results in a shared
  * `Comparison`, from which the report is printed. The method is described in BENCHMARKS.md.
  */
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import { choiceOption, defineBenchmark, integerOption, listOption, numberOption } from '../benchmark.js';
 import { kvd } from '../harness/kvd-system.js';
 import { describeMachine, formatMachine, loadAverage } from '../harness/machine.js';

@@ -1,6 +1,6 @@
 /** The process of the client at one site. It runs the tasks that site-client.ts sends, and responds with their results. */
 import net from 'node:net';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import { ClientTasks } from './client-tasks.js';
 import type { ClientSettings, TaskRequest, TaskResponse } from './site-client.js';
 

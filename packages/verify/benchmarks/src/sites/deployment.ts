@@ -2,7 +2,7 @@
  * A deployment of the `sites` benchmark: replicas with kvd's default settings in one layout, a client at each site, and
  * the simulated network between all of them. The benchmark's own status requests bypass that network.
  */
-import { type MemberChange, type MembersReport, membersQueryJson } from '@kvd/protocol';
+import { type MemberChange, type MembersReport, membersQueryJson } from '@kvd/store-protocol';
 import { type InitialMember } from '@kvd/processes';
 import { allocateMembers, Cluster } from '../harness/cluster.js';
 import { kvd, kvdCommandLine } from '../harness/kvd-system.js';

@@ -10,7 +10,7 @@
  */
 import { openDirectory } from '@kvd/data-directory';
 import type { Value } from '@kvd/paxos';
-import { encodeCommand } from '@kvd/protocol';
+import { encodeCommand } from '@kvd/store-protocol';
 import { encodeBatch } from '@kvd/log-core';
 import { randomBytes } from 'node:crypto';
 import { defineBenchmark, integerOption } from '../benchmark.js';

@@ -2,7 +2,7 @@
  * Drills (fault-injection tests on real processes under load) in which the cluster grows and shrinks, or all replicas
  * are replaced. Also exports the helpers with which other drills change the membership.
  */
-import { type MemberChange, type MembersReport, messageOf } from '@kvd/protocol';
+import { type MemberChange, type MembersReport, messageOf } from '@kvd/store-protocol';
 import { type DrillDefinition, repeatedly } from '../drill.js';
 import type { DrillContext } from '../drill-context.js';
 

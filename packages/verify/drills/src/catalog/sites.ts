@@ -5,7 +5,7 @@
  * are blocked and its processes are paused, so neither replicas nor clients get a response or see a connection close.
  */
 import type { KvdClient } from '@kvd/client';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import type { DrillDefinition } from '../drill.js';
 import type { DrillContext } from '../drill-context.js';
 import { StaleReader } from '../load/stale-reader.js';

@@ -10,7 +10,7 @@ import {
   replicaEnvironment,
   stopGracefully,
 } from '@kvd/processes';
-import { MEMORY_SETTINGS } from '@kvd/protocol';
+import { MEMORY_SETTINGS } from '@kvd/store-protocol';
 import type { ChildProcess } from 'node:child_process';
 import { cpSync, mkdirSync } from 'node:fs';
 import { setTimeout as sleep } from 'node:timers/promises';

@@ -5,7 +5,7 @@
 import path from 'node:path';
 import { RunSetupError } from '@kvd/load-generator';
 import { freePorts } from '@kvd/processes';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import { DrillCluster } from './drill-cluster.js';
 
 const BOOTSTRAP_TIMEOUT_MS = 60_000;

@@ -8,7 +8,7 @@
  */
 import type { Completion, EntryRead } from '@kvd/checker';
 import { type Entry, type KvdClient, KvdError } from '@kvd/client';
-import { parseTxnJson } from '@kvd/protocol';
+import { parseTxnJson } from '@kvd/store-protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { errorOf, type HttpCall, type HttpReply, request } from '../cluster/http.js';
 import type { OperationFailure, TxnCompletion } from '../checks/ledger.js';

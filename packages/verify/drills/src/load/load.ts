@@ -9,7 +9,7 @@
  */
 import { type Completion, HistoryRecorder, type Operation } from '@kvd/checker';
 import { connect, type ConnectOptions, type HistoryRevision, type KvdClient } from '@kvd/client';
-import { messageOf, parseTxnJson } from '@kvd/protocol';
+import { messageOf, parseTxnJson } from '@kvd/store-protocol';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { seededRandom } from '@kvd/load-generator';
 import { DataInvariantChecker, type DataReport } from '../checks/invariant-checker.js';

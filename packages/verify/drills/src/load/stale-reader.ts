@@ -3,7 +3,7 @@
  * that returns an older version than an earlier one.
  */
 import { KvdClient, KvdError } from '@kvd/client';
-import { ClientSocket } from '@kvd/socket';
+import { ClientSocket } from '@kvd/client/socket';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { CONNECT_MS, OPERATION_MS } from './drill-client.js';
 import { COUNTER_KEY } from './workload.js';

@@ -2,7 +2,7 @@
 import type { LogDirectory } from '@kvd/log-directory';
 import type { MachineOptions, MachineReplica } from '@kvd/machine';
 import type { Incarnation, Slot } from '@kvd/paxos';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import { StoreError } from '@kvd/storage';
 import { safety } from '../checkers/violation.js';
 import type { LogContext } from '../host/machine-context.js';

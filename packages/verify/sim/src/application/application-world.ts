@@ -5,7 +5,7 @@
 import { nextTick } from 'node:process';
 import { machinePeerCodec } from '@kvd/machine';
 import type { ReplicaId } from '@kvd/paxos';
-import type { MembersRequest, Response } from '@kvd/protocol';
+import type { MembersRequest, Response } from '@kvd/store-protocol';
 import { asViolation, liveness } from '../checkers/violation.js';
 import { LogWorld, type RunOptions } from '../run/log-world.js';
 import { ApplicationHost } from './application-host.js';

@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { type ApplyContext, decodeValue, encodeValue } from '@kvd/machine';
-import { MESSAGE_TEXT_BYTES_MAX } from '@kvd/protocol/base';
+import { MESSAGE_TEXT_BYTES_MAX } from '@kvd/protocol';
 import { safety } from '../checkers/violation.js';
 import type { Restore } from './contract.js';
 import { show } from './fields.js';

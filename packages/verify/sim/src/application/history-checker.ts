@@ -3,7 +3,7 @@
  * long as any member has an intact copy. It judges by the disks, and never by what a replica says about itself.
  */
 import type { Slot } from '@kvd/paxos';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import { isInGap } from '@kvd/storage';
 import { safety } from '../checkers/violation.js';
 import type { ApplicationContext, ApplicationHost } from './application-host.js';

@@ -4,7 +4,7 @@ import { WitnessState } from '@kvd/log-core';
 import type { LogDirectory } from '@kvd/log-directory';
 import { type Machine, type MachineOptions, MachineReplica } from '@kvd/machine';
 import type { Slot, Value } from '@kvd/paxos';
-import type { KvdError } from '@kvd/protocol/base';
+import type { KvdError } from '@kvd/protocol';
 import { MemoryContent } from '@kvd/storage';
 import { type DirectoryAccess, LogHost } from '../host/log-host.js';
 import type { LogContext } from '../host/machine-context.js';

@@ -1,5 +1,5 @@
 /** A failure of the application's code, as opposed to one of the log. */
-import { messageOf } from '@kvd/protocol/base';
+import { messageOf } from '@kvd/protocol';
 import { Violation } from '../checkers/violation.js';
 
 export class Mistake extends Violation {

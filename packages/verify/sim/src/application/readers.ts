@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util';
 import { decodeValue, type LogEntry } from '@kvd/machine';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import { isDamage, StoreError } from '@kvd/storage';
 import { safety } from '../checkers/violation.js';
 import { Random } from '../run/random.js';

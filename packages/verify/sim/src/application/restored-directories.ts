@@ -9,7 +9,7 @@ import { text } from 'node:stream/consumers';
 import type { LogDirectory } from '@kvd/log-directory';
 import { type Machine, machinePeerCodec } from '@kvd/machine';
 import type { Incarnation, ReplicaId, Slot, Value } from '@kvd/paxos';
-import { KvdError } from '@kvd/protocol/base';
+import { KvdError } from '@kvd/protocol';
 import { hashOf } from '../checkers/protocol.js';
 import { liveness, safety, type Violation } from '../checkers/violation.js';
 import type { VirtualDisk } from '../host/disk.js';

@@ -1,6 +1,6 @@
 /** The application's callers. They submit commands and read at any replica, and retry the commands that have an id. */
 import { decodeValue, encodeValue, synchronous } from '@kvd/machine';
-import { type ErrorCode, KvdError } from '@kvd/protocol/base';
+import { type ErrorCode, KvdError } from '@kvd/protocol';
 import { safety } from '../checkers/violation.js';
 import { Random } from '../run/random.js';
 import type { ApplicationContext, ApplicationHost } from './application-host.js';

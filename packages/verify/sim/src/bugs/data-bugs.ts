@@ -8,7 +8,7 @@
  * System keys are the keys below `kvd/`. They hold queues and journals (append-only lists), and their history can be
  * compacted further than that of other keys.
  */
-import { leaseNumber } from '@kvd/protocol';
+import { leaseNumber } from '@kvd/store-protocol';
 import {
   ExactlyOnce,
   KvCommands,

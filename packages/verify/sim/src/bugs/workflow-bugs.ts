@@ -1,5 +1,5 @@
 /** Planted bugs in groups and workflows (WORKFLOWS.md). job-bugs.ts explains the form of the definitions. */
-import { signalKey } from '@kvd/protocol';
+import { signalKey } from '@kvd/store-protocol';
 import { JobClocks, JobDispatcher, JobEvents, WaitOperations, WaitResolver } from '@kvd/state';
 import { type Bug, inClass } from './bug.js';
 import { overrideProperty } from './patch.js';

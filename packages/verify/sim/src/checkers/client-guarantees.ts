@@ -10,7 +10,7 @@
  * The reference model is an independent implementation of the data model, which applies the same log as the replicas. A
  * failed check throws `safety(name of the check, message)`.
  */
-import { type Command, type CommandResult, encodeCommand, type Response } from '@kvd/protocol';
+import { type Command, type CommandResult, encodeCommand, type Response } from '@kvd/store-protocol';
 import { crc32 } from 'node:zlib';
 import type { ReferenceModel } from '../reference/reference.js';
 import { safety } from './violation.js';

@@ -8,7 +8,7 @@
  *
  * responses.ts and the watchers check the other half of E1: everything that was not erased is still returned.
  */
-import type { ErasureId, Revision } from '@kvd/protocol';
+import type { ErasureId, Revision } from '@kvd/store-protocol';
 import type { MemoryDisk } from '@kvd/data-directory';
 import { ALL_KEYS, entryKey, StoreError } from '@kvd/storage';
 import { text } from '../reference/entries.js';

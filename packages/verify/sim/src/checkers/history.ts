@@ -13,7 +13,7 @@
  * - A read at a revision returns what the reference model has at that revision (responses.ts).
  */
 import { checkHistory, type Completion, type FinalRead, HistoryRecorder } from '@kvd/checker';
-import { type CommandResult, type Entry, hasChanged, type Response } from '@kvd/protocol';
+import { type CommandResult, type Entry, hasChanged, type Response } from '@kvd/store-protocol';
 import { text } from '../reference/entries.js';
 import { ExpiryHistory } from './expiry-history.js';
 import { safety } from './violation.js';

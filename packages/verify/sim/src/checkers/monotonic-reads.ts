@@ -18,7 +18,7 @@ import {
   type Response,
   type WatchMessage,
   type WatchRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { requestedRange } from '../reference/txn-model.js';
 import { requestedRevision } from './responses.js';
 import { WatchStartChecker } from './watch-starts.js';

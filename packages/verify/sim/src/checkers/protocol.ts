@@ -17,7 +17,7 @@
  * directory's `reportedBallot` is the highest ballot that it has sent in a promise or a vote.
  */
 import { clusterVersionOf } from '@kvd/paxos';
-import { isBelowMinimum } from '@kvd/protocol/base';
+import { isBelowMinimum } from '@kvd/protocol';
 import type {
   Ballot,
   Configuration,

@@ -18,7 +18,7 @@ import type {
   Response,
   RevisionNote,
   TxnOperationResult,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { StoreError } from '@kvd/storage';
 import type { KvStateMachine } from '@kvd/store-service';
 import { text } from '../reference/entries.js';

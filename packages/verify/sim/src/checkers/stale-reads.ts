@@ -5,7 +5,7 @@
  * - A client never reads an older revision than it has written or read, whichever replica responds.
  * - A read with `maxStalenessMs` sees every write that was acknowledged more than that long before the read began.
  */
-import type { Response, Revision } from '@kvd/protocol';
+import type { Response, Revision } from '@kvd/store-protocol';
 import { safety } from './violation.js';
 
 /** A client learned that a write was applied. */

@@ -22,7 +22,7 @@ import {
   splitToken,
   type TokenStorageUsage,
   type TxnCommand,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Batch, compareLeaders, decodeBatch, type LeaderBallot, NO_LEADER } from '@kvd/log-core';
 import { crc32 } from 'node:zlib';
 import type { KvStateMachine } from '@kvd/store-service';

@@ -7,7 +7,7 @@
  * 2. The watch starts before every write that arrived later at the same replica. The client therefore gets
  * events for its subsequent writes.
  */
-import { type CommandResult, type Revision, createdRevisionOf } from '@kvd/protocol';
+import { type CommandResult, type Revision, createdRevisionOf } from '@kvd/store-protocol';
 import { crc32 } from 'node:zlib';
 import { safety } from './violation.js';
 

@@ -14,7 +14,7 @@ import {
   type TxnOperationResult,
   waitKey,
   type WaitRecord,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { rangeOf } from '../reference/txn-model.js';
 import { rangeContains } from '../reference/versions.js';
 import { CHILD_QUEUE, WORKFLOW_QUEUE } from '../workload/keys.js';

@@ -3,7 +3,7 @@
  * options are errors.
  */
 import { parseArgs } from 'node:util';
-import { messageOf } from '@kvd/protocol';
+import { messageOf } from '@kvd/store-protocol';
 import { SCENARIOS, scenarioNamed } from '../scenarios/index.js';
 import { times } from '../run/random.js';
 import type { PlanSelection } from '../plan/plan.js';

@@ -9,7 +9,7 @@
  * lost its last writes (its tail).
  */
 import type { Incarnation } from '@kvd/paxos';
-import type { ErasureId } from '@kvd/protocol';
+import type { ErasureId } from '@kvd/store-protocol';
 import { type MemoryContent, type Schedule, StoreError } from '@kvd/storage';
 import { MemoryDisk } from '@kvd/data-directory';
 import type { VirtualClock } from '../run/clock.js';

@@ -1,5 +1,5 @@
 /** The initial members with which a cluster is bootstrapped, and the addresses on which machines listen. */
-import { WITNESS_SUFFIX } from '@kvd/protocol';
+import { WITNESS_SUFFIX } from '@kvd/store-protocol';
 import type { InitialReplica } from '@kvd/log-core';
 import type { Plan } from '../plan/plan.js';
 

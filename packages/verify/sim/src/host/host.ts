@@ -1,6 +1,6 @@
 /** A simulated machine whose process is kvd: the production Replica, with the key-value state. */
 import type { Identity } from '@kvd/paxos';
-import { CLUSTER_VERSION, type TokenId } from '@kvd/protocol';
+import { CLUSTER_VERSION, type TokenId } from '@kvd/store-protocol';
 import { type HostClock, Replica, type ReplySink } from '@kvd/store-service';
 import { StoreError } from '@kvd/storage';
 import { KvState } from '@kvd/state';

@@ -9,7 +9,7 @@
  * `world.awaitAsyncWork()` makes the simulator let pending promises run before its next event.
  */
 import type { Identity, ReplicaId } from '@kvd/paxos';
-import { CLUSTER_VERSION, CLUSTER_VERSION_MIN } from '@kvd/protocol';
+import { CLUSTER_VERSION, CLUSTER_VERSION_MIN } from '@kvd/store-protocol';
 import type { LogOptions, LogPorts, ReplicatedLog, StateMachine, TransportHandler } from '@kvd/log-core';
 import type { ReplicaPorts } from '@kvd/store-service';
 import type { LogDirectory, LogDirectoryOptions } from '@kvd/log-directory';

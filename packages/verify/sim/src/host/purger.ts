@@ -4,7 +4,7 @@
  * record with an erased value. A crash interrupts it.
  */
 import type { Identity } from '@kvd/paxos';
-import type { ErasureId, Revision } from '@kvd/protocol';
+import type { ErasureId, Revision } from '@kvd/store-protocol';
 import type { Done } from '@kvd/log-core';
 import type { Purger, PurgeTarget } from '@kvd/store-service';
 import { isDamage, type OrderedLogStore, StoreError } from '@kvd/storage';

@@ -11,7 +11,7 @@ import {
   type Slot,
   type Value,
 } from '@kvd/paxos';
-import { decodeCommand } from '@kvd/protocol';
+import { decodeCommand } from '@kvd/store-protocol';
 import { decodeBatch, type LogStore } from '@kvd/log-core';
 import { text } from '../reference/entries.js';
 

@@ -3,7 +3,13 @@
  * lesson is a script that teaches Paxos in the web console. It waits for a condition, then injects a fault or sends a
  * request at exactly that moment. The same seed always produces the same run.
  */
-import { decodeServerFrame, encodeCommand, encodeRequest, NO_ORIGIN, type Response } from '@kvd/protocol';
+import {
+  decodeServerFrame,
+  encodeCommand,
+  encodeRequest,
+  NO_ORIGIN,
+  type Response,
+} from '@kvd/store-protocol';
 import type { LogStore } from '@kvd/log-core';
 import type { Host } from '../host/host.js';
 import { IGNORE_SERVER_FRAMES } from '../network/connections.js';

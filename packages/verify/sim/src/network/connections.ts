@@ -15,7 +15,7 @@ import {
   type Response,
   type TokenId,
   type WatchMessage,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { WatchSink } from '@kvd/store-service';
 import { describeResponse, describeWatchMessage } from '../run/describe.js';
 import type { Host } from '../host/host.js';

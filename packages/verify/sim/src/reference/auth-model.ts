@@ -39,7 +39,7 @@ import {
   type TokenId,
   type TokenPermissions,
   supports,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 
 interface ModelToken extends Token {
   rights: TokenPermissions;

@@ -8,7 +8,7 @@ import {
   type EnqueueDone,
   type ErrorCode,
   supports,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { digits, putEntry, text, utf8 } from './entries.js';
 import {
   groupValueOf,

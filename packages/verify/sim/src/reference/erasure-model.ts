@@ -9,7 +9,7 @@ import {
   joinJsonMembers,
   jsonMembers,
   type TxnCommand,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { digits, text, utf8 } from './entries.js';
 import {
   endOf,

@@ -9,7 +9,7 @@ import {
   type RecordStep,
   supports,
   type TxnOperationResult,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { text, utf8 } from './entries.js';
 import {
   cachedAt,

@@ -5,7 +5,7 @@
  * `queue` is always the key prefix `kvd/queue/NAME/`. Ids and names have one character per byte. ORDER is a job's
  * position: an optional priority prefix and a sequence number.
  */
-import { JOB_WAITS_MAX, QUEUE_RECORD_BYTES_MAX } from '@kvd/protocol';
+import { JOB_WAITS_MAX, QUEUE_RECORD_BYTES_MAX } from '@kvd/store-protocol';
 import { digits, NUMBER_DIGITS, utf8 } from './entries.js';
 import { type ModelEntry, type MvccModel, nonNegativeInteger, parseJsonRecord } from './versions.js';
 

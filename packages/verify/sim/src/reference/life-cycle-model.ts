@@ -2,7 +2,7 @@
  * The reference model of what a job's options promise (JOBS.md in the manual): its backoff, its number of attempts and its
  * retention. move-model.ts and queue-model.ts write the keys.
  */
-import { CANCEL_REQUEST, supports } from '@kvd/protocol';
+import { CANCEL_REQUEST, supports } from '@kvd/store-protocol';
 import { crc32Of } from '@kvd/storage';
 import {
   type KeyView,

@@ -8,7 +8,7 @@ import {
   type MoveJob,
   type TxnOperationResult,
   PARENT_RECORD,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { digits, putEntry, text, utf8 } from './entries.js';
 import {
   endedWaitValueOf,

@@ -17,7 +17,7 @@
  *
  * group-model.ts and wait-model.ts add the groups and the waits of WORKFLOWS.md.
  */
-import { LAST_WORKER_GONE, supports } from '@kvd/protocol';
+import { LAST_WORKER_GONE, supports } from '@kvd/store-protocol';
 import { digits, NUMBER_DIGITS, utf8 } from './entries.js';
 import { admitBlockedJobs, admittedJobs, revokeAdmission } from './group-model.js';
 import {

@@ -12,7 +12,7 @@ import {
   type TxnOperation,
   type TokenStorageUsage,
   supports,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { ModelEntry, ModelEvent, MvccModel } from './versions.js';
 
 /**

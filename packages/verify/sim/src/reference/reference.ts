@@ -37,7 +37,7 @@ import {
   type TokenStorageUsage,
   supports,
   erasureRecordBytes,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Batch } from '@kvd/log-core';
 import { AuthModel } from './auth-model.js';
 import {

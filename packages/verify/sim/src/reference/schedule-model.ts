@@ -5,7 +5,7 @@
  * A schedule is stored in its queue's key `schedule/ID`, and the data of its jobs in `scheduled/ID`. Waiting jobs are
  * listed under `ready/`.
  */
-import { op, type ScheduleTime, type SkipReason, type TxnOperation, supports } from '@kvd/protocol';
+import { op, type ScheduleTime, type SkipReason, type TxnOperation, supports } from '@kvd/store-protocol';
 import { isCount, isLabel, memberOf, stateOf, viewOf } from './job-records.js';
 import { parseJsonRecord, type MvccModel, nonNegativeInteger } from './versions.js';
 

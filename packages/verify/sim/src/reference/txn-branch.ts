@@ -1,5 +1,5 @@
 /** The state of one transaction branch in the reference model (txn-model.ts), which its operations read and change. */
-import { type ErrorCode, supports } from '@kvd/protocol';
+import { type ErrorCode, supports } from '@kvd/store-protocol';
 import { putEntry } from './entries.js';
 import { jobClockOf, type KeyView, lastSequenceOf, numbersBefore, viewOf } from './job-records.js';
 import type { ModelEntry, MvccModel } from './versions.js';

@@ -16,7 +16,7 @@ import {
   type TxnOperation,
   type TxnOperationResult,
   type WatchRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { enqueue } from './enqueue-model.js';
 import { digits, putEntry, text, utf8 } from './entries.js';
 import { applyJobEvent, applyMove, recordStep } from './job-event-model.js';

@@ -5,7 +5,7 @@
  * The reference model is the simulator's simple in-memory implementation of the store, against which the responses of
  * the real replicas are checked. It never compacts this history.
  */
-import { type RevisionNote, supports } from '@kvd/protocol';
+import { type RevisionNote, supports } from '@kvd/store-protocol';
 
 /** One version of a key. Keys and values are latin1 strings, with one character per byte. `lease` 0 means no lease. */
 export interface ModelEntry {

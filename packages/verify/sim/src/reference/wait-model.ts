@@ -2,7 +2,7 @@
  * The reference model of how the state machine ends waits, resumes suspended jobs and cancels children (WORKFLOWS.md,
  * rules J3 and J5). It has no budget: a simulated revision never reaches the limit on moves.
  */
-import { CANCEL_REQUEST, PARENT_RECORD, supports } from '@kvd/protocol';
+import { CANCEL_REQUEST, PARENT_RECORD, supports } from '@kvd/store-protocol';
 import {
   endedWaitValueOf,
   endOf,

@@ -16,7 +16,7 @@ import {
   type WaitTarget,
   type WithdrawWait,
   type EnqueueDone,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { cancelerOf, cancelRequestOf } from './life-cycle-model.js';
 import { callAt } from './erasure-model.js';
 import { enqueue } from './enqueue-model.js';

@@ -3,7 +3,7 @@
  * ballot 7.2 has counter 7 and belongs to replica 2. The message types are documented at `PeerMessage`.
  */
 import type { Ballot, SlotEntry, Value } from '@kvd/paxos';
-import type { Response, WatchMessage } from '@kvd/protocol';
+import type { Response, WatchMessage } from '@kvd/store-protocol';
 import type { PeerCodec, PeerMessage } from '@kvd/log-core';
 
 /** Describes the messages in a frame between replicas. */

@@ -3,7 +3,7 @@
  * the faults, the operator, and the checkers of the protocol. world.ts adds kvd, and application/ a user's state machine.
  */
 import type { PeerCodec } from '@kvd/log-core';
-import type { MembersRequest, Response } from '@kvd/protocol';
+import type { MembersRequest, Response } from '@kvd/store-protocol';
 import type { ReplicaId } from '@kvd/paxos';
 import { DirectoryError } from '@kvd/storage';
 import { BitRot } from '../faults/bit-rot.js';

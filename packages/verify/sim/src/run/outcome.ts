@@ -1,5 +1,5 @@
 /** The result of a simulation run. */
-import type { JsonFields } from '@kvd/protocol';
+import type { JsonFields } from '@kvd/store-protocol';
 import type { Violation } from '../checkers/violation.js';
 import type { Plan } from '../plan/plan.js';
 

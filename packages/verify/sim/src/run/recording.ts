@@ -6,7 +6,7 @@
  * A frame is one network transmission, and holds one or more messages.
  */
 import { formatBallot } from '@kvd/paxos';
-import type { JsonFields } from '@kvd/protocol';
+import type { JsonFields } from '@kvd/store-protocol';
 import { decodePeerFrame, type PeerMessage } from '@kvd/store-service';
 import { stepJson } from '@kvd/log-core';
 import type { KvRecorder } from '@kvd/store-service';

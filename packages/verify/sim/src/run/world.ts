@@ -20,7 +20,7 @@ import {
   INTERNAL_TOKEN,
   type Revision,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type ReplicaId } from '@kvd/paxos';
 import { PlantError } from '../bugs/patch.js';
 import { ErasureChecker } from '../checkers/erasures.js';

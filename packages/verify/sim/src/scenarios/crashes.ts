@@ -11,7 +11,7 @@
  * - `atRandomTimes(min, max, fault)`: between `min` and `max` faults.
  * - `every(periodMs, count, fault)`: `count` faults at regular intervals.
  */
-import { CLUSTER_VERSION, CLUSTER_VERSION_MIN } from '@kvd/protocol';
+import { CLUSTER_VERSION, CLUSTER_VERSION_MIN } from '@kvd/store-protocol';
 import { liveness } from '../checkers/violation.js';
 import { crash, isolate } from '../plan/fault-random.js';
 import { rapidRestarts } from '../plan/generate-faults.js';

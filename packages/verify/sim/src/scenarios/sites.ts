@@ -5,7 +5,7 @@
  * Client N writes at site N, and client 3 + N only reads there. Each uses only the replicas at its site.
  * scenario.ts and plan/plan.ts describe the fields of a scenario, and the faults.
  */
-import { CLUSTER_VERSION } from '@kvd/protocol';
+import { CLUSTER_VERSION } from '@kvd/store-protocol';
 import { LEADER_HOLD_DOWN_MS } from '@kvd/log-core';
 import { liveness } from '../checkers/violation.js';
 import { crash, memberChange } from '../plan/fault-random.js';

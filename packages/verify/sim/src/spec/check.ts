@@ -1,6 +1,6 @@
 /** One check of `npm run spec`, and the runner for a list of them. */
 import { availableParallelism } from 'node:os';
-import { errorMessage } from '@kvd/protocol';
+import { errorMessage } from '@kvd/store-protocol';
 import { times } from '../run/random.js';
 
 export interface Check {

@@ -1,7 +1,7 @@
 /** The command `npm run spec`. */
 import { randomInt } from 'node:crypto';
 import { parseArgs } from 'node:util';
-import { errorMessage } from '@kvd/protocol';
+import { errorMessage } from '@kvd/store-protocol';
 import { EXTENDED_SEEDS_FROM } from '../plan/generate-sites.js';
 import { times } from '../run/random.js';
 import { scenarioNamed } from '../scenarios/index.js';

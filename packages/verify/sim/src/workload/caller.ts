@@ -1,5 +1,5 @@
 /** The interface through which the simulator's workload operations send their requests. `SimClient` implements it. */
-import type { Command, ErrorCode, Origin, Request, Response, TokenId } from '@kvd/protocol';
+import type { Command, ErrorCode, Origin, Request, Response, TokenId } from '@kvd/store-protocol';
 import type { VirtualClock } from '../run/clock.js';
 import type { HistoryChecker } from '../checkers/history.js';
 import type { GuaranteeChecker } from '../checkers/client-guarantees.js';

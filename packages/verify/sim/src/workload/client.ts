@@ -28,7 +28,7 @@ import {
   type Response,
   type Revision,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import {
   KEEP_ALIVE_MS,
   Operation as SenderOperation,

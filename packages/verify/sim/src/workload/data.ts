@@ -7,7 +7,7 @@
  * checker. To make a retry safe, a command carries either an `origin` (a session and a sequence number) or an
  * idempotency key (`keyed()`). An outcome query asks the cluster whether such a command was applied.
  */
-import { type Command, encodeCommand, NO_ORIGIN, op, type Origin } from '@kvd/protocol';
+import { type Command, encodeCommand, NO_ORIGIN, op, type Origin } from '@kvd/store-protocol';
 import { times } from '../run/random.js';
 import type { CallCallback } from './caller.js';
 import { ACCOUNTS, accountAt, bytes, counterAt, FUNDS } from './keys.js';

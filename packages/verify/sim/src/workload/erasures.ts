@@ -5,7 +5,7 @@
  * They erase the keys of the basic operations (perform.ts), so the reads, watches and transactions of all other clients
  * run into erased versions. For linearizability, an erasure counts as a deletion of its keys.
  */
-import { type Command, type ErasureTarget, NO_ORIGIN, op, type TxnOperation } from '@kvd/protocol';
+import { type Command, type ErasureTarget, NO_ORIGIN, op, type TxnOperation } from '@kvd/store-protocol';
 import { times } from '../run/random.js';
 import type { CallCallback } from './caller.js';
 import { bytes, keyAt, markerOf } from './keys.js';

@@ -2,7 +2,7 @@
  * Workload operations on keys with a time to live (EXPIRY.md): writing them, reading them around their expiry time, and
  * changing them in transactions. Every response is checked against the reference model (checkers/responses.ts).
  */
-import { op, type TxnOperation } from '@kvd/protocol';
+import { op, type TxnOperation } from '@kvd/store-protocol';
 import { bytes, bytesOf } from './keys.js';
 import { renewExpiringKey } from './renewed-keys.js';
 import { mutateOnce, type Performers, recorded, scanOf, type WorkloadTask } from './requests.js';

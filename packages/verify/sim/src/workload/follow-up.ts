@@ -10,7 +10,7 @@ import {
   type Request,
   type Revision,
   type ScanRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Random } from '../run/random.js';
 import { bytes, ENTIRE_KEYSPACE, keyAt } from './keys.js';
 import { scanOf } from './requests.js';

@@ -7,7 +7,7 @@
  * value `{"room":2}` registers worker W with concurrency 2. The reference model is the simulator's own implementation
  * of the store, which provides the expected results.
  */
-import { op, QUEUE_RECORD_BYTES_MAX, type TxnOperation } from '@kvd/protocol';
+import { op, QUEUE_RECORD_BYTES_MAX, type TxnOperation } from '@kvd/store-protocol';
 import { type Random, times } from '../run/random.js';
 import { bytes, FUZZ_QUEUE } from './keys.js';
 import { mutateOnce, resultOf, type WorkloadTask } from './requests.js';

@@ -11,7 +11,7 @@ import {
   type HistoryRequest,
   NON_SYSTEM_RANGES,
   type ScanRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { text } from '../reference/entries.js';
 import type { ModelRange } from '../reference/versions.js';
 import type { WorkloadClient } from './caller.js';

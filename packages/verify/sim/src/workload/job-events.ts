@@ -14,7 +14,7 @@ import {
   type TxnParts,
   wireFieldsOf,
   type WorkerRecord,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Random } from '../run/random.js';
 import type { WorkloadClient } from './caller.js';
 import { mutateOnce } from './requests.js';

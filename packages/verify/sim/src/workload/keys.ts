@@ -1,5 +1,5 @@
 /** The keys that the simulator's clients use. Each kind of operation has its own prefix. */
-import type { KeyRange } from '@kvd/protocol';
+import type { KeyRange } from '@kvd/store-protocol';
 import type { ModelRange } from '../reference/versions.js';
 
 /** Converts a latin1 string, with one character per byte, to bytes. */

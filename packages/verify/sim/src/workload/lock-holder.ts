@@ -8,7 +8,7 @@
  * (`origin`). Its last argument, like `accepts`, lists the errors that are legitimate responses. One of them gives the
  * outcome `refused`. `stream(name)` creates a separate random number generator.
  */
-import { op } from '@kvd/protocol';
+import { op } from '@kvd/store-protocol';
 import { runJobEvents } from './job-events.js';
 import { runWorker } from './queue-worker.js';
 import { bytes, fencedKeyOf, lockAt } from './keys.js';

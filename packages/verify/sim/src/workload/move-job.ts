@@ -1,5 +1,5 @@
 /** Builds the operation `move-job` of releases up to 0.5.0, to check how their slots are applied. */
-import { type JobTarget, type MoveJob, writeJson } from '@kvd/protocol';
+import { type JobTarget, type MoveJob, writeJson } from '@kvd/store-protocol';
 
 export interface MoveOptions extends Partial<Pick<MoveJob, 'claim' | 'delayMs' | 'keepMs'>> {
   /** The job's result or error. */

@@ -17,7 +17,7 @@ import {
   type MembersReport,
   type MembersRequest,
   type Response,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { DiskBudget } from '../faults/disk-budget.js';
 import { safety } from '../checkers/violation.js';
 import type { LogHost } from '../host/log-host.js';

@@ -8,7 +8,7 @@
  * `caller` is the simulated client. A task names its key by an index (`task.key`), which `keyAt()` turns into the key.
  * A range consists of `task.span` consecutive keys from there.
  */
-import { NO_ORIGIN } from '@kvd/protocol';
+import { NO_ORIGIN } from '@kvd/store-protocol';
 import type { PlannedOperation, OperationKind } from '../plan/plan.js';
 import type { ModelRange } from '../reference/versions.js';
 import { Random, times } from '../run/random.js';

@@ -9,7 +9,7 @@
  * that it has started, `offline/W` marks it as disconnected, `limit` is the queue's rate limit, and `schedule/ID` adds
  * jobs periodically.
  */
-import { op, QueueKeys, type StoredJob, type TxnOperation } from '@kvd/protocol';
+import { op, QueueKeys, type StoredJob, type TxnOperation } from '@kvd/store-protocol';
 import type { Random } from '../run/random.js';
 import type { WorkloadClient } from './caller.js';
 import { mutateOnce } from './requests.js';

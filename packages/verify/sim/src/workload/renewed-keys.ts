@@ -2,7 +2,7 @@
  * A workload operation that renews a key just before it expires, and reads it while the renewal is in flight. The
  * linearizability checker judges the responses (checkers/expiry-history.ts).
  */
-import { type Entry, op } from '@kvd/protocol';
+import { type Entry, op } from '@kvd/store-protocol';
 import { text } from '../reference/entries.js';
 import { wallClockMsAt } from '../run/clock.js';
 import { bytes } from './keys.js';

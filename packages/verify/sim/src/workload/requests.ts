@@ -7,7 +7,7 @@ import {
   type Origin,
   type Response,
   type ScanRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { InvokedOperation } from '../checkers/history.js';
 import type { PlannedOperation } from '../plan/plan.js';
 import type { ModelRange } from '../reference/versions.js';

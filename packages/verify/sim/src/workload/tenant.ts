@@ -6,7 +6,7 @@
  * Nothing is checked here. The reference model (quota-model.ts) determines which writes must be rejected, and each
  * token's usage after each log slot.
  */
-import { type Command, type Grant, NO_ORIGIN, op, tokenIdOf, type TxnOperation } from '@kvd/protocol';
+import { type Command, type Grant, NO_ORIGIN, op, tokenIdOf, type TxnOperation } from '@kvd/store-protocol';
 import type { Random } from '../run/random.js';
 import type { CallCallback } from './caller.js';
 import { bytes } from './keys.js';

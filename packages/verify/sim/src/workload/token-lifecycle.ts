@@ -5,7 +5,7 @@
  *
  * A failed check throws `safety(name of the check, message)`. The check of permissions is named `rights`.
  */
-import { type Command, NO_ORIGIN, type TokenId, tokenIdOf } from '@kvd/protocol';
+import { type Command, NO_ORIGIN, type TokenId, tokenIdOf } from '@kvd/store-protocol';
 import { safety } from '../checkers/violation.js';
 import type { CallCallback } from './caller.js';
 import { bytes } from './keys.js';

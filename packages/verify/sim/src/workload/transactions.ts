@@ -5,7 +5,7 @@
  *
  * The keys are `tx0` to `tx3`, and `tz00` to `tz19` for range deletions (keys.ts).
  */
-import { type Compare, op, type RangeCompare, type TxnCommand, type TxnOperation } from '@kvd/protocol';
+import { type Compare, op, type RangeCompare, type TxnCommand, type TxnOperation } from '@kvd/store-protocol';
 import { type Random, times } from '../run/random.js';
 import { txnKeyAt, bytes, bytesOf, RANGE_KEYS, rangeKeyAt } from './keys.js';
 import type { WorkloadTask } from './requests.js';

@@ -17,7 +17,7 @@ import {
   type KvEvent,
   type Revision,
   type WatchMessage,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { checkInSomeErasureView, showEvent, showModelEvent } from '../checkers/responses.js';
 import { safety } from '../checkers/violation.js';
 import { type Connections, IGNORE_SERVER_FRAMES, type WatchLink } from '../network/connections.js';

@@ -2,7 +2,7 @@
  * The writes of the fuzzer (fuzzer.ts) for groups and workflows: malformed values under their kinds of key, well-formed
  * records that contradict each other, and ordinary operations that make the state machine read them.
  */
-import { attemptEnd, op, type TxnOperation } from '@kvd/protocol';
+import { attemptEnd, op, type TxnOperation } from '@kvd/store-protocol';
 import type { Random } from '../run/random.js';
 import { drawValue, fuzz, JOB_STATES, LARGE } from './fuzzer.js';
 import { bytes, WORKFLOW_FUZZ_QUEUE as QUEUE } from './keys.js';

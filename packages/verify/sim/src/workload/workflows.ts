@@ -18,7 +18,7 @@ import {
   type TxnOperation,
   type WaitRecord,
   WORKER_PAGE,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Random, times } from '../run/random.js';
 import { CHILD_QUEUE, WORKFLOW_QUEUE } from './keys.js';
 import { mutateOnce, type Performers, resultOf, type WorkloadTask } from './requests.js';

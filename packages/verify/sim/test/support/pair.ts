@@ -6,7 +6,7 @@ import {
   NO_ORIGIN,
   type TxnOperation,
   versionOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Batch, encodeBatch } from '@kvd/log-core';
 import { createMemoryState, DEFAULT_STATE_OPTIONS, type KvState } from '@kvd/state';
 import { text } from '../../src/reference/entries.js';

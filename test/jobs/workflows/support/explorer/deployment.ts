@@ -1,6 +1,6 @@
 /** A cluster with the client of an operator, and one worker for each queue. Trials share it, because it is slow to start. */
 import type { Job, KvdClient, Worker } from '@kvd/client';
-import { encodeCommand, NO_ORIGIN, op, sortableDigits, type TxnOperation } from '@kvd/protocol';
+import { encodeCommand, NO_ORIGIN, op, sortableDigits, type TxnOperation } from '@kvd/store-protocol';
 import { TurnTimer } from '../../../../../packages/sdk/client/src/jobs/replay/turn-timer.js';
 import { wrap } from '../../../../../packages/verify/sim/src/bugs/patch.js';
 import { QUEUES, type QueueName } from './jobs.js';

@@ -1,5 +1,5 @@
 /** What an operator can see of the jobs of a trial: their states, their timers, and which children they are waiting for. */
-import { CANCEL_REQUEST, type JobState, POSTPONEMENT_RECORD, type WaitRecord } from '@kvd/protocol';
+import { CANCEL_REQUEST, type JobState, POSTPONEMENT_RECORD, type WaitRecord } from '@kvd/store-protocol';
 import type { Program } from './programs.js';
 
 export const QUEUES = ['parents', 'workflows', 'plain'] as const;

@@ -12,7 +12,7 @@
  *    needs no `from`, and no job completes with a step that it has undone.
  */
 import type { JobHistoryEvent, RetryOptions } from '@kvd/client';
-import { baseNameOf } from '@kvd/protocol';
+import { baseNameOf } from '@kvd/store-protocol';
 import type { Jobs, ObservedJob } from './jobs.js';
 import { isWithin } from './programs.js';
 

@@ -4,7 +4,7 @@
  */
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import type { KvdClient } from '@kvd/client';
-import { decodeCommand, type TxnOperation } from '@kvd/protocol';
+import { decodeCommand, type TxnOperation } from '@kvd/store-protocol';
 import { type Clock, connectInMemory, EPOCH_MS, MemoryReplica, type Pending } from '../memory-replica.js';
 
 export interface HeldCommit<Owner> extends Pending {

@@ -3,7 +3,7 @@
  * Afterward an operator repairs the job as the manual says.
  */
 import type { JobHistoryEvent, KvdClient, RetryOptions } from '@kvd/client';
-import { type KvdError, op } from '@kvd/protocol';
+import { type KvdError, op } from '@kvd/store-protocol';
 import type { Deployment } from './deployment.js';
 import {
   ATTEMPT_TIMEOUT_MS,

@@ -20,7 +20,7 @@ import {
   jsonMembers,
   type StoredHistory,
   type StoredWait,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Call, SKIPPED_STEP } from './call.js';
 
 /** A record is rewritten until it is full, so it has to be small. */

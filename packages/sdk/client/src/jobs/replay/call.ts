@@ -1,5 +1,5 @@
 /** A call that a handler has made outside of any step: a step, a transaction or a wait. */
-import { errorMessage, JOB_STEPS_MAX, JOB_WAITS_MAX, KvdError, withCause } from '@kvd/protocol';
+import { errorMessage, JOB_STEPS_MAX, JOB_WAITS_MAX, KvdError, withCause } from '@kvd/store-protocol';
 import { deferred } from './deferred.js';
 import { markPermanent } from '../permanent-error.js';
 

@@ -8,7 +8,7 @@ import {
   readWaits,
   signalsPrefix,
   type Compare,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { compare } from '../../txn.js';
 import type { Dispatch, WorkerContext } from '../dispatch.js';
 import { LINEARIZABLE, retryTransient } from '../retry.js';

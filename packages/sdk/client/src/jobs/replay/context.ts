@@ -1,5 +1,5 @@
 /** What the parts of an execution share (execution.ts). */
-import type { JobRecord, KvdError, StoredHistory, WaitTarget } from '@kvd/protocol';
+import type { JobRecord, KvdError, StoredHistory, WaitTarget } from '@kvd/store-protocol';
 import type { Dispatch } from '../dispatch.js';
 import type { Call, CallIdentity } from './call.js';
 import type { ErrorDecoder } from './error-codec.js';

@@ -1,5 +1,5 @@
 /** Finds the errors that an error wraps. */
-import { isError } from '@kvd/protocol';
+import { isError } from '@kvd/store-protocol';
 
 const CAUSES_MAX = 100;
 

@@ -1,5 +1,5 @@
 /** The names by which stored errors identify their classes. A class's own name does not survive a minifier, but a key does. */
-import { KvdError, sharedAcrossCopies } from '@kvd/protocol';
+import { KvdError, sharedAcrossCopies } from '@kvd/store-protocol';
 import { badRequest } from '../../checks.js';
 import { PermanentError } from '../permanent-error.js';
 import { warn } from '../warn.js';

@@ -5,7 +5,7 @@
  * A string, a finite number, a boolean and null stand for themselves. Anything else is an object with a `type`.
  */
 import { isDate, isMap, isSet, isUint8Array } from 'node:util/types';
-import { isError } from '@kvd/protocol';
+import { isError } from '@kvd/store-protocol';
 import { isPermanent, markPermanent } from '../permanent-error.js';
 import { type ErrorClass, storedNameOf } from './error-classes.js';
 

@@ -11,7 +11,7 @@ import {
   RETRY_STEP,
   type TxnOperation,
   type WaitTarget,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { nextTick, queueMicrotask } from '@kvd/socket';
 import { type Call, type CallIdentity, type JobScope, replayError, SKIPPED_STEP } from './call.js';
 import { CallIds } from './call-ids.js';

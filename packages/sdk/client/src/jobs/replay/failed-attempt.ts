@@ -4,7 +4,7 @@
  * A *reaction* to a failure is a step or a child that began after the handler had received it, unless the failure has ended the job
  * and a parallel branch has just gone on. It may be a compensation, so the failure is no longer simply repeated (rule R4).
  */
-import { CANCEL_REQUEST, isError, type ReopenedCalls, type RetryEvent } from '@kvd/protocol';
+import { CANCEL_REQUEST, isError, type ReopenedCalls, type RetryEvent } from '@kvd/store-protocol';
 import { type Call, FINISH_STEP, type JobScope, protectorsOf } from './call.js';
 import type { CallLog } from './call-log.js';
 import type { CancelRequest, ReplayOptions } from './context.js';

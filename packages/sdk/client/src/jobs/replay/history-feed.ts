@@ -10,7 +10,7 @@ import {
   type RetryEvent,
   type StoredHistory,
   type StoredWait,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { SKIPPED_STEP } from './call.js';
 import type { SkippedCalls } from './skipped-calls.js';
 import type { CallContext } from './context.js';

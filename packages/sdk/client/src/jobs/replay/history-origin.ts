@@ -15,7 +15,7 @@ import {
   type StoredHistory,
   type StoredStep,
   supports,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type Call, quoted, replayError, SKIPPED_STEP } from './call.js';
 import { StepCall } from './steps.js';
 import type { TurnContext } from './turns.js';

@@ -35,7 +35,7 @@ import {
   waitKey,
   type WaitRecord,
   waitsPrefix,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { ReadOptions } from '../../options.js';
 import { op } from '../../txn.js';
 import type { Dispatch } from '../dispatch.js';

@@ -5,7 +5,7 @@
  * Why: a waiting replay occupies a slot, and every job that a deployment has affected returns at least once a minute.
  * Why safe: a handler that was merely slow is postponed, and loses nothing but time.
  */
-import { baseNameOf } from '@kvd/protocol';
+import { baseNameOf } from '@kvd/store-protocol';
 import { performance } from '@kvd/socket';
 
 const HOLD_DOWN_MS = 60_000;

@@ -6,7 +6,7 @@
  * Persists: true as the step `kvd:patch:NAME`, which a handler without the call cannot replay. False as a flag (call-ids.ts), which such
  *   a handler ignores, so that it can still take the job.
  */
-import { CALL_RECORD_PREFIX, PATCH_STEP_PREFIX, RETRY_STEP, type StoredStep } from '@kvd/protocol';
+import { CALL_RECORD_PREFIX, PATCH_STEP_PREFIX, RETRY_STEP, type StoredStep } from '@kvd/store-protocol';
 import { isRefusal, quoted, refusalError } from './call.js';
 import { type CallIds, hashOf } from './call-ids.js';
 import type { CallLog } from './call-log.js';

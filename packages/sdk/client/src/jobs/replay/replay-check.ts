@@ -3,7 +3,7 @@
  * it must make exactly the calls of the history. In `work()`, steps may be added and removed, unless another call with the same
  * name could get the wrong outcome. No I/O.
  */
-import { baseNameOf, type KvdError } from '@kvd/protocol';
+import { baseNameOf, type KvdError } from '@kvd/store-protocol';
 import { type Call, changedHandlerError, quoted, replayError } from './call.js';
 import type { CallContext } from './context.js';
 import type { Outcome } from './replay-order.js';

@@ -5,7 +5,7 @@ import {
   DEFAULT_JOB_MAX_BACKOFF_MS,
   type JobRecord,
   KvdError,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { clearTimeout, setTimeout } from '@kvd/socket';
 import { badRequest } from '../../checks.js';
 import { TIMER_MS_MAX } from '../../timeouts.js';

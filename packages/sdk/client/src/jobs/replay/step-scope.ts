@@ -10,7 +10,7 @@
  * Why: a replay skips the function of a finished step. The calls inside it must not shift the numbers of other calls.
  */
 import { AsyncLocalStorage } from 'node:async_hooks';
-import { NESTED_STEP_SEPARATOR } from '@kvd/protocol';
+import { NESTED_STEP_SEPARATOR } from '@kvd/store-protocol';
 import type { StepAttempt } from './step-options.js';
 
 const runningScope = new AsyncLocalStorage<StepScope>();

@@ -3,7 +3,7 @@
  * history. The errors that preceded a result are a list in the step `ID#errors`. This form serves jobs that such a
  * release has begun, and nested steps, whose order does not matter.
  */
-import { errorMessage, ERRORS_SUFFIX, type StepRecord } from '@kvd/protocol';
+import { errorMessage, ERRORS_SUFFIX, type StepRecord } from '@kvd/store-protocol';
 import { PermanentError } from '../permanent-error.js';
 import { type Encoded, encodeError, type ErrorDecoder } from './error-codec.js';
 

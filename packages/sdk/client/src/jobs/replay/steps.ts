@@ -18,7 +18,7 @@ import {
   type TxnOperation,
   withCause,
   writeJson,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { performance } from '@kvd/socket';
 import { badRequest } from '../../checks.js';
 import { op } from '../../txn.js';

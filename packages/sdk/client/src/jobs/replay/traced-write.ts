@@ -1,6 +1,6 @@
 /** The span of `job.transact()`, whose write is committed later and outside the caller's context. */
 import type { AsyncResource } from 'node:async_hooks';
-import { currentInstrumentation } from '@kvd/protocol';
+import { currentInstrumentation } from '@kvd/store-protocol';
 import { traceCall } from '../../tracing.js';
 import { deferred } from './deferred.js';
 import type { Write } from './write-queue.js';

@@ -12,7 +12,7 @@ import {
   type StoredHistory,
   type StoredWait,
   type TxnOperation,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { Dispatch } from '../dispatch.js';
 import { type Call, isRefusal, refusalError } from './call.js';
 import type { CallIds } from './call-ids.js';

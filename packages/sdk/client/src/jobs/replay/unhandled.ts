@@ -4,7 +4,7 @@
  * would end the process, with all its other jobs. So those errors, and errors that wrap them, are ignored during the turn in
  * which kvd rejects with them.
  */
-import { isError, sharedAcrossCopies } from '@kvd/protocol';
+import { isError, sharedAcrossCopies } from '@kvd/store-protocol';
 import { setImmediate } from '@kvd/socket';
 
 /** With a listener of its own, each copy of this package would take the other's for that of the application. */

@@ -1,5 +1,5 @@
 /** A call of `job.sleep()`, `job.waitFor()` or `job.call()`, and what the worker knows about its wait. No I/O. */
-import type { StoredWait } from '@kvd/protocol';
+import type { StoredWait } from '@kvd/store-protocol';
 import { Call, type CallIdentity } from './call.js';
 import type { Outcome } from './replay-order.js';
 import type { WaitCallType, WaitOperation } from './wait-requests.js';

@@ -8,7 +8,13 @@
  * Rule H6: a wait is moved only if nothing that is stored depends on its place.
  * Why safe: the history then still lists the outcomes in the order in which the handler receives them (H2).
  */
-import { deadlineMsOf, endRevisionOf, firstNumberOf, type StoredWait, VALUE_BYTES_MAX } from '@kvd/protocol';
+import {
+  deadlineMsOf,
+  endRevisionOf,
+  firstNumberOf,
+  type StoredWait,
+  VALUE_BYTES_MAX,
+} from '@kvd/store-protocol';
 import type { CallContext } from './context.js';
 import type { Outcome } from './replay-order.js';
 import type { WaitCall } from './wait-call.js';

@@ -20,7 +20,7 @@ import {
   waitDurationOf,
   type WaitTarget,
   withCause,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { badRequest, checkObject } from '../../checks.js';
 import { op } from '../../txn.js';
 import { withDefaults } from '../job-defaults.js';

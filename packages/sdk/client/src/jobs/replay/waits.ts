@@ -13,7 +13,7 @@ import {
   type TxnOperation,
   typeOfWait,
   type WaitTarget,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { badRequest } from '../../checks.js';
 import { isRefusal, quoted, refusalError, changedHandlerError } from './call.js';
 import type { CallContext } from './context.js';

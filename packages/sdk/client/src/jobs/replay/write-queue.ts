@@ -1,5 +1,5 @@
 /** The writes that a handler's calls have asked for. They are committed in order, and together where they can be. */
-import { type TxnOperation } from '@kvd/protocol';
+import { type TxnOperation } from '@kvd/store-protocol';
 import { type Call, isRefusal } from './call.js';
 
 export interface Write {

@@ -1,5 +1,5 @@
 /** Declares the routes that manage tokens. */
-import { ADMIN, NO_PERMISSIONS, TOKEN_RATE_MAX } from '@kvd/protocol';
+import { ADMIN, NO_PERMISSIONS, TOKEN_RATE_MAX } from '@kvd/store-protocol';
 import { json } from '../openapi/content.js';
 import {
   arrayOf,

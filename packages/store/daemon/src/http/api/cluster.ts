@@ -1,5 +1,5 @@
 /** Declares the routes for membership and backups. */
-import { ADMIN, BACKUP, INTERNAL_TOKEN, MEMBERS_JSON_BYTES_MAX, readMembersQuery } from '@kvd/protocol';
+import { ADMIN, BACKUP, INTERNAL_TOKEN, MEMBERS_JSON_BYTES_MAX, readMembersQuery } from '@kvd/store-protocol';
 import { binary, json } from '../openapi/content.js';
 import { boolean, integer, object, string } from '../openapi/json-schema.js';
 import { CONSISTENCY, RETRY_HEADERS, REVISION_HEADER, TIMEOUT_HEADER } from '../openapi/parameters.js';

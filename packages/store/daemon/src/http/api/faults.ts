@@ -7,7 +7,7 @@
  * properties, and `integer(description, minimum)`. `component(name, description, schema)` defines a named schema.
  */
 import { OK as OK_RESPONSE } from '@kvd/host';
-import { ADMIN } from '@kvd/protocol';
+import { ADMIN } from '@kvd/store-protocol';
 import { CHAOS_MS_MAX, PAXOS_ROLES } from '../../options/option-table.js';
 import { either, json, jsonLines } from '../openapi/content.js';
 import {

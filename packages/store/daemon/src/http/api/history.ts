@@ -1,5 +1,5 @@
 /** Declares the routes that watch, list, restore and compact changes. */
-import { ADMIN } from '@kvd/protocol';
+import { ADMIN } from '@kvd/store-protocol';
 import { either, eventStream, json, jsonLines } from '../openapi/content.js';
 import { COMPACTED, ERROR } from '../openapi/errors.js';
 import {

@@ -1,5 +1,5 @@
 /** Declares the routes for journals. */
-import { VALUE_BYTES_MAX, journalPermission } from '@kvd/protocol';
+import { VALUE_BYTES_MAX, journalPermission } from '@kvd/store-protocol';
 import { json, jsonLines } from '../openapi/content.js';
 import { boolean, component, dateTime, integer, object, string } from '../openapi/json-schema.js';
 import { CONSISTENCY, limit, REVISION_HEADER, TIMEOUT_HEADER, WRITE_HEADERS } from '../openapi/parameters.js';

@@ -5,7 +5,7 @@ import {
   VALUE_BYTES_MAX,
   type RequiredPermission,
   writePermission,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { binary, json } from '../openapi/content.js';
 import { COMPACTED } from '../openapi/errors.js';
 import { boolean, component, integer, object, string } from '../openapi/json-schema.js';

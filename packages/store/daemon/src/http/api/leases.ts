@@ -1,5 +1,5 @@
 /** Declares the routes for leases. */
-import { ANY_TOKEN, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN } from '@kvd/protocol';
+import { ANY_TOKEN, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN } from '@kvd/store-protocol';
 import { json, jsonLines } from '../openapi/content.js';
 import { arrayOf, boolean, closedObject, component, integer, object } from '../openapi/json-schema.js';
 import { CONSISTENCY, REVISION_HEADER, TIMEOUT_HEADER, WRITE_HEADERS } from '../openapi/parameters.js';

@@ -1,5 +1,5 @@
 /** Declares the routes that add, inspect and manage jobs. */
-import { ANY_WRITE, TIMEOUT_MS_MAX } from '@kvd/protocol';
+import { ANY_WRITE, TIMEOUT_MS_MAX } from '@kvd/store-protocol';
 import { json, jsonLines } from '../openapi/content.js';
 import { arrayOf, boolean, component, integer, nullable, object, string } from '../openapi/json-schema.js';
 import {

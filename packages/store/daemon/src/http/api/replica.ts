@@ -1,6 +1,6 @@
 /** Declares the routes that report on one replica. */
 import { jsonResponse, livenessResponse, metricsResponse, readinessResponse } from '@kvd/host';
-import { ADMIN, ANY_TOKEN, NO_PERMISSIONS, NO_TOKEN, reasonOf } from '@kvd/protocol';
+import { ADMIN, ANY_TOKEN, NO_PERMISSIONS, NO_TOKEN, reasonOf } from '@kvd/store-protocol';
 import { mayJoin } from '../../auth/identity.js';
 import type { HttpCall } from '../call.js';
 import { json } from '../openapi/content.js';

@@ -1,5 +1,5 @@
 /** Declares the routes for schedules. */
-import { ANY_WRITE, JOB_DELAY_MS_MAX } from '@kvd/protocol';
+import { ANY_WRITE, JOB_DELAY_MS_MAX } from '@kvd/store-protocol';
 import { json } from '../openapi/content.js';
 import { anyJson, arrayOf, component, integer, nullable, object, string } from '../openapi/json-schema.js';
 import { CONSISTENCY, TIMEOUT_HEADER, WRITE_HEADERS } from '../openapi/parameters.js';

@@ -1,6 +1,6 @@
 /** Declares the routes that the console's charts and diagrams use (LIVE.md). */
 import { jsonResponse } from '@kvd/host';
-import { ADMIN, ANY_TOKEN } from '@kvd/protocol';
+import { ADMIN, ANY_TOKEN } from '@kvd/store-protocol';
 import { eventStream, json, jsonLines } from '../openapi/content.js';
 import {
   arrayOf,

@@ -1,5 +1,5 @@
 /** Declares the routes for transactions and the outcomes of writes. */
-import { readTxnJson } from '@kvd/protocol';
+import { readTxnJson } from '@kvd/store-protocol';
 import { json } from '../openapi/content.js';
 import { ERROR } from '../openapi/errors.js';
 import {

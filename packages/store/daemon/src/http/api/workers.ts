@@ -1,5 +1,5 @@
 /** Declares the routes with which a worker takes jobs and reports on them. */
-import { ANY_WRITE, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, TIMEOUT_MS_MAX } from '@kvd/protocol';
+import { ANY_WRITE, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, TIMEOUT_MS_MAX } from '@kvd/store-protocol';
 import { json } from '../openapi/content.js';
 import { arrayOf, boolean, component, integer, number, object, string } from '../openapi/json-schema.js';
 import { RETRY_HEADERS, TIMEOUT_HEADER } from '../openapi/parameters.js';

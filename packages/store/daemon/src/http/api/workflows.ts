@@ -1,5 +1,5 @@
 /** Declares the routes that run and control workflows. */
-import { ANY_WRITE, JOB_DELAY_MS_MAX, readOperationsJson, TXN_OPERATIONS_MAX } from '@kvd/protocol';
+import { ANY_WRITE, JOB_DELAY_MS_MAX, readOperationsJson, TXN_OPERATIONS_MAX } from '@kvd/store-protocol';
 import { json } from '../openapi/content.js';
 import {
   arrayOf,

@@ -1,6 +1,6 @@
 /** Builds the OpenAPI 3.1 document from the route table. This module is loaded by the first request for the document. */
 import { type HttpResponse, jsonResponse } from '@kvd/host';
-import { ADMIN, BACKUP } from '@kvd/protocol';
+import { ADMIN, BACKUP } from '@kvd/store-protocol';
 import type { TableRoute } from '../route.js';
 import { errorCodeTable, errorResponsesOf } from './errors.js';
 import { componentSchemas, type Properties } from './json-schema.js';

@@ -1,5 +1,5 @@
 /** The error responses of the OpenAPI document. Their codes come from the error catalog. */
-import { ERROR_CODES, ERRORS } from '@kvd/protocol';
+import { ERROR_CODES, ERRORS } from '@kvd/store-protocol';
 import type { TableRoute } from '../route.js';
 import { json, type Success } from './content.js';
 import { boolean, component, integer, object, string } from './json-schema.js';

@@ -4,7 +4,7 @@ import {
   PRINCIPAL_BYTES_MAX,
   REASON_BYTES_MAX,
   TIMEOUT_MS_MAX,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { dateTime, enumOf, integer, type Properties, type Schema, string } from './json-schema.js';
 
 export const CONSISTENCY: Properties = {

@@ -46,7 +46,7 @@ import {
   type TokenId,
   type TokenRangeGrant,
   UNCHANGED_QUOTA,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { ReplicaStatus } from '@kvd/store-service';
 import { insecureMembers, insecureMembersMessage } from '../../auth/insecure-members.js';
 import type { HttpCall } from '../call.js';

@@ -18,7 +18,7 @@ import {
   type JournalRequest,
   type JournalsPage,
   readJournalAcrossGap,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { HttpCall } from '../call.js';
 import { type LineSource, sendJsonLines } from '../json-lines.js';
 import { prepareMutation } from '../mutations.js';

@@ -1,6 +1,6 @@
 /** Serves /v1/leases: grants, renews, shows, lists and revokes leases. */
 import { type HttpResponse, jsonResponse } from '@kvd/host';
-import { KvdError, type LeaseId, leaseJson, type LeasesPage } from '@kvd/protocol';
+import { KvdError, type LeaseId, leaseJson, type LeasesPage } from '@kvd/store-protocol';
 import type { HttpCall } from '../call.js';
 import { sendJsonLines } from '../json-lines.js';
 import { prepareMutation, sendIdempotent } from '../mutations.js';

@@ -4,7 +4,7 @@
  * may safely retry it.
  */
 import { type HttpResponse, jsonResponse } from '@kvd/host';
-import { changesMembers, LIST_MEMBERS, type MembersQuery } from '@kvd/protocol';
+import { changesMembers, LIST_MEMBERS, type MembersQuery } from '@kvd/store-protocol';
 import { type HttpCall, expectResponse } from '../call.js';
 import { once } from '../keyed-request.js';
 import { writeErrorResponse } from '../mutations.js';

@@ -25,7 +25,7 @@ import {
   type Revision,
   str,
   uint,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type ClockStamp, type StateHead, stateHeadCodec } from '@kvd/state';
 import { type BlockFile, BlockReader, encodeBlockFrame } from '@kvd/storage';
 import { ArchiveError } from '../../errors.js';

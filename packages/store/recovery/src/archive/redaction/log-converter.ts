@@ -2,7 +2,7 @@
 import { setImmediate } from 'node:timers/promises';
 import { isDeepStrictEqual } from 'node:util';
 import type { Slot } from '@kvd/paxos';
-import type { Erasure } from '@kvd/protocol';
+import type { Erasure } from '@kvd/store-protocol';
 import { ApplyError } from '@kvd/log-core';
 import {
   applyOffline,

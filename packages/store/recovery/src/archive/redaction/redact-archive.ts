@@ -3,7 +3,7 @@
  * It leaves the base backups and the log as they are, and can be interrupted and repeated at any step.
  */
 import type { Slot } from '@kvd/paxos';
-import type { Erasure } from '@kvd/protocol';
+import type { Erasure } from '@kvd/store-protocol';
 import { checkBackup } from '../../backup/backup-source.js';
 import { type ArchiveDirectory, isRedacted, redactedSegmentName } from '../archive-directory.js';
 import { readArchive } from '../archive.js';

@@ -4,7 +4,7 @@
  * Rule: an erasure is in the list on disk before any file has a placeholder for it.
  * Why: a restore applies the listed erasures, which deletes the placeholders together with what depends on them.
  */
-import { type Erasure, type ErasureId, rangesOfErasure, type Revision } from '@kvd/protocol';
+import { type Erasure, type ErasureId, rangesOfErasure, type Revision } from '@kvd/store-protocol';
 import { ErasureIndex, KIND_KEY, modRevisionOf, placeholderOf } from '@kvd/state';
 import { asBuffer, keyText } from '@kvd/storage';
 import { type ArchiveDirectory, ifMissing } from '../archive-directory.js';

@@ -2,7 +2,7 @@
 import { mkdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Slot } from '@kvd/paxos';
-import type { Revision } from '@kvd/protocol';
+import type { Revision } from '@kvd/store-protocol';
 import { type ClockStamp, DEFAULT_STATE_OPTIONS, type StateHead } from '@kvd/state';
 import {
   ALL_KEYS,

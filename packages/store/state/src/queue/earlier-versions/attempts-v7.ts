@@ -1,5 +1,5 @@
 /** Reads a job's `attempts` as release 0.5.0 does, for clusters without capability `job-life-cycle`. */
-import { DEFAULT_JOB_ATTEMPTS } from '@kvd/protocol';
+import { DEFAULT_JOB_ATTEMPTS } from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
 import { asNonNegativeInteger, parseJsonFields } from '../records.js';
 import type { RevisionDraft } from '../revision-draft.js';

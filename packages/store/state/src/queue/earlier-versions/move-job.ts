@@ -4,7 +4,7 @@
  *
  * A plain deletion of `job/ID` needs no interpretation. The dispatcher deletes the job's other keys, as for any removal.
  */
-import type { MoveJob } from '@kvd/protocol';
+import type { MoveJob } from '@kvd/store-protocol';
 import { isClaimOf, type JobFacts, mayReport, type Transition } from '../life-cycle.js';
 import type { QueueRules } from '../queue-rules.js';
 import type { WorkerSettings } from '../worker-pool.js';

@@ -2,7 +2,7 @@
  * The queue rules of older cluster versions. Each release is stated as its difference from the next one. A new rule
  * is switched off here for the last release that lacks it, and so for all before it.
  */
-import { supports } from '@kvd/protocol';
+import { supports } from '@kvd/store-protocol';
 import { CURRENT_RULES, type QueueRules } from '../queue-rules.js';
 
 /** Release 0.9.0 lacks the capabilities of cluster version 12. */

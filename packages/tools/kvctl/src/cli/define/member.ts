@@ -3,7 +3,7 @@
  * request that is sent to the cluster. `kvctl member plan CHANGE…` previews a change with the same operands. The
  * handlers are in commands/members.ts, which is imported only when one of them runs.
  */
-import { MEMBERS_MAX, type MemberChange, whyInvalidSite } from '@kvd/protocol';
+import { MEMBERS_MAX, type MemberChange, whyInvalidSite } from '@kvd/store-protocol';
 import { usage } from '../../errors.js';
 import { flag, optionalText, secondsAsMs, parseInteger } from '../option-kinds.js';
 import { REPLICA_ID_MAX } from '../peers.js';

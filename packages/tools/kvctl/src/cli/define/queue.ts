@@ -5,7 +5,7 @@
  * parsers of option-kinds.ts, as in `number(help, min, max)`. Brackets at the end of a help text give the default.
  * `lazy(queue, 'queueAdd')` imports commands/queue.ts when the command runs, and calls its `queueAdd()`.
  */
-import { JOB_OPTION_NAMES, LISTED_STATES, SCHEDULE_OPTION_NAMES } from '@kvd/protocol';
+import { JOB_OPTION_NAMES, LISTED_STATES, SCHEDULE_OPTION_NAMES } from '@kvd/store-protocol';
 import { usage } from '../../errors.js';
 import {
   flag,

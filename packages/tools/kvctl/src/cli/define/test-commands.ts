@@ -7,7 +7,7 @@
  * the end of a help text give the default. `lazy(load, name)` imports the handler only when the command runs.
  */
 import { FORMATS } from '@kvd/checker/formats';
-import { VALUE_BYTES_MAX } from '@kvd/protocol';
+import { VALUE_BYTES_MAX } from '@kvd/store-protocol';
 import { SEED_MAX, WORKLOAD_NAMES, workloadOf } from '@kvd/load-generator';
 import { usage } from '../../errors.js';
 import {

@@ -8,7 +8,7 @@
  *   One that has not started is deleted.
  * Why a replay agrees: a scope is canceled in reaction to an outcome, and each step or child that had begun gets an outcome of its own.
  */
-import { type KvdError, withCause } from '@kvd/protocol';
+import { type KvdError, withCause } from '@kvd/store-protocol';
 import { type BranchLoss, type Call, CANCELED_CALLS_MAX, canceledError } from '../call.js';
 import { StepCall } from '../steps.js';
 import type { TurnContext } from '../turns.js';

@@ -2,7 +2,7 @@
  * The control flow of a handler. Every call names its scope through the job object on which it is made, so nothing is
  * inferred (docs/internals/WORKFLOWS.md, "Scopes"). This file runs the scopes, and connects their rules to the engine.
  */
-import { errorMessage, type KvdError } from '@kvd/protocol';
+import { errorMessage, type KvdError } from '@kvd/store-protocol';
 import { badRequest } from '../../../checks.js';
 import {
   type BranchLoss,

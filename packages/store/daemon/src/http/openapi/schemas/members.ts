@@ -1,5 +1,5 @@
 /** The schemas of membership changes and reports (members.ts and members-json.ts in @kvd/protocol). */
-import { MEMBERS_MAX, REPLICA_ID_MAX, SITE_BYTES_MAX } from '@kvd/protocol';
+import { MEMBERS_MAX, REPLICA_ID_MAX, SITE_BYTES_MAX } from '@kvd/store-protocol';
 import {
   arrayOf,
   boolean,

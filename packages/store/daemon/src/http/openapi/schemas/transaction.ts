@@ -1,5 +1,5 @@
 /** The schemas of a transaction and its results (txn-json.ts and the files in operations/ of @kvd/protocol). */
-import { JOB_DELAY_MS_MAX, TXN_COMPARES_MAX, TXN_OPERATIONS_MAX } from '@kvd/protocol';
+import { JOB_DELAY_MS_MAX, TXN_COMPARES_MAX, TXN_OPERATIONS_MAX } from '@kvd/store-protocol';
 import {
   anyJson,
   arrayOf,

@@ -28,7 +28,7 @@ import {
   type Request,
   type Response,
   type TokenId,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { encodeLogItem, LOG_MAGIC } from '@kvd/recovery';
 import type { KvState } from '@kvd/state';
 import { COMMON_HEADERS, type HttpResponse, OK, systemClock } from '@kvd/host';

@@ -12,7 +12,7 @@
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { COMMON_HEADERS } from '@kvd/host';
-import { KvdError, LIST_MEMBERS, messageOf, type ScanRequest } from '@kvd/protocol';
+import { KvdError, LIST_MEMBERS, messageOf, type ScanRequest } from '@kvd/store-protocol';
 import { BackupWriter } from '@kvd/recovery';
 import type { Replica, ReplicaStatus } from '@kvd/store-service';
 import { type KvState, PLAIN_SCAN, type StateSnapshot } from '@kvd/state';

@@ -4,7 +4,7 @@
  * events are for display only: a client that reads too slowly misses some, and a `lost` event tells it how many.
  */
 import type { ServerResponse } from 'node:http';
-import { KvdError, type Refusal, type TokenId } from '@kvd/protocol';
+import { KvdError, type Refusal, type TokenId } from '@kvd/store-protocol';
 import type { LiveHub, LiveSink } from '../../../live/live-hub.js';
 import type { HttpCall } from '../../call.js';
 import { EVENT_STREAM_HEADERS } from '../../respond.js';

@@ -9,7 +9,7 @@
 import type { ServerResponse } from 'node:http';
 import { createInterface } from 'node:readline';
 import { COMMON_HEADERS, type HttpResponse, jsonResponse, OK } from '@kvd/host';
-import { KvdError, rejectField } from '@kvd/protocol';
+import { KvdError, rejectField } from '@kvd/store-protocol';
 import type { Chaos } from '../../../faults/chaos.js';
 import type { LinkFaults } from '../../../faults/link-faults.js';
 import type { LocalCluster } from '../../../faults/local-cluster.js';

@@ -6,7 +6,14 @@
  * `revision=N` (the slot that created the revision), `key=K` (the slot that last changed the key), or
  * `operation=SESSION.NUMBER` (the slot of the write with that client session and sequence number).
  */
-import { bytesField, type JsonFields, KvdError, noteJson, parseOperationId, rangeOfKey } from '@kvd/protocol';
+import {
+  bytesField,
+  type JsonFields,
+  KvdError,
+  noteJson,
+  parseOperationId,
+  rangeOfKey,
+} from '@kvd/store-protocol';
 import type { ReplicaStatus } from '@kvd/store-service';
 import { alignTimelines } from '../../../live/align-timelines.js';
 import type { SlotTimesCollector, SlotTimesReport } from '../../../live/slot-times-collector.js';

@@ -22,7 +22,7 @@ import {
   type Revision,
   type ScanPage,
   type VersionReader,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { ReplicaApi } from '@kvd/store-service';
 import { DELETE_RANGE_KEYS_MAX } from '@kvd/state';
 import type { RequesterCache } from '../../../requests/requester-cache.js';

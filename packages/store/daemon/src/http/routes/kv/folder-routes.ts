@@ -7,7 +7,14 @@
  * `a/x`.
  */
 import { isUtf8 } from 'node:buffer';
-import { bytesField, type Entry, entryJson, prefixEnd, type ScanPage, type ScanRequest } from '@kvd/protocol';
+import {
+  bytesField,
+  type Entry,
+  entryJson,
+  prefixEnd,
+  type ScanPage,
+  type ScanRequest,
+} from '@kvd/store-protocol';
 import { asBuffer } from '@kvd/storage';
 import type { HttpCall } from '../../call.js';
 import { ListSummary, sendJsonLines } from '../../json-lines.js';

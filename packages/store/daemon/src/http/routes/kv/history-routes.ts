@@ -14,7 +14,7 @@ import {
   type Revision,
   type RevisionEvents,
   revisionJson,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { compactedError } from '@kvd/state';
 import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';

@@ -17,7 +17,7 @@ import {
   resultJson,
   type Revision,
   type TxnOperation,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { type Mutation, prepareMutation, type SuccessResult } from '../../mutations.js';
 import { badRequest, percentDecode, type Query } from '../../query.js';

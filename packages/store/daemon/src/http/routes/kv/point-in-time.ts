@@ -4,7 +4,7 @@
  * `from_revision` and `to_revision`. The `Kvd-Time` response header says when the chosen revision was created. The
  * handler omits the keys that had expired by `at`, with `call.expiredMs`.
  */
-import { expiredMsOf, parseTime, type Revision } from '@kvd/protocol';
+import { expiredMsOf, parseTime, type Revision } from '@kvd/store-protocol';
 import type { HttpCall } from '../../call.js';
 import { badRequest, type Query } from '../../query.js';
 

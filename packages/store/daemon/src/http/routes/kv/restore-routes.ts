@@ -31,7 +31,7 @@ import {
   type Revision,
   type ScanPage,
   type ScanRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { type HttpCall, expectResponse } from '../../call.js';
 import { type BytesField, bytesOf } from '../../check-json.js';
 import { ListSummary, sendJsonLines } from '../../json-lines.js';

@@ -7,7 +7,7 @@
  * at which the scan continues, or null at the end.
  */
 import { type HttpResponse, jsonResponse } from '@kvd/host';
-import { entryJson, type ScanPage, type ScanRequest, withoutExpired } from '@kvd/protocol';
+import { entryJson, type ScanPage, type ScanRequest, withoutExpired } from '@kvd/store-protocol';
 import { PLAIN_SCAN } from '@kvd/state';
 import type { HttpCall } from '../../call.js';
 import { ListSummary, sendJsonLines } from '../../json-lines.js';

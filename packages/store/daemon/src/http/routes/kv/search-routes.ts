@@ -13,7 +13,7 @@ import {
   type ScanPage,
   type ScanRequest,
   type ScanPrefilter,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { HttpCall } from '../../call.js';
 import { ListSummary, sendJsonLines } from '../../json-lines.js';
 import { badRequest } from '../../query.js';

@@ -3,7 +3,7 @@
  * operation id or idempotency key, was executed. See docs/guide/KEYS.md and docs/reference/ERRORS.md.
  */
 import type { HttpResponse } from '@kvd/host';
-import { parseOperationId, rejectField, type TxnParts } from '@kvd/protocol';
+import { parseOperationId, rejectField, type TxnParts } from '@kvd/store-protocol';
 import type { HttpCall } from '../../call.js';
 import { type BytesField, bytesOf } from '../../check-json.js';
 import { prepareMutation, sendIdempotent } from '../../mutations.js';

@@ -22,7 +22,7 @@ import {
   type TokenId,
   type WatchMessage,
   type WatchRequest,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { ReplicaApi, WatchSink } from '@kvd/store-service';
 import type { ReadAuditLog } from '../../../auth/read-audit-log.js';
 import { CapacityLimiter } from '../../../flow-control/capacity-limiter.js';

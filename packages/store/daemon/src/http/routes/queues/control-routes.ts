@@ -1,6 +1,6 @@
 /** The HTTP routes that signal a job, ask it to cancel, or run it now, and that set or show a queue's concurrency limits. */
 import { type HttpResponse, jsonResponse } from '@kvd/host';
-import { DEFAULT_QUEUE_CONCURRENCY, op, parseRecordJson, type QueueConcurrency } from '@kvd/protocol';
+import { DEFAULT_QUEUE_CONCURRENCY, op, parseRecordJson, type QueueConcurrency } from '@kvd/store-protocol';
 import { prepareMutation } from '../../mutations.js';
 import type { JobValue } from '../../request-body.js';
 import { type QueueCall, requiredText } from './queue-call.js';

@@ -25,7 +25,7 @@ import {
   trailingFailuresOf,
   type TxnOperation,
   type TxnParts,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { MIB } from '../../../options/units.js';
 import { sendJsonLines } from '../../json-lines.js';
 import { continuedAt } from '../../query.js';

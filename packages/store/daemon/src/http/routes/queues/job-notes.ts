@@ -24,7 +24,7 @@ import {
   type TxnOperation,
   type TxnParts,
   VALUE_BYTES_MAX,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { TxnResult } from '../../mutations.js';
 import type { QueueCall } from './queue-call.js';
 import { historyReader } from './job-history.js';

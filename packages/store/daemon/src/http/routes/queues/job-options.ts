@@ -6,7 +6,7 @@ import {
   type JobOptionName,
   parameterOfJobOption,
   SCHEDULE_OPTION_NAMES,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { badRequest, type Query } from '../../query.js';
 
 export type OptionByParameter = Readonly<Record<string, JobOptionName>>;

@@ -14,7 +14,7 @@ import {
   type StoredJob,
   waitKey,
   waitsPrefix,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { MIB } from '../../../options/units.js';
 import { historyReader } from './job-history.js';
 import type { QueueCall } from './queue-call.js';

@@ -1,5 +1,5 @@
 /** GET /v1/queues: one line for each queue that the token may read, with the number of jobs in each state. */
-import { checkName, type QueuesPage } from '@kvd/protocol';
+import { checkName, type QueuesPage } from '@kvd/store-protocol';
 import type { HttpCall } from '../../call.js';
 import { sendJsonLines } from '../../json-lines.js';
 

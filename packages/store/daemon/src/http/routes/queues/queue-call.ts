@@ -13,7 +13,7 @@ import {
   QueueKeys,
   type TxnParts,
   wireFieldsOf,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { HttpCall } from '../../call.js';
 import { type KeyedRequest, once } from '../../keyed-request.js';
 import {

@@ -28,7 +28,7 @@ import {
   scheduleJson,
   type StoredJob,
   type Timetable,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { sendJsonLines } from '../../json-lines.js';
 import { prepareMutation, revisionOfFirstAttempt } from '../../mutations.js';
 import type { JobValue } from '../../request-body.js';

@@ -10,7 +10,7 @@ import {
   retryModeOf,
   retryInOrder,
   type TxnParts,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { prepareMutation, revisionOfFirstAttempt } from '../../mutations.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
 import { historyReader } from './job-history.js';

@@ -36,7 +36,7 @@ import {
   WORKER_PAGE,
   type WorkerRecord,
   writeJson,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import { isConflict, KeyedRequest } from '../../keyed-request.js';
 import type { JobValue } from '../../request-body.js';
 import { eventsJson, prepareReplay, type Replay, stepResultsOf, storeRetryRecord } from './job-history.js';

@@ -24,7 +24,7 @@ import {
   waitDurationOf,
   type WaitTarget,
   type WithdrawWait,
-} from '@kvd/protocol';
+} from '@kvd/store-protocol';
 import type { TxnResult } from '../../mutations.js';
 import { badRequest, type Query } from '../../query.js';
 import type { JobValue } from '../../request-body.js';

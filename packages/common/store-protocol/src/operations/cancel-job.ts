@@ -1,0 +1,60 @@
+/** The `cancel-job` operation of a transaction: deletes a job that is not done. See operation.ts. */
+import { bool } from '@kvd/protocol';
+import { newKeyPermission } from '../auth/required-permission.js';
+import { versionOf } from '../capabilities.js';
+import { checkName, nameCodec } from '../journal/journals.js';
+import { queueNameOf, type QueueReference } from '../queue/queue-reference.js';
+import { queuePrefix } from '../queue/queues.js';
+import { checkGivenJobId, jobId, readName } from './enqueue.js';
+import type { OperationDescription } from './operation.js';
+
+/** Cancels a job, and with it its child jobs. */
+export interface CancelJob {
+  /** Identifies this kind of operation. */
+  readonly type: 'cancel-job';
+  /** The name of the queue. */
+  readonly queue: string;
+  /** The id of the job. */
+  readonly id: string;
+}
+
+/** The result of `op.cancel()`. */
+export interface JobCanceled {
+  /** Identifies this kind of result. */
+  readonly type: 'job-canceled';
+  /** False if there is no such job, or it is done. */
+  readonly canceled: boolean;
+}
+
+function buildCancelJob(reference: QueueReference, id: string): CancelJob {
+  const queue = queueNameOf(reference);
+  checkName('queue', queue);
+  checkGivenJobId(id);
+  return { type: 'cancel-job', queue, id };
+}
+
+export const cancelJob = {
+  encodings: [
+    { number: 17, clusterVersion: versionOf('workflows'), fields: { queue: nameCodec('queue'), id: jobId } },
+  ],
+  requiredPermissions: ({ queue }) => [newKeyPermission(queuePrefix(queue))],
+  result: {
+    type: 'job-canceled',
+    number: 9,
+    fields: { canceled: bool('canceled') },
+    json: ({ canceled }) => ({ cancel: canceled }),
+    hasChanged: ({ canceled }) => canceled,
+  },
+  json: {
+    cancel: (fields) => {
+      const queue = readName(fields, 'queue');
+      const id = readName(fields, 'id');
+      fields.end('queue, id');
+      return buildCancelJob(queue, id);
+    },
+  },
+  build: {
+    /** Cancels a job and its child jobs, as `queue.cancel()` does. If there is no such job, `canceled` is false. */
+    cancel: buildCancelJob,
+  },
+} satisfies OperationDescription<CancelJob, JobCanceled>;

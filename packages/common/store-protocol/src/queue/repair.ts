@@ -1,0 +1,302 @@
+/**
+ * Decides whether an operator's retry of a failed job is accepted, and prepares the job's history for it (WORKFLOWS.md, "Retries").
+ * The client and the HTTP API share this.
+ *
+ * Rule R1: a canceled job is retried only to compensate, unless `from` goes back to before the request.
+ * Rule R3: a retry that cannot change anything is refused, and the error names the job and the option that would.
+ * Rule R4: only `from` repeats an effect under a new key, and only `from` or `force` continues behind a step that may have been undone.
+ */
+import { KvdError } from '@kvd/protocol';
+import { supports } from '../capabilities.js';
+import type { Compare } from '../commands/commands.js';
+import type { TxnParts } from '../commands/txn-codec.js';
+import { jsonMembers } from '../json/json-scan.js';
+import type { TxnOperation } from '../operations/operations.js';
+import {
+  type HistoryReader,
+  isStepResult,
+  listEvents,
+  readHistory,
+  type StoredHistory,
+  type StoredWait,
+  typeOfWait,
+} from './event-history.js';
+import { compensationsOf, mayHaveToCompensate } from './pending-retry.js';
+import type { QueueKeys } from './queue-changes.js';
+import { type JobName, Relatives } from './relatives.js';
+import {
+  cancelRequestIn,
+  forcedRetryOf,
+  forgetRequest,
+  inTransactions,
+  pendingRetryOf,
+  type ReopenedJob,
+  reopenFailure,
+  reopenFrom,
+  retryEventFor,
+  storeRetry,
+  trailingFailuresOf,
+} from './reopen.js';
+import { callEventOf, type ReopenedCalls, type RetryEvent } from './step-records.js';
+import { CANCEL_REQUEST } from './waits.js';
+
+const NAMES_SHOWN_MAX = 5;
+
+/** How `prepareRetry()` reaches a queue. */
+export interface RetryAccess {
+  readonly keys: QueueKeys;
+  readonly clusterVersion: number;
+  /** Linearizable. */
+  readonly read: HistoryReader;
+  /** Returns whether the conditions held. */
+  readonly commit: (txn: TxnParts) => Promise<boolean>;
+}
+
+/** `all` is a plain retry that skips children and canceled jobs. */
+export type RetryMode =
+  | { readonly type: 'plain' | 'all' | 'force' }
+  | { readonly type: 'from'; readonly from: string };
+
+/** @throws KvdError KVD_BAD_REQUEST */
+export function retryModeOf(from: unknown, force: unknown = false): RetryMode {
+  if (typeof force !== 'boolean') throw refusal('force: expected true or false');
+  if (from === undefined) return { type: force ? 'force' : 'plain' };
+  if (typeof from !== 'string') throw refusal('from: expected the name of a step or a wait');
+  if (force) throw refusal("'force' repeats only the failed call, so it cannot be combined with 'from'");
+  return { type: 'from', from };
+}
+
+/** A job that would fail again, and what it needs instead. */
+interface Obstacle {
+  readonly job: JobName;
+  readonly problem: string;
+  readonly remedy: string;
+  /** True if somebody has canceled or deleted a job on purpose. */
+  readonly isDeliberate: boolean;
+}
+
+interface FailedJob {
+  readonly job: ReopenedJob;
+  readonly history: StoredHistory;
+  readonly access: RetryAccess;
+  readonly relatives: Relatives;
+}
+
+/**
+ * Makes the history of a failed job ready for its retry. Returns false if the job is not failed, or is skipped.
+ * @throws KvdError KVD_BAD_REQUEST: the retry is refused. KVD_LEVEL_TOO_LOW: the cluster would revive a canceled job
+ */
+export async function prepareRetry(access: RetryAccess, id: string, mode: RetryMode): Promise<boolean> {
+  const { keys, read, commit } = access;
+  const job = { queue: keys.queue, id, claim: 0 };
+  const relatives = new Relatives(read);
+  const key = keys.keyOf('failed', id);
+  let isUnchanged: Compare | undefined;
+  for await (const { modRevision, value } of read({ key })) {
+    if (mode.type === 'all' && (jsonMembers(value).has('isChild') || (await relatives.hasParent(job))))
+      return false;
+    isUnchanged = { key: Buffer.from(key), target: 'mod-revision', comparison: '=', number: modRevision };
+  }
+  if (isUnchanged === undefined) return false;
+  const failed = { job, history: await readHistory(read, keys, id), access, relatives };
+  const operations = await operationsFor(failed, mode);
+  if (operations === null) return false;
+  for (const success of inTransactions(operations))
+    if (!(await commit({ compares: [isUnchanged], success, failure: [] }))) return false;
+  return true;
+}
+
+/** Returns null if the job is skipped. */
+async function operationsFor(failed: FailedJob, mode: RetryMode): Promise<TxnOperation[] | null> {
+  const { job, history, access, relatives } = failed;
+  const isParent = history.waits.some(({ child }) => child) && (await relatives.isStructuredParent(job));
+  if (mode.type === 'from') return goBack(failed, mode.from, isParent);
+  const request = cancelRequestIn(history);
+  const forced = mode.type === 'force' ? forcedRetryOf(history) : undefined;
+  if (request === undefined) {
+    const obstacle = await obstacleToResuming(failed, forced ?? retryOf(history));
+    if (obstacle?.isDeliberate && mode.type === 'all') return null;
+    if (obstacle !== undefined) throw refusalFor(job, obstacle);
+  } else if (mode.type === 'all') return null;
+  else await checkCompensation(failed, request, mode);
+  return forced === undefined
+    ? reopenFailure(access.keys, job, history, isParent)
+    : storeRetry(access.keys, job, history, forced);
+}
+
+async function obstacleToResuming(failed: FailedJob, retry: RetryEvent): Promise<Obstacle | undefined> {
+  const { job, history, relatives } = failed;
+  const ancestor = await relatives.canceledAncestorOf(job);
+  if (ancestor !== undefined) {
+    const problem = `was canceled, and so is its descendant '${job.id}'`;
+    return { job: ancestor, problem, remedy: `to compensate, or ${fromUndoneStep([])}`, isDeliberate: true };
+  }
+  const below = await obstacleAmong(relatives, job, history, retry.forced ?? retry);
+  if (!retry.needsFrom) return below;
+  const own = hasReacted(job, history, retry);
+  if (below === undefined || below.job === job) return own;
+  const advice =
+    `. Child ${describe(below.job)} ${below.problem}. Unless it will be called with other data or not at all, ` +
+    `first retry that ${below.remedy}`;
+  return { ...own, remedy: own.remedy + advice };
+}
+
+/** Rule R1. */
+async function checkCompensation(failed: FailedJob, request: StoredWait, mode: RetryMode): Promise<void> {
+  const { job, history, access, relatives } = failed;
+  const retry = retryOf(history);
+  const canceled = wasCanceled(job, history);
+  if (mode.type === 'force') throw refusalFor(job, canceled);
+  if (!(await mayHaveToCompensate(new Relatives(access.read), job, history)))
+    throw refusalFor(job, { ...canceled, problem: 'was canceled, and no compensation has failed' });
+  const compensations = compensationsOf(history, retry, request);
+  // An older cluster lifts the request, and the worker then reopens all that the record lists.
+  const isOnlyCompensation =
+    request.afterFailure !== true &&
+    !retry.needsFrom &&
+    retry.waits.every((name) => compensations.waits.includes(name));
+  if (!supports(access.clusterVersion, 'repair-rules') && !isOnlyCompensation)
+    throw new KvdError(
+      'KVD_LEVEL_TOO_LOW',
+      `job '${job.id}' was canceled, and this retry of its compensations requires an upgrade of the cluster. Nothing was done. ` +
+        "Retry the job or the child whose compensation has failed, with 'from' set to that compensation",
+    );
+  const obstacle = await obstacleAmong(relatives, job, history, compensations);
+  if (obstacle !== undefined) throw refusalFor(job, obstacle);
+}
+
+async function goBack(failed: FailedJob, from: string, isParent: boolean): Promise<TxnOperation[]> {
+  const { job, history, relatives } = failed;
+  const retry = pendingRetryOf(history);
+  // If nothing has been undone, the steps that have succeeded despite the request keep their outcomes.
+  if (from === CANCEL_REQUEST && retry?.waits.includes(from) && !retry.needsFrom) {
+    const obstacle = await obstacleInChildren(relatives, job, waitsAmong(history, retry));
+    if (obstacle !== undefined) throw refusalFor(job, obstacle);
+    return forgetRequest(job, history);
+  }
+  const operations = reopenFrom(job, history, from, isParent);
+  const events = listEvents(history).map(({ name, entry }) => ({ name, ...entry }));
+  const forgotten = events.slice(events.findIndex(({ name }) => name === from));
+  const staysCanceled = cancelRequestIn(history) && !forgotten.some(({ name }) => name === CANCEL_REQUEST);
+  // After another result, a child may be called with other data, and is then replaced (rule J17).
+  const firstResult = forgotten.findIndex(({ step, wait }) =>
+    step === undefined ? wait?.outcome !== 'failed' && wait?.outcome !== 'canceled' : isStepResult(step),
+  );
+  const repeated = forgotten
+    .slice(0, firstResult < 0 ? undefined : firstResult)
+    .flatMap(({ wait }) => wait ?? []);
+  const obstacle = staysCanceled ? undefined : await obstacleInChildren(relatives, job, repeated);
+  if (obstacle !== undefined) throw refusalFor(job, obstacle);
+  return operations;
+}
+
+/** What a retry without options reopens. */
+function retryOf(history: StoredHistory): RetryEvent {
+  return pendingRetryOf(history) ?? retryEventFor(trailingFailuresOf(history));
+}
+
+function waitsAmong(history: StoredHistory, calls: ReopenedCalls): StoredWait[] {
+  const names = new Set(calls.waits);
+  return history.waits.filter(({ name }) => names.has(name));
+}
+
+/** Why these calls cannot be repeated without `from`. */
+async function obstacleAmong(
+  relatives: Relatives,
+  job: JobName,
+  history: StoredHistory,
+  calls: ReopenedCalls,
+): Promise<Obstacle | undefined> {
+  const waits = waitsAmong(history, calls);
+  // The job itself deletes a canceled child that has not started. The wait for an erased child does not name it.
+  const isDeleted = (wait: StoredWait): boolean =>
+    typeOfWait(wait) === 'child' &&
+    wait.outcome === 'canceled' &&
+    (wait.child === undefined || pendingRetryOf(history)?.hasCanceledChild === true);
+  const deleted = waits.find(isDeleted);
+  return deleted === undefined ? obstacleInChildren(relatives, job, waits, true) : childIsGone(job, deleted);
+}
+
+/** The first child or descendant that would fail again if these calls were repeated. */
+async function obstacleInChildren(
+  relatives: Relatives,
+  job: JobName,
+  waits: readonly StoredWait[],
+  needsSameChild = false,
+): Promise<Obstacle | undefined> {
+  for await (const child of relatives.failedChildren(job, waits)) {
+    const { history } = child;
+    if (child.isGone && needsSameChild) return childIsGone(job, child.wait);
+    if (history === undefined) continue;
+    const retry = retryOf(history);
+    if (cancelRequestIn(history)?.direct) return wasCanceled(child, history);
+    if (retry.needsFrom) return hasReacted(child, history, retry);
+    const obstacle = await obstacleAmong(relatives, child, history, retry);
+    if (obstacle !== undefined) return obstacle;
+  }
+  return undefined;
+}
+
+/** It names no step, because only the author of the handler knows what a compensation has undone. */
+function hasReacted(job: JobName, history: StoredHistory, { reactions }: RetryEvent): Obstacle {
+  const request = cancelRequestIn(history);
+  if (request !== undefined && !request.afterFailure)
+    return { ...wasCanceled(job, history), isDeliberate: false };
+  const force = request === undefined ? ", or with 'force' if nothing was undone" : '';
+  return {
+    job,
+    problem: `ran ${listOf(reactions)} after its failure, which may have undone earlier steps`,
+    remedy: fromUndoneStep(reactions) + force,
+    isDeliberate: false,
+  };
+}
+
+function wasCanceled(job: JobName, history: StoredHistory): Obstacle {
+  const retry = pendingRetryOf(history);
+  const compensations = retry?.needsFrom ? retry.reactions : stepsAfterRequest(history, retry);
+  const remedy =
+    retry?.needsFrom || compensations.length > 0
+      ? `${fromUndoneStep(compensations)}, and no later than the request to cancel`
+      : `with 'from' set to '${CANCEL_REQUEST}'`;
+  return { job, problem: 'was canceled', remedy, isDeliberate: true };
+}
+
+/** These may have compensated, unless the record lists the request, which says that nothing has reacted to it. */
+function stepsAfterRequest(history: StoredHistory, retry: RetryEvent | undefined): string[] {
+  if (retry?.waits.includes(CANCEL_REQUEST)) return [];
+  const sequence = cancelRequestIn(history)?.sequence ?? Infinity;
+  const events = history.steps.flatMap((step) => callEventOf(step) ?? []);
+  const later = events.filter(({ call, after }) => after >= sequence && !call.startsWith('kvd:'));
+  return [...new Set(later.map(({ call }) => call))];
+}
+
+function fromUndoneStep(compensations: readonly string[]): string {
+  const subject = compensations.length === 0 ? 'its compensations' : listOf(compensations);
+  return `with 'from' set to the earliest step that ${subject} ${compensations.length === 1 ? 'has' : 'have'} undone`;
+}
+
+function listOf(names: readonly string[]): string {
+  const shown = names.slice(0, NAMES_SHOWN_MAX).map((name) => `'${name}'`);
+  return shown.join(', ') + (names.length > shown.length ? ' and others' : '');
+}
+
+function childIsGone(job: JobName, { name }: StoredWait): Obstacle {
+  const problem = `has called a child in '${name}' that no longer exists, and a new one would repeat its effects`;
+  return { job, problem, remedy: `with 'from' set to '${name}'`, isDeliberate: true };
+}
+
+function describe({ queue, id }: JobName): string {
+  return `job '${id}' of queue '${queue}'`;
+}
+
+function refusalFor(retried: JobName, { job, problem, remedy }: Obstacle): KvdError {
+  return refusal(
+    job === retried
+      ? `job '${job.id}' ${problem}. Nothing was done. To run it again, retry it ${remedy}`
+      : `job '${retried.id}' cannot go on, because ${describe(job)} ${problem}. Nothing was done. First retry that job ${remedy}`,
+  );
+}
+
+function refusal(message: string): KvdError {
+  return new KvdError('KVD_BAD_REQUEST', message);
+}
