@@ -287,7 +287,9 @@ test('a page that is damaged in both copies of the index costs only its own comm
 
 test('the scrubber continues where it has stopped, and then begins anew', async (t) => {
   const events: string[] = [];
-  const { open, closeAll, flip, dataOf } = await filled(t, 1, { log: (line) => events.push(line) });
+  const { open, logs, closeAll, flip, dataOf } = await filled(t, 1, { log: (line) => events.push(line) });
+  // On a slow disk the latest snapshot may be far behind, and the start would need a damaged command.
+  await (await logs[0].backup(PATIENT)).toArray();
   await closeAll();
   for (const index of [20, 150]) flip(1, index);
   const position = path.join(dataOf(1), 'kvd-log/scrubbed');

@@ -465,8 +465,10 @@ test('a client that sends requests and never reads gets backpressure, then rejec
   const deaf = await bareUpgraded(t, address, '/client');
   deaf.pause();
   deaf.write(clientFrame(helloBytes()));
+  // With long keys, the requests are too many for one read of the socket.
+  const request = get('k'.repeat(1_000));
   for (let message = 0; message < 20; message += 1) {
-    const requests = Array.from({ length: 100 }, (_, i) => encodeRequest(message * 100 + i + 1, get('k')));
+    const requests = Array.from({ length: 100 }, (_, i) => encodeRequest(message * 100 + i + 1, request));
     deaf.write(clientFrame(Buffer.concat(requests)));
     await turn();
   }
