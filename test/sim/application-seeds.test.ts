@@ -357,7 +357,7 @@ finds(
   /^L9/,
   inReplica(({ log }) =>
     wrap(
-      log.internals.stateManager.truncator,
+      log.internals.stateManager.history.truncator,
       'markHistory',
       () => () => log.internals.ports.log.history?.markHistory(log.heldSlots.chosenThrough),
     ),
@@ -379,7 +379,7 @@ findsWithBitRot(
   /still counts slot \d+ as a vote/,
   inReplica(({ log: { internals } }) =>
     wrap(
-      internals.stateManager.truncator,
+      internals.stateManager.history.truncator,
       'historyBound',
       (bound) => () => Math.min(bound(), internals.ports.state.durableThrough - internals.node.history.alpha),
     ),
@@ -411,13 +411,15 @@ findsWithBitRot(
 findsWithOneRetention(
   'a snapshot deletes the history before it',
   /^L14/,
-  inReplica(({ log }) => wrap(log.internals.stateManager.truncator, 'keepsHistory', () => () => false)),
+  inReplica(({ log }) =>
+    wrap(log.internals.stateManager.history.truncator, 'keepsHistory', () => () => false),
+  ),
 );
 findsWithBitRot(
   'a lost slot takes all earlier ones with it',
   /^L14/,
   inReplica(({ log: { internals } }) =>
-    wrap(internals.stateManager.truncator, 'earlyBound', () => (safeThrough) => {
+    wrap(internals.stateManager.history.truncator, 'earlyBound', () => (safeThrough) => {
       const { lostThrough } = internals.repairer;
       return lostThrough <= safeThrough ? lostThrough : 0;
     }),

@@ -126,8 +126,9 @@ function addLogLayer(context: ReplicaContext, built: Built): LogLayer {
   const repairer = new HistoryRepairer({
     ...context,
     isDisputed: () => built().stateManager.isDisputed,
-    isNeeded: (slot) => built().stateManager.isNeeded(slot),
-    onLost: (slot, throughSlot, reason) => built().stateManager.onSlotsLost(slot, throughSlot, reason),
+    isNeeded: (slot) => built().stateManager.history.isNeeded(slot),
+    onLost: (slot, throughSlot, reason) =>
+      built().stateManager.history.onSlotsLost(slot, throughSlot, reason),
     onProgress: () => built().loop.onProgress(),
   });
   return {
@@ -183,7 +184,7 @@ function addServingLayer(log: LogLayer, owner: ComponentOwner, built: Built): Re
 function addDrivers(components: ReplicaComponents, { finishStop }: ComponentOwner): LogInternals {
   const { membership, stateManager } = components;
   const isPreferredToLeader = (): boolean => membership.preference.isPreferredToLeader;
-  const catchUpReporter = new CatchUpReporter({ ...components, receiver: stateManager.receiver });
+  const catchUpReporter = new CatchUpReporter({ ...components, receiver: stateManager.snapshots.receiver });
   const notifier = new ChangeNotifier(components);
   const loop = new MainLoop({ ...components, notifier, finishStop });
   return {

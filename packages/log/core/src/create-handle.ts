@@ -120,15 +120,15 @@ function slotsOf({ node, logDriver, repairer, scrubber, stateManager }: HandleDe
       return logDriver.deletedThrough;
     },
     get deletingThrough() {
-      return stateManager.truncator.deletedThrough;
+      return stateManager.history.truncator.deletedThrough;
     },
     get witnessBound() {
-      return stateManager.truncator.witnessBound();
+      return stateManager.history.truncator.witnessBound();
     },
     get snapshotReceiverNeedsFrom() {
-      return stateManager.sender.logNeededFrom;
+      return stateManager.snapshots.sender.logNeededFrom;
     },
-    proposeNoopsAfter: (slot) => stateManager.proposeNoopsAfter(slot),
+    proposeNoopsAfter: (slot) => stateManager.history.proposeNoopsAfter(slot),
   };
 }
 
@@ -139,7 +139,7 @@ function stateOf({ stateManager, freshness }: HandleDependencies): LogState {
       return stateManager.isDisputed;
     },
     get isReceivingSnapshot() {
-      return stateManager.copying !== null;
+      return stateManager.snapshots.copying !== null;
     },
     isFreshWithin: (maxStalenessMs) => freshness.isWithin(maxStalenessMs),
     onReadFailure: (error) => stateManager.onReadFailure(error),

@@ -121,7 +121,7 @@ export class MainLoop {
     stateManager.applier.push(ready.chosen);
     for (const { to, fromSlot, throughSlot } of ready.fetches) catchUp.serve(to, fromSlot, throughSlot);
     requests.onReady(ready);
-    stateManager.startSnapshot(ready.snapshotFrom);
+    stateManager.snapshots.request(ready.snapshotFrom);
   }
 
   /** A log write is on disk, so the messages that waited for it are sent. */

@@ -86,7 +86,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
   /** Called once, before any input. Reports what the replica knows to the host, and resumes from where it stopped. */
   start(): void {
     const { stateManager, ports, notifier, tracer, node, steps, loop } = this.internals;
-    stateManager.finishInstall(ports.log.recovered);
+    stateManager.history.finishInstall(ports.log.recovered);
     notifier.checkConfiguration();
     tracer.event('info', 'replica-start', {
       ...this.identity,
@@ -117,7 +117,7 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     // A large message that is still arriving shows that its sender is alive, and may be delaying other messages.
     for (const peer of ports.transport.peersWithPartialFrames()) {
       node.step({ type: 'arriving', peer });
-      stateManager.receiver.onPartialFrame(peer);
+      stateManager.snapshots.receiver.onPartialFrame(peer);
     }
     freshness.tick();
     node.step({ type: 'tick' });

@@ -28,7 +28,7 @@ export interface ServingStatusDependencies
   extends Pick<ReplicaContext, 'identity' | 'options' | 'ports' | 'node' | 'logDriver' | 'killedRoles'> {
   readonly stateManager: Pick<
     StateManager,
-    'unusableReason' | 'copying' | 'isBehindLog' | 'whyReplayWaits' | 'divergence'
+    'unusableReason' | 'snapshots' | 'isBehindLog' | 'history' | 'divergence'
   >;
 }
 
@@ -47,7 +47,7 @@ export class ServingStatus {
   tick(): void {
     this.wasManySlotsBehind = this.isManySlotsBehind;
     const { round, leaderChosenThrough } = this;
-    const isCopying = this.deps.stateManager.copying !== null;
+    const isCopying = this.deps.stateManager.snapshots.copying !== null;
     const isSlow = isCopying || (round !== null && round.elapsedMs >= FAR_BEHIND_MS);
     if (round !== null && !isCopying && this.slotsBehind(round.slot) > 0) {
       round.elapsedMs += this.deps.options.tickMs;
@@ -65,7 +65,7 @@ export class ServingStatus {
   get isFarBehind(): boolean {
     const { node, identity, stateManager } = this.deps;
     if (node.leader === identity.replicaId) return false;
-    if (stateManager.copying !== null || this.isManySlotsBehind) return true;
+    if (stateManager.snapshots.copying !== null || this.isManySlotsBehind) return true;
     return (
       this.isCatchingUp && this.slotsBehind(Math.max(this.leaderChosenThrough, this.round?.slot ?? 0)) > 0
     );
@@ -143,7 +143,7 @@ export class ServingStatus {
   }
 
   get whyReplayWaits(): string {
-    return this.deps.stateManager.whyReplayWaits;
+    return this.deps.stateManager.history.whyReplayWaits;
   }
 
   /** False until the other replicas have confirmed this one's history (S12). Until then, it serves only stale reads. */

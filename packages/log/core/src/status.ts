@@ -34,7 +34,8 @@ export function describeStatus(deps: StatusSources): LogStatus {
   const { node, logDriver, identity, ports, options } = deps;
   const { phase, votes, isBootstrapped, leader, ballot, clusterId } = node.status();
   const { state } = ports;
-  const { copying, applyFailure } = deps.stateManager;
+  const { applyFailure } = deps.stateManager;
+  const { copying } = deps.stateManager.snapshots;
   const [role, reason] = roleOf(deps, phase, votes, isBootstrapped);
   const notReady = whyNotReady(deps, reason);
   const catchingUp = catchingUpReason(deps);
@@ -135,7 +136,7 @@ function catchingUpReason({ serving, stateManager, node, identity, ports }: Stat
     return 'it lost its disk, and cannot vote yet';
   if (leader === 0 || !serving.isFarBehind) return '';
   if (ports.state.appliedThrough === 0) return 'it has no data yet';
-  if (stateManager.copying !== null) return 'it is receiving a snapshot';
+  if (stateManager.snapshots.copying !== null) return 'it is receiving a snapshot';
   return `it is ${serving.slotsBehind(node.peerChosenThrough(leader))} slots behind the leader`;
 }
 

@@ -145,7 +145,8 @@ export const MEMBER_BUGS: readonly Bug[] = [
       },
     }) => {
       // `witnessBound()` is the highest slot that may be truncated in a cluster with a witness.
-      if (options.witness === true) stateManager.truncator.witnessBound = () => Number.POSITIVE_INFINITY;
+      if (options.witness === true)
+        stateManager.history.truncator.witnessBound = () => Number.POSITIVE_INFINITY;
     },
   },
   {
@@ -159,7 +160,7 @@ export const MEMBER_BUGS: readonly Bug[] = [
       },
     }) =>
       // `sendLogBase()` tells a lagging witness to skip to the slot through which the sender's log is truncated.
-      wrap(stateManager, 'sendLogBase', (sendLogBase) => (witness) => {
+      wrap(stateManager.snapshots, 'sendLogBase', (sendLogBase) => (witness) => {
         // During the call, pretend that the log is truncated through the last chosen slot.
         const { truncatedThrough } = logDriver;
         logDriver.truncatedThrough = logDriver.chosenThrough;

@@ -158,11 +158,11 @@ export const REGRESSION_BUGS: readonly Bug[] = [
     replica: ({
       log: {
         internals: {
-          stateManager: { sender },
+          stateManager: { snapshots },
         },
       },
     }) => {
-      sender.onReceiverAborted = () => undefined;
+      snapshots.sender.onReceiverAborted = () => undefined;
     },
   },
   {

@@ -178,7 +178,7 @@ export class ProcessRecorder {
     const { out } = this.node.context;
     let purgeThrough = 0;
     wrap(
-      stateManager.truncator,
+      stateManager.history.truncator,
       'earlyBound',
       (bound) => (safeThrough) => (purgeThrough = bound(safeThrough)),
     );
@@ -191,7 +191,7 @@ export class ProcessRecorder {
       disk.truncatedThrough = Math.max(disk.truncatedThrough, slot);
       persist(slot);
     });
-    wrap(stateManager, 'sendLogBase', (sendLogBase) => (witness) => {
+    wrap(stateManager.snapshots, 'sendLogBase', (sendLogBase) => (witness) => {
       const restore = wrap(traffic, 'send', (send) => (to, message) => {
         if (message.type === 'snapshot-chunk') disk.record('OfferSkip', message.slot);
         return send(to, message);
