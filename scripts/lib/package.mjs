@@ -141,14 +141,14 @@ export async function stageClient(home) {
 async function library(home, entries) {
   const lib = path.join(home, 'lib');
   await bundleCommonJs(
-    `${CORE.map((name) => `export * as ${name} from '@kvd/${name}';`).join('\n')}`,
+    CORE.map((name) => `export * as '${name}' from '@kvd/${name}';`).join('\n'),
     lib,
     'core',
     [],
   );
   for (const [name, source] of Object.entries(entries)) {
     if (CORE.includes(source))
-      write(lib, `${name}.cjs`, `module.exports = require('./core.cjs').${source};\n`);
+      write(lib, `${name}.cjs`, `module.exports = require('./core.cjs')['${source}'];\n`);
     else
       await bundleCommonJs(
         `export * from '@kvd/${source}';`,
@@ -179,7 +179,7 @@ const sharedCorePlugin = {
     }));
     onResolve({ filter: /^\.\/core\.cjs$/ }, ({ path: name }) => ({ path: name, external: true }));
     onLoad({ filter: /.*/, namespace: 'core' }, ({ path: name }) => ({
-      contents: `module.exports = require('./core.cjs').${name.slice('@kvd/'.length)};`,
+      contents: `module.exports = require('./core.cjs')['${name.slice('@kvd/'.length)}'];`,
     }));
   },
 };
