@@ -56,6 +56,7 @@ export { restoreBackupWithErasures } from './erasure/restore-with-erasures.js';
 export type { DescribedCommand, DescribedValue } from './recover/describe-commands.js';
 export type { SlotStatus } from '@kvd/log-core';
 export type { PlannedDirectory, PlannedSlot, RecoveryPlan, SlotRange } from './recover/plan.js';
+export { checkDataDirectory } from './recover/private-copy.js';
 export { RecoverError, type RecoverErrorKind } from './recover/recover-error.js';
 export { type NewCluster, openRecovery, type Recovery, type RecoveryOptions } from './recover/recovery.js';
 export type { SkippedCommand, SkipRequest } from './recover/skipped-commands.js';

@@ -27,8 +27,22 @@ t.test('the problem of a file is the first thing that is reported', async (t) =>
   }
 });
 
-t.test('snapshot restore says that a file is no backup before it asks for --peers', async (t) => {
-  const directory = t.testdir({ backup: 'something else' });
-  const args = ['snapshot', 'restore', path.join(directory, 'backup'), '--data', path.join(directory, 'new')];
-  t.match((await runProgram(kvctlBin, args)).stderr, /this is not a kvd backup/);
+t.test('other commands report a wrong file before they ask for a cluster or for options', async (t) => {
+  const directory = t.testdir({ file: 'something else', empty: {} });
+  const [file = '', empty = '', data = ''] = ['file', 'empty', 'new'].map((name) =>
+    path.join(directory, name),
+  );
+  const [unused] = await freePorts(1);
+  const cases: [args: string[], problem: RegExp][] = [
+    [['snapshot', 'restore', file, '--data', data], /this is not a kvd backup/],
+    [['snapshot', 'save', empty, '--overwrite'], /empty: it is a directory/],
+    [['recover', 'apply', empty, '--data', data], /empty is not the data directory of a replica/],
+    [['restore-keys', 'a/', '--archive', empty], /there is no archive in/],
+    [['erasures', '--save', file], /file was not written by kvctl erasures --save/],
+    [['erasures', '--save', path.join(data, 'list')], /list: no such directory/],
+  ];
+  for (const [args, problem] of cases) {
+    const { stderr } = await runProgram(kvctlBin, args, { env: { KVCTL_ENDPOINTS: `127.0.0.1:${unused}` } });
+    t.match(stderr.split('\n')[0], problem, args.slice(0, 2).join(' '));
+  }
 });

@@ -49,8 +49,7 @@ export async function copyPrivately(
   onRead: (path: string) => void = () => undefined,
 ): Promise<void> {
   const original = resolve(directory);
-  if (!DATA_DIRECTORY_MARKERS.some((name) => existsSync(join(original, name))))
-    throw new RecoverError('no-directory', `${directory} is not the data directory of a replica`);
+  checkDataDirectory(directory);
   mkdirSync(target, { recursive: true });
   const locks: LevelStore[] = [];
   try {
@@ -145,4 +144,10 @@ async function holdLock(directory: string, lock: string, lockDirectory: string):
     if (kind === 'locked') throw new RecoverError('locked', `${directory} is in use by another process`);
     throw new RecoverError('io', `${directory} cannot be locked: ${message}`);
   }
+}
+
+/** @throws RecoverError no-directory */
+export function checkDataDirectory(directory: string): void {
+  if (!DATA_DIRECTORY_MARKERS.some((name) => existsSync(join(directory, name))))
+    throw new RecoverError('no-directory', `${directory} is not the data directory of a replica`);
 }

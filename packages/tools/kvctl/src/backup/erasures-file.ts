@@ -12,6 +12,7 @@ import {
   timeJson,
 } from '@kvd/store-protocol';
 import { existsSync, realpathSync, statSync } from 'node:fs';
+import { dirname } from 'node:path';
 import type { ReappliedErasures, UnpurgedErasures } from '@kvd/recovery';
 import { optionalText, single } from '../cli/option-kinds.js';
 import type { Context } from '../context.js';
@@ -50,6 +51,17 @@ export async function readErasuresFile(
 }
 
 /**
+ * What the file of --save has so far.
+ * @throws CliError usage, refused: erasures cannot be added to it
+ */
+export async function readSavedErasures(file: string): Promise<readonly ExportedErasure[]> {
+  if (!existsSync(dirname(file))) throw usage(`cannot write ${file}: no such directory`);
+  if (!existsSync(file)) return [];
+  if (!statSync(file).isFile()) throw usage(`${file} is not a regular file`);
+  return (await readErasuresFile(file)) ?? [];
+}
+
+/**
  * Adds the erasures to the file, which keeps all that it has, and is replaced atomically.
  * @throws CliError usage, refused: the file is unchanged
  */
@@ -58,14 +70,14 @@ export async function saveErasures(
   cluster: string,
   erasures: readonly Erasure[],
 ): Promise<{ readonly erasures: number; readonly added: number }> {
+  const savedErasures = await readSavedErasures(file);
   const existing = existsSync(file) ? statSync(file) : undefined;
-  if (existing?.isFile() === false) throw usage(`${file} is not a regular file`);
   const lines = new Map<string, string>();
   const add = (erasure: Erasure, clusterId: string | null): void => {
     const identity = JSON.stringify(erasureJson({ ...erasure, completedMs: null }, clusterId));
     lines.set(identity, `${JSON.stringify(erasureJson(erasure, clusterId))}\n`);
   };
-  for (const saved of (existing && (await readErasuresFile(file))) ?? []) add(saved, saved.cluster);
+  for (const saved of savedErasures) add(saved, saved.cluster);
   const savedCount = lines.size;
   for (const erasure of erasures) add(erasure, cluster);
   const writer = await AtomicFileWriter.open(existing ? realpathSync(file) : file, true, existing?.mode);

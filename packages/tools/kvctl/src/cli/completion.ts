@@ -6,7 +6,7 @@
 import type { KvdClient, ScanOptions } from '@kvd/client';
 import { prefixEnd } from '@kvd/store-protocol';
 import { isUtf8 } from 'node:buffer';
-import { type Encoding, parseBytes } from '../io/bytes.js';
+import { type Encoding, escaped, parseBytes } from '../io/bytes.js';
 import { OPERATIONS } from '../script/operations.js';
 import { splitWords, WordsError } from '../script/words.js';
 import { COMMAND_NAMES } from './commands.js';
@@ -35,8 +35,8 @@ export function isBeforeKey(words: readonly string[]): boolean {
 
 /**
  * Returns the keys that start with `typed`, each cut off after the next slash: for `ap`, a million keys below `app/`
- * give the one completion `app/`. Keys are formatted in `encoding`. Keys with control characters cannot be typed and
- * are omitted.
+ * give the one completion `app/`. Keys are formatted in `encoding`. Keys with control or invisible characters
+ * cannot be typed and are omitted.
  *
  * @throws CliError usage if `typed` is not valid in `encoding`
  */
@@ -55,7 +55,8 @@ export async function completeKeys(client: KvdClient, typed: string, encoding: E
       // Each scan reads one key. The next starts just after that key, or after all keys that begin with `part`.
       from = slash < 0 ? Buffer.concat([keyBytes, Buffer.of(0)]) : prefixEnd(part);
       const word = Buffer.from(part).toString(encoding === 'hex' ? 'hex' : 'utf8');
-      if (encoding === 'hex' || (isUtf8(part) && !/\p{Cc}/u.test(word))) found.push(word);
+      if (encoding === 'hex' || (isUtf8(part) && !/[\t\n]/.test(word) && escaped(word) === word))
+        found.push(word);
     }
   }
   return found;

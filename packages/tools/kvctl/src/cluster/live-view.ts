@@ -2,8 +2,8 @@
  * Shows the local development cluster while `npm start` runs it. On a terminal the display is a table redrawn in place;
  * otherwise it is one line per event (a replica exits or returns, the leader changes).
  */
-import { stripVTControlCharacters } from 'node:util';
 import { statusTable } from '../commands/status.js';
+import { escaped } from '../io/bytes.js';
 import { asTyped, clusterCommand, dataDir } from '../paths.js';
 import { leaderOf, type ReplicaReport } from '../replicas.js';
 import type { ReplicaProcess } from './local-cluster.js';
@@ -53,16 +53,14 @@ export class LiveView {
   /** Prints a line above the table, where it stays. */
   print(line: string): void {
     this.erase();
-    this.stdout.write(`${line}\n`);
+    this.stdout.write(`${escaped(line)}\n`);
   }
 
   private draw(lines: readonly string[], now: ClusterSnapshot): void {
-    const table = statusTable(rows(now)).split('\n');
+    const table = escaped(statusTable(rows(now))).split('\n');
     const width = this.stdout.columns || 80;
     // Truncate lines, because erase() assumes that none wraps.
-    const truncated = table.map((line) =>
-      stripVTControlCharacters(line).length > width ? line.slice(0, width) : line,
-    );
+    const truncated = table.map((line) => line.slice(0, width));
     this.erase();
     for (const line of lines) this.stdout.write(`${clock()} ${asTyped(line)}\n`);
     this.stdout.write(

@@ -64,7 +64,7 @@ export async function clusterControl({ out }: Context, dir: string): Promise<voi
         [exitCodeOf(error) === EXIT.unavailable ? 'failed' : 'refused']: describeError(error).message,
       }))
       .then(async (fields) => {
-        if (isClientConnected) await out.write(`${JSON.stringify({ id, ...fields })}\n`);
+        if (isClientConnected) await out.json({ id, ...fields });
       });
     allResponded = allResponded.then(() => work);
   });

@@ -62,7 +62,7 @@ export async function drillRun(context: Context, args: DrillArgs): Promise<ExitC
   const dir = mkdtempSync(path.join(tmpdir(), 'kvd-drill-'));
   const results: DrillResult[] = [];
   const stopListening = cleanUpOnExit(dir, results);
-  const useColor = process.stdout.isTTY && process.stdout.hasColors();
+  const useColor = context.out.format === 'text' && context.out.isTerminal && process.stdout.hasColors();
   try {
     // A template is a bootstrapped cluster that drills start from. One is created for each number of replicas.
     const templates = new Templates(dir);
@@ -70,7 +70,8 @@ export async function drillRun(context: Context, args: DrillArgs): Promise<ExitC
     for (const drill of drills) {
       const result = await runOne(drill, settingOf(drill, args, seed), dir, templates);
       results.push(result);
-      await context.out.result(resultLine(result), resultText(result, useColor));
+      if (useColor) await context.out.writeUnescaped(`${resultText(result, true)}\n`);
+      else await context.out.result(resultLine(result), resultText(result, false));
     }
   } finally {
     stopListening();

@@ -15,7 +15,7 @@ import {
   TIMEOUT_MS_MAX,
   timeJson,
 } from '@kvd/store-protocol';
-import { saveErasures } from '../backup/erasures-file.js';
+import { readSavedErasures, saveErasures } from '../backup/erasures-file.js';
 import { type Args, command, type CommandRows } from '../cli/command-table.js';
 import { CONNECTION_OPTIONS, KEY_WRITE_OPTIONS, WRITE_OPTIONS } from '../cli/define/globals.js';
 import {
@@ -95,9 +95,10 @@ export const ERASE_COMMANDS: CommandRows = {
         '                         replica then tries again.',
       ].join('\n'),
     ].join('\n\n'),
-    run: (context, { save: file, forgetBefore }) => {
+    run: async (context, { save: file, forgetBefore }) => {
       if (file === '' || file === '-') throw usage('--save needs the name of a file');
       if (file === undefined && forgetBefore !== undefined) throw usage('--forget-before needs --save FILE');
+      if (file !== undefined) await readSavedErasures(file);
       return context.withClient((client) =>
         file === undefined
           ? printErasures(context, client)

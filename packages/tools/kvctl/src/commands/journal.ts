@@ -8,7 +8,7 @@ import { flag, HOUR_MS, HOURS_MAX, number, program, text } from '../cli/option-k
 import { command, type CommandRows } from '../cli/command-table.js';
 import { defined } from '../context.js';
 import { usage } from '../errors.js';
-import { escaped, printable } from '../io/bytes.js';
+import { printable, tabSeparated } from '../io/bytes.js';
 import { timeOf } from '../io/entries.js';
 import { readValue } from './kv.js';
 import { emitEach, envVariable } from '../program/emit-each.js';
@@ -54,10 +54,10 @@ export const JOURNAL_COMMANDS: CommandRows = {
         return emitEach(context, args, stop, entries, (entry) => {
           const { index, value, wallMs, principal } = entry;
           // `wallMs` is the time of the append (0 if unknown), and `principal` is its author.
-          const when = details ? `\t${wallMs > 0 ? timeOf(wallMs) : ''}\t${escaped(principal)}` : '';
+          const when = details ? [wallMs > 0 ? timeOf(wallMs) : '', principal] : [];
           return {
             json: journalEntryJson(entry, details),
-            text: `${index}${when}\t${printable(value)}`,
+            text: tabSeparated([index, ...when, printable(value)]),
             position: `entry ${index}`,
             env: () => ({ KVD_ENTRY_INDEX: String(index), ...envVariable('KVD_ENTRY_VALUE', value) }),
           };

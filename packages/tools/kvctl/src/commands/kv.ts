@@ -34,7 +34,7 @@ import { command, type CommandRows } from '../cli/command-table.js';
 import { type Context, defined } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { parseObject } from '../http.js';
-import { type Encoding, escaped, parseBytes, percentEncode } from '../io/bytes.js';
+import { type Encoding, parseBytes, percentEncode } from '../io/bytes.js';
 import { entryFields, expiryColumn, timeOf, txnFields, txnText } from '../io/entries.js';
 import { readAll, readText } from '../io/input.js';
 import { requestCluster } from '../replicas.js';
@@ -305,9 +305,8 @@ async function showValue(context: Context, entry: Entry, raw: boolean): Promise<
   if (out.format === 'json') return out.result(entryFields(entry));
   const { value } = entry;
   const isText = isUtf8(value);
-  // The value is untrusted, and a terminal interprets escape sequences.
-  if (out.isTerminal && !raw) await out.write(isText ? escaped(entry.text()) : `${context.display(value)}\n`);
-  else await out.write(value);
+  if (out.isTerminal && !raw) await out.write(isText ? entry.text() : `${context.display(value)}\n`);
+  else await out.writeUnescaped(value);
   if (!raw && isText && value.at(-1) !== 10) await out.write('\n');
   // On stderr, because stdout is the value.
   if (!raw && entry.expiresMs !== undefined) out.log(`expires ${timeOf(entry.expiresMs)}`);

@@ -92,7 +92,7 @@ export const LOAD_COMMANDS: CommandRows = {
             ...defined({ expiresMs }),
           };
           if (lease !== 0) leasedCount++;
-          await context.out.write(`${JSON.stringify(line)}\n`);
+          await context.out.json(line);
         }
       });
       // `kvctl dump out.json` treats out.json as a prefix. Say so, or the user would assume that a file was written.

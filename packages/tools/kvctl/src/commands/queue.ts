@@ -31,6 +31,7 @@ import { jobOptionsOf } from '../cli/job-flags.js';
 import type { Context } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { parseBytes } from '../io/bytes.js';
+import { tabSeparated } from '../io/bytes.js';
 import { inOneLine } from '../io/output.js';
 import { type ProgramEnd, RoundFailed, runWorkflow } from '../program/job-workflow.js';
 import { runProgram } from '../program/program.js';
@@ -220,7 +221,7 @@ export async function queueList(
       const { waiting, delayed, running, suspended, failed } = queue;
       await context.out.result(
         { ...queue },
-        [queue.name, waiting, delayed, running, suspended, failed].join('\t'),
+        tabSeparated([queue.name, waiting, delayed, running, suspended, failed]),
       );
     }
     return EXIT.done;
@@ -241,7 +242,7 @@ const listJobs = queueCommand(async (queue, { state }: { readonly state: JobStat
       job.state === 'suspended' ? pendingWaitsText(job.waits) : '',
       job.cancelRequested ? (job.state === 'failed' ? 'canceled' : 'canceling') : '',
     ];
-    await out.result(new JsonText(job.json()), columns.join('\t').trimEnd());
+    await out.result(new JsonText(job.json()), tabSeparated(columns).trimEnd());
   }
 });
 
@@ -251,7 +252,8 @@ export const queueShow = queueCommand(async (queue, { id }: JobArgs, { out }) =>
   const lines = Object.entries(job).map(([field, value]: [string, unknown]) => {
     // A field such as `failedMs` is a timestamp. Print it as a date, under its name without `Ms`.
     if (field.endsWith('Ms')) return `${field.slice(0, -2)}\t${timeJson(value as number)}`;
-    return `${field}\t${typeof value === 'string' ? value : field === 'data' ? job.text() : fieldOf(job.json(), field)}`;
+    if (typeof value === 'string') return tabSeparated([field, value]);
+    return `${field}\t${field === 'data' ? job.text() : fieldOf(job.json(), field)}`;
   });
   return out.result(new JsonText(job.json()), lines.join('\n'));
 });
@@ -266,7 +268,7 @@ export const queueHistory = queueCommand(async (queue, { id }: JobArgs, { out })
       attempt === undefined ? outcome : `${outcome} (attempt ${attempt})`,
       fieldOf(event.json(), 'value') ?? errorLine(error),
     ];
-    await out.result(new JsonText(event.json()), columns.join('\t').trimEnd());
+    await out.result(new JsonText(event.json()), tabSeparated(columns).trimEnd());
   }
 });
 
@@ -292,7 +294,7 @@ export const queueFailed = queueCommand(async (queue, _, { out }) => {
     };
     await out.result(
       new JsonText(joinJsonMembers(Object.entries(fields))),
-      `${id}\t${time}\t${errorLine(error)}${cancelRequested ? '\tcanceled' : ''}`,
+      tabSeparated([id, time, errorLine(error), ...(cancelRequested ? ['canceled'] : [])]),
     );
   }
 });
@@ -429,13 +431,13 @@ async function printSchedules(queue: Queue, { out }: Context, only?: string): Pr
     const when = cron === undefined ? `${everyMs / 1_000}s` : `${cron} (${timeZone})`;
     await out.result(
       new JsonText(json()),
-      [
+      tabSeparated([
         id,
         when,
         nextMs ? timeJson(nextMs) : '-',
         fieldOf(json(), 'data'),
         ...(skipped ? [`skipped: ${skipped}`] : []),
-      ].join('\t'),
+      ]),
     );
   }
 }

@@ -263,6 +263,11 @@ async function withSource(
     });
   }
   if (!hasPointInTime) {
+    // The options that an archive needs are no advice for a directory that is not one.
+    if (archive !== undefined)
+      await withRecoveryModule(({ ArchiveDirectory, readArchive }) =>
+        readArchive(new ArchiveDirectory(archive)),
+      );
     const requirement =
       archive === undefined
         ? 'restore-keys needs --revision N or --at TIME'

@@ -46,6 +46,8 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
     run: (context, { file, overwrite }) =>
       withRecoveryModule(async (recovery) => {
         const { out } = context;
+        if (file === '-' && out.isTerminal)
+          throw usage('a backup is not written to a terminal: name a file, or redirect stdout');
         const elapsed = stopwatch();
         const sink = file === '-' ? null : await AtomicFileWriter.open(file, overwrite);
         return stoppable(context.stop, async (stop) => {
@@ -186,7 +188,7 @@ async function saveFromAny(
     let hasReceivedBytes = false;
     const write = async (bytes: Buffer): Promise<void> => {
       hasReceivedBytes = true;
-      await (sink ?? out).write(bytes);
+      await (sink === null ? out.writeUnescaped(bytes) : sink.write(bytes));
     };
     try {
       const response = fetchBytes(address, `/v1/snapshot?${consistencyQuery}`, options);

@@ -55,7 +55,7 @@ export function printableAs(typedAs: Encoding, bytes: Uint8Array): string {
  * bidirectional controls, and invisible characters. The joiners U+200C and U+200D are allowed, because Persian and
  * emoji need them.
  */
-const TERMINAL_UNSAFE = /(?![\t\n]|\r\n)[\p{Cc}\p{Bidi_Control}\u200b\u2028\u2029\u2060-\u2064\ufeff]/gu;
+const TERMINAL_UNSAFE = /[\p{Cc}\p{Bidi_Control}\u200b\u2028\u2029\u2060-\u2064\ufeff](?<![\t\n]|\r(?=\n))/gu;
 
 /** Escapes terminal control and invisible characters, as in `\x1b` or `\u202e`. */
 export function escaped(text: string): string {
@@ -68,6 +68,11 @@ export function escaped(text: string): string {
 /** Like escaped(), for JSON on one line, whose value stays the same. */
 export function escapedJson(json: string): string {
   return json.replace(TERMINAL_UNSAFE, (c) => `\\u${c.charCodeAt(0).toString(16).padStart(4, '0')}`);
+}
+
+/** Joins fields into one line of columns. Tabs and line breaks within a field are escaped, so it cannot pass for others. */
+export function tabSeparated(fields: readonly (string | number | null | undefined)[]): string {
+  return fields.map((field) => String(field ?? '').replace(/[\n\r\t]/g, (c) => ESCAPES[c] ?? c)).join('\t');
 }
 
 /** Percent-encodes bytes for a URL query. */

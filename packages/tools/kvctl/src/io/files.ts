@@ -95,5 +95,7 @@ export class AtomicFileWriter {
 }
 
 function rejectExisting(file: string, overwrite: boolean): void {
-  if (!overwrite && existsSync(file)) throw refused(`${file} exists; --overwrite replaces it`);
+  if (!existsSync(file)) return;
+  if (statSync(file).isDirectory()) throw usage(`cannot write ${file}: it is a directory`);
+  if (!overwrite) throw refused(`${file} exists; --overwrite replaces it`);
 }

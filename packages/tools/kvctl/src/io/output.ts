@@ -2,12 +2,16 @@
  * Writes all output of kvctl, as JSON lines or as text: results to stdout, everything else to stderr. If the reader
  * closes the pipe (EPIPE), kvctl exits silently. On any other write error, such as a full disk, it exits with a
  * message.
+ *
+ * Users' text can be in any result or message, so characters that a terminal interprets are escaped here, and commands
+ * need not think of it. That includes pipes, which often end in a terminal, as with `| head`.
  */
 import { once } from 'node:events';
 import { writeSync } from 'node:fs';
 import { type ErrorCode, JsonText, KvdError } from '@kvd/client';
 import { describeError, EXIT, type ExitCode } from '../errors.js';
 import { asTyped } from '../paths.js';
+import { escaped, escapedJson } from './bytes.js';
 
 export type OutputFormat = 'text' | 'json';
 
@@ -29,19 +33,32 @@ export class Output {
 
   /** Writes one result to stdout: `json` with --output json, otherwise `text` (nothing if that is undefined). */
   async result(json: unknown, text?: string): Promise<void> {
-    const line = json instanceof JsonText ? inOneLine(json) : JSON.stringify(json);
-    if (this.format === 'json') await this.write(`${line}\n`);
+    if (this.format === 'json') await this.json(json);
     else if (text !== undefined) await this.write(`${text}\n`);
   }
 
-  /** Writes to stdout unchanged. Waits while the reader lags behind (backpressure). */
-  async write(data: string | Uint8Array): Promise<void> {
+  /** Writes a line of JSON to stdout, whatever the format is. */
+  json(json: unknown): Promise<void> {
+    const line = json instanceof JsonText ? inOneLine(json) : JSON.stringify(json);
+    return this.writeUnescaped(`${escapedJson(line)}\n`);
+  }
+
+  /** Writes text to stdout. */
+  write(text: string): Promise<void> {
+    return this.writeUnescaped(this.escape(text));
+  }
+
+  /**
+   * Writes to stdout unchanged: for exact bytes that the user has asked for, and for kvctl's own colors. Waits while
+   * the reader lags behind (backpressure).
+   */
+  async writeUnescaped(data: string | Uint8Array): Promise<void> {
     if (!this.stdout.write(data)) await once(this.stdout, 'drain');
   }
 
   /** Writes a line to stderr. In text output, suggested kvctl commands get the path that the user ran kvctl by. */
   log(text: string): void {
-    this.stderr.write(`${this.format === 'json' ? text : asTyped(text)}\n`);
+    this.stderr.write(`${this.escape(this.format === 'json' ? text : asTyped(text))}\n`);
   }
 
   /**
@@ -65,6 +82,10 @@ export class Output {
     if (this.format === 'json') return this.log(JSON.stringify({ code, message, outcome, operation: id }));
     this.log(code === 'KVCTL_USAGE' ? `kvctl: ${message}` : `kvctl: ${prefix}${code}: ${detail}`);
     if (id !== undefined) this.log(`kvctl: to find out whether it was applied: kvctl outcome ${id}`);
+  }
+
+  private escape(text: string): string {
+    return this.format === 'json' ? escapedJson(text) : escaped(text);
   }
 }
 

@@ -7,7 +7,7 @@ import type { KvdClient } from '@kvd/client';
 import { checkKey, checkValue, isPresenceKey, KvdError } from '@kvd/store-protocol';
 import { defined } from '../context.js';
 import { refused } from '../errors.js';
-import { escaped, parseBytes, printable } from '../io/bytes.js';
+import { parseBytes, printable } from '../io/bytes.js';
 import { nameOf, openInput } from '../io/input.js';
 import { type BadEntry, isBadEntry, KeySample, type LoadEntry, type LoadItem, NOTES_MAX } from './entry.js';
 import { ErasedKeys } from './erased-keys.js';
@@ -221,8 +221,7 @@ export class FileLoad {
   }
 
   private addNote(line: number, text: string): void {
-    if (++this.noteCount <= NOTES_MAX)
-      this.notes.push(`${nameOf(this.file)}: line ${line}: ${terminalSafe(text)}`);
+    if (++this.noteCount <= NOTES_MAX) this.notes.push(`${nameOf(this.file)}: line ${line}: ${elided(text)}`);
   }
 
   /** Adds a note when the file has the key twice. */
@@ -241,12 +240,12 @@ function isPresenceUnder(prefix: Uint8Array, key: Uint8Array): boolean {
 }
 
 function errorOf({ problem, code }: BadEntry): Error {
-  return code === undefined ? refused(terminalSafe(problem)) : new KvdError(code, problem);
+  return code === undefined ? refused(elided(problem)) : new KvdError(code, problem);
 }
 
-/** Makes a message that quotes the file safe for a terminal. The middle of a long message is elided. */
-function terminalSafe(message: string): string {
+/** Elides the middle of a long message, such as one that quotes the file. */
+function elided(message: string): string {
   const half = MESSAGE_LENGTH_MAX / 2;
   const isLong = message.length > MESSAGE_LENGTH_MAX;
-  return escaped(isLong ? `${message.slice(0, half)}…${message.slice(-half)}` : message);
+  return isLong ? `${message.slice(0, half)}…${message.slice(-half)}` : message;
 }

@@ -4,7 +4,6 @@ import { inspectLog, type LogInspection, storedEntries } from '@kvd/log-library'
 import { KvdError } from '@kvd/store-protocol';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
-import { escaped } from '../io/bytes.js';
 import { openInput } from '../io/input.js';
 import type { Output } from '../io/output.js';
 import { refuse } from './refusals.js';
@@ -31,7 +30,7 @@ export async function inspect(out: Output, { path, entries, from, ...args }: Ins
     // The commands may be intact while another part is not.
     const found = await inspectLog(source).catch(refuse);
     if (failure !== null && found.damage.length === 0) refuse(failure);
-    if (failure !== null) out.log(`kvctl: ${escaped(failure.message)}`);
+    if (failure !== null) out.log(`kvctl: ${failure.message}`);
     for (const line of damageLines(found)) out.log(line);
     return exitCodeFor(found);
   });
@@ -57,7 +56,7 @@ async function printEntries(
   } catch (error) {
     if (!(error instanceof KvdError) || error.code !== 'KVD_STORAGE') throw error;
     if (!('nextIndex' in error) || typeof error.nextIndex !== 'number') return error;
-    out.log(`kvctl: ${escaped(error.message)}`);
+    out.log(`kvctl: ${error.message}`);
     return printEntries(out, source, error.nextIndex);
   }
 }

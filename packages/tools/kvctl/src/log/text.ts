@@ -1,7 +1,7 @@
 /** Formats what kvctl finds in the files of kvd/log. No I/O. */
 import { isUint8Array } from 'node:util/types';
 import type { LogEntry, LogInspection } from '@kvd/log-library';
-import { escaped, escapedJson, printable } from '../io/bytes.js';
+import { escapedJson, printable } from '../io/bytes.js';
 import { timeOf } from '../io/entries.js';
 import { fieldsTable } from '../io/fitted-table.js';
 
@@ -10,11 +10,11 @@ export const ballotText = ({ ballot }: LogInspection): string => `${ballot.count
 export function inspectionText(found: LogInspection): string {
   const { damage, ...fields } = found;
   const table = fieldsTable({ ...fields, id: found.id ?? 'none', ballot: ballotText(found) });
-  return escaped([table, ...(damage.length > 0 ? damageLines(found) : ['no damage'])].join('\n'));
+  return [table, ...(damage.length > 0 ? damageLines(found) : ['no damage'])].join('\n');
 }
 
 export function damageLines({ damage }: LogInspection): string[] {
-  return damage.map((each) => `DAMAGED: ${escaped(each)}`);
+  return damage.map((each) => `DAMAGED: ${each}`);
 }
 
 export function entryText({ index, timeMs, version, command }: LogEntry): string {

@@ -2,6 +2,7 @@
  * Shows the progress of a membership change on stderr: a single updating line on a terminal, otherwise one line per
  * stage.
  */
+import { escaped } from '../io/bytes.js';
 import type { Output } from '../io/output.js';
 import type { ChangeProgress } from './members-goal.js';
 
@@ -16,7 +17,7 @@ export class MembersProgress {
 
   show({ stage, detail }: ChangeProgress): void {
     if (this.terminal.isTTY) {
-      const line = (detail === '' ? stage : `${stage}: ${detail}`).slice(
+      const line = escaped(detail === '' ? stage : `${stage}: ${detail}`).slice(
         0,
         (this.terminal.columns || 80) - 1,
       );
