@@ -22,8 +22,6 @@ export const LOG_CAPABILITIES = {
   'wal-segments': 10,
 
   // Release 0.9.0
-  /** A digest says whether its state is a mere copy, and a snapshot whether a majority has agreed on it (S12). */
-  'copied-states': 11,
   /** The write-ahead log seals its segments, and keeps one record for each instead of one for each slot. */
   'sealed-segments': 11,
 

@@ -62,8 +62,6 @@ const CAPABILITIES = {
   // Release 0.6.0
   /** The leader can set the expiry clock back after a wrong clock has advanced it. */
   'expiry-clock-rewind': 8,
-  /** An archive keeps its recovery points through an erasure. */
-  'redacted-archives': 8,
   /** A restore cannot write an erased value, and erasures count against quotas. */
   'erasure-guards': 8,
   /** An erasure of the user's keys leaves the system keyspace alone, and that of a job covers its children. */
@@ -96,10 +94,6 @@ const CAPABILITIES = {
   'log-ordered-signals': 9,
 
   // Release 0.8.0
-  /** A group of commands in `kvd/log` says how recent its sender's state was, so that it is never applied twice. */
-  'stamped-groups': 10,
-  /** The log of `kvd/log` says how long the ids of commands are remembered. */
-  'id-retention': 10,
   /** A request to cancel can be final: a job without a history then gets no further attempt. */
   'final-cancellation': 10,
   /** The leader can bring a schedule's next run forward after a wrong clock has postponed it. */
@@ -108,8 +102,6 @@ const CAPABILITIES = {
   'call-records': 10,
 
   // Release 0.9.0
-  /** A replica sends copies of old slots to a peer whose own are damaged. */
-  'history-repair': 11,
   /** A request to cancel a job records who has asked, outlasts an earlier retry, and ends the delays of a canceled child. */
   'tracked-cancellation': 11,
   /** A child job that has ended stays linked to its structured parent, for as long as a retry of the parent may need it. */

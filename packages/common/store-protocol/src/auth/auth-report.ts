@@ -24,11 +24,11 @@ export interface ReportedToken extends Token {
    * member of the cluster supports it.
    */
   readonly held?: HeldResourceCounts;
-  /** The token's range permissions and roles. Absent if not every member supports them. */
+  /** The token's range permissions and roles. */
   readonly more?: ExtendedPermissions;
   /** Whether the token has a password. */
   readonly hasPassword?: boolean;
-  /** The token's quota, and in `used` its usage. Both are absent in clusters without capability `quotas`. */
+  /** The token's quota, and in `used` its usage. */
   readonly quota?: Quota;
   readonly used?: TokenStorageUsage;
 }

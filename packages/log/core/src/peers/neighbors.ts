@@ -6,7 +6,6 @@
  * configuration is a member list from the log, with each member's address.
  */
 import type { Configuration, Identity, Incarnation, Member, ReplicaId } from '@kvd/paxos';
-import { type Capability, supports } from '@kvd/protocol';
 import type { LogOptions } from '../api.js';
 import type { PeerAddresses } from '../ports.js';
 
@@ -90,12 +89,6 @@ export class Neighbors {
   versionOf(id: ReplicaId): number | null {
     const versions = this.withId(id).map(({ supportedVersion }) => supportedVersion);
     return versions.length === 0 ? null : Math.min(...versions);
-  }
-
-  /** True if the replica is connected, and every process with its id supports the capability. */
-  supports(id: ReplicaId, capability: Capability): boolean {
-    const version = this.versionOf(id);
-    return version !== null && supports(version, capability);
   }
 
   find({ replicaId, incarnation }: Identity): Neighbor | undefined {

@@ -44,8 +44,8 @@ export class SnapshotSender {
     private readonly send: (to: ReplicaId, message: PeerMessage) => void,
     private readonly onFailure: (error: Error) => void,
     private readonly retention: Retention,
-    /** True if a majority has agreed on the state after this slot, and the receiver supports the message that says so. */
-    private readonly isAgreed: (slot: Slot, to: ReplicaId) => boolean,
+    /** True if a majority has agreed on the state after this slot. */
+    private readonly isAgreed: (slot: Slot) => boolean,
   ) {}
 
   /** The first slot of the log that a receiver still needs, or Infinity if no snapshot is being sent. */
@@ -112,7 +112,7 @@ export class SnapshotSender {
         id: this.nextId++,
         reader,
         capturedAtBytes: this.retention.bytesAt(reader.slot),
-        isAgreed: this.isAgreed(reader.slot, to),
+        isAgreed: this.isAgreed(reader.slot),
         sequence: -1,
         chunk: null,
         idleTicks: 0,

@@ -64,7 +64,7 @@ export class SnapshotTransfers {
       send,
       (error) => handler.onUnreadable(error),
       deps.retention,
-      (slot, to) => handler.isAgreed(slot) && neighbors.supports(to, 'copied-states'),
+      (slot) => handler.isAgreed(slot),
     );
     this.receiver = new SnapshotReceiver(
       { createInstaller: () => service.createInstaller?.() ?? state.createInstaller() },

@@ -117,7 +117,6 @@ export class AgreedClock {
     if (trust === 'confirmed' && this.#pendingStepMs === 0 && !agree(next.offsetMs, offsetMs))
       return this.#onStep(next.offsetMs - offsetMs, monotonicMs);
     // The clock stands still through a small correction, so that the noise of the samples does not make timestamps decrease.
-    // A cluster without capability `log-ordered-signals` orders signals by them.
     const shownMs = this.#timeAt(monotonicMs);
     const isSmall = next.trust === trust && agree(shownMs, monotonicMs + next.offsetMs);
     this.#earliestMs = isSmall ? shownMs : Number.NEGATIVE_INFINITY;

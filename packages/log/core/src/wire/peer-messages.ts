@@ -274,14 +274,10 @@ export const REPLICA_MESSAGES = {
   dismissed: [21, packedVariant('dismissed', { slot: UINT, incarnation: ID })],
   /**
    * A host message, sent with sendToHost(). A host is the code that runs a replica; "owner" in the wire name means the
-   * same. Hosts use these messages to report their work to each other, and the protocol does not depend on them. Sent
-   * only to members that support cluster version 3 or higher.
+   * same. Hosts use these messages to report their work to each other, and the protocol does not depend on them.
    */
   'owner-message': [23, { topic, body: bin('body', HOST_MESSAGE_BYTES_MAX) }],
-  /**
-   * Measures a round trip, and announces the sender's site and measurements (site-tracker.ts). This message and the
-   * following ones are sent only to replicas that support cluster version 7 or higher.
-   */
+  /** Measures a round trip, and announces the sender's site and measurements (site-tracker.ts). */
   ping: [
     27,
     {
@@ -310,14 +306,14 @@ export const REPLICA_MESSAGES = {
   'freshness-proof': [31, { id: uint('freshness id'), slot }],
   /**
    * The sender lags behind, and needs the slots after `slot`. It has stored `snapshotBytes` of the snapshot that it is
-   * receiving, if any. Once it has caught up, it sends a last report without `isBehind`. Requires cluster version 8.
+   * receiving, if any. Once it has caught up, it sends a last report without `isBehind`.
    */
   'catch-up-progress': [34, { slot, snapshotBytes: uint('snapshot bytes'), isBehind: bool('behind') }],
-  /** The sender is a voter that could not serve as the leader now (leader-eligibility.ts). Requires cluster version 8. */
+  /** The sender is a voter that could not serve as the leader now (leader-eligibility.ts). */
   'cannot-lead': [35, {}],
-  /** Precedes the last chunk of a snapshot on which a majority has agreed (rule S12). Requires cluster version 11. */
+  /** Precedes the last chunk of a snapshot on which a majority has agreed (rule S12). */
   'snapshot-agreed': [36, { snapshotId }],
-  /** Asks for copies of chosen slots that are damaged in the sender's log. Only for a peer that supports cluster version 11. */
+  /** Asks for copies of chosen slots that are damaged in the sender's log. */
   'repair-request': [37, { fromSlot: slot, throughSlot: slot }],
   /** `copies` are all that the sender has intact of these slots, which may be fewer than were requested. */
   'repair-reply': [
