@@ -70,7 +70,8 @@ export type { AddDone } from './operations/add.js';
 export type { AppendDone } from './operations/append.js';
 export type { DeleteDone } from './operations/delete.js';
 export type { Enqueue, EnqueueDone } from './operations/enqueue.js';
-export type { JobMoved, JobState, JobTarget, MoveJob } from './operations/move-job.js';
+export type { JobMoved, JobTarget, MoveJob } from './operations/move-job.js';
+export type { JobState } from './queue/job-state.js';
 export type { AddWait, CallJob, WaitAdded, WaitOptions, WaitTarget } from './operations/add-wait.js';
 export {
   type AttemptEnd,

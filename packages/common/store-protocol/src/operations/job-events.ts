@@ -26,7 +26,7 @@ import { JOB_DATA_BYTES_MAX, JOB_DELAY_MS_MAX } from '../limits.js';
 import { queueNameOf, type QueueReference } from '../queue/queue-reference.js';
 import { queuePrefix } from '../queue/queues.js';
 import { bounded, checkGivenJobId, jobId, readName } from './enqueue.js';
-import { JOB_STATES, type JobState } from './move-job.js';
+import { JOB_STATES, type JobState } from '../queue/job-state.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
 
 /** The maximum number of characters kept of an attempt's error. */

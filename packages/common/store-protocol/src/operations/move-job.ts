@@ -1,5 +1,5 @@
 /**
- * The states of a job, and the operation `move-job`, with which releases up to 0.5.0 named a job's next state. No client
+ * The operation `move-job`, with which releases up to 0.5.0 named a job's next state. No client
  * builds it any more, but old slots contain it. This file describes its wire format and permissions; see operation.ts.
  */
 import { bool, stringEnum, uint } from '@kvd/protocol';
@@ -7,36 +7,11 @@ import { boundedBytes } from '../commands/command-fields.js';
 import { versionOf } from '../capabilities.js';
 import { nameCodec } from '../journal/journals.js';
 import { JOB_DATA_BYTES_MAX, JOB_DELAY_MS_MAX } from '../limits.js';
+import type { JobState } from '../queue/job-state.js';
 import { queuePrefix } from '../queue/queues.js';
 import { newKeyPermission } from '../auth/required-permission.js';
 import { bounded, jobId } from './enqueue.js';
 import type { OperationDescription, ResultDescription } from './operation.js';
-
-/**
- * The state of a job. A `waiting` job waits for a worker, or for earlier jobs of its group. A `delayed` job waits for its
- * start time or its next attempt. A `running` job is held by a worker. A `suspended` job sleeps, or waits for a signal or
- * a child job. A `failed` job has exhausted its attempts, and a `done` job has completed.
- *
- * These events change the state. In any other state, an event has no effect.
- *
- * | event | caused by | from | to |
- * |---|---|---|---|
- * | due | the end of a delay or a backoff | `delayed` | `waiting` |
- * | dispatch | a worker with free capacity | `waiting` | `running` |
- * | complete | a handler that returns, `job.finish()`, `op.complete()` | `running` | `done` |
- * | fail | a handler that throws, `op.fail()` | `running` | `delayed`, or `failed` if the attempt was the last or the failure is permanent |
- * | time out | `attemptTimeoutMs` | `running` | `delayed`, or `failed` if the attempt was the last |
- * | worker lost | the end of the worker's lease | `running` | `waiting`, or `failed` if the crash used up the last attempt |
- * | release | `job.release()`, `op.release()`, the shutdown of a worker | `running` | `waiting`, or `delayed` with `delayMs` |
- * | suspend | a handler that awaits a sleep, a signal or a child job | `running` | `suspended`, or `waiting` if a wait has ended meanwhile |
- * | wait ends | a signal, a timer, the end of a child job | `suspended` | `waiting` |
- * | run now | `runNow()`, `op.runNow()` | `delayed`, or `suspended` in a sleep | `waiting` |
- * | retry | `retry()`, `retryAll()`, `op.retry()` | `failed` | `waiting` |
- * | cancel | `cancel()`, `op.cancel()` | any state but `done` | deleted |
- * | remove | `clear()`; `drop()` for a job that is `done` or `failed` | any state | deleted |
- * | retention ends | `keepMs`, `keepFailedMs` | `done`, `failed` | deleted |
- */
-export type JobState = 'waiting' | 'delayed' | 'running' | 'suspended' | 'failed' | 'done';
 
 /**
  * The states that a job can be moved to. `waiting`: the job may start immediately, a failed job gets all its attempts
@@ -47,9 +22,7 @@ export type JobState = 'waiting' | 'delayed' | 'running' | 'suspended' | 'failed
  */
 export type JobTarget = Exclude<JobState, 'running'>;
 
-// A state's index is its number on the wire. '' marks an unused number. `suspended` requires capability `workflows`.
-export const OLD_JOB_STATES = ['', 'waiting', 'delayed', 'running', 'failed', 'done'] as const;
-const STATES = [...OLD_JOB_STATES, 'suspended'] as const;
+// A target's index is its number on the wire. '' marks an unused number. `suspended` requires capability `workflows`.
 const OLD_TARGETS = ['', 'waiting', 'delayed', 'failed', 'done'] as const;
 const TARGETS = [...OLD_TARGETS, 'suspended'] as const;
 
@@ -120,5 +93,3 @@ export const moveJob = {
   json: {},
   build: {},
 } satisfies OperationDescription<MoveJob, JobMoved>;
-
-export { STATES as JOB_STATES };

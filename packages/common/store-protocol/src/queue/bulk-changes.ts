@@ -2,7 +2,7 @@
 import { KvdError } from '@kvd/protocol';
 import { ifNonNegativeInteger, jsonMembers } from '../json/json-scan.js';
 import type { RemoveJob } from '../operations/job-events.js';
-import type { JobState } from '../operations/move-job.js';
+import type { JobState } from './job-state.js';
 import { hasChanged, type TxnOperationResult } from '../operations/operations.js';
 import type { JobsPage } from '../requests/responses.js';
 import type { JobsQuery } from './jobs-query.js';

@@ -2,7 +2,7 @@
  * The typed forms of the request `jobs`. On the wire, its three queries share their fields, and so do their responses.
  * Only this file knows what those fields mean in each case.
  */
-import type { JobState } from '../operations/move-job.js';
+import type { JobState } from './job-state.js';
 import type { JobsRequest } from '../requests/requests.js';
 import type { JobsPage } from '../requests/responses.js';
 

@@ -6,7 +6,7 @@ import { writeJson } from '../json/json-text.js';
 import { QUEUE_RECORD_BYTES_MAX } from '../limits.js';
 import { checkGivenJobId } from '../operations/enqueue.js';
 import type { RemoveJob } from '../operations/job-events.js';
-import type { JobState } from '../operations/move-job.js';
+import type { JobState } from './job-state.js';
 import { hasChanged, op, type TxnOperation, type TxnOperationResult } from '../operations/operations.js';
 import { type QueueConcurrency, type QueueLimit, queuePrefix, stepKey, stepsPrefix } from './queues.js';
 import {

@@ -43,7 +43,6 @@ import {
   KEY_BYTES_MAX,
   RANGE_END_BYTES_MAX,
 } from '../limits.js';
-import { OLD_JOB_STATES } from '../operations/move-job.js';
 import { requiredPermissionsOfCommand } from '../auth/command-permissions.js';
 import {
   ADMIN,
@@ -230,7 +229,17 @@ const REQUESTS = {
     {
       ...readFields,
       queue: nameCodec('queue'),
-      of: stringEnum('kind of jobs', [...OLD_JOB_STATES, 'one', 'worker', 'suspended']),
+      of: stringEnum('kind of jobs', [
+        '',
+        'waiting',
+        'delayed',
+        'running',
+        'failed',
+        'done',
+        'one',
+        'worker',
+        'suspended',
+      ]),
       name: str('name', 2 * JOB_ID_BYTES_MAX),
       after: uint('claim'),
       limit,

@@ -62,7 +62,7 @@ import {
 } from '../auth/token-records.js';
 import type { AuthReport, ReportedToken } from '../auth/auth-report.js';
 import { historyBytesHint, positionCodec, revision, revisionCodec } from './history.js';
-import { JOB_STATES, type JobState } from '../operations/move-job.js';
+import { JOB_STATES, type JobState } from '../queue/job-state.js';
 import type { CommandResult, Entry, Revision } from '../commands/commands.js';
 
 const OVERHEAD_BYTES = 64;

@@ -46,7 +46,7 @@ const UNREAD_MS = 30_000;
  * The path prefixes used by older clients, which etcd serves as well. Replacing the match with `/v3/` turns
  * `/v3beta/kv/put` into `/v3/kv/put`, and `/v3/kv/lease/revoke` into `/v3/lease/revoke`.
  */
-const LEGACY_PATH = /^\/v3(beta)?\/(kv\/(?=lease\/(revoke|timetolive|leases)$))?/;
+const PATH_PREFIX = /^\/v3(beta)?\/(kv\/(?=lease\/(revoke|timetolive|leases)$))?/;
 /**
  * Browsers cannot set an Authorization header on a WebSocket. So, as with etcd's gateway, they send `Bearer, TOKEN` in
  * the header Sec-WebSocket-Protocol.
@@ -160,7 +160,7 @@ export class JsonGateway {
 
   /** @throws StatusError */
   #methodAt(path: string): UnaryMethod | StreamMethod {
-    const method = this.#methods.get(path.replace(LEGACY_PATH, '/v3/'));
+    const method = this.#methods.get(path.replace(PATH_PREFIX, '/v3/'));
     if (method === undefined) throw new StatusError(CODE.notFound, `no such path: ${path}`);
     return method;
   }

@@ -84,14 +84,14 @@ export class BackupDecoder {
     const { header } = this;
     if (!this.blocks.hasMagic) throw BACKUP_FILE.wrongFormatError();
     if (header === null || !this.hasTrailer) throw damagedBackup('it is truncated');
-    const { sessions, results, legacyIdempotency, leases } = this.state;
+    const { sessions, results, memoryIdempotency, leases } = this.state;
     return {
       header,
       records: this.records,
       bytes: this.bytes,
       sessions: sessions.size,
       leases: leases.size,
-      idempotencyKeys: results.idempotencyKeys + legacyIdempotency.size,
+      idempotencyKeys: results.idempotencyKeys + memoryIdempotency.size,
       erasures: this.erasures,
       forgottenThrough: this.state.erasures.forgotten?.revision ?? 0,
     };

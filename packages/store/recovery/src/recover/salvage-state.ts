@@ -159,7 +159,7 @@ class StateSalvager {
   /** Adds every record that can be kept to the new state, and returns the head for that state. */
   async fill(builder: StateBuilder): Promise<StateHead> {
     const { damagedHead, generation, leases } = this;
-    const latestIdempotencyMs = await this.keepLegacyIdempotency(builder);
+    const latestIdempotencyMs = await this.keepMemoryIdempotency(builder);
     await this.keepPermissions(builder);
     await this.keepErasures(builder);
     const latestResultMs = await this.keepResults(builder);
@@ -226,7 +226,7 @@ class StateSalvager {
   }
 
   /** Like `keepResults()`, for the keys from before capability `stored-idempotency-keys`. */
-  private async keepLegacyIdempotency(builder: StateBuilder): Promise<ClusterMs> {
+  private async keepMemoryIdempotency(builder: StateBuilder): Promise<ClusterMs> {
     const table = new MemoryIdempotencyTable();
     for await (const pair of this.recordsOfKind(KIND_IDEMPOTENCY)) {
       if (table.isFull) break;

@@ -155,7 +155,7 @@ export class SlotApplier {
     model.clusterMs = clusterMs;
     model.auth.clusterMs = clusterMs;
     model.sessions.expire(clusterMs);
-    model.idempotency.legacy.expire(clusterMs);
+    model.idempotency.inMemory.expire(clusterMs);
   }
 
   /**

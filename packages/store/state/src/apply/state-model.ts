@@ -87,7 +87,7 @@ export class StateModel {
     this.generation = head.generation;
     this.sessions = sessions;
     this.results = new ResultStore(tables.results, this, options.storedResultsBytesMax);
-    this.idempotency = new IdempotencyTable(this.results, tables.legacyIdempotency);
+    this.idempotency = new IdempotencyTable(this.results, tables.memoryIdempotency);
     this.leases = leases;
     this.auth = auth;
     this.journals = journals;

@@ -85,7 +85,7 @@ export const REVOCATION = record<Revocation>('revoked name', {
 });
 
 /** The values of the appended fields for a record that lacks them. */
-export const LEGACY_TOKEN_DEFAULTS = {
+export const SHORT_TOKEN_RECORD_DEFAULTS = {
   identity: 0,
   endsAtMs: 0,
   certificatesFromMs: 0,
@@ -122,7 +122,7 @@ export const TOKEN = extendedRecord<Token, IdentityFields, QuotaFields>(
   'token',
   tokenFields,
   identityFields,
-  () => LEGACY_TOKEN_DEFAULTS,
+  () => SHORT_TOKEN_RECORD_DEFAULTS,
   hasDefaultIdentityFields,
   { added: { quota: quotaCodec }, defaults: () => ({ quota: NO_QUOTA }), omitsFields: hasNoQuota },
 );

@@ -64,7 +64,7 @@ import {
   CHANGE_COUNT,
   CHANGE_COUNT_KEY,
   LOGIN_KEYS_RECORD,
-  LEGACY_TOKEN_DEFAULTS,
+  SHORT_TOKEN_RECORD_DEFAULTS,
   LOGIN_KEYS_KEY,
   REVOCATION,
   type Revocation,
@@ -421,7 +421,7 @@ export class AuthTable extends Table {
     context: AuthCommandContext,
   ): StoredToken {
     const { position, wallMs, clusterVersion } = context;
-    const token = { ...LEGACY_TOKEN_DEFAULTS, name, id, rights, createdMs: wallMs };
+    const token = { ...SHORT_TOKEN_RECORD_DEFAULTS, name, id, rights, createdMs: wallMs };
     if (!supports(clusterVersion, 'token-identity')) return token;
     return {
       ...token,

@@ -54,8 +54,8 @@ const DELETE_RANGE_BYTES_MAX = 64 * 1024 * 1024;
  */
 const TXN_DELETED_KEYS_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_KEYS_MAX;
 const TXN_DELETED_BYTES_MAX = FEW_TXN_RANGES_MAX * DELETE_RANGE_BYTES_MAX;
-const LEGACY_RANGES_PER_SLOT_MAX = 16;
-const SLOT_DELETED_KEYS_MAX = LEGACY_RANGES_PER_SLOT_MAX * DELETE_RANGE_KEYS_MAX;
+const FEW_SLOT_RANGES_MAX = 16;
+const SLOT_DELETED_KEYS_MAX = FEW_SLOT_RANGES_MAX * DELETE_RANGE_KEYS_MAX;
 /** The number of records read in one step, which takes a few milliseconds. */
 const RANGE_PAGE_RECORDS = 1024;
 const LEASED_KEYS_PAGE = 512;
@@ -65,7 +65,7 @@ const LEASED_KEYS_PAGE = 512;
  * `clusterVersion` is the cluster version at the slot, so that all replicas reject the same commands.
  */
 export function rangesPerSlotMax(clusterVersion: number): number {
-  return supports(clusterVersion, 'many-ranges') ? 1024 : LEGACY_RANGES_PER_SLOT_MAX;
+  return supports(clusterVersion, 'many-ranges') ? 1024 : FEW_SLOT_RANGES_MAX;
 }
 
 /** Where a state is stored. */

@@ -117,7 +117,7 @@ export function freshState(): LoadedState {
 /** Everything in the state except the keys. */
 export class Tables {
   readonly results = new ResultTable();
-  readonly legacyIdempotency = new MemoryIdempotencyTable();
+  readonly memoryIdempotency = new MemoryIdempotencyTable();
   readonly sessions = new SessionTable();
   readonly leases = new LeaseTable();
   readonly auth = new AuthTable();
@@ -127,7 +127,7 @@ export class Tables {
   readonly all = [
     this.expiry,
     this.results,
-    this.legacyIdempotency,
+    this.memoryIdempotency,
     this.sessions,
     this.leases,
     this.auth,
@@ -180,7 +180,7 @@ export class StateRecords extends Tables {
           resultRecordHash(unprefixedKey, verifyChecksum(unprefixedKey, record).body),
         );
       case KIND_IDEMPOTENCY:
-        return this.legacyIdempotency.load(unprefixedKey, record);
+        return this.memoryIdempotency.load(unprefixedKey, record);
       case KIND_LEASE_ATTACHMENT:
         return this.leases.loadKey(unprefixedKey, record);
       case KIND_LEASE:
@@ -221,7 +221,7 @@ export class StateRecords extends Tables {
    */
   finish(): void {
     this.sessions.finishLoading();
-    this.legacyIdempotency.finishLoading();
+    this.memoryIdempotency.finishLoading();
     this.leases.finishLoading();
     this.auth.finishLoading();
   }

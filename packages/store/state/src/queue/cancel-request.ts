@@ -5,7 +5,7 @@
  * Rule J14: a worker can remove only a request that the parent has lifted by calling the job again, and a later request puts it back in force.
  * Why: the call takes effect when the next worker reopens the history, which may be long after the operator's next request.
  */
-import { legacyCancelRequestAfter } from './earlier-versions/cancel-request-v10.js';
+import { cancelRequestAfterV10 } from './earlier-versions/cancel-request-v10.js';
 import type { QueueRules } from './queue-rules.js';
 import type { CancelEvent, CancelRequest } from './wait-records.js';
 
@@ -16,7 +16,7 @@ export function cancelRequestAfter(
   hasHistory: boolean,
   rules: QueueRules,
 ): CancelRequest | null {
-  if (!rules.tracksCancelRequests) return legacyCancelRequestAfter(event, request, hasHistory, rules);
+  if (!rules.tracksCancelRequests) return cancelRequestAfterV10(event, request, hasHistory, rules);
   switch (event.type) {
     case 'request': {
       const { isFinal, isIdle, hasFailed } = event;

@@ -31,7 +31,7 @@ import { resumeValue } from './job-changes.js';
 import type { EndedAttempt } from './job-events.js';
 import { attemptTimeoutOf } from './job-record.js';
 import { AT_ONCE } from './job-waits.js';
-import { legacyAdvanceQueues } from './earlier-versions/dispatch-v7.js';
+import { advanceQueuesV7 } from './earlier-versions/dispatch-v7.js';
 import { LostAttempts } from './lost-attempts.js';
 import type { OpenRevision } from './open-revision.js';
 import type { Assignment, QueueIndex } from './queue-index.js';
@@ -95,9 +95,7 @@ export class JobDispatcher {
     }
     const { rules } = this.queues;
     const revision = { draft, now, due, endedAttempts };
-    return rules.endsAttemptsFirst
-      ? this.advanceQueues(revision)
-      : legacyAdvanceQueues(this, revision, rules);
+    return rules.endsAttemptsFirst ? this.advanceQueues(revision) : advanceQueuesV7(this, revision, rules);
   }
 
   /** Runs the steps of a revision, and returns all its changes. Each step has a budget of its own. */

@@ -14,7 +14,7 @@ import type { GroupAdmitter } from './group-admitter.js';
 import { type RunningJob, stateKeyOf } from './indexed-job.js';
 import { changesOfMove, type Move } from './job-changes.js';
 import { parseJobOptions, type StoredOptions } from './job-record.js';
-import { legacyAttemptsOf } from './earlier-versions/attempts-v7.js';
+import { attemptsOfV7 } from './earlier-versions/attempts-v7.js';
 import { type JobEvent, transitionOf } from './life-cycle.js';
 import type { QueueIndex } from './queue-index.js';
 import { keyIn } from './queue-keys.js';
@@ -118,7 +118,7 @@ export class LostAttempts {
     const { tries, crashes } = queue.extras.get(id);
     const attempts = queue.rules.parsesAttempts
       ? optionsOf(draft, queue, id).attempts
-      : legacyAttemptsOf(draft, keyIn(queue, `job/${id}`));
+      : attemptsOfV7(draft, keyIn(queue, `job/${id}`));
     const crashRecord = afterCrash(crashes, { attempt: (tries ?? 0) + 1, attempts, isShared });
     draft.put(keyIn(queue, `crashes/${id}`), JSON.stringify(crashRecord));
   }

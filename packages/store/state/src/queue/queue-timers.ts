@@ -11,7 +11,7 @@ import { QUEUE_TIMERS_PER_COMMAND_MAX } from '@kvd/store-protocol';
 import type { DueSchedule, ClockReading, DueQueueWork, ScheduleFilter } from '@kvd/store-service';
 import { type KvRecord, valueLengthOf } from '../kv/kv-record.js';
 import { dueMsOf, isDue } from './indexed-job.js';
-import { hasOnlyLegacyDelayedJob } from './earlier-versions/delayed-job-v5.js';
+import { hasOnlyV5DelayedJob } from './earlier-versions/delayed-job-v5.js';
 import type { QueueIndex } from './queue-index.js';
 import { fromKeyString, isQueueName, isScheduleId, keyIn } from './queue-keys.js';
 import { remainingJobStarts } from './rate-limit.js';
@@ -98,7 +98,7 @@ export class QueueTimers {
     for (const [queue, dueMs] of this.dueMs) {
       const rewinds = isPlannedAhead(queue.plannings.first?.atMs ?? 0, now.wallMs);
       if ((dueMs > now.wallMs && !rewinds) || !isQueueName(queue.name)) continue;
-      const moveCount = hasOnlyLegacyDelayedJob(queue, keys) ? 0 : countDueMoves(queue, now);
+      const moveCount = hasOnlyV5DelayedJob(queue, keys) ? 0 : countDueMoves(queue, now);
       const isScanDue = this.round >= (this.nextScanRound.get(queue) ?? 0);
       const dueSchedules = isScanDue
         ? findDueSchedules(queue, schedulesToServe(queue, now.wallMs, rewinds), keys, isWanted)

@@ -153,7 +153,7 @@ export class ExactlyOnce {
   redact(ranges: readonly { readonly from: Uint8Array; readonly to: Uint8Array }[]): void {
     const keyRanges = ranges.map(keyStringRangeOf);
     this.sessions.redact(keyRanges);
-    this.idempotency.legacy.redact(keyRanges);
+    this.idempotency.inMemory.redact(keyRanges);
   }
 
   /**

@@ -3,8 +3,8 @@
  * applied again (PROTOCOL, "Exactly once"). A result is retained for IDEMPOTENCY_TTL_MS of cluster time. Errors are not
  * stored: they changed nothing, so the key stays available for another attempt.
  *
- * The keys are on disk, in the result store. Those from before capability `stored-idempotency-keys` stay in the legacy
- * table until they expire.
+ * The keys are on disk, in the result store. Those from before capability `stored-idempotency-keys` stay in
+ * memory until they expire.
  */
 import { createHash } from 'node:crypto';
 import { type ClusterMs, type CommandResult, supports } from '@kvd/store-protocol';
@@ -22,21 +22,21 @@ const ANY_COMMAND = Buffer.alloc(DIGEST_BYTES);
 export class IdempotencyTable {
   constructor(
     private readonly results: ResultStore,
-    readonly legacy: MemoryIdempotencyTable,
+    readonly inMemory: MemoryIdempotencyTable,
   ) {}
 
   hasCapacity(quotaOwner: QuotaOwner): boolean {
-    if (!usesDisk(quotaOwner)) return this.legacy.hasCapacity(quotaOwner);
+    if (!usesDisk(quotaOwner)) return this.inMemory.hasCapacity(quotaOwner);
     return quotaOwner.isReplica || this.results.hasCapacity(quotaOwner.owner);
   }
 
   hasCapacityForLargeResult(quotaOwner: QuotaOwner): boolean {
-    return usesDisk(quotaOwner) || this.legacy.hasCapacityForLargeResult(quotaOwner);
+    return usesDisk(quotaOwner) || this.inMemory.hasCapacityForLargeResult(quotaOwner);
   }
 
   /** Returns the number of the owner's keys that have a stored result. */
   countOf(owner: string): number {
-    return this.results.table.usageOf(owner).idempotencyKeys + this.legacy.countOf(owner);
+    return this.results.table.usageOf(owner).idempotencyKeys + this.inMemory.countOf(owner);
   }
 
   /**
@@ -74,12 +74,12 @@ export class IdempotencyTable {
   }
 
   private get(key: Uint8Array): ResultEntry | undefined {
-    return this.legacy.get(key) ?? this.results.get(nameOf(key));
+    return this.inMemory.get(key) ?? this.results.get(nameOf(key));
   }
 
   private set(key: Uint8Array, entry: ResultEntry, now: ClusterMs, quotaOwner: QuotaOwner): void {
     if (usesDisk(quotaOwner)) this.results.set(nameOf(key), quotaOwner.owner, entry);
-    else this.legacy.set(key, entry, now);
+    else this.inMemory.set(key, entry, now);
   }
 }
 

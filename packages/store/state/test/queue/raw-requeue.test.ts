@@ -27,7 +27,7 @@ for (const version of [versionOf('jobs'), versionOf('strict-queues')])
 
 test('any other job that reuses the id starts without attempts or steps', async (t) => {
   const predecessorEnds = {
-    'finished by a legacy worker': [...removeJob, op.delete(keyOf('tries'))],
+    'finished by a worker of 0.3.0': [...removeJob, op.delete(keyOf('tries'))],
     finished: [moveJob('q', 'a', 'done')],
     canceled: [op.cancel('q', 'a')],
     deleted: [op.delete(keyOf('job'))],

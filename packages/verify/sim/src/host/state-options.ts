@@ -32,7 +32,7 @@ export function stateOptions(
     spanRevisions: SPAN_REVISIONS,
     // Some processes delete the keys of a range in bulk, others one by one. The resulting state is the same.
     bulkDeleteKeysMin: processNumber % 2 === 0 ? 2 : 1_000,
-    // The first process writes old versions of keys in the legacy layout (`one-order`), which has no spans.
+    // The first process writes old versions of keys in the layout `one-order`, which has no spans.
     versionLayout: processNumber === FIRST_PROCESS ? 'one-order' : 'spans',
     supportedVersion,
   };

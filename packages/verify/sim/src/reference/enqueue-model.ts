@@ -67,13 +67,10 @@ export function enqueue(
   changed.delete(jobKey);
   changed.set(jobKey, putEntry(versions, jobKey, jobRecordOf(operation, context)));
   changed.set(waitingKey, putEntry(versions, waitingKey, waitingValue));
-  // The successor inherits the parent. A job that a legacy worker requeues keeps its attempt count and its notes.
+  // The successor inherits the parent. A job that a worker of release 0.3.0 requeues keeps its attempt count and its notes.
   const isDeleted = (kind: string): boolean => changed.get(`${prefix}${kind}/${encodedId}`) === null;
-  const isLegacyRequeue = !branch.moved.has(jobKey) && isDeleted('running') && !isDeleted('tries');
-  const keptKinds = [
-    ...(hasFinishedInBranch ? ['parent'] : []),
-    ...(isLegacyRequeue ? ['tries', 'notes'] : []),
-  ];
+  const isRawRequeue = !branch.moved.has(jobKey) && isDeleted('running') && !isDeleted('tries');
+  const keptKinds = [...(hasFinishedInBranch ? ['parent'] : []), ...(isRawRequeue ? ['tries', 'notes'] : [])];
   // It also inherits the unread signals, and a request to cancel.
   const inherited =
     hasLifeCycle(context) && branch.finished.has(jobKey)

@@ -8,7 +8,7 @@ import type { RevisionDraft } from '../revision-draft.js';
 const READ_JOB_BYTES_MAX = 64 * 1024;
 const JOB_TAIL_BYTES = 128;
 
-export function legacyAttemptsOf(draft: RevisionDraft, jobKey: string): number {
+export function attemptsOfV7(draft: RevisionDraft, jobKey: string): number {
   const job = draft.valueOf(jobKey, READ_JOB_BYTES_MAX);
   const tail = job === null ? '' : asBuffer(job).subarray(-JOB_TAIL_BYTES).toString('latin1');
   const start = tail.lastIndexOf('"attempts":');

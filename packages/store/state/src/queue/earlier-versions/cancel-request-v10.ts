@@ -4,7 +4,7 @@ import type { CancelEvent, CancelRequest } from '../wait-records.js';
 
 const ORDINARY: CancelRequest = { isFinal: false, isDirect: false, wasIdle: false, hadFailed: false };
 
-export function legacyCancelRequestAfter(
+export function cancelRequestAfterV10(
   event: CancelEvent,
   request: CancelRequest | null,
   hasHistory: boolean,

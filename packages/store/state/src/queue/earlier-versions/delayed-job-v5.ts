@@ -7,7 +7,7 @@ import { isJobOfOldRelease } from '../records.js';
  * True if the queue's first delayed job was written by release 0.3.0, no registered worker can take a job, and there
  * are no lost workers or done jobs to clean up. The job then stays delayed, so that an upgrade alone changes no key.
  */
-export function hasOnlyLegacyDelayedJob(
+export function hasOnlyV5DelayedJob(
   queue: QueueIndex,
   keys: { lookup(key: string): KvRecord | null },
 ): boolean {

@@ -17,7 +17,7 @@ interface DispatchSteps {
   dispatchWaitingJobs(draft: RevisionDraft, queue: QueueIndex, now: ClockReading): void;
 }
 
-export function legacyAdvanceQueues(
+export function advanceQueuesV7(
   dispatcher: DispatchSteps,
   revision: OpenRevision,
   rules: QueueRules,
