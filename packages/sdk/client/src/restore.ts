@@ -1,7 +1,7 @@
 /**
  * Implements `kv.restore()`, which reverts a key or a prefix to an earlier revision in a running cluster. It scans the
  * keys at that past revision and at the present one, and writes the differences in transactions that fail if a key has
- * changed since. restore.ts in @kvd/protocol computes those transactions, and explains why that is safe.
+ * changed since. restore.ts in @kvd/store-protocol computes those transactions, and explains why that is safe.
  */
 import {
   changedKeysMessage,

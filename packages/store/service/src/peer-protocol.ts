@@ -21,7 +21,7 @@ export const QUARANTINED_MAX = 16;
 const PURGE_MESSAGES = {
   /** Asks a replica to purge the erasures through `erasureId`, and its log through `slot`. 0 asks only for its status. */
   purge: [32, { erasureId: uint('erasure id'), slot: uint('slot') }],
-  /** The response to `purge`. `PurgeProgress` in @kvd/protocol describes the fields. */
+  /** The response to `purge`. `PurgeProgress` in @kvd/store-protocol describes the fields. */
   'purge-status': [
     33,
     {

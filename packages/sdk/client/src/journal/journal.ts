@@ -1,6 +1,6 @@
 /**
  * Journals: ordered, durable, append-only logs in the cluster. Each entry is one key: the journal's prefix followed by
- * the entry's zero-padded index (journals.ts in @kvd/protocol).
+ * the entry's zero-padded index (journals.ts in @kvd/store-protocol).
  */
 import {
   checkJournalName,

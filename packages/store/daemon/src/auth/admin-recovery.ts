@@ -1,6 +1,6 @@
 /**
  * Admin token recovery, for when the admin token is lost. Someone with access to the machine runs kvctl, which writes
- * the id of a new token to a file in the data directory (tokens.ts in @kvd/protocol). The daemon polls that
+ * the id of a new token to a file in the data directory (tokens.ts in @kvd/store-protocol). The daemon polls that
  * file, registers the id as the token named `admin`, and overwrites the file with the response.
  */
 import { readFile, writeFile } from 'node:fs/promises';

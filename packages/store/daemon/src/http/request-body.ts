@@ -41,7 +41,7 @@ export function jsonBody<T>(description: string, schema: Schema<T>): RequestBody
   return protocolBody(description, schema, (value) => checkJson(schema, value));
 }
 
-/** JSON in a format that is also used outside of HTTP, so that `read`, its one parser, is in @kvd/protocol. */
+/** JSON in a format that is also used outside of HTTP, so that `read`, its one parser, is in @kvd/store-protocol. */
 export function protocolBody<T>(
   description: string,
   schema: Schema,

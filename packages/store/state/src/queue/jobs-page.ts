@@ -1,5 +1,5 @@
 /**
- * Answers clients' queries about the jobs of a queue (jobs-query.ts in @kvd/protocol). Two of them are long polls, which
+ * Answers clients' queries about the jobs of a queue (jobs-query.ts in @kvd/store-protocol). Two of them are long polls, which
  * are not answered until there is something to report.
  *
  * A job is stored in several keys below `kvd/queue/NAME/`: `job/ID` has its data and options, `notes/ID` its progress,

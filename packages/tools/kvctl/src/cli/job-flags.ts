@@ -1,4 +1,4 @@
-/** Derives the flags for a job's options from their table (job-options.ts in @kvd/protocol), and reads them back. */
+/** Derives the flags for a job's options from their table (job-options.ts in @kvd/store-protocol), and reads them back. */
 import {
   type EnqueueOptions,
   isInRangeOf,

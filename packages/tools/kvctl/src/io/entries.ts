@@ -1,7 +1,7 @@
 /**
  * Formats the client library's results for kvctl's output: entries (a key with its value and revisions), watch events,
  * revisions of the history, and transaction results. Each `…Fields` function builds the JSON output with the
- * serializers of @kvd/protocol, and each `…Text` function builds the text output.
+ * serializers of @kvd/store-protocol, and each `…Text` function builds the text output.
  */
 import type { Entry, HistoryRevision, OperationOutcome, TxnResult, WatchEvent } from '@kvd/client';
 import {

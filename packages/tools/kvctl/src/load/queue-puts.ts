@@ -1,4 +1,4 @@
-/** Holds back the keys of queues that a load must store last and in order (queue-copy.ts in @kvd/protocol). */
+/** Holds back the keys of queues that a load must store last and in order (queue-copy.ts in @kvd/store-protocol). */
 import { type MutationOptions, op } from '@kvd/client';
 import { packParts, QueueCopy } from '@kvd/store-protocol';
 import type { ErasedKeys } from './erased-keys.js';

@@ -6,7 +6,7 @@
  * A token is a named credential, like an etcd user. Its `id` is the hash of its secret. A role is a named list of key
  * ranges, as in etcd. A principal is a token together with its effective permissions, including those of its roles.
  *
- * Two field names come from the commands of @kvd/protocol:
+ * Two field names come from the commands of @kvd/store-protocol:
  * - `rights`: the admin flag, permissions on key prefixes (`grants`), a request rate limit (`rate`), and the
  *   wall-clock time at which the token expires (`endsMs`; 0 means never).
  * - `more`: permissions on arbitrary key ranges, and roles. The model stores them as `rangesAndRoles`.

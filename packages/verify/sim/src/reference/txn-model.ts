@@ -1,5 +1,5 @@
 /**
- * The simulator's reference model of transactions: exactly as @kvd/protocol specifies them, on plain maps. The replicas
+ * The simulator's reference model of transactions: exactly as @kvd/store-protocol specifies them, on plain maps. The replicas
  * are compared with it. As in etcd, the compares select the `success` or the `failure` branch. `versions` is the stored
  * keyspace, which this file only reads; the result lists the changes as events.
  *

@@ -1,6 +1,6 @@
 /**
  * Applies what the logs of releases up to 0.5.0 have in place of the operations that state an intent (job-events.ts in
- * @kvd/protocol): `move-job`, in which the caller has decided the next state, and plain writes of a job's keys.
+ * @kvd/store-protocol): `move-job`, in which the caller has decided the next state, and plain writes of a job's keys.
  *
  * A plain deletion of `job/ID` needs no interpretation. The dispatcher deletes the job's other keys, as for any removal.
  */

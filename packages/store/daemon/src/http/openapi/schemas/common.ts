@@ -1,4 +1,4 @@
-/** The schemas of entries, events and write results, which several groups of operations share (json.ts in @kvd/protocol). */
+/** The schemas of entries, events and write results, which several groups of operations share (json.ts in @kvd/store-protocol). */
 import { EXPIRES_MS_MAX, KEY_TTL_MS_MAX } from '@kvd/store-protocol';
 import { bytes, component, enumOf, integer, object, type Schema, string } from '../json-schema.js';
 import { json } from '../content.js';

@@ -1,4 +1,4 @@
-/** The schemas of jobs and their options (job-json.ts and job-options.ts in @kvd/protocol). */
+/** The schemas of jobs and their options (job-json.ts and job-options.ts in @kvd/store-protocol). */
 import { JOB_OPTIONS, type JobOption, LISTED_STATES } from '@kvd/store-protocol';
 import type { OptionByParameter } from '../../routes/queues/job-options.js';
 import {

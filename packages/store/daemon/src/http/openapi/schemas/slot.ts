@@ -1,4 +1,4 @@
-/** The schemas of log slots and the commands in them (slot-routes.ts, and command-json.ts in @kvd/protocol). */
+/** The schemas of log slots and the commands in them (slot-routes.ts, and command-json.ts in @kvd/store-protocol). */
 import {
   arrayOf,
   boolean,

@@ -1,4 +1,4 @@
-/** The schemas of a transaction and its results (txn-json.ts and the files in operations/ of @kvd/protocol). */
+/** The schemas of a transaction and its results (txn-json.ts and the files in operations/ of @kvd/store-protocol). */
 import { JOB_DELAY_MS_MAX, TXN_COMPARES_MAX, TXN_OPERATIONS_MAX } from '@kvd/store-protocol';
 import {
   anyJson,

@@ -1,5 +1,5 @@
 /**
- * POST /v1/restore restores the keys of a range to their state at a revision (restore.ts in @kvd/protocol). With `plan`
+ * POST /v1/restore restores the keys of a range to their state at a revision (restore.ts in @kvd/store-protocol). With `plan`
  * it is a dry run that only shows what would change.
  *
  * A restore scans the range twice: at the target revision (`past`), and at a base revision (`present`), which is the

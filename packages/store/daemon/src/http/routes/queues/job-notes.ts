@@ -3,7 +3,7 @@
  * named checkpoint: later attempts receive its stored result and need not repeat the work.
  *
  * A job's "notes" are a JSON object in the queue's key `notes/ID`, and hold the job's `progress`. They also hold the
- * `steps` that release 0.4.0 has stored, an object of results by step name. Otherwise each step has its own numbered key, whose value step-records.ts in @kvd/protocol describes.
+ * `steps` that release 0.4.0 has stored, an object of results by step name. Otherwise each step has its own numbered key, whose value step-records.ts in @kvd/store-protocol describes.
  *
  * When the replica returns a job, it adds to `job.notes` the number of step keys (`storedSteps`), and either their
  * contents (in `steps`) or, if they exceed 1 MiB, the flag `stepsOmitted`.

@@ -1,4 +1,4 @@
-/** The HTTP routes that retry failed jobs. repair.ts in @kvd/protocol decides which retries are accepted. */
+/** The HTTP routes that retry failed jobs. repair.ts in @kvd/store-protocol decides which retries are accepted. */
 import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   errorMessage,
