@@ -18,7 +18,8 @@ const BIN_8 = 0xc4;
 const BIN_16 = 0xc5;
 const BIN_32 = 0xc6;
 
-const ENCODER_OPTIONS = { useBigInt64: true, ignoreUndefined: true, maxDepth: DEPTH_MAX };
+/** The encoder counts the value inside the innermost array or object as a level too. */
+const ENCODER_OPTIONS = { useBigInt64: true, ignoreUndefined: true, maxDepth: DEPTH_MAX + 1 };
 const encoder = new Encoder(ENCODER_OPTIONS);
 /** For a value that contains -0, which the other would write as the integer 0. */
 const floatEncoder = new Encoder({ ...ENCODER_OPTIONS, forceIntegerToFloat: true });
@@ -43,13 +44,13 @@ export function prepareValue(value: unknown, what = 'the command'): PreparedValu
     const format = length < 2 ** 8 ? BIN_8 : length < 2 ** 16 ? BIN_16 : BIN_32;
     return { type: 'binary', length: checkLength(headerBytesOf(format) + length, what), bytes: value };
   }
-  if (isPlainJson(value, 1)) {
+  if (isPlainJson(value, new SizeGuard(what), 1)) {
     const text = JSON.stringify(value);
     const length = Buffer.byteLength(text);
     // Escapes can make it much longer than MessagePack.
     if (length <= VALUE_BYTES_MAX) return { type: 'json', length, text };
   }
-  const conversion = { what, hasNegativeZero: false };
+  const conversion = { what, size: new SizeGuard(what), hasNegativeZero: false };
   const encodable = toEncodable(value, conversion, 1);
   const bytes = (conversion.hasNegativeZero ? floatEncoder : encoder).encodeSharedRef(encodable);
   return { type: 'encoded', length: checkLength(bytes.length, what), bytes };
@@ -76,6 +77,39 @@ function checkLength(length: number, what: string): number {
   throw new KvdError('KVD_TOO_LARGE', `${what} has ${length} bytes, and the limit is ${VALUE_BYTES_MAX}`);
 }
 
+/**
+ * Ends the traversal of a value as soon as it is certain to exceed the limit, so that a refusal costs no more than a value
+ * at the limit, even if shared references make its encoding exponential. It adds up what both encodings need at least.
+ */
+class SizeGuard {
+  private bytes = 0;
+
+  constructor(private readonly what: string) {}
+
+  /** Counts a value without its children. Call it before looking at them. @throws KvdError KVD_TOO_LARGE */
+  addValue(value: unknown): void {
+    if (typeof value === 'string') this.add(value.length);
+    else if (typeof value !== 'object') return;
+    // An array that begins with a hole, as `new Array(n)` does, is refused as sparse.
+    else if (Array.isArray(value) ? 0 in value : isUint8Array(value))
+      this.add((value as ArrayLike<unknown>).length);
+  }
+
+  /** @throws KvdError KVD_TOO_LARGE */
+  addField(name: string, value: unknown): void {
+    if (value !== undefined) this.add(name.length + 2);
+  }
+
+  private add(bytes: number): void {
+    this.bytes += bytes;
+    if (this.bytes > VALUE_BYTES_MAX)
+      throw new KvdError(
+        'KVD_TOO_LARGE',
+        `${this.what} has at least ${this.bytes} bytes, and the limit is ${VALUE_BYTES_MAX}`,
+      );
+  }
+}
+
 /** The value shares no memory with `bytes`, so an application may keep or change it. */
 export function decodeValue(bytes: Uint8Array): unknown {
   const first = bytes[0] as number;
@@ -84,15 +118,20 @@ export function decodeValue(bytes: Uint8Array): unknown {
   return fromDecoded(decoder.decode(bytes));
 }
 
-function isPlainJson(value: unknown, depth: number): boolean {
-  if (depth > DEPTH_MAX) return false;
+function isPlainJson(value: unknown, size: SizeGuard, depth: number): boolean {
   if (typeof value === 'number') return Number.isFinite(value) && !Object.is(value, -0);
+  size.addValue(value);
   if (typeof value !== 'object') return typeof value === 'string' || typeof value === 'boolean';
   if (value === null) return true;
-  if ('toJSON' in value || isUint8Array(value) || problemOf(value) !== null) return false;
-  if (Array.isArray(value)) return value.every((item) => isPlainJson(item ?? null, depth + 1));
+  if (depth > DEPTH_MAX || 'toJSON' in value || isUint8Array(value) || problemOf(value) !== null)
+    return false;
+  if (Array.isArray(value)) return value.every((item) => isPlainJson(item ?? null, size, depth + 1));
   if (Object.hasOwn(value, '__proto__')) return false;
-  return Object.values(value).every((field) => isPlainJson(field ?? null, depth + 1));
+  return Object.keys(value).every((name) => {
+    const field = (value as Record<string, unknown>)[name];
+    size.addField(name, field);
+    return isPlainJson(field ?? null, size, depth + 1);
+  });
 }
 
 function fromDecoded(value: unknown): unknown {
@@ -112,12 +151,14 @@ const survivesUtf8 = (text: string): boolean =>
 
 interface Conversion {
   readonly what: string;
+  readonly size: SizeGuard;
   hasNegativeZero: boolean;
 }
 
 /** Returns a copy for the encoder, in which the strings that UTF-8 would change are UTF-16. @throws KvdError */
 function toEncodable(value: unknown, conversion: Conversion, depth: number): unknown {
-  const problem = depth > DEPTH_MAX ? `a cycle, or more than ${DEPTH_MAX} levels` : problemOf(value);
+  conversion.size.addValue(value);
+  const problem = problemOf(value);
   if (problem !== null) throw notEncodable(conversion.what, problem);
   if (typeof value === 'string')
     return survivesUtf8(value) ? value : new ExtData(UTF16_EXTENSION, Buffer.from(value, 'utf16le'));
@@ -125,9 +166,12 @@ function toEncodable(value: unknown, conversion: Conversion, depth: number): unk
   if (typeof value !== 'object' || value === null || isUint8Array(value)) return value;
   // The encoder does not recognize the Date of another realm, such as a test runner's.
   if (isDate(value)) return new Date(value.getTime());
+  if (depth > DEPTH_MAX) throw notEncodable(conversion.what, `a cycle, or more than ${DEPTH_MAX} levels`);
   if (Array.isArray(value)) return value.map((item) => toEncodable(item, conversion, depth + 1));
   const copy: Record<string, unknown> = {};
-  for (const [name, field] of Object.entries(value)) {
+  for (const name of Object.keys(value)) {
+    const field = (value as Record<string, unknown>)[name];
+    conversion.size.addField(name, field);
     if (name === '__proto__' || !survivesUtf8(name))
       throw notEncodable(conversion.what, `a field named ${JSON.stringify(name)}`);
     copy[name] = toEncodable(field, conversion, depth + 1);
