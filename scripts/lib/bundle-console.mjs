@@ -46,7 +46,7 @@ function bundlePlayground() {
   const setup = (bundler) => {
     // The storage code for real disks is unused here, so tree shaking removes it with its Node.js imports.
     bundler.onResolve({ filter: /^(node:|(classic-)?level$)/ }, ({ path: name }) =>
-      /^node:(buffer|crypto|zlib|util\/types)$/.test(name)
+      /^node:(buffer|crypto|os|zlib|util\/types)$/.test(name)
         ? { path: nodeShims }
         : { external: true, sideEffects: false },
     );

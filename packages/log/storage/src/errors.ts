@@ -2,6 +2,7 @@
  * The errors of kvd's storage layer: StoreError (disk failure), and DirectoryError (a replica's data directory must not be
  * used). Each error has a `kind`.
  */
+import { constants } from 'node:os';
 import { KvdError } from '@kvd/protocol';
 
 /**
@@ -67,35 +68,87 @@ export function isDamage(error: unknown): error is StoreError {
   return error instanceof StoreError && error.kind === 'damaged';
 }
 
-const NO_SPACE = /ENOSPC|EDQUOT|EMFILE|ENFILE|no space left|quota exceeded|too many open files/i;
+/** Each error of the system by its name, with the words of strerror() for it. */
+type SystemErrors = Readonly<Record<string, string>>;
+
+const isOutOfSpace = systemErrorTest({
+  ENOSPC: 'no space left',
+  EDQUOT: 'quota exceeded',
+  EMFILE: 'too many open files',
+  ENFILE: 'too many open files',
+});
 
 /**
  * Errors that file systems report when the network or cable to the disk is disconnected. ESPIPE is included for tests,
  * which simulate a hanging disk by putting a pipe in place of a file.
  */
-const DISK_UNREACHABLE =
-  /ESPIPE|ESTALE|ETIMEDOUT|ENOTCONN|ENXIO|ENODEV|EHOSTDOWN|EREMOTEIO|system error -116|stale file handle|connection timed out|not connected|no such device|host is down|remote i\/o/i;
+const isDiskUnreachable = systemErrorTest({
+  ESPIPE: 'ESPIPE',
+  ESTALE: 'stale file handle',
+  ETIMEDOUT: 'connection timed out',
+  ENOTCONN: 'not connected',
+  ENXIO: 'no such device',
+  ENODEV: 'no such device',
+  EHOSTDOWN: 'host is down',
+  EREMOTEIO: 'remote i/o',
+});
+
+/**
+ * True for the errors that file systems report for unreadable sectors or metadata. Errors about limits, permissions or
+ * space (EMFILE, EACCES, ENOSPC) do not indicate damaged data.
+ */
+export const isUnreadable = systemErrorTest({
+  EIO: 'input/output error',
+  EBADMSG: 'EBADMSG',
+  EUCLEAN: 'EUCLEAN',
+});
+
+/** `errno` decides. Only an error without one is known by its text: LevelDB's, or one that another process has reported. */
+function systemErrorTest(errors: SystemErrors): (error: unknown) => boolean {
+  const words = new RegExp(`\\b(${Object.entries(errors).flat().join('|')})\\b`, 'i');
+  return (error) => {
+    const name = systemErrorNameOf(error);
+    return name === null ? error instanceof Error && words.test(error.message) : Object.hasOwn(errors, name);
+  };
+}
+
+/** The names of error numbers. Node.js lacks that of EUCLEAN, which only Linux has. */
+const ERRNO_NAMES: ReadonlyMap<number, string> = new Map([
+  [117, 'EUCLEAN'],
+  ...Object.entries(constants.errno).map(([name, errno]) => [errno, name] as const),
+]);
+
+/**
+ * Null unless the error comes from a system call. libuv has no name for some, such as EDQUOT and ESTALE. Their `code` is
+ * then "UNKNOWN" or "Unknown system error -122", and only `errno`, which libuv negates, tells what they are.
+ */
+function systemErrorNameOf(error: unknown): string | null {
+  const { errno, code = '' } = Object(error) as NodeJS.ErrnoException;
+  if (typeof errno !== 'number') return null;
+  return /^E[A-Z\d]+$/.test(code) ? code : (ERRNO_NAMES.get(-errno) ?? code);
+}
 
 /** Converts any error to a StoreError of the matching kind. */
 export function asStoreError(error: unknown): StoreError {
   if (error instanceof StoreError) return error;
-  const text = innermostMessage(error);
-  if (NO_SPACE.test(text)) return new StoreError('no-space', text);
-  if (DISK_UNREACHABLE.test(text)) return new StoreError('away', text);
-  const code = codeOf(error);
+  const cause = innermostCause(error);
+  const text = diskErrorMessage(cause);
+  if (isOutOfSpace(cause)) return new StoreError('no-space', text);
+  if (isDiskUnreachable(cause)) return new StoreError('away', text);
+  const { code } = cause as NodeJS.ErrnoException;
   if (code === 'LEVEL_LOCKED') return new StoreError('locked', text);
   if (code === 'LEVEL_CORRUPTION') return damaged(text);
   return new StoreError('io', text);
 }
 
-/** LevelDB wraps the actual cause. */
-function innermostMessage(error: unknown): string {
-  if (!(error instanceof Error)) return String(error);
-  return error.cause instanceof Error ? innermostMessage(error.cause) : error.message;
+/** The message, in which the error of a system call always has its name. */
+export function diskErrorMessage(error: Error): string {
+  const name = systemErrorNameOf(error);
+  return name === null || error.message.includes(name) ? error.message : `${name}: ${error.message}`;
 }
 
-function codeOf(error: unknown): string {
-  if (!(error instanceof Error)) return '';
-  if (error.cause instanceof Error) return codeOf(error.cause);
-  return 'code' in error && typeof error.code === 'string' ? error.code : '';
+/** LevelDB wraps the actual cause. */
+function innermostCause(error: unknown): Error {
+  if (!(error instanceof Error)) return new Error(String(error));
+  return error.cause instanceof Error ? innermostCause(error.cause) : error;
 }

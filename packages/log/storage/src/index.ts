@@ -73,6 +73,8 @@ export { SerialQueue } from './database/serial-queue.js';
 export { DURABILITY } from './durability.js';
 export {
   asStoreError,
+  diskErrorMessage,
+  isUnreadable,
   damaged,
   DirectoryError,
   type DirectoryErrorKind,
@@ -126,7 +128,6 @@ export type { WalFiles, WalLimits } from './wal/wal-files.js';
 export { WriteAheadLog } from './wal/write-ahead-log.js';
 export {
   checkReadable,
-  isUnreadable,
   readFully,
   readText,
   sleepSync,

@@ -5,20 +5,11 @@
  * the file.
  */
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs';
-import { damaged } from './errors.js';
+import { damaged, diskErrorMessage, isUnreadable } from './errors.js';
 
-/**
- * Errors that file systems report for unreadable sectors or metadata (EIO, EBADMSG, EUCLEAN). Errors about limits,
- * permissions or space (EMFILE, EACCES, ENOSPC) do not indicate damaged data.
- */
-const UNREADABLE = /\bEIO\b|\bEBADMSG\b|unknown system error -(74|117)\b|input\/output error/i;
 /** Delays before the second and the third attempt. */
 export const RETRY_DELAYS_MS = [100, 900];
 const CHUNK_BYTES = 1024 * 1024;
-
-export function isUnreadable(error: unknown): boolean {
-  return error instanceof Error && UNREADABLE.test(error.message);
-}
 
 /**
  * Calls `read`, and retries a few times if it fails with an I/O error.
@@ -36,7 +27,9 @@ export function withReadRetries<T>(name: string, read: () => T): T {
   try {
     return read();
   } catch (error) {
-    throw isUnreadable(error) ? damaged(`${name} cannot be read: ${(error as Error).message}`) : error;
+    throw isUnreadable(error)
+      ? damaged(`${name} cannot be read: ${diskErrorMessage(error as Error)}`)
+      : error;
   }
 }
 

@@ -297,7 +297,7 @@ test('a transient read error is not treated as corruption', (t) => {
   t.equal(withReadRetries('x', failing(2, 'EIO: i/o error, read')), 'read');
   for (const message of [
     'EIO: i/o error, read',
-    'Unknown system error -117: Unknown system error -117, read',
+    'EUCLEAN: Unknown system error -117: Unknown system error -117, read',
   ])
     t.throws(() => withReadRetries('x', failing(9, message)), {
       kind: 'damaged',

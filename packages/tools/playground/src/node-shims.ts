@@ -29,6 +29,9 @@ export const isUtf8 = (bytes: Uint8Array): boolean =>
   Buffer.from(Buffer.from(bytes).toString()).equals(Buffer.from(bytes));
 export const randomBytes = (length: number): Buffer =>
   Buffer.from(crypto.getRandomValues(new Uint8Array(length)));
+/** Of `node:os`. The simulator makes no system calls. */
+export const constants = { errno: {} };
+export const setPriority = (): void => undefined;
 export const isDate = (value: unknown): boolean => value instanceof Date;
 export const isPromise = (value: unknown): boolean => value instanceof Promise;
 export const isUint8Array = (value: unknown): boolean => value instanceof Uint8Array;

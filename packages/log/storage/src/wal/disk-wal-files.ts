@@ -4,19 +4,11 @@ import { closeSync, constants, fstatSync, openSync, readdirSync, rmSync, writev 
 import { type FileHandle, open, readdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Done, ReadSource } from '@kvd/log-core';
-import { messageOf } from '@kvd/protocol';
 import { nextTick } from '@kvd/socket/timers';
 import { type Durability, DURABILITY } from '../durability.js';
-import { asStoreError, damaged, StoreError } from '../errors.js';
+import { asStoreError, damaged, diskErrorMessage, isUnreadable, StoreError } from '../errors.js';
 import { FileReader } from '../file-reader.js';
-import {
-  isUnreadable,
-  readBytes,
-  readFully,
-  RETRY_DELAYS_MS,
-  withFile,
-  withReadRetries,
-} from '../read-retry.js';
+import { readBytes, readFully, RETRY_DELAYS_MS, withFile, withReadRetries } from '../read-retry.js';
 import { syncDirectory, syncDirectoryAsync, syncFile, syncFileData } from '../synced-files.js';
 import {
   type ByteRange,
@@ -215,7 +207,7 @@ function asReadError(segment: SegmentNumber, error: unknown): StoreError {
   if (isMissing(error) || (error as NodeJS.ErrnoException).code === 'EISDIR')
     return new MissingSegmentError(segment);
   return isUnreadable(error)
-    ? damaged(`WAL segment ${segment} cannot be read: ${messageOf(error)}`)
+    ? damaged(`WAL segment ${segment} cannot be read: ${diskErrorMessage(error as Error)}`)
     : asStoreError(error);
 }
 

@@ -37,10 +37,12 @@ for (let count = 0; ; count = (count + 1) | 0) {
   try {
     parentPort.postMessage(writeSync(fields[${FD}], bytes, 0, fields[${LENGTH}], offset));
   } catch (error) {
-    parentPort.postMessage(error.message);
+    parentPort.postMessage({ message: error.message, code: error.code, errno: error.errno });
   }
 }`;
 
+/** An Error would lose its `errno` on the way between threads. */
+type SystemError = Pick<NodeJS.ErrnoException, 'message' | 'code' | 'errno'>;
 type Written = (error: Error | null, bytesWritten: number) => void;
 
 export class WriterThread {
@@ -64,9 +66,9 @@ export class WriterThread {
     // The application's flags and preloaded modules are not meant for this thread.
     const workerData = { fields: this.fields, bytes: this.buffer };
     this.worker = new Worker(PROGRAM, { eval: true, workerData, execArgv: [], env: {} });
-    this.worker.on('message', (result: number | string | null) => {
+    this.worker.on('message', (result: number | SystemError | null) => {
       if (result === null) this.isReady = true;
-      else if (typeof result === 'string') this.finish(new Error(result), 0);
+      else if (typeof result === 'object') this.finish(Object.assign(new Error(result.message), result), 0);
       else if (Atomics.load(this.fields, COUNT) % WRITES_PER_TURN_MAX !== 0) this.finish(null, result);
       else setImmediate(() => this.finish(null, result));
     });
