@@ -17,16 +17,45 @@ const TRACEPARENT = /^(?!ff)([\da-f]{2})-((?!0{32})[\da-f]{32}-(?!0{16})[\da-f]{
 const TRACEPARENT_BYTES = 55;
 /** The length that the standard asks every system to pass on. */
 const TRACESTATE_BYTES_MAX = 512;
+/** Longer entries are the first to be removed from a `tracestate` that is too long. */
+const LARGE_ENTRY_LENGTH = 128;
+const PRINTABLE = /^[ -~]*$/;
 
-/** As the standard asks, an invalid `traceparent` is ignored, and so is a `tracestate` that is invalid or too long. */
+/** As the standard asks, an invalid `traceparent` or `tracestate` is ignored, and a long `tracestate` is truncated. */
 export function parseTraceContext(traceparent: unknown, tracestate: unknown): TraceContext | undefined {
   const [, version, ids, more] = (typeof traceparent === 'string' && TRACEPARENT.exec(traceparent)) || [];
   if (ids === undefined || (version === '00' && more !== undefined)) return undefined;
-  const hasState =
-    typeof tracestate === 'string' &&
-    tracestate.length <= TRACESTATE_BYTES_MAX &&
-    /^[ -~]*$/.test(tracestate);
-  return { traceparent: `00-${ids}`, tracestate: hasState ? tracestate : '' };
+  return {
+    traceparent: `00-${ids}`,
+    tracestate: typeof tracestate === 'string' ? storableState(tracestate) : '',
+  };
+}
+
+/** A header that can be stored stays as it is, which checked() relies on. */
+function storableState(header: string): string {
+  if (header.length <= TRACESTATE_BYTES_MAX && PRINTABLE.test(header)) return header;
+  if (!PRINTABLE.test(header.replaceAll('\t', ''))) return '';
+  // Spaces and tabs around an entry mean nothing, and an entry may be empty.
+  const entries = header
+    .split(',')
+    .map((entry) => entry.trim())
+    .filter((entry) => entry !== '');
+  return entries.every((entry) => PRINTABLE.test(entry)) ? truncate(entries).join(',') : '';
+}
+
+/** Removes whole entries until the rest fits: first the large ones, and then any, each from the end. */
+function truncate(entries: readonly string[]): readonly string[] {
+  let excess = entries.join(',').length - TRACESTATE_BYTES_MAX;
+  const keeps = (entry: string): boolean => {
+    if (excess <= 0) return true;
+    excess -= entry.length + 1;
+    return false;
+  };
+  return entries
+    .toReversed()
+    .filter((entry) => entry.length <= LARGE_ENTRY_LENGTH || keeps(entry))
+    .filter(keeps)
+    .reverse();
 }
 
 const uncheckedCodec = record<TraceContext>('trace context', {
