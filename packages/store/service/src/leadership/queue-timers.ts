@@ -7,7 +7,14 @@
  * Rule: each queue gets a command of its own.
  * Why: each command has its own limit on the jobs that it may move, and one that fails affects no other queue.
  */
-import { encodeCommand, errorIn, type NextTime, type Response, type ScheduleTime } from '@kvd/store-protocol';
+import {
+  type CronSchedule,
+  encodeCommand,
+  errorIn,
+  type NextTime,
+  type Response,
+  type ScheduleTime,
+} from '@kvd/store-protocol';
 import type { ClockReading, DueQueueWork, DueSchedule, KvStateMachine } from '../ports.js';
 import type { Trace } from '../log-events.js';
 
@@ -18,6 +25,8 @@ const NO_WORK: DueQueueWork = { queues: [], schedules: [] };
 /** Users choose the names of time zones, so the set of unknown ones needs a bound. */
 const UNKNOWN_ZONES_MAX = 1_024;
 const ZONE_LENGTH_MAX = 128;
+/** The time zone data of two replicas are taken to differ by at most this, as daylight saving time does. */
+const ZONE_DIFFERENCE_MS_MAX = 3 * 3_600_000;
 
 /** As a schedule's next time: it has no further occurrence. This is the value that the command carries. */
 const NEVER = 0;
@@ -108,7 +117,8 @@ export class LeaderQueueTimers {
     const { timetable, atMs, lastMs } = schedule;
     const isRewind = atMs > now.wallMs;
     if ('everyMs' in timetable) return nextOccurrence(timetable.everyMs, isRewind ? 0 : atMs, now.wallMs);
-    let next = this.nextTime(timetable, now.wallMs);
+    const afterMs = isRewind ? now.wallMs : Math.max(now.wallMs, this.ownTimeOf(timetable, atMs));
+    let next = this.nextTime(timetable, afterMs);
     // Rule J13: the latest run is not repeated, and the next one is never postponed.
     if (isRewind && next.kind === 'at' && next.atMs === lastMs) next = this.nextTime(timetable, lastMs);
     switch (next.kind) {
@@ -124,6 +134,20 @@ export class LeaderQueueTimers {
         return UNKNOWN;
       }
     }
+  }
+
+  /**
+   * The time of the run at `atMs` by this replica's time zone data, if that is later, and otherwise `atMs`.
+   *
+   * Rule: a run that is not at one of the schedule's times stands for the nearest of them.
+   * Why: a leader with other time zone data has planned it. If 07:00 is an hour later here, it must not come again.
+   */
+  private ownTimeOf(timetable: CronSchedule, atMs: number): number {
+    if (!timetable.timeZone || atMs === 0) return atMs;
+    const later = this.nextTime(timetable, atMs - 1);
+    if (later.kind !== 'at' || later.atMs === atMs || later.atMs - atMs > ZONE_DIFFERENCE_MS_MAX) return atMs;
+    const nearest = this.nextTime(timetable, atMs - (later.atMs - atMs) - 1);
+    return nearest.kind === 'at' ? Math.max(atMs, nearest.atMs) : atMs;
   }
 
   /** Logs a warning, and makes sure that it is not repeated on every tick. */

@@ -1,5 +1,5 @@
-/** The state machine and the leader's timers plan a schedule again after the clock was ahead (JOBS.md, J13). */
-import { decodeCommand, nextTime, op, type Timetable, versionOf } from '@kvd/store-protocol';
+/** The state machine and the leader's timers plan a schedule again after the clock was ahead (JOBS.md, J13), or by other time zone data. */
+import { decodeCommand, type NextTime, nextTime, op, type Timetable, versionOf } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { LeaderQueueTimers } from '../../../service/src/leadership/queue-timers.js';
 import { bytes, text } from '../helpers.js';
@@ -13,13 +13,13 @@ const at = (time: string): number => Date.parse(`2040-01-${time}Z`);
 async function withSchedule(timetable: Timetable) {
   const { cluster, commit, ids } = await startQueues(100, versionOf('schedule-rewind'));
   /** Sets the clock, and ticks until the leader proposes nothing. Returns the schedule's next run. */
-  const setClock = async (wallMs: number): Promise<number> => {
+  const setClock = async (wallMs: number, leadersNextTime = nextTime): Promise<number> => {
     cluster.wallMs = wallMs;
     for (let ticks = 0; ticks < 10; ticks += 1) {
       const commands: Uint8Array[] = [];
       const timers = new LeaderQueueTimers(
         cluster.state,
-        nextTime,
+        leadersNextTime,
         (command) => commands.push(command),
         { event: () => undefined } as never,
         (error) => {
@@ -84,4 +84,30 @@ test('a run that was proposed just before the clock went back is not skipped', a
   const times = [{ queue: 'q', id: 's', atMs, nextMs: at('11T07:00:00') }];
   await cluster.as('', { type: 'tend-queues', queues: [], times });
   t.equal(await setClock(cluster.wallMs), atMs);
+});
+
+/** A leader in whose time zone data the schedule's zone has the offset of `timeZone`. */
+const withData =
+  (timeZone: string): NextTime =>
+  ({ cron }, afterMs) =>
+    nextTime({ cron, timeZone }, afterMs);
+
+for (const [zone, secondMs] of [
+  ['Etc/GMT+1', at('11T08:00:00')],
+  ['Etc/GMT-1', at('11T06:00:00')],
+] as const)
+  test(`a daily job runs once on the day when a leader takes over whose data say ${zone}`, async (t) => {
+    const { setClock, runs } = await withSchedule({ cron: '0 7 * * *', timeZone: 'Europe/London' });
+    t.equal(await setClock(at('10T01:00:00')), at('10T07:00:00'));
+    t.equal(await setClock(at('10T07:00:00'), withData(zone)), secondMs);
+    t.equal(runs().length, 1);
+  });
+
+test('other time zone data neither repeat a single run, nor skip the next of frequent ones', async (t) => {
+  const once = await withSchedule({ cron: '2040-01-10T07:00:00', timeZone: 'Europe/London' });
+  await once.setClock(at('10T01:00:00'));
+  t.equal(await once.setClock(at('10T07:00:00'), withData('Etc/GMT+1')), null);
+  const often = await withSchedule({ cron: '0 */3 * * *', timeZone: 'Europe/London' });
+  await often.setClock(at('10T05:00:00'));
+  t.equal(await often.setClock(at('10T06:00:00'), withData('Etc/GMT-1')), at('10T08:00:00'));
 });
