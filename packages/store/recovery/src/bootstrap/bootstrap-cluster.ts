@@ -100,10 +100,10 @@ export async function bootstrapCluster(
   }
 }
 
-/** @throws BackupError not-empty */
+/** The root of a new ext4 volume counts as empty, although it has `lost+found`. @throws BackupError not-empty */
 export function checkIsEmpty(directory: string): void {
   const root = resolve(directory);
-  if (existsSync(root) && readdirSync(root).length > 0)
+  if (existsSync(root) && readdirSync(root).some((name) => name !== 'lost+found'))
     throw new BackupError('not-empty', `${root} is not empty; a new cluster requires an empty directory`);
 }
 

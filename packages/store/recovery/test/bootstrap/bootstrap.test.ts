@@ -8,7 +8,11 @@ import { join } from 'node:path';
 import type { BackupError } from '../../src/errors.js';
 import { openDirectory, type OpenedDirectory } from '@kvd/data-directory';
 import { createMemoryState, type KvState } from '@kvd/state';
-import { type BootstrapRequest, bootstrapCluster } from '../../src/bootstrap/bootstrap-cluster.js';
+import {
+  type BootstrapRequest,
+  bootstrapCluster,
+  checkIsEmpty,
+} from '../../src/bootstrap/bootstrap-cluster.js';
 import {
   kvStateOf,
   apply,
@@ -182,6 +186,9 @@ test('an invalid cluster request is rejected and leaves no files behind', async 
   writeFileSync(join(root, 'mine'), '');
   await refused(root, {}, 'not-empty');
   t.same(readdirSync(root), ['mine']);
+  rmSync(join(root, 'mine'));
+  mkdirSync(join(root, 'lost+found'));
+  t.doesNotThrow(() => checkIsEmpty(root), 'the root of a new volume is empty');
 });
 
 test('a truncated or corrupted snapshot leaves no files behind', async (t) => {
