@@ -77,3 +77,36 @@ test('later starts use only the addresses in peers, through additions and remova
   second = await start(2, { 1: one, 2: moved });
   await restartFirst({ 1: one, 2: moved });
 });
+
+test('a program that is too old is refused with the reason, and leaves no learner behind', async (t) => {
+  const logs = new Counters(t);
+  const listen = await freeAddress();
+  const first = await logs.open('1', { listen, machine: Object.assign(new Counter(), { version: 2 }) });
+  await first.submit(1, PATIENT);
+  const refusal = { code: 'KVD_MEMBERS_REFUSED', message: /has stopped: .*this program has only version 1/ };
+  (await logs.open('2', { id: 2, listen: await freeAddress(), join: [listen] })).on('error', () => undefined);
+  await t.rejects(first.addMember(2), refusal);
+  t.same(
+    (await first.status()).members.map(({ id }) => id),
+    [1],
+  );
+  await logs.open('2-new', {
+    id: 2,
+    listen: await freeAddress(),
+    join: [listen],
+    machine: Object.assign(new Counter(), { version: 2 }),
+  });
+  await first.addMember(2, PATIENT);
+});
+
+test('without a quorum, a change is refused instead of waiting for ten minutes', async (t) => {
+  const [first, ...others] = await new Counters(t).openThree();
+  await first.submit(1, PATIENT);
+  await Promise.all(others.map((log) => log.close()));
+  await until(async () => (await first.status()).leader === 0, 'the loss of the leader');
+  const refusal = { code: 'KVD_UNAVAILABLE', message: /no quorum.*nothing was done/ };
+  await Promise.all([
+    t.rejects(first.transferLeadership(2), refusal),
+    t.rejects(first.removeMember(3), refusal),
+  ]);
+});

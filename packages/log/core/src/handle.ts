@@ -109,6 +109,7 @@ export interface LogCluster {
   handleMembersRequest(pending: PendingRequest, query: MembersQuery): void;
 }
 
+/** A replica that connects again gets a new object. */
 export interface ConnectedPeer {
   readonly identity: Identity;
   /** The highest cluster version that the peer supports. */

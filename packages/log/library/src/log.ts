@@ -196,8 +196,9 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    *
    * With `learner`, it resolves once `id` is a member and, unless it is down, has applied the cluster's commands. A voter is never demoted.
    *
-   * @throws KvdError KVD_MEMBERS_REFUSED: the change is not possible now, or a running member has that id. The message
-   *   says why
+   * @throws KvdError KVD_MEMBERS_REFUSED: the change is not possible now, a running member has that id, or the replica has
+   *   stopped itself, as a program does whose `version` is too old. The message says why. A learner that this call has added
+   *   is then removed again. KVD_UNAVAILABLE: no quorum was connected for five seconds before the change began.
    */
   addMember(id: number, options?: AddMemberOptions): Promise<void> {
     return this.#host.replica.addMember(id, options);
@@ -207,7 +208,8 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    * Removes the member `id`, which may be down. Its log closes itself, and its directory cannot be opened again. If
    * `id` is not a member, there is nothing to do, so the call can be repeated.
    *
-   * @throws KvdError KVD_MEMBERS_REFUSED: the cluster would lose its quorum, or another change must finish first
+   * @throws KvdError KVD_MEMBERS_REFUSED: the cluster would lose its quorum, or another change must finish first.
+   *   KVD_UNAVAILABLE: no quorum was connected for five seconds before the change began.
    */
   removeMember(id: number, options?: CallOptions): Promise<void> {
     return this.#host.replica.removeMember(id, options);
@@ -216,7 +218,7 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
   /**
    * Makes the voter `id` the leader. Resolves when it leads, at once if it does already.
    *
-   * @throws KvdError if `id` is not a voter, or does not take over in time
+   * @throws KvdError if `id` is not a voter, does not take over in time, or no quorum is connected for five seconds
    */
   transferLeadership(id: number, options?: CallOptions): Promise<void> {
     return this.#host.replica.transferLeadership(id, options);

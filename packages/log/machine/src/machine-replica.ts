@@ -32,6 +32,7 @@ import type {
 } from './api.js';
 import { LeaderTasks } from './calls/leader-tasks.js';
 import { MemberChanges } from './calls/member-changes.js';
+import { StopNotices } from './calls/stop-notices.js';
 import { SentGroups } from './calls/sent-groups.js';
 import { LogClock } from './log-clock.js';
 import type { Machine } from './machine.js';
@@ -58,6 +59,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   mode: MachineService | WithoutMachine;
   observer: StateObserver | null = null;
   private readonly leaderTasks: LeaderTasks;
+  private readonly stopNotices: StopNotices;
   private readonly memberChanges: MemberChanges;
   private readonly hasLostLog: boolean;
   private hasStarted = false;
@@ -120,7 +122,9 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       this.createService(options),
     );
     this.handle = this.log.handle;
-    this.memberChanges = new MemberChanges(this.handle, ports.steadyMs);
+    const whyNotReady = (): string => this.log.status().whyNotReady ?? '';
+    this.stopNotices = new StopNotices(this.log);
+    this.memberChanges = new MemberChanges(this.handle, ports.steadyMs, this.stopNotices, whyNotReady);
     this.clock = new LogClock(this.log, ports, () => state?.metadata.head.timeMs ?? 0);
     this.mode =
       state === null
@@ -132,7 +136,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
             options,
             ports,
             clock: this.clock,
-            whyNotReady: () => this.log.status().whyNotReady ?? '',
+            whyNotReady,
             observer: () => this.observer,
             fail: (error) => this.fail(error),
           });
@@ -156,6 +160,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       },
       onHostMessage: (from, topic, body) => {
         this.clock.onHostMessage(from, topic, body);
+        this.stopNotices.onHostMessage(from, topic, body);
         listeners?.onHostMessage?.(from, topic, body);
       },
       onInternalError: (error) => this.fail(withCause(new KvdError('KVD_INTERNAL', messageOf(error)), error)),
@@ -191,6 +196,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       },
       onTick: () => {
         this.clock.tick();
+        this.stopNotices.tick();
         this.memberChanges.tick();
         this.mode.onTick();
       },
@@ -352,6 +358,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   /** The host keeps ticking until it resolves. The machine is not called afterward. */
   stop(reason?: Error): Promise<void> {
+    if (this.stopping === null && reason !== undefined) this.stopNotices.send(reason);
     this.stopping ??= { reason, done: this.shutDown(reason === undefined && this.hasStarted) };
     return this.stopping.done;
   }

@@ -3,15 +3,24 @@
  * result, and requests the change while the report shows that it has not begun. So it survives changes of the leader.
  */
 import type { LogHandle } from '@kvd/log-core';
-import { KvdError, type MemberChange, type MembersReport, REPLICA_ID_MAX } from '@kvd/protocol';
+import {
+  type ErrorResponse,
+  KvdError,
+  type MemberChange,
+  type MembersReport,
+  REPLICA_ID_MAX,
+} from '@kvd/protocol';
 import type { AddMemberOptions, CallOptions } from '../api.js';
 import { REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import type { Response } from '../wire.js';
 import { Call, checkCallOptions } from './call.js';
+import type { StopNotices } from './stop-notices.js';
 
 const DEFAULT_TIMEOUT_MS = 600_000;
 /** A refusal is final when it has lasted this long. A replica that was just opened may still be connecting. */
 const REFUSED_MS = 3_000;
+/** How long a call waits for a quorum to connect. It is the default timeout of a command. */
+const NO_QUORUM_MS = 5_000;
 
 /** A learner has caught up when it applies all that the leader had within this time, plus that of the reports. */
 const CATCH_UP_MS = 1_000;
@@ -26,6 +35,12 @@ interface PendingChange {
   refusal: { readonly message: string; readonly sinceMs: number } | null;
   /** The slot that a new learner must reach, and when the leader had it. */
   target: { readonly slot: number; readonly atMs: number } | null;
+  /** What the leader has last said about the replica, such as why it is not promoted yet. */
+  note: string;
+  /** When the call began, or a quorum was last within reach. */
+  quorumAtMs: number;
+  /** True once a report has shown the replica waiting to be added. Only then may the call remove it again. */
+  wasWaiting: boolean;
 }
 
 export class MemberChanges {
@@ -34,6 +49,8 @@ export class MemberChanges {
   constructor(
     private readonly log: LogHandle,
     private readonly steadyMs: () => number,
+    private readonly stopNotices: StopNotices,
+    private readonly whyNotReady: () => string,
   ) {}
 
   get calls(): readonly Call<void>[] {
@@ -51,6 +68,17 @@ export class MemberChanges {
     );
   }
 
+  /** True if this replica knows no other leader, and is connected to too few voters for any quorum. */
+  private get lacksQuorum(): boolean {
+    const { cluster, leadership, identity, peers } = this.log;
+    if (leadership.leader !== 0 && leadership.leader !== identity.replicaId) return false;
+    const voters = cluster.members.filter(({ role }) => role !== 'learner');
+    const connected = voters.filter(
+      ({ replicaId }) => replicaId === identity.replicaId || peers.versionOf(replicaId) !== null,
+    );
+    return voters.length > 0 && 2 * connected.length <= voters.length;
+  }
+
   /** @throws KvdError */
   add(replicaId: number, options: AddMemberOptions = {}): Promise<void> {
     checkCallOptions('addMember()', options, 'learner');
@@ -66,21 +94,26 @@ export class MemberChanges {
       throw new KvdError('KVD_BAD_REQUEST', `${name} takes the id of a replica, a positive integer`);
     checkCallOptions(name, options);
     const call = new Call<void>(this.steadyMs() + (options.timeoutMs ?? DEFAULT_TIMEOUT_MS), options.signal);
-    const pending = { change, call, isRequestInFlight: false, refusal: null, target: null };
+    const pending: PendingChange = {
+      change,
+      call,
+      isRequestInFlight: false,
+      refusal: null,
+      target: null,
+      note: '',
+      quorumAtMs: this.steadyMs(),
+      wasWaiting: false,
+    };
     this.pending.push(pending);
     this.request(pending, null);
     return call.promise;
   }
 
   tick(): void {
-    this.pending = this.pending.filter(({ call, change, refusal }) => {
-      const obstacle = refusal === null ? '' : ` (${refusal.message})`;
-      return call.check(
-        this.steadyMs(),
-        'KVD_UNAVAILABLE',
-        `the change of replica ${change.replicaId}${obstacle}`,
-      );
-    });
+    for (const pending of this.pending) this.checkQuorum(pending);
+    this.pending = this.pending.filter((pending) =>
+      pending.call.check(this.steadyMs(), 'KVD_UNAVAILABLE', () => this.describe(pending)),
+    );
     for (const pending of this.pending) {
       if (this.isOutsider)
         this.onRefused(
@@ -89,6 +122,21 @@ export class MemberChanges {
         );
       else if (!pending.isRequestInFlight) this.request(pending, null);
     }
+  }
+
+  /** A change of members that has begun goes on when the quorum returns, so its call keeps waiting. */
+  private checkQuorum(pending: PendingChange): void {
+    const { call, change } = pending;
+    const hasBegun = call.mayHaveEffect && change.type !== 'move-leader';
+    if (hasBegun || this.isOutsider || !this.lacksQuorum) pending.quorumAtMs = this.steadyMs();
+    else if (this.steadyMs() - pending.quorumAtMs >= NO_QUORUM_MS)
+      call.giveUp('KVD_UNAVAILABLE', `no quorum is connected for ${this.describe(pending)}`);
+  }
+
+  /** The change, and what it waits for. */
+  private describe({ change, refusal, note }: PendingChange): string {
+    const obstacle = this.whyNotReady() || (refusal?.message ?? note);
+    return `the change of replica ${change.replicaId}${obstacle === '' ? '' : ` (${obstacle})`}`;
   }
 
   /** This replica was removed, and gets no more reports. */
@@ -100,12 +148,15 @@ export class MemberChanges {
   /** Without a change, it asks for a report. */
   private request(pending: PendingChange, change: Change | null): void {
     pending.isRequestInFlight = true;
-    pending.call.mayHaveEffect ||= change !== null;
+    const { call } = pending;
+    const hadEffect = call.mayHaveEffect;
+    call.mayHaveEffect ||= change !== null;
     sendRequest(
       this.log,
       { type: 'members', timeoutMs: REQUEST_TIMEOUT_MS, change, plan: false, force: false },
       (response) => {
         pending.isRequestInFlight = false;
+        if (isRefusal(response)) call.mayHaveEffect = hadEffect;
         if (change !== null) this.onResponse(pending, response);
         else if (response.type === 'members' && !pending.call.isSettled)
           this.onReport(pending, response.report);
@@ -115,6 +166,12 @@ export class MemberChanges {
 
   private onReport(pending: PendingChange, report: MembersReport): void {
     const { change, call } = pending;
+    const member = report.members.find(({ id }) => id === change.replicaId);
+    pending.note = member?.note ?? '';
+    pending.wasWaiting ||= report.waiting.some(({ id }) => id === change.replicaId);
+    const stopReason = change.type === 'add' ? this.stopNotices.reasonOf(change.replicaId) : null;
+    if (stopReason !== null && (member === undefined || member.role === 'learner'))
+      return this.onStopped(pending, stopReason, member !== undefined);
     const progress = progressOf(change, report);
     const problem = change.type === 'add' ? this.whyNotAdded(change.replicaId, report) : '';
     if (problem !== '') this.onRefused(pending, problem);
@@ -131,6 +188,25 @@ export class MemberChanges {
       call.mayHaveEffect = true;
       pending.refusal = null;
     } else this.request(pending, change);
+  }
+
+  /**
+   * The replica to be added has stopped by itself, as a program does that is too old for the cluster's state. If this call
+   * has made it a learner, it removes it again, because a learner that is down prevents every new version.
+   */
+  private onStopped(pending: PendingChange, reason: string, isLearner: boolean): void {
+    const { call, change } = pending;
+    const { replicaId } = change;
+    const problem = `replica ${replicaId} has stopped: ${reason}`;
+    const wasAdded = pending.wasWaiting && call.mayHaveEffect;
+    if (isLearner && wasAdded) {
+      pending.note = problem;
+      return this.request(pending, { type: 'remove', replicaId });
+    }
+    const remedy = isLearner
+      ? 'it remains a learner: correct that and open it again, or call removeMember()'
+      : `it is not a member: correct that, and open it again${wasAdded ? ' with a new data directory' : ''}`;
+    this.onRefused(pending, `${problem}; ${remedy}`);
   }
 
   /** Commands keep arriving, so a learner catches up in rounds, as in Raft. The last one must be short. */
@@ -167,8 +243,7 @@ export class MemberChanges {
   }
 
   private onResponse(pending: PendingChange, response: Response): void {
-    if (response.type === 'error' && response.code === 'KVD_MEMBERS_REFUSED')
-      this.onRefused(pending, response.message);
+    if (isRefusal(response)) this.onRefused(pending, response.message);
     else pending.refusal = null;
   }
 
@@ -178,6 +253,10 @@ export class MemberChanges {
     if (this.steadyMs() - sinceMs >= REFUSED_MS)
       pending.call.reject(new KvdError('KVD_MEMBERS_REFUSED', message));
   }
+}
+
+function isRefusal(response: Response): response is ErrorResponse & { readonly code: 'KVD_MEMBERS_REFUSED' } {
+  return response.type === 'error' && response.code === 'KVD_MEMBERS_REFUSED';
 }
 
 type Progress = 'not-begun' | 'begun' | 'done' | 'impossible';
