@@ -6,13 +6,30 @@ import { dirname, join } from 'node:path';
 import type { ReadSource } from '@kvd/log-core';
 import { makeDirectory } from '@kvd/log-directory';
 import type { DraftFile, MachineFiles, ReadableFile } from '@kvd/machine';
-import { damaged, FileReader, isUnreadable, syncDirectoryAsync, syncFile, syncFileData } from '@kvd/storage';
+import {
+  damaged,
+  diskErrorMessage,
+  FileReader,
+  isUnreadable,
+  StoreError,
+  syncDirectoryAsync,
+  syncFile,
+  syncFileData,
+} from '@kvd/storage';
 
 const DRAFT_PREFIX = '.draft-';
 /** A large file is synced in steps. One sync of all of it would hold up the syncs of the log on the same disk. */
 const UNSYNCED_BYTES_MAX = 16 * 1024 * 1024;
 
+interface Closable {
+  close(): Promise<void>;
+}
+
 export class DiskFiles implements MachineFiles {
+  /** The files that are open, or are being opened. */
+  readonly #handles = new Set<Promise<Closable>>();
+  #isClosed = false;
+
   private constructor(private readonly directory: string) {}
 
   /** Creates the directory if necessary, and removes the drafts that a crash has left. */
@@ -36,22 +53,46 @@ export class DiskFiles implements MachineFiles {
   }
 
   async open(name: string, source?: ReadSource): Promise<ReadableFile> {
-    const file = await FileReader.open(join(this.directory, name), source).catch(rethrowAsDamage);
+    const { file, close } = await this.track(() =>
+      FileReader.open(join(this.directory, name), source).catch(rethrowAsDamage),
+    );
     return {
       size: file.size,
       read: (position, length) => file.read(position, length).catch(rethrowAsDamage),
-      close: () => file.close(),
+      close,
     };
   }
 
   async createDraft(): Promise<DraftFile> {
     const path = join(this.directory, DRAFT_PREFIX + randomUUID());
-    let file = await open(path, 'ax').catch(nullIfMissing);
-    if (file === null) {
+    const { file, close } = await this.track(async () => {
+      const created = await open(path, 'ax').catch(nullIfMissing);
+      if (created !== null) return created;
       await this.restoreDirectory();
-      file = await open(path, 'ax');
-    }
-    return new DiskDraft(path, file);
+      return open(path, 'ax');
+    });
+    return new DiskDraft(path, file, close);
+  }
+
+  /**
+   * Closes every file, whoever has it, and refuses to open more. A replica may stop while it opens a file for a peer.
+   * From version 25 on, Node.js ends the process when it collects a file handle that is still open (DEP0137).
+   */
+  async close(): Promise<void> {
+    this.#isClosed = true;
+    await Promise.allSettled([...this.#handles].map(async (handle) => (await handle).close()));
+  }
+
+  private async track<File extends Closable>(
+    openFile: () => Promise<File>,
+  ): Promise<Closable & { readonly file: File }> {
+    if (this.#isClosed) throw new StoreError('closed', 'the log is closed');
+    const handle = openFile();
+    const forget = (): void => void this.#handles.delete(handle);
+    this.#handles.add(handle);
+    handle.catch(forget);
+    const file = await handle;
+    return { file, close: () => file.close().finally(forget) };
   }
 
   /** Makes the directory again after it was deleted. Without its parent, the log is gone too, and this fails. */
@@ -82,6 +123,7 @@ class DiskDraft implements DraftFile {
   constructor(
     private readonly path: string,
     private readonly file: FileHandle,
+    private readonly close: () => Promise<void>,
   ) {}
 
   async append(bytes: Uint8Array): Promise<void> {
@@ -97,19 +139,19 @@ class DiskDraft implements DraftFile {
   async commit(name: string): Promise<void> {
     const directory = dirname(this.path);
     await syncFile(this.file);
-    await this.file.close();
+    await this.close();
     await rename(this.path, join(directory, name));
     await syncDirectoryAsync(directory);
   }
 
   async discard(): Promise<void> {
-    await Promise.allSettled([this.file.close(), rm(this.path, { force: true })]);
+    await Promise.allSettled([this.close(), rm(this.path, { force: true })]);
   }
 }
 
 /** Other errors, such as a lack of descriptors, say nothing about the file. */
 function rethrowAsDamage(error: NodeJS.ErrnoException): never {
-  throw error.code === 'ENOENT' || isUnreadable(error) ? damaged(error.message) : error;
+  throw error.code === 'ENOENT' || isUnreadable(error) ? damaged(diskErrorMessage(error)) : error;
 }
 
 function nullIfMissing(error: NodeJS.ErrnoException): null {

@@ -56,7 +56,8 @@ async function openLocked(disk: LogFileDisk, options: LogDirectoryOptions): Prom
   const { directory, state } = await openLogDirectory(disk, storage, options);
   try {
     // A witness gets an empty directory.
-    return { ...directory, files: state ?? (await openFiles()) };
+    const files = state ?? (await openFiles());
+    return { ...directory, files, close: () => files.close().then(() => directory.close()) };
   } catch (error) {
     await directory.close();
     throw error;

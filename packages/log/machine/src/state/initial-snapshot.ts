@@ -70,7 +70,10 @@ export class InitialSnapshot {
       ports.trace.event('error', 'snapshot-write-failed', { error: messageOf(error) });
     try {
       const chunks = driver.snapshot({ index: 0, version });
-      const machineBlocks = iterateUntilAborted(inBlocks(chunks, PAGE_BYTES_MAX), this.abandoned);
+      const machineBlocks = iterateUntilAborted(
+        inBlocks(chunks, PAGE_BYTES_MAX, () => this.abandoned.throwIfAborted()),
+        this.abandoned,
+      );
       // Unlike a regular snapshot, it is not canceled by a close, which is when it is needed.
       void queue.run(() =>
         this.write(version, machineBlocks).catch((error: unknown) => {

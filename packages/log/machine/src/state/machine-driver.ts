@@ -270,12 +270,21 @@ export function synchronous<T>(result: T): T {
   throw new TypeError('it must be synchronous, but returned a promise');
 }
 
-/** Regroups a machine's chunks into blocks of `blockBytes`. Each is valid until the next is requested. @throws MachineError */
-export async function* inBlocks(chunks: SnapshotChunks, blockBytes: number): AsyncGenerator<Uint8Array> {
+/**
+ * Regroups a machine's chunks into blocks of `blockBytes`. Each is valid until the next is requested. `checkWanted` is
+ * called for every chunk, however small, and ends the iteration by throwing.
+ * @throws MachineError
+ */
+export async function* inBlocks(
+  chunks: SnapshotChunks,
+  blockBytes: number,
+  checkWanted?: () => void,
+): AsyncGenerator<Uint8Array> {
   const block = Buffer.allocUnsafe(blockBytes);
   let used = 0;
   try {
     for await (const chunk of chunks) {
+      checkWanted?.();
       if (!isUint8Array(chunk))
         throw new TypeError(`each chunk must be a Uint8Array, but one is of type ${typeof chunk}`);
       for (let offset = 0; offset < chunk.length; ) {

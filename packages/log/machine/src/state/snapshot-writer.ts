@@ -34,17 +34,15 @@ export class SnapshotWriter {
     const { index, version, preparedSlot } = metadata.head;
     schedule.restart(snapshots.slot < preparedSlot);
     commands.endPage();
+    const { generation } = queue;
     try {
       const machineBlocks = iterateUntilAborted(
-        inBlocks(driver.snapshot({ index, version }), this.blockBytes),
+        inBlocks(driver.snapshot({ index, version }), this.blockBytes, () => queue.checkWanted(generation)),
         this.abandoned.signal,
       );
       this.captured = {
         head: { ...metadata.head },
-        blocks: queue.untilCanceled(
-          encodeSnapshot(captureMetadata(metadata), machineBlocks),
-          queue.generation,
-        ),
+        blocks: queue.untilCanceled(encodeSnapshot(captureMetadata(metadata), machineBlocks), generation),
         machineBlocks,
         journalFile: journal.rotate(),
       };
