@@ -1,5 +1,7 @@
 /** With `admin: true`, the port of a log serves health checks, metrics and kvctl. */
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
+import { get, type IncomingMessage } from 'node:http';
 import { buffer, text } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { freePorts } from '@kvd/processes';
@@ -129,6 +131,33 @@ test('snapshot save waits for a machine whose snapshot takes longer than the tim
   const log = await logs.open('1', { listen: await freeAddress(), machine, ...ADMIN });
   await log.submit(1);
   t.match(await kvctl(log, 'snapshot', 'save', logs.path('backup'), '--timeout', '500'), { code: 0 });
+});
+
+test('a backup has no interim response unless the caller asks for them', async (t) => {
+  async function* slowChunks(): AsyncGenerator<Uint8Array> {
+    await sleep(1_200);
+    yield Buffer.from('1');
+  }
+  const machine = Object.assign(new Counter(), { snapshot: () => slowChunks() });
+  const log = await new Counters(t).open('1', { listen: await freeAddress(), machine, ...ADMIN });
+  await log.submit(1, PATIENT);
+  const request = get(`http://${log.address}/v1/snapshot`, { headers: { 'Kvd-Timeout-Ms': 60_000 } });
+  request.on('information', ({ statusCode }) => t.fail(`got ${statusCode}`));
+  const [response] = (await once(request, 'response')) as [IncomingMessage];
+  t.equal(response.statusCode, 200);
+  t.not(await text(response), '');
+});
+
+test('an offer of HTTP/2 is ignored, also with a body', async (t) => {
+  const log = await new Counters(t).open('1', { listen: await freeAddress(), ...ADMIN });
+  const headers = { Connection: 'Upgrade, HTTP2-Settings', Upgrade: 'h2c', 'HTTP2-Settings': '' };
+  for (const path of ['/livez', '/metrics', '/v1/status'])
+    t.match(await call(log, path, { headers }), { status: 200 }, path);
+  const body = '{"change":{"type":"remove","id":7}}';
+  t.match(await call(log, '/v1/members', { method: 'POST', headers, body }), {
+    status: 200,
+    text: /not a member/,
+  });
 });
 
 test('commands about keys say that this is a kvd/log cluster', async (t) => {

@@ -4,6 +4,7 @@ export * from './start-error.js';
 export * from './build-version.js';
 export * from './http/health.js';
 export * from './http/respond.js';
+export * from './http/upgrades.js';
 export * from './http/web-pages.js';
 export * from './metrics/log-metrics.js';
 export * from './metrics/prometheus.js';

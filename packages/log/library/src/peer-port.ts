@@ -18,10 +18,13 @@ import {
   type DiscoveredCluster,
   type HostPort,
   listen,
+  offersWebSocket,
   type Pems,
   type ProtectedMode,
+  reparseWithoutUpgrade,
   SERVICE_PATHS,
   TlsPort,
+  UPGRADE_OPTIONS,
   withTimeout,
 } from '@kvd/host';
 import type { Trace } from '@kvd/log-core';
@@ -69,6 +72,7 @@ export class PeerPort {
     this.#options = options;
     const { certificates, trace } = options;
     this.#server = createServer({
+      ...UPGRADE_OPTIONS,
       noDelay: true,
       requestTimeout: HANDSHAKE_MS,
       connectionsCheckingInterval: HANDSHAKE_MS,
@@ -129,6 +133,7 @@ export class PeerPort {
   }
 
   #onUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
+    if (!offersWebSocket(request)) return reparseWithoutUpgrade(this.#server, request, socket, head);
     // Only browsers send an origin. A web page must not reach a replica on the visitor's machine or network.
     if (request.url !== PATHS.peer || request.headers.origin !== undefined)
       respond(socket, 404, NOT_THE_STORE);

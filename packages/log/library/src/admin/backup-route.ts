@@ -24,7 +24,10 @@ export async function sendBackup(
   await pipeline(backup, response);
 }
 
-/** The machine may need minutes for its snapshot. Meanwhile, interim responses (102) show that the replica is alive. */
+/**
+ * The machine may need minutes for its snapshot. Meanwhile, interim responses (102) show that the replica is alive. Only
+ * a caller that asks for them gets them, because some, such as Python's http.client, take one for an empty final response.
+ */
 async function beginBackup(
   replica: MachineReplica,
   request: IncomingMessage,
@@ -34,9 +37,14 @@ async function beginBackup(
   response.once('close', () => disconnected.abort());
   const options = { stale: isStale(request), timeoutMs: timeoutOf(request), signal: disconnected.signal };
   const timer = setInterval(() => {
-    if (request.httpVersion !== '1.0') response.writeProcessing();
+    if (wantsInterimResponses(request)) response.writeProcessing();
   }, PROCESSING_INTERVAL_MS);
   return replica.backup(options).finally(() => clearInterval(timer));
+}
+
+function wantsInterimResponses({ httpVersion, headers }: IncomingMessage): boolean {
+  const preferences = String(headers['prefer'] ?? '').split(',');
+  return httpVersion !== '1.0' && preferences.some((each) => each.trim().toLowerCase() === 'processing');
 }
 
 /** A bound on the staleness gets a linearizable backup, which meets every bound. */

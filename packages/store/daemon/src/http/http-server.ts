@@ -21,7 +21,17 @@ import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { ANY_TOKEN, KvdError, messageOf, type TokenId } from '@kvd/store-protocol';
 import type { Trace } from '@kvd/store-service';
-import { type Certificates, type HostPort, listen, type Pems, sendResponse, TlsPort } from '@kvd/host';
+import {
+  type Certificates,
+  type HostPort,
+  listen,
+  offersWebSocket,
+  type Pems,
+  reparseWithoutUpgrade,
+  sendResponse,
+  TlsPort,
+  UPGRADE_OPTIONS,
+} from '@kvd/host';
 import { tokenOf } from '../auth/identity.js';
 import { CapacityLimiter } from '../flow-control/capacity-limiter.js';
 import { ConcurrencyGate } from '../flow-control/concurrency-gate.js';
@@ -52,15 +62,6 @@ const NO_WEBSOCKET: RawHttpError = [404, 'Not Found', 'KVD_NOT_FOUND', 'WebSocke
  */
 const REFUSAL_LINES_MAX = 10;
 const LOGGED_URL_MAX = 200;
-/** Headers that request a protocol upgrade. They are removed when the upgrade is ignored. */
-const UPGRADE_HEADERS = new Set(['connection', 'http2-settings', 'upgrade']);
-
-/**
- * An upgrade to anything but WebSocket is ignored by parsing the request again (#reparseWithoutUpgrade). Since version
- * 25, Node.js consumes the body of an upgrade request, so the body cannot be parsed again. On those versions, Node.js
- * is told not to treat such a request as an upgrade if it has a body.
- */
-const NODE_READS_UPGRADE_BODIES = Number.parseInt(process.versions.node, 10) >= 25;
 
 /** Takes over the socket of an upgrade. */
 export type UpgradeHandler = (request: IncomingMessage, socket: Duplex, head: Buffer) => void;
@@ -117,9 +118,7 @@ export class HttpServer {
       keepAliveTimeout: limits.idleMs,
       connectionsCheckingInterval: limits.checkMs,
       noDelay: true,
-      ...(NODE_READS_UPGRADE_BODIES && {
-        shouldUpgradeCallback: (request) => offersWebSocket(request) || !hasBody(request),
-      }),
+      ...UPGRADE_OPTIONS,
     };
     this.#server = createServer(options);
     this.#server.maxConnections = limits.connections;
@@ -314,7 +313,7 @@ export class HttpServer {
     const pipeline = this.#pipelines.get(request.socket);
     if (!offersWebSocket(request)) {
       void allFinished([...(pipeline?.exchanges ?? [])]).then(() =>
-        this.#reparseWithoutUpgrade(request, socket, head),
+        reparseWithoutUpgrade(this.#server, request, socket, head),
       );
       return;
     }
@@ -398,32 +397,6 @@ export class HttpServer {
       ? [401, 'Unauthorized', 'KVD_UNAUTHENTICATED', certificateRefusal.message]
       : null;
   }
-
-  /** Parses a request again without its upgrade headers, once the earlier requests have been answered. */
-  #reparseWithoutUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
-    if (socket.destroyed) return;
-    const lines = [`${request.method} ${request.url} HTTP/${request.httpVersion}`];
-    const { rawHeaders } = request;
-    for (let i = 0; i < rawHeaders.length; i += 2) {
-      const name = rawHeaders[i] as string;
-      if (!UPGRADE_HEADERS.has(name.toLowerCase())) lines.push(`${name}: ${rawHeaders[i + 1]}`);
-    }
-    if (/\bclose\b/i.test(request.headers.connection ?? '')) lines.push('Connection: close');
-    socket.unshift(Buffer.concat([Buffer.from(`${lines.join('\r\n')}\r\n\r\n`, 'latin1'), head]));
-    this.#server.emit('connection', socket);
-  }
-}
-
-/**
- * True for a WebSocket upgrade. All other upgrades are ignored, such as the HTTP/2 upgrade that some clients offer with
- * every request. (RFC 9110, 7.8)
- */
-function offersWebSocket({ headers }: IncomingMessage): boolean {
-  return headers.upgrade?.toLowerCase() === 'websocket';
-}
-
-function hasBody({ headers }: IncomingMessage): boolean {
-  return 'content-length' in headers || 'transfer-encoding' in headers;
 }
 
 function pathOf({ url = '' }: IncomingMessage): string {

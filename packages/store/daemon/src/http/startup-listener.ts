@@ -14,6 +14,9 @@ import {
   OK,
   sendResponse,
   TlsPort,
+  offersWebSocket,
+  reparseWithoutUpgrade,
+  UPGRADE_OPTIONS,
 } from '@kvd/host';
 import type { KvdOptions } from '../options/kvd-options.js';
 import { sendRawError, refusePlaintext } from './refuse.js';
@@ -24,7 +27,7 @@ const CONNECTIONS_MAX = 256;
 const HANDSHAKE_MS = 10_000;
 
 export class StartupListener {
-  readonly #server = createServer();
+  readonly #server = createServer(UPGRADE_OPTIONS);
   readonly #tls: TlsPort | null;
   readonly #trace: Trace;
   readonly #notify: DiskWaitListener;
@@ -50,7 +53,8 @@ export class StartupListener {
       const isLive = /^\/livez(\?|$)/.test(request.url ?? '');
       sendResponse(request, response, isLive ? OK : this.#unavailableResponse());
     });
-    server.on('upgrade', (_request, socket) => {
+    server.on('upgrade', (request, socket, head) => {
+      if (!offersWebSocket(request)) return reparseWithoutUpgrade(server, request, socket, head);
       socket.on('error', () => undefined);
       sendRawError(socket, [503, 'Service Unavailable', 'KVD_UNAVAILABLE', this.#statusMessage]);
     });

@@ -36,7 +36,8 @@ export async function* fetchBytes(
 ): AsyncGenerator<Buffer> {
   const responseTimeoutMs = RESPONSE_TIMEOUT_FACTOR * timeoutMs + RESPONSE_GRACE_MS;
   const request = openRequest(address, target, tls, {
-    headers: { 'Kvd-Timeout-Ms': timeoutMs },
+    // While a log's machine writes its snapshot, interim responses keep the connection from timing out.
+    headers: { 'Kvd-Timeout-Ms': timeoutMs, Prefer: 'processing' },
     signal,
     timeout: responseTimeoutMs,
   });
