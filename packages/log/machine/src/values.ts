@@ -90,8 +90,8 @@ class SizeGuard {
   addValue(value: unknown): void {
     if (typeof value === 'string') this.add(value.length);
     else if (typeof value !== 'object') return;
-    // An array that begins with a hole, as `new Array(n)` does, is refused as sparse.
-    else if (Array.isArray(value) ? 0 in value : isUint8Array(value))
+    // An array that ends with a hole, as `new Array(n)` does, is refused as sparse.
+    else if (Array.isArray(value) ? value.length - 1 in value : isUint8Array(value))
       this.add((value as ArrayLike<unknown>).length);
   }
 
