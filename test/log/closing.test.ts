@@ -47,5 +47,5 @@ test('files that are open or being opened are closed with their directory', {
   await files.close();
   await Promise.all(opening);
   t.same(openFiles(), []);
-  await t.rejects(files.open('a'), { kind: 'closed' });
+  await t.rejects(files.open('a'), { message: 'the log is closed' });
 });

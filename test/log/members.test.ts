@@ -103,7 +103,7 @@ test('without a quorum, a change is refused instead of waiting for ten minutes',
   const [first, ...others] = await new Counters(t).openThree();
   await first.submit(1, PATIENT);
   await Promise.all(others.map((log) => log.close()));
-  await until(async () => (await first.status()).leader === 0, 'the loss of the leader');
+  await until(async () => (await first.status()).leader === 0);
   const refusal = { code: 'KVD_UNAVAILABLE', message: /no quorum.*nothing was done/ };
   await Promise.all([
     t.rejects(first.transferLeadership(2), refusal),

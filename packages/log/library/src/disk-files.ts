@@ -22,7 +22,7 @@ const DRAFT_PREFIX = '.draft-';
 const UNSYNCED_BYTES_MAX = 16 * 1024 * 1024;
 
 interface Closable {
-  close(): Promise<void>;
+  readonly close: () => Promise<void>;
 }
 
 export class DiskFiles implements MachineFiles {
