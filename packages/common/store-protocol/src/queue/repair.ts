@@ -132,9 +132,12 @@ async function obstacleToResuming(failed: FailedJob, retry: RetryEvent): Promise
     return { job: ancestor, problem, remedy: `to compensate, or ${fromUndoneStep([])}`, isDeliberate: true };
   }
   const below = await obstacleAmong(relatives, job, history, retry.forced ?? retry);
-  if (!retry.needsFrom) return below;
-  const own = hasReacted(job, history, retry);
-  if (below === undefined || below.job === job) return own;
+  return retry.needsFrom ? withDescendant(hasReacted(job, history, retry), below) : below;
+}
+
+/** A retry with `from` may be accepted although a child is in its way (see `goBack()`), so its advice names that child. */
+function withDescendant(own: Obstacle, below: Obstacle | undefined): Obstacle {
+  if (below === undefined || below.job === own.job) return own;
   const advice =
     `. Child ${describe(below.job)} ${below.problem}. Unless it will be called with other data or not at all, ` +
     `first retry that ${below.remedy}`;
@@ -229,8 +232,11 @@ async function obstacleInChildren(
     if (child.isGone && needsSameChild) return childIsGone(job, child.wait);
     if (history === undefined) continue;
     const retry = retryOf(history);
-    if (cancelRequestIn(history)?.direct) return wasCanceled(child, history);
-    if (retry.needsFrom) return hasReacted(child, history, retry);
+    const isCanceled = cancelRequestIn(history)?.direct === true;
+    if (isCanceled || retry.needsFrom) {
+      const own = isCanceled ? wasCanceled(child, history) : hasReacted(child, history, retry);
+      return withDescendant(own, await obstacleInChildren(relatives, child, history.waits));
+    }
     const obstacle = await obstacleAmong(relatives, child, history, retry);
     if (obstacle !== undefined) return obstacle;
   }

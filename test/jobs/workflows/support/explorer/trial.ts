@@ -335,8 +335,11 @@ class Trial {
 
   private async replaceWorker(queue: QueueName, how: 'lost' | 'closed'): Promise<void> {
     this.hasLostWorker ||= how === 'lost';
-    for (const job of this.jobs.inState('running', queue)) this.oracle.onInterrupted(job);
+    const running = this.jobs.inState('running', queue);
+    for (const job of running) this.oracle.onInterrupted(job);
     await this.deployment.replaceWorker(queue, how);
+    // A worker commits its held writes while it closes, and may begin the steps that follow them.
+    for (const job of running) this.oracle.onInterrupted(job);
   }
 
   /**

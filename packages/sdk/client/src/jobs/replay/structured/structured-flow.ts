@@ -233,7 +233,9 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
   onCancelRequest(): void {
     this.cancelRequest.error = cancelRequestError(this.context.target.id);
     this.cancel(this.root, this.cancelRequest.error);
-    this.cancellations.preventUnbegun(this.turns.feed.request?.idle === true);
+    // Only a handler that has ended records its compensations. If that record was still pending, no handler has run since.
+    const isFirstSinceFailure = this.context.store.appliedRetry?.compensations !== undefined;
+    this.cancellations.preventUnbegun(isFirstSinceFailure || this.turns.feed.request?.idle === true);
   }
 
   private cancel(scope: Scope, error: KvdError, loss?: BranchLoss): void {
