@@ -83,6 +83,7 @@ t.test('the extension decides the format', async (t) => {
     ['a.yaml', '{"key": "a", "value": "b"}', { key: 'a', value: 'b' }],
     ['a.yml', 'text: |\n  a,key,value\n  1,2,3', { text: 'a,key,value\n1,2,3\n' }],
     ['dir/.env.local', 'A=x,key,value\nB=2', { A: 'x,key,value', B: '2' }],
+    ['.env.json', '{"A":"1"}', { A: '1' }],
     ['a.csv', 'key\tvalue\na\t1', { a: '1' }],
     ['a.json', '{"key":"a","value":"1"}\n{"key":"b","value":"2"}', { a: '1', b: '2' }],
   ]);

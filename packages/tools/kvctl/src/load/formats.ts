@@ -22,6 +22,8 @@ const EXTENSIONS = new Map<string, LoadFormat>([
   ['csv', 'csv'],
   ['tsv', 'tsv'],
   ['env', 'env'],
+  ['json', 'auto'],
+  ['jsonl', 'auto'],
   ['yaml', 'yaml'],
   ['yml', 'yaml'],
   ['toml', 'toml'],
