@@ -171,13 +171,13 @@ function* checkDisk(replica: ReplicaHealth, { availableVoters }: ClusterHealthCo
       `The disk of replica ${id} is full: ${mebibytes(numberIn(status, 'roomLeftBytes'))} are left, and it is using its reserved space. Free up disk space, ${consequence}.`,
     );
   }
-  // `repairs` lists the corruption that the replica found and repaired at startup, oldest first.
+  // `repairs` lists the corruption that the replica has found, oldest first. That includes history which it has lost.
   const repair = listIn(status, 'repairs').at(-1);
   if (repair !== undefined) {
     const date = new Date(numberIn(repair, 'atMs')).toISOString().slice(0, 10);
     yield warning(
       id,
-      `Replica ${id} found its ${stringIn(repair, 'part').replace('history', 'log')} corrupted on ${date}, and has recovered: ${stringIn(repair, 'reason')}. Its disk may fail soon, so check it. To clear this warning, delete the file repairs in its data directory.`,
+      `Replica ${id} found its ${stringIn(repair, 'part').replace('history', 'log')} corrupted on ${date}: ${stringIn(repair, 'reason')}. Its disk may fail soon, so check it. To clear this warning, delete the file repairs in its data directory.`,
     );
   }
   // `load` has the disk measurements, if the caller fetched them. Free space 0 means unknown.
