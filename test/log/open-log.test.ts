@@ -1,8 +1,10 @@
 /** The life cycle of logs in one process: opening, events, members, TLS and closing. */
 import { once } from 'node:events';
-import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import type { IncomingMessage } from 'node:http';
 import https from 'node:https';
+import { buffer } from 'node:stream/consumers';
+import { inspectLog, replayLog, restoreLog } from '@kvd/log-library';
 import { test } from 'tap';
 import { TestAuthority } from '../security/support/certificates.js';
 import { until } from '../support/kvd-process.js';
@@ -51,12 +53,46 @@ test('after a failure, the error listener can open the same directory and port',
   t.equal(machine.total, 7);
 });
 
-test('the only replica does not start empty after its log was lost', async (t) => {
+for (const part of ['log', 'acknowledged', 'identity.json'])
+  test(`the only replica changes nothing when it has lost its ${part}, and its snapshot can be restored`, async (t) => {
+    const logs = new Counters(t);
+    const listen = part === 'log' ? await freeAddress() : undefined;
+    const log = await logs.open('a', { listen });
+    await log.submit(7, PATIENT);
+    await buffer(await log.backup(PATIENT));
+    await log.close();
+    const [file, moved] = [logs.path(`a/kvd-log/${part}`), logs.path('moved')];
+    renameSync(file, moved);
+    await t.rejects(logs.open('a', { listen }), {
+      code: 'KVD_STORAGE',
+      message: /is damaged.*no other replica; nothing was changed.*replayLog/,
+    });
+
+    const replay = await replayLog({ data: logs.path('a'), machine: new Counter(), toIndex: 1 });
+    await restoreLog({ from: await replay.backup(), data: logs.path('b') });
+    renameSync(moved, file);
+    for (const name of ['a', 'b']) {
+      const machine = new Counter();
+      await logs.open(name, { machine, listen: name === 'a' ? listen : undefined });
+      t.equal(machine.total, 7);
+    }
+  });
+
+test('the files of a quarantined replica can be replayed', async (t) => {
   const logs = new Counters(t);
-  await (await logs.open('a')).close();
+  const peers = { 1: await freeAddress(), 2: await freeAddress() };
+  const both = await Promise.all([logs.open('a', { id: 1, peers }), logs.open('b', { id: 2, peers })]);
+  await both[0].submit(7, PATIENT);
+  await buffer(await both[0].backup(PATIENT));
+  for (const log of both) await log.close();
   rmSync(logs.path('a/kvd-log/log'), { recursive: true });
-  for (let attempt = 0; attempt < 2; attempt++)
-    await t.rejects(logs.open('a'), { code: 'KVD_STORAGE', message: /set-aside/ });
+  await (await logs.open('a', { id: 1, peers })).close();
+
+  const data = logs.path('a/kvd-log/set-aside/1-log-lost');
+  t.match(await inspectLog({ data }), { snapshotIndex: 1, recoverable: false });
+  const machine = new Counter();
+  await replayLog({ data, machine, toIndex: 1 });
+  t.equal(machine.total, 7);
 });
 
 test('a witness keeps the quorum, and a replica opens without one', async (t) => {

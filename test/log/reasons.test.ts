@@ -151,12 +151,12 @@ test("without a leader, a lost log does not cost the machine's own storage too",
   t.equal(machine.total, 3);
 });
 
-test('the only replica with a port says what to do after its log was lost', async (t) => {
+test('a quarantined replica that finds no peer says what to do', async (t) => {
   const logs = new Counters(t);
-  const listen = await freeAddress();
-  await (await logs.open('a', { listen })).close();
+  const options = { id: 1, peers: { 1: await freeAddress(), 2: await freeAddress() } };
+  await (await logs.open('a', options)).close();
   rmSync(logs.path('a/kvd-log/log'), { recursive: true });
-  await untilReason(t, await logs.open('a', { listen }), /quarantined.*If there is none, restore/);
+  await untilReason(t, await logs.open('a', options), /quarantined.*If there is none, restore/);
 });
 
 test('a full disk is the reason until there is space again', {

@@ -6,7 +6,7 @@
  * - A new directory is formatted, and gets a new incarnation: a unique id for this copy of the replica's data.
  * - Another replica's directory is rejected.
  * - A used directory is verified. If its log is damaged, log and state are quarantined (moved to `set-aside/`, never
- *   deleted or repaired), and the directory is formatted again.
+ *   deleted or repaired), and the directory is formatted again. A cluster of one may be refused instead.
  * - If only the state is damaged, the state is dropped, because the log or another replica can rebuild it.
  *
  * The files and subdirectories of a data directory are its "parts" (`DataDirectoryPart` in directory-disk.ts). Among
@@ -56,6 +56,11 @@ export interface LogDirectoryOptions {
   readonly initialCluster: string | null;
   /** True for a witness, which never keeps a state. Default: as recorded in the directory, otherwise false. */
   readonly witness?: boolean;
+  /**
+   * Set if the options name no other replica. If the initial members do not either, a damaged log is refused instead of
+   * quarantined, because no peer could fill an empty directory. The error ends with this remedy.
+   */
+  readonly remedyIfAlone?: string;
   /** Whether to keep a reserve file, whose space is released when the disk is full. Default: true. */
   readonly reserve?: boolean;
   /** How to wait for an unresponsive disk. */
@@ -263,11 +268,22 @@ function adoptIdentity(context: OpenContext, identity: DirectoryIdentity): void 
 /** Moves the log and the state to `set-aside/N-label`. It first makes sure that the disk is not merely unreachable. */
 async function quarantine(context: OpenContext, label: string, reason: string): Promise<void> {
   await context.disk.assertResponsive();
+  refuseIfAlone(context, reason);
   recordRepair(context.disk, 'log', reason);
   // `identity.json` is only copied, because it must identify the directory's owner until a new one replaces it.
   const parts = [...formattedParts(context), 'state-condemned', 'log-condemned'] as const;
   const quarantinePath = context.disk.quarantine(parts, label, reason);
   context.repairNotices.push(`${reason}; the old files were quarantined in ${quarantinePath}`);
+}
+
+/** Leaves the only copy of the data where the tools can read it, and where a file that was moved away can be put back. */
+function refuseIfAlone({ disk, options, initialCluster }: OpenContext, reason: string): void {
+  const hasPeers = initialCluster === '' || initialCluster?.includes(',') === true;
+  // A replica that has found its real cluster leaves its own by a quarantine, which a crash may have interrupted.
+  const mayBeLeaving = disk.exists('log-condemned') || disk.exists('set-aside');
+  if (options.remedyIfAlone === undefined || hasPeers || mayBeLeaving) return;
+  const problem = `${disk.name} is damaged (${reason}), and has no other replica`;
+  throw new DirectoryError('io', `${problem}; nothing was changed: ${options.remedyIfAlone}`);
 }
 
 /** Throws if another process has the log open. The verification runs only because it fails on the database's lock. */

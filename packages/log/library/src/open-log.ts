@@ -24,6 +24,9 @@ import { openMachineDirectory } from './machine-directory.js';
 import type { OpenLogOptions } from './options.js';
 import { readOptions } from './read-options.js';
 
+const REMEDY_IF_ALONE =
+  'restore a backup with restoreLog(). replayLog() makes one of what is still readable, which inspectLog() shows. If the cluster does have other members, give join';
+
 /**
  * Starts a replica of a replicated log in this process. It keeps the process alive until it is closed.
  *
@@ -108,13 +111,15 @@ async function openContext<Command, Result>(
   const certificates = options.tls === null ? null : new Certificates(options.tls, options.nameOf);
   await certificates?.loadRevocations();
   const asker: Asker = { service: 'kvd/log', certificates, signal };
+  const namesOthers = options.join !== null || options.peerAddresses.some(({ id }) => id !== options.id);
+  const alone = namesOthers ? {} : { remedyIfAlone: REMEDY_IF_ALONE };
   const trace = new EventOutput(given.log, options);
   try {
     const directory = await openReplicaDirectory(options, {
       trace,
       asker,
       onJoinWait,
-      open: (request) => openMachineDirectory(options.dataDirectory, request, { signal }),
+      open: (request) => openMachineDirectory(options.dataDirectory, { ...request, ...alone }, { signal }),
     });
     const context = { options, directory, asker, trace, protectedMode };
     await refuseOtherCluster(context);

@@ -23,7 +23,7 @@ export interface ClosedDirectory {
   /** Null if neither the identity file nor the log can be read. */
   readonly id: number | null;
   readonly isIdentityDamaged: boolean;
-  /** False if its identity or its log fails verification, or the replica was removed from its cluster. */
+  /** False if its identity or its log fails verification, if it was quarantined, or if the replica was removed from its cluster. */
   readonly isIntactMember: boolean;
 }
 
@@ -62,8 +62,9 @@ export class Sources {
   async openDirectory(option: unknown): Promise<ClosedDirectory> {
     const data = dataDirectoryOf(option);
     if (!existsSync(data)) throw refusal(`${data} does not exist`);
-    refuseReplicaDirectory(new LogFileDisk(data));
-    const disk = new LogFileDisk(join(data, LOG_SUBDIRECTORY));
+    const isQuarantined = isQuarantineDirectory(data);
+    if (!isQuarantined) refuseReplicaDirectory(new LogFileDisk(data));
+    const disk = new LogFileDisk(isQuarantined ? data : join(data, LOG_SUBDIRECTORY));
     if (!existsSync(disk.name)) throw refusal(`${data} has no log`);
     const lock = await lockDirectory(disk.name, 'shared');
     this.releases.push(() => lock.release());
@@ -78,7 +79,8 @@ export class Sources {
       replica: await ClosedReplica.open(copy, DiskFiles.forReading(join(disk.name, 'snapshots'))),
       id: (identity ?? log?.recovered.identity)?.replicaId ?? null,
       isIdentityDamaged: identity === null,
-      isIntactMember: identity !== null && copy.isVerified && readMarkerFile(disk, 'removed') === null,
+      isIntactMember:
+        !isQuarantined && identity !== null && copy.isVerified && readMarkerFile(disk, 'removed') === null,
     };
   }
 
@@ -87,6 +89,11 @@ export class Sources {
     for (const release of this.releases.splice(0).reverse())
       await Promise.allSettled([Promise.resolve().then(release)]);
   }
+}
+
+/** A directory in `set-aside` has the files of `kvd-log` at its top level. */
+function isQuarantineDirectory(data: string): boolean {
+  return existsSync(join(data, 'REASON')) && !existsSync(join(data, LOG_SUBDIRECTORY));
 }
 
 function refuseIncomplete(disk: LogFileDisk, data: string): void {
