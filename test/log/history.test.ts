@@ -23,6 +23,7 @@ import {
   storedEntries,
 } from '@kvd/log-library';
 import { type Test, test } from 'tap';
+import { kvctl } from './support/admin.js';
 import { logCluster, PATIENT, until } from './support/counter-logs.js';
 
 class Texts {
@@ -144,6 +145,21 @@ test('a reader waits for the only member that has a copy, while commands go on',
   await open(3);
   t.strictSame(await reading, ALL);
   t.notMatch(events.join(), /log-history-lost/);
+});
+
+test('kvctl status warns for as long as a repair waits for a member', async (t) => {
+  const { open, logs, flip } = await filled(t, 3, { admin: true });
+  const warns = async (): Promise<boolean> =>
+    /log of replica 1 is damaged.*start any member that is down/.test(
+      (await kvctl(logs[0], 'status')).stdout,
+    );
+  await logs[2].close();
+  for (const id of [1, 2]) flip(id, 50);
+  const reading = commandsOf(logs[0]);
+  await until(warns);
+  await open(3);
+  t.strictSame(await reading, ALL);
+  await until(async () => !(await warns()));
 });
 
 test('the scrubber repairs what nobody reads, and counts each repair', async (t) => {

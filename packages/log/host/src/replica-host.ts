@@ -48,6 +48,8 @@ export interface HostStatus {
   /** Replica ids under which two processes are running, on copies of one data directory. */
   readonly twins: readonly DuplicateIncarnationReport[];
   readonly repairs: readonly Repair[];
+  /** Which damaged slots wait for a peer's copy, and what to do. Null if there are none. */
+  readonly unrepairedDamage: string | null;
 }
 
 export class ReplicaHost {
@@ -62,6 +64,7 @@ export class ReplicaHost {
   #guard: StorageGuard | null = null;
   #ticker: Ticker | null = null;
   #hasStateFailedOnFullDisk = false;
+  #unrepairedDamage: string | null = null;
 
   constructor(options: HostOptions, directory: ReplicaDirectory, ports: ReplicaHostPorts) {
     const { certificates } = ports.asker;
@@ -123,6 +126,7 @@ export class ReplicaHost {
         if (part !== 'state' || !this.#hasStateFailedOnFullDisk) this.markers.recordRepair(part, reason);
       },
       onUnrepairedDamage: (message) => {
+        this.#unrepairedDamage = message;
         this.metrics.counts.hasUnrepairedDamage = message !== null;
         service.onUnrepairedDamage?.(message);
       },
@@ -168,6 +172,7 @@ export class ReplicaHost {
       roomLeftBytes: this.diskSpace.freeBytesOnReserve,
       twins: this.mesh.duplicateReports,
       repairs: this.#directory.repairs(),
+      unrepairedDamage: this.#unrepairedDamage,
     };
   }
 

@@ -171,6 +171,12 @@ function* checkDisk(replica: ReplicaHealth, { availableVoters }: ClusterHealthCo
       `The disk of replica ${id} is full: ${mebibytes(numberIn(status, 'roomLeftBytes'))} are left, and it is using its reserved space. Free up disk space, ${consequence}.`,
     );
   }
+  const unrepairedDamage = stringIn(status, 'unrepairedDamage');
+  if (unrepairedDamage !== '')
+    yield warning(
+      id,
+      `The log of replica ${id} is damaged: ${unrepairedDamage}. Such a member may have the only copy, so replace it only if its disk is lost.`,
+    );
   // `repairs` lists the corruption that the replica has found, oldest first. That includes history which it has lost.
   const repair = listIn(status, 'repairs').at(-1);
   if (repair !== undefined) {

@@ -18,7 +18,7 @@ export function statusJson(replica: MachineReplica, host: LogHostStatus): object
   const { ready, reason, index, firstIndex, snapshotIndex, snapshotError, version, members } =
     replica.status();
   const memberOf = (id: number) => members.find((member) => member.id === id);
-  const { release, dataLevel, roomLeftBytes, twins, repairs, tls } = host;
+  const { release, dataLevel, roomLeftBytes, twins, repairs, unrepairedDamage, tls } = host;
   return {
     service: 'kvd/log',
     ...log,
@@ -43,6 +43,7 @@ export function statusJson(replica: MachineReplica, host: LogHostStatus): object
     ...(roomLeftBytes !== null && { roomLeftBytes }),
     ...(twins.length > 0 && { twins }),
     ...(repairs.length > 0 && { repairs }),
+    ...(unrepairedDamage !== null && { unrepairedDamage }),
     ...(tls !== null && { tls }),
   };
 }

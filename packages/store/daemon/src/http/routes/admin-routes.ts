@@ -33,6 +33,8 @@ export interface DaemonInfo extends HostHealth {
   readonly twins?: readonly DuplicateIncarnationReport[];
   /** Corruption that was found at startup and repaired from other replicas. Default: none. */
   readonly repairs?: readonly Repair[];
+  /** Which damaged slots wait for a peer's copy. Default: null, for none. */
+  readonly unrepairedDamage?: string | null;
   /**
    * The first slot in the archive spool, which keeps truncated log entries until a backup archive has fetched them.
    * Infinity (the default) if the spool is empty.
@@ -69,6 +71,7 @@ export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
     roomLeftBytes = null,
     twins = [],
     repairs = [],
+    unrepairedDamage = null,
     dataLevel = status.level,
     clockOffsetMs = 0,
     logKeptFrom = Number.POSITIVE_INFINITY,
@@ -82,6 +85,7 @@ export function statusJson(status: ReplicaStatus, info: DaemonInfo): Fields {
     ...(roomLeftBytes !== null && { roomLeftBytes }),
     ...(twins.length > 0 && { twins }),
     ...(repairs.length > 0 && { repairs }),
+    ...(unrepairedDamage !== null && { unrepairedDamage }),
     ...(Number.isFinite(logKeptFrom) && { logKeptFrom }),
     ...(Math.abs(clockOffsetMs) >= REPORTED_CLOCK_OFFSET_MS_MIN && { clockOffsetMs }),
     ...(info.wallMs !== undefined && { wallMs: info.wallMs }),

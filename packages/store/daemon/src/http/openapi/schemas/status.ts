@@ -158,6 +158,9 @@ export const REPLICA_STATUS = component(
       roomLeftBytes: integer('Present if the disk is almost full: the free space.'),
       twins: arrayOf(DUPLICATE_REPLICA),
       repairs: arrayOf(REPAIR),
+      unrepairedDamage: string(
+        'Present while damaged slots of the log wait for a copy from another replica.',
+      ),
       logKeptFrom: integer('The first slot that is retained for a backup archive.'),
       clockOffsetMs: number(
         'Present if the clock differs from those of the others by half a second or more: how far it is ahead.',
