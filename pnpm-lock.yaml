@@ -141,6 +141,24 @@ importers:
         specifier: ^3.1.3
         version: 3.1.3
 
+  packages/log/archive:
+    dependencies:
+      '@kvd/log-core':
+        specifier: workspace:*
+        version: link:../core
+      '@kvd/log-directory':
+        specifier: workspace:*
+        version: link:../directory
+      '@kvd/paxos':
+        specifier: workspace:*
+        version: link:../paxos
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
+      '@kvd/storage':
+        specifier: workspace:*
+        version: link:../storage
+
   packages/log/core:
     dependencies:
       '@kvd/paxos':
@@ -170,6 +188,9 @@ importers:
 
   packages/log/host:
     dependencies:
+      '@kvd/archive':
+        specifier: workspace:*
+        version: link:../archive
       '@kvd/log-core':
         specifier: workspace:*
         version: link:../core
@@ -203,6 +224,9 @@ importers:
 
   packages/log/library:
     dependencies:
+      '@kvd/archive':
+        specifier: workspace:*
+        version: link:../archive
       '@kvd/host':
         specifier: workspace:*
         version: link:../host
@@ -352,6 +376,9 @@ importers:
 
   packages/store/daemon:
     dependencies:
+      '@kvd/archive':
+        specifier: workspace:*
+        version: link:../../log/archive
       '@kvd/client':
         specifier: workspace:*
         version: link:../../sdk/client
@@ -477,6 +504,9 @@ importers:
 
   packages/store/recovery:
     dependencies:
+      '@kvd/archive':
+        specifier: workspace:*
+        version: link:../../log/archive
       '@kvd/data-directory':
         specifier: workspace:*
         version: link:../data-directory
@@ -567,6 +597,9 @@ importers:
 
   packages/tools/kvctl:
     dependencies:
+      '@kvd/archive':
+        specifier: workspace:*
+        version: link:../../log/archive
       '@kvd/checker':
         specifier: workspace:*
         version: link:../../verify/checker

@@ -1,7 +1,7 @@
 /** An archiver that is down for longer than the replicas retain their log. */
 import { existsSync, readdirSync, rmSync } from 'node:fs';
 import path from 'node:path';
-import { ArchiveDirectory } from '@kvd/recovery';
+import { ArchiveDirectory } from '@kvd/archive';
 import type { ReplicaStatus } from '@kvd/store-service';
 import { test } from 'tap';
 import { Archiver, contentOf, restored } from './support/archiver.js';

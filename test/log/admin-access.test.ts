@@ -11,6 +11,7 @@ const COMMANDS = [
   ['GET', '/v1/members'],
   ['POST', '/v1/members'],
   ['GET', '/v1/snapshot'],
+  ['POST', '/v1/log?reader=test&from=1'],
 ] as const;
 const HOSTS = ['127.0.0.1'];
 

@@ -1,6 +1,8 @@
 /** Runs `kvctl archive run` as a process that a test can kill, and helps to compare restored data with the original. */
+import { ArchiveDirectory } from '@kvd/archive';
 import type { KvdClient } from '@kvd/client';
-import { ArchiveDirectory, readArchive } from '@kvd/recovery';
+import { ARCHIVED_LOG } from '@kvd/log-library/archive';
+import { readStoreArchive } from '@kvd/recovery';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { once } from 'node:events';
@@ -74,11 +76,14 @@ export class Archiver {
   }
 
   /**
-   * Waits until the archive has this revision. Reads the directory directly, which is faster than starting a process.
+   * Waits until the archive has this revision, or this index of kvd/log. Reads the directory directly, which is faster than starting a process.
    */
   async until(revision: number): Promise<void> {
     const has = async (): Promise<boolean> => {
-      const report = await readArchive(new ArchiveDirectory(this.directory)).catch(() => null);
+      const directory = new ArchiveDirectory(this.directory);
+      const report = await readStoreArchive(directory)
+        .catch(() => ARCHIVED_LOG.read(directory))
+        .catch(() => null);
       return (report?.windows.at(-1)?.revision ?? -1) >= revision;
     };
     await until(has, `revision ${revision} in the archive`, () => this.stdout + this.stderr);

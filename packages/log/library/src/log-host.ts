@@ -19,6 +19,7 @@ import { KvdError } from '@kvd/protocol';
 import { clearTimeout, exactSteadyMs, performance, setImmediate, setTimeout, sleep } from '@kvd/socket';
 import { asStoreError, DURABILITY } from '@kvd/storage';
 import type { AdminPorts } from './admin/admin-api.js';
+import { LogShipping } from './archive/log-shipping.js';
 import { asKvdError, hostError } from './errors.js';
 import type { EventOutput } from './event-output.js';
 import { LagTracker } from './lag-tracker.js';
@@ -56,6 +57,8 @@ export class LogHost<Command, Result> {
   readonly #port: PeerPort;
   readonly #lag = new LagTracker(() => this.replica);
   #replica: MachineReplica<Command, Result> | null = null;
+  /** Null without `admin: true`, and until the replica has been opened. */
+  #shipping: LogShipping | null = null;
   /** The first reason for which the replica stopped by itself. */
   #stopReason: KvdError | null = null;
   #claimedMachine: object | null = null;
@@ -116,7 +119,10 @@ export class LogHost<Command, Result> {
       await untilAborted(this.#listen(onPortWait), this.#context.asker.signal);
       await this.#recover(machine);
       this.#throwIfInterrupted();
-      this.#host.startTicking(this.replica.log, [this.#lag]);
+      this.#host.startTicking(this.replica.log, [
+        this.#lag,
+        ...(this.#shipping === null ? [] : [this.#shipping]),
+      ]);
       this.#host.mesh.start();
       await this.#leadIfSoleVoter();
       this.#throwIfInterrupted();
@@ -169,6 +175,7 @@ export class LogHost<Command, Result> {
       this.#machinePorts(),
       asker.signal,
     );
+    if (options.admin) this.#shipping = new LogShipping(this.#replica as MachineReplica, opened.name);
     this.#host.startGuard();
     this.#throwIfInterrupted();
     const cancel = (): void => this.close();
@@ -249,6 +256,7 @@ export class LogHost<Command, Result> {
       onMachineFailure: (error) => this.#stopBecause(error),
       onWarning: (message) => process.emitWarning(message, { code: 'KVD_MACHINE_FAILED' }),
       lagOf: (id) => this.#lag.lagOf(id),
+      retainFrom: () => this.#shipping?.retainFrom ?? Number.POSITIVE_INFINITY,
       listeners: this.#host.listeners({
         onChange: () => {
           const { leadership } = this.replica.log.handle;
@@ -259,7 +267,10 @@ export class LogHost<Command, Result> {
           if (message !== null) process.emitWarning(message, { code: 'KVD_STORAGE' });
         },
         onHistoryLost: (message) => process.emitWarning(message, { code: 'KVD_STORAGE' }),
-        onHostMessage: (...message) => this.#lag.onHostMessage(...message),
+        onHostMessage: (...message) => {
+          this.#lag.onHostMessage(...message);
+          this.#shipping?.onHostMessage(...message);
+        },
         onFailure: ({ kind }) => {
           if (kind === 'removed') this.#isRemoved ||= this.#stopReason === null;
         },
@@ -275,6 +286,7 @@ export class LogHost<Command, Result> {
       certificates,
       ownHostNames: new Set(ownHostNames(directory.address, options.listen)),
       replica: () => (this.#host.mesh.isStarted ? (this.replica as MachineReplica) : null),
+      shipping: () => this.#shipping,
       health: () => ({ failure: this.#stopReason?.message ?? '', stopping: this.#isClosing }),
       metrics: () => this.metrics(),
       hostStatus: () => ({ ...this.#host.status(), release, tls: certificates?.report() ?? null }),
@@ -306,6 +318,7 @@ export class LogHost<Command, Result> {
     // Only now is it certain whether a command was applied here.
     if (this.#rival !== null) this.#host.markers.yieldToCluster(this.#rival);
     this.#host.close();
+    await this.#shipping?.close();
     await Promise.allSettled([this.#port.close(), directory.opened.close()]);
     if (this.#claimedMachine !== null) machinesInUse.delete(this.#claimedMachine);
     trace.close();

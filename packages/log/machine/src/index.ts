@@ -9,7 +9,7 @@ export { readStoredEntries } from './inspection/stored-entries.js';
 export * from './machine.js';
 export { MachineReplica } from './machine-replica.js';
 export type * from './ports.js';
-export { BACKUP_MAGIC } from './recovery/backup-format.js';
+export { BACKUP_MAGIC, readBackup } from './recovery/backup-format.js';
 export {
   createFromBackup,
   createFromSurvivor,
@@ -18,6 +18,7 @@ export {
 } from './recovery/new-cluster.js';
 export { checkMachine, digestOfHash, encodeTimer, synchronous } from './state/machine-driver.js';
 export { MachineState } from './state/machine-state.js';
+export { headIn } from './state/snapshot-file.js';
 export { decodeValue, encodeValue } from './values.js';
 export { entryCodec, machinePeerCodec } from './wire.js';
 export { untilAborted } from './until-aborted.js';

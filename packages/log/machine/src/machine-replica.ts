@@ -215,9 +215,12 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       },
       slotUrgency: () => (this.waiters.length > 0 || this.mode.awaitsSlots ? 'apply' : 'none'),
       retainFrom: () =>
-        retainBytes > 0 && this.state !== null
-          ? this.state.commands.slotOfLast(retainBytes)
-          : Number.POSITIVE_INFINITY,
+        Math.min(
+          retainBytes > 0 && this.state !== null
+            ? this.state.commands.slotOfLast(retainBytes)
+            : Number.POSITIVE_INFINITY,
+          this.ports.retainFrom?.() ?? Number.POSITIVE_INFINITY,
+        ),
       mayFetchSnapshot: () => this.state?.guard.awaitsReadIndex !== true && !this.mayHoldOnlyCopy,
       onSnapshotWanted: () => {
         if (this.state !== null) this.state.schedule.isWanted = true;

@@ -63,6 +63,8 @@ export interface MachinePorts extends Omit<LogPorts, 'state' | 'steadyMs'> {
   readonly wallMs: () => number;
   /** The `lagCommands` of a member. Without this port, it is unknown. */
   readonly lagOf?: (replicaId: number) => number | null;
+  /** The first slot that the host needs, as for an archiver, or Infinity. */
+  readonly retainFrom?: () => number;
   /** Called once, if the machine fails after `start()` has resolved. The host must then call `stop()`. */
   readonly onMachineFailure: (error: KvdError) => void;
   /** Called for a failure of the application's code that stops nothing. */

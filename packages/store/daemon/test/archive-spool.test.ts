@@ -2,12 +2,13 @@
  * Tests the archive spool, which retains the log while an archive is offline. test/backup/archive-disconnected.nightly.test.ts
  * covers this with real replicas.
  */
+import { LogReaders } from '@kvd/host';
 import { encodeBatch } from '@kvd/log-core';
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
+import { setImmediate } from 'node:timers/promises';
 import { type Test, test } from 'tap';
 import { until } from '../../../../test/support/kvd-process.js';
 import { ArchiveSpool } from '../src/archive/archive-spool.js';
-import { LogReaders } from '../src/archive/log-readers.js';
 import { FakeClock } from './fake-clock.js';
 import path from 'node:path';
 
@@ -37,25 +38,18 @@ class Scene {
       wallMs: 1,
       commands: [],
     };
-    const slot = (): number => this.slot;
     const value = { type: 'batch', bytes: encodeBatch(batch) } as const;
     return new ArchiveSpool(this.folder, {
-      state: {
-        get durable() {
-          return { slot: slot(), revision: slot(), stateHash: 'h' };
-        },
-      },
-      log: {
-        read: (from, through, _bytes, done) => {
-          const slots = Array.from({ length: Math.max(0, through - from + 1) }, (_, i) => from + i);
-          const entries = slots.map((each) => ({ slot: each, ballot: batch.ballot, value, chosen: true }));
-          setImmediate(() => done(null, from > this.truncatedThrough ? entries : []));
-        },
+      checkpoint: () => ({ slot: this.slot, revision: this.slot, stateHash: 'h' }),
+      read: async (from, through) => {
+        const slots = Array.from({ length: Math.max(0, through - from + 1) }, (_, i) => from + i);
+        await setImmediate();
+        return from > this.truncatedThrough ? slots.map((slot) => ({ slot, value })) : [];
       },
       storedSlots: () => ({ truncatedThrough: this.truncatedThrough, chosenThrough: this.slot }),
-      status: () => ({ id: 1, clusterId: 'ab'.repeat(16), ready: true }),
+      origin: () => ({ replicaId: 1, clusterId: 'ab'.repeat(16), version: '1' }),
+      isReady: () => true,
       readers: this.readers,
-      version: '1',
       snapshotSlots: 10,
       freeBytes: () => this.freeBytes,
       clock: this.clock,

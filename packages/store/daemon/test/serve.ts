@@ -1,8 +1,7 @@
 /** Starts an HTTP server with a FakeReplica. It is closed when the test ends. */
 import type { PeerStats } from '@kvd/transport';
 import type { Test } from 'tap';
-import { asFlag, LogMetrics, ProtectedMode, systemClock, type Certificates } from '@kvd/host';
-import { LogReaders } from '../src/archive/log-readers.js';
+import { asFlag, type Certificates, LogMetrics, LogReaders, ProtectedMode, systemClock } from '@kvd/host';
 import { Chaos } from '../src/faults/chaos.js';
 import { DEFAULT_HTTP_LIMITS, type HttpLimits } from '../src/http/http-limits.js';
 import { HttpServer } from '../src/http/http-server.js';
@@ -115,15 +114,15 @@ export async function serve(
         }),
         log: new LogStreams({
           state: null,
-          log: {
+          source: {
+            origin: () => ({ clusterId: '', replicaId: 1, version: 'test' }),
+            storedSlots: () => ({ truncatedThrough: 0, chosenThrough: 0 }),
             holeThrough: () => null,
-            read: (_from, _through, _bytes, done) => done(null, []),
+            checkpoint: () => ({ slot: 0, revision: 0, stateHash: '' }),
+            read: async () => [],
           },
-          storedSlots: () => ({ truncatedThrough: 0, chosenThrough: 0 }),
           spool: { has: () => false, async *read() {} },
           readers: new LogReaders(() => 0),
-          version: 'test',
-          status: () => replica.status(),
           request: (request) => requester.request(request),
           refusalOf: () => null,
         }),

@@ -1,41 +1,18 @@
 /** @kvd/recovery: backups, log archives for point-in-time recovery, and disaster recovery after quorum loss. */
-export {
-  ArchiveDirectory,
-  type ArchiveProgress,
-  baseName,
-  PendingArchiveFile,
-  type SegmentName,
-} from './archive/archive-directory.js';
-export { lockArchive } from './archive/archive-lock.js';
-export {
-  type ArchiveReport,
-  checkArchive,
-  maintainArchive,
-  readArchive,
-  readBase,
-} from './archive/archive.js';
+export { checkStoreArchive, readStoreArchive, type StoreArchiveReport } from './archive/archive.js';
 export { ArchivePurger } from './archive/archive-purger.js';
 export {
   EMPTY_PURGE_RECORD,
   isPurgeOutstanding,
   readPurgeRecord,
 } from './archive/purge-record.js';
-export { retentionStepMs } from './archive/maintenance.js';
+export { type ArchivedStore, openArchivedStore, type PurgeMetrics } from './archive/purge-scheduler.js';
 export {
   restoreFromArchive,
   bootstrapFromRestoredState,
   type UnpurgedErasures,
   unpurgedErasures,
 } from './archive/point-in-time.js';
-export {
-  type DecodedLogItem,
-  encodeLogItem,
-  LOG_MAGIC,
-  LogDecoder,
-  type LogItem,
-} from './archive/log-format.js';
-export { readSegmentBlocks, SegmentBuilder } from './archive/segments.js';
-export { type BaseBackup, isLogWorthABase, type RecoveryWindow } from './archive/recovery-windows.js';
 export { BackupDecoder, type CheckedBackup } from './backup/backup-decoder.js';
 export {
   type BackupProgress,
@@ -68,4 +45,4 @@ export {
 } from './bootstrap/bootstrap-cluster.js';
 export { DEFAULT_REVISION_STEP, SLOT_STEP } from './bootstrap/convert-snapshot.js';
 export { entriesOfState } from './backup/state-entries.js';
-export { ArchiveError, BackupError } from './errors.js';
+export { BackupError } from './errors.js';

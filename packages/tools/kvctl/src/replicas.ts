@@ -41,6 +41,8 @@ export interface ReplicaReport {
   readonly reachable: boolean;
   /** Why it is unreachable, else empty. */
   readonly error: string;
+  /** True if a replica of kvd/log has refused the request, as it does without `admin: true` or a replica's certificate. */
+  readonly isRefusedByLog?: boolean;
   /** Its status response. Empty if it is unreachable. */
   readonly status: JsonFields;
 }
@@ -193,8 +195,9 @@ async function fetchReport(
   stragglerControl?: { readonly onResponse: () => void; readonly stop: AbortSignal },
 ): Promise<ReplicaReport> {
   const deadlineMs = performance.now() + timeoutMs;
+  let response: HttpCallResponse | undefined;
   try {
-    const response = await httpCall('GET', address, '/v1/status', timeoutMs, undefined, {
+    response = await httpCall('GET', address, '/v1/status', timeoutMs, undefined, {
       stop: stragglerControl?.stop,
       tls,
     });
@@ -208,9 +211,14 @@ async function fetchReport(
       address,
       reachable: false,
       error: (error as Error).message,
+      ...(response !== undefined && isRefusalOfLog(response) && { isRefusedByLog: true }),
       status: {},
     };
   }
+}
+
+function isRefusalOfLog({ status, body }: HttpCallResponse): boolean {
+  return status >= 400 && status < 500 && fieldsIn(body)['service'] === 'kvd/log';
 }
 
 /** @throws Error if the response is not a status, with kvd's error or a message that the server is not kvd */
@@ -218,6 +226,7 @@ function statusIn(response: HttpCallResponse): JsonFields & { readonly id: numbe
   const fields = fieldsIn(response.body);
   const { id, code = readErrorJson(fields)?.code, message } = fields;
   if (response.status === 200 && typeof id === 'number') return { ...fields, id };
+  if (code === undefined && isRefusalOfLog(response)) throw new Error(String(message));
   throw new Error(typeof code === 'string' ? `${code}: ${String(message)}` : notKvdMessage(response));
 }
 

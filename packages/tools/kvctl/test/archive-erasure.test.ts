@@ -1,6 +1,7 @@
 /** The archiver of `kvctl archive run` learns of erasures from a fake replica, which serves a state in memory. */
 import { encodeCommand, NO_ORIGIN, versionOf } from '@kvd/store-protocol';
-import * as recovery from '@kvd/recovery';
+import { ArchiveDirectory, Archiver, encodeLogItem, LOG_MAGIC, type LogItem } from '@kvd/archive';
+import { openArchivedStore, readStoreArchive } from '@kvd/recovery';
 import { type Test, test } from 'tap';
 import { until } from '../../../../test/support/kvd-process.js';
 import {
@@ -12,7 +13,7 @@ import {
   HOUR,
 } from '../../../store/recovery/test/archive/followed.js';
 import { put } from '../../../store/state/test/helpers.js';
-import { ArchiveFollower } from '../src/archive/follower.js';
+import { createReplicaClient } from '../src/archive/replica-client.js';
 import { serve } from './serve.js';
 
 /** An archive whose base backup and log have the secret. */
@@ -52,10 +53,10 @@ async function archiveUntil(
       return void response.end(JSON.stringify({ ...status, cutThrough, chosenThrough: log.length }));
     response.setHeader('Content-Type', 'application/octet-stream');
     if (pathname === '/v1/snapshot') return void response.end(backup);
-    const send = (item: recovery.LogItem): boolean => response.write(recovery.encodeLogItem(item));
+    const send = (item: LogItem): boolean => response.write(encodeLogItem(item));
     const firstSlot = Number(searchParams.get('from') ?? laggingSlots.shift() ?? log.length + 1);
     const origin = { type: 'origin', clusterId: CLUSTER, replicaId: 1, version: '1' } as const;
-    response.write(recovery.LOG_MAGIC);
+    response.write(LOG_MAGIC);
     send({ ...origin, firstSlot });
     for (const [i, value] of log.slice(firstSlot - 1).entries())
       send({ type: 'entry', slot: firstSlot + i, value });
@@ -68,28 +69,30 @@ async function archiveUntil(
   const stop = new AbortController();
   const events: string[] = [];
   const outstandingAt: string[] = [];
-  // The first maintenance begins together with the base snapshot, and ends after it.
-  const maintainArchive: typeof recovery.maintainArchive = async (...given) => {
-    const lastSlot = await recovery.maintainArchive(...given);
-    await until(async () => events.includes('base') || events.includes(lastEvent), 'the base snapshot');
-    return lastSlot;
+  const directory = new ArchiveDirectory(followed.folder.path);
+  const { signal } = stop;
+  const keepMs = Number.POSITIVE_INFINITY;
+  const report = async (event: string): Promise<void> => {
+    events.push(event);
+    if (store.purges.metrics.isPurgeOutstanding) outstandingAt.push(event);
   };
-  const follower: ArchiveFollower = await ArchiveFollower.open(
-    { ...recovery, maintainArchive },
-    new recovery.ArchiveDirectory(followed.folder.path),
-    {
-      endpoints: [address],
-      timeoutMs: 10_000,
-      tls: null,
-      signal: stop.signal,
-      keepMs: Number.POSITIVE_INFINITY,
-      report: async (event) => {
-        events.push(event);
-        if (follower.metrics.isPurgeOutstanding) outstandingAt.push(event);
-      },
-    },
-  );
-  const running = follower.run();
+  const store = await openArchivedStore(directory, { signal, report, keepMs, purgeWithinMs: 0 });
+  // The first maintenance begins together with the base snapshot, and ends after it.
+  const read: typeof store.read = async () => {
+    const found = await store.read(directory);
+    if (events.includes('following'))
+      await until(async () => events.includes('base') || events.includes(lastEvent), 'the base snapshot');
+    return found;
+  };
+  const archiver = await Archiver.open(directory, {
+    client: createReplicaClient({ timeoutMs: 10_000, tls: null }),
+    endpoints: [address],
+    signal,
+    keepMs,
+    report,
+    openService: async () => ({ ...store, read }),
+  });
+  const running = archiver.run();
   try {
     await until(
       async () => events.includes(lastEvent),
@@ -100,7 +103,7 @@ async function archiveUntil(
     stop.abort();
     await running;
   }
-  return { events, outstandingAt, metrics: follower.metrics };
+  return { events, outstandingAt, metrics: { ...archiver.metrics, ...store.purges.metrics } };
 }
 
 test('erasures in the log share one base backup and one purge', async (t) => {
@@ -121,10 +124,7 @@ test('an archiver whose next slot was purged reports the gap, and keeps the poin
   t.same(events, ['gap', 'following', 'base', 'purged']);
   t.match(metrics, { purgedThrough: 1, gaps: 1, isPurgeOutstanding: false });
   t.same(filesWith(followed.folder.path, 'SECRET'), []);
-  t.equal(
-    (await recovery.readArchive(new recovery.ArchiveDirectory(followed.folder.path))).windows.length,
-    2,
-  );
+  t.equal((await readStoreArchive(new ArchiveDirectory(followed.folder.path))).windows.length, 2);
 });
 
 test('after a gap, a lagging replica does not bring back the slots that the archive has purged', async (t) => {

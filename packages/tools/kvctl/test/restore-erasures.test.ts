@@ -1,7 +1,8 @@
 /** `--erasures` in the commands that restore a backup or an archive. */
+import { ArchiveDirectory } from '@kvd/archive';
 import { clusterVersionOf } from '@kvd/paxos';
 import { erasureJson, NO_ORIGIN, versionOf } from '@kvd/store-protocol';
-import { ArchiveDirectory, ArchivePurger } from '@kvd/recovery';
+import { ArchivePurger } from '@kvd/recovery';
 import type { KvState } from '@kvd/state';
 import { closeStore } from '@kvd/storage';
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';

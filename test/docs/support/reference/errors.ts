@@ -20,7 +20,7 @@ const NOT_OVER_HTTP: readonly ErrorCode[] = [
 ];
 const RECOVERY_KINDS = [
   ['KVCTL_BACKUP_', 'store/recovery/src/errors.ts', 'BackupErrorKind'],
-  ['KVCTL_ARCHIVE_', 'store/recovery/src/errors.ts', 'ArchiveErrorKind'],
+  ['KVCTL_ARCHIVE_', 'log/archive/src/errors.ts', 'ArchiveErrorKind'],
   ['KVCTL_RECOVER_', 'store/recovery/src/recover/recover-error.ts', 'RecoverErrorKind'],
 ] as const;
 const CLI_ERROR = /new CliError\(\s*EXIT\.(\w+),\s*['`]?(KVCTL_\w*|error\.code)/g;

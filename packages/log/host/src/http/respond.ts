@@ -112,3 +112,20 @@ export function disconnectIfStalled(response: ServerResponse): void {
   const timer = setTimeout(() => response.destroy(), STALLED_RESPONSE_MS);
   response.once('close', () => clearTimeout(timer));
 }
+
+/**
+ * Waits until the client has read the buffered data or has disconnected. A client that reads nothing for too long is
+ * disconnected.
+ */
+export function drained(response: ServerResponse): Promise<void> {
+  return new Promise((resolve) => {
+    const settle = (): void => {
+      clearTimeout(timer);
+      response.off('drain', settle).off('close', settle);
+      resolve();
+    };
+    const timer = setTimeout(() => response.destroy(), STALLED_RESPONSE_MS);
+    response.on('drain', settle).on('close', settle);
+    if (response.destroyed) settle();
+  });
+}

@@ -16,16 +16,19 @@ import {
 } from '@kvd/host';
 import type { MachineReplica } from '@kvd/machine';
 import { KvdError, LIST_MEMBERS, messageOf } from '@kvd/protocol';
+import type { LogShipping } from '../archive/log-shipping.js';
 import { type AccessRules, type Caller, checkAccess } from './access.js';
 import { sendBackup } from './backup-route.js';
 import { askLeader, readMembersBody } from './members-route.js';
-import { pathOf, timeoutOf } from './request.js';
+import { logQueryOf, pathOf, timeoutOf } from './request.js';
 import { type LogHostStatus, statusJson } from './status-json.js';
 
 /** What the routes need from the host. */
 export interface AdminPorts extends AccessRules {
   /** Null until the replica has started. */
   replica(): MachineReplica | null;
+  /** Null until the replica has been opened. */
+  shipping(): LogShipping | null;
   health(): HostHealth;
   hostStatus(): LogHostStatus;
   metrics(): Promise<string>;
@@ -83,6 +86,19 @@ const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
       },
     },
   },
+  '/v1/log': {
+    GET: {
+      caller: 'peer',
+      respond: (ports, request, response) =>
+        shippingOf(ports)
+          .serve(response, logQueryOf(request))
+          .then(() => null),
+    },
+    POST: {
+      caller: 'peer',
+      respond: (ports, request) => shippingOf(ports).acknowledge(logQueryOf(request)),
+    },
+  },
   '/v1/snapshot': {
     GET: {
       caller: 'peer',
@@ -135,6 +151,11 @@ function started(ports: AdminPorts): MachineReplica {
   const replica = ports.replica();
   if (replica === null) throw new KvdError('KVD_UNAVAILABLE', 'this replica is starting');
   return replica;
+}
+
+function shippingOf(ports: AdminPorts): LogShipping {
+  running(ports);
+  return ports.shipping() as LogShipping;
 }
 
 function running(ports: AdminPorts): MachineReplica {

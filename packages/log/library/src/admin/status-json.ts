@@ -27,6 +27,9 @@ export function statusJson(replica: MachineReplica, host: LogHostStatus): object
     dataLevel,
     ready,
     reason,
+    // For archivers. `cutThrough` does not show the history before a gap in the log.
+    logKeptFrom: replica.log.heldSlots.truncatedThrough + 1,
+    wallMs: Date.now(),
     // A witness runs no machine.
     ...(replica.state !== null && {
       index,

@@ -9,25 +9,20 @@
  *   (`logNeededFrom`), within its limit for archives (archive-retention.ts). A spool that lags more is deleted.
  */
 import { rm } from 'node:fs/promises';
+import {
+  ArchiveDirectory,
+  ArchiveError,
+  type DecodedLogItem,
+  encodeLogItem,
+  readSegmentBlocks,
+  SegmentBuilder,
+  type SegmentName,
+} from '@kvd/archive';
 import type { Slot } from '@kvd/paxos';
 import { fsErrorReason } from '@kvd/store-protocol';
 import type { LogEvent } from '@kvd/store-service';
-import {
-  ArchiveError,
-  ArchiveDirectory,
-  readSegmentBlocks,
-  type DecodedLogItem,
-  encodeLogItem,
-  SegmentBuilder,
-  type SegmentName,
-} from '@kvd/recovery';
-import type { KvState } from '@kvd/state';
-import type { Clock, Timer } from '@kvd/host';
+import { type Clock, encodeOriginBlock, every, type LogReaders, type LogSource, type Timer } from '@kvd/host';
 import type { Fields } from '../logging/fields.js';
-import { readLog } from '../storage/read-log.js';
-import { every } from '../time/every.js';
-import type { LogReaders } from './log-readers.js';
-import { type LogSource, encodeOriginBlock } from './log-source.js';
 
 /** The size limit of the spool. The spool is also deleted if it is larger than the remaining free disk space. */
 const BYTES_MAX = 1024 * 1024 * 1024;
@@ -50,13 +45,9 @@ const POLL_MS = 1_000;
 /** The delay before the next attempt after the disk was full or failed. */
 const RETRY_DELAY_MS = 60_000;
 
-/** In storedSlots(), `truncatedThrough` is the last slot truncated from the log, and `chosenThrough` the last chosen one. */
-interface ArchiveSpoolPorts extends LogSource {
-  /**
-   * `durable` is the position of the state on disk. A witness (a voter that stores no keys) stays at slot 0 forever and
-   * spools nothing.
-   */
-  readonly state: Pick<KvState, 'durable'>;
+interface ArchiveSpoolPorts extends Omit<LogSource, 'holeThrough'> {
+  /** False while the state may be corrupt. */
+  readonly isReady: () => boolean;
   readonly readers: Pick<LogReaders, 'firstNeededFrom'>;
   /** The number of applied slots that the log normally retains. */
   readonly snapshotSlots: number;
@@ -186,9 +177,9 @@ export class ArchiveSpool {
   }
 
   async #resume(): Promise<void> {
-    const { status, storedSlots } = this.#ports;
+    const { origin, storedSlots } = this.#ports;
     try {
-      const isSameCluster = (await this.#directory.clusterId()) === status().clusterId;
+      const isSameCluster = (await this.#directory.identity())?.clusterId === origin().clusterId;
       await this.#directory.removeUnfinished();
       for (const part of isSameCluster ? (await this.#directory.list()).segments : [])
         this.#parts.push({ ...part, bytes: await this.#directory.size(part.name) });
@@ -215,7 +206,7 @@ export class ArchiveSpool {
       if (this.#openPart === null) {
         if (!isReaderBehind || freeBytes() < FREE_BYTES_MIN || nowMs() < this.#retryAtMs) return;
         await this.#directory.create();
-        await this.#directory.initialize(this.#ports.status().clusterId);
+        await this.#directory.initialize({ clusterId: this.#ports.origin().clusterId, service: 'kvd' });
         this.#activate(firstNeededSlot);
         logEvent('log-kept', { from: firstNeededSlot });
       }
@@ -252,11 +243,11 @@ export class ArchiveSpool {
 
   /** Copies new log entries to the spool. */
   async #spoolNewEntries(): Promise<void> {
-    const { state, log, storedSlots, status, snapshotSlots } = this.#ports;
-    const { slot: durableSlot, revision, stateHash } = state.durable;
+    const { checkpoint, read, storedSlots, isReady, snapshotSlots } = this.#ports;
+    const { slot: durableSlot, revision, stateHash } = checkpoint();
     const lastSpoolableSlot = Math.min(durableSlot, storedSlots().chosenThrough);
     while (this.#openPart !== null && this.#nextSlot <= lastSpoolableSlot && !this.#isStopped) {
-      const entries = await readLog(log, this.#nextSlot, lastSpoolableSlot, PAGE_BYTES).catch(() => []);
+      const entries = await read(this.#nextSlot, lastSpoolableSlot, PAGE_BYTES).catch(() => []);
       // The log has failed or is being reloaded.
       if (entries[0]?.slot !== this.#nextSlot) return;
       for (const entry of entries) {
@@ -265,7 +256,7 @@ export class ArchiveSpool {
       }
       this.#nextSlot += entries.length;
       // Record the state hash only when the replica is ready: an untrusted state would look like corruption.
-      if (this.#nextSlot > durableSlot && status().ready) {
+      if (this.#nextSlot > durableSlot && isReady()) {
         const item = { type: 'state', slot: durableSlot, revision, stateHash } as const;
         this.#openPart.add({ item, bytes: encodeLogItem(item) });
       }
@@ -289,15 +280,15 @@ export class ArchiveSpool {
   #samplePosition(): void {
     const samples = this.#positionSamples;
     const atMs = this.#ports.nowMs();
-    samples.push({ slot: this.#ports.state.durable.slot, atMs });
+    samples.push({ slot: this.#ports.checkpoint().slot, atMs });
     while (atMs - (samples[1]?.atMs ?? atMs) >= READER_LAG_MS_MAX) samples.shift();
   }
 
   #isReaderBehind(firstNeededSlot: Slot): boolean {
-    const { nowMs, state, snapshotSlots } = this.#ports;
+    const { nowMs, checkpoint, snapshotSlots } = this.#ports;
     const [oldest] = this.#positionSamples;
     const lacksOldSlots =
       oldest !== undefined && nowMs() - oldest.atMs >= READER_LAG_MS_MAX && firstNeededSlot <= oldest.slot;
-    return lacksOldSlots || state.durable.slot - firstNeededSlot > READER_LAG_FACTOR * snapshotSlots;
+    return lacksOldSlots || checkpoint().slot - firstNeededSlot > READER_LAG_FACTOR * snapshotSlots;
   }
 }

@@ -12,9 +12,8 @@ import {
   type Response,
 } from '@kvd/store-protocol';
 import type { Trace } from '@kvd/store-service';
-import { systemClock, type Timer } from '@kvd/host';
+import { every, systemClock, type Timer } from '@kvd/host';
 import type { Requester } from '../requests/requester.js';
-import { every } from '../time/every.js';
 import { idempotentWrite, WHO_AM_I } from './auth-requests.js';
 import path from 'node:path';
 import * as v from 'valibot';

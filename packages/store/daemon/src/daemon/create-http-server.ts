@@ -52,7 +52,7 @@ export function createHttpServer(context: DaemonContext, dependencies: HttpDepen
 
 /** Collects the objects that the route handlers call. */
 function createRouteTargets(
-  { options, state, certificates, protectedMode, lifecycle }: DaemonContext,
+  { options, state, version, certificates, protectedMode, lifecycle }: DaemonContext,
   { meters, replica, archive, monitors, access, chaos, metrics, localRoutes }: HttpDependencies,
 ): HttpServerPorts['targets'] {
   const { requesters, authorizer, auditLog } = access;
@@ -71,13 +71,16 @@ function createRouteTargets(
     auditLog,
     watches: new WatchStreams(replica),
     snapshots: new SnapshotStreams({
-      ...archive.source,
+      state,
+      version,
+      status: () => replica.status(),
       wallMs: Date.now,
       comparisons: replica,
     }),
     // GET /v1/log streams the Paxos log to archivers. INTERNAL_TOKEN has the replica's own permissions.
     log: new LogStreams({
-      ...archive.source,
+      state,
+      source: archive.source,
       spool: archive.spool,
       readers: archive.readers,
       request: (request) => requesters.forToken(INTERNAL_TOKEN).request(request),

@@ -17,11 +17,13 @@ import {
   badUsage,
   bindPort,
   Certificates,
+  every,
   givenListenAddressOf,
   type HostPort,
   isLoopback,
   NO_ADDRESS,
   parseAddress,
+  persistLogReaders,
   ProtectedMode,
   startupPeersOf,
   systemClock,
@@ -30,7 +32,6 @@ import {
   withTimeout,
 } from '@kvd/host';
 import { EXIT, type ExitCode } from '../process/exit-codes.js';
-import { persistLogReaders } from '../archive/log-readers-file.js';
 import { watchAdminRecovery } from '../auth/admin-recovery.js';
 import type { EtcdListener } from '../etcd/etcd-listener.js';
 import { watchOpenFiles } from '../flow-control/open-files.js';
@@ -46,7 +47,6 @@ import type { KvdOptions } from '../options/kvd-options.js';
 import { scheduleGarbageCollection } from '../process/gc-scheduler.js';
 import { globalPackageOf } from '../process/global-installation.js';
 import { type DataDirectory, openDataDirectory } from '../storage/daemon-directory.js';
-import { every } from '../time/every.js';
 import { type Components, createComponents } from './components.js';
 import type { DaemonContext, Lifecycle } from './context.js';
 import type { Daemon, DaemonPorts } from './daemon-types.js';

@@ -3,10 +3,9 @@
  * A log that cannot open its next file fails, and the replica fails with it.
  */
 import { readdirSync, readFileSync } from 'node:fs';
-import type { Clock, Timer } from '@kvd/host';
+import { type Clock, every, type Timer } from '@kvd/host';
 import { DEFAULT_HTTP_LIMITS } from '../http/http-limits.js';
 import type { Fields } from '../logging/fields.js';
-import { every } from '../time/every.js';
 
 /**
  * The file descriptors that connections must leave free, mostly for the LevelDB stores. LevelDB memory-maps its first

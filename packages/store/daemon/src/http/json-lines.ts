@@ -6,7 +6,7 @@
  * after the last item, so a truncated response is not valid JSON, whatever a proxy makes of the aborted connection.
  */
 import type { ServerResponse } from 'node:http';
-import { COMMON_HEADERS, type HttpResponse, STALLED_RESPONSE_MS } from '@kvd/host';
+import { COMMON_HEADERS, drained, type HttpResponse } from '@kvd/host';
 import type { Revision } from '@kvd/store-protocol';
 import type { HttpCall } from './call.js';
 import { yieldToOtherStreams } from '../flow-control/stream-scheduler.js';
@@ -143,21 +143,4 @@ function jsonOf(line: Line): string {
 export async function writeChunk(response: ServerResponse, chunk: Buffer): Promise<void> {
   if (!response.write(chunk)) await drained(response);
   await yieldToOtherStreams();
-}
-
-/**
- * Waits until the client has read the buffered data or has disconnected. A client that reads nothing for too long is
- * disconnected.
- */
-export function drained(response: ServerResponse): Promise<void> {
-  return new Promise((resolve) => {
-    const settle = (): void => {
-      clearTimeout(timer);
-      response.off('drain', settle).off('close', settle);
-      resolve();
-    };
-    const timer = setTimeout(() => response.destroy(), STALLED_RESPONSE_MS);
-    response.on('drain', settle).on('close', settle);
-    if (response.destroyed) settle();
-  });
 }

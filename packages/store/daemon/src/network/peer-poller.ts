@@ -5,9 +5,8 @@
  * snapshot transfer will take. The positions tell this replica how much log to retain, in case an archiver connects here
  * next.
  */
-import type { Clock, Timer } from '@kvd/host';
+import type { Clock, LogReaders, ReaderReport, Timer } from '@kvd/host';
 import { CLOCK_POLL_MS, ClockPoller, type ClockPollerPorts } from '@kvd/log-core';
-import type { LogReaders, ReaderReport } from '../archive/log-readers.js';
 
 interface PeerPollerPorts extends Pick<ClockPollerPorts<Facts>, 'peers' | 'sendToHost' | 'clocks'> {
   /** The size of this replica's key-value data, or 0 until it has been measured. */

@@ -5,9 +5,8 @@
  * process has become idle after its memory grew.
  */
 import { getHeapStatistics } from 'node:v8';
-import type { Clock, Timer } from '@kvd/host';
+import { type Clock, every, type Timer } from '@kvd/host';
 import { MIB } from '../options/units.js';
-import { every } from '../time/every.js';
 import { createGarbageCollector, type GarbageCollector, HEAP_BYTES_MAX } from './garbage-collector.js';
 
 const CHECK_MS = 1_000;

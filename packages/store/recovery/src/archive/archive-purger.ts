@@ -8,15 +8,23 @@
  * Why safe: a recovery window starts at a base backup, so after a crash at any step, every reported window still has
  *   its log. The purge is recorded as done last, so the next run repeats what is left of it.
  */
+import {
+  type ArchiveDirectory,
+  ArchiveError,
+  type BaseBackupName,
+  readBase,
+  readSegment,
+  type SegmentName,
+  stampOf,
+  writeSegmentTail,
+} from '@kvd/archive';
 import type { Slot, Value } from '@kvd/paxos';
 import type { Erasure, ErasureId } from '@kvd/store-protocol';
 import { decodeSlot, plainCommandOf } from '@kvd/state';
-import { ArchiveError } from '../errors.js';
 import { checkBackup, erasuresOfBackup } from '../backup/backup-source.js';
-import type { ArchiveDirectory, BaseBackupName, SegmentName } from './archive-directory.js';
-import { readBase } from './archive.js';
+import { STORE_BACKUPS } from './archive.js';
+import { listRedacted, removeScratch } from './redaction/redacted-files.js';
 import { ifDamaged } from './damage.js';
-import { stampOf } from './log-format.js';
 import {
   EMPTY_PURGE_RECORD,
   isPurgeOutstanding,
@@ -26,7 +34,6 @@ import {
 } from './purge-record.js';
 import { redactArchive } from './redaction/redact-archive.js';
 import { readErasureList } from './redaction/redactor.js';
-import { readSegment, writeSegmentTail } from './segments.js';
 
 export type PurgeOutcome =
   /** Nothing was to be replaced: the archive began after the erasures, or the erase commands were rejected. */
@@ -152,7 +159,7 @@ export class ArchivePurger {
     const { slot } = base;
     const oldBases = bases.filter((each) => each.slot < slot);
     const oldSegments = segments.filter(({ first }) => first <= slot);
-    const redacted = await directory.listRedacted();
+    const redacted = await listRedacted(directory);
     // A dangling link must not be deleted as a damaged file, because its target may still have erased values.
     for (const { name } of [...oldBases, ...oldSegments, ...redacted.bases, ...redacted.segments])
       if ((await directory.size(name).catch(ifDamaged(null))) === null)
@@ -162,8 +169,8 @@ export class ArchivePurger {
         );
     const erasures = [...this.#record.unpurged, ...(await erasuresOfBase(directory, base))];
     const losses = await redactArchive(directory, slot, erasures, keepMs, signal);
-    await directory.removeScratch();
-    const { wallMs } = await readBase(directory, base);
+    await removeScratch(directory);
+    const { wallMs } = await readBase(directory, STORE_BACKUPS, base);
     // A damaged segment is deleted all the same. The archiver then finds the log incomplete, and takes a new base.
     for (const segment of oldSegments)
       if (segment.last > slot) await writeSegmentTail(directory, segment, slot).catch(ifDamaged(undefined));
@@ -197,7 +204,7 @@ export class ArchivePurger {
 
 /** False if the record counts an erasure as purged that the redacted files or their list may not reflect. */
 async function isCurrent(directory: ArchiveDirectory, record: PurgeRecord): Promise<boolean> {
-  const { bases, segments } = await directory.listRedacted();
+  const { bases, segments } = await listRedacted(directory);
   if (bases.length + segments.length === 0) return true;
   const listedThrough = (await readErasureList(directory)).at(-1)?.id ?? 0;
   return Math.min(listedThrough, record.redactedThrough) >= record.purgedThrough;

@@ -1,5 +1,6 @@
 /** Tells a damaged file of an archive from a failing disk or a newer format, which are no reason to give the file up. */
-import { ArchiveError, BackupError } from '../errors.js';
+import { ArchiveError } from '@kvd/archive';
+import { BackupError } from '../errors.js';
 
 export function isDamage(error: unknown): error is ArchiveError | BackupError {
   return (error instanceof ArchiveError || error instanceof BackupError) && error.kind !== 'newer-format';

@@ -5,6 +5,14 @@
  * The state is built in a scratch directory, by installing a base backup and replaying the log up to the target. A
  * recovery window is a stretch of archived log without gaps, together with its base backups.
  */
+import {
+  ArchiveDirectory,
+  ArchiveError,
+  type BaseBackup,
+  isMissing,
+  maxOf,
+  retryIfFileRemoved,
+} from '@kvd/archive';
 import { newClusterId } from '@kvd/data-directory';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
@@ -13,7 +21,9 @@ import type { ClusterId, Slot } from '@kvd/paxos';
 import type { Erasure, ExportedErasure, Revision } from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { asPromise } from '@kvd/storage';
-import { ArchiveError, BackupError } from '../errors.js';
+import { isRedacted } from './redaction/redacted-files.js';
+import { inRestoreOrder, planRestore, type RecoveryTarget, type RestorePlan } from './restore-plan.js';
+import { BackupError } from '../errors.js';
 import { ambiguousTimeMessage, type ClockStamp } from '@kvd/state';
 import { type BackupProgress, inheritedSettingsOf } from '../backup/backup-source.js';
 import {
@@ -23,22 +33,13 @@ import {
 } from '../bootstrap/bootstrap-cluster.js';
 import { DEFAULT_REVISION_STEP, SLOT_STEP } from '../bootstrap/convert-snapshot.js';
 import { restorePointOf } from '../erasure/reapply-erasures.js';
-import { ArchiveDirectory, isMissing, isRedacted } from './archive-directory.js';
 import { ifDamaged, isDamage } from './damage.js';
 import { readPurgeRecord } from './purge-record.js';
 import { readErasureList } from './redaction/redactor.js';
 import { restoreEffects } from './redaction/restore-effects.js';
 import { slotsAt } from './time-lookup.js';
 import { replayArchive, ReplayStoppedError, type ArchiveReplayResult } from './replay.js';
-import {
-  type BaseBackup,
-  inRestoreOrder,
-  maxOf,
-  type RecoveryTarget,
-  type RestorePlan,
-  planRestore,
-} from './recovery-windows.js';
-import { type ArchiveReport, readArchive, retryIfFileRemoved } from './archive.js';
+import { type StoreArchiveReport, readStoreArchive } from './archive.js';
 
 interface ReplayOptions {
   /** Scratch directory in which the state is built. Default: the system's temporary directory. */
@@ -78,7 +79,7 @@ export async function restoreFromArchive(
   const directory = new ArchiveDirectory(path);
   if (atMs === undefined) return restoreToTarget(directory, { revision }, options);
   const lookup = await retryIfFileRemoved(async () =>
-    slotsAt(directory, (await readArchive(directory)).windows, atMs),
+    slotsAt(directory, (await readStoreArchive(directory)).windows, atMs),
   );
   // If a leader's clock was wrong, several slots may match the time. Restore each candidate. The time is unambiguous
   // only if all of them yield the same revision, and no other candidate lies outside the archive (`mayBeOlder`).
@@ -118,7 +119,7 @@ export async function unpurgedErasures(
 ): Promise<UnpurgedErasures> {
   const directory = new ArchiveDirectory(path);
   // The bases are read first, because a base's erasures are recorded before it gets its name.
-  const { clusterId, bases } = await readArchive(directory);
+  const { clusterId, bases } = await readStoreArchive(directory);
   const record = await readPurgeRecord(directory);
   const eraseSlot = record?.eraseSlot ?? 0;
   // The list is read last, because a purge adds an erasure to it before it removes that erasure from the record.
@@ -212,12 +213,12 @@ async function replayToTarget(
   scratchPath: string,
   onProgress: BackupProgress | undefined,
 ): Promise<{
-  readonly report: ArchiveReport;
+  readonly report: StoreArchiveReport;
   readonly base: BaseBackup;
   readonly result: ArchiveReplayResult;
 }> {
   for (;;) {
-    const report = await readArchive(directory);
+    const report = await readStoreArchive(directory);
     const plan = planRestore(inRestoreOrder(report.logWindows, report.redactedWindows), target);
     const attemptPath = mkdtempSync(join(scratchPath, 'attempt-'));
     try {

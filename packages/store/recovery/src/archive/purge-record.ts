@@ -2,10 +2,9 @@
  * The file `purge.json` of an archive, which records what the archiver knows about erasures. It is always written
  * before the files that it describes, so after a crash it may overstate the outstanding work, but never understates it.
  */
+import { type ArchiveDirectory, ArchiveError, isMissing } from '@kvd/archive';
 import type { Slot } from '@kvd/paxos';
 import { type Erasure, type ErasureId, erasureJson, KvdError, readErasure } from '@kvd/store-protocol';
-import { ArchiveError } from '../errors.js';
-import { type ArchiveDirectory, isMissing } from './archive-directory.js';
 
 const PURGE_RECORD = 'purge.json';
 

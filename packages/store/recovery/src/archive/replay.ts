@@ -8,10 +8,18 @@
  * slot), and `origin` (the replica that sent the items that follow). Applying an entry changes only memory. A flush
  * writes the changes to disk, and `state.reload()` returns to the last flush.
  */
+import {
+  type ArchiveDirectory,
+  ArchiveError,
+  itemsAfter,
+  type LogItem,
+  stampOf,
+  type StateCheckpoint,
+} from '@kvd/archive';
 import type { Slot } from '@kvd/paxos';
 import { ApplyError } from '@kvd/log-core';
 import { asPromise } from '@kvd/storage';
-import { ArchiveError } from '../errors.js';
+import type { RecoveryTarget, RestorePlan } from './restore-plan.js';
 import {
   applyOffline,
   BackgroundFlush,
@@ -23,10 +31,6 @@ import {
 } from '@kvd/state';
 import { type BackupProgress, installBackup } from '../backup/backup-source.js';
 import { createState } from '../recover/open-copy.js';
-import { type ArchiveDirectory, isMissing, type SegmentName } from './archive-directory.js';
-import { type LogItem, stampOf, type StateCheckpoint } from './log-format.js';
-import { readSegment } from './segments.js';
-import type { RecoveryTarget, RestorePlan } from './recovery-windows.js';
 
 /** The state is flushed when this many keys, or FLUSH_BYTES bytes, have changed in memory. */
 export const FLUSH_KEYS = 20_000;
@@ -82,41 +86,6 @@ export async function replayArchive(
   } catch (error) {
     await asPromise<void>((done) => state.close(done));
     throw error;
-  }
-}
-
-/** Yields the items of the archived log that follow the base backup, each slot once. */
-export async function* itemsAfter(
-  directory: ArchiveDirectory,
-  { base, window }: RestorePlan,
-): AsyncGenerator<LogItem> {
-  let { segments }: { segments: readonly SegmentName[] } = window;
-  let lastYieldedSlot = base.slot;
-  while (lastYieldedSlot < window.lastSlot) {
-    const segment = segments.find(
-      ({ first, last }) => first <= lastYieldedSlot + 1 && last > lastYieldedSlot,
-    );
-    if (segment === undefined)
-      throw new ArchiveError(
-        'damaged',
-        `the log after slot ${lastYieldedSlot} was removed during the replay`,
-      );
-    try {
-      for await (const item of readSegment(directory, segment)) {
-        if ((item.type === 'entry' || item.type === 'state') && item.slot <= base.slot) continue;
-        // Segments may overlap, for example after a merge. Skip the slots that were already yielded.
-        if (item.type === 'entry' && item.slot <= lastYieldedSlot) continue;
-        yield item;
-        if (item.type === 'entry') lastYieldedSlot = item.slot;
-      }
-    } catch (error) {
-      // `archive run` (the archiving process) may have merged the segment into a larger file. List the files again.
-      if (!isMissing(error)) throw error;
-      const listing = await directory.list();
-      // A purge has replaced the base backup too, so the restore must be planned again.
-      if (!listing.bases.some(({ slot }) => slot === base.slot)) throw error;
-      ({ segments } = listing);
-    }
   }
 }
 

@@ -7,14 +7,19 @@
  * has base backups (full copies of the state) and log segment files without gaps, and holds everything that was chosen
  * up to its `completeMs`.
  */
+import {
+  type ArchiveDirectory,
+  ArchiveError,
+  type ArchiveSegment,
+  readSegment,
+  type RecoveryWindow,
+  stampOf,
+} from '@kvd/archive';
 import type { Slot } from '@kvd/paxos';
 import { type ClockStamp, searchByTime, timeText } from '@kvd/state';
-import { ArchiveError } from '../errors.js';
-import { type ArchiveDirectory, isRedacted } from './archive-directory.js';
-import { stampOf } from './log-format.js';
+import { isRedacted } from './redaction/redacted-files.js';
+import { notInArchive } from './restore-plan.js';
 import { readEffects } from './redaction/effects-format.js';
-import { readSegment } from './segments.js';
-import { notInArchive, type ArchiveSegment, type RecoveryWindow } from './recovery-windows.js';
 
 /** The timestamps of a batch, with its slot. */
 interface SlotStamp extends ClockStamp {

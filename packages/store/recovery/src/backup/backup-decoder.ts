@@ -8,10 +8,10 @@
  * it did with them.
  */
 import { createHash } from 'node:crypto';
+import { SHA256_BYTES } from '@kvd/archive';
 import type { Erasure, Revision } from '@kvd/store-protocol';
 import { type Block, BlockReader, readU53, U53_BYTES } from '@kvd/storage';
 import { decodeChunk, isCurrentRecord, KIND_ERASURE, StateRecords } from '@kvd/state';
-import { SHA256_BYTES } from '../end-block.js';
 import {
   asDamage,
   BACKUP_FILE,

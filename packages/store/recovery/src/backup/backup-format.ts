@@ -20,6 +20,7 @@
  * Three things are called a version here. The format is the layout of this file. The cluster version is the feature
  * level that all members support (`level` when serialized). The version of kvd is the release that wrote the file.
  */
+import { SHA256_BYTES } from '@kvd/archive';
 import { type ClusterId, clusterVersionOf, type ReplicaId } from '@kvd/paxos';
 import {
   ID,
@@ -33,7 +34,6 @@ import {
 } from '@kvd/store-protocol';
 import { type LeaderBallot, NO_LEADER } from '@kvd/log-core';
 import { type BlockFile, encodeBlockFrame, U53_BYTES } from '@kvd/storage';
-import { SHA256_BYTES } from '../end-block.js';
 import { BackupError } from '../errors.js';
 import { leaderFields, type StateHead, stateHeadCodec } from '@kvd/state';
 

@@ -4,11 +4,11 @@
  * hashes), and its records are the keys, leases, sessions and so on. The file format is in backup-format.ts.
  */
 import { createHash } from 'node:crypto';
+import { encodeEndBody } from '@kvd/archive';
 import type { Done } from '@kvd/log-core';
 import { run, type Coroutine, wait } from '@kvd/storage';
 import { decodeChunk, encodeItem, type StateSnapshot } from '@kvd/state';
 import { withoutHistory } from '../bootstrap/convert-snapshot.js';
-import { encodeEndBody } from '../end-block.js';
 import { BACKUP_MAGIC, type BackupHeader, encodeBackupHeader, encodeBlock } from './backup-format.js';
 
 type BackupOrigin = Pick<BackupHeader, 'version' | 'clusterId' | 'replicaId' | 'wallMs'>;

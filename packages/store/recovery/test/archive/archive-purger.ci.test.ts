@@ -1,4 +1,5 @@
 /** Purging an archive after an erasure: what remains in its files, and what can be restored after a crash. */
+import { ArchiveDirectory, baseName, type PendingArchiveFile, segmentName } from '@kvd/archive';
 import type { Value } from '@kvd/paxos';
 import { versionOf } from '@kvd/store-protocol';
 import { readFileSync, writeFileSync } from 'node:fs';
@@ -6,18 +7,12 @@ import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
 import { useSmallCache } from '../../../data-directory/test/disk-stubs.js';
 import { put } from '../../../state/test/helpers.js';
-import {
-  ArchiveDirectory,
-  baseName,
-  type PendingArchiveFile,
-  redactedBaseName,
-  segmentName,
-} from '../../src/archive/archive-directory.js';
+import { listRedacted, redactedBaseName } from '../../src/archive/redaction/redacted-files.js';
 import { ArchivePurger } from '../../src/archive/archive-purger.js';
-import { checkArchive, maintainArchive, readArchive } from '../../src/archive/archive.js';
+import { checkStoreArchive, readStoreArchive } from '../../src/archive/archive.js';
 import { restoreFromArchive, unpurgedErasures } from '../../src/archive/point-in-time.js';
 import { reapplyErasures, restorePointOf } from '../../src/erasure/reapply-erasures.js';
-import { contentOf, erase, filesWith, follow, type Followed, HOUR } from './followed.js';
+import { contentOf, erase, filesWith, follow, type Followed, HOUR, maintain } from './followed.js';
 
 useSmallCache(t);
 
@@ -93,18 +88,18 @@ test('a purge that crashes at any step leaves a restorable archive, and the next
       () => true,
     );
 
-    const { windows } = await readArchive(folder);
+    const { windows } = await readStoreArchive(folder);
     t.match(windows, { length: 1, 0: { revision: state.revision } }, `no gap after ${crashes} steps`);
     t.same(await restoredContent(folder.path, 2), ['other=1']);
     const next = await ArchivePurger.open(folder);
     t.equal(next.isOutstanding, hasCrashed);
     await next.purge();
     t.same(filesWith(folder.path, 'SECRET'), []);
-    t.match((await readArchive(folder)).windows, { length: 1, 0: { bases: [{ slot: 2 }] } });
+    t.match((await readStoreArchive(folder)).windows, { length: 1, 0: { bases: [{ slot: 2 }] } });
     t.match(next, { isOutstanding: false, purgedThrough: 1 });
   }
   t.ok(crashes > 10);
-  t.match(await checkArchive(folder, () => undefined), {
+  t.match(await checkStoreArchive(folder, () => undefined), {
     damagedFiles: { length: 0 },
     bases: [{ slot: 2 }, { slot: 6 }],
     segments: [
@@ -164,7 +159,7 @@ test('a damaged redacted file is reported, and the next purge keeps what does no
   const { folder } = followed;
   await purge(folder);
   damage(folder, redactedBaseName(2));
-  t.match((await checkArchive(folder, () => undefined)).damagedFiles, [{ name: redactedBaseName(2) }]);
+  t.match((await checkStoreArchive(folder, () => undefined)).damagedFiles, [{ name: redactedBaseName(2) }]);
   await t.rejects(restoredContent(folder.path, 4), { kind: 'damaged', message: /./ });
   t.match(await eraseAndPurge(followed, 'other'), { losses: { length: 1 } });
   t.same(await restoredContent(folder.path, 7), ['p/1=new']);
@@ -184,10 +179,10 @@ test('the points before a gap are redacted too, and retention deletes them', asy
   await folder.remove([segmentName(4, 7)]);
   await purge(folder);
   t.same(filesWith(folder.path, 'SECRET'), []);
-  await maintainArchive(folder, HOUR);
+  await maintain(folder, HOUR);
   t.same(await restoredContent(folder.path, 3), ['other=2']);
-  await maintainArchive(folder, 0);
-  t.same(await folder.listRedacted(), { bases: [], segments: [] });
+  await maintain(folder, 0);
+  t.same(await listRedacted(folder), { bases: [], segments: [] });
 });
 
 test('neither a restart nor a later erasure postpones a purge', async (t) => {

@@ -2,21 +2,19 @@
  * Point-in-time recovery: which states can be restored from an archive directory, and that they match what the replicas
  * had.
  */
+import { baseName, expiredFilesOf, lockArchive, recoveryWindowsOf, segmentName } from '@kvd/archive';
 import { type Command, versionOf } from '@kvd/store-protocol';
 import { readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { type Test, test } from 'tap';
-import { baseName, segmentName } from '../../src/archive/archive-directory.js';
-import { checkArchive, maintainArchive, readArchive } from '../../src/archive/archive.js';
+import { planRestore } from '../../src/archive/restore-plan.js';
+import { checkStoreArchive, readStoreArchive } from '../../src/archive/archive.js';
 import { restoreFromArchive } from '../../src/archive/point-in-time.js';
 import { KvCommands } from '@kvd/state';
 import { wrap } from '../../../../verify/sim/src/bugs/patch.js';
 import { useSmallCache } from '../../../data-directory/test/disk-stubs.js';
-import { lockArchive } from '../../src/archive/archive-lock.js';
-import { recoveryWindowsOf, planRestore } from '../../src/archive/recovery-windows.js';
-import { expiredFilesOf } from '../../src/archive/maintenance.js';
 import { del, put, scratch } from '../../../state/test/helpers.js';
-import { contentOf, follow, type Followed, HOUR, INITIAL_CONFIGURATION } from './followed.js';
+import { contentOf, follow, type Followed, HOUR, INITIAL_CONFIGURATION, maintain } from './followed.js';
 
 useSmallCache(t);
 
@@ -274,7 +272,7 @@ test('a dangling symbolic link is reported as a damaged file, and the rest of th
   const links = [baseName(100), segmentName(101, 102)];
   for (const name of links) symlinkSync(join(folder.path, 'missing'), join(folder.path, name));
 
-  for (const { damagedFiles } of [await readArchive(folder), await checkArchive(folder, () => {})])
+  for (const { damagedFiles } of [await readStoreArchive(folder), await checkStoreArchive(folder, () => {})])
     t.matchOnly(
       damagedFiles,
       links.map((name) => ({ name, reason: /symbolic link to a missing file/ })),
@@ -299,18 +297,18 @@ test('consecutive small segments are merged, and data past its retention is dele
     t.same(await contentOf(back.state), [`a=${revision}`]);
     await back.close();
   };
-  await maintainArchive(folder, Number.POSITIVE_INFINITY);
+  await maintain(folder, Number.POSITIVE_INFINITY);
   t.match(await folder.list(), { bases: { length: 2 }, segments: [{ first: 1, last: 71 }] });
-  t.match(await checkArchive(folder, () => undefined), { damagedFiles: [], windows: { length: 1 } });
+  t.match(await checkStoreArchive(folder, () => undefined), { damagedFiles: [], windows: { length: 1 } });
   await check(9);
   await check(state.revision);
-  await maintainArchive(folder, 1.5 * HOUR, 99 * HOUR);
+  await maintain(folder, 1.5 * HOUR, 99 * HOUR);
   t.match(await folder.list(), { bases: { length: 2 } }, 'a clock that is days ahead deletes nothing');
-  await maintainArchive(folder, 0, 2 * HOUR);
+  await maintain(folder, 0, 2 * HOUR);
   t.match(await folder.list(), { bases: [{ slot: 69 }], segments: [{ last: 71 }] });
   await t.rejects(check(9), { message: /does not cover revision 9: .*revision 68 to 70/ });
   await check(69);
-  await maintainArchive(folder, 0);
+  await maintain(folder, 0);
   t.match(await folder.list(), { bases: { length: 1 } }, 'the present is never forgotten');
 });
 

@@ -1,4 +1,12 @@
 /** Writes an archive from a state in memory, as `kvctl archive run` does from a replica. */
+import {
+  ArchiveDirectory,
+  baseName,
+  encodeLogItem,
+  type LogItem,
+  maintainArchive,
+  SegmentBuilder,
+} from '@kvd/archive';
 import type { Value } from '@kvd/paxos';
 import { type Command, encodeCommand, NO_ORIGIN } from '@kvd/store-protocol';
 import { encodeBatch } from '@kvd/log-core';
@@ -7,10 +15,8 @@ import { readdirSync, readFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import type { Test } from 'tap';
 import { apply, call, flush, scanAll, scratch, text } from '../../../state/test/helpers.js';
-import { ArchiveDirectory, baseName } from '../../src/archive/archive-directory.js';
+import { readStoreArchive } from '../../src/archive/archive.js';
 import { ArchivePurger, type PurgeOutcome } from '../../src/archive/archive-purger.js';
-import { encodeLogItem, type LogItem } from '../../src/archive/log-format.js';
-import { SegmentBuilder } from '../../src/archive/segments.js';
 import { BackupWriter } from '../../src/backup/backup-writer.js';
 
 export const CLUSTER = 'cd'.repeat(16);
@@ -102,7 +108,7 @@ export class Followed {
 
 export async function follow(t: Test, clusterVersion = 0): Promise<Followed> {
   const followed = new Followed(scratch(t));
-  await followed.folder.initialize(CLUSTER);
+  await followed.folder.initialize({ clusterId: CLUSTER, service: 'kvd' });
   const configuration = { ...INITIAL_CONFIGURATION, ...(clusterVersion > 0 && { level: clusterVersion }) };
   await followed.take({ type: 'configuration', configuration });
   return followed;
@@ -128,4 +134,13 @@ export function filesWith(directory: string, marker: string): string[] {
     .map((entry) => join(entry.parentPath, entry.name))
     .filter((path) => readFileSync(path).includes(marker))
     .map((path) => relative(directory, path));
+}
+
+export async function maintain(
+  folder: ArchiveDirectory,
+  keepMs: number,
+  nowMs?: number,
+  replicaNowMs?: number,
+): Promise<void> {
+  await maintainArchive(folder, await readStoreArchive(folder), keepMs, nowMs, replicaNowMs);
 }

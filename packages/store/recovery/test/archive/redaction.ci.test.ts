@@ -17,7 +17,7 @@ import {
   scratch,
   text,
 } from '../../../state/test/helpers.js';
-import { checkArchive } from '../../src/archive/archive.js';
+import { checkStoreArchive } from '../../src/archive/archive.js';
 import { restoreFromArchive, unpurgedErasures } from '../../src/archive/point-in-time.js';
 import { reapplyErasures, restorePointOf } from '../../src/erasure/reapply-erasures.js';
 import { erase, filesWith, follow, type Followed, HOUR } from './followed.js';
@@ -102,7 +102,7 @@ test('repeated purges keep every revision and time of all other keys', async (t)
     t.same(await restoredLines(followed, { revision }), lines, `revision ${revision}`);
   for (const [atMs, revision] of revisionAt)
     t.same(await restoredLines(followed, { atMs }), expected.get(revision), `time ${atMs}`);
-  const { windows, bases, segments, damagedFiles } = await checkArchive(folder, () => undefined);
+  const { windows, bases, segments, damagedFiles } = await checkStoreArchive(folder, () => undefined);
   t.same(
     [windows, bases, segments, damagedFiles].map(({ length }) => length),
     [1, 2, 1, 0],

@@ -3,9 +3,8 @@ import { versionOf } from '@kvd/store-protocol';
 import t, { test } from 'tap';
 import { useSmallCache } from '../../../data-directory/test/disk-stubs.js';
 import { put } from '../../../state/test/helpers.js';
-import { maintainArchive } from '../../src/archive/archive.js';
 import { restoreFromArchive } from '../../src/archive/point-in-time.js';
-import { contentOf, erase, filesWith, follow, type Followed, HOUR } from './followed.js';
+import { contentOf, erase, filesWith, follow, type Followed, HOUR, maintain } from './followed.js';
 
 useSmallCache(t);
 
@@ -24,10 +23,10 @@ test('an idle archive expires once both clocks agree, including the start of a s
   await followed.base(2 * HOUR);
   await followed.do(5, 2 * HOUR + 2, [put('a', '2')]);
   await followed.save(2 * HOUR + 3);
-  await maintainArchive(folder, 4 * HOUR, 7 * HOUR, 5 * HOUR);
-  await maintainArchive(folder, 4 * HOUR, 5 * HOUR, 7 * HOUR);
+  await maintain(folder, 4 * HOUR, 7 * HOUR, 5 * HOUR);
+  await maintain(folder, 4 * HOUR, 5 * HOUR, 7 * HOUR);
   t.equal(filesWith(folder.path, 'SECRET').length, 1);
-  await maintainArchive(folder, 4 * HOUR, 7 * HOUR, 7 * HOUR);
+  await maintain(folder, 4 * HOUR, 7 * HOUR, 7 * HOUR);
   t.same(filesWith(folder.path, 'SECRET'), []);
   t.same(await contentAt(followed, 2 * HOUR + 3), ['a=2']);
 });
@@ -43,7 +42,7 @@ test('merging does not make old segments look recent', async (t) => {
     if (i % 15 === 0) await followed.base(HOUR + i * stepMs);
   }
   for (const nowMs of [HOUR + 64 * stepMs, HOUR + 1.5 * keepMs])
-    await maintainArchive(followed.folder, keepMs, nowMs, nowMs);
+    await maintain(followed.folder, keepMs, nowMs, nowMs);
   t.same(filesWith(followed.folder.path, 'SECRET'), []);
   t.same(await contentAt(followed, HOUR + 0.5 * keepMs), ['a=30']);
 });
@@ -57,7 +56,7 @@ test('regular purges leave enough bases for retention', async (t) => {
   for (let hour = 2; hour <= 7; hour += 1) {
     await followed.do(5, hour * HOUR, [put('a', String(hour)), erase('other/')]);
     await followed.purge(hour * HOUR, keepMs);
-    await maintainArchive(followed.folder, keepMs, hour * HOUR);
+    await maintain(followed.folder, keepMs, hour * HOUR);
     if (hour === 5) t.equal(filesWith(followed.folder.path, 'SECRET').length, 1);
   }
   t.same(filesWith(followed.folder.path, 'SECRET'), []);
@@ -73,7 +72,7 @@ test('an idle archive whose whole log has expired still restores every time of i
   await followed.base(2 * HOUR);
   const { appliedThrough: slot, revision } = followed.state;
   await folder.writeProgress({ slot, revision, completeMs: 7 * HOUR });
-  await maintainArchive(folder, 4 * HOUR, 7 * HOUR, 7 * HOUR);
+  await maintain(folder, 4 * HOUR, 7 * HOUR, 7 * HOUR);
   t.same((await folder.list()).segments, []);
   for (const hour of [3, 7]) t.same(await contentAt(followed, hour * HOUR), ['a=1']);
 

@@ -1,26 +1,11 @@
 /** Serves the Prometheus metrics of `kvctl archive run` at GET /metrics, on the address given with --metrics. */
 import { once } from 'node:events';
 import { createServer } from 'node:http';
+import type { ArchiverMetrics } from '@kvd/archive';
+import type { PurgeMetrics } from '@kvd/recovery';
 import { fsErrorReason, usage } from '../errors.js';
 
-export interface ArchiveMetrics {
-  /** Archive lag: the age of the newest point in time that can be restored. */
-  readonly behindMs: number;
-  /** The last revision in the archive. */
-  readonly revision: number;
-  /** How often, since this process started, the replicas truncated log entries before they were archived. */
-  readonly gaps: number;
-  /**
-   * Wall-clock time of the last base snapshot (the full backup on which the log is replayed), or 0 if there is none.
-   */
-  readonly baseMs: number;
-  /** True while the archive may contain values that have been erased. */
-  readonly isPurgeOutstanding: boolean;
-  /** How long that has been so beyond --purge-within, or 0. */
-  readonly purgeOverdueMs: number;
-  /** The last erasure whose values have been purged from the archive. */
-  readonly purgedThrough: number;
-}
+type ArchiveMetrics = ArchiverMetrics & PurgeMetrics;
 
 export interface HostPort {
   readonly host: string;
@@ -67,7 +52,7 @@ export function metricsText(metrics: ArchiveMetrics): string {
   const { behindMs, revision, gaps, baseMs, isPurgeOutstanding, purgeOverdueMs, purgedThrough } = metrics;
   const lines = [
     ['behind_seconds', 'gauge', 'Age of the latest point in time that can be restored', behindMs / 1_000],
-    ['revision', 'gauge', 'The last revision in the archive', revision],
+    ['revision', 'gauge', 'The last revision in the archive, or the last index of kvd/log', revision],
     ['gaps_total', 'counter', 'Gaps in the archived log since this process started', gaps],
     [
       'base_timestamp_seconds',

@@ -18,7 +18,7 @@ export async function withRecoveryModule<T>(
   try {
     return await work(recovery);
   } catch (error) {
-    const isArchive = error instanceof recovery.ArchiveError;
+    const isArchive = error instanceof (await import('@kvd/archive')).ArchiveError;
     if (!(isArchive || error instanceof recovery.BackupError || error instanceof recovery.RecoverError))
       throw error;
     const kind = error.kind.toUpperCase().replaceAll('-', '_');

@@ -265,8 +265,8 @@ async function withSource(
   if (!hasPointInTime) {
     // The options that an archive needs are no advice for a directory that is not one.
     if (archive !== undefined)
-      await withRecoveryModule(({ ArchiveDirectory, readArchive }) =>
-        readArchive(new ArchiveDirectory(archive)),
+      await withRecoveryModule(async ({ readStoreArchive }) =>
+        readStoreArchive(new (await import('@kvd/archive')).ArchiveDirectory(archive)),
       );
     const requirement =
       archive === undefined

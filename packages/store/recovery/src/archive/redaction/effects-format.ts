@@ -9,6 +9,17 @@
  * recovery point, followed by the items that lead to it from the previous one.
  */
 import { createHash } from 'node:crypto';
+import {
+  type ArchiveDirectory,
+  ArchiveError,
+  damagedLog,
+  decodeLogItem,
+  encodeLogItem,
+  type LogEnd,
+  newerFormatError,
+  type PendingArchiveFile,
+  withFileName,
+} from '@kvd/archive';
 import type { Slot } from '@kvd/paxos';
 import {
   bin,
@@ -28,10 +39,6 @@ import {
 } from '@kvd/store-protocol';
 import { type ClockStamp, type StateHead, stateHeadCodec } from '@kvd/state';
 import { type BlockFile, BlockReader, encodeBlockFrame } from '@kvd/storage';
-import { ArchiveError } from '../../errors.js';
-import type { ArchiveDirectory, PendingArchiveFile } from '../archive-directory.js';
-import { damagedLog, decodeLogItem, encodeLogItem, type LogEnd, newerFormatError } from '../log-format.js';
-import { withFileName } from '../segments.js';
 
 interface ItemFields {
   /** As in the header of the backup that the base replaces. */

@@ -19,11 +19,17 @@ import { closeStore, Hash64 } from '@kvd/storage';
 import { BackupDecoder } from '../../backup/backup-decoder.js';
 import { installBackup } from '../../backup/backup-source.js';
 import { createState } from '../../recover/open-copy.js';
-import { type ArchiveDirectory, redactedBaseName, redactedSegmentName } from '../archive-directory.js';
+import { redactedBaseName, redactedSegmentName, withScratch } from './redacted-files.js';
+import type { RestorePlan } from '../restore-plan.js';
 import { isDamage } from '../damage.js';
-import { stampOf } from '../log-format.js';
-import type { BaseBackup, RecoveryWindow, RestorePlan } from '../recovery-windows.js';
-import { FLUSH_BYTES, FLUSH_KEYS, itemsAfter } from '../replay.js';
+import { FLUSH_BYTES, FLUSH_KEYS } from '../replay.js';
+import {
+  type ArchiveDirectory,
+  type BaseBackup,
+  itemsAfter,
+  type RecoveryWindow,
+  stampOf,
+} from '@kvd/archive';
 import { type EffectItem, type EffectsSummary, EffectsWriter, NO_SUMMARY } from './effects-format.js';
 import type { Redactor } from './redactor.js';
 
@@ -74,7 +80,7 @@ export class LogConverter {
   async convertLog(plan: RestorePlan, lastSlot: Slot): Promise<void> {
     const { directory, signal } = this;
     if (lastSlot <= plan.base.slot) return;
-    await directory.withScratch(async (scratch) => {
+    await withScratch(directory, async (scratch) => {
       const state = await createState(scratch, STATE_OPTIONS);
       try {
         await installBackup(state, directory.read(plan.base.name), () => signal?.throwIfAborted());

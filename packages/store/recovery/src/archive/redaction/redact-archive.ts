@@ -2,15 +2,21 @@
  * Makes the redacted files cover every recovery point before a base backup, and removes the erased values from them.
  * It leaves the base backups and the log as they are, and can be interrupted and repeated at any step.
  */
+import {
+  type ArchiveDirectory,
+  type BaseBackup,
+  endOfSegment,
+  isLogWorthABase,
+  maxOf,
+  type RecoveryWindow,
+  retentionStepMs,
+} from '@kvd/archive';
 import type { Slot } from '@kvd/paxos';
 import type { Erasure } from '@kvd/store-protocol';
 import { checkBackup } from '../../backup/backup-source.js';
-import { type ArchiveDirectory, isRedacted, redactedSegmentName } from '../archive-directory.js';
-import { readArchive } from '../archive.js';
+import { isRedacted, listRedacted, redactedSegmentName } from './redacted-files.js';
+import { readStoreArchive } from '../archive.js';
 import { ifDamaged, isDamage } from '../damage.js';
-import { retentionStepMs } from '../maintenance.js';
-import { type BaseBackup, isLogWorthABase, maxOf, type RecoveryWindow } from '../recovery-windows.js';
-import { endOfSegment } from '../segments.js';
 import { EffectsWriter, NO_SUMMARY } from './effects-format.js';
 import { LogConverter, UnusableLogError } from './log-converter.js';
 import { Redactor } from './redactor.js';
@@ -57,7 +63,7 @@ class Redaction {
 
   /** Replays from each intact base backup to the next, as a restore would. */
   async convertThrough(baseSlot: Slot): Promise<void> {
-    const { logWindows, damagedFiles } = await readArchive(this.directory);
+    const { logWindows, damagedFiles } = await readStoreArchive(this.directory);
     const originals = await this.directory.list();
     const replaced = [
       ...originals.bases.filter(({ slot }) => slot < baseSlot),
@@ -87,7 +93,7 @@ class Redaction {
   }
 
   async #convert(window: RecoveryWindow, base: BaseBackup, lastSlot: Slot): Promise<void> {
-    const { redactedWindows } = await readArchive(this.directory);
+    const { redactedWindows } = await readStoreArchive(this.directory);
     const redacted = redactedWindows.findLast(({ bases }) => bases.some(({ slot }) => slot <= base.slot));
     if (redacted !== undefined && redacted.lastSlot >= lastSlot) return;
     // Retention deletes only up to a base, so omitting this one must not leave its neighbors too far apart.
@@ -109,7 +115,7 @@ class Redaction {
   /** Returns false if a file was damaged. It is deleted, because it may hide an erased value. */
   async redactFiles(): Promise<boolean> {
     const { directory } = this;
-    const { bases, segments } = await directory.listRedacted();
+    const { bases, segments } = await listRedacted(directory);
     let isIntact = true;
     for (const file of [...bases, ...segments]) {
       try {
@@ -129,7 +135,7 @@ class Redaction {
   async dropBeforeUnknownErasures(baseSlot: Slot): Promise<void> {
     const { completeFrom } = this.redactor;
     // The original log is ignored, because it would bridge a part that could not be replayed.
-    const { bases, segments, redactedWindows: windows } = await readArchive(this.directory);
+    const { bases, segments, redactedWindows: windows } = await readStoreArchive(this.directory);
     const keptFrom = windows.find(({ revision }) => revision >= completeFrom)?.bases[0]?.slot ?? baseSlot;
     const earlier = [
       ...bases.filter(({ slot }) => slot < keptFrom),
@@ -145,7 +151,7 @@ class Redaction {
 
   async mergeLastSegments(): Promise<void> {
     const { directory } = this;
-    const { bases = [], segments = [] } = (await readArchive(directory)).redactedWindows.at(-1) ?? {};
+    const { bases = [], segments = [] } = (await readStoreArchive(directory)).redactedWindows.at(-1) ?? {};
     // A segment that spans a base would keep retention from deleting the older part.
     const [older, newer] = segments.filter(({ first }) => first > maxOf(bases, 'slot')).slice(-2);
     if (older === undefined || newer?.first !== older.last + 1) return;

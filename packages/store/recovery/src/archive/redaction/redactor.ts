@@ -4,10 +4,10 @@
  * Rule: an erasure is in the list on disk before any file has a placeholder for it.
  * Why: a restore applies the listed erasures, which deletes the placeholders together with what depends on them.
  */
+import { type ArchiveDirectory, ifMissing } from '@kvd/archive';
 import { type Erasure, type ErasureId, rangesOfErasure, type Revision } from '@kvd/store-protocol';
 import { ErasureIndex, KIND_KEY, modRevisionOf, placeholderOf } from '@kvd/state';
 import { asBuffer, keyText } from '@kvd/storage';
-import { type ArchiveDirectory, ifMissing } from '../archive-directory.js';
 import { ifDamaged } from '../damage.js';
 import {
   type EffectItem,

@@ -1,6 +1,7 @@
 /** Restores a recovery point from redacted files: writes the records of a base, and the effects up to the target. */
 import { mkdir, rm } from 'node:fs/promises';
 import { join } from 'node:path';
+import { type ArchiveDirectory, ArchiveError, type BaseBackup } from '@kvd/archive';
 import type { Slot } from '@kvd/paxos';
 import type { Revision } from '@kvd/store-protocol';
 import { type ClockStamp, DEFAULT_STATE_OPTIONS, type StateHead } from '@kvd/state';
@@ -14,13 +15,12 @@ import {
   type StoreOp,
   writeAll,
 } from '@kvd/storage';
-import { ArchiveError, BackupError } from '../../errors.js';
+import type { RecoveryTarget, RestorePlan } from '../restore-plan.js';
+import { BackupError } from '../../errors.js';
 import { withoutHistory } from '../../bootstrap/convert-snapshot.js';
 import { openState } from '../../recover/open-copy.js';
 import { type StateBuilder, writeState } from '../../recover/state-builder.js';
-import type { ArchiveDirectory } from '../archive-directory.js';
 import { isDamage } from '../damage.js';
-import type { BaseBackup, RecoveryTarget, RestorePlan } from '../recovery-windows.js';
 import type { ArchiveReplayResult } from '../replay.js';
 import { type EffectItem, readEffects } from './effects-format.js';
 import { ERASURE_LIST, readErasureList } from './redactor.js';

@@ -11,7 +11,7 @@
  */
 import type { ServerResponse } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { COMMON_HEADERS } from '@kvd/host';
+import { COMMON_HEADERS, drained } from '@kvd/host';
 import { KvdError, LIST_MEMBERS, messageOf, type ScanRequest } from '@kvd/store-protocol';
 import { BackupWriter } from '@kvd/recovery';
 import type { Replica, ReplicaStatus } from '@kvd/store-service';
@@ -19,7 +19,6 @@ import { type KvState, PLAIN_SCAN, type StateSnapshot } from '@kvd/state';
 import { asPromise } from '@kvd/storage';
 import type { Requester } from '../../../requests/requester.js';
 import { type HttpCall, expectResponse } from '../../call.js';
-import { drained } from '../../json-lines.js';
 
 /** Each open snapshot keeps LevelDB from discarding older data, and takes time on the only thread. */
 const SNAPSHOTS_MAX = 2;

@@ -1,4 +1,4 @@
-import type { Clock, Timer } from '@kvd/host';
+import type { Clock, Timer } from './clock.js';
 
 /** Runs a task periodically, waiting `ms` after the end of each run. */
 export function every(clock: Clock, ms: number, task: () => Promise<void> | void): Timer {

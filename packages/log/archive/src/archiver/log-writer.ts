@@ -1,23 +1,20 @@
 /**
- * Writes the log that `kvctl archive run` streams from a replica (follower.ts) to the archive directory. Entries are
- * buffered and written every few seconds as a segment, a file of consecutive slots (log positions).
+ * Writes the log that `kvctl archive run` streams from a replica (archiver.ts) to the archive directory. Entries are
+ * buffered and written within half a second as a segment, a file of consecutive slots (log positions).
  *
  * The stream also carries state hashes, which let a restore verify that replaying the log gave the replicas' state. A
  * restore replays the log on a base snapshot, which is a full backup.
  */
-import type {
-  ArchiveDirectory,
-  ArchiveProgress,
-  DecodedLogItem,
-  RecoveryWindow,
-  SegmentBuilder,
-} from '@kvd/recovery';
-import type { RecoveryModule } from '../backup/with-recovery.js';
+import type { ArchiveDirectory, ArchiveProgress } from '../files/archive-directory.js';
+import type { DecodedLogItem } from '../files/log-format.js';
+import type { RecoveryWindow } from '../files/recovery-windows.js';
+import { SegmentBuilder } from '../files/segments.js';
 
-/** How often a segment is written. This bounds how much of the latest changes can be missing from the archive. */
-const SEGMENT_INTERVAL_MS = 3_000;
-/** A segment normally ends at a slot whose state hash is known. After this long it is written without one. */
-const SEGMENT_INTERVAL_MS_MAX = 5_000;
+/**
+ * How long an entry is buffered. This bounds how much of the latest changes can be missing from the archive. A segment
+ * normally ends at a slot whose state hash is known. After twice this time it is written without one.
+ */
+const SEGMENT_INTERVAL_MS = 500;
 const SEGMENT_BYTES = 16 * 1024 * 1024;
 
 export class LogWriter {
@@ -33,8 +30,18 @@ export class LogWriter {
   bytes: number;
   /** The buffered entries. Null until the stream's header has arrived. */
   #segment: SegmentBuilder | null = null;
-  /** When the first buffered entry arrived. */
-  #segmentSinceMs = 0;
+  /** Runs from the first buffered entry on. It does not depend on the stream, which may stall when the cluster is lost. */
+  #timer: NodeJS.Timeout | undefined;
+  /** True if the buffered entries wait only for their state hash. */
+  #isDue = false;
+  /** The segment that is being written, or whose write has failed. No further entry is accepted until it is on disk. */
+  #closed: {
+    readonly segment: SegmentBuilder;
+    readonly completeMs: number;
+    readonly revision: number;
+  } | null = null;
+  /** The last write. They run one at a time. */
+  #saving: Promise<unknown> = Promise.resolve();
   /** True if the state hash after the last entry is known. */
   #hasStateHash = false;
   /**
@@ -45,7 +52,6 @@ export class LogWriter {
   #revision = 0;
 
   constructor(
-    private readonly recovery: RecoveryModule,
     private readonly directory: ArchiveDirectory,
     /** The last recovery window of the archive, or null for a new archive. */
     lastWindow: RecoveryWindow | null,
@@ -71,7 +77,7 @@ export class LogWriter {
     switch (item.type) {
       case 'origin':
         await this.flush();
-        this.#segment = new this.recovery.SegmentBuilder(decoded.bytes);
+        this.#segment = new SegmentBuilder(decoded.bytes);
         if (this.nextSlot === null) {
           // A lagging replica could otherwise bring back slots with erased values that the archive has purged.
           if (item.firstSlot <= Math.max(this.savedThrough, this.purgedThroughSlot))
@@ -85,49 +91,79 @@ export class LogWriter {
         return;
       case 'entry':
         if (item.slot !== this.nextSlot) throw new Error(`expected slot ${this.nextSlot}, got ${item.slot}`);
-        if (this.#segment?.isEmpty === true) this.#segmentSinceMs = performance.now();
+        if ((this.#segment?.bytes ?? 0) >= SEGMENT_BYTES) this.#closeSegment();
+        if (this.#segment?.isEmpty === true) {
+          await this.#save();
+          this.#timer = setTimeout(() => this.#onTimer(), SEGMENT_INTERVAL_MS).unref();
+        }
         this.#segment?.add(decoded);
         this.#hasStateHash = false;
         this.nextSlot += 1;
-        if ((this.#segment?.bytes ?? 0) >= SEGMENT_BYTES) await this.flush();
         return;
       case 'state':
         this.#revision = item.revision;
         this.#segment?.add(decoded);
         this.#hasStateHash = true;
-        if (this.#isSegmentDue()) await this.flush();
+        if (this.#isDue) await this.flush();
         return;
       case 'complete':
         // The heartbeat says that everything chosen until `agoMs` ago has been sent.
         this.#completeMs = Date.now() - item.agoMs;
-        if (this.#segment?.isEmpty === true) await this.#recordProgress();
-        else if (this.#isSegmentDue()) await this.flush();
-        return;
+        if (this.#segment?.isEmpty !== true) return;
+        await this.#save();
+        return this.#recordProgress(this.#completeMs, this.#revision);
       case 'end':
         throw new Error('unexpected end-of-file marker in the log stream');
     }
   }
 
-  /** True if the buffered entries are old enough to be written. They wait longer while their state hash is unknown. */
-  #isSegmentDue(): boolean {
-    const intervalMs = this.#hasStateHash ? SEGMENT_INTERVAL_MS : SEGMENT_INTERVAL_MS_MAX;
-    return performance.now() - this.#segmentSinceMs >= intervalMs;
+  /** Has the buffered entries written as soon as their state hash arrives. */
+  hurry(): void {
+    this.#isDue = true;
   }
 
   /** Writes the buffered entries as a segment. */
-  async flush(): Promise<void> {
-    const segment = this.#segment;
-    if (segment === null || segment.isEmpty) return;
-    await segment.write(this.directory, this.#completeMs);
-    this.#segment = segment.next();
-    this.savedThrough = segment.last;
-    this.bytes += segment.bytes;
-    await this.#recordProgress();
+  flush(): Promise<void> {
+    this.#closeSegment();
+    return this.#save();
   }
 
-  async #recordProgress(): Promise<void> {
-    if (this.#completeMs === 0) return;
-    this.progress = { completeMs: this.#completeMs, revision: this.#revision, slot: this.savedThrough };
-    await this.directory.writeProgress(this.progress);
+  #onTimer(): void {
+    // A failed write is repeated, and reported, at the next entry or heartbeat.
+    if (this.#hasStateHash || this.#isDue) this.flush().catch(() => undefined);
+    else {
+      this.#isDue = true;
+      this.#timer?.refresh();
+    }
+  }
+
+  #closeSegment(): void {
+    const segment = this.#segment;
+    if (segment === null || segment.isEmpty) return;
+    clearTimeout(this.#timer);
+    this.#isDue = false;
+    this.#closed = { segment, completeMs: this.#completeMs, revision: this.#revision };
+    this.#segment = segment.next();
+  }
+
+  #save(): Promise<void> {
+    const saved = this.#saving.then(async () => {
+      if (this.#closed === null) return;
+      const { segment, completeMs, revision } = this.#closed;
+      await segment.write(this.directory, completeMs);
+      this.#closed = null;
+      this.savedThrough = segment.last;
+      this.bytes += segment.bytes;
+      // The segment itself records this progress.
+      if (completeMs > 0) this.progress = { completeMs, revision, slot: segment.last };
+    });
+    this.#saving = saved.catch(() => undefined);
+    return saved;
+  }
+
+  async #recordProgress(completeMs: number, revision: number): Promise<void> {
+    const progress = { completeMs, revision, slot: this.savedThrough };
+    await this.directory.writeProgress(progress);
+    this.progress = progress;
   }
 }

@@ -1,19 +1,16 @@
 /**
  * Reads and writes the files of an archive. An archive is a directory of full backups and of the replicated log that
  * follows them, kept for point-in-time recovery. The command `kvctl archive run` fills it from a running cluster. Every
- * file except `progress.json` is written under a temporary name, synced, and then renamed. So other programs can copy
- * the directory at any time.
+ * file is written under a temporary name (`*.unfinished`), synced, and then renamed. So other programs can copy the
+ * directory at any time.
  *
- *     archive.json                 the cluster id, and a unique name for this archive
- *     base-SLOT.backup             base backup: the state after this slot (backup-format.ts)
+ *     archive.json                 the cluster id, its service, and a unique name for this archive
+ *     base-SLOT.backup             base backup: the state after this slot, in the service's format of a backup
  *     log-FIRST-LAST.part          log segment: the values chosen in these slots (log-format.ts)
- *     base-SLOT.redacted           what a purge keeps of a base backup (redaction/effects-format.ts)
- *     log-FIRST-LAST.redacted      what a purge keeps of the log: the effects of these slots
- *     erasures.redacted            the erasures that the redacted files have placeholders for (redaction/redactor.ts)
- *     scratch/                     a copy of the state, only during a purge
- *     progress.json                the time up to which the archive is complete; rewritten often, and optional
- *     purge.json                   which erasures have been purged, and which have not (purge-record.ts)
+ *     progress-TIME-SLOT-REVISION  empty and optional: the archive is complete up to this time if it has this slot
  *     lock/                        held by the writing process
+ *
+ * The store adds files for its erasures (redacted-files.ts in @kvd/recovery).
  */
 import { randomBytes } from 'node:crypto';
 import { createReadStream } from 'node:fs';
@@ -30,21 +27,22 @@ import {
   writeFile,
 } from 'node:fs/promises';
 import { join } from 'node:path';
+import type { Service } from '@kvd/log-directory';
 import type { ClusterId, Slot } from '@kvd/paxos';
 import { syncDirectoryAsync, syncFile } from '@kvd/storage';
 import { ArchiveError } from '../errors.js';
 
-const FORMAT = 1;
+/** Each service has a format of its own, so a release that knows only the store's archives refuses the others. */
+const FORMATS: Readonly<Record<Service, number>> = { kvd: 1, 'kvd/log': 2 };
 const IDENTITY = 'archive.json';
-const PROGRESS = 'progress.json';
+const PROGRESS = /^progress-(\d{16})-(\d{16})-(\d{16})$/;
+/** The file in which release 0.9.0 and earlier ones keep the progress. */
+const PROGRESS_JSON = 'progress.json';
 const UNFINISHED = '.unfinished';
 const DIGITS = 16;
 const CHUNK_BYTES_MAX = 1024 * 1024;
-const BASE = /^base-(\d{16})\.backup$/;
-const SEGMENT = /^log-(\d{16})-(\d{16})\.part$/;
-const REDACTED_BASE = /^base-(\d{16})\.redacted$/;
-const REDACTED_SEGMENT = /^log-(\d{16})-(\d{16})\.redacted$/;
-const SCRATCH = 'scratch';
+const BASE = /^base-(\d{16})\.(\w+)$/;
+const SEGMENT = /^log-(\d{16})-(\d{16})\.(\w+)$/;
 /** Only the owner may read the archive, because it holds all of the cluster's data. */
 const OWNER_ONLY = { file: 0o600, directory: 0o700 };
 
@@ -60,25 +58,38 @@ export interface SegmentName {
 }
 
 /** Base backups and log segments, each in ascending order. */
-interface Listing {
+export interface Listing {
   readonly bases: readonly BaseBackupName[];
   readonly segments: readonly SegmentName[];
 }
 
-/** The progress of `archive run` when it last wrote `progress.json`. */
+/** The extensions in the names of one kind of base backups and segments. */
+export interface Extensions {
+  readonly base: string;
+  readonly segment: string;
+}
+
+/** The files that are as the replicas sent them. */
+const ORIGINAL: Extensions = { base: 'backup', segment: 'part' };
+
+export interface ArchiveIdentity {
+  readonly clusterId: ClusterId;
+  readonly service: Service;
+}
+
+/** How far `archive run` has come. The segments do not show that while the cluster is idle. */
 export interface ArchiveProgress {
-  /** Everything chosen up to this time is in the archive, or will be within seconds. */
+  /** Everything chosen up to this time is in the archive. */
   readonly completeMs: number;
   readonly revision: number;
   readonly slot: Slot;
 }
 
-export const baseName = (slot: Slot): string => `base-${padded(slot)}.backup`;
-export const segmentName = (first: Slot, last: Slot): string => `log-${padded(first)}-${padded(last)}.part`;
-export const redactedBaseName = (slot: Slot): string => `base-${padded(slot)}.redacted`;
-export const redactedSegmentName = (first: Slot, last: Slot): string =>
-  `log-${padded(first)}-${padded(last)}.redacted`;
-export const isRedacted = ({ name }: { readonly name: string }): boolean => name.endsWith('.redacted');
+export const baseName = (slot: Slot, { base } = ORIGINAL): string => `base-${padded(slot)}.${base}`;
+export const segmentName = (first: Slot, last: Slot, { segment } = ORIGINAL): string =>
+  `log-${padded(first)}-${padded(last)}.${segment}`;
+const progressName = ({ completeMs, slot, revision }: ArchiveProgress): string =>
+  `progress-${padded(completeMs)}-${padded(slot)}-${padded(revision)}`;
 
 export class ArchiveDirectory {
   constructor(readonly path: string) {}
@@ -87,8 +98,8 @@ export class ArchiveDirectory {
    * The cluster that the archive belongs to; null if the directory is empty or new.
    * @throws ArchiveError of kind no-archive, damaged or newer-format
    */
-  async clusterId(): Promise<ClusterId | null> {
-    const text = await this.#identity();
+  async identity(): Promise<ArchiveIdentity | null> {
+    const text = await this.#identityText();
     if (text === null) {
       const names = await readdir(this.path).catch(ifMissing([]));
       if (names.some((name) => name !== 'lock' && name !== 'lost+found' && !name.endsWith(UNFINISHED)))
@@ -98,16 +109,17 @@ export class ArchiveDirectory {
     const { format, clusterId } = parseJsonObject(text);
     if (typeof format !== 'number' || typeof clusterId !== 'string')
       throw new ArchiveError('damaged', `${join(this.path, IDENTITY)} is damaged`);
-    if (format !== FORMAT)
+    const service = (Object.keys(FORMATS) as Service[]).find((each) => FORMATS[each] === format);
+    if (service === undefined)
       throw new ArchiveError(
         'newer-format',
         `a newer version of kvd wrote ${this.path}: it has format ${format}`,
       );
-    return clusterId;
+    return { clusterId, service };
   }
 
-  async initialize(clusterId: ClusterId): Promise<void> {
-    const identity = { format: FORMAT, clusterId, name: randomBytes(16).toString('hex') };
+  async initialize({ clusterId, service }: ArchiveIdentity): Promise<void> {
+    const identity = { format: FORMATS[service], clusterId, name: randomBytes(16).toString('hex') };
     await this.write(IDENTITY, [Buffer.from(`${JSON.stringify(identity)}\n`)]);
   }
 
@@ -116,32 +128,23 @@ export class ArchiveDirectory {
    * archive has not received yet.
    */
   async name(): Promise<string> {
-    const { name, clusterId } = parseJsonObject((await this.#identity()) ?? '');
+    const { name, clusterId } = parseJsonObject((await this.#identityText()) ?? '');
     return String(name ?? clusterId);
   }
 
-  #identity(): Promise<string | null> {
+  #identityText(): Promise<string | null> {
     return readFile(join(this.path, IDENTITY), 'utf8').catch(ifMissing(null));
   }
 
-  /** The files that are as the replicas sent them. */
-  list(): Promise<Listing> {
-    return this.#list(BASE, SEGMENT);
-  }
-
-  /** The files that a purge has written. */
-  listRedacted(): Promise<Listing> {
-    return this.#list(REDACTED_BASE, REDACTED_SEGMENT);
-  }
-
-  async #list(basePattern: RegExp, segmentPattern: RegExp): Promise<Listing> {
+  async list(extensions = ORIGINAL): Promise<Listing> {
     const bases: BaseBackupName[] = [];
     const segments: SegmentName[] = [];
     for (const name of (await readdir(this.path)).sort()) {
-      const base = basePattern.exec(name);
-      const segment = segmentPattern.exec(name);
-      if (base !== null) bases.push({ name, slot: Number(base[1]) });
-      if (segment !== null) segments.push({ name, first: Number(segment[1]), last: Number(segment[2]) });
+      const base = BASE.exec(name);
+      const segment = SEGMENT.exec(name);
+      if (base?.[2] === extensions.base) bases.push({ name, slot: Number(base[1]) });
+      if (segment?.[3] === extensions.segment)
+        segments.push({ name, first: Number(segment[1]), last: Number(segment[2]) });
     }
     return { bases, segments };
   }
@@ -198,11 +201,12 @@ export class ArchiveDirectory {
 
   /** Starts writing a file that appears atomically, once it is complete. */
   async createFile(name: string): Promise<PendingArchiveFile> {
-    const temporaryPath = join(this.path, `${name}${UNFINISHED}`);
+    const temporaryName = `${name}${UNFINISHED}`;
+    const temporaryPath = join(this.path, temporaryName);
     await rm(temporaryPath, { force: true });
     return new PendingArchiveFile(
       this.path,
-      temporaryPath,
+      temporaryName,
       name,
       await open(temporaryPath, 'wx', OWNER_ONLY.file),
     );
@@ -217,23 +221,6 @@ export class ArchiveDirectory {
   async removeUnfinished(): Promise<void> {
     for (const name of await readdir(this.path))
       if (name.endsWith(UNFINISHED)) await rm(join(this.path, name), { force: true });
-    await this.removeScratch();
-  }
-
-  /** Runs `work` with an empty directory. It is inside the archive, so that erased values reach no other volume. */
-  async withScratch(work: (path: string) => Promise<void>): Promise<void> {
-    const path = join(this.path, SCRATCH);
-    await this.removeScratch();
-    await mkdir(path, { mode: OWNER_ONLY.directory });
-    try {
-      await work(path);
-    } finally {
-      await this.removeScratch();
-    }
-  }
-
-  removeScratch(): Promise<void> {
-    return rm(join(this.path, SCRATCH), { recursive: true, force: true });
   }
 
   async create(): Promise<void> {
@@ -241,18 +228,38 @@ export class ArchiveDirectory {
   }
 
   async readProgress(): Promise<ArchiveProgress | null> {
-    const text = await readFile(join(this.path, PROGRESS), 'utf8').catch(ifMissing(null));
+    const latest = (await readdir(this.path))
+      .filter((name) => PROGRESS.test(name))
+      .sort()
+      .at(-1);
+    const [completeMs = 0, slot = 0, revision = 0] = latest?.split('-').slice(1).map(Number) ?? [];
+    const fromJson = await this.#readProgressJson();
+    return latest === undefined || (fromJson?.completeMs ?? 0) > completeMs
+      ? fromJson
+      : { completeMs, slot, revision };
+  }
+
+  async #readProgressJson(): Promise<ArchiveProgress | null> {
+    const text = await readFile(join(this.path, PROGRESS_JSON), 'utf8').catch(ifMissing(null));
     if (text === null) return null;
     const { completeMs, revision, slot } = parseJsonObject(text);
     const isComplete = [completeMs, revision, slot].every((each) => typeof each === 'number');
     return isComplete ? ({ completeMs, revision, slot } as ArchiveProgress) : null;
   }
 
-  /** Writes the file without a sync: after a power failure, the log segments themselves show the archive's progress. */
+  /**
+   * The progress is in the name of an empty file, because a program that copies the archive fails on a file that changes.
+   * It is not synced: after a power failure, the log segments themselves show the archive's progress.
+   */
   async writeProgress(progress: ArchiveProgress): Promise<void> {
-    const path = join(this.path, PROGRESS);
-    await writeFile(`${path}${UNFINISHED}`, `${JSON.stringify(progress)}\n`, { mode: OWNER_ONLY.file });
-    await rename(`${path}${UNFINISHED}`, path);
+    await writeFile(join(this.path, progressName(progress)), '', { mode: OWNER_ONLY.file });
+  }
+
+  /** Writes this progress, and removes the files of all other, including later times, which a clock that was fast has left. */
+  async replaceProgress(progress: ArchiveProgress): Promise<void> {
+    await this.writeProgress(progress);
+    const names = (await readdir(this.path)).filter((name) => PROGRESS.test(name) || name === PROGRESS_JSON);
+    await this.remove(names.filter((name) => name !== progressName(progress)));
   }
 }
 
@@ -260,7 +267,7 @@ export class ArchiveDirectory {
 export class PendingArchiveFile {
   constructor(
     private readonly directory: string,
-    private readonly temporaryPath: string,
+    readonly temporaryName: string,
     private readonly name: string,
     private readonly file: FileHandle,
   ) {}
@@ -273,19 +280,19 @@ export class PendingArchiveFile {
   async commit(name = this.name): Promise<void> {
     await syncFile(this.file);
     await this.file.close();
-    await rename(this.temporaryPath, join(this.directory, name));
+    await rename(join(this.directory, this.temporaryName), join(this.directory, name));
     await syncDirectoryAsync(this.directory);
   }
 
   async discard(): Promise<void> {
     // After a failed commit it is closed already.
     await this.file.close().catch(() => undefined);
-    await rm(this.temporaryPath, { force: true });
+    await rm(join(this.directory, this.temporaryName), { force: true });
   }
 }
 
-function padded(slot: Slot): string {
-  return String(slot).padStart(DIGITS, '0');
+function padded(number: number): string {
+  return String(number).padStart(DIGITS, '0');
 }
 
 function parseJsonObject(text: string): Readonly<Record<string, unknown>> {

@@ -4,8 +4,8 @@
  */
 import { readFileSync } from 'node:fs';
 import { basename, dirname } from 'node:path';
-import type { Clock, Timer } from '@kvd/host';
-import { ArchiveDirectory } from '@kvd/recovery';
+import { ArchiveDirectory } from '@kvd/archive';
+import type { Clock, Timer } from '../time/clock.js';
 import { every } from '../time/every.js';
 import type { LogReaders, ReaderReport } from './log-readers.js';
 
@@ -17,8 +17,15 @@ interface ReadersFile {
   readonly readers: readonly ReaderReport[];
 }
 
-/** Persists the readers across restarts and power failures: loads their file, and rewrites it whenever a position changes. */
-export function persistLogReaders(logReaders: LogReaders, path: string, clock: Clock): Timer {
+/**
+ * Persists the readers across restarts and power failures: loads their file, and rewrites it whenever a position changes.
+ * `idle` resolves when the current write has ended.
+ */
+export function persistLogReaders(
+  logReaders: LogReaders,
+  path: string,
+  clock: Clock,
+): Timer & { readonly idle: Promise<void> } {
   try {
     const { wallMs, readers } = JSON.parse(readFileSync(path, 'utf8')) as ReadersFile;
     const sinceMs = Math.max(0, Date.now() - wallMs);
@@ -28,11 +35,10 @@ export function persistLogReaders(logReaders: LogReaders, path: string, clock: C
     // The file is missing or truncated. The other replicas will report the readers.
   }
   const directory = new ArchiveDirectory(dirname(path));
-  let isBusy = false;
+  let writing: Promise<void> | null = null;
   const isOutdated = (): boolean => positionsOf(logReaders.report()) !== positionsOf(logReaders.persisted);
-  const write = async (): Promise<void> => {
-    if (isBusy) return;
-    isBusy = true;
+  const write = (): Promise<void> => (writing ??= writeUntilCurrent());
+  const writeUntilCurrent = async (): Promise<void> => {
     try {
       do {
         const readers = logReaders.report();
@@ -43,7 +49,7 @@ export function persistLogReaders(logReaders: LogReaders, path: string, clock: C
     } catch {
       // The disk is full or has failed. The other replicas will report the readers.
     }
-    isBusy = false;
+    writing = null;
   };
   logReaders.onChange = () => void write();
   const timer = every(clock, WRITE_INTERVAL_MS, async () => {
@@ -52,6 +58,9 @@ export function persistLogReaders(logReaders: LogReaders, path: string, clock: C
     if (hasActiveReader || isOutdated()) await write();
   });
   return {
+    get idle() {
+      return writing ?? Promise.resolve();
+    },
     cancel() {
       timer.cancel();
       logReaders.onChange = () => {};

@@ -4,7 +4,7 @@
  */
 import type { Slot } from '@kvd/paxos';
 
-/** `kvctl archive run` writes what it has received to disk every few seconds, so anything older than this is saved. */
+/** `kvctl archive run` writes what it has received to disk within seconds, so anything older than this is saved. */
 const UNSAVED_MS = 30_000;
 const SAMPLE_INTERVAL_MS = 1_000;
 

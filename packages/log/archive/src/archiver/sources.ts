@@ -3,18 +3,11 @@
  * position) next, but replicas truncate their logs, so not every replica may still have it. The choice is based on a
  * status report from each replica, in which `chosenThrough` is the last slot that it knows to be committed.
  */
-import {
-  fetchEndpointReports,
-  fetchReplicaReports,
-  numberOf,
-  type ClusterAccess,
-  type ReplicaReport,
-  textOf,
-} from '../replicas.js';
+import type { ArchiveIdentity } from '../files/archive-directory.js';
+import type { ReplicaClient, StatusReport } from './ports.js';
 
-export interface Source {
+export interface Source extends ArchiveIdentity {
   readonly address: string;
-  readonly clusterId: string;
 }
 
 /** The replica to read from, or the reason that none is usable now. */
@@ -25,25 +18,29 @@ export type SourceSelection =
    * may still have it.
    */
   | { readonly type: 'cut'; readonly source: Source; readonly missing: readonly string[] }
-  /** No replica responds, or none of those that do has data. */
-  | { readonly type: 'nobody'; readonly reason: string };
+  /** No replica responds, or none of those that do has data. `isRefused`: waiting will not change that. */
+  | { readonly type: 'nobody'; readonly reason: string; readonly isRefused: boolean };
 
-/** How long to wait for the other replicas once one has responded. */
-const STRAGGLERS_MS_MAX = 1_000;
 /** A replica that failed is ranked last for this long. */
 const FAILURE_PENALTY_MS = 30_000;
 /** A replica counts as lagging only if it is more than this many slots behind the most advanced one. */
 const LAG_TOLERANCE_SLOTS = 1_000;
 
 export class SourceSelector {
-  readonly #options: ClusterAccess;
   /** The last known members. They are contacted when none of the endpoints responds. */
   #members: readonly string[] = [];
   /** When streaming from each address last failed. */
   readonly #failedMs = new Map<string, number>();
+  /** The slot that each address has last refused to send, as one with a hole in its log does. */
+  readonly #lackedSlots = new Map<string, number>();
 
-  constructor(options: ClusterAccess) {
-    this.#options = options;
+  constructor(
+    private readonly client: ReplicaClient,
+    private readonly endpoints: readonly string[],
+  ) {}
+
+  recordLackedSlot(address: string, slot: number): void {
+    this.#lackedSlots.set(address, slot);
   }
 
   recordFailure(address: string): void {
@@ -56,26 +53,28 @@ export class SourceSelector {
    * none of the right cluster is usable, so that the caller can report the mismatch.
    */
   async find(neededSlot: number | null, clusterId: string): Promise<SourceSelection> {
-    const { endpoints, timeoutMs, tls } = this.#options;
-    const addresses = [...new Set([...endpoints, ...this.#members])];
-    const stragglersMs = Math.min(timeoutMs, STRAGGLERS_MS_MAX);
-    const reports = await fetchReplicaReports(addresses, timeoutMs, stragglersMs, tls);
+    const reports = await this.client.statuses([...new Set([...this.endpoints, ...this.#members])]);
     const reachable = reports.filter((report) => report.reachable);
     if (reachable.length > 0) this.#members = reports.map(({ address }) => address);
-    const withState = reachable.filter(hasState);
+    const withState = reachable.filter((report) => hasState(report) && shipsLog(report));
     const sameCluster = withState.filter(
       (report) => clusterId === '' || textOf(report, 'clusterId') === clusterId,
     );
     const highestChosenSlot = Math.max(0, ...sameCluster.map((report) => numberOf(report, 'chosenThrough')));
-    const rankOf = (report: ReplicaReport): number => this.#rank(report, highestChosenSlot);
+    const rankOf = (report: StatusReport): number => this.#rank(report, highestChosenSlot);
     const candidates = sameCluster.length > 0 ? sameCluster : withState;
     const ranked = candidates.sort((a, b) => rankOf(a) - rankOf(b));
     const [best] = ranked;
-    if (best === undefined) return { type: 'nobody', reason: reasonOf(reports) };
+    if (best === undefined)
+      return { type: 'nobody', reason: reasonOf(reports), isRefused: areAllRefusing(reports) };
     const bestWithSlot =
       neededSlot === null
         ? best
-        : ranked.find((report) => canStreamFrom(report, neededSlot, highestChosenSlot));
+        : ranked.find(
+            (report) =>
+              this.#lackedSlots.get(report.address) !== neededSlot &&
+              canStreamFrom(report, neededSlot, highestChosenSlot),
+          );
     if (bestWithSlot !== undefined) return { type: 'source', source: sourceOf(bestWithSlot) };
     const missing = reports.filter((report) => !report.reachable).map(({ address }) => address);
     return { type: 'cut', source: sourceOf(best), missing };
@@ -83,13 +82,12 @@ export class SourceSelector {
 
   /** The replica's wall clock, or 0 if it does not respond. */
   async readClockMs({ address }: Source): Promise<number> {
-    const { timeoutMs, tls } = this.#options;
-    const [report] = await fetchEndpointReports([address], timeoutMs, timeoutMs, tls);
+    const report = await this.client.status(address);
     return report === undefined ? 0 : numberOf(report, 'wallMs');
   }
 
   /** Lower is better. In order of importance: no recent failure, ready and not lagging, not the leader. */
-  #rank(report: ReplicaReport, highestChosenSlot: number): number {
+  #rank(report: StatusReport, highestChosenSlot: number): number {
     const failedMs = this.#failedMs.get(report.address) ?? Number.NEGATIVE_INFINITY;
     const hasFailedRecently = performance.now() - failedMs < FAILURE_PENALTY_MS;
     const isBehind = numberOf(report, 'chosenThrough') < highestChosenSlot - LAG_TOLERANCE_SLOTS;
@@ -98,12 +96,13 @@ export class SourceSelector {
   }
 }
 
-function sourceOf(report: ReplicaReport): Source {
-  return { address: report.address, clusterId: textOf(report, 'clusterId') };
+function sourceOf(report: StatusReport): Source {
+  const service = textOf(report, 'service') === 'kvd/log' ? 'kvd/log' : 'kvd';
+  return { address: report.address, clusterId: textOf(report, 'clusterId'), service };
 }
 
 /** True if the replica can stream its log from `slot` on. */
-function canStreamFrom(report: ReplicaReport, slot: number, highestChosenSlot: number): boolean {
+function canStreamFrom(report: StatusReport, slot: number, highestChosenSlot: number): boolean {
   // A removed or lagging replica may seem to retain the slot only because its log never got that far. So require that
   // the replica has reached the slot, or is as advanced as any other.
   const isFarEnough = numberOf(report, 'chosenThrough') >= Math.min(slot, highestChosenSlot);
@@ -114,20 +113,43 @@ function canStreamFrom(report: ReplicaReport, slot: number, highestChosenSlot: n
  * The first slot that the replica can send. If it retains truncated entries for an archive, they start at
  * `logKeptFrom`. Otherwise that field reads as 0, and the log starts after the last truncated slot, `cutThrough`.
  */
-function firstSlotOf(report: ReplicaReport): number {
+function firstSlotOf(report: StatusReport): number {
   return numberOf(report, 'logKeptFrom') || numberOf(report, 'cutThrough') + 1;
 }
 
 /** Roles that cannot be a source: a witness votes but stores no keys, and `founding` means still bootstrapping. */
 const ROLES_WITHOUT_STATE: ReadonlySet<string> = new Set(['witness', 'founding', 'stopped']);
 
-function hasState(report: ReplicaReport): boolean {
+function hasState(report: StatusReport): boolean {
   return !ROLES_WITHOUT_STATE.has(textOf(report, 'role')) && textOf(report, 'clusterId') !== '';
 }
 
-function reasonOf(reports: readonly ReplicaReport[]): string {
-  const reasons = reports.map(
-    (report) => `${report.address}: ${report.error || textOf(report, 'reason') || textOf(report, 'role')}`,
+/** A replica of kvd/log of release 0.9.0 has no GET /v1/log, and no `logKeptFrom` in its status. */
+function shipsLog({ status }: StatusReport): boolean {
+  return status['service'] !== 'kvd/log' || 'logKeptFrom' in status;
+}
+
+function areAllRefusing(reports: readonly StatusReport[]): boolean {
+  const candidates = reports.filter((report) => textOf(report, 'role') !== 'witness');
+  return (
+    candidates.length > 0 && candidates.every((report) => report.isRefusedByLog === true || !shipsLog(report))
   );
-  return reasons.join('; ') || 'no replica responds';
+}
+
+function reasonOf(reports: readonly StatusReport[]): string {
+  const reasonFor = (report: StatusReport): string =>
+    shipsLog(report)
+      ? report.error || textOf(report, 'reason') || textOf(report, 'role')
+      : `kvd/log ${textOf(report, 'version')} cannot be archived: upgrade it`;
+  return (
+    reports.map((report) => `${report.address}: ${reasonFor(report)}`).join('; ') || 'no replica responds'
+  );
+}
+
+function textOf({ status }: StatusReport, field: string): string {
+  return typeof status[field] === 'string' ? status[field] : '';
+}
+
+function numberOf({ status }: StatusReport, field: string): number {
+  return typeof status[field] === 'number' ? status[field] : 0;
 }

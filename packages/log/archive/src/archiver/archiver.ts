@@ -1,26 +1,24 @@
-import type { JsonFields } from '@kvd/store-protocol';
-import type {
-  ArchiveDirectory,
-  ArchiveProgress,
-  ArchivePurger,
-  BaseBackup,
-  PendingArchiveFile as ArchiveFile,
-  RecoveryWindow,
-} from '@kvd/recovery';
+/**
+ * The archiver of `kvctl archive run`, for the store and for kvd/log. It streams the log of one replica into the archive,
+ * takes base backups, and maintains the files (docs/internals/ARCHIVE.md).
+ */
 import { setTimeout as sleep } from 'node:timers/promises';
-import { fetchBytes } from '../backup/fetch-bytes.js';
-import type { RecoveryModule } from '../backup/with-recovery.js';
-import { fsErrorReason, refused, unavailable } from '../errors.js';
-import { checkTokenCanBeSent } from '../http.js';
-import type { ClusterAccess } from '../replicas.js';
+import type { Service } from '@kvd/log-directory';
+import { fsErrorReason, KvdError } from '@kvd/protocol';
+import { ArchiveError } from '../errors.js';
+import { type ArchiveDirectory, baseName, type PendingArchiveFile } from '../files/archive-directory.js';
+import { LogDecoder } from '../files/log-format.js';
+import { maintainArchive, retentionStepMs } from '../files/maintenance.js';
+import { readBase } from '../files/read-archive.js';
+import { type BaseBackup, isLogWorthABase } from '../files/recovery-windows.js';
 import { Acknowledger } from './acknowledger.js';
 import { LogWriter } from './log-writer.js';
-import type { ArchiveMetrics } from './metrics-port.js';
+import type { ArchivedService, ReplicaClient, ReportArchiveEvent } from './ports.js';
 import { type Source, SourceSelector } from './sources.js';
 
 /**
  * Idle timeout. If a replica sends nothing for this long, not even a heartbeat (a `complete` item of the log stream),
- * the follower switches to another replica.
+ * the archiver switches to another replica.
  */
 const IDLE_TIMEOUT_MS = 20_000;
 const RETRY_MS = 1_000;
@@ -35,38 +33,44 @@ const BASE_RETRY_MS = 30_000;
 /** How often to check whether the archived log has reached a new base snapshot. */
 const BASE_POLL_MS = 100;
 
-/** How long a purge that has failed waits before its next attempt. */
-const PURGE_RETRY_MS = 10_000;
-
-const ERASURE_REASON = 'an erasure must be purged';
-
-/** Prints an event for the operator: its name and `fields` in JSON output, or else `message`. */
-export type ReportArchiveEvent = (event: string, fields: JsonFields, message: string) => Promise<void>;
-
-export interface FollowerOptions extends ClusterAccess {
+export interface ArchiverOptions {
+  readonly client: ReplicaClient;
+  readonly endpoints: readonly string[];
   readonly signal: AbortSignal;
   readonly report: ReportArchiveEvent;
   /** Retention period: recovery points older than this may be deleted. */
   readonly keepMs: number;
-  /** How long the archive may keep erased values. Default: 0, which purges at once. */
-  readonly purgeWithinMs?: number;
+  /** Called once, when the archive or a replica has shown the service. */
+  openService(service: Service): Promise<ArchivedService>;
 }
 
-export class ArchiveFollower {
-  /** The package @kvd/recovery, which is loaded on demand and implements the archive's file formats. */
-  readonly #recovery: RecoveryModule;
+export interface ArchiverMetrics {
+  /** Archive lag: the age of the newest point in time that can be restored. */
+  readonly behindMs: number;
+  /** The last revision in the archive. */
+  readonly revision: number;
+  /** How often, since this process started, the replicas truncated log entries before they were archived. */
+  readonly gaps: number;
+  /** Wall-clock time of the last base snapshot (the full backup on which the log is replayed), or 0 if there is none. */
+  readonly baseMs: number;
+}
+
+export class Archiver {
   readonly #directory: ArchiveDirectory;
-  readonly #options: FollowerOptions;
+  readonly #options: ArchiverOptions;
   readonly #sources: SourceSelector;
-  readonly #log: LogWriter;
-  readonly #purger: ArchivePurger;
+  #log: LogWriter;
+  /** Null for an empty archive, until a replica has responded. */
+  #service: ArchivedService | null = null;
+  /** True once a replica has responded to this process. */
+  #hasFoundSource = false;
   /** The latest base snapshot of the current recovery window. */
-  #base: BaseBackup | null;
+  #base: BaseBackup | null = null;
   #isTakingBase = false;
   /** The earliest time for the next attempt to take a base snapshot. */
   #nextBaseMs = 0;
   /** The cluster that the archive belongs to. Empty for a new archive, until a replica has responded. */
-  #clusterId: string;
+  #clusterId = '';
   /** The last reason reported by a `waiting` event, so that it is not repeated every second. */
   #lastWaitReason = '';
   /** True if the `following` event has been reported since the last failure. */
@@ -77,60 +81,48 @@ export class ArchiveFollower {
   #truncatedSinceMs: number | null = null;
   /** The time since which the current recovery window has had no base snapshot, and so nothing to restore. */
   #withoutBaseSinceMs = Date.now();
-  /** The run of #maintain() or #purge() that is in progress, if any. */
+  /** The maintenance or the purge that is in progress, if any. */
   #maintenance: Promise<void> | null = null;
   #lastMaintenanceMs = Number.NEGATIVE_INFINITY;
   /** The source's wall clock at the last maintenance, or 0 if it is unknown. Base snapshots are dated by that clock. */
   #replicaNowMs = 0;
-  /** The earliest time for the next attempt to purge. */
-  #nextPurgeMs = 0;
-  /** True while a purge runs or waits for a retry. More base snapshots for erasures would only fill the disk then. */
-  #isPurging = false;
-  /** True if the `erasure` event has been reported since the last purge. */
-  #hasReportedErasure = false;
 
-  private constructor(
-    recovery: RecoveryModule,
-    directory: ArchiveDirectory,
-    options: FollowerOptions,
-    clusterId: string,
-    lastWindow: RecoveryWindow | null,
-    progress: ArchiveProgress | null,
-    purger: ArchivePurger,
-  ) {
-    this.#purger = purger;
-    this.#recovery = recovery;
+  private constructor(directory: ArchiveDirectory, options: ArchiverOptions) {
     this.#directory = directory;
     this.#options = options;
-    this.#sources = new SourceSelector(options);
-    this.#clusterId = clusterId;
-    this.#log = new LogWriter(recovery, directory, lastWindow, progress, purger.purgedThroughSlot);
-    this.#base = lastWindow?.bases.at(-1) ?? null;
+    this.#sources = new SourceSelector(options.client, options.endpoints);
+    this.#log = new LogWriter(directory, null, null, 0);
   }
 
   /** Reads the current state of the archive. The caller must hold the archive directory's lock. */
-  static async open(
-    recovery: RecoveryModule,
-    directory: ArchiveDirectory,
-    options: FollowerOptions,
-  ): Promise<ArchiveFollower> {
-    await checkTokenCanBeSent(options.endpoints, options.tls);
+  static async open(directory: ArchiveDirectory, options: ArchiverOptions): Promise<Archiver> {
+    const archiver = new Archiver(directory, options);
     await directory.removeUnfinished();
-    const clusterId = (await directory.clusterId()) ?? '';
-    const lastWindow =
-      clusterId === '' ? undefined : (await recovery.readArchive(directory)).logWindows.at(-1);
-    return new ArchiveFollower(
-      recovery,
-      directory,
-      options,
-      clusterId,
-      lastWindow ?? null,
-      await directory.readProgress(),
-      await recovery.ArchivePurger.open(directory),
-    );
+    const identity = await directory.identity();
+    archiver.#clusterId = identity?.clusterId ?? '';
+    const { bases, segments } = await directory.list();
+    // Release 0.9.0 has left empty archives that name the store as the service of a kvd/log cluster.
+    if (identity !== null && bases.length + segments.length > 0)
+      await archiver.#openService(identity.service);
+    return archiver;
   }
 
-  get metrics(): ArchiveMetrics {
+  async #openService(name: Service): Promise<void> {
+    const directory = this.#directory;
+    const service = await this.#options.openService(name);
+    const lastWindow = (await service.read(directory)).logWindows.at(-1) ?? null;
+    const purgedThroughSlot = service.purges?.purgedThroughSlot ?? 0;
+    const progress = lastWindow && {
+      completeMs: lastWindow.completeMs,
+      revision: lastWindow.revision,
+      slot: lastWindow.lastSlot,
+    };
+    this.#log = new LogWriter(directory, lastWindow, progress, purgedThroughSlot);
+    this.#base = lastWindow?.bases.at(-1) ?? null;
+    this.#service = service;
+  }
+
+  get metrics(): ArchiverMetrics {
     const { progress } = this.#log;
     const latestBase = this.#base;
     // The newest time that can be restored: the time up to which the log is complete, or else that of the snapshot.
@@ -141,45 +133,64 @@ export class ArchiveFollower {
       revision: progress?.revision ?? 0,
       gaps: this.#gaps,
       baseMs: latestBase?.wallMs ?? 0,
-      isPurgeOutstanding: this.#purger.isOutstanding,
-      purgeOverdueMs: this.#purger.overdueMs(this.#options.purgeWithinMs ?? 0),
-      purgedThrough: this.#purger.purgedThrough,
     };
   }
 
   /**
    * Resolves when the signal aborts.
-   * @throws CliError refused: the replicas belong to another cluster
+   * @throws ArchiveError other-cluster; KvdError KVD_FORBIDDEN: from the start, no replica lets itself be archived
    */
   async run(): Promise<void> {
     const { signal } = this.#options;
-    while (!signal.aborted) {
-      // A purge that has its base snapshot, as after a crash, is finished even if no replica responds.
-      if (this.#maintenance === null && this.#isPurgeDue()) this.#maintenance = this.#purge();
-      const selection = await this.#sources.find(this.#log.nextSlot, this.#clusterId);
-      if (signal.aborted) break;
-      // `nobody`: no replica can serve as the source of the log right now.
-      if (selection.type === 'nobody') {
-        await this.#wait(selection.reason);
-        continue;
+    try {
+      while (!signal.aborted) {
+        // A purge that has its base snapshot, as after a crash, is finished even if no replica responds.
+        this.#purgeIfDue();
+        await this.#followBestSource();
       }
-      await this.#checkCluster(selection.source);
-      if (selection.type === 'cut' && !(await this.#skipTruncatedSlots(selection.missing))) continue;
-      this.#truncatedSinceMs = null;
-      await this.#follow(selection.source);
+    } finally {
+      await this.#maintenance;
+      await this.#log.flush();
     }
-    await this.#maintenance;
-    await this.#log.flush();
   }
 
-  /** Binds a new archive to the source's cluster, and rejects a source from any other cluster. */
-  async #checkCluster({ address, clusterId }: Source): Promise<void> {
-    if (this.#clusterId === '') {
-      await this.#directory.initialize(clusterId);
-      this.#clusterId = clusterId;
+  async #followBestSource(): Promise<void> {
+    const selection = await this.#sources.find(this.#log.nextSlot, this.#clusterId);
+    if (this.#options.signal.aborted) return;
+    if (selection.type === 'nobody') {
+      // Later, a refusal may be a step of a rollout or of a change of certificates.
+      if (selection.isRefused && !this.#hasFoundSource)
+        throw new KvdError('KVD_FORBIDDEN', `no replica can be archived: ${selection.reason}`);
+      return this.#wait(selection.reason);
     }
+    this.#hasFoundSource = true;
+    const { source } = selection;
+    if (this.#service === null) await this.#bindTo(source);
+    if (this.#service === null) return;
+    this.#checkCluster(source);
+    if (selection.type === 'cut' && !(await this.#skipTruncatedSlots(selection.missing))) return;
+    this.#truncatedSinceMs = null;
+    await this.#follow(this.#service, source);
+  }
+
+  /** Binds an empty archive to the source's cluster. */
+  async #bindTo(source: Source): Promise<void> {
+    this.#clusterId ||= source.clusterId;
+    this.#checkCluster(source);
+    try {
+      if ((await this.#directory.identity())?.service !== source.service)
+        await this.#directory.initialize(source);
+      await this.#openService(source.service);
+    } catch (error) {
+      if (!isDiskError(error)) throw error;
+      await this.#wait(`${this.#directory.path}: ${fsErrorReason(error)}`);
+    }
+  }
+
+  #checkCluster({ address, clusterId }: Source): void {
     if (this.#clusterId !== clusterId)
-      throw refused(
+      throw new ArchiveError(
+        'other-cluster',
         `${this.#directory.path} is an archive of cluster ${this.#clusterId}, but ${address} belongs to ${clusterId}: use another directory`,
       );
   }
@@ -221,8 +232,8 @@ export class ArchiveFollower {
   }
 
   /** Streams the log of a replica until the stream ends or the replica appears to be partitioned. */
-  async #follow(source: Source): Promise<void> {
-    const { timeoutMs, tls, signal } = this.#options;
+  async #follow(service: ArchivedService, source: Source): Promise<void> {
+    const { client, signal } = this.#options;
     // Aborts the stream at the idle timeout.
     const idleAbort = new AbortController();
     const onIdleTimeout = (): void =>
@@ -232,23 +243,21 @@ export class ArchiveFollower {
     // `reader` names this archive. Replicas retain the entries that a named archive has not received yet.
     const reader = await this.#directory.name();
     const path = `/v1/log?reader=${reader}${nextSlot === null ? '' : `&from=${nextSlot}`}`;
-    const options = { timeoutMs, tls, signal: AbortSignal.any([signal, idleAbort.signal]) };
-    const decoder = new this.#recovery.LogDecoder();
-    const acknowledger = new Acknowledger(source.address, reader, options);
+    const streamSignal = AbortSignal.any([signal, idleAbort.signal]);
+    const decoder = new LogDecoder();
+    const acknowledger = new Acknowledger(client, source.address, reader, streamSignal);
     let version = '';
     try {
-      for await (const bytes of fetchBytes(source.address, path, options)) {
+      for await (const bytes of client.download(source.address, path, streamSignal)) {
         timer.refresh();
         for (const decoded of decoder.push(bytes)) {
-          if (decoded.item.type === 'entry')
-            await this.#purger.onEntry(decoded.item.slot, decoded.item.value);
+          const { item } = decoded;
+          const isUrgent = item.type === 'entry' && (await service.purges?.onEntry(item.slot, item.value));
           await this.#log.consume(decoded);
-          // A restore learns from the log what was erased, so an erase command does not wait for a full segment.
-          if (decoded.item.type === 'state' && this.#purger.hasEraseAfter(this.#log.savedThrough))
-            await this.#log.flush();
-          // `origin` is the stream's header, with the replica's kvd version. `complete` is a heartbeat.
-          if (decoded.item.type === 'origin') version = decoded.item.version;
-          if (decoded.item.type === 'complete') await this.#onHeartbeat(source, version);
+          if (isUrgent) this.#log.hurry();
+          // `origin` is the stream's header. `complete` is a heartbeat.
+          if (item.type === 'origin') version = item.version;
+          if (item.type === 'complete') await this.#onHeartbeat(service, source, version);
         }
         if (this.#log.nextSlot !== null) acknowledger.onProgress(this.#log.savedThrough);
       }
@@ -265,6 +274,8 @@ export class ArchiveFollower {
     // The archive's own disk failed. Buffered entries stay in memory, and nothing more is read until it has free space.
     if (isDiskError(error)) return this.#wait(`${this.#directory.path}: ${fsErrorReason(error)}`);
     this.#sources.recordFailure(address);
+    if (error instanceof KvdError && error.code === 'KVD_COMPACTED' && this.#log.nextSlot !== null)
+      this.#sources.recordLackedSlot(address, this.#log.nextSlot);
     // Flush now: the cluster may be lost, and this process may be next.
     await this.#log.flush().catch(() => undefined);
     const cause = idleSignal.aborted ? idleSignal.reason : error;
@@ -273,94 +284,61 @@ export class ArchiveFollower {
   }
 
   /** Handles a heartbeat (`complete`) of the log stream. Starts a base snapshot or maintenance if one is due. */
-  async #onHeartbeat(source: Source, version: string): Promise<void> {
+  async #onHeartbeat(service: ArchivedService, source: Source, version: string): Promise<void> {
     if (!this.#isFollowing) {
       const { address } = source;
       const { revision = 0 } = this.#log.progress ?? {};
-      const fromText = revision === 0 ? '' : ` from revision ${revision}`;
+      const fromText = revision === 0 ? '' : ` from ${service.revisionName} ${revision}`;
       await this.#options.report('following', { address, revision }, `following ${address}${fromText}`);
     }
     this.#isFollowing = true;
     this.#lastWaitReason = '';
-    const hasNewErasure = this.#purger.hasEraseAfter(this.#base?.slot ?? 0);
-    if (hasNewErasure) await this.#reportErasure();
-    const needsPurgeBase = hasNewErasure && !this.#isPurging && !this.#mayPurgeWait();
-    const baseReason = this.#newBaseReason(version) || (needsPurgeBase ? ERASURE_REASON : '');
+    const purgeReason = (await service.purges?.newBaseReason(this.#base?.slot ?? 0)) ?? '';
+    const baseReason = this.#newBaseReason(version) || purgeReason;
     if (baseReason !== '' && !this.#isTakingBase && performance.now() >= this.#nextBaseMs)
-      void this.#takeBase(source, baseReason);
-    // Both replace segments, so they never overlap.
-    if (this.#maintenance !== null) return;
-    if (performance.now() - this.#lastMaintenanceMs >= MAINTENANCE_INTERVAL_MS)
-      this.#maintenance = this.#maintain(source);
-    else if (this.#isPurgeDue()) this.#maintenance = this.#purge();
+      void this.#takeBase(service, source, baseReason);
+    // Maintenance and purges both replace segments, so they never overlap.
+    if (this.#maintenance === null && performance.now() - this.#lastMaintenanceMs >= MAINTENANCE_INTERVAL_MS)
+      this.#maintenance = this.#maintain(service, source);
+    this.#purgeIfDue();
   }
 
   /** Returns the reason that a new base snapshot is needed, or '' if none is. `version` is the replica's version. */
   #newBaseReason(version: string): string {
     const base = this.#base;
     if (base === null) return 'the archived log starts here';
-    // A release with a bug fix may compute a different state from the same log.
-    if (base.version !== version) return `the kvd version changed from ${base.version} to ${version}`;
-    const isOld = this.#replicaNowMs - base.wallMs >= this.#recovery.retentionStepMs(this.#options.keepMs);
+    // A release with a bug fix may compute a different state from the same log, and a program may drop old rules.
+    if (base.version !== version) return `the version changed from ${base.version} to ${version}`;
+    const isOld = this.#replicaNowMs - base.wallMs >= retentionStepMs(this.#options.keepMs);
     if (isOld && this.#log.savedThrough > base.slot) return 'the log can expire only up to a snapshot';
-    return this.#recovery.isLogWorthABase(this.#log.bytes, base)
-      ? 'the log has grown larger than a snapshot'
-      : '';
+    return isLogWorthABase(this.#log.bytes, base) ? 'the log has grown larger than a snapshot' : '';
   }
 
-  #mayPurgeWait(): boolean {
-    return this.#purger.mayWait(this.#options.purgeWithinMs ?? 0);
-  }
-
-  async #reportErasure(): Promise<void> {
-    if (this.#hasReportedErasure) return;
-    this.#hasReportedErasure = true;
-    const message = 'an erasure must be purged: until then, restores omit the erased values';
-    await this.#options.report('erasure', {}, message);
-  }
-
-  #isPurgeDue(): boolean {
-    if (this.#base === null || this.#isTakingBase || performance.now() < this.#nextPurgeMs) return false;
-    return this.#purger.isDue(this.#base.slot) && !this.#mayPurgeWait();
-  }
-
-  /** Redacts the files from before the base snapshot that contains the erasures. */
-  async #purge(): Promise<void> {
-    const { report, signal } = this.#options;
-    try {
-      this.#isPurging = true;
-      const outcome = await this.#purger.purge(signal, this.#options.keepMs);
-      this.#isPurging = false;
-      if (outcome.type === 'needs-base') this.#forgetBase();
-      else this.#hasReportedErasure = false;
-      if (outcome.type === 'purged') {
-        const { erasureId, slot, files, losses } = outcome;
-        for (const reason of losses)
-          await report('trouble', { reason }, `the purge has discarded unusable data: ${reason}`);
-        const message = `purged through erasure ${erasureId}: replaced ${files} files up to slot ${slot} with redacted ones`;
-        await report('purged', { erasure: erasureId, slot, files }, message);
-      }
-    } catch (error) {
-      this.#nextPurgeMs = performance.now() + PURGE_RETRY_MS;
-      const reason = fsErrorReason(error);
-      if (!signal.aborted) await report('trouble', { reason }, `cannot purge the archive: ${reason}`);
-    }
-    this.#maintenance = null;
+  #purgeIfDue(): void {
+    const purges = this.#service?.purges;
+    if (this.#maintenance !== null || this.#base === null || this.#isTakingBase) return;
+    if (purges?.isDue(this.#base.slot) !== true) return;
+    this.#maintenance = purges.purge().then(({ needsBase }) => {
+      if (needsBase) this.#forgetBase();
+      this.#maintenance = null;
+    });
   }
 
   /** Deletes expired files and merges small ones. Also detects that files already written have disappeared. */
-  async #maintain(source: Source): Promise<void> {
+  async #maintain(service: ArchivedService, source: Source): Promise<void> {
     const { keepMs, report } = this.#options;
     try {
       if (Number.isFinite(keepMs)) this.#replicaNowMs = await this.#sources.readClockMs(source);
       const { savedThrough: lastSlotWritten } = this.#log;
       const base = this.#base;
-      const lastSlotOnDisk = await this.#recovery.maintainArchive(
+      const lastSlotOnDisk = await maintainArchive(
         this.#directory,
+        await service.read(this.#directory),
         keepMs,
         Date.now(),
         this.#replicaNowMs,
       );
+      if (this.#log.progress !== null) await this.#directory.replaceProgress(this.#log.progress);
       // A base snapshot that was finished in the meantime may have been missing from the listing of the directory.
       if (lastSlotOnDisk < lastSlotWritten && base !== null && base === this.#base) {
         this.#forgetBase();
@@ -388,50 +366,37 @@ export class ArchiveFollower {
   }
 
   /** Takes a new base snapshot while log streaming continues. */
-  async #takeBase({ address }: Source, baseReason: string): Promise<void> {
-    const { signal, report } = this.#options;
-    const recovery = this.#recovery;
+  async #takeBase(service: ArchivedService, { address }: Source, baseReason: string): Promise<void> {
+    const { client, signal, report } = this.#options;
     const log = this.#log;
     this.#isTakingBase = true;
     const { firstSlot: firstSlotAtStart } = log;
-    const decoder = new recovery.BackupDecoder();
-    let file: ArchiveFile | undefined;
+    let file: PendingArchiveFile | undefined;
     try {
       file = await this.#directory.createFile('base');
-      for await (const bytes of fetchBytes(address, '/v1/snapshot', this.#options)) {
-        decoder.push(bytes);
-        await file.write(bytes);
-      }
-      const { header, erasures } = decoder.finish();
-      const { appliedThrough: slot } = header.head;
+      const { slot } = await service.backups.verify(
+        copyTo(file, client.download(address, '/v1/snapshot', signal)),
+      );
       // Wait until the archived log reaches the snapshot. A snapshot beyond the end of the log would look like a gap.
       while (log.savedThrough < slot) await sleep(BASE_POLL_MS, undefined, { signal });
       // The log can be replayed on the snapshot only if it includes the slot that follows the snapshot.
       if (slot + 1 < log.firstSlot || log.nextSlot === null)
-        throw unavailable('the log restarted after a gap in the meantime');
-      const hasUnpurgedErasures = await this.#purger.onErasureTable(erasures);
-      // The erase commands were rejected or were retries. Their snapshots must not fill the disk.
-      if (baseReason === ERASURE_REASON && !hasUnpurgedErasures) {
-        await file.discard();
-        await this.#purger.onNothingErased(slot);
-        this.#hasReportedErasure = false;
-        await report(
-          'nothing-erased',
-          { slot },
-          'the erase commands erased nothing: the archive is unchanged',
-        );
-        return;
-      }
-      const name = recovery.baseName(slot);
+        throw new Error('the log restarted after a gap in the meantime');
+      if (
+        (await service.purges?.acceptBase(slot, this.#directory.read(file.temporaryName), baseReason)) ===
+        false
+      )
+        return await file.discard();
+      const name = baseName(slot);
       await file.commit(name);
-      this.#base = await recovery.readBase(this.#directory, { name, slot });
+      this.#base = await readBase(this.#directory, service.backups, { name, slot });
       // The size of the log is counted from the latest base snapshot.
       log.bytes = 0;
       const { revision, bytes } = this.#base;
       await report(
         'base',
         { slot, revision, bytes, why: baseReason },
-        `new base snapshot at revision ${revision}, ${bytes} bytes: ${baseReason}`,
+        `new base snapshot at ${service.revisionName} ${revision}, ${bytes} bytes: ${baseReason}`,
       );
     } catch (error) {
       await file?.discard().catch(() => undefined);
@@ -457,7 +422,14 @@ export class ArchiveFollower {
   }
 }
 
-/** Returns true for an error of the archive's disk. Network errors arrive wrapped in kvctl's own errors. */
+async function* copyTo(file: PendingArchiveFile, chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+  for await (const bytes of chunks) {
+    await file.write(bytes);
+    yield bytes;
+  }
+}
+
+/** Returns true for an error of the archive's disk. The client wraps network errors. */
 function isDiskError(error: unknown): boolean {
   return error instanceof Error && 'syscall' in error;
 }

@@ -4,16 +4,13 @@
  * of the log together with the base backups in it: every point from its first base backup on can be restored. No I/O.
  */
 import type { Slot } from '@kvd/paxos';
-import type { Revision } from '@kvd/store-protocol';
-import { ArchiveError } from '../errors.js';
-import { timeText } from '@kvd/state';
 import type { BaseBackupName, SegmentName, ArchiveProgress } from './archive-directory.js';
 
 export interface BaseBackup extends BaseBackupName {
-  readonly revision: Revision;
-  /** When it was taken. */
+  readonly revision: number;
+  /** A time at which the cluster had this state. */
   readonly wallMs: number;
-  /** The version of kvd that produced the state. */
+  /** The version of the code that produced the state, as in the origin of a log (log-format.ts). */
   readonly version: string;
   readonly bytes: number;
 }
@@ -24,7 +21,7 @@ export interface ArchiveSegment extends SegmentName {
   /** Everything chosen up to this time is in the archive. */
   readonly completeMs: number;
   /** The revision after the segment's last slot; 0 if unknown. */
-  readonly revision: Revision;
+  readonly revision: number;
   readonly bytes: number;
 }
 
@@ -35,17 +32,11 @@ export interface RecoveryWindow {
   readonly segments: readonly ArchiveSegment[];
   readonly lastSlot: Slot;
   /** The highest revision known to be in the window. */
-  readonly revision: Revision;
+  readonly revision: number;
   /** True if the last segment does not know its final revision (it records 0), so `revision` may be too low. */
   readonly mayHaveLaterRevisions: boolean;
   /** Everything chosen between the first base backup and this time is in the archive. */
   readonly completeMs: number;
-}
-
-/** The recovery target: right after a revision or a slot. With neither field set, it is the latest point. */
-export interface RecoveryTarget {
-  readonly revision?: Revision | undefined;
-  readonly slot?: Slot | undefined;
 }
 
 /**
@@ -81,42 +72,6 @@ export function recoveryWindowsOf(
       };
     });
 }
-
-/**
- * Sorts the windows of redacted files among those of the log, and omits those that add nothing. After an interrupted
- * purge they overlap. The log is preferred then, because it also restores sessions.
- */
-export function inRestoreOrder(
-  logWindows: readonly RecoveryWindow[],
-  redactedWindows: readonly RecoveryWindow[],
-): RecoveryWindow[] {
-  const sorted = [...logWindows, ...redactedWindows].sort((a, b) => firstSlotOf(a) - firstSlotOf(b));
-  const useful: RecoveryWindow[] = [];
-  for (const window of sorted) {
-    const addedSlots = window.lastSlot - (useful.at(-1)?.lastSlot ?? -1);
-    if (addedSlots > 0 || (addedSlots === 0 && logWindows.includes(window))) useful.push(window);
-  }
-  return useful;
-}
-
-/** Joins the windows of `inRestoreOrder()` that have no gap between them. */
-export function joinWindows(windows: readonly RecoveryWindow[]): RecoveryWindow[] {
-  const joined: RecoveryWindow[] = [];
-  for (const window of windows) {
-    const previous = joined.at(-1);
-    if (previous === undefined || firstSlotOf(window) > previous.lastSlot) joined.push(window);
-    else
-      joined[joined.length - 1] = {
-        ...window,
-        bases: [...previous.bases.filter(({ slot }) => slot < firstSlotOf(window)), ...window.bases],
-        segments: [...previous.segments, ...window.segments.filter(({ last }) => last > previous.lastSlot)],
-        completeMs: Math.max(previous.completeMs, window.completeMs),
-      };
-  }
-  return joined;
-}
-
-const firstSlotOf = ({ bases }: RecoveryWindow): Slot => bases[0]?.slot ?? 0;
 
 /** A log of this size is replayed within a minute or two. */
 const LOG_BYTES_MIN = 128 * 1024 * 1024;
@@ -155,63 +110,6 @@ function chainsOf(bases: readonly BaseBackup[], segments: readonly ArchiveSegmen
     else chains.push({ first: base.slot + 1, last: base.slot, segments: [], bases: [base] });
   }
   return chains;
-}
-
-export interface RestorePlan {
-  readonly base: BaseBackup;
-  readonly window: RecoveryWindow;
-}
-
-/**
- * Finds the recovery window that contains the target, and the base backup to start from.
- * @throws ArchiveError out-of-range
- */
-export function planRestore(windows: readonly RecoveryWindow[], target: RecoveryTarget): RestorePlan {
-  const window = windows.findLast((each) => startsAtOrBefore(each, target));
-  if (window === undefined || endsBefore(window, target))
-    throw notInArchive(
-      joinWindows(windows),
-      target.revision === undefined ? `slot ${target.slot ?? 0}` : `revision ${target.revision}`,
-    );
-  // Start from the latest backup strictly before the target, or else from the window's first backup.
-  const base = window.bases.findLast((each) => isBefore(each, target)) ?? (window.bases[0] as BaseBackup);
-  return { window, base };
-}
-
-function startsAtOrBefore(
-  { bases: [firstBase] }: RecoveryWindow,
-  { revision, slot }: RecoveryTarget,
-): boolean {
-  if (revision !== undefined) return (firstBase?.revision ?? 0) <= revision;
-  return slot === undefined || (firstBase?.slot ?? 0) <= slot;
-}
-
-/** True if the target is a revision that is known to lie beyond the window. */
-function endsBefore(window: RecoveryWindow, { revision }: RecoveryTarget): boolean {
-  return revision !== undefined && revision > window.revision && !window.mayHaveLaterRevisions;
-}
-
-function isBefore(base: BaseBackup, { revision, slot }: RecoveryTarget): boolean {
-  if (revision !== undefined) return base.revision < revision;
-  return slot === undefined || base.slot < slot;
-}
-
-export function notInArchive(windows: readonly RecoveryWindow[], what: string): ArchiveError {
-  const detail =
-    windows.length === 0
-      ? 'has no base backup yet'
-      : `does not cover ${what}: it covers ${rangesText(windows)}`;
-  return new ArchiveError('out-of-range', `the archive ${detail}`);
-}
-
-function rangesText(windows: readonly RecoveryWindow[]): string {
-  return windows
-    .map(({ bases: [first], revision, completeMs }) => {
-      const fromMs = first?.wallMs ?? 0;
-      const times = `${timeText(fromMs)} to ${timeText(completeMs)}`;
-      return `${times} (revision ${first?.revision ?? 0} to ${revision})`;
-    })
-    .join(', and ');
 }
 
 /** The highest value of a field; 0 if there is none. */

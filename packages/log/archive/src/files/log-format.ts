@@ -12,9 +12,13 @@
  *     kind 4   complete, only in streams: everything that was chosen this many ms ago has been sent
  *     kind 5   end, only in files: last slot (8) | time of the latest batch (8) | time up to which it is complete (8) |
  *              revision after the last slot, 0 if unknown (8) | SHA-256 of everything before the end (32)
+ *     kind 6   entry with an annotation: what the service knows of the slot besides its value. Only kvd/log has these
+ *
+ * A *revision* is the position that the users of a service see: the revision of the store, or the index of kvd/log.
  */
 import type { ClusterId, ReplicaId, Slot, Value } from '@kvd/paxos';
 import {
+  bin,
   type Codec,
   decodeAs,
   encodeAs,
@@ -22,10 +26,9 @@ import {
   KvdError,
   record,
   REPLICA_ID_MAX,
-  type Revision,
   str,
   uint,
-} from '@kvd/store-protocol';
+} from '@kvd/protocol';
 import { decodeBatch, valueBytesHint, valueCodec } from '@kvd/log-core';
 import {
   type Block,
@@ -36,9 +39,8 @@ import {
   readU53,
   U53_BYTES,
 } from '@kvd/storage';
-import { encodeEndBody, SHA256_BYTES } from '../end-block.js';
+import { encodeEndBody, SHA256_BYTES } from './end-block.js';
 import { ArchiveError } from '../errors.js';
-import type { ClockStamp } from '@kvd/state';
 
 export const LOG_MAGIC = Buffer.from('kvd log\n');
 export const LOG_FILE: BlockFile = {
@@ -49,6 +51,7 @@ export const LOG_FILE: BlockFile = {
 const LOG_FORMAT = 1;
 
 const TEXT_BYTES_MAX = 64;
+const ANNOTATION_BYTES_MAX = 8 * 1024 * 1024;
 
 /** The end block has this many numbers before its hash. Each is a U53: a safe integer stored in 8 bytes. */
 const END_NUMBERS = 4;
@@ -57,10 +60,10 @@ const END_BODY_BYTES = END_NUMBERS * U53_BYTES + SHA256_BYTES;
 export const END_BYTES = BLOCK_HEADER_BYTES + END_BODY_BYTES;
 
 /** The replica that sends the log. */
-interface LogOrigin {
+export interface LogOrigin {
   readonly clusterId: ClusterId;
   readonly replicaId: ReplicaId;
-  /** The version of kvd that produced the replica's state. */
+  /** The version of the code that applies the log: the release of the store, or the version of a machine. */
   readonly version: string;
   /** The first slot that follows. */
   readonly firstSlot: Slot;
@@ -69,7 +72,7 @@ interface LogOrigin {
 /** The body of a `state` block: what the sending replica's state was after applying `slot`. */
 export interface StateCheckpoint {
   readonly slot: Slot;
-  readonly revision: Revision;
+  readonly revision: number;
   readonly stateHash: string;
 }
 
@@ -79,13 +82,20 @@ export interface LogEnd {
   readonly latestMs: number;
   /** Everything chosen up to this time is in the archive. */
   readonly completeMs: number;
-  readonly revision: Revision;
+  readonly revision: number;
   readonly sha256: Buffer;
+}
+
+export interface ArchivedEntry {
+  readonly slot: Slot;
+  readonly value: Value;
+  /** Only the service can read it. */
+  readonly annotation?: Uint8Array | undefined;
 }
 
 export type LogItem =
   | ({ readonly type: 'origin' } & LogOrigin)
-  | { readonly type: 'entry'; readonly slot: Slot; readonly value: Value }
+  | ({ readonly type: 'entry' } & ArchivedEntry)
   | ({ readonly type: 'state' } & StateCheckpoint)
   | { readonly type: 'complete'; readonly agoMs: number }
   | ({ readonly type: 'end' } & LogEnd);
@@ -102,6 +112,11 @@ const ORIGIN: Codec<EncodedOrigin> = record('origin of the log', {
   firstSlot: uint('first slot'),
 });
 const ENTRY = record<{ slot: Slot; value: Value }>('entry', { slot: uint('slot'), value: valueCodec });
+const ANNOTATED_ENTRY = record<{ slot: Slot; value: Value; annotation: Uint8Array }>('entry', {
+  slot: uint('slot'),
+  value: valueCodec,
+  annotation: bin('annotation', ANNOTATION_BYTES_MAX),
+});
 const STATE: Codec<StateCheckpoint> = record('state', {
   slot: uint('slot'),
   revision: uint('revision'),
@@ -109,14 +124,14 @@ const STATE: Codec<StateCheckpoint> = record('state', {
 });
 const COMPLETE = record<{ agoMs: number }>('complete', { agoMs: uint('ms') });
 
-const KIND = { origin: 1, entry: 2, state: 3, complete: 4, end: 5 } as const;
+const KIND = { origin: 1, entry: 2, state: 3, complete: 4, end: 5, annotatedEntry: 6 } as const;
 
 export function encodeLogItem(item: LogItem): Buffer {
   switch (item.type) {
     case 'origin':
       return encodeBlockFrame(KIND.origin, encodeAs(ORIGIN, { ...item, format: LOG_FORMAT }));
     case 'entry':
-      return encodeBlockFrame(KIND.entry, encodeAs(ENTRY, item, valueBytesHint(item.value)));
+      return encodeEntry(item);
     case 'state':
       return encodeBlockFrame(KIND.state, encodeAs(STATE, item));
     case 'complete':
@@ -127,6 +142,16 @@ export function encodeLogItem(item: LogItem): Buffer {
         encodeEndBody([item.lastSlot, item.latestMs, item.completeMs, item.revision], item.sha256),
       );
   }
+}
+
+function encodeEntry({ slot, value, annotation }: ArchivedEntry): Buffer {
+  const bytesHint = valueBytesHint(value) + (annotation?.length ?? 0);
+  return annotation === undefined
+    ? encodeBlockFrame(KIND.entry, encodeAs(ENTRY, { slot, value }, bytesHint))
+    : encodeBlockFrame(
+        KIND.annotatedEntry,
+        encodeAs(ANNOTATED_ENTRY, { slot, value, annotation }, bytesHint),
+      );
 }
 
 /** An item, and its bytes in the log. */
@@ -158,6 +183,8 @@ export function decodeLogItem({ kind, body }: Block): LogItem {
         return { type: 'origin', ...originOf(body) };
       case KIND.entry:
         return { type: 'entry', ...decodeAs(ENTRY, body, 'entry') };
+      case KIND.annotatedEntry:
+        return { type: 'entry', ...decodeAs(ANNOTATED_ENTRY, body, 'entry') };
       case KIND.state:
         return { type: 'state', ...decodeAs(STATE, body, 'state') };
       case KIND.complete:
@@ -174,7 +201,7 @@ export function decodeLogItem({ kind, body }: Block): LogItem {
 }
 
 /** When the leader proposed the value. Undefined if the value is not a batch. */
-export function stampOf(value: Value): ClockStamp | undefined {
+export function stampOf(value: Value): { readonly clusterMs: number; readonly wallMs: number } | undefined {
   return value.type === 'batch' ? decodeBatch(value.bytes) : undefined;
 }
 

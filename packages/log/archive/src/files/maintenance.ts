@@ -12,8 +12,10 @@
  *   step, and the segment that dates it ends within another.
  */
 import { createHash, type Hash } from 'node:crypto';
-import { type ArchiveDirectory, isRedacted, segmentName } from './archive-directory.js';
-import { isDamage } from './damage.js';
+import type { Slot } from '@kvd/paxos';
+import { isArchiveDamage } from '../errors.js';
+import { type ArchiveDirectory, segmentName } from './archive-directory.js';
+import type { ArchiveReport } from './read-archive.js';
 import { encodeLogItem, LOG_MAGIC, type LogEnd } from './log-format.js';
 import { readSegmentBlocks, writeSegmentTail } from './segments.js';
 import { type BaseBackup, maxOf, type ArchiveSegment, type RecoveryWindow } from './recovery-windows.js';
@@ -22,13 +24,39 @@ import { type BaseBackup, maxOf, type ArchiveSegment, type RecoveryWindow } from
 const MERGED_SEGMENTS_MIN = 64;
 const MERGED_SEGMENTS_MAX = 2 * MERGED_SEGMENTS_MIN;
 const MERGED_BYTES_MAX = 64 * 1024 * 1024;
+/** Of a busy cluster's segments, this many are enough if they have half of that size. */
+const MERGED_LARGE_SEGMENTS_MIN = 16;
+const WRITE_BYTES = 1024 * 1024;
 /** Larger files are left as they are. */
 const SMALL_SEGMENT_BYTES_MAX = 16 * 1024 * 1024;
 /**
- * Segments that cover less than a minute are merged first, then those that cover less than an hour. So each byte is
+ * Segments that cover less than 20 seconds are merged first, then those that cover less than an hour. So each byte is
  * written three times: once when it is archived, and once in each merge.
  */
-const MERGE_TIERS_MS = [60_000, 3_600_000];
+const MERGE_TIERS_MS = [20_000, 3_600_000];
+
+/**
+ * Deletes the files that are not needed to restore any point in the last `keepMs`, and merges small files. The current
+ * time is capped at the latest time that the replicas reported, so that a fast local clock cannot cause the archive to be
+ * deleted. Returns the last slot in the archive.
+ * @param replicaNowMs a replica's current time, if known. The files of an idle cluster do not show that time passes
+ */
+export async function maintainArchive(
+  directory: ArchiveDirectory,
+  { bases, segments, logWindows }: ArchiveReport,
+  keepMs: number,
+  nowMs = Date.now(),
+  replicaNowMs = 0,
+): Promise<Slot> {
+  const newestMs = Math.max(replicaNowMs, maxOf(bases, 'wallMs'), maxOf(segments, 'latestMs'));
+  const expired = await deleteExpired(directory, bases, segments, Math.min(nowMs, newestMs) - keepMs);
+  for (const run of logWindows.flatMap((window) => runsToMerge(window, keepMs)))
+    await mergeSegments(
+      directory,
+      run.filter(({ name }) => !expired.includes(name)),
+    );
+  return logWindows.at(-1)?.lastSlot ?? 0;
+}
 
 /** The longest time from a change to the next base backup, and the longest that a merged segment may cover. */
 export function retentionStepMs(keepMs: number): number {
@@ -69,7 +97,7 @@ function lastBaseBy(
 }
 
 /** Deletes what is not needed to restore any point since `cutoffMs`. Returns the names of the files that are gone. */
-export async function deleteExpired(
+async function deleteExpired(
   directory: ArchiveDirectory,
   bases: readonly BaseBackup[],
   segments: readonly ArchiveSegment[],
@@ -80,12 +108,14 @@ export async function deleteExpired(
   if (expired.length > 0) await directory.remove(expired);
   const slot = lastBaseBy(bases, segments, cutoffMs)?.slot ?? 0;
   for (const segment of segments) {
-    if (segment.first > slot || segment.last <= slot || isRedacted(segment)) continue;
+    // The segments that a service has written in a format of its own cannot be shortened.
+    const isOriginal = segment.name === segmentName(segment.first, segment.last);
+    if (segment.first > slot || segment.last <= slot || !isOriginal) continue;
     try {
       await writeSegmentTail(directory, segment, slot);
     } catch (error) {
       // The points before the damage can still be restored. The file expires with the next base backup.
-      if (isDamage(error)) continue;
+      if (isArchiveDamage(error)) continue;
       throw error;
     }
     await directory.remove([segment.name]);
@@ -94,45 +124,55 @@ export async function deleteExpired(
   return expired;
 }
 
-/** Consecutive segments that should be merged; empty if there are too few. A pure function. */
-export function segmentsToMerge(window: RecoveryWindow, keepMs: number): readonly ArchiveSegment[] {
+/** The runs of consecutive segments that should each become one. They do not overlap. A pure function. */
+function runsToMerge(window: RecoveryWindow, keepMs: number): (readonly ArchiveSegment[])[] {
   const tierMsMax = retentionStepMs(keepMs) / MERGED_SEGMENTS_MAX;
-  for (const tierMs of MERGE_TIERS_MS) {
-    const run = firstMergeableRun(window, Math.min(tierMs, tierMsMax));
-    if (run.length > 0) return run;
-  }
-  return [];
+  const runs: (readonly ArchiveSegment[])[] = [];
+  for (const tierMs of MERGE_TIERS_MS)
+    runs.push(...mergeableRuns(window, Math.min(tierMs, tierMsMax), new Set(runs.flat())));
+  return runs;
 }
 
-/** The first long enough run of consecutive small segments that each cover less than `tierMs`. Empty if none. */
-function firstMergeableRun({ segments, bases }: RecoveryWindow, tierMs: number): readonly ArchiveSegment[] {
+/** The long enough runs of consecutive small segments that each cover less than `tierMs`, and are not `taken`. */
+function mergeableRuns(
+  { segments, bases }: RecoveryWindow,
+  tierMs: number,
+  taken: ReadonlySet<ArchiveSegment>,
+): (readonly ArchiveSegment[])[] {
   let run: ArchiveSegment[] = [];
   let runBytes = 0;
+  const runs = [run];
   // A segment covers the time from the end of the previous segment to its own `completeMs`.
-  let previousEndMs = bases[0]?.wallMs ?? 0;
+  let previous = { completeMs: bases[0]?.wallMs ?? 0, last: 0 };
   for (const segment of segments) {
-    const isSmall = segment.bytes < SMALL_SEGMENT_BYTES_MAX && segment.completeMs - previousEndMs < tierMs;
-    previousEndMs = segment.completeMs;
-    const endsRun = !isSmall || runBytes + segment.bytes > MERGED_BYTES_MAX;
-    if (endsRun) {
-      if (run.length >= MERGED_SEGMENTS_MIN) return run;
+    const isSmall =
+      segment.bytes < SMALL_SEGMENT_BYTES_MAX &&
+      segment.completeMs - previous.completeMs < tierMs &&
+      !taken.has(segment);
+    const isFull = run.length >= MERGED_SEGMENTS_MAX || runBytes + segment.bytes > MERGED_BYTES_MAX;
+    if (!isSmall || isFull || segment.first !== previous.last + 1) {
       run = [];
       runBytes = 0;
+      runs.push(run);
     }
-    if (isSmall) {
-      run.push(segment);
-      runBytes += segment.bytes;
-    }
-    if (run.length >= MERGED_SEGMENTS_MAX) return run;
+    previous = segment;
+    if (!isSmall) continue;
+    run.push(segment);
+    runBytes += segment.bytes;
   }
-  return run.length >= MERGED_SEGMENTS_MIN ? run : [];
+  return runs.filter(isWorthMerging);
+}
+
+function isWorthMerging(run: readonly ArchiveSegment[]): boolean {
+  const isLarge = run.reduce((sum, { bytes }) => sum + bytes, 0) >= MERGED_BYTES_MAX / 2;
+  return run.length >= (isLarge ? MERGED_LARGE_SEGMENTS_MIN : MERGED_SEGMENTS_MIN);
 }
 
 /**
  * Merges the segments into one file, then removes them.
  * @throws ArchiveError damaged: one of them is damaged
  */
-export async function mergeSegments(
+async function mergeSegments(
   directory: ArchiveDirectory,
   segments: readonly ArchiveSegment[],
 ): Promise<void> {
@@ -141,15 +181,23 @@ export async function mergeSegments(
   // `joined` is only the temporary name; commit() sets the final one.
   const file = await directory.createFile('joined');
   const hash: Hash = createHash('sha256');
-  const write = async (bytes: Buffer): Promise<void> => {
+  const blocks: Buffer[] = [LOG_MAGIC];
+  let bufferedBytes = 0;
+  const writeBlocks = async (): Promise<void> => {
+    const bytes = Buffer.concat(blocks.splice(0));
+    bufferedBytes = 0;
     hash.update(bytes);
     await file.write(bytes);
   };
   try {
-    await write(LOG_MAGIC);
     for (const segment of segments)
-      for await (const { item, bytes } of readSegmentBlocks(directory, segment))
-        if (item.type !== 'end') await write(bytes);
+      for await (const { item, bytes } of readSegmentBlocks(directory, segment)) {
+        if (item.type === 'end') continue;
+        blocks.push(bytes);
+        bufferedBytes += bytes.length;
+        if (bufferedBytes >= WRITE_BYTES) await writeBlocks();
+      }
+    await writeBlocks();
     const end: LogEnd = {
       lastSlot: lastSegment.last,
       latestMs: maxOf(segments, 'latestMs'),

@@ -1,0 +1,192 @@
+/**
+ * Inspection and verification of an archive. An archive is the directory that `kvctl archive run` fills for
+ * point-in-time recovery. It consists of base backups (the full state as of one slot) and log segments (`.part` files,
+ * each with the chosen values of a range of slots). A recovery window is a stretch of log without gaps that starts at a
+ * base backup: any point in it can be restored.
+ */
+import type { Service } from '@kvd/log-directory';
+import type { ClusterId } from '@kvd/paxos';
+import { fsErrorReason } from '@kvd/protocol';
+import { ArchiveError } from '../errors.js';
+import {
+  type ArchiveDirectory,
+  type BaseBackupName,
+  isMissing,
+  type Listing,
+  type SegmentName,
+} from './archive-directory.js';
+import { endOfSegment, readSegment } from './segments.js';
+import {
+  type ArchiveSegment,
+  type BaseBackup,
+  type RecoveryWindow,
+  recoveryWindowsOf,
+} from './recovery-windows.js';
+
+export type BackupHeader = Omit<BaseBackup, 'name' | 'bytes'>;
+
+/** Reads the backups of one service. The methods throw an ArchiveError for bytes that are not an intact backup. */
+export interface BackupFormat {
+  readonly service: Service;
+  /** Reads only the beginning. */
+  readHeader(chunks: AsyncIterable<Buffer>): Promise<BackupHeader>;
+  /** Reads the backup to its end. */
+  verify(chunks: AsyncIterable<Buffer>): Promise<BackupHeader>;
+}
+
+export interface DamagedFile {
+  readonly name: string;
+  readonly reason: string;
+}
+
+export interface ArchiveFiles {
+  /** All usable files, including those outside any recovery window. */
+  readonly bases: readonly BaseBackup[];
+  readonly segments: readonly ArchiveSegment[];
+  /** Unusable files. `readArchive()` detects damage only at the start or end of a file. */
+  readonly damagedFiles: readonly DamagedFile[];
+  readonly bytes: number;
+}
+
+export interface ArchiveReport extends ArchiveFiles {
+  readonly clusterId: ClusterId;
+  /** What is restored by replaying the log. */
+  readonly logWindows: readonly RecoveryWindow[];
+  /** Everything that can be restored. A service may add the windows of its own files. */
+  readonly windows: readonly RecoveryWindow[];
+}
+
+/** @throws ArchiveError no-archive, newer-format, other-cluster */
+export async function readArchive(directory: ArchiveDirectory, format: BackupFormat): Promise<ArchiveReport> {
+  const identity = await directory.identity();
+  if (identity === null) throw new ArchiveError('no-archive', `there is no archive in ${directory.path}`);
+  if (identity.service !== format.service)
+    throw new ArchiveError(
+      'other-cluster',
+      `${directory.path} is an archive of ${identity.service}, not of ${format.service}`,
+    );
+  // The progress comes first, so that the listing has the slot that it reports.
+  const progress = await directory.readProgress();
+  const files = await retryIfFileRemoved(async () =>
+    readFiles(directory, await directory.list(), (base) => readBase(directory, format, base)),
+  );
+  const windows = recoveryWindowsOf(files.bases, files.segments, progress);
+  return { ...files, clusterId: identity.clusterId, logWindows: windows, windows };
+}
+
+/**
+ * Runs `read` again if a file vanished while it ran. A concurrent `archive run` merges small segments and deletes the
+ * originals, which would otherwise look like a gap in the log.
+ */
+export async function retryIfFileRemoved<T>(read: () => Promise<T>): Promise<T> {
+  for (;;) {
+    try {
+      return await read();
+    } catch (error) {
+      if (!isMissing(error)) throw error;
+    }
+  }
+}
+
+/** Describes the listed files from their first or last bytes. */
+export async function readFiles(
+  directory: ArchiveDirectory,
+  listing: Listing,
+  describeBase: (base: BaseBackupName) => Promise<BaseBackup>,
+): Promise<ArchiveFiles> {
+  const damagedFiles: DamagedFile[] = [];
+  const readUsable = async <N extends { name: string }, T>(
+    files: readonly N[],
+    read: (file: N) => Promise<T>,
+  ): Promise<T[]> => {
+    const usable: T[] = [];
+    for (const file of files) {
+      try {
+        usable.push(await read(file));
+      } catch (error) {
+        if (!(error instanceof ArchiveError)) throw error;
+        damagedFiles.push({ name: file.name, reason: error.message });
+      }
+    }
+    return usable;
+  };
+  const bases = await readUsable(listing.bases, describeBase);
+  const segments = await readUsable(listing.segments, (segment) => readSegmentSummary(directory, segment));
+  const bytes = [...bases, ...segments].reduce((sum, each) => sum + each.bytes, 0);
+  return { bases, segments, damagedFiles, bytes };
+}
+
+export interface FileCheck {
+  readonly name: string;
+  /** Throws if the file is damaged. */
+  readonly check: () => Promise<unknown>;
+}
+
+/**
+ * Reads every file to its end, and calls `onFile` after each.
+ * @param otherChecks those of the service's own files
+ */
+export async function findDamagedFiles(
+  directory: ArchiveDirectory,
+  format: BackupFormat,
+  onFile: (done: number, total: number) => void,
+  otherChecks: readonly FileCheck[] = [],
+): Promise<DamagedFile[]> {
+  const { bases, segments } = await directory.list();
+  const damagedFiles: DamagedFile[] = [];
+  const fileChecks: readonly FileCheck[] = [
+    ...otherChecks,
+    ...bases.map((base) => ({
+      name: base.name,
+      check: async () => checkBaseSlot(await format.verify(directory.read(base.name)), base),
+    })),
+    ...segments.map((segment) => ({
+      name: segment.name,
+      check: () => readToEnd(readSegment(directory, segment)),
+    })),
+  ];
+  for (const [i, { name, check }] of fileChecks.entries()) {
+    try {
+      await check();
+    } catch (error) {
+      // The file was merged with others, or removed, after the directory was listed.
+      if (isMissing(error)) continue;
+      // An unreadable file counts as damaged, too.
+      damagedFiles.push({ name, reason: fsErrorReason(error) });
+    }
+    onFile(i + 1, fileChecks.length);
+  }
+  return damagedFiles;
+}
+
+export async function readToEnd(items: AsyncIterable<unknown>): Promise<void> {
+  for await (const _ of items);
+}
+
+/**
+ * Reads the header of a base backup.
+ * @throws ArchiveError damaged, newer-format
+ */
+export async function readBase(
+  directory: ArchiveDirectory,
+  format: BackupFormat,
+  base: BaseBackupName,
+): Promise<BaseBackup> {
+  const header = await format.readHeader(directory.read(base.name));
+  checkBaseSlot(header, base);
+  return { ...header, name: base.name, bytes: await directory.size(base.name) };
+}
+
+function checkBaseSlot(header: BackupHeader, { slot }: BaseBackupName): void {
+  if (header.slot !== slot)
+    throw new ArchiveError('damaged', 'the backup is damaged: its header belongs to another backup');
+}
+
+/** Describes a segment from its last block, which summarizes the file. */
+async function readSegmentSummary(
+  directory: ArchiveDirectory,
+  segment: SegmentName,
+): Promise<ArchiveSegment> {
+  const { latestMs, completeMs, revision } = await endOfSegment(directory, segment);
+  return { ...segment, latestMs, completeMs, revision, bytes: await directory.size(segment.name) };
+}

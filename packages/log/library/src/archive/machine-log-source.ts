@@ -1,0 +1,61 @@
+/** Presents the log of a running replica to the code that ships it to archivers. */
+import type { ArchivedEntry, StateCheckpoint } from '@kvd/archive';
+import type { LogSource } from '@kvd/host';
+import type { MachineReplica } from '@kvd/machine';
+import { asPromise } from '@kvd/storage';
+
+export class MachineLogSource implements LogSource {
+  #checkpoint: StateCheckpoint = { slot: 0, revision: 0, stateHash: '' };
+
+  constructor(private readonly replica: MachineReplica) {}
+
+  /**
+   * Why this replica's log may not be archived now, or null.
+   *
+   * Rule: only a history that the other replicas have confirmed is archived (S12).
+   * Why: a replica that was restored from another cluster's files has chosen slots that are not this cluster's.
+   */
+  get refusal(): string | null {
+    const { log, mode } = this.replica;
+    const { serving, state } = log.handle;
+    if (mode.type !== 'running')
+      return mode.type === 'witness' ? 'a witness keeps no state' : 'this replica is stopping';
+    if (!serving.isConfirmed || state.isDisputed)
+      return "the other replicas have not confirmed this replica's history";
+    return serving.refusal?.message ?? null;
+  }
+
+  origin(): ReturnType<LogSource['origin']> {
+    const { log, state } = this.replica;
+    const clusterId = state?.configurations.at(-1)?.configuration.clusterId ?? log.status().clusterId;
+    return { clusterId, replicaId: log.identity.replicaId, version: String(state?.version ?? 0) };
+  }
+
+  storedSlots(): ReturnType<LogSource['storedSlots']> {
+    return this.replica.log.heldSlots;
+  }
+
+  holeThrough(slot: number): number | null {
+    return this.replica.log.handle.slots.holeThrough(slot);
+  }
+
+  checkpoint(): StateCheckpoint {
+    const { log, state } = this.replica;
+    if (state === null || this.refusal !== null) return this.#checkpoint;
+    const { loop, slots } = log.handle;
+    const { appliedThrough: slot, commands, metadata } = state;
+    this.#checkpoint = { slot, revision: commands.lastIndex, stateHash: metadata.history?.toString() ?? '' };
+    // Left alone, a follower defers applying slots, and a log records them as chosen only with its next write.
+    if (slot < slots.chosenThrough || slots.durableChosenThrough < slot) {
+      loop.wake();
+      slots.persistChosenThrough();
+      loop.drainAtEndOfTurn();
+    }
+    return this.#checkpoint;
+  }
+
+  async read(from: number, through: number, bytesMax: number): Promise<readonly ArchivedEntry[]> {
+    const { slots } = this.replica.log.handle;
+    return asPromise<readonly ArchivedEntry[]>((done) => slots.read(from, through, bytesMax, done));
+  }
+}
