@@ -26,7 +26,7 @@ const script = constantsIn('tools/kvctl/src/script/operations.ts');
 const body = constantsIn('store/daemon/src/http/body.ts');
 const httpServer = constantsIn('store/daemon/src/http/http-server.ts');
 const respond = constantsIn('log/host/src/http/respond.ts');
-const logRoutes = constantsIn('store/daemon/src/http/routes/backup/log-routes.ts');
+const logShipper = constantsIn('log/host/src/shipping/log-shipper.ts');
 const snapshotRoutes = constantsIn('store/daemon/src/http/routes/backup/snapshot-routes.ts');
 const searchRoutes = constantsIn('store/daemon/src/http/routes/kv/search-routes.ts');
 const watchRoutes = constantsIn('store/daemon/src/http/routes/kv/watch-routes.ts');
@@ -142,7 +142,7 @@ const SECTIONS: Readonly<Record<string, () => Record<string, string>>> = {
     'writes waiting to enter the log': size(requestRouter('QUEUE_BYTES_MAX')),
     watches: `${count(limits.WATCHES_PER_CONNECTION_MAX)} on one connection, and ${count(limits.WATCHES_MAX)} in total`,
     'concurrent backups': count(snapshotRoutes('SNAPSHOTS_MAX')),
-    'concurrent streams of the log to archives': count(logRoutes('READERS_MAX')),
+    'concurrent streams of the log to archives': count(logShipper('READERS_MAX')),
     'concurrent calls of the etcd API': `${count(callLimiter('CONCURRENT_CALLS_MAX'))} on one connection`,
   }),
   http: () => ({

@@ -35,6 +35,8 @@ export const SNAPSHOT_RESTORE_HELP = [
 ].join('\n\n');
 
 export const ARCHIVE_RUN_HELP = [
+  'Archives the key-value store, or a kvd/log cluster whose replicas have admin: true. A log has no ' +
+    'erasures, so --purge-within has no effect on it.',
   'With --keep, the archiver takes a base backup every quarter of the period, unless nothing has ' +
     'changed. Older data is deleted in steps, so a deleted value leaves a running archive within one and ' +
     'a half periods and a few minutes.',
