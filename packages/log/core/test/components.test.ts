@@ -216,6 +216,7 @@ function receiverOfNothing(): { receiver: SnapshotReceiver; asked: ReplicaId[]; 
       send: (to, message) => void (message.type === 'snapshot-fetch' && asked.push(to)),
       isConnected: () => true,
       whyUnwanted: () => '',
+      delaysInstall: () => false,
       beforeInstall: () => '',
       onStored: () => undefined,
       onInstalled: () => undefined,

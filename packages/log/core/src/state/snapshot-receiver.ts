@@ -23,6 +23,8 @@ interface IncomingSnapshot {
   busy: boolean;
   /** True once all chunks have arrived. From then on the sender no longer matters. */
   installing: boolean;
+  /** The snapshot's configurations, for as long as the handler delays its installation. */
+  delayed: readonly ConfigurationAt[] | null;
   /** True if the sender has said that a majority has agreed on the snapshot. */
   isAgreed: boolean;
   /** Ticks spent waiting for the next chunk. */
@@ -49,8 +51,10 @@ export interface SnapshotReceiverHandler {
   isConnected(peer: ReplicaId): boolean;
   /** Called with the first chunk. Returns why a snapshot of this slot is of no use, or ''. */
   whyUnwanted(slot: Slot): string;
+  /** Called when all chunks have arrived, and then on each tick for as long as it returns true. */
+  delaysInstall(slot: Slot, configurations: readonly ConfigurationAt[]): boolean;
   /**
-   * Called when all chunks have arrived. Returns why the snapshot may not be installed, or '' if it may. After
+   * Called after that. Returns why the snapshot may not be installed, or '' if it may. After
    * returning '', the handler applies no log slots until `onInstalled()` or `onAborted()` is called.
    */
   beforeInstall(slot: Slot): string;
@@ -96,7 +100,8 @@ export class SnapshotReceiver {
     if (this.receiving) return;
     const installer = this.state.createInstaller();
     const counts = { snapshotId: 0, sequence: 0, slot: 0, silentTicks: 0, ticks: 0, bytes: 0 };
-    this.receiving = { from, installer, ...counts, busy: false, installing: false, isAgreed: false };
+    const flags = { busy: false, installing: false, isAgreed: false };
+    this.receiving = { from, installer, ...counts, ...flags, delayed: null };
     this.retransmitTimer = new RetransmitTimer(this.resendTicks);
     this.requestChunk(this.receiving);
   }
@@ -135,6 +140,7 @@ export class SnapshotReceiver {
   tick(): void {
     const receiving = this.receiving;
     if (receiving) receiving.ticks += 1;
+    if (receiving?.delayed) this.install(receiving, receiving.delayed);
     if (!receiving || receiving.busy) return;
     receiving.silentTicks += 1;
     const isGone =
@@ -189,12 +195,14 @@ export class SnapshotReceiver {
   }
 
   private install(receiving: IncomingSnapshot, configurations: readonly ConfigurationAt[]): void {
+    receiving.installing = true;
+    receiving.delayed = this.handler.delaysInstall(receiving.slot, configurations) ? configurations : null;
+    if (receiving.delayed !== null) return;
     const refusal = this.handler.beforeInstall(receiving.slot);
     if (refusal !== '') {
       this.abort(refusal);
       return;
     }
-    receiving.installing = true;
     let isStored = false;
     const onStored = (): void => {
       if (this.receiving !== receiving || isStored) return;

@@ -28,7 +28,7 @@ export interface SnapshotTransfersDependencies
 export interface SnapshotTransfersHandler
   extends Pick<
     SnapshotReceiverHandler,
-    'whyUnwanted' | 'beforeInstall' | 'onStored' | 'onInstalled' | 'onAborted'
+    'whyUnwanted' | 'delaysInstall' | 'beforeInstall' | 'onStored' | 'onInstalled' | 'onAborted'
   > {
   maySend(): boolean;
   mayReceive(): boolean;

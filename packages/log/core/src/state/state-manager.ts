@@ -14,6 +14,7 @@
 import type { ChosenEntry, PaxosNode, RecoveredLog, ReplicaId, Slot } from '@kvd/paxos';
 import { KvdError, messageOf } from '@kvd/protocol';
 import type { LogOptions, LogPorts } from '../api.js';
+import { GapGuard } from '../log/gap-guard.js';
 import type { HistoryRepairer } from '../log/history-repairer.js';
 import { HistoryManager } from '../log/history-manager.js';
 import type { LogDriver } from '../log/log-driver.js';
@@ -77,6 +78,7 @@ export class StateManager {
   readonly divergence: DivergenceDetector;
   readonly snapshots: SnapshotTransfers;
   private readonly retention: Retention;
+  private readonly gapGuard: GapGuard;
   private readonly applyFailures: ApplyFailureTracker;
   /** True if the state is distrusted because of a bug in apply, which implies nothing about the disk. */
   private isDistrustedForBug = false;
@@ -140,6 +142,7 @@ export class StateManager {
       () => service.retainFrom(),
       deps.toTicks(SNAPSHOT_TIMEOUT_MS),
     );
+    this.gapGuard = new GapGuard(deps, () => !this.hasLogDiverged && this.history.truncator.hasReadHistory);
     const shared = { ...deps, applier: this.applier, retention: this.retention };
     this.snapshots = new SnapshotTransfers(shared, {
       maySend: () => this.trust.isTrusted && options.witness !== true,
@@ -147,6 +150,7 @@ export class StateManager {
       isAgreed: (slot) => slot <= this.divergence.provenance.agreedThrough,
       onUnreadable: (error) => this.onSnapshotUnreadable(error),
       whyUnwanted: (slot) => (slot < this.divergedAt ? 'the snapshot is older than the divergence' : ''),
+      delaysInstall: (slot, configurations) => this.gapGuard.delaysInstall(slot, configurations),
       beforeInstall: (slot) => this.pauseIfInstallable(slot),
       // The log continues from the snapshot while the state is being loaded, however long that takes. So no peer has
       // to retain those slots, and this replica votes meanwhile.
@@ -231,6 +235,9 @@ export class StateManager {
     switch (message.type) {
       case 'fetch':
         return this.retention.onLogFetch(from, message.fromSlot);
+      case 'cut':
+      case 'chosen':
+        return this.gapGuard.onFetchResponse(from, message);
       // A heartbeat carries the leader's verdict on the digests, and both kinds of heartbeat response carry their sender's.
       case 'heartbeat':
         return this.divergence.onHeartbeat(message.digest);
