@@ -32,6 +32,8 @@ export const LOG_CAPABILITIES = {
   'log-gaps': 12,
   /** A replica of `kvd/log` sends the indexes of old commands to a peer that lacks them. */
   'index-repair': 12,
+  /** A log records that it was closed, so that a start does not need its last segment. */
+  'closed-wal': 12,
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;

@@ -122,6 +122,7 @@ export class OrderedLogStore implements LogStore, LogHistory {
       const { wal } = this;
       const usesWal = wal.database.head.wal !== null || supports(clusterVersion, 'wal-segments');
       wal.maySeal = supports(clusterVersion, 'sealed-segments');
+      wal.mayRecordClose = supports(clusterVersion, 'closed-wal');
       const writeNumber = wal.lastWrite + 1;
       const onSynced = (error: Error | null): void => {
         if (error !== null) return fail(error);
@@ -251,6 +252,7 @@ export class OrderedLogStore implements LogStore, LogHistory {
   close(done: Done<void>): void {
     this.reclaimer.stop();
     this.whenNotWriting(() => {
+      if (this.failure === null) this.wal.recordClose();
       this.failure ??= new StoreError('closed', 'the log is closed');
       this.closeStore((error) => {
         this.dependencies.ackFile.close();

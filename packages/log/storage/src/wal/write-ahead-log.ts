@@ -1,6 +1,6 @@
 /**
  * The write-ahead log (WAL), which makes the writes of the Paxos log durable and stores its entries (WAL.md has the
- * design and the rules L1 to L17). Each write is one frame that is appended to a segment file. A *checkpoint* gives the log's
+ * design and the rules L1 to L19). Each write is one frame that is appended to a segment file. A *checkpoint* gives the log's
  * database all writes since the last one, with pointers in place of the entries. It runs in the background, and so
  * does the *sealing* of a full segment, which moves those pointers into the file.
  *
@@ -52,6 +52,8 @@ export class WriteAheadLog {
   failure: Error | null = null;
   /** False while the log must remain readable by release 0.8.0: frames are padded, and nothing is history. (L8) */
   maySeal = false;
+  /** False while the log must remain readable by release 0.9.0. (L8) */
+  mayRecordClose = false;
   tail = new WalTail();
   /** The writes of the checkpoint in flight. */
   private checkpointed: WalTail | null = null;
@@ -122,6 +124,11 @@ export class WriteAheadLog {
     run(this.database.store, this.purgeInSteps(), done);
   }
 
+  /** No write may follow. After a failure, the next start replays the segment as usual. */
+  recordClose(): void {
+    if (this.mayRecordClose) this.enqueue(this.leaveActiveSegment(), () => undefined);
+  }
+
   /** Calls `done` when the step in progress and those queued so far have ended. No further one begins. */
   stop(done: () => void): void {
     this.whenIdle(() => {
@@ -169,6 +176,20 @@ export class WriteAheadLog {
     } catch (error) {
       throw this.fail(error);
     }
+  }
+
+  /**
+   * Rule: if the segments of a log that is closed have only history, its checkpoint moves past them. (L19)
+   * Why safe: no frame follows until the database lists a new segment (L4). So a start needs no file to know that it has
+   *   every vote, and the loss of the last segment is damaged history like any other.
+   */
+  private *leaveActiveSegment(): Coroutine {
+    const hasVotes = this.segments.toRecord().some(({ lastSlot }) => lastSlot > this.historyThrough);
+    if (this.active === null || hasVotes) return;
+    yield* this.checkpoint();
+    this.active = null;
+    const next = { segment: this.unusedNumber, offset: FIRST_FRAME_OFFSET };
+    yield* this.commit({ entries: [] }, this.lastWrite, next);
   }
 
   private append(batch: Persist, done: Done<void>): void {
@@ -376,7 +397,9 @@ export class WriteAheadLog {
 
   private get unusedNumber(): SegmentNumber {
     const { database, segments } = this;
-    return database.sealed.all.reduce((last, { segment }) => Math.max(last, segment), segments.last) + 1;
+    // After a close, the checkpoint names a segment that does not exist yet. Files before it may still have old frames.
+    const lastUnsealed = Math.max(segments.last, (database.head.wal?.segment ?? 1) - 1);
+    return database.sealed.all.reduce((last, { segment }) => Math.max(last, segment), lastUnsealed) + 1;
   }
 
   private *createSegment(): Coroutine<OpenSegment> {

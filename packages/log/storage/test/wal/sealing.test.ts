@@ -112,6 +112,45 @@ for (const [name, inflict] of Object.entries(DAMAGES))
     await reopened.close();
   });
 
+/** A closed log whose slots are all history. Returns its path and the file with its last slot. */
+async function closedAt(owner: Test, clusterVersion: number, historyThrough = 5): Promise<[string, string]> {
+  verifyInProcess(owner);
+  const path = join(scratch(owner), 'data');
+  const opened = await openDirectory(path, REQUEST);
+  await write(opened, initialMembers(opened, clusterVersion));
+  await fill(opened, 2, 5);
+  opened.log.markHistory(historyThrough);
+  await opened.close();
+  return [path, fileWith(path, 5)];
+}
+
+test('the loss of the last segment costs no vote if the log was closed with only history in it', async (t) => {
+  const [path, file] = await closedAt(t, versionOf('closed-wal'));
+  rmSync(file);
+  const opened = await openDirectory(path, REQUEST);
+  t.same(opened.repairNotices, []);
+  await t.rejects(readTexts(opened, 2, 5), { name: 'StoreError', kind: 'damaged' });
+  const copies = [2, 3, 4, 5].map((slot) => entry(slot, textOf(slot)));
+  await call((done) => opened.log.repair(copies, done));
+  await fill(opened, 6, 8);
+  await opened.close();
+  const reopened = await openDirectory(path, REQUEST);
+  t.same(await readTexts(reopened, 2, 8), textsOf(2, 8));
+  await reopened.close();
+  rmSync(fileWith(path, 8));
+  t.match(await start(path), { setAside: /segment \d+ is missing/ }, 'the next segment has votes again');
+});
+
+test('a closed log needs its last segment if that has a vote, or the upgrade may be rolled back', async (t) => {
+  for (const [path, file] of [
+    await closedAt(t, versionOf('closed-wal'), 4),
+    await closedAt(t, versionOf('closed-wal') - 1),
+  ]) {
+    rmSync(file);
+    t.match(await start(path), { setAside: /segment \d+ is missing/ });
+  }
+});
+
 test('a scan says which checksum a copy must have', async (t) => {
   const path = used(t);
   const opened = await openDirectory(path, REQUEST);
