@@ -40,6 +40,8 @@ class Texts {
 }
 
 type TextLog = Log<string, number>;
+/** A replica waits three election timeouts for a peer that might spare it a gap. */
+const AWAITS_PEERS = { electionTimeoutMs: 10_000 };
 const COUNT = 200;
 const textOf = (index: number): string => `<command ${index}>`;
 const ALL = Array.from({ length: COUNT }, (_, i) => textOf(i + 1));
@@ -271,6 +273,55 @@ test('the only replica with a retention keeps its history when it has fallen beh
   await recoverLog({ data });
   keeper = await openLog({ data, machine: new Texts(), retainBytes: 2 ** 30 });
   t.strictSame(await historyOf(keeper), history, 'a recovery keeps both parts');
+});
+
+test("a replica whose snapshot is damaged fetches the commands that it has missed before it installs a peer's", async (t) => {
+  const { optionsOf, logs, flipSnapshot } = await filled(t, 3, { retainBytes: 1500 });
+  await until(async () => (await logs[2].status()).firstIndex > 1);
+  await logs[2].close();
+  flipSnapshot(3);
+  const missed = Array.from({ length: 40 }, (_, i) => textOf(COUNT + 1 + i));
+  for (const text of missed) await logs[0].submit(text, PATIENT);
+  const log = await openLog({ ...optionsOf(3), machine: new Texts(), ...AWAITS_PEERS });
+  t.teardown(() => log.close());
+  await log.read(() => undefined, PATIENT);
+  t.strictSame(await commandsOf(log, COUNT + 1), missed);
+});
+
+test('a replica that has fallen behind fetches its history from the only peer that retains it', async (t) => {
+  const { open, optionsOf } = await logCluster(t, 3, { snapshotSlots: 10, alpha: 8 });
+  const openKeeper = (id: number, settings = {}): Promise<TextLog> =>
+    openLog({ ...optionsOf(id), machine: new Texts(), retainBytes: 2 ** 30, ...settings });
+  const keepers = await Promise.all([openKeeper(2), openKeeper(3)]);
+  t.teardown(() => Promise.all(keepers.map((log) => log.close())));
+  const first = await open(new Texts(), 1);
+  await until(async () => (await first.status()).ready);
+  for (const text of ALL.slice(0, 20)) await keepers[1].submit(text, PATIENT);
+  await keepers[1].close();
+  for (const text of ALL.slice(20, 100)) await first.submit(text, PATIENT);
+  await until(async () => (await first.status()).firstIndex > 30);
+  // The leader is the first peer that a replica asks.
+  await first.transferLeadership(1, PATIENT);
+  keepers[1] = await openKeeper(3, AWAITS_PEERS);
+  await keepers[1].read(() => undefined, PATIENT);
+  t.strictSame(await historyOf(keepers[1]), ALL.slice(0, 100));
+});
+
+test('close() takes a snapshot if the last one has been deleted', async (t) => {
+  const { open, logs, dataOf, closeAll } = await filled(t, 1, { retainBytes: 0 });
+  await until(async () => (await logs[0].status()).firstIndex > 1);
+  await (await logs[0].backup(PATIENT)).toArray();
+  renameSync(path.join(dataOf(1), 'kvd-log/snapshots'), `${dataOf(1)}.snapshots`);
+  await closeAll();
+  t.equal(await (await open()).submit('later', PATIENT), COUNT + 1);
+});
+
+test('close() takes a snapshot if the next start would need a command that is known to be damaged', async (t) => {
+  const { open, flip, closeAll } = await filled(t, 1, { snapshotSlots: 10_000, scrubIntervalMs: 50 });
+  flip(1, 50);
+  t.match((await once(process, 'warning'))[0], { message: /keep this replica running/ });
+  await closeAll();
+  t.equal(await (await open()).submit('later', PATIENT), COUNT + 1);
 });
 
 test('a deleted folder of snapshots is made again, with the snapshot and the index of commands', async (t) => {

@@ -111,6 +111,9 @@ function slotsOf({ node, logDriver, repairer, scrubber, stateManager }: HandleDe
     },
     read: (fromSlot, throughSlot, bytesMax, done) => repairer.read(fromSlot, throughSlot, bytesMax, done),
     awaitsRepair: (slot) => repairer.awaitsRepair(slot),
+    get damagedThrough() {
+      return repairer.damagedThrough;
+    },
     scrubSoon: () => scrubber.scrubSoon(),
     holeThrough: (slot) => repairer.holeThrough(slot),
     get gaps() {

@@ -149,6 +149,8 @@ export interface LogSlots {
   read(fromSlot: Slot, throughSlot: Slot, bytesMax: number, done: Done<SlotEntry[]>): void;
   /** True while a damaged slot waits for a peer's copy. */
   awaitsRepair(slot: Slot): boolean;
+  /** The last slot that is known to be damaged and has not been repaired, or 0. */
+  readonly damagedThrough: Slot;
   /** The last slot of the hole that has this slot, or null if it is in none. A hole is a gap, or damage of which no member has a copy. */
   holeThrough(slot: Slot): Slot | null;
   readonly gaps: readonly LogGap[];

@@ -309,10 +309,13 @@ export class LogHost<Command, Result> {
   async #shutDown(): Promise<KvdError | null> {
     const { directory, trace } = this.#context;
     this.#host.beginShutdown();
-    const impatience = setTimeout(() => this.#replica?.state?.abandon(), MACHINE_WAIT_MS);
+    let impatience: ReturnType<typeof setTimeout> | undefined;
+    const limitWait = (): void => {
+      impatience = setTimeout(() => this.#replica?.state?.abandon(), MACHINE_WAIT_MS);
+    };
     // Whatever fails here, the directory and the port must be released, and the application must be told.
     await this.#replica
-      ?.stop(this.#stopReason ?? undefined)
+      ?.stop(this.#stopReason ?? undefined, limitWait)
       .catch((error) => this.#stopBecause(asKvdError(error)));
     clearTimeout(impatience);
     // Only now is it certain whether a command was applied here.

@@ -230,6 +230,9 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    *
    * A running `snapshot()` or `restore()` is ended at its next chunk. One that takes more than three seconds for that is
    * left running, except for the `restore()` of a machine with its own storage, which is always awaited.
+   *
+   * If the snapshot was deleted, or the replica has found a later command damaged, it first takes a snapshot, and waits
+   * up to a minute for that.
    */
   close(): Promise<void> {
     this.#host.close();

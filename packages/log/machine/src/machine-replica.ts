@@ -48,6 +48,8 @@ import { machinePeerCodec, type Message, type Request } from './wire.js';
 
 /** How long stop() waits for pending calls. */
 const STOP_GRACE_MS = 1_000;
+/** How long stop() waits for a snapshot without which the next start could not rebuild the state. */
+const SAVE_STATE_MS_MAX = 60_000;
 /** The log that is kept for lagging replicas. */
 const RETENTION_BYTES = 64 * 1024 * 1024;
 
@@ -359,17 +361,22 @@ export class MachineReplica<Command = unknown, Result = unknown> {
 
   // Shutdown
 
-  /** The host keeps ticking until it resolves. The machine is not called afterward. */
-  stop(reason?: Error): Promise<void> {
+  /**
+   * The host keeps ticking until it resolves. The machine is not called afterward. `onStateSaved` is called once no
+   * snapshot is needed any more, so that one which is running may be abandoned.
+   */
+  stop(reason?: Error, onStateSaved: () => void = () => undefined): Promise<void> {
     if (this.stopping === null && reason !== undefined) this.stopNotices.send(reason);
-    this.stopping ??= { reason, done: this.shutDown(reason === undefined && this.hasStarted) };
+    this.stopping ??= { reason, done: this.shutDown(reason === undefined && this.hasStarted, onStateSaved) };
     return this.stopping.done;
   }
 
-  private async shutDown(isGraceful: boolean): Promise<void> {
+  private async shutDown(isGraceful: boolean, onStateSaved: () => void): Promise<void> {
     const { log, ports } = this;
     const { loop, leadership, slots } = this.handle;
     this.leaderTasks.close();
+    if (isGraceful && this.state !== null) await this.saveStateIfNeeded(this.state);
+    onStateSaved();
     const waitBriefly = (isDone: () => boolean): Promise<void> => {
       const deadlineMs = ports.steadyMs() + STOP_GRACE_MS;
       loop.drainAtEndOfTurn();
@@ -383,6 +390,29 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     await waitBriefly(() => slots.durableChosenThrough >= chosenThrough || slots.hasFailed);
     await new Promise<void>((resolve) => log.stop(resolve, 'fail-requests'));
     await this.state?.close();
+  }
+
+  /** If the snapshot is lost, or a command after it is damaged, the state in memory may be the only copy. */
+  private async saveStateIfNeeded(state: MachineState): Promise<void> {
+    const { loop, slots, serving, state: logState } = this.handle;
+    await state.snapshots.checkExists();
+    const isNeeded = (): boolean =>
+      (state.snapshots.isLost || slots.damagedThrough > state.durableThrough) &&
+      state.appliedThrough > state.durableThrough &&
+      state.mayCapture &&
+      !serving.isStateBehindLog &&
+      serving.refusal === null &&
+      !slots.hasFailed;
+    if (!isNeeded()) return;
+    const deadlineMs = this.ports.steadyMs() + SAVE_STATE_MS_MAX;
+    state.schedule.tryNow();
+    loop.drainAtEndOfTurn();
+    await this.until(() => {
+      if (!isNeeded() || state.schedule.hasFailed || this.ports.steadyMs() >= deadlineMs) return true;
+      // A snapshot that was already being written may end before the damage.
+      if (!logState.isTakingSnapshot) state.schedule.tryNow();
+      return false;
+    });
   }
 
   private fail(error: KvdError): void {

@@ -107,6 +107,11 @@ export class HistoryRepairer {
   }
 
   /** See LogSlots. */
+  get damagedThrough(): Slot {
+    return this.unrepaired.at(-1)?.throughSlot ?? 0;
+  }
+
+  /** See LogSlots. */
   awaitsRepair(slot: Slot): boolean {
     return this.unrepairedAt(slot)?.isLost === false;
   }

@@ -216,7 +216,7 @@ export class MachineState implements StateMachine, StateParts {
   }
 
   /** A snapshot from before the first version would count as a base for a replay of all versions (replay-guard.ts). */
-  private get mayCapture(): boolean {
+  get mayCapture(): boolean {
     return (
       this.version > 0 &&
       !this.needsPeerSnapshot &&

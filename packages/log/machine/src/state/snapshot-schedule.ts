@@ -79,6 +79,12 @@ export class SnapshotSchedule {
     this.hasFailed = false;
   }
 
+  /** Makes a snapshot due, even if the last one has only just failed. */
+  tryNow(): void {
+    this.isWanted = true;
+    this.hasFailed = false;
+  }
+
   onFailure(): void {
     this.hasFailed = true;
     this.retryAtMs = this.ports.steadyMs() + RETRY_MS;

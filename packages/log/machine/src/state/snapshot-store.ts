@@ -44,6 +44,22 @@ export class SnapshotStore {
     return latest?.name ?? null;
   }
 
+  /** True if a snapshot was found missing or damaged, and no other has replaced it yet. */
+  get isLost(): boolean {
+    return this.damage !== '';
+  }
+
+  /** Notices if the latest snapshot has been deleted. Never rejects. */
+  async checkExists(): Promise<void> {
+    const { latest } = this;
+    if (latest === null) return;
+    try {
+      await (await this.ports.files.open(latest.name)).close();
+    } catch (error) {
+      if (isDamage(error)) this.onUnreadable(latest, error);
+    }
+  }
+
   /** `checkWanted` throws if a later snapshot may have been committed meanwhile. */
   async write(
     blocks: AsyncIterable<Uint8Array>,
