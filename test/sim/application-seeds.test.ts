@@ -87,6 +87,10 @@ test('a wiped replica that is asked for a snapshot still replays no dropped vers
   t.equal((await runApplication(upgrading(IN_MEMORY), 9950638)).violation, null);
 });
 
+test('an index that is rebuilt from the log forgets sessions as the replica did', async (t) => {
+  t.equal((await runApplication(STORED, 4302677307)).violation, null);
+});
+
 /** The seeds whose runs corrupt one state while another replica is down. */
 const CONTESTS = { first: 9, step: 10 };
 

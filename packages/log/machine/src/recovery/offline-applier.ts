@@ -34,12 +34,16 @@ export function createOfflineApplier(
 export type Numberer = (entry: SlotEntry) => AppliedSlot | null;
 
 /** Numbers the commands without executing them, as for a machine that has them all. */
-export function createNumberer(metadata: Metadata, files: MachineFiles): Numberer {
+export function createNumberer(
+  metadata: Metadata,
+  files: MachineFiles,
+  sessionIdleMs = SESSION_IDLE_MS,
+): Numberer {
   const driver = new MachineDriver(ABSENT_MACHINE, files);
   driver.index = Number.POSITIVE_INFINITY;
   let latest: AppliedSlot | null = null;
   const commands = { add: (applied: AppliedSlot): void => void (latest = applied) };
-  const applier = createOfflineApplier({ metadata, driver, commands });
+  const applier = createOfflineApplier({ metadata, driver, commands, sessionIdleMs });
   return ({ slot, value }) => {
     // It never pauses, so one step applies the whole slot.
     applier.apply(slot, value).next();

@@ -153,7 +153,7 @@ export class IndexRepairer {
   /** Numbers the commands from slot 1 on, as a replay would. Gives the range up if the log lacks a slot that this needs. */
   private async renumber({ previousSlot, slot }: SlotRange): Promise<void> {
     const { slots } = this.log;
-    const number = createNumberer(new Metadata(), this.state.ports.files);
+    const number = createNumberer(new Metadata(), this.state.ports.files, this.state.sessionIdleMs);
     const records = new PageList();
     let through = 0;
     while (through < slot && !this.isClosed) {
