@@ -34,6 +34,10 @@ export const LOG_CAPABILITIES = {
   'index-repair': 12,
   /** A log records that it was closed, so that a start does not need its last segment. */
   'closed-wal': 12,
+  /** `kvd/log` records on disk which commands were rejected. */
+  'recorded-outcomes': 12,
+  /** A restore or a recovery of `kvd/log` leaves a gap in the indexes. */
+  'index-gaps': 12,
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;

@@ -1,11 +1,11 @@
 /** Implements MachineFiles, the store of a machine's snapshots, in a directory of the file system. */
 import { randomUUID } from 'node:crypto';
-import { appendFileSync } from 'node:fs';
+import { closeSync, openSync, writeSync } from 'node:fs';
 import { type FileHandle, mkdir, open, readdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { ReadSource } from '@kvd/log-core';
 import { makeDirectory } from '@kvd/log-directory';
-import type { DraftFile, MachineFiles, ReadableFile } from '@kvd/machine';
+import type { DraftFile, MachineFiles, ReadableFile, UnsyncedFile } from '@kvd/machine';
 import {
   damaged,
   diskErrorMessage,
@@ -108,11 +108,32 @@ export class DiskFiles implements MachineFiles {
     await syncDirectoryAsync(this.directory).catch(nullIfMissing);
   }
 
-  appendUnsynced(name: string, bytes: Uint8Array): void {
+  openUnsynced(name: string): UnsyncedFile {
+    return new DiskUnsyncedFile(join(this.directory, name));
+  }
+}
+
+class DiskUnsyncedFile implements UnsyncedFile {
+  #descriptor: number | null = null;
+
+  constructor(private readonly path: string) {}
+
+  append(bytes: Uint8Array): void {
     try {
-      appendFileSync(join(this.directory, name), bytes);
+      this.#descriptor ??= openSync(this.path, 'a');
+      writeSync(this.#descriptor, bytes);
     } catch {
       // The caller does not rely on these bytes.
+    }
+  }
+
+  close(): void {
+    const descriptor = this.#descriptor;
+    this.#descriptor = null;
+    try {
+      if (descriptor !== null) closeSync(descriptor);
+    } catch {
+      // The descriptor is released all the same.
     }
   }
 }

@@ -3,6 +3,7 @@
  * once per heartbeat interval. The reports are messages between hosts, which a release without this class ignores.
  */
 import type { ReplicatedLog } from '@kvd/log-core';
+import type { MachineState } from '@kvd/machine';
 import { readU53, U53_BYTES, writeU53 } from '@kvd/storage';
 
 const TOPIC = 'applied-index';
@@ -12,7 +13,7 @@ const REPEAT_HEARTBEATS = 10;
 interface TrackedReplica {
   readonly log: ReplicatedLog;
   /** Null on a witness. */
-  readonly state: { readonly index: number } | null;
+  readonly state: Pick<MachineState, 'index' | 'metadata'> | null;
 }
 
 export class LagTracker {
@@ -49,6 +50,8 @@ export class LagTracker {
     const { log, state } = this.replica();
     if (state === null || !log.handle.leadership.isLeading) return null;
     const index = id === log.identity.replicaId ? state.index : this.#indexes.get(id);
-    return index === undefined ? null : Math.max(0, state.index - index);
+    if (index === undefined) return null;
+    const { gaps } = state.metadata;
+    return Math.max(0, gaps.countThrough(state.index) - gaps.countThrough(index));
   }
 }

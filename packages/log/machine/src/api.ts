@@ -32,6 +32,13 @@ export interface EntriesOptions {
 export interface LogEntry<Command = unknown> extends ApplyContext {
   /** A copy of the command. */
   readonly command: Command;
+  /** The `id` that was given to `submit()`, if any. */
+  readonly id?: string | undefined;
+  /**
+   * True if `apply()` has thrown a Rejection, and false if it has returned. Undefined if the source cannot know, as for a command
+   * that a release before 0.10.0 has applied.
+   */
+  readonly rejected?: boolean | undefined;
 }
 
 /** The work of `log.whileLeader()`. It should end soon after the signal has fired. */

@@ -1,11 +1,14 @@
 /** Runs an application's own state machine on the replicated log, without I/O. Begin with machine-replica.ts. */
 export type * from './api.js';
 export { ClosedReplica } from './inspection/closed-replica.js';
-export { inspectBackup, inspectReplica } from './inspection/inspect.js';
+export { inspectBackup, inspectReplica, inspectSource } from './inspection/inspect.js';
 export { replay } from './inspection/replay.js';
 export type { ReplayTarget } from './inspection/replay-plan.js';
 export type * from './inspection/results.js';
+export type { Gap, SlotSource, SourceSlot } from './inspection/source.js';
+export { readSourceEntries } from './inspection/source-entries.js';
 export { readStoredEntries } from './inspection/stored-entries.js';
+export { StoredSnapshot } from './inspection/stored-snapshot.js';
 export * from './machine.js';
 export { MachineReplica } from './machine-replica.js';
 export type * from './ports.js';

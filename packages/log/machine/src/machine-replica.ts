@@ -11,7 +11,9 @@ import {
   ReplicatedLog,
   type StateMachine,
 } from '@kvd/log-core';
+import type { Slot } from '@kvd/paxos';
 import {
+  encodeAs,
   type ErrorResponse,
   IDEMPOTENCY_TTL_MS,
   KvdError,
@@ -41,6 +43,7 @@ import { MachineService } from './machine-service.js';
 import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
 import { checkRecovered } from './recovery-check.js';
 import { createRequest, type MachineRequest, sendRequest } from './requests.js';
+import { slotCodec } from './state/index-records.js';
 import { checkMachine, MachineError } from './state/machine-driver.js';
 import { MachineState } from './state/machine-state.js';
 import { newSessionId } from './state/sessions.js';
@@ -212,6 +215,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       onStateDistrusted: (_reason, divergence) => {
         if (divergence === undefined || this.state === null) return;
         this.state.loader.hasDiverged = true;
+        this.state.loader.agreedIndex = divergence.agreedIndex;
         this.state.loader.hasLogDiverged = divergence.isLogIntact !== true;
         this.mode.onDiverged(divergence);
       },
@@ -293,6 +297,24 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     return this.call(() =>
       this.memberChanges.begin('transferLeadership()', { type: 'move-leader', replicaId }, options),
     );
+  }
+
+  /** The last slot whose record is final, for recordsOf(). 0 on a witness, and once the log is closed. */
+  get recordedThrough(): Slot {
+    return this.mode.type === 'running' ? this.mode.recordedThrough : 0;
+  }
+
+  /**
+   * The encoded record of each of these slots that has commands and is indexed. An archive keeps it beside the slot, because it
+   * says which commands were rejected. @throws if the disk fails
+   */
+  async recordsOf(fromSlot: Slot, throughSlot: Slot): Promise<ReadonlyMap<Slot, Uint8Array>> {
+    const range = {
+      previousSlot: fromSlot - 1,
+      slot: Math.min(throughSlot, this.state?.appliedThrough ?? 0),
+    };
+    const records = (await this.state?.commands.recordsIn(range)) ?? [];
+    return new Map(records.map((applied) => [applied.slot, encodeAs(slotCodec, applied)]));
   }
 
   /** Sends one membership request of any kind. */

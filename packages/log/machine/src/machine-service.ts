@@ -1,6 +1,6 @@
 /** The components that work on an application's machine, and the hooks that drive them while it is in use. */
 import type { Divergence, LogHandle } from '@kvd/log-core';
-import type { Identity, Member } from '@kvd/paxos';
+import type { Identity, Member, Slot } from '@kvd/paxos';
 import { IDEMPOTENCY_TTL_MS, KvdError } from '@kvd/protocol';
 import { EntryReader } from './calls/entry-reader.js';
 import { OutcomeFinder } from './calls/outcome-finder.js';
@@ -16,6 +16,7 @@ import { proposeHere, sendRequest } from './requests.js';
 import { FileScrubber } from './state/file-scrubber.js';
 import { IndexRepairer } from './state/index-repairer.js';
 import type { MachineState } from './state/machine-state.js';
+import { OutcomeRepairer } from './state/outcome-repairer.js';
 import { TimerScheduler } from './timer-scheduler.js';
 import { VersionManager } from './version-manager.js';
 import type { Message } from './wire.js';
@@ -40,6 +41,7 @@ export class MachineService implements MachineMode {
   readonly entries: EntryReader;
   readonly backups: Backups;
   readonly leaderTerm: LeaderTerm;
+  private readonly outcomeRepairer: OutcomeRepairer;
   private readonly scrubber: FileScrubber;
   private readonly indexRepairer: IndexRepairer;
   private readonly versions: VersionManager;
@@ -59,7 +61,8 @@ export class MachineService implements MachineMode {
     this.submitter = new Submitter(log, state, sent, ports, this.finder, whyNotReady);
     this.reader = new Reader(log, state, ports.steadyMs, whyNotReady);
     this.indexRepairer = new IndexRepairer(log, state);
-    this.entries = new EntryReader(log, state, this.indexRepairer);
+    this.outcomeRepairer = new OutcomeRepairer(log, state);
+    this.entries = new EntryReader(log, state, this.indexRepairer, this.outcomeRepairer);
     this.backups = new Backups(log, state, this.reader, ports.steadyMs);
     this.scrubber = new FileScrubber(state);
     this.versions = new VersionManager(log, state);
@@ -93,6 +96,16 @@ export class MachineService implements MachineMode {
     return this.versions.pendingUpgrade;
   }
 
+  /** The last slot that is applied, and whose record no peer is being asked for. */
+  get recordedThrough(): Slot {
+    const { state } = this.deps;
+    return Math.min(
+      state.appliedThrough,
+      this.outcomeRepairer.settledThrough,
+      this.indexRepairer.settledThrough,
+    );
+  }
+
   newestVersionOf(member: Pick<Member, 'incarnation' | 'role'>): number | null {
     return this.versions.newestOf(member);
   }
@@ -115,6 +128,7 @@ export class MachineService implements MachineMode {
     this.backups.tick();
     this.finder.tick(nowMs);
     this.indexRepairer.tick();
+    this.outcomeRepairer.tick();
     this.entries.tick(nowMs);
     this.proposeIdRetention();
     this.requestReadIndex();
@@ -166,7 +180,10 @@ export class MachineService implements MachineMode {
     else if (message.type === 'outcome-query') this.finder.onQuery(from.replicaId, message);
     else if (message.type === 'outcome-reply') this.finder.onReply(from.replicaId, message);
     else if (message.type === 'index-query') this.indexRepairer.onQuery(from.replicaId, message);
-    else if (message.type === 'index-reply') this.indexRepairer.onReply(from.replicaId, message);
+    else if (message.type === 'index-reply') {
+      this.indexRepairer.onReply(from.replicaId, message);
+      this.outcomeRepairer.onReply(from.replicaId, message);
+    }
   }
 
   private reportApplied(): void {

@@ -64,7 +64,7 @@ export function decodeOutcome(bytes: Uint8Array): Outcome {
   return { type: 'returned', value: stored.type === 'value' ? decodeValue(stored.bytes) : undefined };
 }
 
-function rejected(cause: Error): Outcome {
+export function rejected(cause: Error): Outcome {
   return { type: 'failed', code: 'KVD_REJECTED', message: cause.message, cause };
 }
 

@@ -12,11 +12,15 @@ export interface MachineFiles {
   createDraft(): Promise<DraftFile>;
   /** Removes a file durably, if it exists. */
   remove(name: string): Promise<void>;
-  /**
-   * Appends to a file, which is created if necessary. The bytes survive the end of the process, but perhaps not a power
-   * failure. Errors are ignored.
-   */
-  appendUnsynced(name: string, bytes: Uint8Array): void;
+  /** Opens a file for appending, and creates it if necessary. */
+  openUnsynced(name: string): UnsyncedFile;
+}
+
+/** Its methods ignore errors. */
+export interface UnsyncedFile {
+  /** The bytes survive the end of the process, but perhaps not a power failure. */
+  append(bytes: Uint8Array): void;
+  close(): void;
 }
 
 export interface ReadableFile {

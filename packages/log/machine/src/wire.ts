@@ -78,6 +78,8 @@ const ENTRIES = {
    */
   'stamped-group': [4, { ...groupHeader, commands, seenMs }],
   'set-id-retention': [5, { retentionMs: uint('retention') }],
+  /** A restore or a recovery writes it, alone in its slot (index-gaps.ts). Requires the capability `index-gaps`. */
+  'skip-indexes': [6, { nextIndex: uint('index') }],
 } as const;
 
 export type Entry = OneOf<typeof ENTRIES>;

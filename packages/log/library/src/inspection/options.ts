@@ -27,8 +27,13 @@ export interface ReplayLogOptions<Command = unknown, Result = unknown> extends I
   readonly machine: Machine<Command, Result>;
   /** Stops after this command. Default: the last committed one. */
   readonly toIndex?: number | undefined;
-  /** In place of `toIndex`, stops after the last command whose `timeMs` is at most this. */
+  /** In place of `toIndex`, stops after the last command whose `timeMs` is at most this. The source must reach that time. */
   readonly toTimeMs?: number | undefined;
+  /**
+   * The indexes of commands to undo. The replay starts before the first of them, and gives the machine neither these nor the commands
+   * that had been rejected. All others keep their `index`, `timeMs` and `version`. A retry of a skipped command's id gives KVD_REJECTED.
+   */
+  readonly skip?: readonly number[] | undefined;
   /** Called after each command that `apply()` has received, also a rejected one. The replay waits for a promise that it returns. */
   readonly onApplied?: ((entry: LogEntry<Command>) => unknown) | undefined;
 }

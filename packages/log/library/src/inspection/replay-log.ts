@@ -13,7 +13,16 @@ import { checkChunks, withBackupStream } from '../recovery/backup-stream.js';
 import type { ReplayLogOptions } from './options.js';
 import { Sources, withCode } from './sources.js';
 
-const OPTION_NAMES = ['data', 'backup', 'machine', 'toIndex', 'toTimeMs', 'onApplied', 'scratch'] as const;
+const OPTION_NAMES = [
+  'data',
+  'backup',
+  'machine',
+  'toIndex',
+  'toTimeMs',
+  'skip',
+  'onApplied',
+  'scratch',
+] as const;
 
 /**
  * Brings a new machine to the state after a command. It starts from the latest of these that is not past the target: the
@@ -39,10 +48,18 @@ export async function replayLog<Command, Result>(
 }
 
 function checkOptions(options: ReplayLogOptions): ReplayLogOptions {
-  const { data, backup, machine, onApplied } = checkOptionNames('replayLog()', options, OPTION_NAMES);
+  const {
+    data,
+    backup,
+    machine,
+    skip = [],
+    onApplied,
+  } = checkOptionNames('replayLog()', options, OPTION_NAMES);
   if (data === undefined && backup === undefined) throw badRequest('replayLog() needs data, backup or both');
   if (backup !== undefined) checkChunks('backup', backup);
   checkMachine(machine as Machine<never>);
+  if (!Array.isArray(skip) || [...skip].some((index) => !Number.isSafeInteger(index) || index < 1))
+    throw badRequest('skip must be an array of the indexes of commands, which are integers of at least 1');
   if (onApplied !== undefined && typeof onApplied !== 'function')
     throw badRequest('onApplied must be a function');
   return options;
@@ -61,6 +78,7 @@ function targetOf({ toIndex, toTimeMs }: ReplayLogOptions): ReplayTarget {
 
 async function replayFromSources(options: ReplayLogOptions): Promise<Replay> {
   const { data, backup = null, machine, onApplied } = options;
+  const skip = [...(options.skip ?? [])];
   const target = targetOf(options);
   const sources = new Sources(options.scratch);
   let isInCallback = false;
@@ -70,9 +88,17 @@ async function replayFromSources(options: ReplayLogOptions): Promise<Replay> {
     isInCallback = false;
   };
   try {
-    const replica = data === undefined ? null : (await sources.openDirectory(data)).replica;
+    const source = data === undefined ? null : (await sources.openDirectory(data)).replica;
     const scratch = await DiskFiles.open(sources.createScratch());
-    return await replay({ replica, backup, machine, target, scratch, onApplied: onApplied ? report : null });
+    return await replay({
+      source,
+      backup,
+      machine,
+      target,
+      skip,
+      scratch,
+      onApplied: onApplied ? report : null,
+    });
   } catch (error) {
     throw isInCallback ? error : withCode('the log cannot be replayed', error);
   } finally {

@@ -6,10 +6,12 @@ import { decodeBatch, type LogHandle, UnrepairedError } from '@kvd/log-core';
 import type { Slot, SlotEntry } from '@kvd/paxos';
 import { checkOptionNames, decodeAs, KvdError, messageOf, PAGE_BYTES_MAX, withCause } from '@kvd/protocol';
 import type { EntriesOptions, LogEntry } from '../api.js';
+import type { ApplyContext } from '../machine.js';
 import type { AppliedSlot } from '../state/index-records.js';
 import type { MachineState } from '../state/machine-state.js';
+import { OutcomeTable } from '../state/outcome-runs.js';
 import { decodeValue } from '../values.js';
-import { entryCodec } from '../wire.js';
+import { type EncodedCommand, entryCodec } from '../wire.js';
 import { Call, checkCallOptions } from './call.js';
 
 interface Waiter {
@@ -26,6 +28,7 @@ export class EntryReader {
     private readonly log: LogHandle,
     private readonly state: MachineState,
     private readonly indexRepairer: { isPendingBefore(slot: Slot): boolean },
+    private readonly outcomeRepairer: { readonly settledThrough: Slot },
   ) {}
 
   get isWaiting(): boolean {
@@ -54,17 +57,23 @@ export class EntryReader {
     check();
     let mustBeginAtFirst = from === undefined;
     if (mustBeginAtFirst) await waitFor(() => !this.isBeginningPending);
-    for (let next = from ?? commands.firstIndex; next <= lastIndex; ) {
-      await waitFor(() => next <= commands.lastIndex && (!follow || this.log.serving.isConfirmed));
+    let next = state.metadata.gaps.resume(from ?? commands.firstIndex);
+    while (next <= lastIndex) {
+      // A replica that has just joined learns of a gap with its first snapshot.
+      await waitFor(
+        () =>
+          state.metadata.gaps.isLost(next) ||
+          (next <= commands.lastIndex && (!follow || this.log.serving.isConfirmed)),
+      );
       check();
+      next = state.metadata.gaps.resume(next);
       const batches = await this.readBatches(next, mustBeginAtFirst, waitFor).finally(check);
       if (mustBeginAtFirst && batches.length === 0) next = commands.firstIndex;
       else mustBeginAtFirst = false;
       for (const [slot, batch] of batches) {
-        const { firstIndex, timeMs, version } = slot;
-        for (const bytes of appliedCommandsOf(slot, batch).slice(next - firstIndex)) {
-          yield { index: next, timeMs, version, command: decodeValue(bytes) };
-          next += 1;
+        for (const entry of entriesOf(slot, batch, next, new OutcomeTable(slot.outcomes))) {
+          yield entry;
+          next = entry.index + 1;
           if (next > lastIndex) return;
           check();
         }
@@ -125,12 +134,17 @@ export class EntryReader {
     };
     if (!(await isRetained()) || index > commands.lastIndex) return [];
     const { generation } = commands;
+    const { settledThrough } = this.outcomeRepairer;
     let slots: readonly AppliedSlot[] = [];
     let cause: unknown;
     try {
       slots = await commands.slotsFrom(index);
       const isIndexed = slots[0] !== undefined && slots[0].firstIndex <= index;
-      const batches = isIndexed ? await this.batchesOf(slots.map(({ slot }) => slot)) : [];
+      const settled = slots.map(({ slot }) => slot).filter((slot) => slot <= settledThrough);
+      const firstSlot = slots[0]?.slot ?? 0;
+      if (isIndexed && settled.length === 0)
+        return retryAfter(() => this.outcomeRepairer.settledThrough >= firstSlot);
+      const batches = isIndexed ? await this.batchesOf(settled) : [];
       if (batches.length > 0) return batches.map((batch, at) => [slots[at] as AppliedSlot, batch]);
     } catch (error) {
       cause = error;
@@ -228,14 +242,44 @@ function checkOptions(options: EntriesOptions): EntriesOptions {
   return options;
 }
 
+/** The commands of a slot, from the index `from` on. @throws KvdError KVD_STORAGE */
+export function* entriesOf(
+  applied: AppliedSlot,
+  batch: Uint8Array,
+  from: number,
+  outcomes: Pick<OutcomeTable, 'get'>,
+): Generator<LogEntry> {
+  const { firstIndex, timeMs, version } = applied;
+  for (const [offset, command] of appliedCommandsOf(applied, batch).entries()) {
+    const index = firstIndex + offset;
+    if (index >= from) yield entryOf({ index, timeMs, version }, command, outcomes.get(index)?.isRejected);
+  }
+}
+
+export function entryOf(
+  { index, timeMs, version }: ApplyContext,
+  { id, bytes }: EncodedCommand,
+  rejected: boolean | undefined,
+): LogEntry {
+  const entry: { -readonly [Name in keyof LogEntry]: LogEntry[Name] } = {
+    index,
+    timeMs,
+    version,
+    command: decodeValue(bytes),
+  };
+  if (id !== '') entry.id = id;
+  if (rejected !== undefined) entry.rejected = rejected;
+  return entry;
+}
+
 /** @throws KvdError KVD_STORAGE */
 export function appliedCommandsOf(
   { slot, firstIndex, lastIndex, skipped }: AppliedSlot,
   batch: Uint8Array,
-): readonly Uint8Array[] {
+): readonly EncodedCommand[] {
   const all = decodeBatch(batch).commands.flatMap((bytes) => {
     const entry = decodeAs(entryCodec, bytes, 'entry');
-    return 'commands' in entry ? entry.commands.map((command) => command.bytes) : [];
+    return 'commands' in entry ? entry.commands : [];
   });
   const positions = new Set(skipped);
   const applied = positions.size === 0 ? all : all.filter((_, position) => !positions.has(position));

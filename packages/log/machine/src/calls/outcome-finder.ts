@@ -1,6 +1,6 @@
 /**
  * Asks the peers for the outcome of a command that this replica has applied, but whose outcome it lacks
- * (outcome-journal.ts).
+ * (apply-journal.ts).
  */
 import type { LogHandle } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';

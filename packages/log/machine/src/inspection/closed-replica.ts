@@ -1,14 +1,18 @@
 /** Reads the snapshot and the slots of a replica that is not running, and tolerates damage to either. It writes nothing. */
-import type { LogHistory, ScannedPage } from '@kvd/log-core';
-import { type SlotEntry, type RecoveredLog, type Slot, ZERO_BALLOT } from '@kvd/paxos';
-import { PAGE_BYTES_MAX } from '@kvd/protocol';
+import { decodeBatch, type LogHistory, type ScannedPage } from '@kvd/log-core';
+import { type SlotEntry, type RecoveredLog, type Slot, type Value, ZERO_BALLOT } from '@kvd/paxos';
+import { decodeAs, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { asPromise } from '@kvd/storage';
 import type { MachineFiles } from '../ports.js';
-import { type LogTail, tailOf } from '../recovery/new-cluster.js';
+import { type LogTail, tailOf } from '../recovery/log-tail.js';
+import { ApplyJournal, type JournalContents } from '../state/apply-journal.js';
 import { CommandIndex } from '../state/command-index.js';
 import { EMPTY_HEAD, type Head, Metadata } from '../state/metadata.js';
 import { numberedFiles } from '../state/numbered-files.js';
+import { OutcomeTable } from '../state/outcome-runs.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../state/snapshot-store.js';
+import { entryCodec } from '../wire.js';
+import type { Gap, Outcomes, SlotSource } from './source.js';
 import { StoredSnapshot } from './stored-snapshot.js';
 
 export interface ClosedLog {
@@ -18,17 +22,7 @@ export interface ClosedLog {
   readonly damage: string | null;
 }
 
-/** Slots that cannot be read. */
-export interface Gap {
-  readonly slot: Slot;
-  readonly throughSlot: Slot;
-  readonly reason: string;
-}
-
-/** The reason of a gap that is no damage. */
-export const SKIPPED = "a peer's snapshot has skipped its slot at this replica";
-
-export const isGap = (found: SlotEntry | Gap): found is Gap => 'reason' in found;
+const SKIPPED = "a peer's snapshot has skipped its slot at this replica";
 
 const UNREADABLE_LOG: Omit<RecoveredLog, 'identity' | 'writeNumber'> = {
   promised: ZERO_BALLOT,
@@ -38,15 +32,21 @@ const UNREADABLE_LOG: Omit<RecoveredLog, 'identity' | 'writeNumber'> = {
   accepted: [],
 };
 
-export class ClosedReplica {
+export class ClosedReplica implements SlotSource {
   readonly recovered: typeof UNREADABLE_LOG;
+  readonly snapshots: readonly StoredSnapshot[];
   /** The last slot that is known to be chosen. */
   readonly committedThrough: Slot;
   /** The last slot that a recovery would keep. */
   readonly keptThrough: Slot;
-  /** The log has no slot up to this one. */
   readonly truncatedThrough: Slot;
+  /** A replica does not record for how long it has heard of no command. */
+  readonly completeThroughMs = 0;
+  readonly whyIncomplete: string | null;
   private readonly tail: LogTail;
+  private commands: Promise<CommandIndex> | undefined;
+  /** The outcomes that the command index has for the commands from `first` through `last`. */
+  private page = { first: 0, last: -1, outcomes: new OutcomeTable() };
 
   private constructor(
     private readonly closed: ClosedLog,
@@ -54,20 +54,36 @@ export class ClosedReplica {
     readonly snapshot: StoredSnapshot | null,
     /** EMPTY_HEAD if there is no snapshot, or its head is damaged. */
     readonly snapshotHead: Head,
+    private readonly journal: JournalContents,
   ) {
     this.recovered = closed.log?.recovered ?? UNREADABLE_LOG;
+    this.snapshots = snapshot === null ? [] : [snapshot];
     const identity = closed.log?.recovered.identity ?? null;
     // What is left of a damaged log is an earlier state of it, whose votes are valid.
-    this.tail = tailOf({ ...this.recovered, identity, logDamage: null }, snapshotHead);
+    this.tail = tailOf({ ...this.recovered, identity, logDamage: null }, snapshotHead, journal);
     this.committedThrough = this.tail.provenThrough;
     this.keptThrough = this.tail.accepted.at(-1)?.slot ?? this.committedThrough;
-    this.truncatedThrough = this.recovered.older?.deletedThrough ?? this.recovered.truncatedThrough;
+    const { older, truncatedThrough } = this.recovered;
+    this.truncatedThrough =
+      closed.log === null ? Math.max(1, snapshotHead.slot) : (older?.deletedThrough ?? truncatedThrough);
+    this.whyIncomplete = closed.damage ?? this.whyCommandsMayFollow();
   }
 
   static async open(closed: ClosedLog, files: MachineFiles): Promise<ClosedReplica> {
     const latest = (await numberedFiles(files, SNAPSHOT_PREFIX)).at(-1);
-    const snapshot = latest === undefined ? null : new StoredSnapshot(files, latest.name);
-    return new ClosedReplica(closed, files, snapshot, (await snapshot?.readHead()) ?? EMPTY_HEAD);
+    const snapshot = latest === undefined ? null : StoredSnapshot.ofFile(files, latest.name);
+    const head = (await snapshot?.readHead()) ?? EMPTY_HEAD;
+    return new ClosedReplica(closed, files, snapshot, head, await new ApplyJournal(files).recover());
+  }
+
+  private whyCommandsMayFollow(): string | null {
+    const { committedThrough, recovered, journal } = this;
+    const advice = "another replica's directory may have more";
+    if ([...journal.chosen.keys()].some((slot) => slot > committedThrough))
+      return `the replica has stopped before its log had all that it had applied; ${advice}`;
+    if (recovered.accepted.some(({ slot, value }) => slot > committedThrough && hasCommands(value)))
+      return `the replica has received later commands, but has stopped before it learned whether they were committed; ${advice}`;
+    return null;
   }
 
   get logDamage(): string | null {
@@ -81,7 +97,7 @@ export class ClosedReplica {
   }
 
   get isUntruncated(): boolean {
-    return this.closed.log !== null && this.truncatedThrough === 0;
+    return this.truncatedThrough === 0;
   }
 
   /** The metadata from which the latest commands can be numbered. Null if there is none. */
@@ -90,7 +106,22 @@ export class ClosedReplica {
   }
 
   /** The index of the commands that precede the snapshot, and perhaps of later ones. */
-  async openCommandIndex(): Promise<CommandIndex> {
+  openCommandIndex(): Promise<CommandIndex> {
+    this.commands ??= this.readCommandIndex();
+    return this.commands;
+  }
+
+  async outcomesFrom(firstIndex: number): Promise<Outcomes> {
+    if (firstIndex < this.page.first || firstIndex > this.page.last) {
+      const slots = await (await this.openCommandIndex()).slotsFrom(firstIndex);
+      const outcomes = new OutcomeTable(slots.flatMap((applied) => applied.outcomes));
+      this.page = { first: firstIndex, last: slots.at(-1)?.lastIndex ?? Number.POSITIVE_INFINITY, outcomes };
+    }
+    const { outcomes } = this.page;
+    return { get: (index) => outcomes.get(index) ?? this.journal.outcomes.get(index) };
+  }
+
+  private async readCommandIndex(): Promise<CommandIndex> {
     const commands = new CommandIndex(this.files);
     await commands.open(this.committedThrough);
     const { slot, index } = commands.storedThrough;
@@ -111,7 +142,7 @@ export class ClosedReplica {
     let slot = fromSlot;
     if (slot <= Math.min(this.truncatedThrough, throughSlot)) {
       const reason = 'the log is truncated';
-      yield { slot, throughSlot: Math.min(this.truncatedThrough, throughSlot), reason };
+      yield { slot, throughSlot: Math.min(this.truncatedThrough, throughSlot), reason, isDamage: false };
       slot = this.truncatedThrough + 1;
     }
     while (log !== null && slot <= storedThrough) {
@@ -122,15 +153,24 @@ export class ClosedReplica {
         slot: each.slot,
         throughSlot: each.slot,
         reason: each.reason,
+        isDamage: true,
       }));
       if (page.entries.length + gaps.length === 0)
-        yield { slot, throughSlot: page.throughSlot, reason: SKIPPED };
+        yield { slot, throughSlot: page.throughSlot, reason: SKIPPED, isDamage: false };
       yield* [...page.entries, ...gaps].sort((a, b) => a.slot - b.slot);
       slot = page.throughSlot + 1;
     }
     const missingThrough = Math.min(this.snapshotHead.slot, throughSlot);
     // Without damage, the replica has crashed between installing a snapshot and recording that in its log.
-    if (slot <= missingThrough) yield { slot, throughSlot: missingThrough, reason: damage ?? SKIPPED };
+    if (slot <= missingThrough)
+      yield { slot, throughSlot: missingThrough, reason: damage ?? SKIPPED, isDamage: damage !== null };
     yield* accepted.filter((entry) => entry.slot >= fromSlot && entry.slot <= throughSlot);
   }
+}
+
+function hasCommands(value: Value): boolean {
+  if (value.type !== 'batch') return false;
+  return decodeBatch(value.bytes).commands.some(
+    (bytes) => 'commands' in decodeAs(entryCodec, bytes, 'entry'),
+  );
 }

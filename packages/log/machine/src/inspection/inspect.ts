@@ -1,4 +1,4 @@
-/** Verifies and describes a closed replica or a backup, without a machine. */
+/** Verifies and describes a closed replica, a backup or another source, without a machine. */
 import type { Slot } from '@kvd/paxos';
 import { isDamage } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
@@ -7,8 +7,10 @@ import { createNumberer } from '../recovery/offline-applier.js';
 import { IndexFiles } from '../state/index-files.js';
 import { EMPTY_HEAD, type Head } from '../state/metadata.js';
 import { headIn } from '../state/snapshot-file.js';
-import { type ClosedReplica, type Gap, isGap, SKIPPED } from './closed-replica.js';
+import { basesOf, metadataOf } from './bases.js';
+import type { ClosedReplica } from './closed-replica.js';
 import type { LogInspection } from './results.js';
+import { type Gap, isGap, type SlotSource } from './source.js';
 
 /** @throws StoreError damaged: the bytes are of another kind */
 export async function inspectBackup(backup: SnapshotChunks): Promise<LogInspection> {
@@ -41,9 +43,7 @@ export async function inspectReplica(replica: ClosedReplica, id: number | null):
   const { firstIndex, lastIndex } = await replica.openCommandIndex();
   const { head, committedIndex, gaps } = await readLog(replica);
   // The slots that a damaged log lacks are reported with it.
-  damage.push(
-    ...gaps.filter(({ reason }) => reason !== replica.logDamage && reason !== SKIPPED).map(describeGap),
-  );
+  damage.push(...gaps.filter((gap) => gap.isDamage && gap.reason !== replica.logDamage).map(describeGap));
   const { configurations } = head.configurations.length > 0 ? head : replica.recovered;
   return describe(
     { ...head, configurations, index: Math.max(head.index, lastIndex) },
@@ -61,6 +61,33 @@ export async function inspectReplica(replica: ClosedReplica, id: number | null):
   );
 }
 
+/** `recoverable` says whether a replay can reach the end. */
+export async function inspectSource(source: SlotSource): Promise<LogInspection> {
+  const { bases } = await basesOf(source);
+  const damage: string[] = [];
+  for (const snapshot of source.snapshots) damage.push(...[(await snapshot.verify()) ?? []].flat());
+  const intact = [];
+  for (const base of bases) if (((await base.snapshot?.verify()) ?? null) === null) intact.push(base);
+  const latest = intact.at(-1);
+  const metadata = latest === undefined ? null : await metadataOf(latest);
+  const number = metadata && createNumberer(metadata);
+  const gaps: Gap[] = [];
+  for await (const found of source.slots(source.truncatedThrough + 1, source.committedThrough)) {
+    if (isGap(found)) addGap(gaps, found);
+    else if (found.slot - 1 === metadata?.head.slot) number?.(found);
+  }
+  const head = metadata?.head ?? EMPTY_HEAD;
+  const first = intact.find((base) => base.head.slot >= source.truncatedThrough)?.head ?? head;
+  return describe(head, {
+    id: null,
+    snapshotIndex: latest?.head.index ?? 0,
+    firstIndex: first.index + 1,
+    committedIndex: head.index,
+    recoverable: head.version > 0 && head.slot >= source.committedThrough && source.whyIncomplete === null,
+    damage: [damage, gaps.filter((gap) => gap.isDamage).map(describeGap), source.whyIncomplete ?? []].flat(),
+  });
+}
+
 interface LogContents {
   /** After the last slot that a recovery would keep, or the last one whose commands can be numbered. */
   readonly head: Head;
@@ -72,7 +99,7 @@ interface LogContents {
 async function readLog(replica: ClosedReplica): Promise<LogContents> {
   const { snapshotHead, committedThrough } = replica;
   const metadata = await replica.readLatestMetadata();
-  const number = metadata && createNumberer(metadata, replica.files);
+  const number = metadata && createNumberer(metadata);
   const nextSlot = (): Slot | null => metadata && metadata.head.slot + 1;
   const gaps: Gap[] = [];
   let committedIndex = snapshotHead.index;
@@ -89,7 +116,7 @@ async function readLog(replica: ClosedReplica): Promise<LogContents> {
 
 function addGap(gaps: Gap[], gap: Gap): void {
   const last = gaps.at(-1);
-  if (last?.throughSlot === gap.slot - 1 && (last.reason === SKIPPED) === (gap.reason === SKIPPED))
+  if (last?.throughSlot === gap.slot - 1 && last.isDamage === gap.isDamage)
     gaps[gaps.length - 1] = { ...last, throughSlot: gap.throughSlot };
   else gaps.push(gap);
 }

@@ -1,37 +1,53 @@
-/** Brings a new machine to a state of a closed replica or a backup. It only restores and applies: no timer fires. */
+/** Brings a new machine to a state of a source or a backup. It only restores and applies: no timer fires. */
 import { Readable } from 'node:stream';
 import { KvdError, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { damaged } from '@kvd/storage';
 import type { LogEntry } from '../api.js';
+import { entryOf } from '../calls/entry-reader.js';
 import type { Machine, SnapshotChunks } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
 import { BACKUP_MAGIC, readBackup } from '../recovery/backup-format.js';
-import { withFile, writeFile } from '../recovery/new-cluster.js';
+import { writeFile } from '../recovery/new-cluster.js';
 import { createOfflineApplier } from '../recovery/offline-applier.js';
 import { inBlocks, MachineDriver } from '../state/machine-driver.js';
-import { EMPTY_HEAD, Metadata } from '../state/metadata.js';
-import { captureMetadata, encodeSnapshot, readMachineBytes } from '../state/snapshot-file.js';
-import { decodeValue } from '../values.js';
+import type { Metadata } from '../state/metadata.js';
+import { OutcomeTable } from '../state/outcome-runs.js';
+import { captureMetadata, encodeSnapshot, machineBytesIn } from '../state/snapshot-file.js';
 import type { EncodedCommand } from '../wire.js';
-import { type ClosedReplica, isGap } from './closed-replica.js';
-import { planReplay, type ReplayBase, type ReplayPlan, type ReplayTarget } from './replay-plan.js';
+import { type Base, type Bases, basesOf, bySlot, checkSameHistory, intactMetadataOf } from './bases.js';
+import { planReplay, type ReplayPlan, type ReplayTarget } from './replay-plan.js';
 import type { Replay } from './results.js';
+import { SkipList } from './skip.js';
+import { isGap, type Outcomes, outcomesIn, type SlotSource } from './source.js';
 import { StoredSnapshot } from './stored-snapshot.js';
 
 export interface ReplayRequest {
-  readonly replica: ClosedReplica | null;
+  readonly source: SlotSource | null;
   readonly backup: SnapshotChunks | null;
   readonly machine: Machine;
   readonly target: ReplayTarget;
+  /** The indexes of the commands to leave out. */
+  readonly skip: readonly number[];
   readonly onApplied: ((entry: LogEntry) => unknown) | null;
   /** An empty directory, which is needed until the replay ends. */
   readonly scratch: MachineFiles;
 }
 
+/** The source of a replay that has only a backup. */
+const NO_SLOTS: SlotSource = {
+  snapshots: [],
+  truncatedThrough: 0,
+  committedThrough: 0,
+  completeThroughMs: 0,
+  whyIncomplete: null,
+  slots: () => Readable.from([]),
+};
+
 /** @throws KvdError, StoreError, and what `onApplied` throws */
 export async function replay(request: ReplayRequest): Promise<Replay> {
-  const { bases, problems } = await findBases(request);
-  const plan = await planReplay(request.replica, bases, request.target, problems);
+  const source = request.source ?? NO_SLOTS;
+  const skip = new SkipList(request.skip);
+  const plan = await planReplay(source, await findBases(request), request.target, skip);
   const driver = new MachineDriver(request.machine, request.scratch);
   await driver.recover();
   if (driver.index > 0)
@@ -40,99 +56,99 @@ export async function replay(request: ReplayRequest): Promise<Replay> {
       `durableIndex() is ${driver.index}, but a replay needs a machine with empty storage; the machine was not changed`,
     );
   const metadata = await restore(driver, plan.base);
-  await applySlots(request, plan, driver, metadata);
-  return { index: plan.index, backup: async () => backupOf(driver, metadata) };
+  const rejected = await applySlots({ source, plan, skip, driver, metadata, onApplied: request.onApplied });
+  // The state no longer follows from the source's slots, so its backup must not pass for one of that history.
+  if (!skip.isEmpty) metadata.history?.mix(skip.first);
+  return { index: plan.index, rejected, backup: async () => backupOf(driver, metadata) };
 }
 
-const INITIAL_STATE: ReplayBase = {
-  type: 'initial',
-  head: EMPTY_HEAD,
-  snapshot: null,
-  readMetadata: async () => new Metadata(),
-};
-
-interface Bases {
-  readonly bases: readonly ReplayBase[];
-  /** The damage that has ruled out a base, or may hide commands. */
-  readonly problems: readonly string[];
-}
-
-async function findBases({ replica, backup, scratch }: ReplayRequest): Promise<Bases> {
-  const { bases, problems } = replica === null ? { bases: [], problems: [] } : await basesOf(replica);
+async function findBases({ source, backup, scratch }: ReplayRequest): Promise<Bases> {
+  const { bases, problems } = source === null ? { bases: [], problems: [] } : await basesOf(source);
   if (backup === null) return { bases, problems };
-  return { bases: [...bases, await baseOf('backup', await spool(backup, scratch))], problems };
-}
-
-async function basesOf(replica: ClosedReplica): Promise<Bases> {
-  const { snapshot, logDamage } = replica;
-  const missing = replica.isUntruncated ? null : 'the snapshot is missing';
-  const snapshotDamage = snapshot === null ? missing : await snapshot.verify();
-  const problems = [logDamage ?? [], snapshotDamage ?? []].flat();
-  const bases = snapshot !== null && snapshotDamage === null ? [await baseOf('snapshot', snapshot)] : [];
-  return { bases: replica.isUntruncated ? [INITIAL_STATE, ...bases] : bases, problems };
+  const base = await spool(backup, scratch);
+  if (source !== null) await checkSameHistory(source, bases, base);
+  return { bases: [...bases, base].sort(bySlot), problems };
 }
 
 /** A machine gets only a snapshot that was verified to its end, and a stream can be read only once. */
-async function spool(backup: SnapshotChunks, scratch: MachineFiles): Promise<StoredSnapshot> {
+async function spool(backup: SnapshotChunks, scratch: MachineFiles): Promise<Base> {
   async function* bytesOf(): AsyncGenerator<Buffer> {
     for await (const { bytes } of readBackup(backup)) yield bytes;
   }
   await writeFile(scratch, 'backup', bytesOf());
-  return new StoredSnapshot(scratch, 'backup');
+  const snapshot = StoredSnapshot.ofFile(scratch, 'backup');
+  const head = await snapshot.readHead();
+  if (head === null) throw damaged('the backup can no longer be read');
+  return { head, snapshot };
 }
 
-async function baseOf(type: ReplayBase['type'], snapshot: StoredSnapshot): Promise<ReplayBase> {
-  const intact = <T>(part: T | null): T => {
-    if (part === null) throw damaged(`the ${type} can no longer be read`);
-    return part;
-  };
-  const readMetadata = async (): Promise<Metadata> => intact(await snapshot.readMetadata());
-  return { type, head: intact(await snapshot.readHead()), snapshot, readMetadata };
-}
-
-async function restore(driver: MachineDriver, base: ReplayBase): Promise<Metadata> {
-  const { snapshot, head } = base;
-  const { index, version } = head;
+async function restore(driver: MachineDriver, base: Base): Promise<Metadata> {
+  const { index, version } = base.head;
   driver.requireVersion(version);
-  if (snapshot === null) driver.requireUnused();
-  else
-    await withFile(snapshot.files, snapshot.name, (file) =>
-      driver.restore(readMachineBytes(file), { index, version }),
-    );
-  return base.readMetadata();
+  const metadata = await intactMetadataOf(base);
+  if (base.snapshot === null) driver.requireUnused();
+  else {
+    const chunks = machineBytesIn(base.snapshot.blocks());
+    // The machine need not read to the end, which would close the file.
+    await driver.restore(chunks, { index, version }).finally(() => chunks.return(undefined));
+  }
+  return metadata;
+}
+
+interface PlannedReplay extends Pick<ReplayRequest, 'onApplied'> {
+  readonly source: SlotSource;
+  readonly plan: ReplayPlan;
+  readonly skip: SkipList;
+  readonly driver: MachineDriver;
+  readonly metadata: Metadata;
 }
 
 /**
+ * Returns the indexes of the commands that had been accepted, and that the machine has rejected now.
+ *
  * A batch that is left unfinished has admitted its current group to the sessions, and has not advanced the slot. Neither
  * matters to a cluster that is restored from that state: it has new sessions, and chooses that slot anew.
  */
-async function applySlots(
-  { replica, onApplied }: ReplayRequest,
-  plan: ReplayPlan,
-  driver: MachineDriver,
-  metadata: Metadata,
-): Promise<void> {
+async function applySlots({
+  source,
+  plan,
+  skip,
+  driver,
+  metadata,
+  onApplied,
+}: PlannedReplay): Promise<readonly number[]> {
   const { head } = metadata;
   const isAtTarget = (): boolean => plan.isInsideBatch && head.index === plan.index;
-  let reportedIndex = head.index;
-  let latest: EncodedCommand | undefined;
+  const newlyRejected: number[] = [];
+  const unreported: LogEntry[] = [];
+  let original: Outcomes = new OutcomeTable();
+  let seenIndex = driver.index;
   const applier = createOfflineApplier({
     metadata,
     driver,
-    listenerOf: (group) => (position) => void (latest = group.commands[position]),
-    // The retry of an id gets no index.
-    shouldYield: () => isAtTarget() || (onApplied !== null && head.index > reportedIndex),
+    withhold: (index) => skip.withhold(index, original),
+    listenerOf: (group) => (position, outcome) => {
+      // The machine gets neither a command that is withheld, nor the retry of an id.
+      if (driver.index === seenIndex) return;
+      seenIndex = driver.index;
+      const isRejected = outcome.type === 'failed';
+      if (isRejected && original.get(head.index)?.isRejected === false) newlyRejected.push(head.index);
+      if (onApplied !== null)
+        unreported.push(entryOf(head, group.commands[position] as EncodedCommand, isRejected));
+    },
+    shouldYield: () => isAtTarget() || unreported.length > 0,
   });
-  for await (const found of replica?.slots(head.slot + 1, plan.slot) ?? []) {
+  if (head.slot === plan.slot) return newlyRejected;
+  for await (const found of source.slots(head.slot + 1, plan.slot)) {
     if (isGap(found)) throw damaged(found.reason);
+    original = await outcomesIn(source, found, metadata.nextIndex);
     const steps = applier.apply(found.slot, found.value);
     while (steps.next().done !== true) {
-      const { index, timeMs, version } = head;
-      reportedIndex = index;
-      await onApplied?.({ index, timeMs, version, command: decodeValue((latest as EncodedCommand).bytes) });
-      if (isAtTarget()) return;
+      for (const entry of unreported.splice(0)) await onApplied?.(entry);
+      if (isAtTarget()) return newlyRejected;
     }
   }
+  return newlyRejected;
 }
 
 function backupOf(driver: MachineDriver, metadata: Metadata): Readable {

@@ -33,8 +33,10 @@ export interface LogInspection {
 
 /** The result of {@link replayLog}. */
 export interface Replay {
-  /** The index of the last command that the machine has. */
+  /** The index of the last command of the replay. */
   readonly index: number;
+  /** The indexes of the commands that had been accepted, and that the machine has rejected in this replay. Their callers were told otherwise. */
+  readonly rejected: readonly number[];
   /**
    * Returns a backup of the machine for `restoreLog()`, with the version and the ids of commands at `index`. It calls the machine's
    * `snapshot()`, so do not change the machine before. Do not give it to `replayLog()` together with the directory: it may end inside a batch.

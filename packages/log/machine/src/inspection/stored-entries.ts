@@ -5,19 +5,20 @@
 import type { Slot, SlotEntry } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol';
 import type { LogEntry } from '../api.js';
-import { appliedCommandsOf, holeError } from '../calls/entry-reader.js';
-import { createNumberer } from '../recovery/offline-applier.js';
+import { holeError } from '../calls/entry-reader.js';
 import type { CommandIndex } from '../state/command-index.js';
+import { IndexGaps } from '../state/index-gaps.js';
 import type { AppliedSlot } from '../state/index-records.js';
 import { Metadata } from '../state/metadata.js';
-import { decodeValue } from '../values.js';
-import { type ClosedReplica, type Gap, isGap } from './closed-replica.js';
+import type { ClosedReplica } from './closed-replica.js';
+import { advance, type Gap, isGap, numberedSlots, type SourceSlot } from './source.js';
+import { entriesIn, unreadableFrom } from './source-entries.js';
 
-/** @throws KvdError KVD_COMPACTED; KVD_STORAGE at the first command that is damaged */
+/** @throws KvdError KVD_COMPACTED; KVD_STORAGE at the first command that is damaged, or at the end if more may follow */
 export async function* readStoredEntries(replica: ClosedReplica, from?: number): AsyncGenerator<LogEntry> {
   const commands = await replica.openCommandIndex();
   const firstIndex = replica.isUntruncated ? 1 : commands.firstIndex;
-  const reader = new StoredEntryReader(replica, commands, from ?? firstIndex);
+  const reader = new StoredEntryReader(replica, commands, await gapsOf(replica), from ?? firstIndex);
   if (reader.next < firstIndex && replica.logDamage === null)
     throw new KvdError(
       'KVD_COMPACTED',
@@ -37,23 +38,33 @@ export async function* readStoredEntries(replica: ClosedReplica, from?: number):
       throw await reader.unreadable(replica.logDamage ?? 'the snapshot is damaged or missing');
     yield* reader.numbered(metadata, replica.committedThrough);
   }
-  if (replica.logDamage !== null) throw await reader.unreadable(replica.logDamage);
+  if (replica.whyIncomplete !== null) throw await reader.unreadable(replica.whyIncomplete);
+}
+
+/** The last gap may follow the snapshot. */
+async function gapsOf(replica: ClosedReplica): Promise<IndexGaps> {
+  const metadata = await replica.readLatestMetadata();
+  if (metadata !== null) await advance(replica, metadata);
+  return metadata?.gaps ?? new IndexGaps();
 }
 
 class StoredEntryReader {
+  /** The command to deliver next. */
+  next: number;
+
   constructor(
     private readonly replica: ClosedReplica,
     private readonly commands: CommandIndex,
-    /** The command to deliver next. */
-    public next: number,
-  ) {}
+    private readonly gaps: IndexGaps,
+    from: number,
+  ) {
+    this.next = gaps.resume(from);
+  }
 
   async *numbered(metadata: Metadata, throughSlot: Slot): AsyncGenerator<LogEntry> {
-    const number = createNumberer(metadata, this.replica.files);
-    for await (const found of this.replica.slots(metadata.head.slot + 1, throughSlot)) {
+    for await (const found of numberedSlots(this.replica, metadata, throughSlot)) {
       if (isGap(found)) throw await this.unreadable(found.reason);
-      const applied = number(found);
-      if (applied !== null) yield* this.entriesIn(applied, found);
+      if (found.applied !== null) yield* await this.take(found.applied, found);
     }
   }
 
@@ -62,14 +73,14 @@ class StoredEntryReader {
     for await (const { applied, found } of this.indexedSlots(this.next)) {
       if (applied.firstIndex > this.next) break;
       if (isGap(found)) throw await this.unreadable(found.reason);
-      yield* this.entriesIn(applied, found);
+      yield* await this.take(applied, found);
     }
   }
 
   /** The error has `nextIndex` if later commands can still be numbered. */
   async unreadable(reason: string): Promise<KvdError> {
     if (this.next <= this.commands.lastIndex) return holeError(this.next, reason, await this.nextReadable());
-    return new KvdError('KVD_STORAGE', `command ${this.next} cannot be read: ${reason}`);
+    return unreadableFrom(this.next, reason);
   }
 
   private async nextReadable(): Promise<number> {
@@ -96,12 +107,10 @@ class StoredEntryReader {
     }
   }
 
-  private *entriesIn(applied: AppliedSlot, { value }: SlotEntry): Generator<LogEntry> {
-    const { firstIndex, lastIndex, timeMs, version } = applied;
-    if (lastIndex < this.next) return;
-    if (value.type !== 'batch')
-      throw new KvdError('KVD_STORAGE', `slot ${applied.slot} of the log has no commands`);
-    for (const bytes of appliedCommandsOf(applied, value.bytes).slice(this.next - firstIndex))
-      yield { index: this.next++, timeMs, version, command: decodeValue(bytes) };
+  private async take(applied: AppliedSlot, found: SourceSlot): Promise<Iterable<LogEntry>> {
+    const { next } = this;
+    if (applied.lastIndex < next) return [];
+    this.next = this.gaps.resume(applied.lastIndex + 1);
+    return entriesIn(this.replica, found, applied, next);
   }
 }

@@ -1,37 +1,61 @@
-/** A snapshot in a file that may be damaged in any part. */
-import { isDamage } from '@kvd/storage';
+/** A snapshot or a backup in a file that may be damaged in any part. */
+import { type Block, isDamage } from '@kvd/storage';
+import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles } from '../ports.js';
-import { withFile } from '../recovery/new-cluster.js';
+import { readBackup } from '../recovery/backup-format.js';
 import type { Head, Metadata } from '../state/metadata.js';
 import { headIn, readBlocks, salvageMetadata } from '../state/snapshot-file.js';
 
 export class StoredSnapshot {
-  constructor(
-    readonly files: MachineFiles,
+  private verdict: Promise<string | null> | undefined;
+
+  private constructor(
     readonly name: string,
+    /** Each call reads the file anew. @throws StoreError damaged */
+    readonly blocks: () => AsyncGenerator<Block>,
   ) {}
 
-  /** Null if the head is damaged. */
-  readHead(): Promise<Head | null> {
-    const reading = withFile(this.files, this.name, async (file) => {
-      for await (const block of readBlocks(file)) return headIn(block);
-      return null;
+  static ofFile(files: MachineFiles, name: string): StoredSnapshot {
+    return new StoredSnapshot(name, async function* blocks(): AsyncGenerator<Block> {
+      const file = await files.open(name);
+      try {
+        yield* readBlocks(file);
+      } finally {
+        await file.close();
+      }
     });
-    return reading.catch(nullIfDamaged);
+  }
+
+  /** @param read returns the bytes of a backup, anew at each call */
+  static ofBackup(name: string, read: () => SnapshotChunks): StoredSnapshot {
+    return new StoredSnapshot(name, () => readBackup(read()));
+  }
+
+  /** Null if the head is damaged. */
+  async readHead(): Promise<Head | null> {
+    try {
+      for await (const block of this.blocks()) return headIn(block);
+      return null;
+    } catch (error) {
+      return nullIfDamaged(error);
+    }
   }
 
   /** Each call returns a new copy. Null if the metadata is damaged. */
   readMetadata(): Promise<Metadata | null> {
-    return withFile(this.files, this.name, salvageMetadata).catch(nullIfDamaged);
+    return salvageMetadata(this.blocks()).catch(nullIfDamaged);
   }
 
-  /** Reads the whole file. Returns what is wrong with it, or null. */
-  async verify(): Promise<string | null> {
+  /** Reads the whole file, once. Returns what is wrong with it, or null. */
+  verify(): Promise<string | null> {
+    this.verdict ??= this.readAll();
+    return this.verdict;
+  }
+
+  private async readAll(): Promise<string | null> {
     try {
-      await withFile(this.files, this.name, async (file) => {
-        const blocks = readBlocks(file);
-        while ((await blocks.next()).done !== true);
-      });
+      const blocks = this.blocks();
+      while ((await blocks.next()).done !== true);
       return null;
     } catch (error) {
       if (!isDamage(error)) throw error;

@@ -8,8 +8,6 @@
  */
 import {
   addConfiguration,
-  analyzeLogs,
-  evidenceOf,
   type InspectedLog,
   type LeaderBallot,
   type LogHistory,
@@ -29,12 +27,14 @@ import { KvdError, PAGE_BYTES_MAX, supports } from '@kvd/protocol';
 import { asPromise, type Block, damaged, type Hash64 } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles, ReadableFile } from '../ports.js';
+import { ApplyJournal } from '../state/apply-journal.js';
 import { RESTORING } from '../state/machine-driver.js';
 import { EMPTY_HEAD, type Head, Metadata } from '../state/metadata.js';
 import { numberedFiles } from '../state/numbered-files.js';
 import { readBlocks, readMetadata, withHead } from '../state/snapshot-file.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../state/snapshot-store.js';
 import { readBackup } from './backup-format.js';
+import { tailOf } from './log-tail.js';
 import { createNumberer } from './offline-applier.js';
 
 /** The empty directory of the new cluster's only member. */
@@ -87,7 +87,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
     throw damaged(
       `slot ${inspected.truncatedThrough} of its log is damaged, and its snapshot does not cover that; replayLog() can make a backup of all that precedes the damage`,
     );
-  const { accepted } = tailOf(inspected, head);
+  const { accepted } = tailOf(inspected, head, await new ApplyJournal(files).recover());
   // That follows a crash between installing a snapshot and recording that in the log.
   const isLogBehind = head.slot > inspected.chosenThrough;
   let configurations = isLogBehind ? head.configurations : inspected.configurations;
@@ -101,10 +101,10 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   const hasGaps = supports(clusterVersionOf(configuration), 'log-gaps') && !survivor.hasDivergedLog;
   const lastMissing = isLogBehind || survivor.hasDivergedLog ? snapshotSlot : inspected.truncatedThrough;
   const deletedThrough = hasGaps ? (older?.deletedThrough ?? truncatedThrough) : lastMissing;
-  const applyToMetadata = createNumberer(metadata, replica.files);
+  const applyToMetadata = createNumberer(metadata);
   // The snapshot's hash chain (S12) covers the old configurations. If the new log can be replayed from its first slot, the chain must be that of the replay.
   const replayed = new Metadata();
-  const replay = createNumberer(replayed, replica.files);
+  const replay = createNumberer(replayed);
 
   async function* writes(): AsyncGenerator<Persist> {
     let through = deletedThrough;
@@ -138,21 +138,6 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
     await withFile(files, snapshot.name, (file) => writeSnapshot(readBlocks(file), replica, history));
   }
   return { index: head.index, configuration };
-}
-
-export interface LogTail {
-  /** The last slot that the log and the snapshot prove to be chosen. */
-  readonly provenThrough: Slot;
-  /** The entries after the log's chosen slots and the snapshot, up to the first gap. */
-  readonly accepted: readonly SlotEntry[];
-}
-
-/** A recovery keeps a value that the survivor has only accepted, because it may have been chosen and acknowledged. */
-export function tailOf(inspected: InspectedLog, snapshot: Head): LogTail {
-  const state = { appliedThrough: snapshot.slot, configurations: snapshot.configurations };
-  const { slots, keepThrough, provenThrough } = analyzeLogs([evidenceOf({ ...inspected, state })]);
-  const accepted = slots.flatMap(({ slot, entry }) => (entry !== null && slot <= keepThrough ? [entry] : []));
-  return { provenThrough, accepted };
 }
 
 function latestOf(configurations: readonly ConfigurationAt[]): Configuration {

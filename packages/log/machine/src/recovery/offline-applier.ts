@@ -1,9 +1,9 @@
 /** Applies the slots of a log that is not running: no caller waits for an outcome, and nothing is written. */
 import type { SlotEntry } from '@kvd/paxos';
 import type { Machine } from '../machine.js';
-import type { MachineFiles } from '../ports.js';
+import { JournalContents } from '../state/apply-journal.js';
 import type { AppliedSlot } from '../state/index-records.js';
-import { MachineDriver } from '../state/machine-driver.js';
+import { type DriverFiles, MachineDriver } from '../state/machine-driver.js';
 import type { Metadata } from '../state/metadata.js';
 import { SESSION_IDLE_MS } from '../state/sessions.js';
 import { SlotApplier, type SlotApplierDependencies } from '../state/slot-applier.js';
@@ -16,13 +16,24 @@ const ABSENT_MACHINE: Machine = {
   restore: () => undefined,
 };
 
+/** Only a machine with storage of its own needs files. */
+const NO_FILES: DriverFiles = {
+  list: async () => [],
+  createDraft: () => Promise.reject(new Error('an absent machine is never restored')),
+  remove: async () => undefined,
+};
+
 export function createOfflineApplier(
   dependencies: Pick<SlotApplierDependencies, 'metadata' | 'driver'> & Partial<SlotApplierDependencies>,
 ): SlotApplier {
   return new SlotApplier({
     commands: { add: () => undefined },
     sessionIdleMs: SESSION_IDLE_MS,
-    journal: { append: () => undefined, recovered: new Map() },
+    journal: {
+      appendIdOutcome: () => undefined,
+      appendRuns: () => undefined,
+      recovered: new JournalContents(),
+    },
     earlierIds: [],
     listenerOf: () => null,
     shouldYield: () => false,
@@ -31,15 +42,11 @@ export function createOfflineApplier(
 }
 
 /** Applies the next slot to the metadata, and returns its commands' numbers. Null if it has none. */
-export type Numberer = (entry: SlotEntry) => AppliedSlot | null;
+export type Numberer = (entry: Pick<SlotEntry, 'slot' | 'value'>) => AppliedSlot | null;
 
 /** Numbers the commands without executing them, as for a machine that has them all. */
-export function createNumberer(
-  metadata: Metadata,
-  files: MachineFiles,
-  sessionIdleMs = SESSION_IDLE_MS,
-): Numberer {
-  const driver = new MachineDriver(ABSENT_MACHINE, files);
+export function createNumberer(metadata: Metadata, sessionIdleMs = SESSION_IDLE_MS): Numberer {
+  const driver = new MachineDriver(ABSENT_MACHINE, NO_FILES);
   driver.index = Number.POSITIVE_INFINITY;
   let latest: AppliedSlot | null = null;
   const commands = { add: (applied: AppliedSlot): void => void (latest = applied) };

@@ -10,6 +10,9 @@
  * Why safe: its records follow from the chosen slots alone, and a file has only slots that the log on disk records as
  *   chosen. So any file is right, whichever state this replica has now, and so is a peer's record.
  *
+ * Rule: a record has only outcomes that a machine has produced, here or at a peer. Those of a machine that has diverged are removed.
+ * Why safe: the outcomes are the one part that does not follow from the log, and one that is left out reads as unknown.
+ *
  * Slots that no file or page covers are *unindexed*, as after a peer's snapshot or the loss of a file (index-repairer.ts).
  */
 import type { Slot } from '@kvd/paxos';
@@ -23,11 +26,13 @@ import {
   type Page,
   type StoredPage,
 } from './index-files.js';
-import { type AppliedSlot, PAGE_SLOTS } from './index-records.js';
+import { type AppliedSlot, hasAllOutcomes, PAGE_SLOTS, withoutOutcomesAfter } from './index-records.js';
 import type { Head } from './metadata.js';
+import { rejectionBytesOf } from './outcome-runs.js';
 
-/** A page ends when it has PAGE_SLOTS slots, or its commands have this many bytes. */
+/** A page ends when it has PAGE_SLOTS slots, or its commands or its rejections have this many bytes. */
 const PAGE_BYTES = 1024 * 1024;
+const PAGE_REJECTION_BYTES = 256 * 1024;
 /** The newest files keep their tables of contents in memory, because a short log is truncated among them. */
 const FILES_WITH_CONTENTS = 4;
 /** The summaries are saved when a start would have to read this many files. */
@@ -42,6 +47,8 @@ interface IndexedFile {
   readonly summary: FileSummary;
   /** Null unless the table of contents is in memory. */
   pages: readonly StoredPage[] | null;
+  /** Set once the file is being rewritten, which moves its pages. Resolves when another entry has taken the place of this one. */
+  replacement?: Promise<unknown>;
 }
 
 /** The slots after `previousSlot` through `slot`. */
@@ -62,13 +69,21 @@ export interface IndexListener {
 export class PageList {
   pages: OpenPage[] = [];
   private isOpen = false;
+  private rejectionBytes = 0;
 
   add(applied: AppliedSlot, commandBytes: number): void {
-    if (!this.isOpen) this.pages.push({ slots: [], commandBytes: 0 });
+    if (!this.isOpen) {
+      this.pages.push({ slots: [], commandBytes: 0 });
+      this.rejectionBytes = 0;
+    }
+    this.rejectionBytes += rejectionBytesOf(applied.outcomes);
     const page = this.pages.at(-1) as OpenPage;
     page.slots.push(applied);
     page.commandBytes += commandBytes;
-    this.isOpen = page.slots.length < PAGE_SLOTS && page.commandBytes < PAGE_BYTES;
+    this.isOpen =
+      page.slots.length < PAGE_SLOTS &&
+      page.commandBytes < PAGE_BYTES &&
+      this.rejectionBytes < PAGE_REJECTION_BYTES;
   }
 
   endPage(): void {
@@ -91,6 +106,24 @@ function pagesIn(pages: readonly Page[], { previousSlot, slot }: SlotRange): Ope
   });
 }
 
+/** Returns null if `change` returns every record of the range as it is. */
+function amended(
+  pages: readonly Page[],
+  { previousSlot, slot }: SlotRange,
+  change: (applied: AppliedSlot) => AppliedSlot,
+): OpenPage[] | null {
+  let isChanged = false;
+  const result = pages.map(({ slots, commandBytes }) => ({
+    commandBytes,
+    slots: slots.map((applied) => {
+      const changed = applied.slot > previousSlot && applied.slot <= slot ? change(applied) : applied;
+      isChanged ||= changed !== applied;
+      return changed;
+    }),
+  }));
+  return isChanged ? result : null;
+}
+
 /** A read error may pass, and so gives up nothing. */
 const isLost = (error: unknown): boolean => isDamage(error) && !isUnreadable(error);
 
@@ -101,6 +134,10 @@ export class CommandIndex {
   lastIndex = 0;
   /** Changes whenever the slots that the files cover do, or the state is replaced. */
   generation = 0;
+  /** The log on disk has the slots through this one as chosen. */
+  chosenThrough: Slot = 0;
+  /** Slots with a record that lacks outcomes, which outcome-repairer.ts takes from here. */
+  readonly lackingOutcomes: SlotRange[] = [];
   private readonly files: IndexFiles;
   /** The files that have slots of the log, the oldest first, and the total size of their commands. */
   private chain: IndexedFile[] = [];
@@ -111,7 +148,6 @@ export class CommandIndex {
   private readonly recent = new PageList();
   private recentAfter: Slot = 0;
   private deletedThrough: Slot = 0;
-  private chosenThrough: Slot = 0;
   /** Reads the table of contents of the file in which the log begins. */
   private loading: Promise<void> | null = null;
   /** The last change of the files. They run one at a time. */
@@ -120,6 +156,8 @@ export class CommandIndex {
   constructor(
     files: MachineFiles,
     private readonly listener?: IndexListener,
+    /** Until it returns true, files are written without outcomes, so that the previous release can read them. */
+    private readonly recordsOutcomes: () => boolean = () => false,
   ) {
     this.files = new IndexFiles(files, (reason) => listener?.onRepaired(reason));
   }
@@ -173,7 +211,12 @@ export class CommandIndex {
 
   /** A replay adds slots that the index has already. */
   add(applied: AppliedSlot, commandBytes: number, batch: Uint8Array): void {
-    if (applied.slot > this.indexedThrough) this.recent.add(applied, commandBytes);
+    const { indexedThrough } = this;
+    if (applied.slot > indexedThrough) {
+      this.recent.add(applied, commandBytes);
+      if (!hasAllOutcomes(applied))
+        this.onLackingOutcomes({ previousSlot: indexedThrough, slot: applied.slot });
+    }
     this.recentBatches.set(applied.slot, batch);
     this.lastIndex = applied.lastIndex;
   }
@@ -253,6 +296,79 @@ export class CommandIndex {
       if (slots) return slots.filter(isWanted);
       if (this.chain.includes(file)) return [];
     }
+  }
+
+  /** The records that the index has of these slots, which must be applied. @throws if the disk fails */
+  async recordsIn({ previousSlot, slot }: SlotRange): Promise<readonly AppliedSlot[]> {
+    const records: AppliedSlot[] = [];
+    for (let through = previousSlot; through < slot; ) {
+      const { generation } = this;
+      const part = await this.partOf({ previousSlot: through, slot }, slot, 1);
+      if (part === null && generation === this.generation) break;
+      records.push(...(part?.pages ?? []).flatMap(({ slots }) => slots));
+      through = part?.slot ?? through;
+    }
+    return records;
+  }
+
+  // Outcomes
+
+  /** Changes the records of these slots, also in their files. `change` must keep all but their outcomes. @throws if the disk fails */
+  amend(range: SlotRange, change: (applied: AppliedSlot) => AppliedSlot): Promise<void> {
+    return this.change(async () => {
+      this.recent.pages = amended(this.recent.pages, range, change) ?? this.recent.pages;
+      const files = this.chain.filter(
+        ({ summary }) => summary.slot > range.previousSlot && summary.previousSlot < range.slot,
+      );
+      for (const file of files) {
+        const pages = amended(await this.pagesOf(file), range, change);
+        if (pages === null) continue;
+        const replacement = this.replace(file, pages);
+        file.replacement = replacement.catch(() => undefined);
+        await replacement;
+      }
+    });
+  }
+
+  /** Called if the machine has diverged after this command. @throws if the disk fails */
+  async forgetOutcomesAfter(index: number): Promise<void> {
+    const first = this.chain.find(({ summary }) => summary.lastIndex > index)?.summary;
+    const range = { previousSlot: first?.previousSlot ?? this.recentAfter, slot: this.indexedThrough };
+    await this.amend(range, (applied) => withoutOutcomesAfter(applied, index));
+    this.onLackingOutcomes(range);
+  }
+
+  private onLackingOutcomes(range: SlotRange): void {
+    const isAdjacent = this.lackingOutcomes.at(-1)?.slot === range.previousSlot;
+    const { previousSlot } = (isAdjacent ? this.lackingOutcomes.pop() : undefined) ?? range;
+    this.lackingOutcomes.push({ previousSlot, slot: range.slot });
+  }
+
+  /** None if the file is lost. */
+  private async pagesOf(file: IndexedFile): Promise<readonly Page[]> {
+    const pages: Page[] = [];
+    for (const page of (await this.contentsOf(file)) ?? []) {
+      const slots = await this.readPage(file, page);
+      if (slots === null) return [];
+      pages.push({ slots, commandBytes: page.commandBytes });
+    }
+    return pages;
+  }
+
+  private async replace(file: IndexedFile, pages: readonly Page[]): Promise<void> {
+    const replacement: IndexedFile = { summary: file.summary, pages: null };
+    try {
+      const contents = await this.files.rewrite(file.summary, this.storable(pages));
+      if (file.pages !== null) replacement.pages = contents.pages;
+    } finally {
+      this.chain = this.chain.map((each) => (each === file ? replacement : each));
+      this.generation += 1;
+    }
+  }
+
+  private storable(pages: readonly Page[]): readonly Page[] {
+    if (this.recordsOutcomes()) return pages;
+    return pages.map((page) => ({ ...page, slots: page.slots.map((each) => ({ ...each, outcomes: [] })) }));
   }
 
   // Unindexed slots
@@ -340,7 +456,7 @@ export class CommandIndex {
       // A damaged file may have had the same name, and other contents.
       await this.files.removeSummaries();
       await this.files.removeExcept((slot) => slot !== part.slot);
-      const { summary } = await this.files.write(part.slot, part.previousSlot, part.pages);
+      const { summary } = await this.files.write(part.slot, part.previousSlot, this.storable(part.pages));
       this.unsavedFiles = this.chain.length;
       this.addFile({ summary, pages: null });
     });
@@ -361,7 +477,7 @@ export class CommandIndex {
       const file = await this.files.write(
         slot,
         previousSlot,
-        pagesIn(this.recent.pages, { previousSlot, slot }),
+        this.storable(pagesIn(this.recent.pages, { previousSlot, slot })),
       );
       this.dropRecentThrough(slot);
       this.addFile({ ...file });
@@ -446,11 +562,12 @@ export class CommandIndex {
     }
   }
 
-  /** Null if both copies of the file are missing or wrong. */
+  /** Null if both copies of the file are missing or wrong, or if it was rewritten meanwhile. */
   private async unlessLost<T>(file: IndexedFile, read: () => Promise<T>): Promise<T | null> {
     try {
       return await read();
     } catch (error) {
+      if (file.replacement !== undefined) return file.replacement.then(() => null);
       if (!isLost(error)) throw error;
       // A file that was truncated meanwhile is rightly gone.
       if (this.chain.includes(file)) this.reportDamage(file.summary.slot);

@@ -17,8 +17,11 @@ const INDEX = 8;
 const APPLIED_MS = 14;
 const FINGERPRINT = 20;
 const ID_LENGTH = 26;
-const OUTCOME_LENGTH = 28;
+/** The bits of the index above the 48 that INDEX has. They are 0 until a restore (index-gaps.ts). */
+const INDEX_HIGH = 28;
+const OUTCOME_LENGTH = 29;
 const HEADER_BYTES = 32;
+const INDEX_HIGH_UNIT = 2 ** 48;
 
 export interface IdRecord {
   readonly index: number;
@@ -61,11 +64,12 @@ export class IdTable {
     const idLength = encodedId.write(id);
     const segment = this.segmentWithRoom(HEADER_BYTES + idLength + outcome.length);
     const { bytes, used: offset } = segment;
-    bytes.writeUIntBE(index, offset + INDEX, 6);
+    bytes.writeUIntBE(index % INDEX_HIGH_UNIT, offset + INDEX, 6);
+    bytes.writeUInt8(Math.floor(index / INDEX_HIGH_UNIT), offset + INDEX_HIGH);
     bytes.writeUIntBE(appliedMs, offset + APPLIED_MS, 6);
     bytes.writeUIntBE(fingerprint, offset + FINGERPRINT, 6);
     bytes.writeUInt16BE(idLength, offset + ID_LENGTH);
-    bytes.writeUInt32BE(outcome.length, offset + OUTCOME_LENGTH);
+    bytes.writeUIntBE(outcome.length, offset + OUTCOME_LENGTH, 3);
     for (let i = 0; i < idLength; i += 1) bytes[offset + HEADER_BYTES + i] = encodedId[i] as number;
     bytes.set(outcome, offset + HEADER_BYTES + idLength);
     const firstAddress = this.droppedSegments * ADDRESSES_PER_SEGMENT;
@@ -99,7 +103,7 @@ export class IdTable {
       last = offset;
       const idEnd = offset + HEADER_BYTES + bytes.readUInt16BE(offset + ID_LENGTH);
       this.index.load(hashOf(bytes, offset + HEADER_BYTES, idEnd), address + offset);
-      offset = idEnd + bytes.readUInt32BE(offset + OUTCOME_LENGTH);
+      offset = idEnd + bytes.readUIntBE(offset + OUTCOME_LENGTH, 3);
     }
     segment.used = bytes.length;
     segment.lastMs = bytes.readUIntBE(last + APPLIED_MS, 6);
@@ -122,10 +126,10 @@ export class IdTable {
     )
       return null;
     return {
-      index: bytes.readUIntBE(offset + INDEX, 6),
+      index: bytes.readUInt8(offset + INDEX_HIGH) * INDEX_HIGH_UNIT + bytes.readUIntBE(offset + INDEX, 6),
       appliedMs,
       fingerprint: bytes.readUIntBE(offset + FINGERPRINT, 6),
-      outcome: bytes.subarray(idEnd, idEnd + bytes.readUInt32BE(offset + OUTCOME_LENGTH)),
+      outcome: bytes.subarray(idEnd, idEnd + bytes.readUIntBE(offset + OUTCOME_LENGTH, 3)),
     };
   }
 

@@ -10,8 +10,9 @@ import type { Slot } from '@kvd/paxos';
 import { type Decoded, decodeAs, encodeAs, list, record, uint } from '@kvd/protocol';
 import { type Block, damaged, decodeBlock, encodeBlockFrame, isDamage, isUnreadable } from '@kvd/storage';
 import type { MachineFiles, ReadableFile } from '../ports.js';
-import { type AppliedSlot, pageCodec, UNLIMITED } from './index-records.js';
+import { type AppliedSlot, pageCodec } from './index-records.js';
 import { numberedFiles } from './numbered-files.js';
+import { UNLIMITED } from './outcome-runs.js';
 import { readBlockAt } from './snapshot-file.js';
 
 const PREFIX = 'commands-';
@@ -87,14 +88,22 @@ export class IndexFiles {
     return contentsIn(slot, decodeBlock(contents, { damagedError: damaged }));
   }
 
+  /** Replaces a file by one with the same slots. The mirror goes first, so that no crash leaves two different copies. */
+  async rewrite({ slot, previousSlot }: FileSummary, pages: readonly Page[]): Promise<FileContents> {
+    await this.files.remove(MIRROR_PREFIX + slot);
+    return this.write(slot, previousSlot, pages);
+  }
+
   /** @throws StoreError damaged, if both copies are */
   async readContents(slot: Slot): Promise<FileContents> {
     return contentsIn(slot, await this.readEither(slot, 0));
   }
 
   /** @throws StoreError damaged, if both copies are */
-  async readPage(slot: Slot, { position }: StoredPage): Promise<readonly AppliedSlot[]> {
-    return decodeAs(pageCodec, (await this.readEither(slot, position)).body, 'page');
+  async readPage(slot: Slot, { position, firstSlot }: StoredPage): Promise<readonly AppliedSlot[]> {
+    const slots = decodeAs(pageCodec, (await this.readEither(slot, position)).body, 'page');
+    if (slots[0]?.slot !== firstSlot) throw damaged('a page is misplaced');
+    return slots;
   }
 
   /** Makes both copies of a file intact. @throws StoreError damaged, if a block is damaged in both */

@@ -16,8 +16,11 @@ import { INDEX_PAGES_MAX, type Message } from '../wire.js';
 import { type IndexPart, PageList, type SlotRange } from './command-index.js';
 import type { MachineState } from './machine-state.js';
 import { Metadata } from './metadata.js';
+import { rejectionBytesOf } from './outcome-runs.js';
 
 const RETRY_MS = 1_000;
+/** A reply that would have more rejections has only one page. */
+const REPLY_REJECTION_BYTES_MAX = 1024 * 1024;
 
 interface Search extends SlotRange {
   /** The members that have no record of these slots. */
@@ -43,6 +46,19 @@ export class IndexRepairer {
   /** True while the commands of a slot before this one may yet be indexed. */
   isPendingBefore(slot: Slot): boolean {
     return this.pending.some(({ previousSlot }) => previousSlot < slot);
+  }
+
+  /** No connected member may still send the record of a slot through this one. */
+  get settledThrough(): Slot {
+    const { cluster, peers } = this.log;
+    const mayAnswer = ({ previousSlot }: SlotRange): boolean =>
+      cluster.members.some(
+        ({ replicaId, role }) =>
+          role !== 'witness' &&
+          supports(peers.versionOf(replicaId) ?? 0, 'index-repair') &&
+          this.searches.get(previousSlot)?.lacking.has(replicaId) !== true,
+      );
+    return this.pending.find(mayAnswer)?.previousSlot ?? Number.POSITIVE_INFINITY;
   }
 
   close(): void {
@@ -85,10 +101,11 @@ export class IndexRepairer {
       state.appliedThrough < Math.min(query.slot, log.slots.durableChosenThrough) &&
       !log.serving.isStateBehindLog;
     this.serving.add(from);
-    void state.commands
-      .partOf(query, state.appliedThrough, INDEX_PAGES_MAX)
+    const { generation } = state.commands;
+    void this.partFor(query)
       .then((part) => {
-        if (this.isClosed || (part === null && isReplaying)) return;
+        if (this.isClosed || (part === null && (isReplaying || generation !== state.commands.generation)))
+          return;
         const { previousSlot, slot, pages } = part ?? { previousSlot: 0, slot: 0, pages: [] };
         log.peers.send<Message>(from, {
           type: 'index-reply',
@@ -109,6 +126,15 @@ export class IndexRepairer {
     if (reply.slot === 0) search.lacking.add(from);
     else if (reply.previousSlot >= search.previousSlot && reply.slot <= search.slot)
       this.work(this.store(reply, 'it was copied from a peer'));
+  }
+
+  private async partFor(query: SlotRange): Promise<IndexPart | null> {
+    const { commands, appliedThrough } = this.state;
+    const part = await commands.partOf(query, appliedThrough, INDEX_PAGES_MAX);
+    const runs = (part?.pages ?? []).flatMap(({ slots }) => slots.flatMap(({ outcomes }) => outcomes));
+    return rejectionBytesOf(runs) <= REPLY_REJECTION_BYTES_MAX
+      ? part
+      : commands.partOf(query, appliedThrough, 1);
   }
 
   /** The unindexed slots that the log on disk has, and that are not given up. */
@@ -153,7 +179,7 @@ export class IndexRepairer {
   /** Numbers the commands from slot 1 on, as a replay would. Gives the range up if the log lacks a slot that this needs. */
   private async renumber({ previousSlot, slot }: SlotRange): Promise<void> {
     const { slots } = this.log;
-    const number = createNumberer(new Metadata(), this.state.ports.files, this.state.sessionIdleMs);
+    const number = createNumberer(new Metadata(), this.state.sessionIdleMs);
     const records = new PageList();
     let through = 0;
     while (through < slot && !this.isClosed) {
@@ -170,7 +196,7 @@ export class IndexRepairer {
         if (applied === null || through <= previousSlot || entry.value.type !== 'batch') continue;
         records.add(
           applied,
-          appliedCommandsOf(applied, entry.value.bytes).reduce((sum, { length }) => sum + length, 0),
+          appliedCommandsOf(applied, entry.value.bytes).reduce((sum, { bytes }) => sum + bytes.length, 0),
         );
       }
     }

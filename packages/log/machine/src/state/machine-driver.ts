@@ -28,6 +28,8 @@ const FIRST_VERSION = 1;
 /** The machines that this process may have changed. */
 const usedMachines = new WeakSet<object>();
 
+export type DriverFiles = Pick<MachineFiles, 'list' | 'createDraft' | 'remove'>;
+
 export interface EncodedTimer {
   readonly atMs: number;
   readonly bytes: Uint8Array;
@@ -79,7 +81,7 @@ export class MachineDriver {
 
   constructor(
     private readonly machine: Machine,
-    private readonly files: MachineFiles,
+    private readonly files: DriverFiles,
   ) {
     this.version = machine.version ?? 1;
     this.oldestVersion = machine.oldestVersion ?? 1;

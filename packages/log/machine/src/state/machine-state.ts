@@ -10,18 +10,18 @@ import type {
   SnapshotReader,
   StateMachine,
 } from '@kvd/log-core';
-import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
-import type { ClusterMs } from '@kvd/protocol';
+import { type ConfigurationAt, clusterVersionOf, type Slot, type Value } from '@kvd/paxos';
+import { type ClusterMs, supports } from '@kvd/protocol';
 import type { SentGroups } from '../calls/sent-groups.js';
 import type { Machine } from '../machine.js';
 import type { MachineOptions, MachinePorts } from '../ports.js';
+import { ApplyJournal } from './apply-journal.js';
 import { CommandIndex } from './command-index.js';
 import { ContentHasher } from './content-hasher.js';
 import type { IdTable } from './id-table.js';
 import { InitialSnapshot } from './initial-snapshot.js';
 import { type EncodedTimer, MachineDriver, MachineError } from './machine-driver.js';
 import { Metadata } from './metadata.js';
-import { OutcomeJournal } from './outcome-journal.js';
 import { ReplayGuard } from './replay-guard.js';
 import { ScavengePacer } from './scavenge-pacer.js';
 import { SESSION_IDLE_MS } from './sessions.js';
@@ -39,7 +39,7 @@ export class MachineState implements StateMachine, StateParts {
   metadata = new Metadata();
   readonly driver: MachineDriver;
   readonly commands: CommandIndex;
-  readonly journal: OutcomeJournal;
+  readonly journal: ApplyJournal;
   readonly guard: ReplayGuard;
   readonly schedule: SnapshotSchedule;
   readonly snapshots: SnapshotStore;
@@ -67,16 +67,20 @@ export class MachineState implements StateMachine, StateParts {
   ) {
     this.driver = new MachineDriver(machine, ports.files);
     this.schedule = new SnapshotSchedule(options.snapshotSlots, ports, () => this.rank);
-    this.commands = new CommandIndex(ports.files, {
-      onRepaired: (reason) => {
-        ports.trace.event('warn', 'file-damaged', { reason });
-        ports.listeners?.onRepair?.('history', reason);
+    this.commands = new CommandIndex(
+      ports.files,
+      {
+        onRepaired: (reason) => {
+          ports.trace.event('warn', 'file-damaged', { reason });
+          ports.listeners?.onRepair?.('history', reason);
+        },
+        onDamaged: (reason) => ports.trace.event('warn', 'file-damaged', { reason }),
       },
-      onDamaged: (reason) => ports.trace.event('warn', 'file-damaged', { reason }),
-    });
+      () => this.recordsOutcomes,
+    );
     this.guard = new ReplayGuard(ports.log.recovered.identity, this.driver.version);
     this.sessionIdleMs = options.sessionIdleMs ?? SESSION_IDLE_MS;
-    this.journal = new OutcomeJournal(ports.files);
+    this.journal = new ApplyJournal(ports.files, () => this.recordsOutcomes);
     this.queue = new SnapshotQueue(onFailure);
     this.snapshots = new SnapshotStore(ports, this.queue, this.schedule);
     this.writer = new SnapshotWriter(
@@ -96,8 +100,9 @@ export class MachineState implements StateMachine, StateParts {
   async open(): Promise<void> {
     await this.driver.recover();
     await this.commands.open(Number.POSITIVE_INFINITY);
+    this.commands.chosenThrough = this.ports.log.recovered.chosenThrough;
+    await this.journal.recover();
     if (this.driver.hasOwnStorage) {
-      await this.journal.recover();
       // A machine need not store the index of a rejected command, and a start must not restore it for that.
       await this.loader.load('changedIndex');
     } else {
@@ -116,7 +121,10 @@ export class MachineState implements StateMachine, StateParts {
       commands.flushAll(this.appliedThrough).catch(() => undefined);
     queue.isClosed = true;
     this.writer.cancel();
-    return queue.idle.then(async () => void (await commands.idle));
+    return queue.idle.then(async () => {
+      this.journal.rotate();
+      await commands.idle;
+    });
   }
 
   /** Makes close() stop waiting for the machine, unless that is writing to storage which the next start will use. */
@@ -202,6 +210,13 @@ export class MachineState implements StateMachine, StateParts {
     return this.isRestoring || !this.guard.mayApply(this.version);
   }
 
+  /** True once the upgrade to a release that reads recorded outcomes is final. */
+  private get recordsOutcomes(): boolean {
+    const allows = (list: readonly ConfigurationAt[]): boolean =>
+      supports(clusterVersionOf(list.at(-1)?.configuration), 'recorded-outcomes');
+    return allows(this.configurations) || allows(this.ports.log.recovered.configurations);
+  }
+
   private get isStoredBeforeJoining(): boolean {
     const { latest } = this.snapshots;
     return latest !== null && !this.guard.isMemberIn(latest.head.configurations);
@@ -243,6 +258,8 @@ export class MachineState implements StateMachine, StateParts {
     if (slot !== this.appliedThrough + 1)
       throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
     this.guard.onApplying(slot, value);
+    if (this.unfinishedSlot === null && slot > this.commands.chosenThrough)
+      this.journal.appendChosen(slot, value);
     this.unfinishedSlot ??= this.applier.apply(slot, value);
     if (this.sliceLeftMs <= 0) this.sliceLeftMs = this.options.applySliceMs ?? APPLY_SLICE_MS;
     this.sliceEndMs = this.ports.monotonicMs() + this.sliceLeftMs;
@@ -257,6 +274,8 @@ export class MachineState implements StateMachine, StateParts {
         cause instanceof MachineError ? cause : new MachineError(`slot ${slot} cannot be applied`, { cause }),
       );
       return null;
+    } finally {
+      this.applier.journalOutcomes();
     }
   }
 
@@ -264,9 +283,10 @@ export class MachineState implements StateMachine, StateParts {
     this.unfinishedSlot = null;
     this.schedule.onApplied(value, this.applier.addedIds);
     if (value.type === 'batch') this.pacer.onBatch(value.bytes.length);
-    if (this.earlierIds.length === 0 || this.index < this.driver.index) return;
+    const isReplaying = this.appliedThrough < this.ports.log.recovered.chosenThrough;
+    if (this.earlierIds.length === 0 || this.index < this.driver.index || isReplaying) return;
     this.earlierIds.length = 0;
-    this.journal.recovered.clear();
+    this.journal.forgetRecovered();
   }
 
   private createApplier(): SlotApplier {

@@ -11,6 +11,7 @@ import type { Slot, Value } from '@kvd/paxos';
 import { type Decoded, record, supports, uint } from '@kvd/protocol';
 import { Hash64 } from '@kvd/storage';
 import { IdTable } from './id-table.js';
+import { IndexGaps } from './index-gaps.js';
 import { Sessions } from './sessions.js';
 
 export const headCodec = record('head', {
@@ -49,11 +50,17 @@ export class Metadata {
   readonly head: { -readonly [Name in keyof Head]: Head[Name] };
   readonly sessions = new Sessions();
   readonly ids = new IdTable();
+  readonly gaps = new IndexGaps();
   /** The hash chain over the slots (S12). Null before the capability `confirmed-history`, because no snapshot has it. */
   history: Hash64 | null = null;
 
   constructor(head: Head = EMPTY_HEAD) {
     this.head = { ...head };
+  }
+
+  /** The index that the next command gets. */
+  get nextIndex(): number {
+    return this.gaps.after(this.head.index);
   }
 
   /** Called when the slot has been applied. */

@@ -1,9 +1,10 @@
 /**
  * The format of a snapshot, on disk and between replicas: a sequence of checksummed blocks (blocks.ts in @kvd/storage).
  *
- *     head | sessions… | ids… | extension | the machine's bytes… | end
+ *     head | sessions… | ids… | gaps | extension | the machine's bytes… | end
  *
- * The extension exists from the capability `confirmed-history` on. The end block has a checksum of the other blocks' checksums, so that none can be missing or out of order.
+ * The gaps exist only after a restore or a recovery (index-gaps.ts), and the extension from the capability `confirmed-history` on.
+ * The end block has a checksum of the other blocks' checksums, so that none can be missing or out of order.
  */
 import { crc32 } from 'node:zlib';
 import { decodeAs, encodeAs, identifier, list, record, uint } from '@kvd/protocol';
@@ -17,9 +18,10 @@ import {
   blockLengthOf,
 } from '@kvd/storage';
 import type { ReadableFile } from '../ports.js';
+import { gapsCodec } from './index-gaps.js';
 import { type Head, headCodec, Metadata } from './metadata.js';
 
-const KIND = { head: 1, sessions: 2, ids: 3, machine: 4, end: 5, extension: 6 } as const;
+const KIND = { head: 1, sessions: 2, ids: 3, machine: 4, end: 5, extension: 6, gaps: 7 } as const;
 const BLOCK_BYTES_MAX = 2 * 1024 * 1024;
 const SESSIONS_PER_BLOCK = 4096;
 /** Each write waits for a turn of the event loop. With one block at a time, a busy replica would never finish. */
@@ -40,12 +42,13 @@ const endCodec = uint('checksum');
 type BlockContent = Pick<Block, 'kind'> & { readonly body: Uint8Array };
 
 /** The blocks of the metadata as it is now. */
-export function captureMetadata({ head, sessions, ids, history }: Metadata): readonly BlockContent[] {
+export function captureMetadata({ head, sessions, ids, gaps, history }: Metadata): readonly BlockContent[] {
   const blocks: BlockContent[] = [{ kind: KIND.head, body: encodeAs(headCodec, head) }];
   const { all } = sessions;
   while (all.length > 0)
     blocks.push({ kind: KIND.sessions, body: encodeAs(sessionsCodec, all.splice(0, SESSIONS_PER_BLOCK)) });
   for (const body of ids.capture()) blocks.push({ kind: KIND.ids, body });
+  if (gaps.all.length > 0) blocks.push({ kind: KIND.gaps, body: encodeAs(gapsCodec, gaps.all) });
   const { retentionMs, oldestMs } = ids;
   if (history !== null)
     blocks.push({ kind: KIND.extension, body: encodeAs(extensionCodec, { history, retentionMs, oldestMs }) });
@@ -135,14 +138,15 @@ interface StoredMetadata {
 }
 
 /** Reads the metadata, and the block after it. @throws StoreError damaged */
-export function readMetadata(file: ReadableFile): Promise<StoredMetadata> {
-  return metadataIn(readBlocks(file));
+export async function readMetadata(file: ReadableFile): Promise<StoredMetadata> {
+  const { metadata, last } = await metadataIn(readBlocks(file));
+  return { metadata, end: { offset: last?.offset ?? 0, checksum: last?.checksum ?? 0 } };
 }
 
 /** Like readMetadata(), but if the snapshot has an extension, no damage to the machine's bytes affects it. */
-export async function salvageMetadata(file: ReadableFile): Promise<Metadata> {
-  async function* throughExtension(): AsyncGenerator<Block & BlockPosition> {
-    for await (const block of readBlocks(file)) {
+export async function salvageMetadata(blocks: AsyncIterable<Block>): Promise<Metadata> {
+  async function* throughExtension(): AsyncGenerator<Block> {
+    for await (const block of blocks) {
       yield block;
       if (block.kind === KIND.extension) return;
     }
@@ -150,13 +154,18 @@ export async function salvageMetadata(file: ReadableFile): Promise<Metadata> {
   return (await metadataIn(throughExtension())).metadata;
 }
 
-async function metadataIn(blocks: AsyncIterable<Block & BlockPosition>): Promise<StoredMetadata> {
+/** `last` is the last block that it has read. */
+async function metadataIn<B extends Block>(
+  blocks: AsyncIterable<B>,
+): Promise<{ readonly metadata: Metadata; readonly last: B | null }> {
   let metadata = new Metadata();
-  let end: BlockPosition = { offset: 0, checksum: 0 };
-  for await (const { kind, body, offset, checksum } of blocks) {
-    end = { offset, checksum };
+  let last: B | null = null;
+  for await (const block of blocks) {
+    const { kind, body } = block;
+    last = block;
     if (kind === KIND.head) metadata = new Metadata(decodeAs(headCodec, body, 'head'));
     else if (kind === KIND.ids) metadata.ids.load(body);
+    else if (kind === KIND.gaps) metadata.gaps.all = decodeAs(gapsCodec, body, 'gaps');
     else if (kind === KIND.sessions)
       for (const session of decodeAs(sessionsCodec, body, 'sessions')) metadata.sessions.add(session);
     else if (kind === KIND.extension) {
@@ -166,7 +175,7 @@ async function metadataIn(blocks: AsyncIterable<Block & BlockPosition>): Promise
     } else break;
   }
   metadata.ids.expire(metadata.head.clusterMs);
-  return { metadata, end };
+  return { metadata, last };
 }
 
 /** Null for any block but the first. */
@@ -174,11 +183,8 @@ export function headIn({ kind, body }: Block): Head | null {
   return kind === KIND.head ? decodeAs(headCodec, body, 'head') : null;
 }
 
-export async function* readMachineBytes(
-  file: ReadableFile,
-  from?: BlockPosition,
-): AsyncGenerator<Uint8Array> {
-  for await (const { kind, body } of readBlocks(file, from)) if (kind === KIND.machine) yield body;
+export async function* machineBytesIn(blocks: AsyncIterable<Block>): AsyncGenerator<Uint8Array> {
+  for await (const { kind, body } of blocks) if (kind === KIND.machine) yield body;
 }
 
 /** The same snapshot with another head, and perhaps another hash chain. All other blocks are kept, whatever their kind. */

@@ -14,7 +14,7 @@ import {
   type BlockPosition,
   headIn,
   readBlocks,
-  readMachineBytes,
+  machineBytesIn,
   readMetadata,
   SnapshotVerifier,
 } from './snapshot-file.js';
@@ -26,6 +26,8 @@ export class SnapshotLoader {
   hasDiverged = false;
   /** True if that snapshot also ends the history before it. */
   hasLogDiverged = false;
+  /** The last command after which the machine is known not to have diverged. */
+  agreedIndex = 0;
 
   constructor(
     private readonly parts: StateParts,
@@ -76,7 +78,7 @@ export class SnapshotLoader {
     // The first pass only verifies, so that a damaged snapshot leaves the machine as it is.
     const blocks = queue.untilCanceled(readBlocks(file, from));
     while ((await blocks.next()).done !== true);
-    await driver.restore(queue.untilCanceled(readMachineBytes(file, from)), { index, version });
+    await driver.restore(queue.untilCanceled(machineBytesIn(readBlocks(file, from))), { index, version });
   }
 
   private adopt(metadata: Metadata, base: ReplayBase): void {
@@ -123,6 +125,7 @@ export class SnapshotLoader {
     const { driver, journal, commands, snapshots } = this.parts;
     // After a crash, the peer's metadata must not seem to confirm a machine that has diverged.
     if (this.hasDiverged) await Promise.all([driver.discard(), journal.clear()]);
+    if (this.hasDiverged && !this.hasLogDiverged) await commands.forgetOutcomesAfter(this.agreedIndex);
     await (this.hasLogDiverged ? commands.clear() : commands.flushAll(this.parts.appliedThrough));
     await snapshots.commit(draft);
   }

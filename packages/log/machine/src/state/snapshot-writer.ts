@@ -2,6 +2,7 @@
 import type { Done } from '@kvd/log-core';
 import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { iterateUntilAborted } from '../until-aborted.js';
+import type { JournalPosition } from './apply-journal.js';
 import { inBlocks, MachineError } from './machine-driver.js';
 import type { Head, Metadata } from './metadata.js';
 import { captureMetadata, encodeSnapshot } from './snapshot-file.js';
@@ -12,8 +13,7 @@ interface CapturedSnapshot {
   readonly head: Head;
   readonly blocks: AsyncIterable<Uint8Array>;
   readonly machineBlocks: AsyncIterableIterator<Uint8Array>;
-  /** The outcomes in the journal's files before this one are in the snapshot. */
-  readonly journalFile: number;
+  readonly journalPosition: JournalPosition;
 }
 
 export class SnapshotWriter {
@@ -44,7 +44,7 @@ export class SnapshotWriter {
         head: { ...metadata.head },
         blocks: queue.untilCanceled(encodeSnapshot(captureMetadata(metadata), machineBlocks), generation),
         machineBlocks,
-        journalFile: journal.rotate(),
+        journalPosition: journal.rotate(),
       };
     } catch (error) {
       this.onFailure(error);
@@ -73,7 +73,7 @@ export class SnapshotWriter {
 
   /** A failure of the disk or the machine leaves the state in memory intact. So the log only sees that nothing has become durable. */
   private async write(captured: CapturedSnapshot, generation: number): Promise<void> {
-    const { driver, commands, journal, guard, snapshots, queue } = this.parts;
+    const { commands, journal, guard, snapshots, queue } = this.parts;
     try {
       await commands.flush(captured.head.slot);
       const { name, bytes } = await snapshots.write(captured.blocks, () => queue.checkWanted(generation));
@@ -81,7 +81,7 @@ export class SnapshotWriter {
       guard.base = 'snapshot';
       this.error = '';
       await snapshots.removeOlder();
-      if (driver.hasOwnStorage) await journal.removeBefore(captured.journalFile);
+      await journal.removeBefore(captured.journalPosition);
     } catch (error) {
       await release(captured);
       if (generation === queue.generation) this.onFailure(error);

@@ -1,9 +1,9 @@
 /** What MachineState shares with the classes that write and load its snapshots. */
 import type { Slot } from '@kvd/paxos';
 import type { MachinePorts } from '../ports.js';
+import type { ApplyJournal } from './apply-journal.js';
 import type { CommandIndex } from './command-index.js';
 import type { MachineDriver } from './machine-driver.js';
-import type { OutcomeJournal } from './outcome-journal.js';
 import type { ReplayGuard } from './replay-guard.js';
 import type { SnapshotQueue } from './snapshot-queue.js';
 import type { SnapshotSchedule } from './snapshot-schedule.js';
@@ -14,7 +14,7 @@ export interface StateParts {
   readonly ports: MachinePorts;
   readonly driver: MachineDriver;
   readonly commands: CommandIndex;
-  readonly journal: OutcomeJournal;
+  readonly journal: ApplyJournal;
   readonly guard: ReplayGuard;
   readonly schedule: SnapshotSchedule;
   readonly snapshots: SnapshotStore;

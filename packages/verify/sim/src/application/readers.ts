@@ -87,13 +87,19 @@ export class Readers {
     }
   }
 
-  private checkEntry(who: string, index: number, { command, ...context }: LogEntry<NumberedCommand>): void {
+  private checkEntry(
+    who: string,
+    index: number,
+    { command, id, rejected, ...context }: LogEntry<NumberedCommand>,
+  ): void {
     const expected = this.world.checks.reference.at(index);
     if (!isDeepStrictEqual([context, command[1]], [expected.context, decodeValue(expected.bytes)]))
       throw safety(
         'entries',
         `a reader at ${who} got ${show({ ...context, command })} in place of index ${index}`,
       );
+    if (rejected !== undefined && rejected !== (expected.outcome.type === 'rejected'))
+      throw safety('entries', `a reader at ${who} got rejected: ${rejected} for index ${index}`);
   }
 
   private onError(reader: Reader, host: ApplicationHost, firstIndex: number, error: unknown): void {

@@ -1,5 +1,5 @@
 /** The files of one process on the simulated disk. Each is a record of the store `state`, and so suffers its faults. */
-import type { DraftFile, MachineFiles, ReadableFile } from '@kvd/machine';
+import type { DraftFile, MachineFiles, ReadableFile, UnsyncedFile } from '@kvd/machine';
 import { type MemoryContent, type Schedule, StoreError } from '@kvd/storage';
 import type { Random } from '../run/random.js';
 
@@ -45,7 +45,11 @@ export class VirtualFiles implements MachineFiles {
     });
   }
 
-  appendUnsynced(name: string, bytes: Uint8Array): void {
+  openUnsynced(name: string): UnsyncedFile {
+    return { append: (bytes) => this.appendUnsynced(name, bytes), close: () => undefined };
+  }
+
+  private appendUnsynced(name: string, bytes: Uint8Array): void {
     if (!this.isAlive() || this.content.takeWriteFault() !== null) return;
     const all = Buffer.concat([this.unsynced.get(name) ?? Buffer.alloc(0), bytes]);
     this.unsynced.set(name, all);

@@ -1,0 +1,59 @@
+/** Reads the committed commands of a source by numbering them from a base, as a replay would. */
+import { KvdError } from '@kvd/protocol';
+import type { LogEntry } from '../api.js';
+import { entriesOf, holeError } from '../calls/entry-reader.js';
+import type { AppliedSlot } from '../state/index-records.js';
+import { type Base, basesOf, metadataOf } from './bases.js';
+import { isGap, numberedSlots, outcomesIn, type SlotSource, type SourceSlot } from './source.js';
+
+/** @throws KvdError KVD_COMPACTED; KVD_STORAGE at the first command that the source lacks */
+export async function* readSourceEntries(source: SlotSource, from?: number): AsyncGenerator<LogEntry> {
+  const { bases, problems } = await basesOf(source);
+  const usable = bases.filter(({ head }) => head.slot >= source.truncatedThrough);
+  const firstIndex = (usable[0]?.head.index ?? 0) + 1;
+  let next = from ?? firstIndex;
+  if (next < firstIndex)
+    throw new KvdError(
+      'KVD_COMPACTED',
+      `command ${from} is not in the source, which begins at index ${firstIndex}`,
+    );
+  const hasEarlierCommands = ({ head }: Base): boolean => head.index < next;
+  let reason = problems[0] ?? 'the snapshot is damaged or missing';
+  // Each round begins with the latest base before the next command that has not been tried.
+  for (let at; (at = usable.findLastIndex(hasEarlierCommands)) >= 0; ) {
+    const metadata = await metadataOf(usable.splice(at, 1)[0] as Base);
+    if (metadata === null) continue;
+    next = metadata.gaps.resume(next);
+    for await (const found of numberedSlots(source, metadata)) {
+      next = metadata.gaps.resume(next);
+      if (isGap(found)) reason = found.reason;
+      else if (found.applied !== null && found.applied.lastIndex >= next) {
+        yield* await entriesIn(source, found, found.applied, next);
+        next = found.applied.lastIndex + 1;
+      }
+    }
+    if (metadata.head.slot >= source.committedThrough) {
+      if (source.whyIncomplete === null) return;
+      reason = source.whyIncomplete;
+    }
+    usable.splice(0, usable.findLastIndex(({ head }) => head.slot <= metadata.head.slot) + 1);
+  }
+  const [later] = usable;
+  throw later === undefined ? unreadableFrom(next, reason) : holeError(next, reason, later.head.index + 1);
+}
+
+/** The commands of a slot, from the index `from` on. */
+export async function entriesIn(
+  source: SlotSource,
+  found: SourceSlot,
+  applied: AppliedSlot,
+  from: number,
+): Promise<Iterable<LogEntry>> {
+  if (found.value.type !== 'batch')
+    throw new KvdError('KVD_STORAGE', `slot ${found.slot} of the log has no commands`);
+  return entriesOf(applied, found.value.bytes, from, await outcomesIn(source, found, applied.firstIndex));
+}
+
+export function unreadableFrom(index: number, reason: string): KvdError {
+  return new KvdError('KVD_STORAGE', `command ${index} cannot be read: ${reason}`);
+}

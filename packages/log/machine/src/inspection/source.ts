@@ -1,0 +1,91 @@
+/** What the tools read: the chosen slots of one history, and states from which they can be applied. A closed replica is such a source, and so is an archive. */
+import type { Slot, Value } from '@kvd/paxos';
+import { decodeAs } from '@kvd/protocol';
+import { damaged } from '@kvd/storage';
+import { createNumberer } from '../recovery/offline-applier.js';
+import { type AppliedSlot, slotCodec } from '../state/index-records.js';
+import type { Metadata } from '../state/metadata.js';
+import { OutcomeTable } from '../state/outcome-runs.js';
+import type { StoredSnapshot } from './stored-snapshot.js';
+
+export interface SourceSlot {
+  readonly slot: Slot;
+  readonly value: Value;
+  /** What `MachineReplica.recordsOf()` gave for this slot. Without it, the outcomes of its commands are unknown. */
+  readonly record?: Uint8Array | undefined;
+}
+
+/** Slots that cannot be read. */
+export interface Gap {
+  readonly slot: Slot;
+  readonly throughSlot: Slot;
+  readonly reason: string;
+  /** False if the source never had them, or has deleted them. */
+  readonly isDamage: boolean;
+}
+
+export type Outcomes = Pick<OutcomeTable, 'get'>;
+
+export interface SlotSource {
+  /** In any order. */
+  readonly snapshots: readonly StoredSnapshot[];
+  /** The source has no slot up to this one. With 0, a replay can begin with the initial state. */
+  readonly truncatedThrough: Slot;
+  /** Its last chosen slot. */
+  readonly committedThrough: Slot;
+  /** It has every command whose `timeMs` is at most this. 0 if it knows no more than its slots show. */
+  readonly completeThroughMs: number;
+  /** Why committed commands that it should have may follow `committedThrough`, or null. */
+  readonly whyIncomplete: string | null;
+  /** Default: that of its latest snapshot. */
+  readonly clusterId?: string;
+  /** Accounts for every slot of the range, in order. */
+  slots(fromSlot: Slot, throughSlot: Slot): AsyncIterable<SourceSlot | Gap>;
+  /** For a source whose records are not beside its slots: the outcomes of the slot whose first command this is. */
+  outcomesFrom?(firstIndex: number): Promise<Outcomes>;
+}
+
+export const isGap = (found: SourceSlot | Gap): found is Gap => 'reason' in found;
+
+/** The outcomes of a slot whose commands, if it has any, begin with `firstIndex`. @throws StoreError damaged */
+export async function outcomesIn(
+  source: SlotSource,
+  { slot, record }: SourceSlot,
+  firstIndex: number,
+): Promise<Outcomes> {
+  if (record === undefined) return source.outcomesFrom?.(firstIndex) ?? new OutcomeTable();
+  const applied = decodeAs(slotCodec, record, 'record');
+  if (applied.slot !== slot || applied.firstIndex !== firstIndex)
+    throw damaged(`the record of slot ${slot} belongs to another history`);
+  return new OutcomeTable(applied.outcomes);
+}
+
+export interface NumberedSlot extends SourceSlot {
+  /** Null if it has no commands. */
+  readonly applied: AppliedSlot | null;
+}
+
+/** Applies the slots that follow the metadata to it, one for each step. A gap is the last step. */
+export async function* numberedSlots(
+  source: SlotSource,
+  metadata: Metadata,
+  throughSlot: Slot = source.committedThrough,
+): AsyncGenerator<NumberedSlot | Gap> {
+  const number = createNumberer(metadata);
+  const [first, last] = [metadata.head.slot + 1, Math.min(throughSlot, source.committedThrough)];
+  if (first > last) return;
+  for await (const found of source.slots(first, last)) {
+    if (isGap(found)) return yield found;
+    yield { slot: found.slot, value: found.value, record: found.record, applied: number(found) };
+  }
+}
+
+/** Like numberedSlots(), for a caller that needs only the metadata. Returns the gap that has ended it, or null. */
+export async function advance(
+  source: SlotSource,
+  metadata: Metadata,
+  throughSlot?: Slot,
+): Promise<Gap | null> {
+  for await (const found of numberedSlots(source, metadata, throughSlot)) if (isGap(found)) return found;
+  return null;
+}

@@ -1,0 +1,105 @@
+/**
+ * Keeps what a crash would otherwise lose about the commands that apply() has received since the last snapshot:
+ *
+ *     outcomes-N   the outcomes of commands with an id, for a machine with storage of its own, which a start does not apply again
+ *     applied-N    which commands were rejected, and which slots were applied before the log on disk had them as chosen.
+ *                  Written from the capability `recorded-outcomes` on
+ *
+ * The files are not synced. That a command is applied once never depends on them, because that follows from the log. What is
+ * missing here is unknown, and is requested from the peers (outcome-finder.ts, outcome-repairer.ts).
+ */
+import { checksumOfValue } from '@kvd/log-core';
+import type { Slot, Value } from '@kvd/paxos';
+import { bin, decodeAs, encodeAs, record, uint } from '@kvd/protocol';
+import { OUTCOME_BYTES_MAX } from '../outcome.js';
+import type { MachineFiles } from '../ports.js';
+import { JournalFiles } from './journal-files.js';
+import { type OutcomeRun, OutcomeTable, runsCodec } from './outcome-runs.js';
+
+const KIND = { outcome: 1, chosen: 2, runs: 3 } as const;
+const outcomeCodec = record('outcome', { index: uint('index'), outcome: bin('outcome', OUTCOME_BYTES_MAX) });
+const chosenCodec = record('chosen', { slot: uint('slot'), checksum: uint('checksum') });
+
+/** What earlier processes have written. */
+export class JournalContents {
+  /** The encoded outcomes of commands with an id, by index. */
+  readonly idOutcomes = new Map<number, Uint8Array>();
+  readonly outcomes = new OutcomeTable();
+  /** The checksums of chosen values. */
+  readonly chosen = new Map<Slot, number>();
+}
+
+/** The first files that a snapshot does not cover. */
+export interface JournalPosition {
+  readonly outcomes: number;
+  readonly applied: number;
+}
+
+export class ApplyJournal {
+  recovered = new JournalContents();
+  private readonly outcomeFiles: JournalFiles;
+  private readonly appliedFiles: JournalFiles;
+
+  constructor(
+    files: MachineFiles,
+    private readonly recordsOutcomes: () => boolean = () => false,
+  ) {
+    this.outcomeFiles = new JournalFiles(files, 'outcomes-');
+    this.appliedFiles = new JournalFiles(files, 'applied-');
+  }
+
+  async recover(): Promise<JournalContents> {
+    const { idOutcomes, outcomes, chosen } = this.recovered;
+    await this.outcomeFiles.recover(({ body }) => {
+      const { index, outcome } = decodeAs(outcomeCodec, body, 'outcome');
+      idOutcomes.set(index, outcome);
+    });
+    await this.appliedFiles.recover(({ kind, body }) => {
+      if (kind === KIND.runs) for (const run of decodeAs(runsCodec, body, 'runs')) outcomes.add(run);
+      if (kind !== KIND.chosen) return;
+      const { slot, checksum } = decodeAs(chosenCodec, body, 'chosen');
+      chosen.set(slot, checksum);
+    });
+    return this.recovered;
+  }
+
+  appendIdOutcome(index: number, outcome: Uint8Array): void {
+    this.outcomeFiles.append(KIND.outcome, encodeAs(outcomeCodec, { index, outcome }));
+  }
+
+  /** Called before the slot is applied, because apply() may end the process. */
+  appendChosen(slot: Slot, value: Value): void {
+    if (this.recordsOutcomes())
+      this.appliedFiles.append(
+        KIND.chosen,
+        encodeAs(chosenCodec, { slot, checksum: checksumOfValue(value) }),
+      );
+  }
+
+  /** A replay repeats nothing, so that the journal does not grow with every start. */
+  appendRuns(runs: readonly OutcomeRun[]): void {
+    if (this.recordsOutcomes() && !runs.every((run) => this.recovered.outcomes.has(run)))
+      this.appliedFiles.append(KIND.runs, encodeAs(runsCodec, runs));
+  }
+
+  /** Called when a snapshot is captured, and at the end. Returns the argument for removeBefore(), for when the snapshot is on disk. */
+  rotate(): JournalPosition {
+    return { outcomes: this.outcomeFiles.rotate(), applied: this.appliedFiles.rotate() };
+  }
+
+  async removeBefore({ outcomes, applied }: JournalPosition): Promise<void> {
+    await this.outcomeFiles.removeBefore(outcomes);
+    await this.appliedFiles.removeBefore(applied);
+  }
+
+  /** Frees the memory of what was recovered. */
+  forgetRecovered(): void {
+    this.recovered = new JournalContents();
+  }
+
+  /** Discards the outcomes of a state that has diverged. */
+  clear(): Promise<void> {
+    this.forgetRecovered();
+    return this.removeBefore(this.rotate());
+  }
+}

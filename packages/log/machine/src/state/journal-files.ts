@@ -1,0 +1,63 @@
+/** The files of a journal, which keeps blocks until a snapshot makes them unnecessary. They are not synced, so any may be lost. */
+import { type Block, BlockReader, damaged, encodeBlockFrame } from '@kvd/storage';
+import type { MachineFiles, UnsyncedFile } from '../ports.js';
+import { numberedFiles } from './numbered-files.js';
+
+const READ_BYTES = 1024 * 1024;
+const FORMAT = {
+  magic: Buffer.alloc(0),
+  wrongFormatError: () => damaged('not a file of a journal'),
+  damagedError: damaged,
+};
+
+export class JournalFiles {
+  /** Each process and each snapshot begins a new file. */
+  private fileNumber = 1;
+  private current: UnsyncedFile | null = null;
+
+  constructor(
+    private readonly files: MachineFiles,
+    private readonly prefix: string,
+  ) {}
+
+  /** Reads what earlier processes have written, the oldest first. */
+  async recover(onBlock: (block: Block) => void): Promise<void> {
+    for (const { name, number } of await numberedFiles(this.files, this.prefix)) {
+      this.fileNumber = number + 1;
+      // A power failure may have left anything at the end of a file.
+      await this.read(name, onBlock).catch(() => undefined);
+    }
+  }
+
+  append(kind: number, body: Uint8Array): void {
+    this.current ??= this.files.openUnsynced(this.prefix + this.fileNumber);
+    this.current.append(encodeBlockFrame(kind, body));
+  }
+
+  /** Ends the current file. Returns the argument for removeBefore(). */
+  rotate(): number {
+    this.current?.close();
+    this.current = null;
+    this.fileNumber += 1;
+    return this.fileNumber;
+  }
+
+  async removeBefore(fileNumber: number): Promise<void> {
+    for (const { name, number } of await numberedFiles(this.files, this.prefix))
+      if (number < fileNumber) await this.files.remove(name);
+  }
+
+  private async read(name: string, onBlock: (block: Block) => void): Promise<void> {
+    const file = await this.files.open(name);
+    const reader = new BlockReader(FORMAT);
+    try {
+      for (let position = 0; position < file.size; position += READ_BYTES)
+        for (const block of reader.push(
+          await file.read(position, Math.min(READ_BYTES, file.size - position)),
+        ))
+          onBlock(block);
+    } finally {
+      await file.close();
+    }
+  }
+}
