@@ -24,7 +24,7 @@ async function smallBackup(logs: Counters): Promise<Buffer> {
   return backup;
 }
 
-test('a backup at any replica has what was acknowledged, and its cluster continues indexes, ids and ballots', async (t) => {
+test('a backup at any replica has what was acknowledged, and its cluster continues ids and ballots', async (t) => {
   const logs = new Counters(t);
   const three = await logs.openThree();
   const [first, second, third] = three;
@@ -62,7 +62,7 @@ test('a program that has dropped the rules of the backup restores it', async (t)
     machine: Object.assign(new Counter(), { version: 3, oldestVersion: 3, apply }),
   });
   await upgraded.submit(1, PATIENT);
-  t.match(contexts, [{ index: 4, version: 3 }]);
+  t.match(contexts, [{ version: 3 }]);
 
   await restoreLog({ from: [await backupOf(upgraded)], data: logs.path('newer') });
   await t.rejects(logs.open('newer'), { code: 'KVD_MACHINE_FAILED', message: /version 3/ });

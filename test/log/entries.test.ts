@@ -32,7 +32,12 @@ test('every replica yields what apply() got, with rejected commands and without 
     second.submit(3, PATIENT),
   ]);
   await first.submit(4, PATIENT);
-  const expected = machine.applied.map((context, at) => ({ ...context, command: [1, -2, 3, 4][at] }));
+  const expected = machine.applied.map((context, at) => ({
+    ...context,
+    command: [1, -2, 3, 4][at],
+    ...(at === 0 && { id: 'a' }),
+    rejected: at === 1,
+  }));
   t.equal(expected.length, 4);
   t.strictSame((await following).value, expected[3]);
   for (const log of logs) {

@@ -121,9 +121,16 @@ test('a former leader has the highest index, but not the highest ballot', async 
   t.hasStrict(stale, { committedIndex: 1, index: 4 });
   t.equal(current.index, 2);
   t.ok(current.ballot.counter > stale.ballot.counter);
-  t.equal((await collect(storedEntries({ data: dataOf(leader) }))).length, 1, 'only committed commands');
-  t.equal((await replayLog({ data: dataOf(leader), machine: new Digest() })).index, 1);
-  t.strictSame(await recoverLog({ data: dataOf(leader) }), { index: 4 });
+  const data = dataOf(leader);
+  const incomplete = { code: 'KVD_STORAGE', message: /whether they were committed/ };
+  const entries = storedEntries({ data });
+  t.match((await entries.next()).value, { command: 'first' });
+  await t.rejects(entries.next(), incomplete, 'only committed commands');
+  await t.rejects(replayLog({ data, machine: new Digest() }), incomplete);
+  await recoverLog({ data });
+  const recovered = await collect(storedEntries({ data }));
+  t.match(recovered, [{ command: 'first', index: 1 }, { command: 'a' }, { command: 'b' }, { command: 'c' }]);
+  t.ok((recovered[1]?.index ?? 0) > 1e15, 'the index 2 means the acknowledged command');
 });
 
 test('damaged history leaves the other commands and the snapshot usable', async (t) => {

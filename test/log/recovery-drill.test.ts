@@ -87,7 +87,11 @@ t.test('the ledger is rewound to just before a wrong command, and grows back to 
   await cluster.kill(2);
   const [account = '', index] = kept.at(-1) ?? [];
   t.match(await cluster.call(1, '/entries', { to: account, cents: 1 }, account), { index, balance: 1 });
-  t.match(await cluster.call(3, '/entries', { to: 'meant', cents: 1 }, 'wrong'), { index: toIndex + 1 });
+  const meant = await cluster.call<{ index: number }>(3, '/entries', { to: 'meant', cents: 1 }, 'wrong');
+  t.ok(
+    meant.index > Math.max(...[...load.acknowledged].map(([, each]) => Number(each))),
+    'no index is used again',
+  );
   t.strictSame(load.unexpectedErrors, []);
   t.equal(cluster.stderr, '');
 });

@@ -1,7 +1,15 @@
 /** replayLog(): the states that it reaches, where it starts, and point-in-time recovery. */
 import { cpSync } from 'node:fs';
 import path from 'node:path';
-import { type LogEntry, openLog, recoverLog, replayLog, restoreLog, storedEntries } from '@kvd/log-library';
+import {
+  inspectLog,
+  type LogEntry,
+  openLog,
+  recoverLog,
+  replayLog,
+  restoreLog,
+  storedEntries,
+} from '@kvd/log-library';
 import { type Test, test } from 'tap';
 import { seededRandom, testSeed } from '../support/random.js';
 import { backupOf, collect, Digest, emptyDirectory, submitRange, textOf } from './support/closed-logs.js';
@@ -85,7 +93,7 @@ test('two replays find the first command that a nondeterministic apply() treats 
   );
 });
 
-test('a restore from inside a batch continues the indexes, the version and the ids up to that point', async (t) => {
+test('a restore from inside a batch continues the version and the ids up to that point', async (t) => {
   const { open, dataOf } = await logCluster(t, 1);
   const log = await open(new Digest(2));
   await Promise.all([1, 2, 3, 4].map((index) => log.submit(textOf(index), { ...PATIENT, id: `${index}` })));
@@ -99,9 +107,10 @@ test('a restore from inside a batch continues the indexes, the version and the i
     const continued = new Digest(2);
     const restored = await openLog({ data, machine: continued });
     t.strictSame(continued.state, machine.state);
-    t.equal(await restored.submit('new', PATIENT), toIndex + 1);
-    t.equal(await restored.submit(textOf(2), { ...PATIENT, id: '2' }), 2, 'applied once, before or now');
-    t.equal(await restored.submit(textOf(3), { ...PATIENT, id: '3' }), toIndex === 0 ? 3 : 4, 'applied anew');
+    const first = await restored.submit('new', PATIENT);
+    const [second, third] = toIndex === 0 ? [first + 1, first + 2] : [2, first + 1];
+    t.equal(await restored.submit(textOf(2), { ...PATIENT, id: '2' }), second, 'applied once, before or now');
+    t.equal(await restored.submit(textOf(3), { ...PATIENT, id: '3' }), third, 'applied anew');
     t.match(await restored.status(), { id: 2, version: 2 });
     await restored.close();
   }
@@ -170,23 +179,30 @@ test('a log that retains every command is replayed from the start', async (t) =>
   const restored = emptyDirectory(t);
   await restoreLog({ from: await replay.backup(), data: restored });
   const continued = await openLog({ data: restored, machine: new Digest(2) });
-  t.equal(await continued.submit('next', PATIENT), 8);
+  t.equal((await continued.status()).index, 7);
   await continued.close();
 });
 
-test('toTimeMs selects the last command that is not later', async (t) => {
+test('toTimeMs selects the last command that is not later, unless the source ends before that time', async (t) => {
   const { open, dataOf } = await logCluster(t, 1);
   const log = await open(new Digest());
   await submitRange(log, 1, 10);
-  await backupOf(log);
+  const backup = await backupOf(log);
   await submitRange(log, 11, 20);
   const entries = await collect(log.entries({ follow: false }));
   await log.close();
   const timeOf = (index: number): number => entries[index - 1]?.timeMs ?? 0;
-  for (const toTimeMs of [0, timeOf(4), timeOf(10), timeOf(15) - 1, timeOf(20) + 1]) {
+  for (const toTimeMs of [0, timeOf(4), timeOf(10), timeOf(15) - 1, timeOf(20)]) {
     const { index } = await replayLog({ data: dataOf(1), machine: new Digest(), toTimeMs });
     t.equal(index, entries.filter(({ timeMs }) => timeMs <= toTimeMs).length);
   }
+  const refusal = {
+    code: 'KVD_BAD_REQUEST',
+    message: /cannot show that no command has followed.*toIndex can be/,
+  };
+  const toTimeMs = timeOf(20) + 3_600_000;
+  for (const source of [{ data: dataOf(1) }, { backup }, { data: dataOf(1), backup }])
+    await t.rejects(replayLog({ ...source, machine: new Digest(), toTimeMs }), refusal);
 });
 
 test('a backup of another history is refused, and one of an ancestor is not', async (t) => {
@@ -209,7 +225,8 @@ test('a backup of another history is refused, and one of an ancestor is not', as
     await each.close();
   }
   for (const data of [twin, restored, recovered]) {
-    t.equal((await replayLog({ data, backup: common, machine: new Digest(), toIndex: 5 })).index, 5);
+    const toIndex = (await inspectLog({ data })).index - 1;
+    t.equal((await replayLog({ data, backup: common, machine: new Digest(), toIndex })).index, toIndex);
     await t.rejects(replayLog({ data, backup: backups.get(dataOf(1)), machine: new Digest() }), {
       code: 'KVD_WRONG_CLUSTER',
     });

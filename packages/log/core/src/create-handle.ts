@@ -105,6 +105,10 @@ function slotsOf({ node, logDriver, repairer, scrubber, stateManager }: HandleDe
     get durableChosenThrough() {
       return logDriver.chosenThrough;
     },
+    get acceptedThrough() {
+      return node.acceptedThrough;
+    },
+    announceChosenThrough: () => node.step({ type: 'send-heartbeat' }),
     persistChosenThrough: () => node.step({ type: 'persist-chosen-through' }),
     get hasFailed() {
       return logDriver.hasFailed;

@@ -141,6 +141,10 @@ export interface LogSlots {
   readonly chosenThrough: Slot;
   /** The same, as recorded on disk. */
   readonly durableChosenThrough: Slot;
+  /** The last slot for which this replica has a value, chosen or not. */
+  readonly acceptedThrough: Slot;
+  /** On the leader: tells all followers its `chosenThrough` now, and not with the next heartbeat. */
+  announceChosenThrough(): void;
   /** Has `chosenThrough` recorded on disk soon. */
   persistChosenThrough(): void;
   /** True while the log cannot be written. */

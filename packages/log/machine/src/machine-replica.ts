@@ -42,7 +42,7 @@ import { type WithoutMachine, withoutMachine } from './machine-mode.js';
 import { MachineService } from './machine-service.js';
 import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
 import { checkRecovered } from './recovery-check.js';
-import { createRequest, type MachineRequest, sendRequest } from './requests.js';
+import { createRequest, isCaughtUp, type MachineRequest, sendRequest } from './requests.js';
 import { slotCodec } from './state/index-records.js';
 import { checkMachine, MachineError } from './state/machine-driver.js';
 import { MachineState } from './state/machine-state.js';
@@ -404,8 +404,13 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       loop.drainAtEndOfTurn();
       return this.until(() => !isGraceful || isDone() || ports.steadyMs() >= deadlineMs);
     };
-    await waitBriefly(() => !this.mode.hasPendingCalls || leadership.leader === 0);
+    // A follower learns only later that a command is committed. Its directory could not show that command, nor its outcome.
+    const { acceptedThrough } = slots;
+    const isUpToDate = (): boolean =>
+      this.state === null || this.state.appliedThrough >= acceptedThrough || !isCaughtUp(this.handle);
+    await waitBriefly(() => (!this.mode.hasPendingCalls && isUpToDate()) || leadership.leader === 0);
     this.releaseMachine();
+    if (isGraceful) slots.announceChosenThrough();
     // The next start recovers all that was applied, even without a quorum.
     const { chosenThrough } = slots;
     if (isGraceful) slots.persistChosenThrough();

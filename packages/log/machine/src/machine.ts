@@ -3,7 +3,10 @@ import { recognizeAcrossCopies } from '@kvd/protocol';
 
 /** What the log says about a command. It is the same on every replica, and in every replay. */
 export interface ApplyContext {
-  /** Counts commands from 1 without gaps, including those that `apply()` rejects. */
+  /**
+   * Counts commands from 1, including those that `apply()` rejects. The only gaps follow a restore or a recovery, after which
+   * indexes have 16 digits. They are always safe integers, so store them in 64 bits.
+   */
   readonly index: number;
   /**
    * When the leader proposed the command, in ms since 1970, by the clock on which most replicas agree. It never decreases.

@@ -267,6 +267,11 @@ export class PaxosNode {
     return chosenThroughOf(this.context);
   }
 
+  /** The last slot for which this replica has a value, chosen or not. */
+  get acceptedThrough(): Slot {
+    return Math.max(this.chosenThrough, ...(this.context.acceptor?.accepted.keys() ?? []));
+  }
+
   peerChosenThrough(peer: ReplicaId): Slot {
     return this.context.learner?.peerChosenThrough(peer) ?? 0;
   }

@@ -40,6 +40,7 @@ export async function stageClusterOfOne(
     const { index, configuration } = await create({
       identity,
       files: await DiskFiles.open(join(staged.name, 'snapshots')),
+      nowMs: Date.now(),
       configure: ({ alpha, replaces, level: clusterVersion = 0 }) => ({
         ...firstConfiguration({ clusterId, alpha, acceptQuorum: 0, clusterVersion }, members),
         replaces,

@@ -18,6 +18,6 @@ export interface RecoverLogOptions {
 
 /** The result of {@link restoreLog} and {@link recoverLog}. */
 export interface RestoredLog {
-  /** The index of the last command that the new cluster has. Its next command gets the following one. */
+  /** The index of the last command that the new cluster has. Its next command gets a far higher one, which no earlier cluster has used. */
   readonly index: number;
 }

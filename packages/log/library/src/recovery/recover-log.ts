@@ -20,11 +20,11 @@ import { Replacement } from './replacement.js';
 
 /**
  * Turns a closed replica, whose cluster has lost its majority for good, into a new cluster. `openLog({ data, machine })`
- * then opens it as a cluster of one, with the same replica id. Indexes, the version and the ids of commands continue,
- * and former members are refused. A machine with `durableIndex()` is rebuilt at that start, if the log has a snapshot.
+ * then opens it as a cluster of one, with the same replica id. The version and the ids of commands continue, and former members
+ * are refused. Indexes continue after a gap, so that none of a lost command is used again. A machine with `durableIndex()` is rebuilt at that start, if the log has a snapshot.
  *
  * It keeps every command that the replica has received without a gap, also those that it did not know to be committed.
- * Acknowledged commands that never reached this replica are lost. It needs free space for a copy of the log's files.
+ * Those that may have lost to other commands get indexes after the gap. Acknowledged commands that never reached this replica are lost. It needs free space for a copy of the log's files.
  * If the process dies meanwhile, call it again.
  *
  * @example

@@ -15,8 +15,8 @@ const LOST_AND_FOUND = 'lost+found';
 
 /**
  * Creates a new cluster from a backup, which it streams. `openLog({ data, machine })` then opens it as a cluster of one,
- * with the replica id `id`. Indexes, the version and the ids of commands continue, and former members are refused. A machine
- * with `durableIndex()` is restored from the backup at that start, whatever its storage holds.
+ * with the replica id `id`. The version and the ids of commands continue, and former members are refused. Indexes continue
+ * after a gap, so that none of a lost command is used again. A machine with `durableIndex()` is restored from the backup at that start, whatever its storage holds.
  *
  * If the process dies meanwhile, call it again. Until then, `openLog()` refuses an incomplete directory.
  *

@@ -18,7 +18,7 @@ export interface LogInspection {
   readonly firstIndex: number;
   /** The last command that the source proves to be committed. `storedEntries()` and `replayLog()` end there. */
   readonly committedIndex: number;
-  /** What `recoverLog()` or `restoreLog()` would return. It includes the commands that the replica has only accepted. */
+  /** What `recoverLog()` or `restoreLog()` would return. It includes the commands that the replica has only accepted, although a recovery may give those higher indexes. */
   readonly index: number;
   /**
    * The ballot of the last leader whose commands a recovery would keep. Among the survivors of one cluster, recover the one with

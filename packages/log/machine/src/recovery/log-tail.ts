@@ -1,6 +1,13 @@
 /** Judges the slots of a closed replica that its log does not record as chosen. */
 import { analyzeLogs, checksumOfValue, evidenceOf, type InspectedLog } from '@kvd/log-core';
-import type { Slot, SlotEntry } from '@kvd/paxos';
+import {
+  type Configuration,
+  ConfigurationHistory,
+  type Identity,
+  isPhase2Quorum,
+  type Slot,
+  type SlotEntry,
+} from '@kvd/paxos';
 import type { JournalContents } from '../state/apply-journal.js';
 import type { Head } from '../state/metadata.js';
 
@@ -9,6 +16,8 @@ export interface LogTail {
   readonly provenThrough: Slot;
   /** The entries after the log's chosen slots and the snapshot, up to the first gap. */
   readonly accepted: readonly SlotEntry[];
+  /** How many of them are proven to be chosen, or have the votes of a quorum. The others may have lost to other values. */
+  readonly decided: number;
 }
 
 /** A recovery keeps a value that the survivor has only accepted, because it may have been chosen and acknowledged. */
@@ -18,9 +27,28 @@ export function tailOf(inspected: InspectedLog, snapshot: Head, journal: Journal
   const votes = inspected.accepted.map((entry) =>
     journal.chosen.get(entry.slot) === checksumOfValue(entry.value) ? { ...entry, chosen: true } : entry,
   );
-  const { slots, keepThrough, provenThrough } = analyzeLogs([
+  const { slots, keepThrough, provenThrough, configurations } = analyzeLogs([
     evidenceOf({ ...inspected, accepted: votes, state }),
   ]);
   const accepted = slots.flatMap(({ slot, entry }) => (entry !== null && slot <= keepThrough ? [entry] : []));
-  return { provenThrough, accepted };
+  const history = new ConfigurationHistory(configurations);
+  const hasLost = ({ slot, value }: SlotEntry): boolean =>
+    (journal.chosen.get(slot) ?? checksumOfValue(value)) !== checksumOfValue(value);
+  const firstOpen = accepted.findIndex(
+    (entry) =>
+      entry.slot > provenThrough &&
+      (hasLost(entry) || !hasQuorum(entry, inspected.identity, history.at(entry.slot))),
+  );
+  return { provenThrough, accepted, decided: firstOpen < 0 ? accepted.length : firstOpen };
+}
+
+/** Counts the survivor's vote, and that of the leader, which votes for each value as it proposes it. */
+function hasQuorum(
+  { ballot }: SlotEntry,
+  survivor: Identity | null,
+  configuration: Configuration | null,
+): boolean {
+  if (survivor === null || configuration === null) return false;
+  const votes = new Map([survivor, ballot].map(({ replicaId, incarnation }) => [replicaId, incarnation]));
+  return isPhase2Quorum(configuration, votes);
 }

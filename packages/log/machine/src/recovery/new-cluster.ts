@@ -5,9 +5,14 @@
  * Rule: slots and batches stay as they are, and each configuration is replaced by one of the new cluster.
  * Why safe: a replay then gives every command the index, the time and the version that it had. No configuration lists a
  *   former member, so the new cluster needs none of them, and none can vote in it.
+ *
+ * Rule: a gap in the indexes (index-gaps.ts) follows the last slot that was decided. Batches that the survivor has only voted
+ *   for follow the gap.
+ * Why safe: the old cluster may have chosen other commands in their slots, whose indexes readers have seen.
  */
 import {
   addConfiguration,
+  encodeBatch,
   type InspectedLog,
   type LeaderBallot,
   type LogHistory,
@@ -22,25 +27,32 @@ import {
   type Persist,
   type RecoveredLog,
   type Slot,
+  type Value,
+  ZERO_BALLOT,
 } from '@kvd/paxos';
-import { KvdError, PAGE_BYTES_MAX, supports } from '@kvd/protocol';
+import { encodeAs, KvdError, PAGE_BYTES_MAX, supports, versionOf } from '@kvd/protocol';
 import { asPromise, type Block, damaged, type Hash64 } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles, ReadableFile } from '../ports.js';
-import { ApplyJournal } from '../state/apply-journal.js';
+import { APPLIED_PREFIX, ApplyJournal, copyRuns } from '../state/apply-journal.js';
 import { RESTORING } from '../state/machine-driver.js';
-import { EMPTY_HEAD, type Head, Metadata } from '../state/metadata.js';
+import { type Head, Metadata } from '../state/metadata.js';
 import { numberedFiles } from '../state/numbered-files.js';
 import { readBlocks, readMetadata, withHead } from '../state/snapshot-file.js';
 import { PREFIX as SNAPSHOT_PREFIX } from '../state/snapshot-store.js';
+import { entryCodec } from '../wire.js';
 import { readBackup } from './backup-format.js';
 import { tailOf } from './log-tail.js';
 import { createNumberer } from './offline-applier.js';
+
+const FIRST_SNAPSHOT = `${SNAPSHOT_PREFIX}1`;
 
 /** The empty directory of the new cluster's only member. */
 export interface NewReplica {
   readonly identity: Identity;
   readonly files: MachineFiles;
+  /** The time in ms since 1970. */
+  readonly nowMs: number;
   /** The configuration of the new cluster that takes the place of an old one. */
   configure(old: Configuration): Configuration;
   createLog(writes: Iterable<Persist> | AsyncIterable<Persist>): Promise<void>;
@@ -64,13 +76,17 @@ export interface Survivor {
 
 /** @throws StoreError damaged */
 export async function createFromBackup(backup: SnapshotChunks, replica: NewReplica): Promise<NewCluster> {
-  const { slot, index, leader, configurations } = await writeSnapshot(readBackup(backup), replica);
-  const configuration = latestOf(configurations);
+  await writeSnapshot(readBackup(backup), replica);
+  const { metadata } = await withFile(replica.files, FIRST_SNAPSHOT, readMetadata);
+  const { slot, index, leader } = metadata.head;
+  const { configurations, upgrade } = withIndexGaps(metadata.head.configurations, slot);
+  const entries = entriesAfter(slot, [...upgrade, gapAfter(metadata, replica)]);
   await replica.createLog([
     { entries: [], chosenThrough: slot, truncatedThrough: slot, configurations },
+    { entries, chosenThrough: slot + entries.length },
     promiseAbove(leader, replica),
   ]);
-  return { index, configuration };
+  return { index, configuration: latestOf(configurations) };
 }
 
 /** @throws StoreError damaged */
@@ -87,18 +103,21 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
     throw damaged(
       `slot ${inspected.truncatedThrough} of its log is damaged, and its snapshot does not cover that; replayLog() can make a backup of all that precedes the damage`,
     );
-  const { accepted } = tailOf(inspected, head, await new ApplyJournal(files).recover());
+  const tail = tailOf(inspected, head, await new ApplyJournal(files).recover());
+  const accepted = tail.accepted.slice(0, tail.decided);
+  const undecided = tail.accepted
+    .slice(tail.decided)
+    .flatMap(({ value }) => (value.type === 'batch' ? value : []));
+  const lastSlot = accepted.at(-1)?.slot ?? Math.max(inspected.chosenThrough, snapshotSlot);
   // That follows a crash between installing a snapshot and recording that in the log.
   const isLogBehind = head.slot > inspected.chosenThrough;
-  let configurations = isLogBehind ? head.configurations : inspected.configurations;
+  let inherited = isLogBehind ? head.configurations : inspected.configurations;
   for (const { slot, value } of accepted)
-    if (value.type === 'configuration')
-      configurations = addConfiguration(configurations, slot, value.configuration);
-  configurations = reconfigured(configurations, replica);
-  const configuration = latestOf(configurations);
+    if (value.type === 'configuration') inherited = addConfiguration(inherited, slot, value.configuration);
+  const { configurations, upgrade } = withIndexGaps(reconfigured(inherited, replica), lastSlot);
   const { older, truncatedThrough } = survivor.log.recovered;
   // Without gaps, the log can only begin after the last slot that it lacks.
-  const hasGaps = supports(clusterVersionOf(configuration), 'log-gaps') && !survivor.hasDivergedLog;
+  const hasGaps = supports(clusterVersionOf(latestOf(inherited)), 'log-gaps') && !survivor.hasDivergedLog;
   const lastMissing = isLogBehind || survivor.hasDivergedLog ? snapshotSlot : inspected.truncatedThrough;
   const deletedThrough = hasGaps ? (older?.deletedThrough ?? truncatedThrough) : lastMissing;
   const applyToMetadata = createNumberer(metadata);
@@ -129,6 +148,10 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
     if (Math.max(through, snapshotSlot) < inspected.chosenThrough)
       throw damaged(`slot ${through + 1} is missing from its log`);
     yield* skipThrough(snapshotSlot);
+    for (const entry of entriesAfter(lastSlot, [...upgrade, gapAfter(metadata, replica), ...undecided])) {
+      applyToMetadata(entry);
+      yield { entries: [entry], chosenThrough: entry.slot };
+    }
     yield promiseAbove(head.leader, replica);
   }
   await replica.createLog(writes());
@@ -137,7 +160,37 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
     const history = replayed.head.slot === snapshotSlot ? replayed.history : null;
     await withFile(files, snapshot.name, (file) => writeSnapshot(readBlocks(file), replica, history));
   }
-  return { index: head.index, configuration };
+  return { index: head.index, configuration: latestOf(configurations) };
+}
+
+/** If the cluster version is too low for a gap, `upgrade` is the value that raises it in the slot after `lastSlot`. */
+function withIndexGaps(
+  configurations: readonly ConfigurationAt[],
+  lastSlot: Slot,
+): { readonly configurations: readonly ConfigurationAt[]; readonly upgrade: readonly Value[] } {
+  const latest = latestOf(configurations);
+  if (supports(clusterVersionOf(latest), 'index-gaps')) return { configurations, upgrade: [] };
+  const configuration = {
+    ...latest,
+    replaces: configurations.at(-1)?.slot ?? 0,
+    level: versionOf('index-gaps'),
+  };
+  return {
+    configurations: addConfiguration(configurations, lastSlot + 1, configuration),
+    upgrade: [{ type: 'configuration', configuration }],
+  };
+}
+
+/** A batch that begins a gap in the indexes, and changes neither the leader nor the time. */
+function gapAfter({ head, gaps }: Metadata, { nowMs }: NewReplica): Value {
+  const nextIndex = gaps.chooseNext(head.index, Math.max(nowMs, head.timeMs));
+  const commands = [encodeAs(entryCodec, { type: 'skip-indexes', nextIndex })];
+  const { leader: ballot, clusterMs, timeMs: wallMs } = head;
+  return { type: 'batch', bytes: encodeBatch({ ballot, clusterMs, wallMs, commands }) };
+}
+
+function entriesAfter(lastSlot: Slot, values: readonly Value[]): readonly SlotEntry[] {
+  return values.map((value, at) => ({ slot: lastSlot + 1 + at, ballot: ZERO_BALLOT, value, chosen: true }));
 }
 
 function latestOf(configurations: readonly ConfigurationAt[]): Configuration {
@@ -188,28 +241,26 @@ async function* runsOf(
   for (const entry of accepted) yield [entry];
 }
 
-/** Copies all files that are not snapshots. */
+/** Copies all files but the snapshots, and what the journal says about slots, which may now have other values. */
 async function copyOtherFiles(files: MachineFiles, replica: NewReplica): Promise<void> {
   for (const name of await files.list())
-    if (!name.startsWith(SNAPSHOT_PREFIX))
+    if (!name.startsWith(SNAPSHOT_PREFIX) && !name.startsWith(APPLIED_PREFIX))
       await withFile(files, name, (file) => writeFile(replica.files, name, chunksOf(file)));
+  await copyRuns(files, replica.files);
 }
 
-/** Returns the new head. */
 async function writeSnapshot(
   blocks: AsyncIterable<Block>,
   replica: NewReplica,
   history: Hash64 | null = null,
-): Promise<Head> {
-  let head = EMPTY_HEAD;
-  const changeHead = (old: Head): Head => {
-    head = { ...old, configurations: reconfigured(old.configurations, replica) };
-    return head;
-  };
-  await writeFile(replica.files, `${SNAPSHOT_PREFIX}1`, withHead(blocks, changeHead, history));
+): Promise<void> {
+  const changeHead = (old: Head): Head => ({
+    ...old,
+    configurations: reconfigured(old.configurations, replica),
+  });
+  await writeFile(replica.files, FIRST_SNAPSHOT, withHead(blocks, changeHead, history));
   // A machine's own storage may be of another history, which no index reveals. So the next start restores it.
   await writeFile(replica.files, RESTORING, []);
-  return head;
 }
 
 export async function writeFile(files: MachineFiles, name: string, chunks: SnapshotChunks): Promise<void> {

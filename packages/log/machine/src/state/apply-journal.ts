@@ -16,6 +16,7 @@ import type { MachineFiles } from '../ports.js';
 import { JournalFiles } from './journal-files.js';
 import { type OutcomeRun, OutcomeTable, runsCodec } from './outcome-runs.js';
 
+export const APPLIED_PREFIX = 'applied-';
 const KIND = { outcome: 1, chosen: 2, runs: 3 } as const;
 const outcomeCodec = record('outcome', { index: uint('index'), outcome: bin('outcome', OUTCOME_BYTES_MAX) });
 const chosenCodec = record('chosen', { slot: uint('slot'), checksum: uint('checksum') });
@@ -45,7 +46,7 @@ export class ApplyJournal {
     private readonly recordsOutcomes: () => boolean = () => false,
   ) {
     this.outcomeFiles = new JournalFiles(files, 'outcomes-');
-    this.appliedFiles = new JournalFiles(files, 'applied-');
+    this.appliedFiles = new JournalFiles(files, APPLIED_PREFIX);
   }
 
   async recover(): Promise<JournalContents> {
@@ -101,5 +102,17 @@ export class ApplyJournal {
   clear(): Promise<void> {
     this.forgetRecovered();
     return this.removeBefore(this.rotate());
+  }
+}
+
+/** Gives an empty directory the journal's record of which commands were rejected. */
+export async function copyRuns(from: MachineFiles, to: MachineFiles): Promise<void> {
+  const copy = new JournalFiles(to, APPLIED_PREFIX);
+  try {
+    await new JournalFiles(from, APPLIED_PREFIX).recover(({ kind, body }) => {
+      if (kind === KIND.runs) copy.append(kind, body);
+    });
+  } finally {
+    copy.rotate();
   }
 }

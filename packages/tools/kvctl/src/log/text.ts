@@ -17,12 +17,14 @@ export function damageLines({ damage }: LogInspection): string[] {
   return damage.map((each) => `DAMAGED: ${each}`);
 }
 
-export function entryText({ index, timeMs, version, command }: LogEntry): string {
+export function entryText({ index, timeMs, version, command, id, rejected }: LogEntry): string {
   return [
     index,
     timeOf(timeMs),
     `v${version}`,
     isUint8Array(command) ? printable(command) : jsonOf(command),
+    ...(id === undefined ? [] : [`id=${jsonOf(id)}`]),
+    ...(rejected === true ? ['rejected'] : []),
   ].join('\t');
 }
 
