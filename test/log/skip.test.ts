@@ -233,7 +233,7 @@ test('a skip that cannot be exact is refused before the machine is called', asyn
   const log = await open(new Counter());
   for (const amount of [1, 2]) await log.submit(amount, PATIENT);
   const backup = await backupOf(log as never);
-  for (const amount of [4, -8, 16]) await log.submit(amount, PATIENT);
+  await Promise.allSettled([4, -8, 16].map((amount) => log.submit(amount, PATIENT)));
   await log.close();
   const data = dataOf(1);
   const machine = new Counter();
