@@ -127,14 +127,15 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
   }
 
   /**
-   * Yields exactly what `apply()` has received, in order and without gaps, including the commands that it rejected, and then
+   * Yields exactly what `apply()` has received, in order and leaving out nothing, including the commands that it rejected, and then
    * waits for more. All replicas yield the same, so a reader can continue at another. The commands are read from disk, so a
    * slow reader costs no memory and delays nothing.
    *
    * @example
    * for await (const { index, command } of log.entries({ from: 41 })) console.log(index, command);
    *
-   * @throws KvdError KVD_COMPACTED: the next command is no longer at this replica (`firstIndex`, `retainBytes`).
+   * @throws KvdError KVD_COMPACTED: the next command is no longer at this replica (`firstIndex`, `retainBytes`), or
+   *   the command before `from` was lost in a restore or a recovery.
    *   KVD_CLOSED: the signal has fired, or the log is closed. KVD_STATE_DIVERGED: this replica differs from the majority.
    *   KVD_STORAGE: the log on this replica's disk cannot be read. If only some commands are missing, the error's `nextIndex`
    *   is the first one after them.

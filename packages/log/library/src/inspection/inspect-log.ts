@@ -66,7 +66,8 @@ async function inspect(options: InspectLogOptions): Promise<LogInspection> {
  * for await (const { index, command } of storedEntries({ data: 'data/ledger', from: 41 })) console.log(index, command);
  *
  * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid. KVD_COMPACTED: the log no longer has command `from`.
- *   KVD_STORAGE: as for inspectLog(), or the next command is damaged. If later commands are readable, the error's
+ *   KVD_STORAGE: as for inspectLog(), or the next command is damaged, or the replica has later commands that it cannot prove to be committed.
+ *   If later commands are readable, the error's
  *   `nextIndex` is the `from` with which to continue.
  */
 export async function* storedEntries<Command = unknown>(

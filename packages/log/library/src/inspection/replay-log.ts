@@ -25,18 +25,19 @@ const OPTION_NAMES = [
 ] as const;
 
 /**
- * Brings a new machine to the state after a command. It starts from the latest of these that is not past the target: the
- * directory's snapshot, the backup, the initial state. No timer fires, no peer is contacted, and the sources are not changed.
+ * Brings a new machine to the state after a command. It starts from the latest of these that is not past the target, nor past
+ * a command in `skip`: the directory's snapshot, the backup, the initial state. No timer fires, no peer is contacted, and the sources are not changed.
  * If the target cannot be reached, the machine is not called, and the error names the indexes that can.
  *
  * @example
- * const replay = await replayLog({ data: 'data/ledger', machine: new Ledger(), toIndex: 4711 });
+ * const replay = await replayLog({ data: 'data/ledger', machine: new Ledger(), skip: [4711] });
  * await restoreLog({ from: await replay.backup(), data: 'data/new' });
  *
- * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid, `toIndex` follows the last committed command, or the
- *   machine's storage is not empty. KVD_COMPACTED: commands before the target are gone. KVD_WRONG_CLUSTER: the sources are of
+ * @throws KvdError KVD_BAD_REQUEST: an option is unknown or invalid, the target follows the end of the source, `skip` names no
+ *   command up to the target, or the machine's storage is not empty. KVD_COMPACTED: commands before the target are gone. KVD_WRONG_CLUSTER: the sources are of
  *   different histories. KVD_MACHINE_FAILED: the machine threw, or lacks a version. KVD_STORAGE: as for inspectLog(), or the
- *   backup or something that the target needs is damaged. An exception of `onApplied` is passed on.
+ *   backup or something that the target needs is damaged, the source cannot tell where the committed commands end, or `skip` needs an
+ *   outcome that it lacks. An exception of `onApplied` is passed on.
  */
 export async function replayLog<Command, Result>(
   options: ReplayLogOptions<Command, Result>,
