@@ -1,8 +1,15 @@
 /** The field `rejected` of entries, and which commands a closed directory shows, after stops, crashes and repairs. */
 import { rmSync } from 'node:fs';
 import type * as library from '@kvd/log-library';
-import { type ApplyContext, type Log, Rejection, replayLog, storedEntries } from '@kvd/log-library';
-import { test } from 'tap';
+import {
+  type ApplyContext,
+  type Log,
+  Rejection,
+  recoverLog,
+  replayLog,
+  storedEntries,
+} from '@kvd/log-library';
+import { type Test, test } from 'tap';
 import { releasedLogLibrary } from '../support/released.js';
 import { backupOf, collect, emptyDirectory, filesOf } from './support/closed-logs.js';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
@@ -48,20 +55,27 @@ test('after a clean stop, every directory has every acknowledged command with it
     t.strictSame(await rejectedIn(storedEntries({ data: dataOf(id) })), [...REJECTED, ...REJECTED]);
 });
 
-test('after a crash inside apply(), the directory has that command and the outcomes of all before it', async (t) => {
+/** The directory of a replica that was killed while it applied the last of AMOUNTS. */
+async function killedInApply(t: Test, when: 'voting' | 'catching up'): Promise<string> {
   const root = emptyDirectory(t);
   const addresses = [await freeAddress(), await freeAddress(), await freeAddress()];
-  t.ok(await runUntilKilled('applying-cluster.mjs', root, 5, ...addresses));
-  const data = `${root}/2`;
+  t.ok(await runUntilKilled('applying-cluster.mjs', root, when, AMOUNTS.length, ...addresses));
+  return `${root}/2`;
+}
+
+test('after a crash inside apply(), the directory has commands that its log had yet to write', async (t) => {
+  const data = await killedInApply(t, 'catching up');
+  t.match(
+    await collect(storedEntries({ data })),
+    AMOUNTS.map((command) => ({ command })),
+  );
+  t.strictSame(await recoverLog({ data }), { index: 5 });
+});
+
+test('after a crash inside apply(), the directory has that command and the outcomes of all before it', async (t) => {
+  const data = await killedInApply(t, 'voting');
   t.strictSame(await rejectedIn(storedEntries({ data })), [false, true, false, true, undefined]);
   t.equal((await replayLog({ data, machine: new Counter(), skip: [5] })).index, 5);
-
-  t.comment('without the journal, as after a power failure, the tools say that commands may be missing');
-  for (const file of filesOf(data, 'snapshots', /^applied-/)) rmSync(file);
-  const expected = { code: 'KVD_STORAGE', message: /before it learned whether they were committed/ };
-  await t.rejects(collect(storedEntries({ data })), expected);
-  await t.rejects(replayLog({ data, machine: new Counter() }), expected);
-  t.equal((await replayLog({ data, machine: new Counter(), toIndex: 4 })).index, 4);
 });
 
 test('a machine with its own storage keeps its outcomes across a restart, and lost ones are unknown', async (t) => {

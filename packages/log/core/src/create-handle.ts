@@ -105,6 +105,7 @@ function slotsOf({ node, logDriver, repairer, scrubber, stateManager }: HandleDe
     get durableChosenThrough() {
       return logDriver.chosenThrough;
     },
+    hasWritten: (slot, value) => logDriver.hasWritten(slot, value),
     get acceptedThrough() {
       return node.acceptedThrough;
     },

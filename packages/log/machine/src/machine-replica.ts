@@ -84,7 +84,14 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     const sent = new SentGroups(newSessionId(ports.random));
     if (ports.witnessState !== undefined)
       return new MachineReplica(null, sent, ports.witnessState, options, ports);
-    const state = new MachineState(machine, options, ports, sent, (error) => replica.fail(error));
+    const state = new MachineState(
+      machine,
+      options,
+      ports,
+      sent,
+      () => replica.handle.slots,
+      (error) => replica.fail(error),
+    );
     const cancel = (): void => {
       void state.close();
       state.driver.abandoned.abort();
@@ -104,7 +111,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     } finally {
       signal?.removeEventListener('abort', cancel);
     }
-    const replica = new MachineReplica<Command, Result>(state, sent, state, options, ports);
+    const replica: MachineReplica<Command, Result> = new MachineReplica(state, sent, state, options, ports);
     return replica;
   }
 

@@ -63,7 +63,7 @@ export async function checkSameHistory(
   const clusterId = source.clusterId ?? clusterIdOf(bases.at(-1)?.head ?? EMPTY_HEAD);
   if (clusterId !== clusterIdOf(backup.head))
     throw differentHistories(
-      `the backup is of cluster ${clusterIdOf(backup.head)}, and the directory of cluster ${clusterId}`,
+      `the backup is of cluster ${clusterIdOf(backup.head)}, and the log of cluster ${clusterId}`,
     );
 }
 
@@ -88,6 +88,6 @@ const clusterIdOf = ({ configurations }: Head): string =>
 function differentHistories(evidence: string): KvdError {
   return new KvdError(
     'KVD_WRONG_CLUSTER',
-    `the backup and the directory are of different histories: ${evidence}; nothing was replayed: use one of them alone`,
+    `the backup and the log are of different histories: ${evidence}; nothing was replayed: use one of them alone`,
   );
 }

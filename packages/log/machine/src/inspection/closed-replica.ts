@@ -73,14 +73,15 @@ export class ClosedReplica implements SlotSource {
     const latest = (await numberedFiles(files, SNAPSHOT_PREFIX)).at(-1);
     const snapshot = latest === undefined ? null : StoredSnapshot.ofFile(files, latest.name);
     const head = (await snapshot?.readHead()) ?? EMPTY_HEAD;
-    return new ClosedReplica(closed, files, snapshot, head, await new ApplyJournal(files).recover());
+    const journal = await new ApplyJournal(files).recover(closed.log?.recovered.chosenThrough);
+    return new ClosedReplica(closed, files, snapshot, head, journal);
   }
 
   private whyCommandsMayFollow(): string | null {
     const { committedThrough, recovered, journal } = this;
     const advice = "another replica's directory may have more";
     if ([...journal.chosen.keys()].some((slot) => slot > committedThrough))
-      return `the replica has stopped before its log had all that it had applied; ${advice}`;
+      return `the replica has applied later commands, which a crash has lost; ${advice}`;
     if (recovered.accepted.some(({ slot, value }) => slot > committedThrough && hasCommands(value)))
       return `the replica has received later commands, but has stopped before it learned whether they were committed; ${advice}`;
     return null;

@@ -7,6 +7,7 @@ import {
   isPhase2Quorum,
   type Slot,
   type SlotEntry,
+  ZERO_BALLOT,
 } from '@kvd/paxos';
 import type { JournalContents } from '../state/apply-journal.js';
 import type { Head } from '../state/metadata.js';
@@ -23,23 +24,31 @@ export interface LogTail {
 /** A recovery keeps a value that the survivor has only accepted, because it may have been chosen and acknowledged. */
 export function tailOf(inspected: InspectedLog, snapshot: Head, journal: JournalContents): LogTail {
   const state = { appliedThrough: snapshot.slot, configurations: snapshot.configurations };
-  // A replica applies only chosen values. The checksum shows that the log has that value, and not an earlier vote.
-  const votes = inspected.accepted.map((entry) =>
-    journal.chosen.get(entry.slot) === checksumOfValue(entry.value) ? { ...entry, chosen: true } : entry,
-  );
   const { slots, keepThrough, provenThrough, configurations } = analyzeLogs([
-    evidenceOf({ ...inspected, accepted: votes, state }),
+    evidenceOf({ ...inspected, accepted: withChosen(inspected.accepted, journal), state }),
   ]);
   const accepted = slots.flatMap(({ slot, entry }) => (entry !== null && slot <= keepThrough ? [entry] : []));
   const history = new ConfigurationHistory(configurations);
-  const hasLost = ({ slot, value }: SlotEntry): boolean =>
-    (journal.chosen.get(slot) ?? checksumOfValue(value)) !== checksumOfValue(value);
   const firstOpen = accepted.findIndex(
     (entry) =>
       entry.slot > provenThrough &&
-      (hasLost(entry) || !hasQuorum(entry, inspected.identity, history.at(entry.slot))),
+      !entry.chosen &&
+      !hasQuorum(entry, inspected.identity, history.at(entry.slot)),
   );
   return { provenThrough, accepted, decided: firstOpen < 0 ? accepted.length : firstOpen };
+}
+
+/** A replica applies only chosen values. A checksum shows that the log has that value, and not an earlier vote. */
+function withChosen(votes: readonly SlotEntry[], { chosen }: JournalContents): readonly SlotEntry[] {
+  const entries = new Map(votes.map((entry) => [entry.slot, entry]));
+  for (const [slot, known] of chosen) {
+    const vote = entries.get(slot);
+    if (typeof known !== 'number')
+      entries.set(slot, { slot, ballot: ZERO_BALLOT, value: known, chosen: true });
+    else if (vote !== undefined && checksumOfValue(vote.value) === known)
+      entries.set(slot, { ...vote, chosen: true });
+  }
+  return [...entries.values()];
 }
 
 /** Counts the survivor's vote, and that of the leader, which votes for each value as it proposes it. */

@@ -103,7 +103,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
     throw damaged(
       `slot ${inspected.truncatedThrough} of its log is damaged, and its snapshot does not cover that; replayLog() can make a backup of all that precedes the damage`,
     );
-  const tail = tailOf(inspected, head, await new ApplyJournal(files).recover());
+  const tail = tailOf(inspected, head, await new ApplyJournal(files).recover(inspected.chosenThrough));
   const accepted = tail.accepted.slice(0, tail.decided);
   const undecided = tail.accepted
     .slice(tail.decided)

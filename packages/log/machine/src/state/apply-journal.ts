@@ -8,7 +8,7 @@
  * The files are not synced. That a command is applied once never depends on them, because that follows from the log. What is
  * missing here is unknown, and is requested from the peers (outcome-finder.ts, outcome-repairer.ts).
  */
-import { checksumOfValue } from '@kvd/log-core';
+import { checksumOfValue, valueCodec } from '@kvd/log-core';
 import type { Slot, Value } from '@kvd/paxos';
 import { bin, decodeAs, encodeAs, record, uint } from '@kvd/protocol';
 import { OUTCOME_BYTES_MAX } from '../outcome.js';
@@ -17,17 +17,18 @@ import { JournalFiles } from './journal-files.js';
 import { type OutcomeRun, OutcomeTable, runsCodec } from './outcome-runs.js';
 
 export const APPLIED_PREFIX = 'applied-';
-const KIND = { outcome: 1, chosen: 2, runs: 3 } as const;
+const KIND = { outcome: 1, chosen: 2, runs: 3, value: 4 } as const;
 const outcomeCodec = record('outcome', { index: uint('index'), outcome: bin('outcome', OUTCOME_BYTES_MAX) });
 const chosenCodec = record('chosen', { slot: uint('slot'), checksum: uint('checksum') });
+const chosenValueCodec = record('chosen value', { slot: uint('slot'), value: valueCodec });
 
 /** What earlier processes have written. */
 export class JournalContents {
   /** The encoded outcomes of commands with an id, by index. */
   readonly idOutcomes = new Map<number, Uint8Array>();
   readonly outcomes = new OutcomeTable();
-  /** The checksums of chosen values. */
-  readonly chosen = new Map<Slot, number>();
+  /** Chosen values. Of one that the log had as a vote, there is only the checksum. */
+  readonly chosen = new Map<Slot, Value | number>();
 }
 
 /** The first files that a snapshot does not cover. */
@@ -49,7 +50,8 @@ export class ApplyJournal {
     this.appliedFiles = new JournalFiles(files, APPLIED_PREFIX);
   }
 
-  async recover(): Promise<JournalContents> {
+  /** Chosen values are read only for the slots after `chosenThrough`. */
+  async recover(chosenThrough: Slot = Number.POSITIVE_INFINITY): Promise<JournalContents> {
     const { idOutcomes, outcomes, chosen } = this.recovered;
     await this.outcomeFiles.recover(({ body }) => {
       const { index, outcome } = decodeAs(outcomeCodec, body, 'outcome');
@@ -57,9 +59,13 @@ export class ApplyJournal {
     });
     await this.appliedFiles.recover(({ kind, body }) => {
       if (kind === KIND.runs) for (const run of decodeAs(runsCodec, body, 'runs')) outcomes.add(run);
-      if (kind !== KIND.chosen) return;
-      const { slot, checksum } = decodeAs(chosenCodec, body, 'chosen');
-      chosen.set(slot, checksum);
+      else if (kind === KIND.chosen) {
+        const { slot, checksum } = decodeAs(chosenCodec, body, 'chosen');
+        if (slot > chosenThrough) chosen.set(slot, checksum);
+      } else if (kind === KIND.value) {
+        const { slot, value } = decodeAs(chosenValueCodec, body, 'chosen value');
+        if (slot > chosenThrough) chosen.set(slot, value);
+      }
     });
     return this.recovered;
   }
@@ -69,11 +75,17 @@ export class ApplyJournal {
   }
 
   /** Called before the slot is applied, because apply() may end the process. */
-  appendChosen(slot: Slot, value: Value): void {
-    if (this.recordsOutcomes())
+  appendChosen(slot: Slot, value: Value, isInLog: boolean): void {
+    if (!this.recordsOutcomes()) return;
+    if (isInLog)
       this.appliedFiles.append(
         KIND.chosen,
         encodeAs(chosenCodec, { slot, checksum: checksumOfValue(value) }),
+      );
+    else
+      this.appliedFiles.append(
+        KIND.value,
+        encodeAs(chosenValueCodec, { slot, value }, value.type === 'batch' ? value.bytes.length : 0),
       );
   }
 

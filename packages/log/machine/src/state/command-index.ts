@@ -134,8 +134,6 @@ export class CommandIndex {
   lastIndex = 0;
   /** Changes whenever the slots that the files cover do, or the state is replaced. */
   generation = 0;
-  /** The log on disk has the slots through this one as chosen. */
-  chosenThrough: Slot = 0;
   /** Slots with a record that lacks outcomes, which outcome-repairer.ts takes from here. */
   readonly lackingOutcomes: SlotRange[] = [];
   private readonly files: IndexFiles;
@@ -148,6 +146,7 @@ export class CommandIndex {
   private readonly recent = new PageList();
   private recentAfter: Slot = 0;
   private deletedThrough: Slot = 0;
+  private chosenThrough: Slot = 0;
   /** Reads the table of contents of the file in which the log begins. */
   private loading: Promise<void> | null = null;
   /** The last change of the files. They run one at a time. */

@@ -6,6 +6,7 @@ import type {
   ContentHash,
   Done,
   LeaderBallot,
+  LogSlots,
   SnapshotInstaller,
   SnapshotReader,
   StateMachine,
@@ -63,6 +64,7 @@ export class MachineState implements StateMachine, StateParts {
     private readonly options: MachineOptions,
     readonly ports: MachinePorts,
     private readonly sent: Pick<SentGroups, 'listenerOf'>,
+    private readonly slots: () => Pick<LogSlots, 'durableChosenThrough' | 'hasWritten'>,
     private readonly onFailure: (error: MachineError) => void,
   ) {
     this.driver = new MachineDriver(machine, ports.files);
@@ -100,7 +102,6 @@ export class MachineState implements StateMachine, StateParts {
   async open(): Promise<void> {
     await this.driver.recover();
     await this.commands.open(Number.POSITIVE_INFINITY);
-    this.commands.chosenThrough = this.ports.log.recovered.chosenThrough;
     await this.journal.recover();
     if (this.driver.hasOwnStorage) {
       // A machine need not store the index of a rejected command, and a start must not restore it for that.
@@ -258,8 +259,8 @@ export class MachineState implements StateMachine, StateParts {
     if (slot !== this.appliedThrough + 1)
       throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
     this.guard.onApplying(slot, value);
-    if (this.unfinishedSlot === null && slot > this.commands.chosenThrough)
-      this.journal.appendChosen(slot, value);
+    if (this.unfinishedSlot === null && slot > this.slots().durableChosenThrough)
+      this.journal.appendChosen(slot, value, this.slots().hasWritten(slot, value));
     this.unfinishedSlot ??= this.applier.apply(slot, value);
     if (this.sliceLeftMs <= 0) this.sliceLeftMs = this.options.applySliceMs ?? APPLY_SLICE_MS;
     this.sliceEndMs = this.ports.monotonicMs() + this.sliceLeftMs;

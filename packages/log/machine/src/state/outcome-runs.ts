@@ -95,7 +95,8 @@ export class OutcomeTable {
     if (firstIndex < (this.ranges.at(-1)?.end ?? 0))
       for (let index = firstIndex; index < end; index += 1) this.rejected.delete(index);
     for (const offset of rejected) this.rejected.set(firstIndex + offset, null);
-    for (const { offset, outcome } of rejections) this.rejected.set(firstIndex + offset, outcome);
+    for (const { offset, outcome } of rejections)
+      this.rejected.set(firstIndex + offset, new Uint8Array(outcome));
     const before = this.ranges.filter((range) => range.end < firstIndex);
     const after = this.ranges.filter((range) => range.first > end);
     const touched = this.ranges.slice(before.length, this.ranges.length - after.length);
