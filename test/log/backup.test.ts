@@ -116,9 +116,10 @@ test('storage of the machine is rebuilt, whether it is missing, behind, ahead or
     await restoreLog({ from: [backup], data: logs.path(name) });
     const log = await logs.open(name, { machine: new StoredCounter(total, index) });
     t.equal(await log.submit(1), 7);
+    const stored = new StoredCounter(7, (await log.status()).index);
     await log.close();
     const restore = () => Promise.reject(new Error('restored again'));
-    const reopened = await logs.open(name, { machine: Object.assign(new StoredCounter(7, 4), { restore }) });
+    const reopened = await logs.open(name, { machine: Object.assign(stored, { restore }) });
     t.equal(await reopened.submit(1), 8);
   }
 });
