@@ -179,7 +179,7 @@ test(`skip equals a fold over the commands, through rejections, timers and a mig
     t.strictSame(
       [replay.index, replay.rejected, machine.account],
       [toIndex, rejected, account],
-      `${skip} to ${toIndex}`,
+      `${skip.join()} to ${toIndex}`,
     );
     if (round > 1) continue;
 

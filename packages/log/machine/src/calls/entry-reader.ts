@@ -141,9 +141,6 @@ export class EntryReader {
       slots = await commands.slotsFrom(index);
       const isIndexed = slots[0] !== undefined && slots[0].firstIndex <= index;
       const settled = slots.map(({ slot }) => slot).filter((slot) => slot <= settledThrough);
-      const firstSlot = slots[0]?.slot ?? 0;
-      if (isIndexed && settled.length === 0)
-        return retryAfter(() => this.outcomeRepairer.settledThrough >= firstSlot);
       const batches = isIndexed ? await this.batchesOf(settled) : [];
       if (batches.length > 0) return batches.map((batch, at) => [slots[at] as AppliedSlot, batch]);
     } catch (error) {
@@ -162,6 +159,8 @@ export class EntryReader {
         "a peer's snapshot has skipped it at this replica, or its index is lost",
       );
     }
+    if (first.slot > settledThrough)
+      return retryAfter(() => this.outcomeRepairer.settledThrough >= first.slot);
     if (log.holeThrough(first.slot) !== null)
       throw await this.holeAt(index, cause === undefined ? 'this replica has no copy' : messageOf(cause));
     if (cause === undefined) throw unreadable(index, new Error('the log lacks its slot'));

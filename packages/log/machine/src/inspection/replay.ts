@@ -89,8 +89,12 @@ async function restore(driver: MachineDriver, base: Base): Promise<Metadata> {
   if (base.snapshot === null) driver.requireUnused();
   else {
     const chunks = machineBytesIn(base.snapshot.blocks());
-    // The machine need not read to the end, which would close the file.
-    await driver.restore(chunks, { index, version }).finally(() => chunks.return(undefined));
+    try {
+      await driver.restore(chunks, { index, version });
+    } finally {
+      // The machine need not read to the end, which would close the file.
+      await chunks.return(undefined);
+    }
   }
   return metadata;
 }

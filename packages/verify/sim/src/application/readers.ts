@@ -90,7 +90,7 @@ export class Readers {
   private checkEntry(
     who: string,
     index: number,
-    { command, id, rejected, ...context }: LogEntry<NumberedCommand>,
+    { command, id: _id, rejected, ...context }: LogEntry<NumberedCommand>,
   ): void {
     const expected = this.world.checks.reference.at(index);
     if (!isDeepStrictEqual([context, command[1]], [expected.context, decodeValue(expected.bytes)]))
