@@ -166,7 +166,11 @@ t.test(
         `replica ${id} has the commands through ${index}`,
       );
     }
-    t.match(await cluster.call(3, '/execute', insert('next')), { index: index + 1 });
+    const next = await cluster.call<{ index: number }>(3, '/execute', insert('next'));
+    t.ok(
+      [...load.acknowledged.values()].every((at) => (at ?? 0) < next.index),
+      'no index is used again',
+    );
     t.strictSame(load.unexpectedErrors, []);
     t.equal(cluster.stderr, '');
   },

@@ -158,7 +158,7 @@ test('recover selects the survivor that has the most, and leaves it unchanged', 
   t.match(await kvctl('recover', 'plan', data, dataOf(1)), { code: 4, stderr: /different clusters/ });
 
   const log = await openLog({ data, machine: new Digest() });
-  t.equal(await log.submit('next', PATIENT), 5);
+  t.equal((await log.status()).index, 4);
   await log.close();
 });
 

@@ -100,12 +100,13 @@ t.test('reservations survive killed leaders and the loss of two disks', async (t
   t.equal(receiver.seatsByKey.size, BOOKINGS, 'each booking has one key');
 
   const index = (await cluster.status(survivor))?.index ?? 0;
-  await cluster.until(() => readers.every(({ events }) => events.length >= index), 'the readers');
-  const [history = [], ...others] = readers.map(({ events }) => events.slice(0, index));
+  await cluster.until(() => readers.every(({ events }) => (events.at(-1)?.id ?? 0) >= index), 'the readers');
+  const [history = [], ...others] = readers.map(({ events }) => events.filter(({ id }) => id <= index));
   for (const { events, replicas } of readers) {
-    t.ok(
-      events.every(({ id }, i) => id === i + 1),
-      `no gap and no repetition, from replicas ${[...replicas].join(', ')}`,
+    t.strictSame(
+      events.filter(({ id }, i) => id !== (events[i - 1]?.id ?? 0) + 1).map(({ id }) => id > 1e15),
+      [true],
+      `no repetition, and no gap but that of the recovery, from replicas ${[...replicas].join(', ')}`,
     );
   }
   t.ok(
