@@ -100,11 +100,12 @@ export class HistoryManager {
     if (keepsHistory && slot > chosenThrough)
       this.deps.tracer.event('warn', 'log-gap', { slot: chosenThrough + 1, throughSlot: slot });
     if (!keepsHistory && truncator.hasReadHistory) {
-      const why =
-        truncator.divergedThrough === null
-          ? "below cluster version 12, a log cannot keep what precedes a peer's snapshot"
-          : "it differed from the majority's";
+      const hasDiverged = truncator.divergedThrough !== null;
+      const why = hasDiverged
+        ? "it differed from the majority's"
+        : "below cluster version 12, a log cannot keep what precedes a peer's snapshot";
       this.reportLoss(
+        hasDiverged ? 'error' : 'warn',
         truncator.deletedThrough + 1,
         Math.min(slot, chosenThrough),
         `the history through slot ${slot} was deleted, because ${why}`,
@@ -121,14 +122,15 @@ export class HistoryManager {
         : 'The state is intact, and all other history stays readable. Take a backup';
     const slots = slot === throughSlot ? `slot ${slot}` : `slots ${slot} to ${throughSlot}`;
     this.reportLoss(
+      'error',
       slot,
       throughSlot,
       `no member had a copy of ${slots} of the log (${reason}). ${consequence}`,
     );
   }
 
-  private reportLoss(slot: Slot, throughSlot: Slot, reason: string): void {
-    this.deps.tracer.event('error', 'log-history-lost', { slot, throughSlot, reason });
+  private reportLoss(level: 'warn' | 'error', slot: Slot, throughSlot: Slot, reason: string): void {
+    this.deps.tracer.event(level, 'log-history-lost', { slot, throughSlot, reason });
     this.deps.ports.listeners?.onHistoryLost?.(reason);
   }
 
