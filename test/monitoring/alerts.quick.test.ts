@@ -5,7 +5,7 @@
 import { spawnSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { test } from 'tap';
+import { type Test, test } from 'tap';
 import { root } from '../support/cluster.js';
 import { codeBlocksOf } from '../docs/support/manual.js';
 
@@ -57,6 +57,7 @@ const STUCK = {
   'kvd_queue_paused 1 queue="mail"': NO,
 };
 const FAILURES = 'kvd_queue_failed_total 1 queue="mail"';
+const LAG = 'kvd_machine_lag_commands 1 member="2"';
 
 const CASES: Readonly<Record<string, Cases>> = {
   KvdReplicaDown: {
@@ -70,7 +71,10 @@ const CASES: Readonly<Record<string, Cases>> = {
   },
   KvdMetricsRefused: {
     fires: { 'the token was rotated': REFUSED },
-    quiet: { 'the token is valid': { ...REFUSED, 'kvd_revision 1': always(7) } },
+    quiet: {
+      'the token is valid': { ...REFUSED, 'kvd_revision 1': always(7) },
+      'a log has no revision': { 'up 1': YES, 'kvd_ready 1': YES, 'kvd_machine_index 1': always(7) },
+    },
   },
   KvdNoQuorum: {
     fires: {
@@ -105,6 +109,7 @@ const CASES: Readonly<Record<string, Cases>> = {
     quiet: { 'room was made': { ...FAILED, 'kvd_disk_reserve_used 1': '0x15 1x3 0' } },
   },
   KvdDiskDamaged: simply('kvd_damage_repaired 1 part="state"', YES, '1x19 0'),
+  KvdDamageUnrepaired: simply('kvd_damage_unrepaired 1', YES, '0x17 1x2'),
   KvdDiskFillsUp: simply('kvd_disk_free_bytes 1', always(9), always(11), {
     'kvd_disk_total_bytes 1': always(100),
   }),
@@ -155,6 +160,17 @@ const CASES: Readonly<Record<string, Cases>> = {
     'kvd_ready 2': NO,
     'kvd_purge_outstanding_seconds 2': NO,
   }),
+  KvdMachineStalled: simply('kvd_machine_index 1', '0+1x10 10x10', '0+1x20', {
+    'kvd_machine_pending_commands 1': always(3),
+  }),
+  KvdMachineBehind: {
+    fires: { 'it has stopped': { [LAG]: always(20_000), 'kvd_machine_index 1': '0+600x20' } },
+    quiet: {
+      'it follows': { [LAG]: always(50), 'kvd_machine_index 1': '0+600x20' },
+      'the load is high': { [LAG]: always(20_000), 'kvd_machine_index 1': '0+6000000x20' },
+    },
+  },
+  KvdMachineSnapshotFailed: simply('kvd_machine_snapshot_failed 1', YES, '1x19 0'),
   KvdArchiveBehind: {
     fires: {
       'it lags': { 'kvd_archive_behind_seconds archive': always(400) },
@@ -179,16 +195,44 @@ const CASES: Readonly<Record<string, Cases>> = {
   ),
 };
 
-function ruleTest(alert: string, name: string, series: Series, fires: boolean, minute = 20): object {
-  const input_series = Object.entries(series).map(([words, values]) => {
-    const [metric, replica, more = ''] = words.split(' ');
-    const job = replica === 'archive' ? 'kvd-archive' : 'kvd';
-    const own = metric === 'up' || replica === 'archive' ? '' : `replica="${replica}",`;
-    return { series: `${metric}{job="${job}",instance="db${replica}:15000",${own}${more}}`, values };
+/** The labels that tell a cluster's replicas, and its archiver, from those of others. */
+interface Cluster {
+  readonly replicas: string;
+  readonly archiver: string;
+}
+
+const STORE: Cluster = { replicas: 'job="kvd",cluster=""', archiver: 'job="kvd-archive",cluster=""' };
+const NEIGHBORS: readonly Cluster[] = [
+  { replicas: 'job="kvd-ledger",cluster=""', archiver: 'job="kvd-archive-ledger",cluster=""' },
+  { replicas: 'job="kvd",cluster="b"', archiver: 'job="kvd-archive",cluster="b"' },
+];
+
+/** What a cluster reports, and whether the alert must fire for it. */
+type Situation = readonly [cluster: Cluster, series: Series, fires: boolean];
+
+function ruleTest(alert: string, name: string, situations: readonly Situation[], minute = 20): object {
+  const input_series = situations.flatMap(([{ replicas, archiver }, series]) =>
+    Object.entries(series).map(([words, values]) => {
+      const [metric, replica, more = ''] = words.split(' ');
+      const target = `${replica === 'archive' ? archiver : replicas},instance="db${replica}:15000"`;
+      const own = metric === 'up' || replica === 'archive' ? '' : `replica="${replica}",`;
+      return { series: `${metric}{${target.replace(',cluster=""', '')},${own}${more}}`, values };
+    }),
+  );
+  const promql_expr_test = situations.map(([{ replicas, archiver }, , fires]) => {
+    const firing = (labels: string): string => `ALERTS{alertname="${alert}",alertstate="firing",${labels}}`;
+    const expr = `group(${firing(replicas)} or ${firing(archiver)}) or vector(0)`;
+    return { expr, eval_time: `${minute}m`, exp_samples: [{ labels: '{}', value: Number(fires) }] };
   });
-  const expr = `group(ALERTS{alertname="${alert}",alertstate="firing"}) or vector(0)`;
-  const expected = { expr, eval_time: `${minute}m`, exp_samples: [{ labels: '{}', value: Number(fires) }] };
-  return { name: `${alert}: ${name}`, interval: '1m', input_series, promql_expr_test: [expected] };
+  return { name: `${alert}: ${name}`, interval: '1m', input_series, promql_expr_test };
+}
+
+function assertRulesPass(t: Test, tests: readonly object[]): void {
+  // JSON is valid YAML.
+  const file = path.join(t.testdir(), 'rules.json');
+  writeFileSync(file, JSON.stringify({ rule_files: [RULES], evaluation_interval: '1m', tests }));
+  const { status, stdout, stderr } = spawnSync('promtool', ['test', 'rules', file], { encoding: 'utf8' });
+  t.equal(status, 0, `promtool says: ${stdout}${stderr}`);
 }
 
 test('every alert has a case in which it fires, and one in which it does not', async (t) => {
@@ -200,17 +244,52 @@ test('every alert has a case in which it fires, and one in which it does not', a
 
 test('alerts fire when they should, and only then', { skip }, async (t) => {
   const tests = Object.entries(CASES).flatMap(([alert, { fires, quiet }]) => [
-    ...Object.entries(fires).map(([name, series]) => ruleTest(alert, name, series, true)),
-    ...Object.entries(quiet).map(([name, series]) => ruleTest(alert, name, series, false)),
+    ...Object.entries(fires).map(([name, series]) => ruleTest(alert, name, [[STORE, series, true]])),
+    ...Object.entries(quiet).map(([name, series]) => ruleTest(alert, name, [[STORE, series, false]])),
   ]);
-  tests.push(
-    ruleTest('KvdArchiveGap', 'an hour later', { 'kvd_archive_gaps_total archive': '1x70' }, false, 70),
-  );
-  // JSON is valid YAML.
-  const file = path.join(t.testdir(), 'rules.json');
-  writeFileSync(file, JSON.stringify({ rule_files: [RULES], evaluation_interval: '1m', tests }));
-  const { status, stdout, stderr } = spawnSync('promtool', ['test', 'rules', file], { encoding: 'utf8' });
-  t.equal(status, 0, `promtool says: ${stdout}${stderr}`);
+  const oldGap = { 'kvd_archive_gaps_total archive': '1x70' };
+  assertRulesPass(t, [...tests, ruleTest('KvdArchiveGap', 'an hour later', [[STORE, oldGap, false]], 70)]);
+});
+
+test('an alert is about one cluster, whatever the others report', { skip }, async (t) => {
+  const tests = Object.entries(CASES).flatMap(([alert, { fires, quiet }]) => {
+    const [firing = {}] = Object.values(fires);
+    const neighbors = NEIGHBORS.map((each): Situation => [each, firing, true]);
+    return Object.entries(quiet).map(([name, series]) =>
+      ruleTest(alert, name, [[STORE, series, false], ...neighbors]),
+    );
+  });
+  assertRulesPass(t, tests);
+});
+
+test('a job with any name is known by its metrics', { skip }, async (t) => {
+  const other: Cluster = { replicas: 'job="ledger",cluster=""', archiver: 'job="backups",cluster=""' };
+  const gone = { 'up 1': '1x9 0x10', 'kvd_ready 1': '1x9 stale' };
+  const archiverGone = { 'up archive': '1x9 0x10', 'kvd_archive_behind_seconds archive': '1x9 stale' };
+  assertRulesPass(t, [
+    ruleTest('KvdNoQuorum', 'its replicas are gone', [[other, gone, true]]),
+    ruleTest('KvdReplicaDown', 'a replica is gone', [[other, gone, true]]),
+    ruleTest('KvdReplicaDown', 'another program is gone', [[other, { 'up 1': NO }, false]]),
+    ruleTest('KvdArchiveBehind', 'its archiver is gone', [[other, archiverGone, true]]),
+  ]);
+});
+
+test('every query of the dashboard is valid, and selects one cluster', { skip }, async (t) => {
+  const { panels } = JSON.parse(readFileSync(path.join(root, 'docs/deploy/grafana.json'), 'utf8')) as {
+    readonly panels: readonly { readonly targets: readonly { readonly expr: string }[] }[];
+  };
+  const queries = panels.flatMap(({ targets }) => targets.map(({ expr }) => expr));
+  for (const query of queries)
+    t.notMatch(query, /\b(kvd|process)_\w+\b(?!\{job="\$job", cluster=~"\$cluster")/);
+  const rules = queries.map((query) => ({
+    record: 'panel',
+    expr: query.replaceAll('$__rate_interval', '1m'),
+  }));
+  const directory = t.testdir({ rules: JSON.stringify({ groups: [{ name: 'dashboard', rules }] }) });
+  const check = spawnSync('promtool', ['check', 'rules', '--lint=none', path.join(directory, 'rules')], {
+    encoding: 'utf8',
+  });
+  t.equal(check.status, 0, check.stderr);
 });
 
 test('the manual explains every alert, under its severity', async (t) => {
@@ -237,5 +316,5 @@ test('Prometheus accepts the configuration in the manual', { skip }, async (t) =
     encoding: 'utf8',
   });
   t.equal(status, 0, `promtool says: ${stdout}${stderr}`);
-  t.match(stdout, `${Object.keys(CASES).length} rules found`);
+  t.match(stdout, `${Object.keys(CASES).length + 1} rules found`);
 });

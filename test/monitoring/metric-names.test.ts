@@ -1,5 +1,6 @@
 /** Checks the metrics of real processes against Prometheus's conventions, with `promtool check metrics`. */
 import { spawnSync } from 'node:child_process';
+import { openLog } from '@kvd/log-library';
 import { freePorts } from '@kvd/processes';
 import { type Test, test } from 'tap';
 import { metricsText } from '../../packages/tools/kvctl/src/archive/metrics-port.js';
@@ -37,6 +38,17 @@ test('promtool accepts every metric', { skip }, async (t) => {
   assertConforms(t, await scrape(cluster.address(1)), 'a replica');
   assertConforms(t, await scrape(cluster.address(2)), 'a replica with the etcd API');
   assertConforms(t, await scrape(etcd), 'the port of the etcd API');
+});
+
+test('promtool accepts the metrics of kvd/log', { skip }, async (t) => {
+  const machine = { apply: () => 1, snapshot: () => [], restore: () => undefined };
+  const log = await openLog({ data: t.testdir(), machine });
+  try {
+    await log.submit(1);
+    assertConforms(t, await log.metrics(), 'a replica of the log');
+  } finally {
+    await log.close();
+  }
 });
 
 test('a purge is reported as outstanding while a member is down', async (t) => {

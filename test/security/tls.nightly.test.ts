@@ -214,8 +214,8 @@ test('an invalid certificate is rejected with the reason, and renewed certificat
     const text = readFileSync(path.join(root, 'docs/deploy', file), 'utf8');
     const names = [...text.matchAll(/\b(?:kvd|process|nodejs)_\w+/g)].map(([name]) => name);
     t.ok(names.length > 5);
-    // The archive metrics are exported by `kvctl archive run`, not by replicas.
-    const own = names.filter((name) => !name.startsWith('kvd_archive_'));
+    // The archive metrics are exported by `kvctl archive run`, and those of the machine by kvd/log.
+    const own = names.filter((name) => !/^kvd_(archive|machine)_/.test(name));
     for (const name of new Set(own)) {
       // Per-token metrics have a value only while a token is sending requests, and there are no queues here.
       const line = /^kvd_(token|queue)_/.test(name) ? `^# TYPE ${name} ` : `^${name}\\{`;

@@ -14,12 +14,12 @@ interface Rule {
 
 // The parser is a dependency of kvctl.
 const yaml = createRequire(path.join(root, 'packages/tools/kvctl/package.json'))('yaml') as {
-  parse(text: string): { groups: { rules: Rule[] }[] };
+  parse(text: string): { groups: { rules: (Rule | { readonly record: string })[] }[] };
 };
 
 export function alertsReference(): Reference {
   const { groups } = yaml.parse(readFileSync(path.join(root, 'docs/deploy/alerts.yaml'), 'utf8'));
-  const rules = groups.flatMap((group) => group.rules);
+  const rules = groups.flatMap((group) => group.rules).filter((rule) => 'alert' in rule);
   return {
     entries: new Map(rules.map((rule) => [`${rule.labels.severity}:${rule.alert}`, alertRow(rule)])),
     join: (rows) => table(['alert', 'condition', 'for', 'what to do'], rows),
