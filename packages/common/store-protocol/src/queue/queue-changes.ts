@@ -137,8 +137,11 @@ export class QueueKeys {
     return this.prefix + stepKey(id, number);
   }
 
-  /** The transaction with which an operator changes a job. `hasChangedJob()` tells whether it has had its effect. */
-  change(command: JobCommand, id: string): TxnParts {
+  /**
+   * The transaction with which an operator changes a job. `hasChangedJob()` tells whether it has had its effect.
+   * @param onlyInState limits `remove` to a job in this state
+   */
+  change(command: JobCommand, id: string, onlyInState?: JobState): TxnParts {
     // The operations refuse an invalid id, whereas the caller expects to hear that there is no such job.
     if (!isJobId(id)) return txn([]);
     const { queue } = this;
@@ -154,7 +157,7 @@ export class QueueKeys {
       case 'cancel':
         return txn([], op.cancel(queue, id));
       case 'remove':
-        return txn([], removal('any'));
+        return txn([], removal(onlyInState ?? 'any'));
       case 'drop':
         return txn([], removal('ended'));
       case 'retry':

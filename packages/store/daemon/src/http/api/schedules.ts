@@ -62,9 +62,15 @@ export const SCHEDULE_ROUTES: Routes = {
     tag: 'schedules',
     summary: 'Delete a schedule',
     pathParameters: SCHEDULE_IN_PATH,
+    query: {
+      if_unchanged_since: integer('Only if the schedule has not been stored again since this revision.'),
+    },
     headers: WRITE_HEADERS,
     responses: { 200: json('The schedule is deleted.', ID_RESULT) },
-    errors: { 404: 'The schedule does not exist.' },
+    errors: {
+      404: 'The schedule does not exist.',
+      409: 'With `if_unchanged_since`: the schedule has changed, or does not exist.',
+    },
     writePermissions: ANY_WRITE,
     handler: onQueue(deleteSchedule),
   },

@@ -12,7 +12,15 @@ import {
   string,
 } from '../openapi/json-schema.js';
 import { CONSISTENCY, TIMEOUT_HEADER, TRACE_HEADERS, WRITE_HEADERS } from '../openapi/parameters.js';
-import { ID_RESULT, JOB_IN_PATH, JOB_WAIT, jobParameters, QUEUE_IN_PATH } from '../openapi/schemas/job.js';
+import {
+  ID_RESULT,
+  IF_SAME_JOB,
+  JOB_HAS_CHANGED,
+  JOB_IN_PATH,
+  JOB_WAIT,
+  jobParameters,
+  QUEUE_IN_PATH,
+} from '../openapi/schemas/job.js';
 import { OPERATION, OPERATION_RESULTS } from '../openapi/schemas/transaction.js';
 import { jobBody, protocolBody, TXN_FORMAT } from '../request-body.js';
 import { type Routes, withBody } from '../route.js';
@@ -78,10 +86,11 @@ export const WORKFLOW_ROUTES: Routes = {
     description: 'Each request sends another signal, so give it an `Idempotency-Key` if you may retry it.',
     pathParameters: JOB_IN_PATH,
     requiredQuery: { name: string('The name of the signal.') },
+    query: IF_SAME_JOB,
     headers: WRITE_HEADERS,
     body: jobBody('The data of the signal.'),
     responses: { 200: json('The signal is kept until the job waits for it.', ID_RESULT) },
-    errors: { 404: 'The job does not exist, or is done.' },
+    errors: { 404: 'The job does not exist, or is done.', ...JOB_HAS_CHANGED },
     writePermissions: ANY_WRITE,
     handler: onQueue(signalJob),
   }),
@@ -95,9 +104,10 @@ export const WORKFLOW_ROUTES: Routes = {
       'The request is an event in the history, and an ended wait named `kvd:cancel`, so that a replay can react ' +
       'at the same place.',
     pathParameters: JOB_IN_PATH,
+    query: IF_SAME_JOB,
     headers: WRITE_HEADERS,
     responses: { 200: json('The request is stored.', ID_RESULT) },
-    errors: { 404: 'There is no job with this id, or it has completed.' },
+    errors: { 404: 'There is no job with this id, or it has completed.', ...JOB_HAS_CHANGED },
     writePermissions: ANY_WRITE,
     handler: onQueue(requestCancel),
   },
@@ -108,9 +118,14 @@ export const WORKFLOW_ROUTES: Routes = {
     description:
       'A wait for a signal or a child job is not ended, and a job does not overtake others of its group.',
     pathParameters: JOB_IN_PATH,
+    query: {
+      if_unchanged_since: integer(
+        'Only if the job has not begun another delay or suspension, and its id has not been reused, since this revision.',
+      ),
+    },
     headers: WRITE_HEADERS,
     responses: { 200: json('The job is waiting for a worker.', ID_RESULT) },
-    errors: { 404: 'There is no delayed or sleeping job with this id.' },
+    errors: { 404: 'There is no delayed or sleeping job with this id.', ...JOB_HAS_CHANGED },
     writePermissions: ANY_WRITE,
     handler: onQueue(runJobNow),
   },
@@ -120,9 +135,16 @@ export const WORKFLOW_ROUTES: Routes = {
     summary: 'Set the concurrency limits of a queue',
     description: 'A limit that is left out returns to its default.',
     pathParameters: QUEUE_IN_PATH,
-    query: { total: TOTAL, per_group: PER_GROUP },
+    query: {
+      total: TOTAL,
+      per_group: PER_GROUP,
+      if_revision: integer(
+        'Only if the key `kvd/queue/NAME/concurrency` was last changed at this revision. 0: only if the limits are the defaults.',
+      ),
+    },
     headers: WRITE_HEADERS,
     responses: { 200: json('The new limits.', CONCURRENCY) },
+    errors: { 409: 'The condition `if_revision` is false.' },
     writePermissions: ANY_WRITE,
     handler: onQueue(setConcurrency),
   },

@@ -17,6 +17,13 @@ import {
 export const QUEUE_IN_PATH = { queue: string('The name of the queue.') };
 export const JOB_IN_PATH = { ...QUEUE_IN_PATH, id: string('The id of the job.') };
 
+export const IF_SAME_JOB = {
+  if_unchanged_since: integer(
+    'Only if the job has not ended, and its id has not been reused, since this revision, such as the `Kvd-Revision` of a listing.',
+  ),
+};
+export const JOB_HAS_CHANGED = { 409: 'The condition `if_unchanged_since` is false.' };
+
 function schemaOfOption({ kind, range: [minimum, maximum], summary, default: fallback }: JobOption): Schema {
   const description = `${summary[0]?.toUpperCase()}${summary.slice(1)}${kind === 'duration' ? ', in ms' : ''}. Default: ${fallback}.`;
   if (kind === 'text') return string(description);

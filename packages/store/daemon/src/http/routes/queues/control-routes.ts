@@ -1,30 +1,33 @@
 /** The HTTP routes that signal a job, ask it to cancel, or run it now, and that set or show a queue's concurrency limits. */
 import { type HttpResponse, jsonResponse } from '@kvd/host';
-import { DEFAULT_QUEUE_CONCURRENCY, op, parseRecordJson, type QueueConcurrency } from '@kvd/store-protocol';
-import { prepareMutation } from '../../mutations.js';
+import {
+  type Compare,
+  DEFAULT_QUEUE_CONCURRENCY,
+  op,
+  parseRecordJson,
+  type QueueConcurrency,
+} from '@kvd/store-protocol';
 import type { JobValue } from '../../request-body.js';
-import { type QueueCall, requiredText } from './queue-call.js';
+import { isSameDelay } from './preconditions.js';
+import { hasChangedResponse, type QueueCall, requiredText } from './queue-call.js';
 
 /** POST …/ID/signal?name=N. The body is the signal's data. */
 export async function signalJob(queue: QueueCall<JobValue>): Promise<HttpResponse> {
   const name = requiredText(queue.query, 'name', 'the name of the signal');
-  const mutate = prepareMutation(queue.call);
   const signal = op.signal(queue.keys.queue, queue.id, name, queue.body);
-  return mutate({ type: 'txn', compares: [], success: [signal], failure: [] }, (result) => {
-    const [first] = result.type === 'txn' ? result.results : [];
-    const isSignaled = first?.type === 'job-signaled' && first.signaled;
-    return isSignaled ? jsonResponse(200, { id: queue.id }) : queue.notFound('unfinished job');
-  });
+  return queue.changeJob({ compares: [], success: [signal], failure: [] }, 'unfinished job');
 }
 
 /** POST …/ID/request-cancel: asks a job to cancel itself, so that it can compensate. */
 export async function requestCancel(queue: QueueCall): Promise<HttpResponse> {
-  return queue.changeJob('request-cancel', 'unfinished job');
+  return queue.changeJob(queue.keys.change('request-cancel', queue.id), 'unfinished job');
 }
 
 /** POST …/ID/run-now: ends the delay of a job, or its earliest sleep. */
 export async function runJobNow(queue: QueueCall): Promise<HttpResponse> {
-  return queue.changeJob('run-now', 'delayed or sleeping job');
+  const { keys, id, seenRevision } = queue;
+  const compares = isSameDelay(keys, id, seenRevision);
+  return queue.changeJob({ ...keys.change('run-now', id), compares }, 'delayed or sleeping job');
 }
 
 /** POST …/settings/concurrency[?total=N][&per_group=N]. A limit that is left out returns to its default. */
@@ -34,7 +37,12 @@ export async function setConcurrency(queue: QueueCall): Promise<HttpResponse> {
     total: query.integer('total') ?? DEFAULT_QUEUE_CONCURRENCY.total,
     perGroup: query.integer('per_group') ?? DEFAULT_QUEUE_CONCURRENCY.perGroup,
   };
-  return queue.commitAndRespond(queue.keys.concurrency(limits), limits);
+  const revision = query.integer('if_revision');
+  const key = Buffer.from(`${queue.keys.prefix}concurrency`);
+  const compares: Compare[] =
+    revision === undefined ? [] : [{ key, target: 'mod-revision', comparison: '=', number: revision }];
+  const change = { ...queue.keys.concurrency(limits), compares };
+  return queue.commitAndRespond(change, limits, hasChangedResponse('the concurrency setting'));
 }
 
 /** GET …/settings/concurrency. The path has two segments, because a single one would be the id of a job. */

@@ -6,11 +6,11 @@
 import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
   hasChangedJob,
-  type JobCommand,
   type JobsPage,
   type JobsQuery,
   type JobsRequest,
   QueueKeys,
+  type Revision,
   type TxnParts,
   wireFieldsOf,
 } from '@kvd/store-protocol';
@@ -27,6 +27,7 @@ import {
 import { badRequest, percentDecode, type Query } from '../../query.js';
 import { httpErrorResponse } from '../../respond.js';
 import type { RouteHandler } from '../../route.js';
+import { isSameJob } from './preconditions.js';
 
 /** How and how long to read. */
 export type ReadOptions = Partial<Omit<JobsRequest, 'type' | 'queue' | 'of' | 'name' | 'after' | 'limit'>>;
@@ -71,32 +72,37 @@ export class QueueCall<Body = unknown> {
     return call.read('jobs', request, call.request.socket);
   }
 
+  /** The revision at which the sender saw what the request changes, if the request is conditional. */
+  get seenRevision(): Revision | undefined {
+    return this.query.integer('if_unchanged_since');
+  }
+
   /**
    * Changes the job in the path, and responds with its id.
+   * @param change a transaction whose first operation changes the job, and whose compares are further preconditions
    * @param resourceName such as 'failed job', for the response 404 if the job's state does not allow the change
    */
   async changeJob(
-    command: JobCommand,
+    change: TxnParts,
     resourceName: string,
     reason?: (clientReason: string) => string,
   ): Promise<HttpResponse> {
     const mutate = prepareMutation(this.call, reason);
-    const parts = this.keys.change(command, this.id);
-    return mutate({ type: 'txn', ...parts }, (result) =>
-      result.type === 'txn' && hasChangedJob(result)
-        ? jsonResponse(200, { id: this.id })
-        : this.notFound(resourceName),
-    );
+    const compares = [...change.compares, ...isSameJob(this.keys, this.id, this.seenRevision)];
+    return mutate({ type: 'txn', ...change, compares }, (result) => {
+      if (result.type !== 'txn' || !result.succeeded) return hasChangedResponse(`job '${this.id}'`);
+      return hasChangedJob(result) ? jsonResponse(200, { id: this.id }) : this.notFound(resourceName);
+    });
   }
 
   /**
    * Commits the transaction and responds with `json`.
-   * @param resourceName such as 'job'. If given, a transaction whose compares fail gets 404, "there is no job …".
+   * @param refusal the response if its compares fail
    */
-  async commitAndRespond(parts: TxnParts, json: object, resourceName = ''): Promise<HttpResponse> {
+  async commitAndRespond(parts: TxnParts, json: object, refusal?: HttpResponse): Promise<HttpResponse> {
     const mutate = prepareMutation(this.call);
     return mutate({ type: 'txn', ...parts }, (result) =>
-      resourceName === '' || succeeded(result) ? jsonResponse(200, json) : this.notFound(resourceName),
+      refusal === undefined || succeeded(result) ? jsonResponse(200, json) : refusal,
     );
   }
 
@@ -146,6 +152,11 @@ export function onQueueOnce<Body>(
       (keyed) => handler(new QueueCall(call, keyed)),
       respond && ((result) => respond(new QueueCall(call), result)),
     );
+}
+
+/** The response to a request whose precondition is false. */
+export function hasChangedResponse(subject: string): HttpResponse {
+  return httpErrorResponse('KVD_CONDITION_FALSE', `${subject} has changed in the meantime; nothing was done`);
 }
 
 const succeeded = (result: SuccessResult): boolean => result.type === 'txn' && result.succeeded;

@@ -7,8 +7,7 @@
  * keys, which the handler then commits.
  *
  * Each handler receives a QueueCall, named `queue`: the HTTP request, with the queue and the job or schedule id that
- * its path names. `queue.commitAndRespond(transaction, json, resourceName)` commits and responds with `json`. If a
- * resource name such as 'job' is given and the transaction's conditions fail, it responds 404 "there is no job …".
+ * its path names.
  */
 import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
@@ -34,7 +33,8 @@ import { prepareMutation, revisionOfFirstAttempt } from '../../mutations.js';
 import type { JobValue } from '../../request-body.js';
 import { ENQUEUE_PARAMETERS, SCHEDULE_PARAMETERS, readJobOptions } from './job-options.js';
 import { jobJsonWithWaits } from './job-waits.js';
-import { type QueueCall, rawJsonResponse, type ReadOptions } from './queue-call.js';
+import { isSameSchedule } from './preconditions.js';
+import { hasChangedResponse, type QueueCall, rawJsonResponse, type ReadOptions } from './queue-call.js';
 import { httpErrorResponse } from '../../respond.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
 import { readClockMs } from './worker-routes.js';
@@ -55,11 +55,17 @@ export async function getJob(queue: QueueCall): Promise<HttpResponse> {
     : queue.notFound('job');
 }
 
+/** @throws KvdError KVD_BAD_REQUEST */
+function stateParameter({ query }: QueueCall, name: string): JobState | undefined {
+  const state = query.name(name) as JobState | undefined;
+  if (state !== undefined && !LISTED_STATES.includes(state))
+    throw new KvdError('KVD_BAD_REQUEST', `${name} must be one of ${LISTED_STATES.join(', ')}`);
+  return state;
+}
+
 export async function listJobs(queue: QueueCall): Promise<void> {
   const { query } = queue;
-  const state = query.name('state') as JobState | undefined;
-  if (state !== undefined && !LISTED_STATES.includes(state))
-    throw new KvdError('KVD_BAD_REQUEST', `state must be one of ${LISTED_STATES.join(', ')}`);
+  const state = stateParameter(queue, 'state');
   const maxJobs = query.limit() || Number.POSITIVE_INFINITY;
   const consistency = query.consistency();
   // This read only provides the revision for the response header, and fails before the response has begun.
@@ -107,8 +113,10 @@ export async function addJob(queue: QueueCall<JobValue>): Promise<HttpResponse> 
 }
 
 export function removeJob(queue: QueueCall): Promise<HttpResponse> {
+  const state = stateParameter(queue, 'if_state');
+  const removal = queue.keys.change('remove', queue.id, state);
   // Clients read a cancellation from the reason in the history.
-  return queue.changeJob('remove', 'job', cancellationReason);
+  return queue.changeJob(removal, state === undefined ? 'job' : `${state} job`, cancellationReason);
 }
 
 /** POST …/clear[?state=S]: removes all jobs, or those in one state. */
@@ -177,5 +185,10 @@ export async function putSchedule(queue: QueueCall<JobValue>): Promise<HttpRespo
 }
 
 export function deleteSchedule(queue: QueueCall): Promise<HttpResponse> {
-  return queue.commitAndRespond(queue.keys.unschedule(queue.id), { id: queue.id }, 'schedule');
+  const { keys, id, seenRevision } = queue;
+  const deletion = keys.unschedule(id);
+  const compares = [...deletion.compares, ...isSameSchedule(keys, id, seenRevision)];
+  const refusal =
+    seenRevision === undefined ? queue.notFound('schedule') : hasChangedResponse(`schedule '${id}'`);
+  return queue.commitAndRespond({ ...deletion, compares }, { id }, refusal);
 }

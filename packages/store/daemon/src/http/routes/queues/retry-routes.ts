@@ -14,6 +14,7 @@ import {
 import { prepareMutation, revisionOfFirstAttempt } from '../../mutations.js';
 import { firstPage, followPages, scanOf } from '../kv/scan-routes.js';
 import { historyReader } from './job-history.js';
+import { isSameJob } from './preconditions.js';
 import type { QueueCall } from './queue-call.js';
 
 /** POST …/ID/retry[?from=NAME|force]: retries a failed job, with its attempts reset. */
@@ -28,7 +29,7 @@ export async function retryJob(queue: QueueCall): Promise<HttpResponse> {
     // A repetition with the same Idempotency-Key gets the stored response, and must not reopen a later failure.
     await prepare(queue, queue.id, mode);
   }
-  return queue.changeJob('retry', 'failed job');
+  return queue.changeJob(queue.keys.change('retry', queue.id), 'failed job');
 }
 
 async function hadFailedBy({ call, keys, id }: QueueCall, revision: number): Promise<boolean> {
@@ -43,6 +44,7 @@ export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
   await queue.readJobs();
   // An attempt that continues an interrupted one leaves the jobs that have failed in between.
   const firstRevision = await revisionOfFirstAttempt(queue.call, queue.call.fingerprint().toString('hex'));
+  const lastRevision = Math.min(firstRevision, queue.seenRevision ?? firstRevision);
   async function* failedJobs(): AsyncGenerator<{ id: string; record: string }> {
     const prefix = keys.keyOf('failed');
     const from = Buffer.from(prefix);
@@ -50,7 +52,7 @@ export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
     for await (const { entries } of followPages(queue.call, scan, await firstPage(queue.call, scan)))
       for (const { key, value, createRevision } of entries) {
         const id = Buffer.from(key).toString().slice(prefix.length);
-        if (isJobId(id) && createRevision <= firstRevision)
+        if (isJobId(id) && createRevision <= lastRevision)
           yield { id, record: Buffer.from(value).toString() };
       }
   }
@@ -62,10 +64,14 @@ export async function retryAll(queue: QueueCall): Promise<HttpResponse> {
         idOfError.set(error, id);
         throw error;
       }),
-    async (id) => hasChangedJob(await queue.transact(keys.change('retry', id))),
+    async (id) => hasChangedJob(await queue.transact(ifSameJob(queue, id, keys.change('retry', id)))),
   );
   const refused = refusals.map((error) => ({ id: idOfError.get(error), message: errorMessage(error) }));
   return jsonResponse(200, { retried, ...(refused.length > 0 && { refused }) });
+}
+
+function ifSameJob({ keys, seenRevision }: QueueCall, id: string, txn: TxnParts): TxnParts {
+  return { ...txn, compares: [...txn.compares, ...isSameJob(keys, id, seenRevision)] };
 }
 
 /** Returns false if the job is known not to be failed. */
@@ -75,7 +81,7 @@ async function prepare(queue: QueueCall, id: string, mode: RetryMode): Promise<b
     keys: queue.keys,
     clusterVersion: await queue.call.clusterVersion(),
     read: historyReader(queue),
-    commit: (txn: TxnParts) => queue.commit(txn),
+    commit: (txn: TxnParts) => queue.commit(ifSameJob(queue, id, txn)),
   };
   return prepareRetry(access, id, mode);
 }
