@@ -86,53 +86,40 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
     await page.close();
   });
 
-  await t.test(
-    'keys are filtered while typing, large values are edited, and concurrent edits are merged',
-    async (t) => {
-      const kv = await connect({ endpoints });
-      const rows = Array.from({ length: 30_000 }, (_, id) => ({ id, name: `row ${id}` }));
-      await kv.put('big/rows', JSON.stringify(rows));
-      await kv.put('big/notes', 'a\nb\nc\nd\ne\n');
-      const page = await openConsole(browser, port, '#/data?at=big/');
-      await page.getByRole('link', { name: /rows.*json, \d+ KiB/ }).waitFor();
-      await page.getByLabel('Filter keys by prefix').fill('ro');
-      await page.getByRole('link', { name: 'notes' }).waitFor({ state: 'detached' });
-      await page.getByRole('link', { name: /^rows/ }).click();
-      await page.getByRole('button', { name: 'Edit', exact: true }).click();
-      await page.getByLabel('Find the part containing').fill('"row 20000"');
-      const field = page.getByLabel('Value', { exact: true });
-      await page.waitForFunction(`document.querySelector('textarea').value.includes('"row 20000"')`);
-      const at = (await field.inputValue()).indexOf('row 20000');
-      await field.focus();
-      await page.evaluate(`document.querySelector('textarea').setSelectionRange(${at}, ${at + 9})`);
-      await page.keyboard.insertText('changed');
-      await page.getByRole('button', { name: 'Review changes' }).click();
-      await page.getByText(/^\+ +"name": "changed"/).waitFor();
-      await page.getByRole('button', { name: 'Save', exact: true }).click();
-      await page.getByRole('button', { name: 'Edit', exact: true }).waitFor();
-      t.ok(
-        (await kv.get('big/rows'))?.text() ===
-          JSON.stringify(rows.with(20_000, { id: 20_000, name: 'changed' })),
-      );
+  await t.test('keys are filtered while typing, and large values are edited', async (t) => {
+    const kv = await connect({ endpoints });
+    const rows = Array.from({ length: 30_000 }, (_, id) => ({ id, name: `row ${id}` }));
+    await kv.put('big/rows', JSON.stringify(rows));
+    await kv.put('big/notes', 'a\nb\nc\nd\ne\n');
+    const page = await openConsole(browser, port, '#/data?at=big/');
+    await page.getByRole('link', { name: /rows.*json, \d+ KiB/ }).waitFor();
+    await page.getByLabel('Filter keys by prefix').fill('ro');
+    await page.getByRole('link', { name: 'notes' }).waitFor({ state: 'detached' });
+    await page.getByRole('link', { name: /^rows/ }).click();
+    await page.getByRole('button', { name: 'Edit', exact: true }).click();
+    await page.getByLabel('Find the part containing').fill('"row 20000"');
+    const field = page.getByLabel('Value', { exact: true });
+    await page.waitForFunction(`document.querySelector('textarea').value.includes('"row 20000"')`);
+    const at = (await field.inputValue()).indexOf('row 20000');
+    await field.focus();
+    await page.evaluate(`document.querySelector('textarea').setSelectionRange(${at}, ${at + 9})`);
+    await page.keyboard.insertText('changed');
+    await page.getByRole('button', { name: 'Review changes' }).click();
+    await page.getByText(/^\+ +"name": "changed"/).waitFor();
+    await page.getByRole('button', { name: 'Save', exact: true }).click();
+    await page.getByRole('button', { name: 'Edit', exact: true }).waitFor();
+    t.ok(
+      (await kv.get('big/rows'))?.text() ===
+        JSON.stringify(rows.with(20_000, { id: 20_000, name: 'changed' })),
+    );
 
-      await page.goto(`http://127.0.0.1:${port}/#/data?at=big/&key=big/notes`);
-      await page.getByRole('heading', { name: 'big/notes' }).waitFor();
-      await page.getByRole('button', { name: 'Edit', exact: true }).click();
-      await field.fill('mine\nb\nc\nd\ne\n');
-      await kv.put('big/notes', 'a\nb\nc\nd\ntheirs\n');
-      await page.getByRole('button', { name: 'Merge both changes' }).click();
-      await page.getByRole('button', { name: 'Save', exact: true }).click();
-      await page.getByRole('button', { name: 'Edit', exact: true }).waitFor();
-      t.equal((await kv.get('big/notes'))?.text(), 'mine\nb\nc\nd\ntheirs\n');
-
-      await kv.delete('big/notes');
-      await page.getByRole('link', { name: 'Recently deleted' }).click();
-      await page.getByText('deleted big/notes').waitFor();
-      await page.getByText('The history goes back to the first revision.').waitFor();
-      await kv.close();
-      await page.close();
-    },
-  );
+    await kv.delete('big/notes');
+    await page.getByRole('link', { name: 'Recently deleted' }).click();
+    await page.getByText('deleted big/notes').waitFor();
+    await page.getByText('The history goes back to the first revision.').waitFor();
+    await kv.close();
+    await page.close();
+  });
 
   await t.test('a token with read permission on one prefix sees only that prefix', async (t) => {
     const [admin] = jsonLines(await kvctl('-o', 'json', 'auth', 'enable'));
@@ -184,6 +171,7 @@ t.test('data is managed in the console', { skip: NO_BROWSER }, async (t) => {
       await page.getByText(told ?? '').waitFor();
     }
     await page.getByRole('button', { name: 'Log out' }).click();
+    await page.getByLabel('Token').waitFor();
     const ranges = ['--range', 'read', 'shop/b', 'shop/q', '--range', 'read', 'stock/a1', 'stock/a2'];
     const part = await runProgram(
       kvctlBin,

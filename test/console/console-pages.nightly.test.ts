@@ -123,6 +123,7 @@ t.test('every page is accessible and usable', { skip: NO_BROWSER }, async (t) =>
     await page.getByText('written 2 times').waitFor();
     t.same((await kv.get('files/logo'))?.value, new Uint8Array(buffer));
     await page.getByRole('button', { name: 'Edit', exact: true }).click();
+    page.once('dialog', (dialog) => void dialog.accept());
     await page.getByRole('button', { name: 'Delete the key' }).click();
     await page.getByText('This key does not exist').waitFor();
   });

@@ -17,7 +17,7 @@ import { ProtocolView } from './protocol/protocol-view.js';
 import { LearnView } from './learn/learn-view.js';
 import { followCluster, problems } from './state/cluster.js';
 import { hrefOf, route } from './state/route.js';
-import { isAdmin, mayBrowse, session, logIn, tokenName } from './state/session.js';
+import { isAdmin, mayBrowse, session, logIn, logOut, tokenName } from './state/session.js';
 import { Notices, Announcer } from './notices.js';
 
 interface View {
@@ -42,7 +42,7 @@ const VIEWS: readonly [View, ...View[]] = [
 export function App() {
   const current = session.value;
   // `asking`: the replica has not yet said whether a token is needed.
-  if (current.phase === 'asking') return <p class="connecting">Connecting…</p>;
+  if (current.phase === 'asking' || current.phase === 'leaving') return <p class="connecting">Connecting…</p>;
   if (current.phase === 'token-needed') return <LogIn refusal={current.loginError} />;
   return <Shell problem={current.problem} />;
 }
@@ -81,7 +81,7 @@ function Shell({ problem }: { readonly problem: string }) {
   );
 }
 
-/** The navigation bar. `now` is the name of the open view. Logging in with an empty token logs out. */
+/** The navigation bar. `now` is the name of the open view. */
 function Header({ views, now: current }: { readonly views: readonly View[]; readonly now: string }) {
   // The badge counts warnings and alarms. A `note` is only informational.
   const problemCount = problems.value.filter(({ severity }) => severity !== 'note').length;
@@ -104,7 +104,7 @@ function Header({ views, now: current }: { readonly views: readonly View[]; read
       {tokenName.value !== undefined && (
         <span class="account">
           {tokenName.value}
-          <Button class="quiet" onClick={() => void logIn('')}>
+          <Button class="quiet" onClick={logOut}>
             Log out
           </Button>
         </span>

@@ -40,7 +40,7 @@ test('a malformed signal is reported as such', async (t) => {
 });
 
 test('only a job with a pending sleep can be run now', async (t) => {
-  const maySleep = (waits: object): boolean => parseJob('q', JSON.stringify({ id: 'a', waits })).maySleep;
+  const maySleep = (waits: object): boolean => parseJob('q', JSON.stringify({ id: 'a', waits }), 1).maySleep;
   t.equal(maySleep({ a: { signal: 's', untilMs: 9 }, b: { child: {} }, c: { outcome: 'timeout' } }), false);
   t.equal(maySleep({ a: { signal: 's' }, b: { untilMs: 9 } }), true);
 });

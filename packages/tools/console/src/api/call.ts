@@ -109,6 +109,11 @@ export async function callJson<T>(path: string, options: CallOptions = {}): Prom
   return (await call(path, options)).json();
 }
 
+/** The revision at which a listing was read. */
+export function revisionOf({ headers }: Response): number {
+  return Number(headers.get('Kvd-Revision'));
+}
+
 async function errorOf(response: Response): Promise<ApiError> {
   const text = await response.text();
   try {

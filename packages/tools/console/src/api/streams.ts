@@ -1,18 +1,17 @@
 /** Reads streaming responses: JSON lines and server-sent events (SSE). */
 import { createParser } from 'eventsource-parser';
-import { type CallOptions, call } from './call.js';
+import { type CallOptions, call, revisionOf } from './call.js';
 
 /**
  * Yields each line of a response as soon as it arrives.
  * @throws ApiError
  */
 export async function* jsonLines<T>(path: string, options: CallOptions = {}): AsyncGenerator<T> {
-  for await (const line of textLines(path, options)) yield JSON.parse(line);
+  for await (const line of textLines(await call(path, options))) yield JSON.parse(line);
 }
 
-/** Like `jsonLines()`, but leaves the lines unparsed. */
-export async function* textLines(path: string, options: CallOptions = {}): AsyncGenerator<string> {
-  const { body } = await call(path, options);
+/** Yields the lines of a response unparsed. */
+export async function* textLines({ body }: Response): AsyncGenerator<string> {
   let rest = '';
   for await (const text of decodeChunks(body)) {
     const lines = `${rest}${text}`.split('\n');
@@ -23,9 +22,22 @@ export async function* textLines(path: string, options: CallOptions = {}): Async
 }
 
 export async function readAllLines<T>(path: string, options: CallOptions = {}): Promise<T[]> {
+  return linesOf(await call(path, options));
+}
+
+export async function linesOf<T>(response: Response): Promise<T[]> {
   const lines: T[] = [];
-  for await (const line of jsonLines<T>(path, options)) lines.push(line);
+  for await (const line of textLines(response)) lines.push(JSON.parse(line));
   return lines;
+}
+
+/** Like `readAllLines()`, with the revision at which the lines were read. */
+export async function readListing<T>(
+  path: string,
+  options: CallOptions,
+): Promise<{ readonly lines: readonly T[]; readonly revision: number }> {
+  const response = await call(path, options);
+  return { lines: await linesOf<T>(response), revision: revisionOf(response) };
 }
 
 /**

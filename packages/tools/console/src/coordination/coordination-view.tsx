@@ -3,8 +3,10 @@
  * journals (append-only logs), groups (of live clients), leases, watchers, cluster members and auth tokens.
  * Each panel suggests a command for kvctl, the CLI. coordination.ts fetches the data.
  */
-import { readBytesField, escapeForDisplay } from '../api/bytes.js';
+import { useSignal } from '@preact/signals';
+import { bytesOf, readBytesField, escapeForDisplay } from '../api/bytes.js';
 import { Command } from '../ui/command.js';
+import { Button, TextField } from '../ui/controls.js';
 import { ErrorMessage } from '../ui/text.js';
 import { formatBytes, count, formatDuration, formatDateTime, plural } from '../ui/format.js';
 import { usePolling } from '../ui/polling.js';
@@ -19,17 +21,35 @@ import {
   readCoordination,
   type TokenInfo,
 } from './coordination.js';
-import { Panel } from './panel.js';
+import type { Listing, MemberKey } from './member-keys.js';
+import { LongList, Panel } from './panel.js';
 import { Groups, Journals } from './journals-and-groups.js';
 
-const LEASES_SHOWN = 100;
+/** How many keys of each kind of resource are read, until the user asks for more. */
+const KEYS_READ = 5_000;
 const HOLDERS_SHOWN = 5;
 
 export function CoordinationView() {
-  const { result: all, problem } = usePolling(readCoordination);
+  const filter = useSignal('');
+  const keysMax = useSignal(KEYS_READ);
+  const { result: all, problem } = usePolling(
+    (signal) => readCoordination({ namePrefix: bytesOf(filter.value), keysMax: keysMax.value }, signal),
+    [filter.value, keysMax.value],
+  );
+  const isComplete =
+    all === null || [all.locks, all.elections, all.semaphores, all.groups].every((each) => each.isComplete);
   return (
     <>
       <h1>Coordination</h1>
+      <div class="search-form">
+        <TextField
+          type="search"
+          aria-label="Filter by name"
+          placeholder="Filter locks, elections, semaphores, journals and groups by the beginning of their name…"
+          text={filter}
+        />
+        {!isComplete && <Button onClick={() => (keysMax.value *= 2)}>Read more keys</Button>}
+      </div>
       <ErrorMessage text={problem} />
       {all === null ? (
         <p class="help">Loading…</p>
@@ -73,12 +93,16 @@ export function CoordinationView() {
 interface ContendedResourcesProps {
   readonly title: string;
   readonly help: string;
-  readonly all: readonly ContendedResource[];
+  readonly all: Listing<ContendedResource>;
   /** The phrase after the name of a single holder, such as "holds it". */
   readonly holder: string;
   /** The phrase after the names of several holders, such as "share it". Defaults to `holder`. */
   readonly holders?: string;
   readonly command: string;
+}
+
+function clientName({ value }: MemberKey): string {
+  return escapeForDisplay(value) || 'an unnamed client';
 }
 
 function waiting(count: number): string {
@@ -98,20 +122,29 @@ function ContendedResources({
   command,
 }: ContendedResourcesProps) {
   return (
-    <Panel title={title} help={help} command={command}>
-      {all.map(({ name, queue, holderCount, capacity }) => (
+    <Panel title={title} help={help} command={command} isComplete={all.isComplete}>
+      {all.items.map(({ name, queue, holderCount, capacity }) => (
         <li key={name}>
           <b>{escapeForDisplay(name)}</b>
           <span>
             {capacity > 1 && Number.isFinite(capacity) ? `${holderCount} of ${capacity}: ` : ''}
-            {queue
-              .slice(0, Math.min(holderCount, HOLDERS_SHOWN))
-              .map(({ value }) => escapeForDisplay(value) || 'an unnamed client')
-              .join(', ')}
+            {queue.slice(0, Math.min(holderCount, HOLDERS_SHOWN)).map(clientName).join(', ')}
             {holderCount > HOLDERS_SHOWN ? ` and ${plural(holderCount - HOLDERS_SHOWN, 'other')}` : ''}{' '}
             {holderCount > 1 ? holders : holder}
             {queue.length === holderCount ? '' : `, ${waiting(queue.length - holderCount)}`}
           </span>
+          {(queue.length > holderCount || holderCount > HOLDERS_SHOWN) && (
+            <div class="contenders">
+              <LongList label={`Clients of ${escapeForDisplay(name)}, in order`}>
+                {queue.map((client, i) => (
+                  <li key={client.key}>
+                    {i < holderCount ? 'Holder' : `Waiter ${i - holderCount + 1}`}: {clientName(client)}{' '}
+                    <small class="help">lease {client.lease}</small>
+                  </li>
+                ))}
+              </LongList>
+            </div>
+          )}
           <small class="help">
             To revoke it from {escapeForDisplay(queue[0]?.value ?? '') || 'the holder'}:
           </small>
@@ -129,7 +162,7 @@ function Leases({ all }: { readonly all: readonly LeaseInfo[] }) {
       help="A lease is a time to live (TTL) that a client keeps renewing. When it expires, its keys are deleted."
       command="kvctl lease grant 60"
     >
-      {all.slice(0, LEASES_SHOWN).map(({ lease, ttlMs, remainingMs }) => (
+      {all.map(({ lease, ttlMs, remainingMs }) => (
         <li key={lease}>
           <b>{lease}</b>
           <span>
@@ -139,9 +172,6 @@ function Leases({ all }: { readonly all: readonly LeaseInfo[] }) {
           <Command text={`kvctl lease show ${lease}`} />
         </li>
       ))}
-      {all.length > LEASES_SHOWN ? (
-        <li class="help">and {plural(all.length - LEASES_SHOWN, 'other')}</li>
-      ) : null}
     </Panel>
   );
 }

@@ -1,6 +1,7 @@
 /** Two panels of the console's Coordination view: journals (append-only logs) and groups (sets of live clients). */
 import { escapeForDisplay } from '../api/bytes.js';
 import { count, plural } from '../ui/format.js';
+import type { Listing } from './member-keys.js';
 import { Panel } from './panel.js';
 import type { GroupSummary, JournalSummary } from './system-keyspace.js';
 
@@ -21,14 +22,15 @@ export function Journals({ all }: { readonly all: readonly JournalSummary[] }) {
   );
 }
 
-export function Groups({ all }: { readonly all: readonly GroupSummary[] }) {
+export function Groups({ all }: { readonly all: Listing<GroupSummary> }) {
   return (
     <Panel
       title="Groups"
       help="Group membership. A client leaves the group when its lease expires."
       command="kvctl scan kvd/group/"
+      isComplete={all.isComplete}
     >
-      {all.map(({ name, members }) => (
+      {all.items.map(({ name, members }) => (
         <li key={name}>
           <b>{escapeForDisplay(name)}</b>
           <span>

@@ -2,8 +2,9 @@
  * Lists journals (append-only logs) and groups (sets of live clients) for the console. Both are stored as
  * ordinary keys in the system keyspace, the keys below `kvd/`.
  */
-import { type Bytes, readBytesField } from '../api/bytes.js';
+import { type Bytes, bytesOf } from '../api/bytes.js';
 import { readAllLines } from '../api/streams.js';
+import { type Listing, readMemberKeys, type Selection } from './member-keys.js';
 
 export interface JournalSummary {
   readonly name: string;
@@ -18,31 +19,22 @@ export interface GroupSummary {
 
 export interface SystemResources {
   readonly journals: readonly JournalSummary[];
-  readonly groups: readonly GroupSummary[];
+  readonly groups: Listing<GroupSummary>;
 }
 
-const GROUPS = 'kvd/group/';
-const SHOWN_MAX = 50;
-const MEMBERS_MAX = 1_000;
-
-export async function readSystemResources(signal: AbortSignal): Promise<SystemResources> {
-  const options = { signal };
-  const [journals, members] = await Promise.all([
-    readAllLines<JournalSummary>('/v1/journals', options),
-    readAllLines<object>(`/v1/kv?prefix=${GROUPS}&limit=${MEMBERS_MAX}`, options),
+export async function readSystemResources(
+  selection: Selection,
+  signal: AbortSignal,
+): Promise<SystemResources> {
+  const [journals, { items, isComplete }] = await Promise.all([
+    readAllLines<JournalSummary>('/v1/journals', { signal }),
+    readMemberKeys('kvd/group/', selection, signal),
   ]);
-  return { journals: journals.slice(0, SHOWN_MAX), groups: groupsOf(members) };
-}
-
-/** Each member of a group has one key below `kvd/group/NAME/`. Collects the values of those keys by group name. */
-function groupsOf(entries: readonly object[]): GroupSummary[] {
-  const byName = new Map<Bytes, Bytes[]>();
-  for (const entry of entries) {
-    const key = readBytesField(entry, 'key');
-    const name = key.slice(GROUPS.length, key.lastIndexOf('/'));
-    byName.set(name, [...(byName.get(name) ?? []), readBytesField(entry, 'value')]);
-  }
-  return [...byName].map(([name, members]) => ({ name, members }));
+  const groups = items.map(({ name, keys }) => ({ name, members: keys.map(({ value }) => value) }));
+  return {
+    journals: journals.filter(({ name }) => bytesOf(name).startsWith(selection.namePrefix)),
+    groups: { items: groups, isComplete },
+  };
 }
 
 const SYSTEM_PREFIXES: readonly (readonly [Bytes, string])[] = [

@@ -2,7 +2,7 @@
 import { diffLines } from 'diff';
 import { useMemo } from 'preact/hooks';
 import { type Bytes, textOf } from '../api/bytes.js';
-import { formatBytes } from '../ui/format.js';
+import { formatBytes, plural } from '../ui/format.js';
 import { HelpText, Preformatted } from '../ui/text.js';
 import { prettyPrint } from './json-text.js';
 import { EDITOR_PART_LENGTH } from './value-editor.js';
@@ -47,12 +47,18 @@ export function DiffView({ before, after }: { readonly before: Bytes | null; rea
             : lines;
         return (
           <span key={i} class={kind}>
-            {visibleLines.map((line) => `${mark}${line.slice(0, EDITOR_PART_LENGTH)}\n`).join('')}
+            {visibleLines.map((line) => `${mark}${shortened(line)}\n`).join('')}
           </span>
         );
       })}
     </Preformatted>
   );
+}
+
+/** Truncates a text that would make the page slow, and says so. */
+export function shortened(text: string): string {
+  const omitted = text.length - EDITOR_PART_LENGTH;
+  return omitted <= 0 ? text : `${text.slice(0, EDITOR_PART_LENGTH)} … ${plural(omitted, 'more character')}`;
 }
 
 /** Returns the text to diff, with JSON pretty-printed. Returns null if the value is not text. */

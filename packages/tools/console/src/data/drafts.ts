@@ -1,5 +1,6 @@
 /** Drafts: edits that have not been saved. They are restored when the user returns to the key. */
 import type { Bytes } from '../api/bytes.js';
+import type { Writer } from '../api/writer.js';
 import type { Entry } from './entry.js';
 
 export interface Draft {
@@ -7,6 +8,8 @@ export interface Draft {
   readonly reason: string;
   /** The version of the key when editing began. Only this version may be overwritten. */
   readonly baseEntry: Entry | null;
+  /** Knows the attempts to save this draft whose outcome is unknown. */
+  readonly writer: Writer;
 }
 
 const drafts = new Map<Bytes, Draft>();
@@ -26,4 +29,8 @@ export function saveDraft(key: Bytes, draft: Draft | null): void {
   else drafts.set(key, draft);
   removeEventListener('beforeunload', confirmUnload);
   if (drafts.size > 0) addEventListener('beforeunload', confirmUnload);
+}
+
+export function discardAllDrafts(): void {
+  for (const key of drafts.keys()) saveDraft(key, null);
 }

@@ -1,38 +1,49 @@
 /**
  * The web console's form for creating, editing or deleting a key. It has two steps: the user edits the value, then
  * reviews a diff and saves. The write is conditional, so it overwrites only the version on which the edit was based. If
- * another client changes the key in the meantime, the form offers a three-way merge. Unsaved text is kept as a draft,
+ * another client changes the key in the meantime, the form shows both versions, and the user resolves the conflict. Unsaved text is kept as a draft,
  * which is restored when the user returns to the key.
  */
 import { useSignal } from '@preact/signals';
-import { applyPatch, structuredPatch } from 'diff';
 import { useEffect, useMemo } from 'preact/hooks';
-import { type Bytes, bytesOf, percentEncode, fromArray, isText, textOf, toArray } from '../api/bytes.js';
-import { call, isApiError, errorMessageOf } from '../api/call.js';
+import {
+  type Bytes,
+  bytesOf,
+  escapeForDisplay,
+  percentEncode,
+  fromArray,
+  isText,
+  textOf,
+  toArray,
+} from '../api/bytes.js';
+import { author, isApiError, errorMessageOf } from '../api/call.js';
+import { Writer, type WriteRequest } from '../api/writer.js';
 import { describeSystemKey } from '../coordination/system-keyspace.js';
 import { Button, Form } from '../ui/controls.js';
 import { formatDateTime } from '../ui/format.js';
 import { setterOf, useAsyncTask } from '../ui/hooks.js';
 import { HelpText, ErrorMessage, Preformatted } from '../ui/text.js';
-import { DiffView } from './diff-view.js';
+import { DiffView, shortened } from './diff-view.js';
 import { draftOf, saveDraft } from './drafts.js';
 import type { Entry } from './entry.js';
 import { toEditable, jsonSyntaxError } from './editable-text.js';
 import { NoteFields } from './note-fields.js';
-import { EDITOR_PART_LENGTH, ValueEditor } from './value-editor.js';
+import { ValueEditor } from './value-editor.js';
 
 interface EditFormProps {
   /** The key being edited. */
   readonly name: Bytes;
   /** The key's latest known value and revision, or null if the key does not exist. */
   readonly entry: Entry | null;
-  readonly onDone: () => void;
+  /** `confirmation` is empty if the user has canceled. */
+  readonly onDone: (confirmation: string) => void;
   /** Called when the key has changed on the server and the page does not reflect that yet. */
   readonly onConflict: () => void;
 }
 
 export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
   const draft = useMemo(() => draftOf(name), []);
+  const writer = useMemo(() => draft?.writer ?? new Writer(), []);
   /** The version of the key that the user saw. Only this version may be overwritten. */
   const baseEntry = useSignal(draft === undefined ? entry : draft.baseEntry);
   const stored = baseEntry.value === null ? '' : (textOf(baseEntry.value.value) ?? '');
@@ -40,9 +51,11 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
   const original = useMemo(() => toEditable(stored), [stored]);
   const text = useSignal(draft?.text ?? original.text);
   const reason = useSignal(draft?.reason ?? '');
+  const isRefused = useSignal(false);
   // The callback turns an error into the message to show. A conflict needs none: `isOutdated` reports it below.
   const { errorMessage, rerun } = useAsyncTask((error) => {
     if (!isApiError(error, 'KVD_CONDITION_FALSE')) return errorMessageOf(error);
+    isRefused.value = true;
     onConflict();
     return '';
   });
@@ -50,7 +63,9 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
   /** The contents of the uploaded file that replaces a binary value, or null if none has been selected. */
   const file = useSignal<Bytes | null>(null);
   const isBinary = baseEntry.value !== null && !isText(baseEntry.value.value);
-  const isOutdated = entry?.modRevision !== baseEntry.value?.modRevision;
+  // While a write of this form is in doubt, the change may be its own. Trying again finds out, and is still conditional.
+  const mayBeOwnChange = writer.isInDoubt.value && !isRefused.value;
+  const isOutdated = !mayBeOwnChange && entry?.modRevision !== baseEntry.value?.modRevision;
   const precondition = baseEntry.value === null ? 'if_absent' : `if_revision=${baseEntry.value.modRevision}`;
   // Encoding and checking a large value is slow, so `edited` and `syntaxError` are computed only in the review step.
   const edited = isReviewing.value ? bytesOf(original.toStored(text.value)) : '';
@@ -58,44 +73,38 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
   const syntaxError = isReviewing.value ? jsonSyntaxError(stored, text.value) : '';
   // After a conflict, the text that the other client wrote.
   const theirs = isOutdated && !isBinary ? toEditable(textOf(entry?.value ?? '') ?? '').text : '';
-  // Applies the user's edits to the other client's text. The empty strings are the patch's file names and headers.
-  const merge = (): void => {
-    const patch = structuredPatch('', '', original.text, text.value, '', '', { context: 1 });
-    const merged = applyPatch(theirs, patch);
-    if (merged === false)
-      return void (errorMessage.value =
-        'Cannot merge: both edits change the same lines. Resolve the conflict manually.');
-    [baseEntry.value, text.value, isReviewing.value] = [entry, merged, true];
-  };
   useEffect(() => {
     const isChanged = text.value !== original.text;
     saveDraft(
       name,
-      isChanged ? { text: text.value, reason: reason.value, baseEntry: baseEntry.value } : null,
+      isChanged ? { text: text.value, reason: reason.value, baseEntry: baseEntry.value, writer } : null,
     );
   }, [text.value, reason.value, baseEntry.value]);
-  const close = (): void => {
+  const close = (confirmation = ''): void => {
     saveDraft(name, null);
-    onDone();
+    onDone(confirmation);
   };
-  const send = async (method: 'PUT' | 'DELETE'): Promise<void> => {
+  const send = (request: Omit<WriteRequest, 'headers'>, written: Bytes | null): Promise<Response> => {
+    isRefused.value = false;
     const headers = { 'Kvd-Reason': bytesOf(reason.value) };
-    const path = `/v1/kv?key=${percentEncode(name)}&${precondition}`;
+    return writer.send([request.path, written, reason.value, author.value], { ...request, headers });
+  };
+  const path = `/v1/kv?key=${percentEncode(name)}&${precondition}`;
+  const save = async (): Promise<void> => {
     // `keep_lease` also keeps the expiry time of a key with a TTL.
-    if (method === 'DELETE') await call(path, { method, headers });
-    else
-      await call(`${path}${baseEntry.value === null ? '' : '&keep_lease'}`, {
-        method,
-        headers,
-        body: toArray(value),
-      });
-    close();
+    const putPath = baseEntry.value === null ? path : `${path}&keep_lease`;
+    await send({ method: 'PUT', path: putPath, body: toArray(value) }, value);
+    close('The key was saved.');
+  };
+  const remove = (): void => {
+    if (!confirm(`Delete the key ${escapeForDisplay(name)}?`)) return;
+    rerun(async () => {
+      await send({ method: 'DELETE', path }, null);
+      close('The key was deleted.');
+    });
   };
   return (
-    <Form
-      class="edit"
-      onSend={isReviewing.value ? () => rerun(() => send('PUT')) : setterOf(isReviewing, true)}
-    >
+    <Form class="edit" onSend={isReviewing.value ? () => rerun(save) : setterOf(isReviewing, true)}>
       {describeSystemKey(name) !== '' && (
         <ErrorMessage
           text={`This key belongs to ${describeSystemKey(name)}. Applications depend on its value, and editing it manually can cause data loss.`}
@@ -143,12 +152,15 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
                   ([title, each]) => (
                     <div key={title}>
                       <h3>{title}</h3>
-                      <Preformatted>{each.slice(0, EDITOR_PART_LENGTH)}</Preformatted>
+                      <Preformatted>{shortened(each)}</Preformatted>
                     </div>
                   ),
                 )}
               </div>
-              <Button onClick={merge}>Merge both changes</Button>
+              <HelpText>
+                To keep both changes, make theirs in your text too. Then compare it with the current value,
+                which shows what saving would replace.
+              </HelpText>
             </>
           )}
           <Button
@@ -173,11 +185,11 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
         >
           {!isReviewing.value ? 'Review changes' : syntaxError === '' ? 'Save' : 'Save anyway'}
         </button>
-        <Button onClick={isReviewing.value ? setterOf(isReviewing, false) : close}>
+        <Button onClick={isReviewing.value ? setterOf(isReviewing, false) : () => close()}>
           {isReviewing.value ? 'Keep editing' : 'Cancel'}
         </Button>
-        {entry === null || isReviewing.value ? null : (
-          <Button class="danger" disabled={isOutdated} onClick={() => rerun(() => send('DELETE'))}>
+        {baseEntry.value === null || isReviewing.value ? null : (
+          <Button class="danger" disabled={isOutdated} onClick={remove}>
             Delete the key
           </Button>
         )}

@@ -12,9 +12,10 @@ import { readAllLines } from '../api/streams.js';
 import { TextField, Form } from '../ui/controls.js';
 import { EmptyState, ErrorMessage } from '../ui/text.js';
 import { formatBytes, count } from '../ui/format.js';
-import { useAbortableEffect } from '../ui/hooks.js';
+import { useAbortableEffect, useAsyncTask } from '../ui/hooks.js';
 import { sleep } from '../sleep.js';
 import { navigate, hasNavigated, hrefOf, revisionQueryOf } from '../state/route.js';
+import { mayBrowse, mayReadKey } from '../state/session.js';
 import { revisionParameter, readEntry } from './entry.js';
 import type { FolderList } from './folder-listing.js';
 import { type FolderRow, hasKeys } from './folder-listing.js';
@@ -87,14 +88,7 @@ export function FolderRows({ list, filter, folder, selectedKey, revision: viewed
         }}
         onKeyDown={onKey}
       >
-        {isEmpty && (
-          <EmptyState>
-            No keys in this folder{viewedRevision === 0 ? '' : ' at that revision'}.{' '}
-            {viewedRevision === 0 && (
-              <a href={hrefOf('data', { at: folder, show: 'history' })}>View the history and restore keys</a>
-            )}
-          </EmptyState>
-        )}
+        {isEmpty && <NoKeys folder={folder} filter={filter} revision={viewedRevision} />}
         <ul style={{ height: `${list.rows.length * ROW_HEIGHT}px` }}>
           {visibleRows.map(({ name, isFolder, revision, changedAt }, i) => (
             <li
@@ -110,9 +104,7 @@ export function FolderRows({ list, filter, folder, selectedKey, revision: viewed
                 })}
                 aria-current={name === selectedKey ? 'true' : undefined}
               >
-                <span>
-                  {escapeForDisplay(name.slice(folder.length)) || '(key with the same name as the folder)'}
-                </span>
+                <RowName text={escapeForDisplay(name.slice(folder.length))} />
                 {!isFolder && (
                   <small title={`Changed at revision ${revision}`}>
                     {details.get(name)}
@@ -126,6 +118,40 @@ export function FolderRows({ list, filter, folder, selectedKey, revision: viewed
         </ul>
       </div>
     </>
+  );
+}
+
+/**
+ * Neighbors in a sorted list share their beginning, so a name that is too long loses that, and keeps its end. The
+ * right-to-left box puts the ellipsis on the left.
+ */
+function RowName({ text }: { readonly text: string }) {
+  return (
+    <span class="name" dir="rtl" title={text}>
+      <bdi dir="ltr">{text || '(key with the same name as the folder)'}</bdi>
+    </span>
+  );
+}
+
+type FilterProps = Pick<FolderRowsProps, 'folder' | 'filter' | 'revision'>;
+
+function NoKeys({ folder, filter, revision }: FilterProps) {
+  const when = revision === 0 ? '' : ' at that revision';
+  if (filter.value !== '')
+    return (
+      <EmptyState>
+        No keys begin with {escapeForDisplay(bytesOf(filter.value))}
+        {folder === '' ? '' : ' in this folder'}
+        {when}.
+      </EmptyState>
+    );
+  return (
+    <EmptyState>
+      No keys in this folder{when}.{' '}
+      {revision === 0 && (
+        <a href={hrefOf('data', { at: folder, show: 'history' })}>View the history and restore keys</a>
+      )}
+    </EmptyState>
   );
 }
 
@@ -167,26 +193,31 @@ function useDetails(
  * The filter field. The list narrows as the user types. Enter navigates to the typed prefix, or to the key if its full
  * name was typed.
  */
-function KeyFilter({ folder: at, revision, filter }: Omit<FolderRowsProps, 'list' | 'selectedKey'>) {
-  const jump = async (): Promise<void> => {
+function KeyFilter({ folder, revision, filter }: FilterProps) {
+  const { errorMessage, run } = useAsyncTask();
+  const jump = async (signal: AbortSignal): Promise<void> => {
     const typed = bytesOf(filter.value);
+    if (typed === '') return;
     const was = revisionQueryOf(revision);
-    // The text is relative to the open folder, unless it matches no key there but does match as a full key prefix.
-    const isAbsolute =
-      at !== '' && !(await hasKeys(at + typed, revision)) && (await hasKeys(typed, revision));
-    const isKey = isAbsolute && (await readEntry(typed, revision, new AbortController().signal)) !== null;
-    const folder = typed.slice(0, typed.lastIndexOf('/') + 1);
-    if (isKey) navigate('data', { at: folder, key: typed, was });
-    else navigate('data', { at: isAbsolute ? typed : at + typed, was });
+    // The text is relative to the open folder, unless it matches no key there. If it matches none at all, the list says so.
+    for (const name of new Set([folder + typed, typed])) {
+      const isKey =
+        !name.endsWith('/') && mayReadKey(name) && (await readEntry(name, revision, signal)) !== null;
+      if (isKey) return navigate('data', { at: name.slice(0, name.lastIndexOf('/') + 1), key: name, was });
+      if (mayBrowse(name) && (await hasKeys(name, revision))) return navigate('data', { at: name, was });
+    }
   };
   return (
-    <Form class="search-form" onSend={jump}>
-      <TextField
-        type="search"
-        aria-label="Filter keys by prefix"
-        placeholder="Filter keys by prefix…"
-        text={filter}
-      />
-    </Form>
+    <>
+      <Form class="search-form" onSend={() => run(jump)}>
+        <TextField
+          type="search"
+          aria-label="Filter keys by prefix"
+          placeholder="Filter keys by prefix…"
+          text={filter}
+        />
+      </Form>
+      <ErrorMessage text={errorMessage.value} />
+    </>
   );
 }

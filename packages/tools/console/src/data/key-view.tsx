@@ -34,6 +34,7 @@ export function KeyView({
   const version = useSignal(0);
   // Reopen the editor if the user left an unsaved draft of this key.
   const isEditing = useSignal(revision === 0 && draftOf(name) !== undefined);
+  const confirmation = useSignal('');
   useEffect(() => {
     rerun(async (signal) => {
       entry.value = await readEntry(name, revision, signal);
@@ -75,7 +76,8 @@ export function KeyView({
         <EditForm
           name={name}
           entry={found}
-          onDone={() => {
+          onDone={(outcome) => {
+            confirmation.value = outcome;
             isEditing.value = false;
             reload();
           }}
@@ -83,6 +85,11 @@ export function KeyView({
         />
       ) : (
         <>
+          {confirmation.value !== '' && (
+            <p class="done" role="status">
+              {confirmation.value}
+            </p>
+          )}
           {found ? <ValueView value={found.value} /> : null}
           {revision === 0 && found !== undefined && mayWrite(name) && (
             <div class="actions">
@@ -148,7 +155,9 @@ function ValueView({ value }: { readonly value: Bytes }) {
       <>
         <Preformatted>{hexLines(value)}</Preformatted>
         <HelpText>
-          {formatBytes(value.length)} of binary data. {save}
+          {formatBytes(value.length)} of binary data.{' '}
+          {value.length > HEX_SHOWN_MAX && `Showing the first ${formatBytes(HEX_SHOWN_MAX)}. `}
+          {save}
         </HelpText>
       </>
     );

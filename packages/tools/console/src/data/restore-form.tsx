@@ -6,11 +6,11 @@
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { bytesField, readBytesField, bytesOf, escapeForDisplay } from '../api/bytes.js';
-import { isApiError, errorMessageOf } from '../api/call.js';
-import { readAllLines } from '../api/streams.js';
+import { author, call, isApiError, errorMessageOf } from '../api/call.js';
+import { linesOf, readAllLines } from '../api/streams.js';
 import { Form, Select } from '../ui/controls.js';
 import { plural } from '../ui/format.js';
-import { useAsyncTask } from '../ui/hooks.js';
+import { useAsyncTask, useWriter } from '../ui/hooks.js';
 import { HelpText, ErrorMessage } from '../ui/text.js';
 import type { KeySelector } from './history.js';
 import { NoteFields } from './note-fields.js';
@@ -63,29 +63,40 @@ export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
     isTooLarge.value = true;
     return '';
   });
+  const writer = useWriter();
+  const readPlan = async (signal: AbortSignal): Promise<void> => {
+    plan.value = await readAllLines<object>('/v1/restore', {
+      method: 'POST',
+      body: { ...body, plan: true },
+      signal,
+    });
+  };
   useEffect(() => {
     plan.value = null;
     isTooLarge.value = false;
-    run(async (signal) => {
-      plan.value = await readAllLines<object>('/v1/restore', {
-        method: 'POST',
-        body: { ...body, plan: true },
-        signal,
-      });
-    });
+    run(readPlan);
   }, [selectedIndex.value]);
   const changes = (plan.value ?? []).filter((line) => 'key' in line || 'keyBase64' in line);
   const systemChanges = changes.filter((line) => readBytesField(line, 'key').startsWith('kvd/'));
   const needsSeveralTransactions = isTooLarge.value || changes.length > TXN_KEYS_MAX;
-  const restore = async (): Promise<void> => {
+  const restore = async (signal: AbortSignal): Promise<void> => {
     // The dry run returns `ifUnchangedSince`. Sending it back makes the restore fail if the keys have changed since the
     // preview.
     const { ifUnchangedSince } = plan.value?.find((line) => 'ifUnchangedSince' in line) ?? {};
-    const lines = await readAllLines<object>('/v1/restore', {
+    const request = {
       method: 'POST',
+      path: '/v1/restore',
       body: { ...body, ifUnchangedSince, ...(needsSeveralTransactions && { parts: true }) },
       headers: { 'Kvd-Reason': bytesOf(reason.value) },
-    });
+    } as const;
+    // A restore in parts cannot have an Idempotency-Key. After a failure, a new preview shows what remains to be done.
+    const response = needsSeveralTransactions
+      ? await call(request.path, request).catch(async (error: unknown) => {
+          await readPlan(signal);
+          throw error;
+        })
+      : await writer.send([request, author.value], request);
+    const lines = await linesOf<object>(response);
     successMessage.value = `Done: ${describeTotals(lines)}.`;
     onDone();
   };

@@ -31,7 +31,7 @@ interface Hit {
 const HITS_PER_PAGE = 100;
 
 /**
- * `text` is the submitted search, taken from the URL. Submitting the form changes the URL, which starts a new search.
+ * `text` is the submitted search, taken from the URL. Submitting other words changes the URL, which starts a new search.
  */
 export function SearchView({ folder, text, closeHref }: FolderPanelProps & { readonly text: Bytes }) {
   const typed = useSignal(textOf(text) ?? '');
@@ -52,6 +52,8 @@ export function SearchView({ folder, text, closeHref }: FolderPanelProps & { rea
     const path = `/v1/search?text=${percentEncode(text)}&words&prefix=${percentEncode(folder)}&ignore_case&limit=${limit}&from=${percentEncode(from)}`;
     let nextKey: Bytes | null = null;
     for await (const line of jsonLines<object>(path, { signal })) {
+      // Lines that had arrived before the search was stopped may belong to an earlier search.
+      signal.throwIfAborted();
       if ('more' in line) {
         nextKey = readBytesField(line, 'next');
         scanned.value += 'keys' in line ? Number(line.keys) : 0;
@@ -62,6 +64,7 @@ export function SearchView({ folder, text, closeHref }: FolderPanelProps & { rea
       // If the user stops the search now, it can continue just after this key.
       next.value = `${key}\0`;
     }
+    signal.throwIfAborted();
     next.value = nextKey;
   };
   const search = (): void =>
@@ -70,6 +73,14 @@ export function SearchView({ folder, text, closeHref }: FolderPanelProps & { rea
       while (next.value !== null && hits.value.length < targetCount)
         await fetchHits(next.value, targetCount - hits.value.length, signal);
     });
+  const submit = (): void => {
+    const find = bytesOf(typed.value);
+    if (find !== text || text === '') return navigate('data', { at: folder, show: 'find', find });
+    hits.value = [];
+    next.value = '';
+    scanned.value = 0;
+    search();
+  };
   // Start before the first paint, so that it already shows the search in progress.
   useLayoutEffect(() => {
     if (text !== '') search();
@@ -79,10 +90,7 @@ export function SearchView({ folder, text, closeHref }: FolderPanelProps & { rea
       <SidePanelTitle closeHref={closeHref}>
         Search {folder === '' ? 'everywhere' : `in ${escapeForDisplay(folder)}`}
       </SidePanelTitle>
-      <Form
-        class="search-form"
-        onSend={() => navigate('data', { at: folder, show: 'find', find: bytesOf(typed.value) })}
-      >
+      <Form class="search-form" onSend={submit}>
         <TextField
           type="search"
           autofocus

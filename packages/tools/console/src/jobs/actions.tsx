@@ -1,14 +1,16 @@
+/** The buttons that change jobs and queues, and the message that reports their outcome. */
 import { useSignal } from '@preact/signals';
 import type { RefObject } from 'preact';
 import { useRef } from 'preact/hooks';
 import { type Bytes, escapeForDisplay } from '../api/bytes.js';
-import { call, errorMessageOf } from '../api/call.js';
+import { errorMessageOf } from '../api/call.js';
 import { mayWrite } from '../state/session.js';
 import { Button } from '../ui/controls.js';
 import { plural } from '../ui/format.js';
+import { useWriter } from '../ui/hooks.js';
 import { ErrorMessage, HelpText } from '../ui/text.js';
 import { type Job } from './jobs.js';
-import { apiPath, queuePrefix } from './paths.js';
+import { actionPath, queuePrefix } from './paths.js';
 
 export interface Actions {
   /** Whether the token may change the queue. */
@@ -60,6 +62,8 @@ interface ActionButtonProps {
   readonly method?: 'POST' | 'DELETE';
   /** A function, so that a name that no URL can hold is reported like any other error. */
   readonly path: () => string;
+  /** Tells apart the situations in which the page shows this button. A click repeats only one in the same situation. */
+  readonly situation?: unknown;
   /** Set if the button is still there after its action. Otherwise the keyboard focus moves to the message. */
   readonly keepsFocus?: boolean;
   /** Asked before an action that cannot be undone. A deletion has a default. */
@@ -71,12 +75,13 @@ interface ActionButtonProps {
 /** A button that sends a request. Deletions cannot be undone, so they ask first. */
 export function ActionButton(props: ActionButtonProps) {
   const { actions, caption, subject, confirmation, method = 'POST', path, keepsFocus = false, check } = props;
+  const writer = useWriter([caption, props.situation]);
   if (!actions.isAllowed) return null;
   const label = subject === undefined ? caption : `${caption} ${subject}`;
   const send = async (): Promise<void> => {
     const question = props.question ?? (method === 'DELETE' ? `${label}?` : undefined);
     if (question !== undefined && !confirm(question)) return;
-    await actions.run(confirmation, () => call(path(), { method }).then(check));
+    await actions.run(confirmation, () => writer.send([], { method, path: path() }).then(check));
     if (!keepsFocus) actions.messageRef.current?.focus({ preventScroll: true });
   };
   return (
@@ -99,8 +104,10 @@ export async function checkAllRetried(response: Response): Promise<void> {
 }
 
 export function JobButtons({ job, actions }: { readonly job: Job; readonly actions: Actions }) {
-  const { queue, id, state } = job;
+  const { id, state } = job;
   const subject = escapeForDisplay(id);
+  const situation = JSON.stringify([state, job.addedMs, job.startMs, job.endMs]);
+  const common = { actions, subject, situation };
   const hasEnded = state === 'failed' || state === 'done';
   // A delayed job that is blocked by its group is listed as waiting.
   const isDelayed = state === 'delayed' || (state === 'waiting' && (job.startMs ?? 0) > Date.now());
@@ -108,39 +115,35 @@ export function JobButtons({ job, actions }: { readonly job: Job; readonly actio
     <>
       {(isDelayed || (state === 'suspended' && job.maySleep)) && (
         <ActionButton
-          actions={actions}
+          {...common}
           caption="Run now"
-          subject={subject}
           confirmation={`Job ${subject} is due now.`}
-          path={() => apiPath('queues', queue, id, 'run-now')}
+          path={() => actionPath(job, 'run-now')}
         />
       )}
       {state === 'failed' && (
         <ActionButton
-          actions={actions}
+          {...common}
           caption="Retry"
-          subject={subject}
           confirmation={`Job ${subject} will be retried.`}
-          path={() => apiPath('queues', queue, id, 'retry')}
+          path={() => actionPath(job, 'retry')}
         />
       )}
       {!hasEnded && !job.isCancelRequested && (
         <ActionButton
-          actions={actions}
+          {...common}
           caption="Request cancel"
-          subject={subject}
           confirmation={`Job ${subject} was asked to cancel.`}
-          path={() => apiPath('queues', queue, id, 'request-cancel')}
+          path={() => actionPath(job, 'request-cancel')}
           question={`Ask job ${subject} to cancel?`}
         />
       )}
       <ActionButton
-        actions={actions}
+        {...common}
         caption={hasEnded ? 'Drop' : 'Cancel'}
-        subject={subject}
         confirmation={`Job ${subject} was ${hasEnded ? 'dropped' : 'canceled'}.`}
         method="DELETE"
-        path={() => apiPath('queues', queue, id)}
+        path={() => `${actionPath(job)}&if_state=${state}`}
       />
     </>
   );

@@ -3,6 +3,7 @@
  * only the history tells how often the work was tried.
  */
 import { useSignal } from '@preact/signals';
+import { call } from '../api/call.js';
 import { textLines } from '../api/streams.js';
 import { useAbortableEffect } from '../ui/hooks.js';
 import type { Job } from './jobs.js';
@@ -31,9 +32,8 @@ export function useFailedStep(job: Job): CallEntry | undefined {
 
 async function readFailedStep({ queue, id }: Job, signal: AbortSignal): Promise<CallEntry | undefined> {
   let failed: CallEntry | undefined;
-  for await (const line of textLines(`${apiPath('queues', queue, id, 'history')}?last=${EVENTS_READ}`, {
-    signal,
-  })) {
+  const response = await call(`${apiPath('queues', queue, id, 'history')}?last=${EVENTS_READ}`, { signal });
+  for await (const line of textLines(response)) {
     const record = new JsonRecord(line);
     const event = parseCall(record.bytes('name') ?? '', record);
     if (event.type === 'step' && event.outcome === 'failed') failed = event;

@@ -106,7 +106,7 @@ async function readDetails(
 ): Promise<JobDetails | 'not-found'> {
   const [found] = await findJobs(ref.queue, ref.id, 1, signal);
   if (found?.id !== ref.id) return 'not-found';
-  const [job, entries] = await Promise.all([readJob(ref, signal), timeline.read(limit, signal)]);
+  const [job, entries] = await Promise.all([readJob(found, signal), timeline.read(limit, signal)]);
   if (job === null) return 'not-found';
   const hasEnded = job.state === 'done' || job.state === 'failed';
   const parent =

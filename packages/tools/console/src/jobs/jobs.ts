@@ -1,7 +1,7 @@
 /** Reads the jobs of a queue: those in one state, one job, or those whose id has a prefix. */
 import { type Bytes, percentEncode, readBytesField } from '../api/bytes.js';
-import { call, isApiError } from '../api/call.js';
-import { readAllLines, textLines } from '../api/streams.js';
+import { call, isApiError, revisionOf } from '../api/call.js';
+import { readListing, textLines } from '../api/streams.js';
 import { readEntry } from '../data/entry.js';
 import { JsonRecord } from './json-record.js';
 import { apiPath, type JobRef, queuePrefix } from './paths.js';
@@ -13,6 +13,8 @@ export type JobState = (typeof JOB_STATES)[number];
 /** `data`, `progress`, `result`, `resultError` and `error` are JSON text. */
 export interface Job extends JobRef {
   readonly state: JobState;
+  /** The job was read at this revision or later. Actions require that it has not changed since. */
+  readonly revision: number;
   readonly group: Bytes | undefined;
   readonly parent: JobRef | undefined;
   /** The number of attempts made so far. `attempts` is the maximum. */
@@ -36,7 +38,7 @@ export interface Job extends JobRef {
   readonly postponed: string | undefined;
 }
 
-export function parseJob(queue: Bytes, json: string): Job {
+export function parseJob(queue: Bytes, json: string, revision: number): Job {
   const record = new JsonRecord(json);
   const waits = [...record.record('waits').members.values()].map((wait) => new JsonRecord(wait));
   const isPendingSleep = ({ members }: JsonRecord): boolean =>
@@ -45,6 +47,7 @@ export function parseJob(queue: Bytes, json: string): Job {
     queue,
     id: record.bytes('id') ?? '',
     state: record.bytes('state') as JobState,
+    revision,
     group: record.bytes('group'),
     parent: record.record('parent').jobRef(),
     attempt: record.integer('attempt') ?? 0,
@@ -71,15 +74,15 @@ export async function listJobs(
   signal: AbortSignal,
 ): Promise<Job[]> {
   const jobs: Job[] = [];
-  for await (const line of textLines(`${apiPath('queues', queue)}?state=${state}&limit=${limit}`, { signal }))
-    jobs.push(parseJob(queue, line));
+  const response = await call(`${apiPath('queues', queue)}?state=${state}&limit=${limit}`, { signal });
+  for await (const line of textLines(response)) jobs.push(parseJob(queue, line, revisionOf(response)));
   return jobs;
 }
 
 /** Returns null if there is no such job. */
-export async function readJob({ queue, id }: JobRef, signal: AbortSignal): Promise<Job | null> {
+export async function readJob({ queue, id, revision }: FoundJob, signal: AbortSignal): Promise<Job | null> {
   try {
-    return parseJob(queue, await (await call(apiPath('queues', queue, id), { signal })).text());
+    return parseJob(queue, await (await call(apiPath('queues', queue, id), { signal })).text(), revision);
   } catch (error) {
     if (isApiError(error, 'KVD_NOT_FOUND')) return null;
     throw error;
@@ -106,6 +109,8 @@ export async function readOriginalParent(
 
 export interface FoundJob extends JobRef {
   readonly addedRevision: number;
+  /** The revision at which it was found. */
+  readonly revision: number;
 }
 
 /** The first `limit` jobs whose id begins with `idPrefix`, sorted by id. An exact match is therefore the first. */
@@ -116,13 +121,14 @@ export async function findJobs(
   signal: AbortSignal,
 ): Promise<FoundJob[]> {
   const prefix = `${queuePrefix(queue)}job/`;
-  const entries = await readAllLines<{ readonly modRevision: number }>(
+  const { lines, revision } = await readListing<{ readonly modRevision: number }>(
     `/v1/kv?prefix=${percentEncode(prefix + idPrefix)}&keys_only&limit=${limit}`,
     { signal },
   );
-  return entries.map((entry) => ({
+  return lines.map((entry) => ({
     queue,
     id: readBytesField(entry, 'key').slice(prefix.length),
     addedRevision: entry.modRevision,
+    revision,
   }));
 }

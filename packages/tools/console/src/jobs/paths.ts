@@ -17,6 +17,14 @@ export function subkeyPrefix(kind: 'step' | 'wait' | 'signal', { queue, id }: Jo
   return `${queuePrefix(queue)}${kind}/${id.replaceAll('%', '%25').replaceAll('/', '%2F')}/`;
 }
 
+/** The path of an action on a job, which the replica refuses if the job has changed since the page read it. */
+export function actionPath(
+  job: JobRef & { readonly revision: number },
+  ...action: readonly string[]
+): string {
+  return `${apiPath('queues', job.queue, job.id, ...action)}?if_unchanged_since=${job.revision}`;
+}
+
 /**
  * Builds a path of the HTTP API from names that may contain any character.
  * @throws Error for the names `.` and `..`. A browser resolves them even when they are percent-encoded, so that a

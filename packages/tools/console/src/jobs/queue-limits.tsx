@@ -1,8 +1,8 @@
 /** Shows the concurrency limits and the rate limit of a queue, and has the form that changes the concurrency limits. */
 import { useSignal } from '@preact/signals';
-import { call } from '../api/call.js';
 import { Form } from '../ui/controls.js';
 import { count, formatDuration, plural } from '../ui/format.js';
+import { useWriter } from '../ui/hooks.js';
 import { HelpText } from '../ui/text.js';
 import { type Actions } from './actions.js';
 import { apiPath } from './paths.js';
@@ -34,15 +34,35 @@ export function QueueLimits({ queue, actions }: LimitsProps) {
   );
 }
 
-function ConcurrencyForm({ queue, actions }: LimitsProps) {
-  const total = useSignal(String(queue.concurrency.total ?? ''));
-  const perGroup = useSignal(String(queue.concurrency.perGroup));
-  const save = (): Promise<void> =>
-    actions.run('The concurrency limits were saved.', () => {
-      const query = new URLSearchParams({ per_group: String(Number(perGroup.value)) });
-      if (total.value !== '') query.set('total', String(Number(total.value)));
-      return call(`${apiPath('queues', queue.name, 'settings', 'concurrency')}?${query}`, { method: 'POST' });
+interface ConcurrencyFields {
+  readonly total: string;
+  readonly perGroup: string;
+  /** The revision of the limits that the user saw. Only these may be overwritten. */
+  readonly revision: number;
+}
+
+/** Shows the current limits until the user begins to edit them. */
+function ConcurrencyForm({ queue: { name, concurrency }, actions }: LimitsProps) {
+  const edited = useSignal<ConcurrencyFields | null>(null);
+  const fields = edited.value ?? {
+    total: String(concurrency.total ?? ''),
+    perGroup: String(concurrency.perGroup),
+    revision: concurrency.revision,
+  };
+  const { total, perGroup, revision } = fields;
+  const writer = useWriter();
+  const save = async (): Promise<void> => {
+    await actions.run('The concurrency limits were saved.', () => {
+      const query = new URLSearchParams({
+        per_group: String(Number(perGroup)),
+        if_revision: String(revision),
+      });
+      if (total !== '') query.set('total', String(Number(total)));
+      const path = `${apiPath('queues', name, 'settings', 'concurrency')}?${query}`;
+      return writer.send([path], { method: 'POST', path });
     });
+    if (!writer.isInDoubt.value) edited.value = null;
+  };
   return (
     <Form onSend={save}>
       <label>
@@ -51,8 +71,8 @@ function ConcurrencyForm({ queue, actions }: LimitsProps) {
           type="number"
           min={1}
           placeholder="no limit"
-          value={total.value}
-          onInput={(event) => (total.value = event.currentTarget.value)}
+          value={total}
+          onInput={(event) => (edited.value = { ...fields, total: event.currentTarget.value })}
         />
       </label>
       <label>
@@ -61,8 +81,8 @@ function ConcurrencyForm({ queue, actions }: LimitsProps) {
           type="number"
           min={1}
           required
-          value={perGroup.value}
-          onInput={(event) => (perGroup.value = event.currentTarget.value)}
+          value={perGroup}
+          onInput={(event) => (edited.value = { ...fields, perGroup: event.currentTarget.value })}
         />
       </label>
       <button type="submit">Save</button>

@@ -29,7 +29,7 @@ import {
 } from './parts.js';
 import { apiPath } from './paths.js';
 import { QueueLimits } from './queue-limits.js';
-import { readQueue, type Schedule } from './queues.js';
+import { type QueueDetails, readQueue, type Schedule } from './queues.js';
 
 const JOBS_SHOWN = 50;
 
@@ -57,7 +57,7 @@ export function QueueView({ queue, state }: QueueProps) {
       {result !== null && <QueueLimits queue={result} actions={actions} />}
       <ul class="cards" aria-label="Schedules" hidden={!result?.schedules.length}>
         {result?.schedules.map((schedule) => (
-          <ScheduleRow key={schedule.id} queue={queue} schedule={schedule} actions={actions} />
+          <ScheduleRow key={schedule.id} queue={result} schedule={schedule} actions={actions} />
         ))}
       </ul>
       <nav class="job-states" aria-label="Jobs by state">
@@ -66,12 +66,12 @@ export function QueueView({ queue, state }: QueueProps) {
             {each} <b>{result ? count(result.counts[each]) : '…'}</b>
           </a>
         ))}
-        {state === 'failed' && total > 0 && (
+        {state === 'failed' && result !== null && total > 0 && (
           <ActionButton
             actions={actions}
             caption="Retry all"
-            confirmation="All failed jobs will be retried, except those that were canceled."
-            path={() => apiPath('queues', queue, 'retry')}
+            confirmation="All failed jobs that the page had counted will be retried, except those that were canceled."
+            path={() => `${apiPath('queues', queue, 'retry')}?if_unchanged_since=${result.revision}`}
             check={checkAllRetried}
           />
         )}
@@ -138,7 +138,7 @@ function JobList({ queue, state, total, actions, queueProblem }: JobListProps) {
 }
 
 interface ScheduleRowProps {
-  readonly queue: Bytes;
+  readonly queue: QueueDetails;
   readonly schedule: Schedule;
   readonly actions: Actions;
 }
@@ -159,7 +159,7 @@ function ScheduleRow({ queue, schedule, actions }: ScheduleRowProps) {
         subject={`schedule ${name}`}
         confirmation={`The schedule ${name} was deleted.`}
         method="DELETE"
-        path={() => apiPath('schedules', queue, id)}
+        path={() => `${apiPath('schedules', queue.name, id)}?if_unchanged_since=${queue.revision}`}
       />
       <JsonField name="data" json={data} />
     </li>

@@ -1,8 +1,8 @@
 /** Reads the queues with their job counts, and the settings and schedules of one queue. */
 import { type Bytes, bytesOf, percentEncode } from '../api/bytes.js';
-import { call, callJson } from '../api/call.js';
-import { jsonLines } from '../api/streams.js';
-import { readEntry } from '../data/entry.js';
+import { call, callJson, revisionOf } from '../api/call.js';
+import { textLines } from '../api/streams.js';
+import { type Entry, readEntry } from '../data/entry.js';
 import type { JobState } from './jobs.js';
 import { JsonRecord, jsonElements } from './json-record.js';
 import { apiPath, queuePrefix } from './paths.js';
@@ -31,14 +31,21 @@ export interface Schedule {
 
 export interface QueueDetails extends QueueSummary {
   readonly counts: Readonly<Record<JobState, number>>;
-  readonly concurrency: { readonly total: number | null; readonly perGroup: number };
+  /** The revision at which the jobs were counted. Everything else was read later. */
+  readonly revision: number;
+  /** `revision` is that of the last change, or 0 for the defaults. */
+  readonly concurrency: {
+    readonly total: number | null;
+    readonly perGroup: number;
+    readonly revision: number;
+  };
   readonly rateLimit: { readonly jobs: number; readonly perMs: number } | null;
   readonly schedules: readonly Schedule[];
 }
 
 /** The first `limit` queues that the token may read, sorted by name. */
 export async function listQueues(limit: number, signal: AbortSignal): Promise<QueueSummary[]> {
-  const counted = await readCounts('/v1/queues', limit, signal);
+  const { counted } = await readCounts('/v1/queues', limit, signal);
   return Promise.all(
     [...counted].map(async ([name, counts]) => ({
       name,
@@ -51,15 +58,14 @@ export async function listQueues(limit: number, signal: AbortSignal): Promise<Qu
 
 /** The names of all queues that the token may read. */
 export async function listQueueNames(signal: AbortSignal): Promise<Bytes[]> {
-  const counted = await readCounts('/v1/queues', Number.POSITIVE_INFINITY, signal);
+  const { counted } = await readCounts('/v1/queues', Number.POSITIVE_INFINITY, signal);
   return [...counted.keys()];
 }
 
 export async function readQueue(name: Bytes, signal: AbortSignal): Promise<QueueDetails> {
-  const readSetting = async (key: string): Promise<JsonRecord> =>
-    JsonRecord.fromBytes((await readEntry(queuePrefix(name) + key, 0, signal))?.value);
-  const [counted, done, isPaused, workers, concurrency, rateLimit, schedules] = await Promise.all([
-    readCounts(`/v1/queues?name=${percentEncode(name)}`, 1, signal),
+  const readSetting = (key: string): Promise<Entry | null> => readEntry(queuePrefix(name) + key, 0, signal);
+  const { counted, revision } = await readCounts(`/v1/queues?name=${percentEncode(name)}`, 1, signal);
+  const [done, isPaused, workers, concurrencyEntry, rateLimitEntry, schedules] = await Promise.all([
     countKeys(`${queuePrefix(name)}done/`, signal),
     readIsPaused(name, signal),
     countWorkers(name, signal),
@@ -68,16 +74,20 @@ export async function readQueue(name: Bytes, signal: AbortSignal): Promise<Queue
     readSchedules(name, signal),
   ]);
   const counts = counted.get(name) ?? NO_JOBS;
+  const concurrency = JsonRecord.fromBytes(concurrencyEntry?.value);
+  const rateLimit = JsonRecord.fromBytes(rateLimitEntry?.value);
   const jobs = rateLimit.integer('jobs');
   const perMs = rateLimit.integer('perMs');
   return {
     name,
     counts: { ...counts, done },
+    revision,
     isPaused,
     workers,
     concurrency: {
       total: concurrency.integer('total') || null,
       perGroup: concurrency.integer('perGroup') || 1,
+      revision: concurrencyEntry?.modRevision ?? 0,
     },
     rateLimit: jobs && perMs ? { jobs, perMs } : null,
     schedules,
@@ -85,15 +95,19 @@ export async function readQueue(name: Bytes, signal: AbortSignal): Promise<Queue
 }
 
 /** Returns the counts by the name of their queue. */
-async function readCounts(path: string, limit: number, signal: AbortSignal): Promise<Map<Bytes, JobCounts>> {
+async function readCounts(
+  path: string,
+  limit: number,
+  signal: AbortSignal,
+): Promise<{ readonly counted: ReadonlyMap<Bytes, JobCounts>; readonly revision: number }> {
   const counted = new Map<Bytes, JobCounts>();
-  for await (const { name, ...counts } of jsonLines<JobCounts & { readonly name: string }>(path, {
-    signal,
-  })) {
+  const response = await call(path, { signal });
+  for await (const line of textLines(response)) {
+    const { name, ...counts }: JobCounts & { readonly name: string } = JSON.parse(line);
     counted.set(bytesOf(name), counts);
     if (counted.size >= limit) break;
   }
-  return counted;
+  return { counted, revision: revisionOf(response) };
 }
 
 async function countKeys(prefix: Bytes, signal: AbortSignal): Promise<number> {

@@ -1,14 +1,15 @@
 /** The form that retries a failed job from one of its events. A workflow that has compensated can only be retried so. */
 import { useSignal } from '@preact/signals';
 import { type Bytes, escapeForDisplay, percentEncode } from '../api/bytes.js';
-import { call } from '../api/call.js';
 import { Form } from '../ui/controls.js';
+import { useWriter } from '../ui/hooks.js';
 import { HelpText } from '../ui/text.js';
 import type { Actions } from './actions.js';
-import { apiPath, type JobRef } from './paths.js';
+import type { Job } from './jobs.js';
+import { actionPath } from './paths.js';
 
 interface RetryFormProps {
-  readonly job: JobRef;
+  readonly job: Job;
   /** The names of the events that the timeline shows. */
   readonly names: readonly Bytes[];
   readonly actions: Actions;
@@ -16,11 +17,13 @@ interface RetryFormProps {
 
 export function RetryForm({ job, names, actions }: RetryFormProps) {
   const from = useSignal<Bytes>('');
+  const writer = useWriter([job.endMs]);
   const send = async (): Promise<void> => {
     const confirmation = `Job ${escapeForDisplay(job.id)} will be retried from ${escapeForDisplay(from.value)}.`;
     await actions.run(confirmation, () =>
-      call(`${apiPath('queues', job.queue, job.id, 'retry')}?from=${percentEncode(from.value)}`, {
+      writer.send([from.value], {
         method: 'POST',
+        path: `${actionPath(job, 'retry')}&from=${percentEncode(from.value)}`,
       }),
     );
     actions.messageRef.current?.focus();

@@ -1,15 +1,17 @@
 /** The form that sends a signal to a job. It suggests the signals for which the job is waiting. */
 import { useSignal } from '@preact/signals';
 import { bytesOf, escapeForDisplay, percentEncode, textOf, toArray } from '../api/bytes.js';
-import { call, errorMessageOf } from '../api/call.js';
+import { errorMessageOf } from '../api/call.js';
 import { Form, TextField } from '../ui/controls.js';
+import { useWriter } from '../ui/hooks.js';
 import { ErrorMessage } from '../ui/text.js';
 import type { Actions } from './actions.js';
-import { apiPath, type JobRef } from './paths.js';
+import type { Job } from './jobs.js';
+import { actionPath } from './paths.js';
 import type { CallEntry } from './timeline.js';
 
 interface SignalFormProps {
-  readonly job: JobRef;
+  readonly job: Job;
   readonly pendingWaits: readonly CallEntry[];
   readonly actions: Actions;
 }
@@ -21,6 +23,7 @@ export function SignalForm({ job, pendingWaits, actions }: SignalFormProps) {
   const name = useSignal('');
   const data = useSignal('');
   const dataError = useSignal('');
+  const writer = useWriter([job.addedMs]);
   const send = async (): Promise<void> => {
     const json = data.value.trim() || 'null';
     // The HTTP API takes a body that is not JSON as a string, so a typo would reach the job unnoticed.
@@ -28,8 +31,8 @@ export function SignalForm({ job, pendingWaits, actions }: SignalFormProps) {
     if (dataError.value !== '') return;
     const signal = bytesOf(name.value);
     await actions.run(`The signal ${escapeForDisplay(signal)} was sent.`, async () => {
-      const path = `${apiPath('queues', job.queue, job.id, 'signal')}?name=${percentEncode(signal)}`;
-      await call(path, { method: 'POST', body: toArray(bytesOf(json)) });
+      const path = `${actionPath(job, 'signal')}&name=${percentEncode(signal)}`;
+      await writer.send([signal, json], { method: 'POST', path, body: toArray(bytesOf(json)) });
       // A signal cannot be taken back, so a second press of Enter must not send it again.
       name.value = '';
       data.value = '';

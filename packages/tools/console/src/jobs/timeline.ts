@@ -5,7 +5,7 @@
  * fetches values only if they are shown and a key has changed since the previous read.
  */
 import { type Bytes, bytesOf, percentEncode, readBytesField } from '../api/bytes.js';
-import { errorMessageOf, isApiError } from '../api/call.js';
+import { call, errorMessageOf, isApiError } from '../api/call.js';
 import { readAllLines, textLines } from '../api/streams.js';
 import { readEntry } from '../data/entry.js';
 import { readHistory } from '../data/history.js';
@@ -157,7 +157,7 @@ export class TimelineReader {
     const path = `${apiPath('queues', this.job.queue, this.job.id, 'history')}?last=${limit}`;
     const records: JsonRecord[] = [];
     try {
-      for await (const line of textLines(path, { signal })) records.push(new JsonRecord(line));
+      for await (const line of textLines(await call(path, { signal }))) records.push(new JsonRecord(line));
     } catch (error) {
       // The rest of the page is still useful.
       if (!isApiError(error, 'KVD_TOO_LARGE') && !isApiError(error, 'KVD_NOT_FOUND')) throw error;

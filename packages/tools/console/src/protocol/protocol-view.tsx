@@ -5,6 +5,7 @@
  */
 import { useSignal } from '@preact/signals';
 import { call, errorMessageOf } from '../api/call.js';
+import { Writer } from '../api/writer.js';
 import { FaultButtons } from '../faults/fault-buttons.js';
 import { Button } from '../ui/controls.js';
 import { EmptyState, HelpText, ErrorMessage } from '../ui/text.js';
@@ -75,7 +76,9 @@ function LiveView() {
     traceCount.value += 1;
     requestKey.value = DEMO_KEY;
     const body = new TextEncoder().encode(new Date().toISOString());
-    run(() => call(`/v1/kv/${DEMO_KEY}`, method === 'PUT' ? { method, body } : { method }));
+    const path = `/v1/kv/${DEMO_KEY}`;
+    // Each click is meant as another write, so none shares the writer of an earlier one.
+    run(() => (method === 'PUT' ? new Writer().send([], { method, path, body }) : call(path)));
   };
   return (
     <>

@@ -8,8 +8,17 @@
  */
 import { computed, signal } from '@preact/signals';
 import { type Bytes, readBytesField } from '../api/bytes.js';
-import { callJson, hasNoQuorum, isApiError, reachability, errorMessageOf, token } from '../api/call.js';
+import {
+  author,
+  callJson,
+  hasNoQuorum,
+  isApiError,
+  reachability,
+  errorMessageOf,
+  token,
+} from '../api/call.js';
 import type { AuthInfo, RangeFields } from '../api/types.js';
+import { discardAllDrafts } from '../data/drafts.js';
 import { readStatus } from './endpoint-status.js';
 import { failOverTo } from './failover.js';
 import { savedMembership } from './saved-membership.js';
@@ -18,6 +27,8 @@ import { isInSpan, type KeyRange, type KeySpan, spanOf, spansWithin } from './ke
 /** `asking`: waiting for the replica's first response. `token-needed`: the login form is shown. `in`: logged in. */
 export type LoginSession =
   | { readonly phase: 'asking' }
+  /** The page is about to be loaded again. */
+  | { readonly phase: 'leaving' }
   /** `loginError` is the reason why the last token was rejected; initially empty. */
   | { readonly phase: 'token-needed'; readonly loginError: string }
   /** `problem` is the error if the permissions could not be read, for example without a quorum; otherwise empty. */
@@ -121,7 +132,8 @@ export async function startSession(): Promise<void> {
     hasNoQuorum.value = !ready;
     const auth = needsToken ? await callJson<AuthInfo>('/v1/auth') : { enabled: false };
     const isUnauthenticated = auth.enabled && auth.name === undefined;
-    session.value = isUnauthenticated ? tokenNeeded() : { phase: 'in', auth, problem: '' };
+    if (isUnauthenticated) session.value = tokenNeeded();
+    else enter(auth, '');
   } catch (error) {
     // `foreign`: another cluster now answers at this address. The user's token must not be sent to it.
     if (reachability.peek() === 'foreign' && session.peek().phase !== 'in') {
@@ -129,10 +141,28 @@ export async function startSession(): Promise<void> {
       return;
     }
     // After any error other than 401 the console opens anyway, with placeholder permissions and the error in `problem`.
-    session.value = isApiError(error, 401)
-      ? tokenNeeded()
-      : { phase: 'in', auth: { enabled: false }, problem: errorMessageOf(error) };
+    if (isApiError(error, 401)) session.value = tokenNeeded();
+    else enter({ enabled: false }, errorMessageOf(error));
   }
+}
+
+/** Whose data the page holds. A user whose token has expired keeps their drafts with a new token of the same name. */
+let user: { readonly token: string; readonly name: string | undefined } | null = null;
+
+function enter(auth: AuthInfo, problem: string): void {
+  const isSameUser =
+    user === null || user.token === token.value || (auth.name !== undefined && auth.name === user.name);
+  if (!isSameUser) return forgetUser();
+  user = { token: token.value, name: auth.name ?? user?.name };
+  session.value = { phase: 'in', auth, problem };
+}
+
+/** Loads the page again, so that no module keeps anything that the former user has typed or was allowed to see. */
+function forgetUser(): void {
+  session.value = { phase: 'leaving' };
+  author.value = '';
+  discardAllDrafts();
+  location.reload();
 }
 
 /**
@@ -159,9 +189,12 @@ function tokenNeeded(): LoginSession {
   };
 }
 
-/** Logs in with a token, or logs out if `value` is empty. */
 export async function logIn(value: string): Promise<void> {
   token.value = value.trim();
-  if (token.value === '') session.value = tokenNeeded();
-  else await startSession();
+  await startSession();
+}
+
+export function logOut(): void {
+  token.value = '';
+  forgetUser();
 }

@@ -1,7 +1,8 @@
 /** Hooks for asynchronous work that is tied to the lifetime of a component. */
 import { type Signal, useSignal } from '@preact/signals';
-import { useEffect, useRef } from 'preact/hooks';
+import { useEffect, useMemo, useRef } from 'preact/hooks';
 import { isAborted, errorMessageOf } from '../api/call.js';
+import { Writer } from '../api/writer.js';
 
 /** An effect that is canceled through its abort signal when an input changes or the component unmounts. */
 export function useAbortableEffect(
@@ -56,6 +57,11 @@ export function useAsyncTask(describeError: (error: unknown) => string = errorMe
     void rerun(task);
   };
   return { isBusy, errorMessage, run, rerun: (task) => void rerun(task), stop };
+}
+
+/** The writer of a button or a form. Once one of `inputs` has changed, a click no longer repeats an earlier one. */
+export function useWriter(inputs: readonly unknown[] = []): Writer {
+  return useMemo(() => new Writer(), inputs);
 }
 
 /** Returns an event handler that sets a signal to this value. */
