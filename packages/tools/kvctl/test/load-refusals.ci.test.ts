@@ -37,6 +37,7 @@ t.test('other commands report a wrong file before they ask for a cluster or for 
     [['snapshot', 'restore', file, '--data', data], /this is not a kvd backup/],
     [['snapshot', 'save', empty, '--overwrite'], /empty: it is a directory/],
     [['recover', 'apply', empty, '--data', data], /empty is not the data directory of a replica/],
+    [['archive', 'restore', empty, '--data', data], /there is no archive in/],
     [['restore-keys', 'a/', '--archive', empty], /there is no archive in/],
     [['erasures', '--save', file], /file was not written by kvctl erasures --save/],
     [['erasures', '--save', path.join(data, 'list')], /list: no such directory/],

@@ -5,7 +5,7 @@
 import { ADDRESS_BYTES_MAX, MEMBERS_MAX, WITNESS_SUFFIX } from '@kvd/store-protocol';
 import type { BootstrapMember } from '@kvd/recovery';
 import { usage } from '../errors.js';
-import { number, parsedOr, read, text } from './option-kinds.js';
+import { number, read, text } from './option-kinds.js';
 
 export const REPLICA_ID_MAX = 2 ** 31 - 1;
 const ENTRY = /^(\d{1,10})=([^\s,/=]+):(\d{1,5})$/;
@@ -50,11 +50,8 @@ const REVISION_STEP_MAX = 2 ** 52;
 /** The options shared by `snapshot restore`, `archive restore` and `recover apply`. */
 export const NEW_CLUSTER_OPTIONS = {
   data: text('create replica-1, replica-2, … in this new or empty directory (required)'),
-  peers: parsedOr(
-    'the members, ID=HOST:PORT,…; a witness ends in /witness (required)',
-    undefined,
-    parseMembers,
-  ),
+  // The commands call requirePeers() once they know that their source is usable.
+  peers: read('the members, ID=HOST:PORT,…; a witness ends in /witness (required)', parseMembers),
   'revision-step': number(
     'start this many revisions above the old cluster [1000000000]',
     1,

@@ -21,7 +21,7 @@ import { withRecoveryModule } from '../backup/with-recovery.js';
 import { printRestored } from '../backup/print-restored.js';
 import { CONNECTION_OPTIONS } from '../cli/define/globals.js';
 import { timeOption, number, read, scratch, parseDurationMs, text } from '../cli/option-kinds.js';
-import { NEW_CLUSTER_OPTIONS } from '../cli/peers.js';
+import { NEW_CLUSTER_OPTIONS, requirePeers } from '../cli/peers.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import { usage } from '../errors.js';
 import { pointInTimeText, timeOf } from '../io/entries.js';
@@ -111,6 +111,12 @@ export const ARCHIVE_COMMANDS: CommandRows = {
         // Throws on an operating system on which replicas cannot run.
         requireReplicaPlatform();
         await (await import('../archive/status.js')).refuseLogArchive(args.directory);
+        // The options that an archive needs are no advice for a directory that is not one.
+        if (args.peers === undefined)
+          await recovery.readStoreArchive(
+            new (await import('@kvd/archive')).ArchiveDirectory(args.directory),
+          );
+        const members = requirePeers(args.peers);
         const listed = await readErasuresFile(args.erasures);
         const elapsed = stopwatch();
         await withScratchDirectory(args.scratch, 'restore', async (scratchPath) => {
@@ -141,7 +147,7 @@ export const ARCHIVE_COMMANDS: CommandRows = {
             const cluster = await recovery.bootstrapFromRestoredState(
               restored,
               args.data,
-              args.peers,
+              members,
               args.revisionStep,
             );
             const [ms, elapsedText] = elapsed();
