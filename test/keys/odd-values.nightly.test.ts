@@ -183,11 +183,11 @@ t.test(
   async (t) => {
     switchEndpoint(`http://${follower}`);
     const signal = AbortSignal.timeout(60_000);
-    const { groups } = await readCoordination(signal);
+    const { groups } = await readCoordination({ namePrefix: '', keysMax: 5_000 }, signal);
     t.ok((await listQueues(100, signal)).some(({ name }) => name === 'q'));
     t.ok((await readQueue('q', signal)).schedules.some(({ id }) => id === 'good-schedule'));
     t.ok((await listJobs('q', 'failed', 1_000, signal)).some(({ id }) => id === 'good-failed'));
-    t.ok(groups.some(({ members }) => members.includes('good member')));
+    t.ok(groups.items.some(({ members }) => members.includes('good member')));
     for (const text of [DEEP, ...odd.map(({ value }) => value.toString())])
       if (toEditable(text).text.length > 200 * text.length)
         t.fail(`${text.slice(0, 20)} is laid out too long`);
