@@ -228,6 +228,25 @@ test('a machine with its own storage gets neither skipped nor rejected commands'
   await restored.close();
 });
 
+test('a backup that has a skipped command is not combined with the log of the new cluster', async (t) => {
+  const { open, dataOf } = await logCluster(t, 1);
+  const log = await open(new Counter());
+  for (const amount of [1, 2]) await log.submit(amount, PATIENT);
+  await log.close();
+  const backupWithout = async (skip: number[]) =>
+    (await replayLog({ data: dataOf(1), machine: new Counter(), skip })).backup();
+  const data = emptyDirectory(t);
+  await restoreLog({ from: await backupWithout([1]), data });
+  const restored = await openLog({ data, machine: new Counter() });
+  await restored.submit(4, PATIENT);
+  await backupOf(restored as never);
+  await restored.close();
+  await t.rejects(replayLog({ data, backup: await backupWithout([]), machine: new Counter() }), {
+    code: 'KVD_WRONG_CLUSTER',
+  });
+  await t.resolves(replayLog({ data, backup: await backupWithout([1]), machine: new Counter() }));
+});
+
 test('a skip that cannot be exact is refused before the machine is called', async (t) => {
   const { open, dataOf } = await logCluster(t, 1);
   const log = await open(new Counter());

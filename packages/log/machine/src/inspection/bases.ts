@@ -75,8 +75,21 @@ async function leadsTo(source: SlotSource, from: Base, to: Base): Promise<boolea
   const other = metadata.head.slot === to.head.slot ? await metadataOf(to) : null;
   if (other === null) return false;
   const hasOneChain = from.snapshot !== null && clusterIdOf(from.head) === clusterIdOf(to.head);
-  const summaryOf = ({ head: { index, clusterMs, timeMs, version }, sessions, history }: Metadata): string =>
-    JSON.stringify([index, clusterMs, timeMs, version, sessions.all, hasOneChain && history?.toString()]);
+  const summaryOf = ({
+    head: { index, clusterMs, timeMs, version },
+    sessions,
+    history,
+    skipChecksum,
+  }: Metadata): string =>
+    JSON.stringify([
+      index,
+      clusterMs,
+      timeMs,
+      version,
+      sessions.all,
+      skipChecksum,
+      hasOneChain && history?.toString(),
+    ]);
   if (summaryOf(metadata) !== summaryOf(other))
     throw differentHistories(`they differ at index ${to.head.index}`);
   return true;

@@ -57,8 +57,7 @@ export async function replay(request: ReplayRequest): Promise<Replay> {
     );
   const metadata = await restore(driver, plan.base);
   const rejected = await applySlots({ source, plan, skip, driver, metadata, onApplied: request.onApplied });
-  // The state no longer follows from the source's slots, so its backup must not pass for one of that history.
-  if (!skip.isEmpty) metadata.history?.mix(skip.first);
+  metadata.skipChecksum = skip.extendChecksum(metadata.skipChecksum);
   return { index: plan.index, rejected, backup: async () => backupOf(driver, metadata) };
 }
 

@@ -5,6 +5,7 @@
  * Rule: a command that had been rejected stays rejected, and a replay that cannot know whether it was is refused.
  * Why safe: its caller was told that nothing had happened. Without the skipped command, the machine might accept it.
  */
+import { crc32 } from 'node:zlib';
 import { KvdError } from '@kvd/protocol';
 import { Rejection } from '../machine.js';
 import { decodeOutcome, type Outcome, rejected } from '../outcome.js';
@@ -27,6 +28,11 @@ export class SkipList {
 
   get isEmpty(): boolean {
     return this.indexes.size === 0;
+  }
+
+  /** An empty list leaves it as it is. */
+  extendChecksum(checksum: number): number {
+    return this.isEmpty ? checksum : crc32([...this.indexes].sort((a, b) => a - b).join(), checksum);
   }
 
   /** Called while the replay is planned, for each slot with a command from `first` on. */

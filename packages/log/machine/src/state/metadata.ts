@@ -53,6 +53,8 @@ export class Metadata {
   readonly gaps = new IndexGaps();
   /** The hash chain over the slots (S12). Null before the capability `confirmed-history`, because no snapshot has it. */
   history: Hash64 | null = null;
+  /** A checksum of the indexes that replays have skipped on the way to this state, or 0. Nothing else tells it from the state that the log gives. */
+  skipChecksum = 0;
 
   constructor(head: Head = EMPTY_HEAD) {
     this.head = { ...head };
