@@ -11,6 +11,7 @@ import type { LogEvent, ReplicaApi } from '@kvd/store-service';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { KeyRange } from './kv/ranges.js';
+import type { CallChannel, ResponseMemory } from './kv/response-memory.js';
 import type { ResponseHeaders } from './services/id-mapping.js';
 
 /**
@@ -132,7 +133,7 @@ export interface EtcdPorts {
 }
 
 /** The client that a request came from. */
-export interface Caller {
+export interface Caller extends CallChannel {
   readonly ports: EtcdPorts;
   /** Builds etcd's response headers. */
   readonly headers: ResponseHeaders;
@@ -141,18 +142,7 @@ export interface Caller {
   readonly remoteAddress: string;
   /** An opaque object that identifies the connection. */
   readonly connection: object;
-  readonly timeoutMs: number;
+  readonly memory: ResponseMemory;
   /** True if the client wants the call to fail when this replica has no leader (etcd's require-leader option). */
   readonly requiresLeader: boolean;
-  /** True if the client has disconnected. */
-  isDisconnected(): boolean;
-  /**
-   * Calls back once the client has disconnected, or immediately if it already has. Returns a function that cancels
-   * this.
-   */
-  readonly onDisconnect: (callback: () => void) => () => void;
-  /** True if the client has read most of the responses sent to it. False signals backpressure. */
-  isWritable(): boolean;
-  /** Calls back once the client has read most of its responses, or has disconnected. */
-  whenWritable(callback: () => void): void;
 }

@@ -7,6 +7,7 @@ import { deleteRange, put } from '../src/services/kv-service.js';
 import { txn } from '../src/kv/txn.js';
 import { DeleteRangeRequest, PutRequest, TxnRequest } from '../src/codec/kv-messages.js';
 import type { Caller, EtcdPorts } from '../src/ports.js';
+import { type CallChannel, ResponseMemory } from '../src/kv/response-memory.js';
 import { ResponseHeaders } from '../src/services/id-mapping.js';
 
 const headers = new ResponseHeaders(new FakeReplica());
@@ -20,19 +21,23 @@ function callerWith(result: CommandResult, code: 'KVD_COMPACTED' | 'KVD_UNAVAILA
     request: () => Promise.resolve(failed),
     session: { mutate: () => Promise.resolve<Response>({ type: 'result', result }) },
   };
+  const channel: CallChannel = {
+    timeoutMs: 1_000,
+    isDisconnected: () => false,
+    onDisconnect: () => () => undefined,
+    isWritable: () => true,
+    whenWritable: (callback) => callback(),
+  };
   return {
+    ...channel,
     ports: {} as EtcdPorts,
     headers,
     requiresLeader: false,
-    isDisconnected: () => false,
     userId: NO_TOKEN,
     replicaClient,
     remoteAddress: '',
     connection: {},
-    timeoutMs: 1_000,
-    onDisconnect: () => () => undefined,
-    isWritable: () => true,
-    whenWritable: (callback) => callback(),
+    memory: new ResponseMemory(channel),
   };
 }
 

@@ -107,6 +107,32 @@ test('RangeStream', async (t) => {
       );
   });
 
+  await t.test(
+    'every page has the count of its range, wherever it starts, and a sort sees all pages',
+    async (t) => {
+      const keyAt = (index: number): string => `paged/${String(index).padStart(2, '0')}`;
+      for (let index = 11; index >= 0; index -= 1) await leader.put(keyAt(index), 'x'.repeat(300_000));
+      const read = (key: string, more: object) =>
+        follower.post('kv/range', { key: base64(key), range_end: base64('paged0'), ...more });
+      for (const [key, count] of [
+        ['paged/', 12],
+        [`${keyAt(1)}\0`, 10],
+        [keyAt(4), 8],
+        [keyAt(9), 3],
+        [keyAt(3), 9],
+        [keyAt(3), 9],
+      ] as const)
+        t.match(await read(key, { limit: 2, keys_only: true }), { count: `${count}`, more: true });
+      const oldest = await read('paged/', { limit: 2, sort_target: 'CREATE' });
+      t.same(
+        oldest.kvs?.map(({ key }) => key),
+        [base64(keyAt(11)), base64(keyAt(10))],
+      );
+      t.match(oldest, { count: '12', more: true });
+      t.equal((await read('paged/', {})).kvs?.length, 12, 'a response that is sent in pieces');
+    },
+  );
+
   await t.test('requests that cannot be streamed are refused', async (t) => {
     const refusals: [Request, string][] = [
       [{ sort_order: 2 }, '12 RangeStream does not support custom sort orders'],

@@ -11,6 +11,7 @@ const contender = constantsIn('sdk/client/src/ownership/contender.ts');
 const reads = constantsIn('sdk/client/src/reads.ts');
 const resultCache = constantsIn('sdk/client/src/replicate/result-cache.ts');
 const callLimiter = constantsIn('store/etcd/src/http2/call-limiter.ts');
+const responseMemory = constantsIn('store/etcd/src/kv/response-memory.ts');
 const txnValidation = constantsIn('store/etcd/src/kv/txn-validation.ts');
 const topology = constantsIn('tools/kvctl/src/cluster/topology.ts');
 const jsonFile = constantsIn('tools/kvctl/src/load/json.ts');
@@ -144,6 +145,7 @@ const SECTIONS: Readonly<Record<string, () => Record<string, string>>> = {
     'concurrent backups': count(snapshotRoutes('SNAPSHOTS_MAX')),
     'concurrent streams of the log to archives': count(logShipper('READERS_MAX')),
     'concurrent calls of the etcd API': `${count(callLimiter('CONCURRENT_CALLS_MAX'))} on one connection`,
+    'keys and values in a response of the etcd API': `${size(responseMemory('RESPONSE_BYTES_MAX'))}, counting ${size(responseMemory('ENTRY_OVERHEAD_BYTES'))} more for each key`,
   }),
   http: () => ({
     'concurrent HTTP requests': `${count(DEFAULT_HTTP_LIMITS.requests)}, including at most ${count(watchRoutes('STREAMS_MAX'))} watches`,

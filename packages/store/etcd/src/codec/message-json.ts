@@ -34,6 +34,27 @@ export function toJson(type: AnyMessage, message: unknown): Values {
   return json;
 }
 
+/** The text of toJson(), in pieces that hold at most one value each. */
+export function* jsonPieces(type: AnyMessage, message: unknown): Generator<string> {
+  let separator = '';
+  yield '{';
+  for (const field of type.fields) {
+    const value = (message as Values)[field.name];
+    if (value === undefined || value === null || isDefault(value)) continue;
+    const isList = field.repeated || field.kind === 'packed';
+    yield `${separator}"${field.name}":${isList ? '[' : ''}`;
+    separator = ',';
+    for (const [index, item] of (isList ? (value as readonly unknown[]) : [value]).entries()) {
+      if (index > 0) yield ',';
+      if (field.kind === 'message' && field.messageType !== null)
+        yield* jsonPieces(field.messageType(), item);
+      else yield JSON.stringify(valueToJson(field, item));
+    }
+    if (isList) yield ']';
+  }
+  yield '}';
+}
+
 function valueToJson({ kind, names, messageType }: NamedField, value: unknown): unknown {
   switch (kind) {
     case 'bytes':

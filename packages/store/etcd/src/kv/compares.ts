@@ -43,6 +43,10 @@ export function evaluateCompare(compare: Compare, entries: readonly Entry[]): bo
   });
 }
 
+export function comparesValues({ target }: Compare): boolean {
+  return target === TARGET.value;
+}
+
 function numberOf(entry: Entry, target: number): Int64 {
   switch (target) {
     case TARGET.create:

@@ -11,7 +11,7 @@ import type { Compare, RangeRequest, TxnRequest } from '../codec/kv-messages.js'
 import type { Caller } from '../ports.js';
 import { kvdRevision } from '../services/id-mapping.js';
 import { isStatus, status, StatusError } from '../services/status.js';
-import { evaluateCompare } from './compares.js';
+import { comparesValues, evaluateCompare } from './compares.js';
 import { findRange } from './range.js';
 import { isSingleKey, rangeOf } from './ranges.js';
 import { type RangeResult, readKey, readRange } from './reads.js';
@@ -63,7 +63,10 @@ export class ConditionEvaluator {
       return evaluateCompare(compare, entry === null ? [] : [entry]);
     }
     const range = rangeOf(compare);
-    const { entries, count } = await readRange(this.#caller, range, this.#revision);
+    const query = { ...range, keysOnly: !comparesValues(compare) };
+    const { entries, count } = await this.#caller.memory.discarding(() =>
+      readRange(this.#caller, query, this.#revision),
+    );
     // The range is unchanged if it has as many keys as before, and none of them was modified after this revision.
     this.ranges.push(
       { ...range, target: 'count', comparison: '=', number: count },

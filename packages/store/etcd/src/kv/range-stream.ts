@@ -12,7 +12,7 @@ import type { RangeRequest, RangeResponse } from '../codec/kv-messages.js';
 import type { DraftOf } from '../codec/message.js';
 import type { Caller } from '../ports.js';
 import { CODE, StatusError } from '../services/status.js';
-import { withLargeResponsePermit } from './large-response-limiter.js';
+import { withLongReadPermit } from './long-read-limiter.js';
 import {
   checkRange,
   hasFilters,
@@ -40,7 +40,8 @@ export async function* rangeStream(caller: Caller, request: RangeRequest): Async
     !isEmpty(rangeOf(request)) &&
     request.revision !== 1 &&
     request.sort_target === SORT_TARGET.key;
-  yield* isPaged ? streamPages(caller, request) : split(await range(caller, request));
+  if (isPaged) yield* streamPages(caller, request);
+  else yield* split(await range(caller, request).finally(() => caller.memory.onResponseBuilt()));
 }
 
 /**
@@ -71,8 +72,7 @@ async function* streamPages(caller: Caller, request: RangeRequest): AsyncGenerat
     if (page.entries.length > 0) yield { kvs: page.entries.map((entry) => keyValue(entry)) };
     chunkKeysMax = Math.min(2 * chunkKeysMax, PAGE_ENTRIES_MAX);
     const nextQuery = { ...firstQuery, from: page.next, limit: Math.min(chunkKeysMax, limit - keysRead) };
-    // The permit is a semaphore that limits how many large responses are assembled in memory at once.
-    page = await withLargeResponsePermit(caller, () => readPage(caller, nextQuery, revision));
+    page = await withLongReadPermit(caller, () => readPage(caller, nextQuery, revision));
     keysRead += page.entries.length;
   }
   const lastEntry = page.entries.at(-1);

@@ -51,10 +51,10 @@ export async function readAsRequested<Result extends { readonly revision: Revisi
     const found = await read(null, consistency);
     return { found, header: caller.headers.at(found.revision) };
   }
-  const [current, found] = await Promise.all([
-    currentRevision(caller, consistency),
-    read(kvdRevision(revision), consistency),
-  ]);
+  const reads = [currentRevision(caller, consistency), read(kvdRevision(revision), consistency)] as const;
+  // A read that went on after the call has failed would reserve memory that nobody returns.
+  await Promise.allSettled(reads);
+  const [current, found] = await Promise.all(reads);
   return { found, header: caller.headers.at(Math.max(current, found.revision)) };
 }
 
@@ -67,11 +67,9 @@ export async function findRange(
 ): Promise<RangeResult> {
   if (isSingleKey(request) && !hasFilters(request)) {
     const { entry, revision } = await readKey(caller, request.key, at, consistency);
-    return {
-      entries: entry === null || request.count_only ? [] : [entry],
-      count: entry === null ? 0 : 1,
-      revision,
-    };
+    const entries = entry === null || request.count_only ? [] : [entry];
+    await caller.memory.add(entries);
+    return { entries, count: entry === null ? 0 : 1, revision };
   }
   // kvd can read only in key order and has no revision filters. For any other order or a filter, read the whole range
   // (limit 0), and filter and sort it here.
@@ -87,8 +85,17 @@ export async function findRange(
     },
     at,
     consistency,
+    readsAll ? (entries) => candidatesAmong(entries, request) : undefined,
   );
   return readsAll ? { ...found, entries: filterAndSort(found.entries, request) } : found;
+}
+
+/** Those of the entries read so far that may be in the response, and one more, which shows that it is truncated. */
+function candidatesAmong(entries: readonly Entry[], request: RangeRequest): readonly Entry[] {
+  if (request.count_only) return [];
+  if (request.limit <= 0 || entries.length <= request.limit)
+    return entries.filter((entry) => matchesFilters(entry, request));
+  return filterAndSort(entries, request).slice(0, request.limit + 1);
 }
 
 /** Filters and sorts, as etcd does after it has read. */

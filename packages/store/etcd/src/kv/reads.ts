@@ -23,8 +23,8 @@ import {
 } from '@kvd/store-protocol';
 import type { Caller } from '../ports.js';
 import { isStatus, status, statusOf } from '../services/status.js';
-import { cacheCount, cachedCount } from './count-cache.js';
-import { withLargeResponsePermit } from './large-response-limiter.js';
+import { cacheCount, cachedCount, type CountedView } from './count-cache.js';
+import { withLongReadPermit } from './long-read-limiter.js';
 import { isEmpty, type KeyRange, SMALLEST_KEY } from './ranges.js';
 
 export interface RangeResult {
@@ -37,6 +37,7 @@ export interface RangeResult {
 
 /** A `limit` of 0, or none, means all keys. */
 type RangeQuery = KeyRange & Partial<Pick<ScanRequest, 'limit' | 'keysOnly' | 'countOnly' | 'reverse'>>;
+type Selection = (entries: readonly Entry[]) => readonly Entry[];
 /** A request without its timeout, which is taken from the caller. */
 type Untimed<R> = R extends Request ? Omit<R, 'timeoutMs'> : never;
 type WithoutConsistency<R> = R extends object ? Omit<R, 'consistency'> : never;
@@ -106,7 +107,7 @@ export async function retryIfCompacted<Result>(
   const deadlineMs = performance.now() + caller.timeoutMs;
   for (;;) {
     try {
-      return await attempt();
+      return await caller.memory.attempt(attempt);
     } catch (error) {
       if (!isStatus(error, 'compacted') || isFinal(error)) throw error;
       if (caller.isDisconnected() || performance.now() >= deadlineMs) throw status('timedOut');
@@ -162,12 +163,16 @@ export function readPage(
   );
 }
 
-/** Reads a range, as `readKey()` reads a key. All pages are read at the same revision. */
+/**
+ * Reads a range, as `readKey()` reads a key. All pages are read at the same revision, and count toward the call's memory.
+ * After each, `select` may drop those of the entries so far that are not needed.
+ */
 export async function readRange(
   caller: Caller,
   query: RangeQuery,
   atRevision: Revision | null,
   consistency?: Consistency,
+  select?: Selection,
 ): Promise<RangeResult> {
   if (atRevision === EMPTY_STORE || isEmpty(query)) {
     // There can be no entries. One key is read anyway, to get the revision or the error that a scan would have had.
@@ -176,79 +181,87 @@ export async function readRange(
   }
   const readAll = async (): Promise<RangeResult> => {
     const page = await readPage(caller, query, atRevision, consistency);
-    const { revision, entries, count, next } = page;
-    // A request cannot name the empty store, so no further pages can be read at that revision.
-    if (next === null || revision === EMPTY_STORE) return { entries, count, revision };
-    // The permit is a semaphore that limits how many large responses are assembled in memory at once.
-    return withLargeResponsePermit(caller, () => readRest(caller, { ...SCAN_DEFAULTS, ...query }, page));
+    return readRest(caller, { ...SCAN_DEFAULTS, ...query }, page, select);
   };
   return atRevision === null ? retryIfCompacted(caller, readAll) : readAll();
 }
 
 /**
- * Reads the pages after the first. `query` is the query for the first page. Entries are collected up to its limit, and
- * the rest of the range is only counted, because etcd reports the size of the whole range.
+ * Continues after the first page of `query`. Entries are collected up to its limit, and the rest of the range is only
+ * counted, because etcd reports the size of the whole range.
  */
 async function readRest(
   caller: Caller,
   query: Required<RangeQuery>,
   firstPage: SuccessOf<'page'>,
+  select?: Selection,
 ): Promise<RangeResult> {
-  const { from, to, countOnly, reverse } = query;
+  const { from, to, limit, countOnly, reverse } = query;
   const { revision } = firstPage;
-  const { replicaClient } = caller;
-  const view = { revision, erasureId: caller.ports.lastErasureId() };
-  const entries: Entry[] = [...firstPage.entries];
-  // True if the client is paginating. etcd reports the count of the whole range with every page. To avoid counting
-  // again each time, the number of remaining keys is cached for the client's next request.
-  const isPaginating = query.limit > 0 && !countOnly && !reverse;
-  const cachedRangeCount = isPaginating ? cachedCount(replicaClient, view, query) : undefined;
-  let { count } = firstPage;
-  let page = firstPage;
-  while (page.next !== null) {
-    if (cachedRangeCount !== undefined && entries.length >= query.limit) {
-      count = cachedRangeCount;
-      break;
-    }
-    const unreadRange = reverse ? { from, to: page.next } : { from: page.next, to };
-    // As in `query`, a limit of 0 means none.
-    const remainingLimit = query.limit === 0 ? 0 : query.limit - count;
-    // Once there are enough entries, the others are only counted.
-    const onlyCounts = countOnly || (query.limit > 0 && remainingLimit <= 0);
-    const nextQuery = {
-      ...query,
-      ...unreadRange,
-      countOnly: onlyCounts,
-      limit: onlyCounts ? 0 : remainingLimit,
-    };
-    page = await readPage(caller, nextQuery, revision);
-    for (const entry of page.entries) entries.push(entry);
+  let entries: readonly Entry[] = [];
+  let count = 0;
+  for (let page = firstPage; ; ) {
     count += page.count;
+    entries = entries.concat(page.entries);
+    await caller.memory.add(page.entries);
+    if (select !== undefined) {
+      caller.memory.remove(entries);
+      entries = select(entries);
+      await caller.memory.add(entries);
+    }
+    // A request cannot name the empty store, so no further pages can be read at that revision.
+    if (page.next === null || revision === EMPTY_STORE) return { entries, count, revision };
+    if (caller.isDisconnected()) throw status('canceled');
+    const unread = reverse ? { from, to: page.next } : { from: page.next, to };
+    if (countOnly || (limit > 0 && count >= limit)) {
+      const total = reverse
+        ? count + (await countKeys(caller, unread, revision))
+        : await countAfterPage(caller, query, revision, { count, restFrom: page.next });
+      return { entries, count: total, revision };
+    }
+    page = await readPage(caller, { ...query, ...unread, limit: limit === 0 ? 0 : limit - count }, revision);
   }
-  const lastKey = entries.at(-1)?.key;
-  // The client's next request will begin at the smallest key after `lastKey`, which is `rangeOfKey(lastKey).to`.
-  if (isPaginating && lastKey !== undefined && count > entries.length)
-    cacheCount(replicaClient, view, { from: rangeOfKey(lastKey).to, to }, count - entries.length);
-  return { entries, count, revision };
+}
+
+async function countKeys(caller: Caller, { from, to }: KeyRange, revision: Revision): Promise<number> {
+  let count = 0;
+  for (let next: Uint8Array | null = from; next !== null && !isEmpty({ from: next, to }); ) {
+    const query = { from: next, to, countOnly: true };
+    const page: SuccessOf<'page'> = await withLongReadPermit(caller, () => readPage(caller, query, revision));
+    count += page.count;
+    next = page.next;
+  }
+  return count;
 }
 
 /**
- * Counts all keys of a range, given that `count` of them lie before the key `restFrom`. Caches the count of the rest,
- * which a paginating client requests next.
+ * Counts all keys of a range, given that `count` of them lie before the key `restFrom`. For a client that paginates, only
+ * the first page counts the rest of the range. Each later one counts the keys since the start of the page before it.
  */
 export async function countAfterPage(
   caller: Caller,
-  range: KeyRange,
+  { from, to }: KeyRange,
   revision: Revision,
   { count, restFrom }: { readonly count: number; readonly restFrom: Uint8Array },
 ): Promise<number> {
-  const rest = { from: restFrom, to: range.to };
   const view = { revision, erasureId: caller.ports.lastErasureId() };
   const total =
-    cachedCount(caller.replicaClient, view, range) ??
-    count + (await readRange(caller, { ...rest, countOnly: true }, revision)).count;
-  cacheCount(caller.replicaClient, view, rest, total - count);
+    (await countFromCache(caller, view, { from, to })) ??
+    count + (await countKeys(caller, { from: restFrom, to }, revision));
+  cacheCount(caller.replicaClient, view, { from, to }, total);
   return total;
+}
+
+async function countFromCache(caller: Caller, view: CountedView, range: KeyRange): Promise<number | null> {
+  const known = cachedCount(caller.replicaClient, view, range);
+  if (known === null) return null;
+  try {
+    return known.count - (await countKeys(caller, { from: known.from, to: range.from }, view.revision));
+  } catch (error) {
+    // The client may have lost its permission for the keys before its range.
+    if (isStatus(error, 'permissionDenied')) return null;
+    throw error;
+  }
 }
 
 /** Returns the current revision, by reading a key that every user may read. */

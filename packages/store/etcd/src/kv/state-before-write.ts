@@ -29,6 +29,8 @@ export async function entriesBeforeDeletion(
   range: KeyRange,
   revision: Revision,
 ): Promise<readonly Entry[]> {
-  const parts = scopedRanges(range).map((part) => entriesBeforeWrite(caller, part, revision));
-  return (await Promise.all(parts)).flat();
+  let entries: readonly Entry[] = [];
+  for (const part of scopedRanges(range))
+    entries = entries.concat(await entriesBeforeWrite(caller, part, revision));
+  return entries;
 }

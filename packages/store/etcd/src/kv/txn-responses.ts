@@ -17,10 +17,13 @@ import type {
 } from '../codec/kv-messages.js';
 import type { Caller } from '../ports.js';
 import { etcdRevision } from '../services/id-mapping.js';
-import { filterAndSort, findRange, keyValue, rangeResponse } from './range.js';
+import { filterAndSort, findRange, hasFilters, keyValue, rangeResponse } from './range.js';
 import { containsKey, isSingleKey, type KeyRange, rangesOverlap, rangeOf } from './ranges.js';
 import { type RangeResult, readKey, readRange } from './reads.js';
 import { entriesBeforeDeletion, entriesBeforeWrite } from './state-before-write.js';
+
+/** Each of these reads may return the largest value before any is counted (response-memory.ts). */
+const CONCURRENT_STEPS_MAX = 4;
 
 /** The branch that a transaction took (`success` if `succeeded`, else `failure`), with its operations as `steps`. */
 export interface TxnPath {
@@ -73,7 +76,10 @@ export class TxnResponseBuilder {
     let start = 0;
     while (start < steps.length) {
       const group = concurrentStepsFrom(steps, start);
-      responses.push(...(await Promise.all(group.map((step) => this.#buildStep(step)))));
+      const building = group.map((step) => this.#buildStep(step));
+      // No step may go on reading after the call has failed, or it would reserve memory that nobody returns.
+      await Promise.allSettled(building);
+      responses.push(...(await Promise.all(building)));
       start += group.length;
     }
     return { header: {}, succeeded, responses };
@@ -97,6 +103,7 @@ export class TxnResponseBuilder {
       const { entry } = put.prev_kv
         ? await readKey(this.#caller, put.key, this.#revisionBeforeTxn)
         : { entry: null };
+      if (entry !== null) await this.#caller.memory.add([entry]);
       return { response_put: { header, prev_kv: entry && keyValue(entry) } };
     }
     // The remaining kind of operation is a deletion.
@@ -174,21 +181,20 @@ export class TxnResponseBuilder {
 }
 
 /**
- * The steps from `start` on that may be built concurrently: all consecutive single-key steps. Any other step is built
+ * The steps from `start` on that may be built concurrently: a few consecutive single-key steps. Any other step is built
  * alone, because its result may be large.
  */
 function concurrentStepsFrom(steps: readonly TxnStep[], start: number): readonly TxnStep[] {
-  const firstLargeStep = steps.findIndex((step, index) => index >= start && !isSingleKeyStep(step));
-  if (firstLargeStep < 0) return steps.slice(start);
-  if (firstLargeStep === start) return steps.slice(start, start + 1);
-  return steps.slice(start, firstLargeStep);
+  const next = steps.slice(start, start + CONCURRENT_STEPS_MAX);
+  const firstLargeStep = next.findIndex((step) => !isSingleKeyStep(step));
+  return firstLargeStep < 0 ? next : next.slice(0, Math.max(1, firstLargeStep));
 }
 
 /** True if the step's response holds at most one key. */
 function isSingleKeyStep({ operation, inner }: TxnStep): boolean {
   const { request_range: range, request_delete_range: deletion } = operation;
   if (inner !== undefined || deletion?.prev_kv === true) return false;
-  return range === null || isSingleKey(range);
+  return range === null || (isSingleKey(range) && !hasFilters(range));
 }
 
 /** The operations that were executed, with nested transactions flattened. */

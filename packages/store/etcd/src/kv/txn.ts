@@ -1,7 +1,7 @@
 /**
  * Implements etcd's Txn RPC. The writes of a transaction become one kvd command, an entry in the replicated log. Its
  * reads are performed afterward, at the command's revision or the one before, since kvd can read past revisions. The
- * response can therefore be as large as that of any other read. There are three strategies:
+ * response can therefore be as large as that of any other read (response-memory.ts). There are three strategies:
  *
  * - `readOnly()`: everything is read at one revision, and no command is sent.
  * - `writeDirectly()`: the conditions and the writes of both branches become one command.
@@ -103,6 +103,7 @@ async function writeDirectly(caller: Caller, request: TxnRequest): Promise<TxnOu
 async function writeOptimistically(caller: Caller, request: TxnRequest): Promise<TxnOutcome> {
   const deadlineMs = performance.now() + caller.timeoutMs;
   while (performance.now() < deadlineMs) {
+    caller.memory.clear();
     const evaluator = new ConditionEvaluator(caller, await currentRevision(caller), 'linearizable');
     const path = await evaluator.pathOf(request);
     const writes = writesOf(operationsOf(path));

@@ -8,6 +8,7 @@
  */
 import { bearerOf, NO_TOKEN, type TokenId, tokenIdOf } from '@kvd/store-protocol';
 import type { Socket } from 'node:net';
+import { type CallChannel, ResponseMemory } from '../kv/response-memory.js';
 import type { Caller, EtcdPorts } from '../ports.js';
 import { ResponseHeaders } from '../services/id-mapping.js';
 import { CODE, StatusError, statusOf } from '../services/status.js';
@@ -91,6 +92,13 @@ export class CallAuthenticator {
   }
 
   #callerWith(userId: TokenId, socket: Socket, metadata: CallMetadata): Caller {
+    const channel: CallChannel = {
+      timeoutMs: Math.min(metadata.timeoutMs ?? TIMEOUT_MS, TIMEOUT_MS),
+      isDisconnected: metadata.isDisconnected,
+      onDisconnect: metadata.onDisconnect,
+      isWritable: metadata.isWritable,
+      whenWritable: metadata.whenWritable,
+    };
     return {
       ports: this.#ports,
       headers: this.#headers,
@@ -98,12 +106,9 @@ export class CallAuthenticator {
       replicaClient: this.#ports.replicaClientOf(userId),
       remoteAddress: socket.remoteAddress ?? '',
       connection: socket,
-      timeoutMs: Math.min(metadata.timeoutMs ?? TIMEOUT_MS, TIMEOUT_MS),
+      memory: new ResponseMemory(channel),
       requiresLeader: metadata.requiresLeader,
-      isDisconnected: metadata.isDisconnected,
-      onDisconnect: metadata.onDisconnect,
-      isWritable: metadata.isWritable,
-      whenWritable: metadata.whenWritable,
+      ...channel,
     };
   }
 }

@@ -108,6 +108,8 @@ ${ended.join('')}`;
           const error = asStatus(thrown, caller.userId);
           countEnd(counts, error.code);
           throw error;
+        } finally {
+          caller.memory.onResponseBuilt();
         }
       },
     };

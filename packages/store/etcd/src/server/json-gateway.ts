@@ -6,9 +6,10 @@
 import { createServer, type IncomingMessage, type Server, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
+import { pipeline } from 'node:stream/promises';
 import { KvdError } from '@kvd/store-protocol';
 import { WebSocketServer } from 'ws';
-import { fromJson, toJson } from '../codec/message-json.js';
+import { fromJson, jsonPieces, toJson } from '../codec/message-json.js';
 import type { Caller } from '../ports.js';
 import type { StreamMethod, UnaryMethod } from '../services/method.js';
 import { asStatus, CODE, status, StatusError } from '../services/status.js';
@@ -41,6 +42,7 @@ const TIMEOUTS = {
 
 /** How long a client may leave responses unread. */
 const UNREAD_MS = 30_000;
+const CHUNK_LENGTH = 64 * 1024;
 
 /**
  * The path prefixes used by older clients, which etcd serves as well. Replacing the match with `/v3/` turns
@@ -126,7 +128,8 @@ export class JsonGateway {
       : await readMessages(request, uploads.authenticated, JSON_BYTES_MAX);
     if (method.kind === 'stream') return serveHttpStream(response, method, messages, caller);
     const result = await method.handle(caller, fromJson(method.request, messages[0] ?? {}));
-    send(response, 200, toJson(method.response, result));
+    if (caller.memory.isLarge) await sendInPieces(response, jsonPieces(method.response, result));
+    else send(response, 200, toJson(method.response, result));
   }
 
   async #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): Promise<void> {
@@ -233,6 +236,23 @@ function pathOf({ url = '' }: IncomingMessage): string {
 function send(response: ServerResponse, httpStatus: number, json: object): void {
   if (response.destroyed || response.writableEnded) return;
   response.writeHead(httpStatus, { 'Content-Type': 'application/json' }).end(`${JSON.stringify(json)}\n`);
+}
+
+/** Encodes only as fast as the client reads. The whole text would take several times the memory of its entries. */
+async function sendInPieces(response: ServerResponse, pieces: Iterable<string>): Promise<void> {
+  function* chunks(): Generator<string> {
+    let chunk = '';
+    for (const piece of pieces) {
+      chunk += piece;
+      if (chunk.length < CHUNK_LENGTH) continue;
+      yield chunk;
+      chunk = '';
+    }
+    yield `${chunk}\n`;
+  }
+  response.writeHead(200, { 'Content-Type': 'application/json' });
+  // A client that disconnects is no failure of the replica.
+  await pipeline(chunks(), response).catch(() => undefined);
 }
 
 /**

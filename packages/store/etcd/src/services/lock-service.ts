@@ -268,7 +268,9 @@ async function readContenders(
   name: Uint8Array,
   atRevision: Revision | null = null,
 ): Promise<{ readonly contenders: readonly Entry[]; readonly revision: Revision }> {
-  const { entries, revision } = await readRange(caller, contendersRangeOf(name), atRevision);
+  const { entries, revision } = await caller.memory.discarding(() =>
+    readRange(caller, contendersRangeOf(name), atRevision),
+  );
   return { contenders: entries.toSorted((a, b) => a.createRevision - b.createRevision), revision };
 }
 

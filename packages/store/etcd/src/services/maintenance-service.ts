@@ -20,7 +20,7 @@ import {
   strings,
   safeInteger,
 } from '../codec/message.js';
-import { withLargeResponsePermit } from '../kv/large-response-limiter.js';
+import { withLongReadPermit } from '../kv/long-read-limiter.js';
 import type { Caller, KeysHash } from '../ports.js';
 import { catchUp, checkAdmin, requestMembers } from './admin-requests.js';
 import { ETCD_VERSION, etcdRevision, kvdRevision, termOf } from './id-mapping.js';
@@ -172,8 +172,8 @@ async function hashKeys(caller: Caller, revision: Revision | null): Promise<Keys
   // A follower may not have applied the revision yet.
   if (revision > appliedRevision) await catchUp(caller);
   const deadlineMs = performance.now() + caller.timeoutMs;
-  // Hashing an older revision shares the concurrency limit of large responses.
-  return withLargeResponsePermit(caller, () =>
+  // Hashing an older revision shares the concurrency limit of long reads.
+  return withLongReadPermit(caller, () =>
     ports.hashKeys(revision, () => !caller.isDisconnected() && performance.now() < deadlineMs),
   );
 }

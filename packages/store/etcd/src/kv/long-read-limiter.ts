@@ -1,7 +1,6 @@
 /**
- * Bounds the memory used by large etcd range responses. kvd reads a range in pages, and a response of several pages
- * must be assembled in memory. A process-wide semaphore lets only a few be assembled at a time, and none for a client
- * that leaves earlier responses unread.
+ * Limits the concurrent steps of long reads: the pages of a stream or of a count, and hashes. A process-wide semaphore lets
+ * only a few run at a time, and none for a client that leaves earlier responses unread.
  */
 import type { Caller } from '../ports.js';
 import { status } from '../services/status.js';
@@ -12,10 +11,10 @@ const waiting: (() => void)[] = [];
 let inFlight = 0;
 
 /**
- * Waits for a permit, then assembles the rest of a response.
+ * Waits for a permit, then runs the step.
  * @throws StatusError if the client has disconnected by then
  */
-export async function withLargeResponsePermit<Result>(
+export async function withLongReadPermit<Result>(
   caller: Caller,
   build: () => Promise<Result>,
 ): Promise<Result> {
