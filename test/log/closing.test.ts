@@ -6,30 +6,34 @@ import { DiskFiles } from '../../packages/log/library/src/disk-files.js';
 import { until } from '../support/kvd-process.js';
 import { Counter, Counters, PATIENT } from './support/counters.js';
 
-test('a snapshot of small chunks is ended at the next one', async (t) => {
-  const progress = { chunks: 0, hasEnded: false };
-  async function* endless(): AsyncGenerator<Uint8Array> {
-    try {
-      for (;;) {
-        await sleep(10);
-        progress.chunks += 1;
-        yield Buffer.from(' ');
+for (const [which, slowFrom] of [
+  ['the initial', 0],
+  ['a later', 1],
+] as const)
+  test(`${which} snapshot is ended at its next chunk, however small`, async (t) => {
+    const progress = { chunks: 0, hasEnded: false };
+    async function* endless(): AsyncGenerator<Uint8Array> {
+      try {
+        for (;;) {
+          await sleep(10);
+          progress.chunks += 1;
+          yield Buffer.from(' ');
+        }
+      } finally {
+        progress.hasEnded = true;
       }
-    } finally {
-      progress.hasEnded = true;
     }
-  }
-  const counter = new Counter();
-  const machine = Object.assign(counter, {
-    snapshot: () => (counter.total === 0 ? [Buffer.from('0')] : endless()),
+    const counter = new Counter();
+    const machine = Object.assign(counter, {
+      snapshot: () => (counter.total < slowFrom ? [Buffer.from('0')] : endless()),
+    });
+    const log = await new Counters(t).open('1', { machine });
+    await log.submit(1, PATIENT);
+    const backup = t.rejects(log.backup(PATIENT), { code: 'KVD_CLOSED' });
+    await until(() => progress.chunks > 0, 'the snapshot');
+    await Promise.all([log.close(), backup]);
+    await until(() => progress.hasEnded, 'the end of the snapshot');
   });
-  const log = await new Counters(t).open('1', { machine });
-  await log.submit(1, PATIENT);
-  const backup = t.rejects(log.backup(PATIENT), { code: 'KVD_CLOSED' });
-  await until(() => progress.chunks > 0, 'the snapshot');
-  await Promise.all([log.close(), backup]);
-  await until(() => progress.hasEnded, 'the end of the snapshot');
-});
 
 test('files that are open or being opened are closed with their directory', {
   skip: !existsSync('/proc/self/fd'),

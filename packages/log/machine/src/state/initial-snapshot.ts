@@ -8,6 +8,7 @@
  */
 import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { isDamage } from '@kvd/storage';
+import type { SnapshotChunks } from '../machine.js';
 import { writeFile } from '../recovery/new-cluster.js';
 import { iterateUntilAborted } from '../until-aborted.js';
 import { inBlocks } from './machine-driver.js';
@@ -71,10 +72,9 @@ export class InitialSnapshot {
     try {
       const chunks = driver.snapshot({ index: 0, version });
       const machineBlocks = iterateUntilAborted(
-        inBlocks(chunks, PAGE_BYTES_MAX, () => this.abandoned.throwIfAborted()),
+        inBlocks(chunks, PAGE_BYTES_MAX, this.chunkCheckOf(chunks)),
         this.abandoned,
       );
-      // Unlike a regular snapshot, it is not canceled by a close, which is when it is needed.
       void queue.run(() =>
         this.write(version, machineBlocks).catch((error: unknown) => {
           onFailure(error);
@@ -84,6 +84,20 @@ export class InitialSnapshot {
     } catch (error) {
       onFailure(error);
     }
+  }
+
+  /**
+   * A close is when this snapshot is needed, so unlike a regular one it is completed if that does not mean waiting for the
+   * machine. A close ends only asynchronous chunks that were already being read.
+   */
+  private chunkCheckOf(chunks: SnapshotChunks): () => void {
+    const { queue } = this.parts;
+    let endsAtClose = false;
+    return () => {
+      this.abandoned.throwIfAborted();
+      endsAtClose ||= Symbol.asyncIterator in chunks && !queue.isClosed;
+      if (endsAtClose) queue.checkWanted();
+    };
   }
 
   private async write(version: number, machineBlocks: AsyncIterable<Uint8Array>): Promise<void> {
