@@ -1,25 +1,15 @@
-/** Follows "Point-in-time recovery" of LOG-IN-PRODUCTION.md, with the installed package, three processes and TLS. */
+/** Rewinds a log without an archive, from a directory and a backup, with the installed package, three processes and TLS. */
 import { execFileSync } from 'node:child_process';
 import { renameSync } from 'node:fs';
 import path from 'node:path';
 import t from 'tap';
-import { kvctlBin } from '../support/cluster.js';
-import { ExampleCluster, installProject } from './support/example-cluster.js';
+import { createCertificates, ExampleCluster, installProject } from './support/example-cluster.js';
 import { ExampleLoad } from './support/example-load.js';
 
 const project = installProject(t);
 const FLAGS = ['--snapshotSlots=20', `--retainBytes=${16 * 1024 * 1024}`];
 const WRONG = { to: 'typo', cents: 1_000_000 };
 const WRITERS = 4;
-
-function createCertificates() {
-  const directory = path.join(project, 'tls');
-  execFileSync(process.execPath, [kvctlBin, 'cert', 'create', '--dir', directory, '--hosts', '127.0.0.1'], {
-    stdio: 'pipe',
-  });
-  const file = (name: string): string => path.join(directory, name);
-  return { ca: file('ca.pem'), cert: file('127.0.0.1.pem'), key: file('127.0.0.1.key') };
-}
 
 /** The one step that is a program, because it needs the machine. */
 function rewind(options: { data: string; backup: string; toIndex: number; into: string; id: number }): void {
@@ -37,7 +27,7 @@ t.test('the ledger is rewound to just before a wrong command, and grows back to 
     t,
     path.join(project, 'ledger.mjs'),
     FLAGS,
-    createCertificates(),
+    createCertificates(project),
   );
   const load = new ExampleLoad(cluster, '/entries', (to) => ({ to, cents: 1 }), WRITERS);
   await load.untilMore(100);

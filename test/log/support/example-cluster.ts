@@ -7,7 +7,7 @@ import path from 'node:path';
 import type { MachineStatus } from '@kvd/log-library';
 import { freePorts } from '@kvd/processes';
 import type { Test } from 'tap';
-import { jsonLines, root, runProgram } from '../../support/cluster.js';
+import { jsonLines, kvctlBin, root, runProgram } from '../../support/cluster.js';
 import { http, peersOf, until } from '../../support/kvd-process.js';
 import { call } from './admin.js';
 
@@ -36,6 +36,15 @@ export interface TlsFiles {
   readonly ca: string;
   readonly cert: string;
   readonly key: string;
+}
+
+export function createCertificates(project: string): TlsFiles {
+  const directory = path.join(project, 'tls');
+  execFileSync(process.execPath, [kvctlBin, 'cert', 'create', '--dir', directory, '--hosts', '127.0.0.1'], {
+    stdio: 'pipe',
+  });
+  const file = (name: string): string => path.join(directory, name);
+  return { ca: file('ca.pem'), cert: file('127.0.0.1.pem'), key: file('127.0.0.1.key') };
 }
 
 type ReplicaStatus = Pick<MachineStatus, 'id' | 'role' | 'ready' | 'leader' | 'index' | 'snapshotIndex'>;

@@ -7,6 +7,8 @@ const RETRY_MS = 20;
 export class ExampleLoad {
   /** The index that apply() reported for each acknowledged command. Null if a crash lost the result. */
   readonly acknowledged = new Map<string, number | null>();
+  /** The commands that apply() has rejected, if that is expected. */
+  readonly rejected = new Set<string>();
   readonly unexpectedErrors: string[] = [];
   readonly #writers: Promise<void>[];
   #commands = 0;
@@ -18,9 +20,10 @@ export class ExampleLoad {
     private readonly route: string,
     private readonly commandOf: (name: string) => unknown,
     writers: number,
+    private readonly expectsRejections = false,
   ) {
     this.#writers = Array.from({ length: writers }, async () => {
-      while (!this.#isStopped && !cluster.isClosed) await this.#submit(`c${this.#commands++}`);
+      while (!this.#isStopped && !cluster.isClosed) await this.submit(`c${this.#commands++}`);
     });
   }
 
@@ -35,7 +38,8 @@ export class ExampleLoad {
     await Promise.all(this.#writers);
   }
 
-  async #submit(name: string): Promise<void> {
+  /** Resolves when the outcome is known. */
+  async submit(name: string): Promise<void> {
     while (!this.cluster.isClosed && !this.acknowledged.has(name)) {
       const { running } = this.cluster;
       const id = running[this.#attempts++ % running.length] ?? 1;
@@ -50,6 +54,8 @@ export class ExampleLoad {
       } catch (error) {
         const { status, message } = error as Error & { status: number };
         if (message.includes('KVD_RESULT_LOST')) this.acknowledged.set(name, null);
+        else if (this.expectsRejections && message.includes('KVD_REJECTED'))
+          return void this.rejected.add(name);
         else if ([0, 503, 504].includes(status)) await sleep(RETRY_MS);
         else return void this.unexpectedErrors.push(message);
       }

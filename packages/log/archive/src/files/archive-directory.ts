@@ -34,7 +34,7 @@ import { ArchiveError } from '../errors.js';
 
 /** Each service has a format of its own, so a release that knows only the store's archives refuses the others. */
 const FORMATS: Readonly<Record<Service, number>> = { kvd: 1, 'kvd/log': 2 };
-const IDENTITY = 'archive.json';
+export const IDENTITY_FILE = 'archive.json';
 const PROGRESS = /^progress-(\d{16})-(\d{16})-(\d{16})$/;
 /** The file in which release 0.9.0 and earlier ones keep the progress. */
 const PROGRESS_JSON = 'progress.json';
@@ -108,7 +108,7 @@ export class ArchiveDirectory {
     }
     const { format, clusterId } = parseJsonObject(text);
     if (typeof format !== 'number' || typeof clusterId !== 'string')
-      throw new ArchiveError('damaged', `${join(this.path, IDENTITY)} is damaged`);
+      throw new ArchiveError('damaged', `${join(this.path, IDENTITY_FILE)} is damaged`);
     const service = (Object.keys(FORMATS) as Service[]).find((each) => FORMATS[each] === format);
     if (service === undefined)
       throw new ArchiveError(
@@ -120,7 +120,7 @@ export class ArchiveDirectory {
 
   async initialize({ clusterId, service }: ArchiveIdentity): Promise<void> {
     const identity = { format: FORMATS[service], clusterId, name: randomBytes(16).toString('hex') };
-    await this.write(IDENTITY, [Buffer.from(`${JSON.stringify(identity)}\n`)]);
+    await this.write(IDENTITY_FILE, [Buffer.from(`${JSON.stringify(identity)}\n`)]);
   }
 
   /**
@@ -133,7 +133,7 @@ export class ArchiveDirectory {
   }
 
   #identityText(): Promise<string | null> {
-    return readFile(join(this.path, IDENTITY), 'utf8').catch(ifMissing(null));
+    return readFile(join(this.path, IDENTITY_FILE), 'utf8').catch(ifMissing(null));
   }
 
   async list(extensions = ORIGINAL): Promise<Listing> {

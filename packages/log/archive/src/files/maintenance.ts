@@ -172,7 +172,7 @@ function isWorthMerging(run: readonly ArchiveSegment[]): boolean {
  * Merges the segments into one file, then removes them.
  * @throws ArchiveError damaged: one of them is damaged
  */
-async function mergeSegments(
+export async function mergeSegments(
   directory: ArchiveDirectory,
   segments: readonly ArchiveSegment[],
 ): Promise<void> {

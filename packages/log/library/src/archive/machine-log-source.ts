@@ -44,7 +44,13 @@ export class MachineLogSource implements LogSource {
     if (state === null || this.refusal !== null) return this.#checkpoint;
     const { loop, slots } = log.handle;
     const { appliedThrough: slot, commands, metadata } = state;
-    this.#checkpoint = { slot, revision: commands.lastIndex, stateHash: metadata.history?.toString() ?? '' };
+    // A peer may still be asked which commands of the last slots were rejected.
+    if (this.replica.recordedThrough >= slot)
+      this.#checkpoint = {
+        slot,
+        revision: commands.lastIndex,
+        stateHash: metadata.history?.toString() ?? '',
+      };
     // Left alone, a follower defers applying slots, and a log records them as chosen only with its next write.
     if (slot < slots.chosenThrough || slots.durableChosenThrough < slot) {
       loop.wake();
@@ -54,8 +60,13 @@ export class MachineLogSource implements LogSource {
     return this.#checkpoint;
   }
 
+  /** The annotation of a slot says which of its commands were rejected, which the log alone does not. */
   async read(from: number, through: number, bytesMax: number): Promise<readonly ArchivedEntry[]> {
     const { slots } = this.replica.log.handle;
-    return asPromise<readonly ArchivedEntry[]>((done) => slots.read(from, through, bytesMax, done));
+    const entries = await asPromise<readonly ArchivedEntry[]>((done) =>
+      slots.read(from, through, bytesMax, done),
+    );
+    const records = await this.replica.recordsOf(from, entries.at(-1)?.slot ?? from);
+    return entries.map(({ slot, value }) => ({ slot, value, annotation: records.get(slot) }));
   }
 }

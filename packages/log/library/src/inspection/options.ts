@@ -1,27 +1,31 @@
 /** Declares and documents the options of inspectLog(), storedEntries() and replayLog(). */
 import type { LogEntry, Machine } from '@kvd/machine';
 
-/** The options of {@link inspectLog}. It takes either `data` or `backup`. */
+/** The options of {@link inspectLog}. It takes one of `data`, `archive` and `backup`. */
 export interface InspectLogOptions {
   /** The data directory of a replica, which must be closed. */
   readonly data?: string | undefined;
+  /** The directory of `kvctl archive run`, which may be running. */
+  readonly archive?: string | undefined;
   /** The bytes of `log.backup()`, such as `fs.createReadStream(file)`. A Node.js stream is destroyed if the call fails. */
   readonly backup?: AsyncIterable<Uint8Array> | Iterable<Uint8Array> | undefined;
   /** An existing directory for temporary files: a copy of the log's index, and in a replay, of the backup. Default: `os.tmpdir()`. */
   readonly scratch?: string | undefined;
 }
 
-/** The options of {@link storedEntries}. */
+/** The options of {@link storedEntries}. It takes either `data` or `archive`. */
 export interface StoredEntriesOptions {
   /** The data directory of a replica, which must be closed. */
-  readonly data: string;
-  /** The index of the first command. Default: the oldest command that the directory has. */
+  readonly data?: string | undefined;
+  /** The directory of `kvctl archive run`, which may be running. */
+  readonly archive?: string | undefined;
+  /** The index of the first command. Default: the oldest command that the source has. */
   readonly from?: number | undefined;
   /** An existing directory for a temporary copy of the log's index. Default: `os.tmpdir()`. */
   readonly scratch?: string | undefined;
 }
 
-/** The options of {@link replayLog}. It takes `data`, `backup` or both. */
+/** The options of {@link replayLog}. It takes `data` or `archive`, a `backup`, or both. */
 export interface ReplayLogOptions<Command = unknown, Result = unknown> extends InspectLogOptions {
   /** A machine in its initial state. If it has `durableIndex()`, that must be 0. */
   readonly machine: Machine<Command, Result>;

@@ -1,4 +1,4 @@
-/** Brings a new machine to an earlier state of a closed replica or a backup. */
+/** Brings a new machine to an earlier state of a closed replica, an archive or a backup. */
 import {
   checkMachine,
   type LogEntry,
@@ -6,15 +6,18 @@ import {
   type Replay,
   replay,
   type ReplayTarget,
+  type SlotSource,
 } from '@kvd/machine';
 import { checkOptionNames, KvdError } from '@kvd/protocol';
 import { DiskFiles } from '../disk-files.js';
 import { checkChunks, withBackupStream } from '../recovery/backup-stream.js';
+import { ArchiveSource } from './archive-source.js';
 import type { ReplayLogOptions } from './options.js';
 import { Sources, withCode } from './sources.js';
 
 const OPTION_NAMES = [
   'data',
+  'archive',
   'backup',
   'machine',
   'toIndex',
@@ -26,7 +29,8 @@ const OPTION_NAMES = [
 
 /**
  * Brings a new machine to the state after a command. It starts from the latest of these that is not past the target, nor past
- * a command in `skip`: the directory's snapshot, the backup, the initial state. No timer fires, no peer is contacted, and the sources are not changed.
+ * a command in `skip`: the directory's snapshot, the archive's base backups, the backup, the initial state.
+ * No timer fires, no peer is contacted, and the sources are not changed.
  * If the target cannot be reached, the machine is not called, and the error names the indexes that can.
  *
  * @example
@@ -51,12 +55,15 @@ export async function replayLog<Command, Result>(
 function checkOptions(options: ReplayLogOptions): ReplayLogOptions {
   const {
     data,
+    archive,
     backup,
     machine,
     skip = [],
     onApplied,
   } = checkOptionNames('replayLog()', options, OPTION_NAMES);
-  if (data === undefined && backup === undefined) throw badRequest('replayLog() needs data, backup or both');
+  if ((data ?? archive ?? backup) === undefined)
+    throw badRequest('replayLog() needs data, backup or both, or an archive');
+  if (data !== undefined && archive !== undefined) throw badRequest('give data or archive, not both');
   if (backup !== undefined) checkChunks('backup', backup);
   checkMachine(machine as Machine<never>);
   if (!Array.isArray(skip) || [...skip].some((index) => !Number.isSafeInteger(index) || index < 1))
@@ -78,7 +85,7 @@ function targetOf({ toIndex, toTimeMs }: ReplayLogOptions): ReplayTarget {
 }
 
 async function replayFromSources(options: ReplayLogOptions): Promise<Replay> {
-  const { data, backup = null, machine, onApplied } = options;
+  const { backup = null, machine, onApplied } = options;
   const skip = [...(options.skip ?? [])];
   const target = targetOf(options);
   const sources = new Sources(options.scratch);
@@ -89,7 +96,7 @@ async function replayFromSources(options: ReplayLogOptions): Promise<Replay> {
     isInCallback = false;
   };
   try {
-    const source = data === undefined ? null : (await sources.openDirectory(data)).replica;
+    const source = await openSource(options, sources);
     const scratch = await DiskFiles.open(sources.createScratch());
     return await replay({
       source,
@@ -105,6 +112,11 @@ async function replayFromSources(options: ReplayLogOptions): Promise<Replay> {
   } finally {
     await sources.close();
   }
+}
+
+async function openSource({ data, archive }: ReplayLogOptions, sources: Sources): Promise<SlotSource | null> {
+  if (archive !== undefined) return ArchiveSource.open(archive);
+  return data === undefined ? null : (await sources.openDirectory(data)).replica;
 }
 
 function badRequest(problem: string): KvdError {

@@ -82,7 +82,8 @@ export const ARCHIVE_RESTORE_HELP = [
 ].join('\n\n');
 
 export const INSPECT_HELP = [
-  'Reads and verifies everything, and changes nothing. The replica must be stopped. Exits with 1 when ' +
+  'Reads and verifies everything, and changes nothing. A replica must be stopped, but an archiver may run. ' +
+    'Exits with 1 when ' +
     'anything is damaged, after showing what is still readable. -o json has the fields of inspectLog().',
   '--entries prints the index, the time, the version and the command, which is shown as JSON. Bytes ' +
     'appear as {"base64":"…"}, and numbers that JSON lacks as {"number":"…"}. Damaged commands are left ' +

@@ -1,6 +1,8 @@
 /** Runs `kvctl inspect`. */
-import { statSync } from 'node:fs';
-import { inspectLog, type LogInspection, storedEntries } from '@kvd/log-library';
+import { existsSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { IDENTITY_FILE } from '@kvd/archive';
+import { inspectLog, type LogInspection, storedEntries, type StoredEntriesOptions } from '@kvd/log-library';
 import { KvdError } from '@kvd/store-protocol';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
@@ -20,11 +22,12 @@ export async function inspect(out: Output, { path, entries, from, ...args }: Ins
   if (from !== undefined && !entries) throw usage('--from needs --entries');
   if (path === '-' || statSync(path, { throwIfNoEntry: false })?.isDirectory() !== true) {
     const backup = await openInput(path);
-    if (entries) throw usage('--entries needs a data directory: a backup has a state, but no commands');
+    if (entries)
+      throw usage('--entries needs a data directory or an archive: a backup has a state, but no commands');
     return printInspection(out, await inspectLog({ backup }).catch(refuse));
   }
   return withScratchDirectory(args.scratch, 'inspect', async (scratch) => {
-    const source = { data: path, scratch };
+    const source = existsSync(join(path, IDENTITY_FILE)) ? { archive: path } : { data: path, scratch };
     if (!entries) return printInspection(out, await inspectLog(source).catch(refuse));
     const failure = await printEntries(out, source, from);
     // The commands may be intact while another part is not.
@@ -46,7 +49,7 @@ const exitCodeFor = ({ damage }: LogInspection): ExitCode => (damage.length > 0 
 /** Continues after damaged commands where it can. Returns the KVD_STORAGE error that has ended the list, or null. */
 async function printEntries(
   out: Output,
-  source: { readonly data: string; readonly scratch: string },
+  source: StoredEntriesOptions,
   from: number | undefined,
 ): Promise<KvdError | null> {
   try {
