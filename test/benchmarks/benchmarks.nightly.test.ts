@@ -162,6 +162,10 @@ t.test('the log benchmarks report rates, memory and disk space', async (t) => {
   const growth = await run(t, ['log-growth', '--commands', '1000'], directory);
   t.equal(growth.code, 0, growth.stderr);
   t.match(growth.stdout, /^(\| [\d,.]+ ){4}\|$/m);
+  const archive = await run(t, ['log-archive', '--rounds', '1', '--seconds', '0.1', '--mib', '1'], directory);
+  t.equal(archive.code, 0, archive.stderr);
+  t.match(archive.stdout, /^\| 100 B, 64 in flight( \| [\d,.]+ → [\d,.]+){3} \|$/m);
+  t.match(archive.stdout, /^(\| [\d,.]+ ){4}\|$/m);
 });
 
 t.test('the idempotency benchmark reports memory and start time by the number of keys', async (t) => {

@@ -23,6 +23,10 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
     summary: 'the memory and disk space of kvd/log over ten million commands',
     load: () => import('./log/log-growth.js'),
   },
+  'log-archive': {
+    summary: 'what an archiver costs a kvd/log cluster, and the memory for writing and replaying an archive',
+    load: () => import('./log/log-archive.js'),
+  },
   cpu: {
     summary: 'CPU time per put, append and get, in the client and in each replica',
     load: () => import('./suites/cpu.js'),

@@ -14,24 +14,32 @@ export const FLOOR = program('./floor-member.js');
 
 export interface CounterMember {
   readonly url: string;
+  /** The address for its peers. */
+  readonly address: string;
   readonly directory: string;
 }
 
-/** Returns the leader. */
-export async function startCounter({ command, args }: CommandLine, sandbox: Sandbox): Promise<CounterMember> {
+export interface CounterLeader extends CounterMember {
+  /** All members, with the leader. */
+  readonly members: readonly CounterMember[];
+}
+
+export async function startCounter({ command, args }: CommandLine, sandbox: Sandbox): Promise<CounterLeader> {
   const ids = ['1', '2', '3'];
-  const peers: string[] = [];
-  for (const id of ids) peers.push(`${id}=127.0.0.1:${await sandbox.freePort()}`);
+  const addresses = new Map<string, string>();
+  for (const id of ids) addresses.set(id, `127.0.0.1:${await sandbox.freePort()}`);
+  const peers = [...addresses].map(([id, address]) => `${id}=${address}`);
   const members: CounterMember[] = [];
-  for (const id of ids) {
+  for (const [id, address] of addresses) {
     const port = await sandbox.freePort();
     const directory = sandbox.makeDirectory(id);
     sandbox.spawnServer({ command, args: [...args, id, peers.join(), String(port)] }, directory);
-    members.push({ url: `http://127.0.0.1:${port}`, directory });
+    members.push({ url: `http://127.0.0.1:${port}`, address, directory });
   }
   return waitFor('a leader', async () => {
     const leads = await Promise.all(members.map(({ url }) => fetchJson<boolean>(`${url}/leads`)));
-    return members[leads.indexOf(true)];
+    const leader = members[leads.indexOf(true)];
+    return leader && { ...leader, members };
   });
 }
 

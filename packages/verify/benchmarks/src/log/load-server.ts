@@ -2,6 +2,7 @@
 import { randomBytes } from 'node:crypto';
 import { createServer } from 'node:http';
 import { liveBytes } from '../harness/live-bytes.js';
+import { ownCpuUs } from '../harness/measure.js';
 import type { LoadResult } from './counter-cluster.js';
 
 export interface LoadedLog {
@@ -40,6 +41,7 @@ async function load(log: LoadedLog, inFlight: number, bytes: number, seconds: nu
 async function respond(log: LoadedLog, { pathname, searchParams }: URL): Promise<unknown> {
   if (pathname === '/leads') return log.isLeader;
   if (pathname === '/memory') return { live: liveBytes(), resident: process.memoryUsage.rss() };
+  if (pathname === '/cpu') return ownCpuUs();
   const number = (name: string): number => Number(searchParams.get(name));
   return load(log, number('inFlight'), number('bytes'), number('seconds'));
 }
