@@ -29,6 +29,8 @@ const TIMED = [
 const BACKGROUND = [
   'test/sim',
   'packages/verify/checker/test/transactions.nightly.test.ts',
+  'test/jobs/workflows/explorer-deep.nightly.test.ts',
+  'test/jobs/workflows/explorer-wide.nightly.test.ts',
   'test/jobs/workflows/structured-seeds.nightly.test.ts',
 ];
 /** Long files that also run on the other version of Node.js, because signals, terminals, promises, HTTP and garbage collection differ. */

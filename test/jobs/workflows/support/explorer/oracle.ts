@@ -213,8 +213,10 @@ export class Oracle {
   }
 
   onPatched({ job }: Run, path: string, isPatched: boolean): void {
-    const { patches } = this.of(job);
+    const { patches, interrupted } = this.of(job);
     if (patches.get(path) === !isPatched) this.report(4, `the patch ${path} changes its answer`);
+    // As the manual says, nothing shows in which step an old worker was lost. So it may have been the one that the patch adds.
+    if (isPatched && !patches.has(path) && interrupted.size > 0) interrupted.add(path);
     patches.set(path, isPatched);
   }
 
