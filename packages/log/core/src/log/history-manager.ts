@@ -105,10 +105,10 @@ export class HistoryManager {
         ? "it differed from the majority's"
         : "below cluster version 12, a log cannot keep what precedes a peer's snapshot";
       this.reportLoss(
-        hasDiverged ? 'error' : 'warn',
         truncator.deletedThrough + 1,
         Math.min(slot, chosenThrough),
         `the history through slot ${slot} was deleted, because ${why}`,
+        !hasDiverged,
       );
     }
     node.step({ type: 'snapshot-installed', slot, configurations, from, keepsHistory });
@@ -122,15 +122,14 @@ export class HistoryManager {
         : 'The state is intact, and all other history stays readable. Take a backup';
     const slots = slot === throughSlot ? `slot ${slot}` : `slots ${slot} to ${throughSlot}`;
     this.reportLoss(
-      'error',
       slot,
       throughSlot,
       `no member had a copy of ${slots} of the log (${reason}). ${consequence}`,
     );
   }
 
-  private reportLoss(level: 'warn' | 'error', slot: Slot, throughSlot: Slot, reason: string): void {
-    this.deps.tracer.event(level, 'log-history-lost', { slot, throughSlot, reason });
+  private reportLoss(slot: Slot, throughSlot: Slot, reason: string, isExpected = false): void {
+    this.deps.tracer.event(isExpected ? 'warn' : 'error', 'log-history-lost', { slot, throughSlot, reason });
     this.deps.ports.listeners?.onHistoryLost?.(reason);
   }
 
