@@ -79,11 +79,11 @@ export const RECOVER_COMMANDS: CommandRows = {
     run: async (context, args) => {
       const { areLogs, applyPlan } = await importLogRecovery();
       if (areLogs(args.directories)) return applyPlan(context.out, args);
+      const erasures = await readErasuresFile(args.erasures);
       await withRecoveryModule(async ({ checkDataDirectory }) => {
         for (const directory of args.directories) checkDataDirectory(directory);
       }, 'RECOVER');
       const members = requirePeers(args.peers);
-      const erasures = await readErasuresFile(args.erasures);
       return withRecovery(context, args, async (recovery, { DEFAULT_REVISION_STEP }) => {
         const { nothingLost, skipped } = recovery.plan;
         const deleteKeys = args.deleteKey.map((key) => parseBytes(key, context.encoding));
