@@ -57,7 +57,11 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
     .commit();
   const order = await take(address, 'orders');
   await order('step', { name: 'reserve' }, '12345678901234567891');
-  await order('call', { name: 'charge', child_queue: 'payments', child_id: 'eu/pay' }, '480');
+  await order(
+    'call',
+    { name: 'charge', child_queue: 'payments', child_id: 'eu/pay', keep_ms: String(DAY_MS) },
+    '480',
+  );
   await order('step', { name: 'pack' });
   await order('wait', { name: 'rest', timeout_ms: String(DAY_MS) });
   await order('wait', { name: 'delivery', signal: 'at/door', timeout_ms: String(14 * DAY_MS) });
