@@ -46,6 +46,7 @@ import { refuseOtherOwner } from './directory.js';
 import type { Service } from './identity-file.js';
 import { lockDirectory } from './directory-lock.js';
 import type { DirectoryDisk, DataDirectoryPart, StorePart, VerificationResult } from './directory-disk.js';
+import { LOST_AND_FOUND } from './volume-root.js';
 
 const MIB = 1024 * 1024;
 /** Permissions of the data directory itself. */
@@ -61,7 +62,7 @@ const RESERVE_BYTES = 80 * MIB;
 const RESERVE = 'reserve';
 
 /** Subdirectories that a replica or a file system creates. */
-const KNOWN_DIRECTORIES = new Set(['kept-log', 'set-aside', 'state-dropped', 'lost+found']);
+const KNOWN_DIRECTORIES = new Set(['kept-log', 'set-aside', 'state-dropped', LOST_AND_FOUND]);
 /** Holds the lock of a replica that several programs share. It is created before the data directory is opened. */
 export const SHARED_DIRECTORY = '.shared';
 const STORES = new Set(['log', 'state', 'values']);

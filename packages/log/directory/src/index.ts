@@ -15,3 +15,4 @@ export * from './verify/verification.js';
 export * from './verify/verifier.js';
 export * from './verify/verify-child.js';
 export * from './verify/verify-log.js';
+export * from './volume-root.js';

@@ -11,6 +11,7 @@ export {
   FORMAT_OF_CLUSTER_VERSION_0,
   FORMAT_VERSION,
   inspectSurvivorLog,
+  LOST_AND_FOUND,
   makeDirectory,
   markAsUsed,
   newClusterId,

@@ -3,8 +3,9 @@
  * corruption. If there are errors everywhere, the disk is unreachable (`away`), and nothing is known about the data.
  */
 import { readdirSync, readSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
+import { basename, join } from 'node:path';
 import { asStoreError, isUnreadable, StoreError, withFile, writeSynced } from '@kvd/storage';
+import { LOST_AND_FOUND } from '../volume-root.js';
 
 const BYTE = Buffer.alloc(1);
 
@@ -15,10 +16,9 @@ const BYTE = Buffer.alloc(1);
  */
 export function probeDisk(directory: string, writes: boolean): void {
   let result: ProbeResult = { type: 'inconclusive' };
-  for (const entry of readdirSync(directory, { recursive: true, withFileTypes: true })) {
+  for (const path of filesBelow(directory)) {
     // Closing any descriptor of a LOCK file releases this process's lock on it (POSIX).
-    if (!entry.isFile() || entry.name === 'LOCK') continue;
-    const path = join(entry.parentPath, entry.name);
+    if (basename(path) === 'LOCK') continue;
     const read = probe(() => withFile(path, 'r', (file) => readSync(file, BYTE, 0, 1, 0) === 1));
     if (read.type !== 'inconclusive') result = read;
     if (read.type === 'ok') break;
@@ -26,6 +26,14 @@ export function probeDisk(directory: string, writes: boolean): void {
   if (result.type !== 'failed' && writes) result = probe(() => syncFile(join(directory, '.tried')));
   if (result.type === 'failed')
     throw new StoreError('away', `the disk is not responding (${result.message})`);
+}
+
+function* filesBelow(directory: string): Generator<string> {
+  for (const entry of readdirSync(directory, { withFileTypes: true })) {
+    const path = join(directory, entry.name);
+    if (entry.isFile()) yield path;
+    else if (entry.isDirectory() && entry.name !== LOST_AND_FOUND) yield* filesBelow(path);
+  }
 }
 
 type ProbeResult =

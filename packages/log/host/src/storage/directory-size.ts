@@ -1,6 +1,7 @@
 /** Measures the total size of the files in a directory, periodically and in the background. */
 import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
+import { LOST_AND_FOUND } from '@kvd/log-directory';
 
 /** The minimum time between measurements, since a directory may have thousands of files. */
 const REFRESH_MS = 10_000;
@@ -34,18 +35,20 @@ export class DirectorySize {
   async measure(nowMs: number): Promise<void> {
     this.#measuredAtMs = nowMs;
     try {
-      let bytes = 0;
-      for (const entry of await readdir(this.#path, { recursive: true, withFileTypes: true })) {
-        if (!entry.isFile()) continue;
-        // LevelDB may have deleted the file meanwhile.
-        bytes += await stat(join(entry.parentPath, entry.name)).then(
-          ({ size }) => size,
-          () => 0,
-        );
-      }
-      this.#bytes = bytes;
+      this.#bytes = await bytesBelow(this.#path);
     } catch {
       // The directory is gone or cannot be read. Keep the last size; the stores report such errors themselves.
     }
   }
+}
+
+async function bytesBelow(directory: string): Promise<number> {
+  let bytes = 0;
+  for (const entry of await readdir(directory, { withFileTypes: true })) {
+    const path = join(directory, entry.name);
+    if (entry.isDirectory() && entry.name !== LOST_AND_FOUND) bytes += await bytesBelow(path);
+    // LevelDB may have deleted the file meanwhile.
+    else if (entry.isFile()) bytes += (await stat(path).catch(() => null))?.size ?? 0;
+  }
+  return bytes;
 }

@@ -1,7 +1,13 @@
 /** Creates a log's directory from a backup. */
 import { existsSync, readdirSync, rmdirSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { lockDirectory, LogFileDisk, makeDirectory, restrictToOwner } from '@kvd/log-directory';
+import {
+  lockDirectory,
+  LogFileDisk,
+  LOST_AND_FOUND,
+  makeDirectory,
+  restrictToOwner,
+} from '@kvd/log-directory';
 import { createFromBackup } from '@kvd/machine';
 import { checkOptionNames, KvdError, REPLICA_ID_MAX } from '@kvd/protocol';
 import { LOG_SUBDIRECTORY, refuseReplicaDirectory } from '../machine-directory.js';
@@ -9,9 +15,6 @@ import { checkChunks, withBackupStream } from './backup-stream.js';
 import { dataDirectoryOf, failureOf, stageClusterOfOne } from './cluster-of-one.js';
 import type { RestoredLog, RestoreLogOptions } from './options.js';
 import { Replacement } from './replacement.js';
-
-/** The directory may be the root of a file system. */
-const LOST_AND_FOUND = 'lost+found';
 
 /**
  * Creates a new cluster from a backup, which it streams. `openLog({ data, machine })` then opens it as a cluster of one,

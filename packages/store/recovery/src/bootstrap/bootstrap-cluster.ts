@@ -29,6 +29,7 @@ import {
   createLog,
   FileDisk,
   firstConfiguration,
+  LOST_AND_FOUND,
   makeDirectory,
   markAsUsed,
   writeIdentity,
@@ -103,7 +104,7 @@ export async function bootstrapCluster(
 /** The root of a new ext4 volume counts as empty, although it has `lost+found`. @throws BackupError not-empty */
 export function checkIsEmpty(directory: string): void {
   const root = resolve(directory);
-  if (existsSync(root) && readdirSync(root).some((name) => name !== 'lost+found'))
+  if (existsSync(root) && readdirSync(root).some((name) => name !== LOST_AND_FOUND))
     throw new BackupError('not-empty', `${root} is not empty; a new cluster requires an empty directory`);
 }
 

@@ -22,7 +22,7 @@ import { basename, join, resolve } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import { messageOf } from '@kvd/store-protocol';
 import { asStoreError, isUnreadable, LevelStore, readFully } from '@kvd/storage';
-import { probeDisk } from '@kvd/data-directory';
+import { LOST_AND_FOUND, probeDisk } from '@kvd/data-directory';
 import { RecoverError } from './recover-error.js';
 
 /** Options of a database that is only used as a lock. */
@@ -35,9 +35,9 @@ const PAGE_BYTES = 4096;
 const DATA_DIRECTORY_MARKERS = ['identity.json', 'acknowledged', ...PARTS];
 /**
  * Not copied: large files that recovery does not need (reserved disk space, quarantined or dropped data, LevelDB's
- * diagnostic logs), and LOCK, because closing that file after reading it would release our lock (POSIX).
+ * diagnostic logs), lost+found, and LOCK, because closing that file after reading it would release our lock (POSIX).
  */
-const EXCLUDED = new Set(['reserve', 'set-aside', 'state-dropped', 'LOCK', 'LOG', 'LOG.old']);
+const EXCLUDED = new Set(['reserve', 'set-aside', 'state-dropped', 'LOCK', 'LOG', 'LOG.old', LOST_AND_FOUND]);
 
 /**
  * Copies `directory` to `target`, which must not exist. `onRead` is called with each path before it is read.

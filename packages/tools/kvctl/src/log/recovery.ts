@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs';
 import { chmod, copyFile, mkdir, readdir, rename, rmdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
-import { lockDirectory, LOG_SUBDIRECTORY } from '@kvd/log-directory';
+import { lockDirectory, LOG_SUBDIRECTORY, LOST_AND_FOUND } from '@kvd/log-directory';
 import { inspectLog, type LogInspection, recoverLog } from '@kvd/log-library';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
 import { EXIT, type ExitCode, refused } from '../errors.js';
@@ -147,5 +147,6 @@ async function copyAsWritable(from: string, to: string): Promise<void> {
   }
   await mkdir(to, { mode: 0o700 });
   for (const name of await readdir(from))
-    if (name !== 'reserve' && name !== 'set-aside') await copyAsWritable(join(from, name), join(to, name));
+    if (!['reserve', 'set-aside', LOST_AND_FOUND].includes(name))
+      await copyAsWritable(join(from, name), join(to, name));
 }
