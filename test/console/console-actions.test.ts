@@ -230,6 +230,8 @@ t.test('actions in the console', { skip: NO_BROWSER }, async (t) => {
 
     await addLocks(1_050, 4_200);
     await locks.getByText('This list is incomplete').waitFor();
+    await page.getByLabel('Filter by name').fill('anted');
+    await locks.getByText('No names begin with anted.').waitFor();
     await page.getByLabel('Filter by name').fill('want');
     await locks.getByText('ann holds it, 2 others waiting').waitFor();
     await page.getByLabel('Filter by name').fill('');
@@ -252,8 +254,13 @@ t.test('actions in the console', { skip: NO_BROWSER }, async (t) => {
       await filter.fill(typed);
       await filter.press('Enter');
       await page.getByRole('heading', { name: key, exact: true }).waitFor();
+      await page.locator('.rows a[aria-current]').waitFor();
     }
     t.match(page.url(), /at=other\/&key=other\/key$/);
+
+    await filter.fill('users');
+    await filter.press('Enter');
+    await page.waitForURL(/at=users\/$/);
   });
 
   await t.test('long names stay in their rows, and show what tells them apart', async (t) => {

@@ -59,6 +59,7 @@ export function CoordinationView() {
             title="Locks"
             help="A lock is held by one client at a time. The others wait in a queue."
             all={all.locks}
+            filter={filter.value}
             holder="holds it"
             holders="share it"
             command="kvctl lock NAME -- PROGRAM"
@@ -67,6 +68,7 @@ export function CoordinationView() {
             title="Elections"
             help="Clients elect a leader among themselves. This is unrelated to the leader of the cluster."
             all={all.elections}
+            filter={filter.value}
             holder="is the leader"
             command="kvctl elect NAME VALUE -- PROGRAM"
           />
@@ -74,12 +76,13 @@ export function CoordinationView() {
             title="Semaphores"
             help="A semaphore limits the number of concurrent holders. The others wait in a queue."
             all={all.semaphores}
+            filter={filter.value}
             holder="holds it"
             holders="hold it"
             command="kvctl scan kvd/semaphore/"
           />
-          <Journals all={all.journals} />
-          <Groups all={all.groups} />
+          <Journals all={all.journals} filter={filter.value} />
+          <Groups all={all.groups} filter={filter.value} />
           <Leases all={all.leases} />
           <Watchers />
           <Members all={all.members} waiting={all.waiting} />
@@ -94,6 +97,7 @@ interface ContendedResourcesProps {
   readonly title: string;
   readonly help: string;
   readonly all: Listing<ContendedResource>;
+  readonly filter: string;
   /** The phrase after the name of a single holder, such as "holds it". */
   readonly holder: string;
   /** The phrase after the names of several holders, such as "share it". Defaults to `holder`. */
@@ -117,12 +121,13 @@ function ContendedResources({
   title,
   help,
   all,
+  filter,
   holder,
   holders = holder,
   command,
 }: ContendedResourcesProps) {
   return (
-    <Panel title={title} help={help} command={command} isComplete={all.isComplete}>
+    <Panel title={title} help={help} command={command} isComplete={all.isComplete} filter={filter}>
       {all.items.map(({ name, queue, holderCount, capacity }) => (
         <li key={name}>
           <b>{escapeForDisplay(name)}</b>

@@ -5,12 +5,18 @@ import type { Listing } from './member-keys.js';
 import { Panel } from './panel.js';
 import type { GroupSummary, JournalSummary } from './system-keyspace.js';
 
-export function Journals({ all }: { readonly all: readonly JournalSummary[] }) {
+interface FilteredProps<T> {
+  readonly all: T;
+  readonly filter: string;
+}
+
+export function Journals({ all, filter }: FilteredProps<readonly JournalSummary[]>) {
   return (
     <Panel
       title="Journals"
       help="Append-only logs. All clients read the entries in the same order."
       command="kvctl journal append NAME VALUE"
+      filter={filter}
     >
       {all.map(({ name, last }) => (
         <li key={name}>
@@ -22,12 +28,13 @@ export function Journals({ all }: { readonly all: readonly JournalSummary[] }) {
   );
 }
 
-export function Groups({ all }: { readonly all: Listing<GroupSummary> }) {
+export function Groups({ all, filter }: FilteredProps<Listing<GroupSummary>>) {
   return (
     <Panel
       title="Groups"
       help="Group membership. A client leaves the group when its lease expires."
       command="kvctl scan kvd/group/"
+      filter={filter}
       isComplete={all.isComplete}
     >
       {all.items.map(({ name, members }) => (

@@ -17,18 +17,22 @@ interface PanelProps {
   readonly command: string;
   /** False if there are further resources, which have not been read. */
   readonly isComplete?: boolean;
+  /** The beginning of the names that are listed, if the user has typed one. */
+  readonly filter?: string;
   /** One list item for each instance. */
   readonly children: ComponentChildren;
 }
 
-export function Panel({ title, help, command, isComplete = true, children }: PanelProps) {
+export function Panel({ title, help, command, isComplete = true, filter = '', children }: PanelProps) {
   const items = toChildArray(children);
   return (
     <section class="panel" aria-label={title}>
       <h2>{title}</h2>
       <p class="help">{help}</p>
       {!isComplete && <p>This list is incomplete. Enter the beginning of a name above, or read more keys.</p>}
-      {items.length === 0 && isComplete && <p>None.</p>}
+      {items.length === 0 && isComplete && (
+        <p>{filter === '' ? 'None.' : `No names begin with ${filter}.`}</p>
+      )}
       {items.length > 0 && <LongList>{items}</LongList>}
       <Command text={command} />
     </section>

@@ -190,8 +190,8 @@ function useDetails(
 }
 
 /**
- * The filter field. The list narrows as the user types. Enter navigates to the typed prefix, or to the key if its full
- * name was typed.
+ * The filter field. The list narrows as the user types. Enter opens the key or the folder of that name, and otherwise
+ * lists the keys with that prefix.
  */
 function KeyFilter({ folder, revision, filter }: FilterProps) {
   const { errorMessage, run } = useAsyncTask();
@@ -199,12 +199,18 @@ function KeyFilter({ folder, revision, filter }: FilterProps) {
     const typed = bytesOf(filter.value);
     if (typed === '') return;
     const was = revisionQueryOf(revision);
+    const open = (at: Bytes, key?: Bytes): void => {
+      // A full path in the open folder would go on filtering its list, where it matches nothing.
+      if (!(key ?? at).startsWith(folder + typed)) filter.value = '';
+      navigate('data', { at, key, was });
+    };
     // The text is relative to the open folder, unless it matches no key there. If it matches none at all, the list says so.
     for (const name of new Set([folder + typed, typed])) {
       const isKey =
         !name.endsWith('/') && mayReadKey(name) && (await readEntry(name, revision, signal)) !== null;
-      if (isKey) return navigate('data', { at: name.slice(0, name.lastIndexOf('/') + 1), key: name, was });
-      if (mayBrowse(name) && (await hasKeys(name, revision))) return navigate('data', { at: name, was });
+      if (isKey) return open(name.slice(0, name.lastIndexOf('/') + 1), name);
+      for (const prefix of name.endsWith('/') ? [name] : [`${name}/`, name])
+        if (mayBrowse(prefix) && (await hasKeys(prefix, revision))) return open(prefix);
     }
   };
   return (
