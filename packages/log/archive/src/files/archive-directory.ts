@@ -99,6 +99,8 @@ export class ArchiveDirectory {
    * @throws ArchiveError of kind no-archive, damaged or newer-format
    */
   async identity(): Promise<ArchiveIdentity | null> {
+    if ((await stat(this.path).catch(ifMissing(null)))?.isDirectory() === false)
+      throw new ArchiveError('no-archive', `${this.path} is a file, but an archive is a directory`);
     const text = await this.#identityText();
     if (text === null) {
       const names = await readdir(this.path).catch(ifMissing([]));

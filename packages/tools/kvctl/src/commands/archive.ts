@@ -25,6 +25,7 @@ import { NEW_CLUSTER_OPTIONS, requirePeers } from '../cli/peers.js';
 import { command, type CommandRows } from '../cli/command-table.js';
 import { usage } from '../errors.js';
 import { pointInTimeText, timeOf } from '../io/entries.js';
+import { checkDirectory } from '../io/files.js';
 import { stopwatch, withProgress } from '../io/progress.js';
 import { requireReplicaPlatform } from '../platform.js';
 
@@ -110,6 +111,7 @@ export const ARCHIVE_COMMANDS: CommandRows = {
       withRecoveryModule(async (recovery) => {
         // Throws on an operating system on which replicas cannot run.
         requireReplicaPlatform();
+        checkDirectory(args.data);
         await (await import('../archive/status.js')).refuseLogArchive(args.directory);
         // The options that an archive needs are no advice for a directory that is not one.
         if (args.peers === undefined)

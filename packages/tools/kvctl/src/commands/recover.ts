@@ -25,6 +25,7 @@ import { type Args, command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
 import { EXIT, refused } from '../errors.js';
 import { parseBytes, printable } from '../io/bytes.js';
+import { checkDirectory } from '../io/files.js';
 import { requireReplicaPlatform } from '../platform.js';
 
 const survivorOptions = {
@@ -77,6 +78,7 @@ export const RECOVER_COMMANDS: CommandRows = {
     },
     epilogue: RECOVER_APPLY_HELP,
     run: async (context, args) => {
+      checkDirectory(args.data);
       const { areLogs, applyPlan } = await importLogRecovery();
       if (areLogs(args.directories)) return applyPlan(context.out, args);
       const erasures = await readErasuresFile(args.erasures);

@@ -24,7 +24,7 @@ import { command, type CommandRows } from '../cli/command-table.js';
 import type { Context } from '../context.js';
 import { CliError, EXIT, unavailable, usage } from '../errors.js';
 import { timeOf } from '../io/entries.js';
-import { AtomicFileWriter } from '../io/files.js';
+import { AtomicFileWriter, checkDirectory } from '../io/files.js';
 import { stopwatch, withProgress } from '../io/progress.js';
 import { requireReplicaPlatform } from '../platform.js';
 import { type StopHandler, stoppable } from '../stop.js';
@@ -118,6 +118,7 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
     run: (context, { file, data, id, ...args }) =>
       withRecoveryModule(async (recovery) => {
         requireReplicaPlatform();
+        checkDirectory(data);
         const erasures = await readErasuresFile(args.erasures, file);
         const { openBackup, restoreBackup } = await importLogBackups();
         const { isOfLog, bytes: input } = await openBackup(file);

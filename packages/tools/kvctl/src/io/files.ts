@@ -24,8 +24,10 @@ export function makeDirectory(directory: string): void {
   }
 }
 
-function checkDirectory(found: string): void {
-  if (!statSync(found).isDirectory()) throw refused(`${found} is a file, not a directory`);
+/** Accepts a directory, or a path that does not exist yet. @throws CliError refused */
+export function checkDirectory(directory: string): void {
+  if (existsSync(directory) && !statSync(directory).isDirectory())
+    throw refused(`${directory} is a file, not a directory`);
 }
 
 export async function syncDirectory(directory: string): Promise<void> {

@@ -5,9 +5,10 @@ import { IDENTITY_FILE } from '@kvd/archive';
 import { inspectLog, type LogInspection, storedEntries, type StoredEntriesOptions } from '@kvd/log-library';
 import { KvdError } from '@kvd/store-protocol';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
-import { EXIT, type ExitCode, usage } from '../errors.js';
-import { openInput } from '../io/input.js';
+import { EXIT, type ExitCode, refused, usage } from '../errors.js';
+import { nameOf, openInput } from '../io/input.js';
 import type { Output } from '../io/output.js';
+import { identifyBackup } from './backups.js';
 import { refuse } from './refusals.js';
 import { damageLines, entryText, inspectionText, jsonOf } from './text.js';
 
@@ -21,9 +22,15 @@ interface InspectArgs {
 export async function inspect(out: Output, { path, entries, from, ...args }: InspectArgs): Promise<ExitCode> {
   if (from !== undefined && !entries) throw usage('--from needs --entries');
   if (path === '-' || statSync(path, { throwIfNoEntry: false })?.isDirectory() !== true) {
-    const backup = await openInput(path);
+    const input = await openInput(path);
     if (entries)
       throw usage('--entries needs a data directory or an archive: a backup has a state, but no commands');
+    const { isOfLog, bytes: backup } = await identifyBackup(input[Symbol.asyncIterator]());
+    if (!isOfLog)
+      throw refused(
+        `${nameOf(path)} is not a backup of kvd/log that this release can read; ` +
+          'for a backup of the key-value store, use kvctl snapshot status',
+      );
     return printInspection(out, await inspectLog({ backup }).catch(refuse));
   }
   return withScratchDirectory(args.scratch, 'inspect', async (scratch) => {
