@@ -1,12 +1,13 @@
 /** `kvctl archive run` follows a kvd/log cluster, whose replicas keep their log for it. */
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import type { Log } from '@kvd/log-library';
+import { type Log, storedEntries } from '@kvd/log-library';
 import { freePorts } from '@kvd/processes';
 import { test } from 'tap';
 import { Archiver } from '../backup/support/archiver.js';
 import { until } from '../support/kvd-process.js';
 import { call, kvctl } from './support/admin.js';
+import { collect, filesOf } from './support/closed-logs.js';
 import { Counters, freeAddress, PATIENT } from './support/counters.js';
 
 /** A log that is truncated after a few slots. */
@@ -100,6 +101,31 @@ test('every replica keeps its log for an archiver that is down, also across a re
   t.match(await archiver.kvctl('check'), { code: 0 });
   for (const log of reopened)
     await until(async () => (await log.status()).firstIndex > 100, 'the log to be truncated');
+});
+
+test('the outcomes that a follower has lost are archived from a peer', async (t) => {
+  const logs = new Counters(t);
+  const replicas = await logs.openThree({ ...SHORT_LOG, retainBytes: 2 ** 20 });
+  await submitInTurn(replicas[0], 1);
+  await replicas[0].transferLeadership(1, PATIENT);
+  const archiver = new Archiver(
+    t,
+    replicas.map(({ address }) => address ?? ''),
+  );
+  archiver.start();
+  await archiver.until(1);
+  await archiver.end('SIGKILL');
+  const index = await submitInTurn(replicas[0], 20);
+  for (const log of replicas) await (await log.backup(PATIENT)).toArray();
+  for (const id of [2, 3])
+    for (const file of filesOf(logs.path(`${id}`), 'snapshots', /commands-/)) rmSync(file, { force: true });
+  archiver.start();
+  await archiver.until(index);
+  const entries = await collect(storedEntries({ archive: archiver.directory }));
+  t.strictSame(
+    entries.map(({ rejected }) => rejected),
+    Array(20).fill(false),
+  );
 });
 
 test('an archiver whose slots are gone reports the gap, and continues with a new base backup', async (t) => {

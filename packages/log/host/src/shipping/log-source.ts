@@ -10,7 +10,7 @@ export interface LogSource {
   holeThrough(slot: Slot): Slot | null;
   /** The latest state that may be archived. The log on disk must record its slot as chosen soon. */
   checkpoint(): StateCheckpoint;
-  /** Reads about `bytesMax` of entries from slot `from` on, and at least one if the log has that slot. */
+  /** Reads about `bytesMax` of entries from slot `from` on, and at least one if that slot can be archived now. */
   read(from: Slot, through: Slot, bytesMax: number): Promise<readonly ArchivedEntry[]>;
 }
 

@@ -60,13 +60,23 @@ export class MachineLogSource implements LogSource {
     return this.#checkpoint;
   }
 
-  /** The annotation of a slot says which of its commands were rejected, which the log alone does not. */
+  /**
+   * The annotation of a slot says which of its commands were rejected, which the log alone does not.
+   *
+   * Rule: a slot is not returned while a peer may still supply its record, even if the checkpoint covers it.
+   * Why: the archive never gets a slot twice, and without its record, no earlier command could be skipped. The read
+   *   itself may be what finds a record damaged.
+   */
   async read(from: number, through: number, bytesMax: number): Promise<readonly ArchivedEntry[]> {
     const { slots } = this.replica.log.handle;
     const entries = await asPromise<readonly ArchivedEntry[]>((done) =>
       slots.read(from, through, bytesMax, done),
     );
+    const recordedBefore = this.replica.recordedThrough;
     const records = await this.replica.recordsOf(from, entries.at(-1)?.slot ?? from);
-    return entries.map(({ slot, value }) => ({ slot, value, annotation: records.get(slot) }));
+    const recordedThrough = Math.min(recordedBefore, this.replica.recordedThrough);
+    return entries
+      .filter(({ slot }) => slot <= recordedThrough)
+      .map(({ slot, value }) => ({ slot, value, annotation: records.get(slot) }));
   }
 }
