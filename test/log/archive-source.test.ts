@@ -138,6 +138,28 @@ t.test("damage after a segment's last slot is reported too", async (t) => {
   t.match(await inspectLog({ archive: directory.path }), { index: 5, damage: [name] });
 });
 
+t.test('a copy that lacks the last segments does not pass for the whole archive', async (t) => {
+  const directory = copyOfArchive('interrupted');
+  const archive = directory.path;
+  const { segments } = await ARCHIVED_LOG.read(directory);
+  await directory.remove(segments.filter(({ revision }) => revision >= 5).map(({ name }) => name));
+  t.match(await inspectLog({ archive }), { index: 4, recoverable: false, damage: { length: 1 } });
+  await t.rejects(listed(storedEntries({ archive })), { code: 'KVD_STORAGE', message: /command 5 / });
+  await t.rejects(totalOf({ archive }), { code: 'KVD_STORAGE', message: /toIndex can be 1 to 4/ });
+  t.equal(await totalOf({ archive, toIndex: 4 }), 421);
+});
+
+t.test('a list does not pass over the commands after a damaged first base backup', async (t) => {
+  const directory = copyOfArchive('first');
+  const archive = directory.path;
+  const backup: Buffer[] = await (await log.backup(PATIENT)).toArray();
+  await directory.write(baseName((await ARCHIVED_LOG.backups.verify(Readable.from(backup))).slot), backup);
+  flipByte(directory, (await directory.list()).bases[0]?.name ?? '', 20);
+  for (const from of [undefined, 3])
+    await t.rejects(listed(storedEntries({ archive, from })), { code: 'KVD_STORAGE', nextIndex: 6 });
+  t.strictSame(await listed(storedEntries({ archive, from: 6 })), []);
+});
+
 t.test('other directories are refused', async (t) => {
   const store = new ArchiveDirectory(logs.path('store'));
   const empty = new ArchiveDirectory(logs.path('empty'));

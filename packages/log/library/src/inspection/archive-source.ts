@@ -24,7 +24,7 @@ export class ArchiveSource implements SlotSource {
   readonly truncatedThrough: number;
   readonly committedThrough: number;
   readonly completeThroughMs: number;
-  readonly whyIncomplete = null;
+  readonly whyIncomplete: string | null;
   readonly clusterId: string;
   /** True once a read has needed a file that the retention has deleted. */
   hasExpiredFiles = false;
@@ -37,11 +37,13 @@ export class ArchiveSource implements SlotSource {
       throw new KvdError('KVD_BAD_REQUEST', 'archive must be the path of a directory');
     const directory = new ArchiveDirectory(path);
     const report = await ARCHIVED_LOG.read(directory).catch(rethrowWithCode);
+    // The progress comes first, so that the listing has the slot that it reports.
+    const reportedSlot = (await directory.readProgress())?.slot ?? 0;
     // Unlike the report, the listing has the damaged files too.
     const { bases, segments } = await directory.list();
     if (bases.length === 0)
       throw new KvdError('KVD_STORAGE', `the archive in ${path} has no base backup yet`);
-    return new ArchiveSource(directory, report, bases, segments);
+    return new ArchiveSource(directory, report, bases, segments, reportedSlot);
   }
 
   private constructor(
@@ -49,6 +51,7 @@ export class ArchiveSource implements SlotSource {
     { clusterId, windows }: ArchiveReport,
     bases: readonly { readonly name: string; readonly slot: number }[],
     private segments: readonly SegmentName[],
+    reportedSlot: number,
   ) {
     this.clusterId = clusterId;
     this.snapshots = bases.map(({ name }) => StoredSnapshot.ofBackup(name, () => this.readBase(name)));
@@ -59,6 +62,10 @@ export class ArchiveSource implements SlotSource {
       maxOf(windows, 'lastSlot'),
     );
     this.completeThroughMs = windows.at(-1)?.completeMs ?? 0;
+    this.whyIncomplete =
+      reportedSlot > this.committedThrough
+        ? `the archiver had reached slot ${reportedSlot}, but the archive's files end with slot ${this.committedThrough}`
+        : null;
   }
 
   async *slots(fromSlot: number, throughSlot: number): AsyncGenerator<SourceSlot | Gap> {

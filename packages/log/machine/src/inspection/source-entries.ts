@@ -12,6 +12,10 @@ export async function* readSourceEntries(source: SlotSource, from?: number): Asy
   const usable = bases.filter(({ head }) => head.slot >= source.truncatedThrough);
   const firstIndex = (usable[0]?.head.index ?? 0) + 1;
   let next = from ?? firstIndex;
+  // Earlier commands follow a base that cannot be read, so the beginning must not pass for that of the source.
+  const isBeginningDamaged = (usable[0]?.head.slot ?? 0) > source.truncatedThrough && problems.length > 0;
+  if (isBeginningDamaged && (from === undefined || from < firstIndex))
+    throw holeError(from ?? firstIndex - 1, problems.join('; '), firstIndex);
   if (next < firstIndex)
     throw new KvdError(
       'KVD_COMPACTED',
