@@ -7,6 +7,7 @@ import { inspectLog, type LogEntry, replayLog, storedEntries } from '@kvd/log-li
 import { ARCHIVED_LOG } from '@kvd/log-library/archive';
 import t from 'tap';
 import { Archiver } from '../backup/support/archiver.js';
+import { jsonLines, kvctlBin, runProgram } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
 import { Counter } from './support/counter-logs.js';
 import { Counters, freeAddress, PATIENT } from './support/counters.js';
@@ -81,6 +82,31 @@ t.test('an archive is read while the archiver runs', async (t) => {
   t.equal(await totalOf({ archive, toTimeMs: idleMs }), 5_421, 'an idle period belongs to the archive');
   await t.rejects(totalOf({ archive, toTimeMs: idleMs + 3_600_000 }), { code: 'KVD_BAD_REQUEST' });
   await archiver.end('SIGTERM');
+});
+
+t.test('an error says what is wrong with the target', async (t) => {
+  const archive = archiver.directory;
+  await t.rejects(totalOf({ archive, skip: [1] }), {
+    code: 'KVD_COMPACTED',
+    message: /command 1 is part of the earliest snapshot or backup, which has index 1;/,
+  });
+  await t.rejects(totalOf({ archive, toTimeMs: Date.UTC(2200, 0) }), {
+    message: /\(2200-01-01T00:00:00.000Z\) cannot be reached: the source ends at the time \d+ \(\d{4}-/,
+  });
+  await t.rejects(totalOf({ archive, toTimeMs: 1e16 }), { code: 'KVD_BAD_REQUEST' });
+});
+
+t.test('status and check report a copy without its last files', async (t) => {
+  const directory = copyOfArchive('unfinished');
+  const run = (verb: string) => runProgram(kvctlBin, ['-o', 'json', 'archive', verb, directory.path]);
+  t.match(await run('check'), { code: 0 });
+  const { segments } = await ARCHIVED_LOG.read(directory);
+  await directory.remove(segments.filter(({ revision }) => revision >= 5).map(({ name }) => name));
+  for (const verb of ['status', 'check']) {
+    const result = await run(verb);
+    t.equal(result.code, 1);
+    t.match(jsonLines(result), [{ index: 4, gaps: [{ afterRevision: 4, beforeRevision: null }] }]);
+  }
 });
 
 t.test('the retention deletes files under a reader', async (t) => {

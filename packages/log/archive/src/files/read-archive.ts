@@ -5,7 +5,7 @@
  * base backup: any point in it can be restored.
  */
 import type { Service } from '@kvd/log-directory';
-import type { ClusterId } from '@kvd/paxos';
+import type { ClusterId, Slot } from '@kvd/paxos';
 import { fsErrorReason } from '@kvd/protocol';
 import { ArchiveError } from '../errors.js';
 import {
@@ -50,6 +50,8 @@ export interface ArchiveFiles {
 
 export interface ArchiveReport extends ArchiveFiles {
   readonly clusterId: ClusterId;
+  /** The slot of the archiver's last progress, or 0. If the files end before it, some are missing. */
+  readonly reachedSlot: Slot;
   /** What is restored by replaying the log. */
   readonly logWindows: readonly RecoveryWindow[];
   /** Everything that can be restored. A service may add the windows of its own files. */
@@ -71,7 +73,8 @@ export async function readArchive(directory: ArchiveDirectory, format: BackupFor
     readFiles(directory, await directory.list(), (base) => readBase(directory, format, base)),
   );
   const windows = recoveryWindowsOf(files.bases, files.segments, progress);
-  return { ...files, clusterId: identity.clusterId, logWindows: windows, windows };
+  const reachedSlot = progress?.slot ?? 0;
+  return { ...files, clusterId: identity.clusterId, reachedSlot, logWindows: windows, windows };
 }
 
 /**

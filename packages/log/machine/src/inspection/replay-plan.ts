@@ -34,6 +34,12 @@ export async function planReplay(
   skip: SkipList,
 ): Promise<ReplayPlan> {
   const usable = bases.filter(({ head }) => head.index < skip.first);
+  const [earliest] = bases;
+  if (earliest !== undefined && usable.length === 0 && problems.length === 0)
+    throw new KvdError(
+      'KVD_COMPACTED',
+      `the skipped command ${skip.first} is part of the earliest snapshot or backup, which has index ${earliest.head.index}; nothing was replayed: give an earlier backup or archive, or skip only later commands`,
+    );
   const latest = usable.findLastIndex(({ head }) => follows(target, head));
   // This spares most replays a pass over the whole history. An error needs that pass, to name all that can be reached.
   let plan = await new Search(source, target, skip, problems).run(
@@ -134,7 +140,7 @@ class Search {
     if (this.isEndKnown && target.type === 'time' && target.timeMs > this.completeThroughMs)
       return refuse(
         'KVD_BAD_REQUEST',
-        `the source ends at the time ${this.completeThroughMs}, and cannot show that no command has followed`,
+        `the source ends at ${nameOfTime(this.completeThroughMs)}, and cannot show that no command has followed`,
       );
     if (this.damage.size > 0) return refuse('KVD_STORAGE', [...this.damage].join('; '));
     const before = skip.isEmpty ? 'it' : `the skipped command ${skip.first}`;
@@ -203,12 +209,18 @@ class Search {
   }
 }
 
+/** Has the number, which `toTimeMs` takes, and the date, which a person can read. */
+function nameOfTime(timeMs: number): string {
+  const date = new Date(timeMs);
+  return Number.isNaN(date.getTime()) ? `the time ${timeMs}` : `the time ${timeMs} (${date.toISOString()})`;
+}
+
 function nameOf(target: ReplayTarget): string {
   switch (target.type) {
     case 'index':
       return `index ${target.index}`;
     case 'time':
-      return `the time ${target.timeMs}`;
+      return nameOfTime(target.timeMs);
     case 'end':
       return 'the end of the log';
   }

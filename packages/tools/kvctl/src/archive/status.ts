@@ -120,13 +120,15 @@ async function describeStore(directory: ArchiveDirectory, depth: Depth): Promise
 
 /**
  * The stretches that cannot be restored. A gap follows every window but the last. One follows the last, too, if there
- * are later segments that do not connect to it: they become a window only once they have a base snapshot.
+ * are later segments that do not connect to it: they become a window only once they have a base snapshot. So it does
+ * if the archiver had reached a later slot, whose files are then missing, as after an interrupted copy.
  */
-function gapsOf({ windows, segments }: Pick<ArchiveReport, 'windows' | 'segments'>) {
+function gapsOf({ windows, segments, reachedSlot }: ArchiveReport) {
   const lastWindow = windows.at(-1);
-  const hasLaterSegments =
-    lastWindow !== undefined && segments.some(({ first: firstSlot }) => firstSlot > lastWindow.lastSlot + 1);
-  const windowsBeforeGaps = hasLaterSegments ? windows : windows.slice(0, -1);
+  const endsWithGap =
+    lastWindow !== undefined &&
+    (reachedSlot > lastWindow.lastSlot || segments.some(({ first }) => first > lastWindow.lastSlot + 1));
+  const windowsBeforeGaps = endsWithGap ? windows : windows.slice(0, -1);
   return windowsBeforeGaps.map((windowBefore, i) => {
     // The gap ends at the first base snapshot of the next window, if there is one.
     const nextBase = windows[i + 1]?.bases[0];
