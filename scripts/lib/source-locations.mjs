@@ -6,7 +6,8 @@ import path from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { root } from './run.mjs';
 
-const BUNDLE_LOCATION = /([^\s(]*\.setup[\\/]tests-\S+\.mjs):(\d+):(\d+)/g;
+/** It begins only at the start of a word. Otherwise a long word in a test's output would take quadratic time. */
+const BUNDLE_LOCATION = /(?<![^\s(])([^\s(]*\.setup[\\/]tests-\S+\.mjs):(\d+):(\d+)/g;
 
 /** Returns `text` with each `FILE:LINE:COLUMN` of the bundle replaced by that of the source. */
 export function withSourceLocations(text) {

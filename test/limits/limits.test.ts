@@ -320,7 +320,9 @@ const CASES: Readonly<Record<string, (...figures: number[]) => Case | readonly C
   'stored error of an attempt': (max) =>
     check(async (t) => {
       const jobs = replica.newQueue();
-      const worker = jobs.work(({ data }) => Promise.reject(new Error('x'.repeat(data as number))));
+      const worker = jobs.work(({ data }) => Promise.reject(new Error('x'.repeat(data as number))), {
+        onFailed: () => undefined,
+      });
       t.teardown(() => worker.close());
       for (const length of [max, 32 * MIB]) {
         await jobs.add(length, { id: `${length}`, attempts: 1 });
