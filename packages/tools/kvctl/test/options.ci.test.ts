@@ -325,7 +325,7 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'check --time-limit': 'packages/tools/kvctl/test/check.test.ts',
   'recover plan --scratch': { words: ['recover', 'plan', 'DATA'], option: ['--scratch', '/does/not/exist'] },
   'recover apply --scratch': {
-    words: ['recover', 'apply', 'DATA', '--data', 'SCRIPT', '--peers', '1=127.0.0.1:1'],
+    words: ['recover', 'apply', 'DATA', '--data', 'SCRIPT.recovered', '--peers', '1=127.0.0.1:1'],
     option: ['--scratch', '/does/not/exist'],
   },
   'recover plan --skip': APPLY_FAILURE,
