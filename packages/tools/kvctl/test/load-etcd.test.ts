@@ -231,6 +231,25 @@ t.test('no response of etcd has more than 32 values, however small the earlier o
   t.equal(valuesMax, 32);
 });
 
+t.test('values that are too large for one response of the gateway are read in smaller runs', async (t) => {
+  const all = Array.from({ length: 70 }, (_, index) => ({
+    key: btoa(`big/${100 + index}`),
+    value: btoa('x'),
+  }));
+  const address = await serve(t, (request, response) => {
+    void json(request).then((body) => {
+      const answer = rangeOf(body as RangeRequest, all);
+      if ((body as RangeRequest).keys_only || answer.kvs.length <= 3)
+        return response.end(JSON.stringify(answer));
+      return response.writeHead(429).end(JSON.stringify({ code: 8, message: 'too large' }));
+    });
+  });
+  t.match(await load(['--from', `http://${address}`, '--prefix', 'big/']), {
+    code: 0,
+    told: { keys: 70, moved: 70, different: 0 },
+  });
+});
+
 t.test('a lease that is longer than kvd allows is reported as shortened', async (t) => {
   const ttl = String(400 * 24 * 3_600);
   const change = (text: string) => text.replaceAll('1749827243740683596', '255');

@@ -10,7 +10,7 @@ import http from 'node:http';
 import https from 'node:https';
 import { text as textOfStream } from 'node:stream/consumers';
 import { allowsPlaintextCredentials } from '../auth/current-token.js';
-import { CliError, refused, unavailable, usage } from '../errors.js';
+import { CliError, EXIT, refused, unavailable, usage } from '../errors.js';
 import { objectsIn, parseObject } from '../http.js';
 
 interface EtcdAccess {
@@ -47,6 +47,15 @@ const PASSWORD_NEEDS_TLS =
 const TIMEOUT_MS = 30_000;
 /** A zero byte. As `range_end` it means no upper bound, and as `key` it is the smallest possible key. */
 const NO_END = Buffer.of(0);
+
+const GRPC_RESOURCE_EXHAUSTED = 8;
+
+/** The gateway of etcd 3.4 reports this for a response of over 4 MiB. */
+export class EtcdExhaustedError extends CliError {
+  constructor(message: string) {
+    super(EXIT.refused, 'KVCTL_REFUSED', message);
+  }
+}
 
 export class EtcdGateway {
   readonly name: string;
@@ -161,7 +170,8 @@ export class EtcdGateway {
       throw this.invalidResponse(error instanceof SyntaxError ? `HTTP ${status} without JSON` : 'no object');
     }
     if (status === 200) return reply;
-    throw refused(`${this.name}: ${textOf(reply['message'] ?? reply['error'], `HTTP ${status}`)}`);
+    const message = `${this.name}: ${textOf(reply['message'] ?? reply['error'], `HTTP ${status}`)}`;
+    throw reply['code'] === GRPC_RESOURCE_EXHAUSTED ? new EtcdExhaustedError(message) : refused(message);
   }
 
   private async send(path: string, body: string) {

@@ -18,7 +18,7 @@ import { KeySample } from './entry.js';
 import type { ErasedKeys } from './erased-keys.js';
 import { PutWindow } from './put-window.js';
 import { QueuePuts } from './queue-puts.js';
-import type { EtcdEntry, EtcdGateway } from './etcd-gateway.js';
+import { type EtcdEntry, EtcdExhaustedError, type EtcdGateway } from './etcd-gateway.js';
 
 /**
  * etcd limits a response by its number of keys, not by its size, and does not tell the size of a value. So a request
@@ -165,11 +165,7 @@ export class EtcdMigration {
     let page: EtcdEntry[] = [];
     let pageBytes = 0;
     for (let start = 0; start < keys.length; start += VALUES_PER_REQUEST) {
-      const wanted = keys.slice(start, start + VALUES_PER_REQUEST);
-      const [first, last] = [wanted[0], wanted.at(-1)] as [EtcdEntry, EtcdEntry];
-      const entries = await this.etcd.entries(first.key, keyAfter(last), this.revision);
-      if (entries.length !== wanted.length)
-        throw refused(`${this.etcd.name} sent other keys than it has listed for revision ${this.revision}`);
+      const entries = await this.valuesOf(keys.slice(start, start + VALUES_PER_REQUEST));
       page.push(...entries);
       for (const { key, value } of entries) pageBytes += key.length + value.length;
       if (pageBytes < PAGE_BYTES) continue;
@@ -178,6 +174,20 @@ export class EtcdMigration {
       pageBytes = 0;
     }
     if (page.length > 0) yield page;
+  }
+
+  /** Reads the values in two halves if they are too large for one response. */
+  private async valuesOf(keys: readonly EtcdEntry[]): Promise<readonly EtcdEntry[]> {
+    const [first, last] = [keys[0], keys.at(-1)] as [EtcdEntry, EtcdEntry];
+    try {
+      const entries = await this.etcd.entries(first.key, keyAfter(last), this.revision);
+      if (entries.length === keys.length) return entries;
+    } catch (error) {
+      if (!(error instanceof EtcdExhaustedError) || keys.length === 1) throw error;
+      const half = Math.ceil(keys.length / 2);
+      return [...(await this.valuesOf(keys.slice(0, half))), ...(await this.valuesOf(keys.slice(half)))];
+    }
+    throw refused(`${this.etcd.name} sent other keys than it has listed for revision ${this.revision}`);
   }
 
   /**
