@@ -118,11 +118,9 @@ export class OrderedLogStore implements LogStore, LogHistory {
       done(this.failure, 0);
     };
     try {
-      const clusterVersion = this.dependencies.recordClusterVersion?.(clusterVersionIn(batch)) ?? 0;
+      const clusterVersion = this.enableFormats(clusterVersionIn(batch));
       const { wal } = this;
       const usesWal = wal.database.head.wal !== null || supports(clusterVersion, 'wal-segments');
-      wal.maySeal = supports(clusterVersion, 'sealed-segments');
-      wal.mayRecordClose = supports(clusterVersion, 'closed-wal');
       const writeNumber = wal.lastWrite + 1;
       const onSynced = (error: Error | null): void => {
         if (error !== null) return fail(error);
@@ -209,7 +207,18 @@ export class OrderedLogStore implements LogStore, LogHistory {
   }
 
   markHistory(throughSlot: Slot): void {
-    if (this.whyUnusable === null) this.wal.markHistory(Math.min(throughSlot, this.durable.chosenThrough));
+    if (this.whyUnusable !== null) return;
+    // There may have been no write since the start.
+    this.enableFormats(0);
+    this.wal.markHistory(Math.min(throughSlot, this.durable.chosenThrough));
+  }
+
+  /** Raises the directory's cluster version to this one, if it is lower, and returns the result. (L8) @throws if the disk fails */
+  private enableFormats(atLeast: number): number {
+    const clusterVersion = this.dependencies.recordClusterVersion?.(atLeast) ?? 0;
+    this.wal.maySeal = supports(clusterVersion, 'sealed-segments');
+    this.wal.mayRecordClose = supports(clusterVersion, 'closed-wal');
+    return clusterVersion;
   }
 
   private get whyUnusable(): Error | null {

@@ -184,8 +184,11 @@ export class WriteAheadLog {
    *   every vote, and the loss of the last segment is damaged history like any other.
    */
   private *leaveActiveSegment(): Coroutine {
-    const hasVotes = this.segments.toRecord().some(({ lastSlot }) => lastSlot > this.historyThrough);
-    if (this.active === null || hasVotes) return;
+    const segments = this.segments.toRecord();
+    const hasLeft = segments.every(({ segment }) => segment !== this.database.head.wal?.segment);
+    const historyThrough = Math.max(this.historyThrough, this.database.head.historyThrough);
+    if ((this.active === null && hasLeft) || segments.some(({ lastSlot }) => lastSlot > historyThrough))
+      return;
     yield* this.checkpoint();
     this.active = null;
     const next = { segment: this.unusedNumber, offset: FIRST_FRAME_OFFSET };
@@ -258,7 +261,8 @@ export class WriteAheadLog {
   }
 
   private get hasUnrecordedHistory(): boolean {
-    return this.maySeal && this.active !== null && this.historyThrough > this.database.head.historyThrough;
+    const { wal, historyThrough } = this.database.head;
+    return this.maySeal && wal !== null && this.historyThrough > historyThrough;
   }
 
   private queueCheckpoint(): void {
@@ -273,7 +277,7 @@ export class WriteAheadLog {
    */
   private *checkpoint(): Coroutine {
     this.isCheckpointQueued = false;
-    if (this.active === null) return;
+    if (this.active === null) return yield* this.recordHistoryBeforeFirstWrite();
     const needsSpare = this.spare === null && this.fullnessOf(this.active) >= 1 / 2;
     if (this.tail.writes === 0 && !this.hasUnrecordedHistory && !needsSpare) return;
     try {
@@ -296,6 +300,11 @@ export class WriteAheadLog {
       throw this.fail(error);
     }
     this.queueSeal();
+  }
+
+  /** The replay has left no frame after the checkpoint. In a quiet cluster, no write may follow for weeks. */
+  private *recordHistoryBeforeFirstWrite(): Coroutine {
+    if (this.hasUnrecordedHistory) yield* this.amend({ entries: [], historyThrough: this.historyThrough });
   }
 
   private saltsOf(...open: readonly (OpenSegment | null)[]): Pick<DatabaseUpdate, 'salts'> {

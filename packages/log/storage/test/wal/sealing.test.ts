@@ -141,6 +141,17 @@ test('the loss of the last segment costs no vote if the log was closed with only
   t.match(await start(path), { setAside: /segment \d+ is missing/ }, 'the next segment has votes again');
 });
 
+test('slots become history after a start, although no write follows', async (t) => {
+  const [path, file] = await closedAt(t, versionOf('closed-wal'), 3);
+  const opened = await openDirectory(path, REQUEST);
+  opened.log.markHistory(5);
+  await idle(opened);
+  t.equal(opened.log.wal.database.head.historyThrough, 5);
+  await opened.close();
+  rmSync(file);
+  t.equal((await start(path)).setAside, '');
+});
+
 test('a closed log needs its last segment if that has a vote, or the upgrade may be rolled back', async (t) => {
   for (const [path, file] of [
     await closedAt(t, versionOf('closed-wal'), 4),
