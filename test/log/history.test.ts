@@ -4,7 +4,6 @@ import {
   closeSync,
   existsSync,
   openSync,
-  readdirSync,
   readFileSync,
   renameSync,
   rmSync,
@@ -24,6 +23,7 @@ import {
 } from '@kvd/log-library';
 import { type Test, test } from 'tap';
 import { kvctl } from './support/admin.js';
+import { filesOf as storedFiles } from './support/closed-logs.js';
 import { logCluster, PATIENT, until } from './support/counter-logs.js';
 
 class Texts {
@@ -58,10 +58,7 @@ async function filled(t: Test, size: number, settings: Partial<OpenLogOptions> =
   for (const log of logs) await until(async () => (await log.status()).ready);
   for (const text of ALL) await logs[0]?.submit(text, PATIENT);
   for (const log of logs) await log.read(() => undefined, PATIENT);
-  const filesOf = (id: number, part: string): string[] => {
-    const directory = path.join(cluster.dataOf(id), 'kvd-log', part);
-    return readdirSync(directory).map((name) => path.join(directory, name));
-  };
+  const filesOf = (id: number, part: string): string[] => storedFiles(cluster.dataOf(id), part, /./);
   const flip = (id: number, index: number): void => {
     for (const file of filesOf(id, 'log').filter((name) => name.endsWith('.wal')))
       for (let at = 0; (at = readFileSync(file).indexOf(textOf(index))) >= 0; ) flipByte(file, at);
@@ -332,6 +329,17 @@ test('a deleted folder of snapshots is made again, with the snapshot and the ind
   t.strictSame(await commandsOf(logs[0]), ALL);
   await closeAll();
   t.equal(await (await open()).submit('later'), COUNT + 1);
+});
+
+test('a cluster of one that has deleted its first commands keeps the others readable without that folder', async (t) => {
+  const { open, logs, dataOf, closeAll } = await filled(t, 1, { retainBytes: 1500 });
+  await until(async () => (await logs[0].status()).firstIndex > 1);
+  await (await logs[0].backup(PATIENT)).toArray();
+  renameSync(path.join(dataOf(1), 'kvd-log/snapshots'), `${dataOf(1)}.snapshots`);
+  const from = COUNT - 80;
+  t.strictSame(await commandsOf(logs[0], from), ALL.slice(from - 1));
+  await closeAll();
+  t.strictSame(await commandsOf(await open(), from), ALL.slice(from - 1));
 });
 
 test('a page that is damaged in both copies of the index costs only its own commands', async (t) => {

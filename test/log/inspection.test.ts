@@ -201,7 +201,7 @@ test('whichever other part is damaged, the rest is reported', async (t) => {
     ['the ack file', remove('acknowledged'), 100, all],
     ["LevelDB's manifest", flip('log', /^MANIFEST/, 12), 90, []],
     ['the log', remove('log'), 90, []],
-    ['the snapshots', remove('snapshots'), 0, []],
+    ['the snapshots', remove('snapshots'), 90, all.slice(0, -10)],
   ] as const) {
     const data = emptyDirectory(t);
     cpSync(intact, data, { recursive: true, filter: (file) => path.basename(file) !== 'reserve' });

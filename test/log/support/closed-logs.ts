@@ -1,6 +1,6 @@
 /** What the tests of inspectLog(), storedEntries() and replayLog() share. */
 import { createHash } from 'node:crypto';
-import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { mkdtempSync, existsSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { buffer, json } from 'node:stream/consumers';
@@ -69,10 +69,14 @@ export function emptyDirectory(t: Test): string {
 
 /** The paths of the files in a part of a log's directory whose names match. */
 export function filesOf(data: string, part: string, pattern: RegExp): string[] {
-  const directory = path.join(data, 'kvd-log', part);
-  return readdirSync(directory)
-    .filter((name) => pattern.test(name))
-    .map((name) => path.join(directory, name));
+  // The second copy of the command index is written among the snapshots, and then moved.
+  return (part === 'snapshots' ? [part, 'log/index'] : [part])
+    .map((name) => path.join(data, 'kvd-log', name))
+    .flatMap((directory) =>
+      (existsSync(directory) ? readdirSync(directory) : [])
+        .filter((name) => pattern.test(name))
+        .map((name) => path.join(directory, name)),
+    );
 }
 
 /** A negative offset counts from the end. */

@@ -1,11 +1,22 @@
-/** Implements MachineFiles, the store of a machine's snapshots, in a directory of the file system. */
+/**
+ * Implements MachineFiles, the store of a machine's snapshots, in a directory of the file system.
+ *
+ * In a replica's directory, the second copy of the command index lies with the segments that it describes, so that it outlasts
+ * the folder of the snapshots. Such a file is written like any other, and then moved. It counts in either place.
+ */
 import { randomUUID } from 'node:crypto';
 import { closeSync, openSync, writeSync } from 'node:fs';
 import { type FileHandle, mkdir, open, readdir, rename, rm } from 'node:fs/promises';
 import { dirname, join } from 'node:path';
 import type { ReadSource } from '@kvd/log-core';
 import { makeDirectory } from '@kvd/log-directory';
-import type { DraftFile, MachineFiles, ReadableFile, UnsyncedFile } from '@kvd/machine';
+import {
+  type DraftFile,
+  isMirrorFile,
+  type MachineFiles,
+  type ReadableFile,
+  type UnsyncedFile,
+} from '@kvd/machine';
 import {
   damaged,
   diskErrorMessage,
@@ -30,31 +41,67 @@ export class DiskFiles implements MachineFiles {
   readonly #handles = new Set<Promise<Closable>>();
   #isClosed = false;
 
-  private constructor(private readonly directory: string) {}
+  private constructor(
+    private readonly directory: string,
+    private readonly mirrorDirectory: string | null = null,
+  ) {}
 
   /** Creates the directory if necessary, and removes the drafts that a crash has left. */
-  static async open(directory: string): Promise<DiskFiles> {
+  static open(directory: string): Promise<DiskFiles> {
+    return new DiskFiles(directory).prepare();
+  }
+
+  /** Like open(), for the files in the directory of a replica. */
+  static openReplica(replicaDirectory: string): Promise<DiskFiles> {
+    return DiskFiles.ofReplica(replicaDirectory).prepare();
+  }
+
+  /** Changes nothing. The folders may be missing. */
+  static ofReplica(replicaDirectory: string): DiskFiles {
+    return new DiskFiles(join(replicaDirectory, 'snapshots'), join(replicaDirectory, 'log', 'index'));
+  }
+
+  private async prepare(): Promise<this> {
+    const { directory } = this;
     makeDirectory(directory);
     for (const name of await readdir(directory))
       if (name.startsWith(DRAFT_PREFIX)) await rm(join(directory, name), { force: true });
+      else await this.moveIfMirror(name);
     // A killed process may have named a file without syncing that. The log is about to rely on it.
     await syncDirectoryAsync(directory);
-    return new DiskFiles(directory);
+    return this;
   }
 
-  /** Changes nothing. The directory may be missing. */
-  static forReading(directory: string): MachineFiles {
-    return new DiskFiles(directory);
+  /** After a failure, the file stays where it is. */
+  private async moveIfMirror(name: string): Promise<void> {
+    const [from, to] = this.directoriesOf(name);
+    if (to === undefined) return;
+    await mkdir(to, { mode: 0o700 }).catch(() => undefined);
+    await rename(join(from, name), join(to, name)).catch(() => undefined);
+  }
+
+  /** Where the file may be. The first has the newer one, and is searched first, so that no move hides a file. */
+  private directoriesOf(name: string): readonly [string, string?] {
+    const { directory, mirrorDirectory } = this;
+    return mirrorDirectory !== null && isMirrorFile(name) ? [directory, mirrorDirectory] : [directory];
   }
 
   async list(): Promise<readonly string[]> {
-    const names = (await readdir(this.directory).catch(nullIfMissing)) ?? [];
-    return names.filter((name) => !name.startsWith(DRAFT_PREFIX));
+    const names = new Set<string>();
+    for (const directory of [this.directory, this.mirrorDirectory].filter((each) => each !== null))
+      for (const name of (await readdir(directory).catch(nullIfMissing)) ?? []) names.add(name);
+    return [...names].filter((name) => !name.startsWith(DRAFT_PREFIX));
   }
 
   async open(name: string, source?: ReadSource): Promise<ReadableFile> {
+    const [first, second] = this.directoriesOf(name);
     const { file, close } = await this.track(() =>
-      FileReader.open(join(this.directory, name), source).catch(rethrowAsDamage),
+      FileReader.open(join(first, name), source)
+        .catch((error: NodeJS.ErrnoException) => {
+          if (second === undefined || error.code !== 'ENOENT') throw error;
+          return FileReader.open(join(second, name), source);
+        })
+        .catch(rethrowAsDamage),
     );
     return {
       size: file.size,
@@ -71,7 +118,7 @@ export class DiskFiles implements MachineFiles {
       await this.restoreDirectory();
       return open(path, 'ax');
     });
-    return new DiskDraft(path, file, close);
+    return new DiskDraft(path, file, close, (name) => this.moveIfMirror(name));
   }
 
   /**
@@ -104,8 +151,10 @@ export class DiskFiles implements MachineFiles {
   }
 
   async remove(name: string): Promise<void> {
-    await rm(join(this.directory, name), { force: true });
-    await syncDirectoryAsync(this.directory).catch(nullIfMissing);
+    for (const directory of this.directoriesOf(name).filter((each) => each !== undefined)) {
+      await rm(join(directory, name), { force: true });
+      await syncDirectoryAsync(directory).catch(nullIfMissing);
+    }
   }
 
   openUnsynced(name: string): UnsyncedFile {
@@ -145,6 +194,7 @@ class DiskDraft implements DraftFile {
     private readonly path: string,
     private readonly file: FileHandle,
     private readonly close: () => Promise<void>,
+    private readonly onCommitted: (name: string) => Promise<void>,
   ) {}
 
   async append(bytes: Uint8Array): Promise<void> {
@@ -163,6 +213,7 @@ class DiskDraft implements DraftFile {
     await this.close();
     await rename(this.path, join(directory, name));
     await syncDirectoryAsync(directory);
+    await this.onCommitted(name);
   }
 
   async discard(): Promise<void> {

@@ -44,7 +44,7 @@ export async function openMachineDirectory(
 
 async function openLocked(disk: LogFileDisk, options: LogDirectoryOptions): Promise<MachineDirectory> {
   new Replacement(disk).settle();
-  const openFiles = (): Promise<DiskFiles> => DiskFiles.open(join(disk.name, 'snapshots'));
+  const openFiles = (): Promise<DiskFiles> => DiskFiles.openReplica(disk.name);
   // A snapshot has checksums of its own, which are verified when it is read.
   const storage: StateStorage<DiskFiles> = {
     service: 'kvd/log',

@@ -20,6 +20,7 @@ export {
   type NewReplica,
 } from './recovery/new-cluster.js';
 export { checkMachine, digestOfHash, encodeTimer, synchronous } from './state/machine-driver.js';
+export { isMirrorFile } from './state/index-files.js';
 export { MachineState } from './state/machine-state.js';
 export { headIn } from './state/snapshot-file.js';
 export { decodeValue, encodeValue } from './values.js';

@@ -76,7 +76,7 @@ export class Sources {
     const { log } = copy;
     if (log !== null) this.releases.push(() => closeStore(log));
     return {
-      replica: await ClosedReplica.open(copy, DiskFiles.forReading(join(disk.name, 'snapshots'))),
+      replica: await ClosedReplica.open(copy, DiskFiles.ofReplica(disk.name)),
       id: (identity ?? log?.recovered.identity)?.replicaId ?? null,
       isIdentityDamaged: identity === null,
       isIntactMember:

@@ -63,7 +63,7 @@ async function stage(disk: LogFileDisk): Promise<number> {
   if (removal !== null) throw refusal(removal);
   const inspected = await inspectSurvivorLog(disk, identity);
   if (inspected.logDamage !== null) throw refusal(`its log is damaged (${inspected.logDamage})`);
-  const files = await DiskFiles.open(join(disk.name, 'snapshots'));
+  const files = DiskFiles.ofReplica(disk.name);
   const log = await openSurvivorLog(disk);
   try {
     return await stageClusterOfOne(disk, identity.replicaId, (replica) =>

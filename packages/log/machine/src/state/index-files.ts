@@ -211,6 +211,8 @@ export class IndexFiles {
   }
 }
 
+export const isMirrorFile = (name: string): boolean => name.startsWith(MIRROR_PREFIX);
+
 const namesOf = (slot: Slot): readonly string[] => [PREFIX + slot, MIRROR_PREFIX + slot];
 
 function asFile(bytes: Buffer): ReadableFile {
