@@ -38,6 +38,10 @@ export const LOG_CAPABILITIES = {
   'recorded-outcomes': 12,
   /** A restore or a recovery of `kvd/log` leaves a gap in the indexes. */
   'index-gaps': 12,
+  /** The receiver of a snapshot keeps the chunks that arrive before it has requested them. */
+  'snapshot-window': 12,
+  /** `kvd/log` tells a retry from another command with the same id by a checksum, and not by SHA-256. */
+  'crc-fingerprints': 12,
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;

@@ -1,6 +1,6 @@
 /**
  * Receives a snapshot (a copy of the state) from a peer, when this replica has fallen behind the peers' logs
- * or its own state is damaged. It requests one chunk after another, writes the chunks alongside the current state, and
+ * or its own state is damaged. It writes the chunks alongside the current state, acknowledges each by requesting the next, and
  * finally replaces the whole state atomically, as safety rule S10 of PROTOCOL.md demands.
  *
  * The attempt is aborted if the peer is silent, the snapshot changes, or its hash is wrong. StateManager, which owns
@@ -17,6 +17,8 @@ interface IncomingSnapshot {
   snapshotId: number;
   /** The number of the chunk that this replica waits for. */
   sequence: number;
+  /** The chunks from that one on that have arrived, by number. The sender's window limits them. */
+  readonly arrived: Map<number, MessageOf<'snapshot-chunk'>>;
   /** The last log slot that the snapshot includes. */
   slot: Slot;
   /** True while a chunk is being written to disk, or the snapshot is being installed. */
@@ -101,22 +103,29 @@ export class SnapshotReceiver {
     const installer = this.state.createInstaller();
     const counts = { snapshotId: 0, sequence: 0, slot: 0, silentTicks: 0, ticks: 0, bytes: 0 };
     const flags = { busy: false, installing: false, isAgreed: false };
-    this.receiving = { from, installer, ...counts, ...flags, delayed: null };
+    this.receiving = { from, installer, ...counts, ...flags, arrived: new Map(), delayed: null };
     this.retransmitTimer = new RetransmitTimer(this.resendTicks);
     this.requestChunk(this.receiving);
   }
 
   onChunk(from: ReplicaId, chunk: MessageOf<'snapshot-chunk'>): void {
     const receiving = this.receiving;
-    if (!receiving || receiving.busy || receiving.from !== from || chunk.sequence !== receiving.sequence)
-      return;
+    if (receiving?.from !== from || receiving.installing || chunk.sequence < receiving.sequence) return;
     if (receiving.snapshotId === 0) {
+      if (chunk.sequence > 0) return;
       receiving.snapshotId = chunk.snapshotId;
       receiving.slot = chunk.slot;
       const refusal = this.handler.whyUnwanted(chunk.slot);
       if (refusal !== '') return this.abort(refusal);
     }
     if (chunk.snapshotId !== receiving.snapshotId || chunk.slot !== receiving.slot) return;
+    receiving.arrived.set(chunk.sequence, chunk);
+    this.storeNextChunk(receiving);
+  }
+
+  private storeNextChunk(receiving: IncomingSnapshot): void {
+    const chunk = receiving.arrived.get(receiving.sequence);
+    if (chunk === undefined || receiving.busy) return;
     receiving.silentTicks = 0;
     this.retransmitTimer.onResponse();
     receiving.busy = true;
@@ -189,8 +198,10 @@ export class SnapshotReceiver {
       }
       receiving.busy = false;
       receiving.bytes += records.length;
+      receiving.arrived.delete(receiving.sequence);
       receiving.sequence += 1;
       this.requestChunk(receiving);
+      this.storeNextChunk(receiving);
     });
   }
 

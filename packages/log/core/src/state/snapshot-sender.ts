@@ -1,7 +1,8 @@
 /**
  * Sends snapshots (copies of the state) to peers that have fallen behind or whose own state is damaged. The
- * receiver drives the transfer: it requests chunk 0, 1, 2, …, and each request acknowledges the chunk before. The last
- * chunk has no records and only marks the end. A transfer is abandoned when its receiver is silent.
+ * receiver requests chunk 0, 1, 2, …, and each request acknowledges the chunks before. From chunk 1 on, the sender runs ahead of
+ * these requests by a window (send-window.ts). A repeated request has it go back to that chunk. The last chunk has no records
+ * and only marks the end. A transfer is abandoned when its receiver is silent.
  *
  * While a snapshot is being sent, the log is retained from the snapshot's slot on, because the receiver needs those
  * slots next. (Safety rule S9 of PROTOCOL.md, which limits log truncation.) After the transfer, retention.ts
@@ -12,7 +13,15 @@ import { PAGE_BYTES_MAX } from '@kvd/protocol';
 import type { MessageOf, PeerMessage } from '../wire/peer-messages.js';
 import type { SnapshotReader, StateMachine } from '../ports.js';
 import type { Retention } from '../log/retention.js';
+import type { SendWindow } from './send-window.js';
 import { SnapshotRefusedError } from './snapshot-receiver.js';
+
+interface Chunk {
+  readonly records: Uint8Array;
+  readonly last: boolean;
+  /** Null until it is sent, and again once it counts as lost. */
+  sentTick: number | null;
+}
 
 interface OutgoingSnapshot {
   readonly id: number;
@@ -21,10 +30,13 @@ interface OutgoingSnapshot {
   readonly capturedAtBytes: number;
   /** True if a majority had agreed on the state when the snapshot was opened. */
   readonly isAgreed: boolean;
-  /** The number of the chunk that is being read or sent. -1 before the first chunk. */
+  /** Null if the receiver takes only the chunk that it has requested. */
+  readonly window: SendWindow | null;
+  /** The number of the first chunk that is not acknowledged. */
   sequence: number;
-  /** The chunk numbered `sequence`, kept for retransmission; null while it is being read. */
-  chunk: { readonly records: Uint8Array; readonly last: boolean } | null;
+  /** The chunks from `sequence` on that have been read. They are kept for retransmission. */
+  readonly chunks: Chunk[];
+  isReading: boolean;
   /** Ticks of the replica's timer since the receiver's last request. */
   idleTicks: number;
 }
@@ -37,6 +49,7 @@ export class SnapshotSender {
   /** The receivers whose snapshot is still being opened. */
   private readonly opening = new Set<ReplicaId>();
   private nextId = 1;
+  private nowTick = 0;
 
   constructor(
     private readonly state: StateMachine,
@@ -46,6 +59,7 @@ export class SnapshotSender {
     private readonly retention: Retention,
     /** True if a majority has agreed on the state after this slot. */
     private readonly isAgreed: (slot: Slot) => boolean,
+    private readonly windowFor: (to: ReplicaId) => SendWindow | null,
   ) {}
 
   /** The first slot of the log that a receiver still needs, or Infinity if no snapshot is being sent. */
@@ -61,7 +75,7 @@ export class SnapshotSender {
     // is further along, the receiver has started over.
     if (fetch.snapshotId === 0) {
       if (!sending) this.open(to);
-      else if (sending.sequence === 0) this.sendChunk(to, sending);
+      else if (sending.sequence === 0) this.retransmit(to, sending);
       else {
         this.close(to);
         this.open(to);
@@ -73,8 +87,9 @@ export class SnapshotSender {
       return;
     }
     sending.idleTicks = 0;
-    if (fetch.sequence === sending.sequence) this.sendChunk(to, sending);
-    else if (fetch.sequence === sending.sequence + 1 && sending.chunk) this.advance(to, sending);
+    const count = fetch.sequence - sending.sequence;
+    if (count === 0) this.retransmit(to, sending);
+    else if (count > 0 && count <= sending.chunks.length) this.acknowledge(to, sending, count);
   }
 
   /** Called when the receiver cancels the transfer. With id 0, it has not seen the first chunk. */
@@ -85,6 +100,7 @@ export class SnapshotSender {
   }
 
   tick(): void {
+    this.nowTick += 1;
     for (const [to, sending] of this.sending) {
       sending.idleTicks += 1;
       if (sending.idleTicks > this.timeoutTicks) this.finish(to, sending);
@@ -113,12 +129,14 @@ export class SnapshotSender {
         reader,
         capturedAtBytes: this.retention.bytesAt(reader.slot),
         isAgreed: this.isAgreed(reader.slot),
-        sequence: -1,
-        chunk: null,
+        window: this.windowFor(to),
+        sequence: 0,
+        chunks: [],
+        isReading: false,
         idleTicks: 0,
       };
       this.sending.set(to, sending);
-      this.advance(to, sending);
+      this.fillWindow(to, sending);
     });
   }
 
@@ -128,18 +146,38 @@ export class SnapshotSender {
    */
   private closeFinished(): void {
     for (const [to, sending] of this.sending) {
-      if (sending.chunk?.last && sending.idleTicks >= this.timeoutTicks / 10) this.finish(to, sending);
+      if (sending.chunks[0]?.last && sending.idleTicks >= this.timeoutTicks / 10) this.finish(to, sending);
     }
   }
 
-  private advance(to: ReplicaId, sending: OutgoingSnapshot): void {
-    if (sending.chunk?.last) {
-      // The receiver has acknowledged the last chunk.
-      this.finish(to, sending);
-      return;
+  private acknowledge(to: ReplicaId, sending: OutgoingSnapshot, count: number): void {
+    if (sending.chunks[count - 1]?.last) return this.finish(to, sending);
+    for (const { records, sentTick } of sending.chunks.splice(0, count))
+      if (sentTick !== null) sending.window?.onAcknowledged(records.length, this.nowTick - sentTick);
+    sending.sequence += count;
+    this.fillWindow(to, sending);
+  }
+
+  private retransmit(to: ReplicaId, sending: OutgoingSnapshot): void {
+    for (const chunk of sending.chunks) chunk.sentTick = null;
+    sending.window?.onLoss();
+    this.fillWindow(to, sending);
+  }
+
+  private fillWindow(to: ReplicaId, sending: OutgoingSnapshot): void {
+    const { chunks, window, sequence } = sending;
+    let inFlightBytes = 0;
+    for (const [at, chunk] of chunks.entries()) {
+      if (chunk.sentTick === null) this.sendChunk(to, sending, sequence + at, chunk);
+      inFlightBytes += chunk.records.length;
+      // The receiver may refuse the snapshot when it sees the first chunk.
+      if (chunk.last || sequence === 0 || window?.hasRoom(inFlightBytes) !== true) return;
     }
-    sending.sequence += 1;
-    sending.chunk = null;
+    if (!sending.isReading) this.readChunk(to, sending);
+  }
+
+  private readChunk(to: ReplicaId, sending: OutgoingSnapshot): void {
+    sending.isReading = true;
     sending.reader.next(PAGE_BYTES_MAX, (error, records) => {
       if (this.sending.get(to) !== sending) return;
       if (error) {
@@ -147,22 +185,24 @@ export class SnapshotSender {
         this.onFailure(error);
         return;
       }
-      sending.chunk = { records: records ?? new Uint8Array(0), last: records === null };
-      this.sendChunk(to, sending);
+      sending.isReading = false;
+      sending.chunks.push({ records: records ?? new Uint8Array(0), last: records === null, sentTick: null });
+      this.fillWindow(to, sending);
     });
   }
 
-  private sendChunk(to: ReplicaId, sending: OutgoingSnapshot): void {
-    if (!sending.chunk) return;
-    const { id: snapshotId, sequence, reader, chunk } = sending;
+  private sendChunk(to: ReplicaId, sending: OutgoingSnapshot, sequence: number, chunk: Chunk): void {
+    const { id: snapshotId, reader, isAgreed } = sending;
     const { slot, configurations } = reader;
-    if (chunk.last && sending.isAgreed) this.send(to, { type: 'snapshot-agreed', snapshotId });
-    this.send(to, { type: 'snapshot-chunk', snapshotId, sequence, slot, configurations, ...chunk });
+    const { records, last } = chunk;
+    chunk.sentTick = this.nowTick;
+    if (last && isAgreed) this.send(to, { type: 'snapshot-agreed', snapshotId });
+    this.send(to, { type: 'snapshot-chunk', snapshotId, sequence, slot, configurations, records, last });
   }
 
   /** Ends a transfer that the receiver has not canceled. Once the last chunk is sent, it may have installed it. */
-  private finish(to: ReplicaId, { chunk, reader, capturedAtBytes }: OutgoingSnapshot): void {
-    if (chunk?.last) this.retention.onSnapshotSent(to, reader.slot, capturedAtBytes);
+  private finish(to: ReplicaId, { chunks, reader, capturedAtBytes }: OutgoingSnapshot): void {
+    if (chunks.at(-1)?.last) this.retention.onSnapshotSent(to, reader.slot, capturedAtBytes);
     this.close(to);
   }
 

@@ -3,12 +3,14 @@
  * after a failed attempt. Whether a snapshot may be installed, and what follows from it, is up to `StateManager`.
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
+import { supports } from '@kvd/protocol';
 import type { LogStatus } from '../api.js';
 import { logBaseOf } from '../log/log-head.js';
 import type { Retention } from '../log/retention.js';
 import type { MembershipManager } from '../membership/membership.js';
 import type { ReplicaContext } from '../replica-context.js';
 import type { PeerMessage } from '../wire/peer-messages.js';
+import { QUEUING_MS_MAX, SendWindow } from './send-window.js';
 import { SnapshotReceiver, type SnapshotReceiverHandler } from './snapshot-receiver.js';
 import { SnapshotSender } from './snapshot-sender.js';
 
@@ -65,6 +67,10 @@ export class SnapshotTransfers {
       (error) => handler.onUnreadable(error),
       deps.retention,
       (slot) => handler.isAgreed(slot),
+      (to) =>
+        supports(neighbors.versionOf(to) ?? 0, 'snapshot-window')
+          ? new SendWindow(deps.toTicks(QUEUING_MS_MAX))
+          : null,
     );
     this.receiver = new SnapshotReceiver(
       { createInstaller: () => service.createInstaller?.() ?? state.createInstaller() },
