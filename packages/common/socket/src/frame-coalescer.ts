@@ -58,6 +58,11 @@ export class FrameCoalescer {
     this.sendFrame(frame);
   }
 
+  /** Like flush(), unless all of them may be delayed. */
+  flushDue(): void {
+    if (this.scheduled) this.flush();
+  }
+
   /** Drops the buffered bytes. */
   clear(): void {
     this.chunks = [];

@@ -25,6 +25,9 @@ import type { Divergence } from './state/digest-voting.js';
 /** A slot with more commands than this is a sign of load: another slot will follow soon. */
 const NOTICE_COMMANDS_MAX = 8;
 
+/** Applying this many bytes takes longer than sending a message. */
+const EARLY_NOTICE_BYTES = 4 * 1024;
+
 /** Applying this many small slots in a row costs much less than applying each in a wake-up of its own. */
 const APPLY_BATCH_SLOTS = 16;
 /** Slots with more bytes than this in total are worth a wake-up. Deferring them would only make the pause longer. */
@@ -75,6 +78,7 @@ export class MainLoop {
       term.update();
       requests.submit();
       for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.execute(ready);
+      this.notifyChosenBeforeApplying();
       this.isApplyDeferred = policy === 'may-defer-apply' && this.mayDeferApply;
       if (!this.isApplyDeferred) stateManager.applier.pump(node.chosenThrough);
       stateManager.divergence.poller.pump();
@@ -126,13 +130,14 @@ export class MainLoop {
 
   /** A log write is on disk, so the messages that waited for it are sent. */
   onPersisted(writeNumber: WriteNumber, deferredMessages: readonly Envelope[], persist: Persist): void {
-    const { steps, traffic, node, stateManager, isStopped } = this.deps;
+    const { steps, traffic, node, stateManager, ports, isStopped } = this.deps;
     if (isStopped()) return;
     steps.onWritten(persist, deferredMessages);
     traffic.transmit(deferredMessages);
+    // The votes go out before anything is applied.
+    if (deferredMessages.length > 0) ports.transport.flush?.();
     node.step({ type: 'persisted', writeNumber });
     stateManager.applier.onChosenThroughWritten();
-    // The transport sends the messages at the end of this turn, and so before that run.
     if (this.isApplyDeferred && this.hasManyBytesToApply) this.drainAtEndOfTurn();
     this.drain('may-defer-apply');
   }
@@ -163,6 +168,15 @@ export class MainLoop {
     const { node, requests } = this.deps;
     if (node.hasPendingNotice && requests.lastSlotCommands <= NOTICE_COMMANDS_MAX)
       node.step({ type: 'tell-chosen' });
+  }
+
+  /** Lets the followers that wait for the chosen slots apply them at the same time as the leader, if that takes long. */
+  private notifyChosenBeforeApplying(): void {
+    const { node, stateManager, ports } = this.deps;
+    if (!node.hasPendingNotice || stateManager.applier.queuedBytes < EARLY_NOTICE_BYTES) return;
+    node.step({ type: 'tell-chosen' });
+    for (let ready = node.takeReady(); ready; ready = node.takeReady()) this.execute(ready);
+    ports.transport.flush?.();
   }
 
   /**

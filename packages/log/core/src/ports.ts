@@ -234,6 +234,8 @@ export interface Transport {
    * kept: the next send() to the same peer releases it.
    */
   sendDelayed(to: ReplicaId, bytes: Uint8Array): boolean;
+  /** Sends now what send() has queued, and not at the end of this turn of the event loop. If absent, nothing is queued. */
+  flush?(): void;
   /**
    * True if so much is in flight to this peer that further messages must queue. Always false for a peer whose release
    * does not support sendPriority().

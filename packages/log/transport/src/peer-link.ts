@@ -159,6 +159,11 @@ export class PeerLink {
     return true;
   }
 
+  /** Sends the messages that would go at the end of this turn. */
+  flush(): void {
+    this.coalescer.flushDue();
+  }
+
   /** The peer has just connected to this replica, so it is up: dial immediately, skipping the rest of the backoff. */
   onPeerConnected(peer: Identity, address: string): void {
     const { state } = this;

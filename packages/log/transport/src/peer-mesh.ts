@@ -148,6 +148,10 @@ export class PeerMesh implements Transport {
     return this.links.get(to)?.send(bytes, SEND_DELAY_MS) ?? false;
   }
 
+  flush(): void {
+    for (const link of this.links.values()) link.flush();
+  }
+
   /** True if new messages to the peer must queue. sendPriority() bypasses that queue. */
   isBacklogged(to: ReplicaId): boolean {
     return this.links.get(to)?.isBacklogged ?? false;
