@@ -1,6 +1,9 @@
 // What the library files of the package need in order to pass through an application's own bundler or file tracer.
 import { isBuiltin } from 'node:module';
 
+/** Their functions are called for every command. esbuild would reach each through a getter that V8 cannot optimize. */
+const HOT_MODULES = new Set(['node:util/types', 'node:zlib']);
+
 /**
  * An esbuild plugin that loads the modules of Node.js without `require()`. When an application bundles CommonJS into an
  * ES module, a `require()` that is left over fails with "Dynamic require". That is also why ws is bundled.
@@ -8,11 +11,21 @@ import { isBuiltin } from 'node:module';
 export const builtinModulesPlugin = {
   name: 'builtin-modules',
   setup({ onResolve, onLoad }) {
-    onResolve({ filter: /^[\w:/]+$/ }, ({ path }) =>
-      isBuiltin(path) ? { path: path.replace(/^(node:)?/, 'node:'), namespace: 'builtin' } : undefined,
-    );
+    onResolve({ filter: /^[\w:/]+$/ }, ({ path, kind }) => {
+      if (!isBuiltin(path)) return undefined;
+      const isHot = kind === 'import-statement' && HOT_MODULES.has(path);
+      return { path: path.replace(/^(node:)?/, 'node:'), namespace: isHot ? 'hot-builtin' : 'builtin' };
+    });
     onLoad({ filter: /./, namespace: 'builtin' }, ({ path }) => ({
       contents: `module.exports = process.getBuiltinModule('${path}');`,
+    }));
+    onLoad({ filter: /./, namespace: 'hot-builtin' }, ({ path }) => ({
+      contents: Object.keys(process.getBuiltinModule(path))
+        .map(
+          (name) =>
+            `export const ${name} = /* @__PURE__ */ (() => process.getBuiltinModule('${path}').${name})();`,
+        )
+        .join('\n'),
     }));
   },
 };

@@ -100,7 +100,7 @@ t.test('the SQLite database survives crashes, a wiped disk and a replaced member
   const insert = (name: string | null) => ['INSERT INTO notes VALUES (?)', name];
   for (const failing of [
     insert(null),
-    ['INSERT OR ROLLBACK INTO notes VALUES (NULL)'],
+    ['INSERT OR FAIL INTO notes VALUES (1), (NULL)'],
     ['INSERT nonsense'],
     [...insert('a'), 'b'],
   ])
@@ -108,7 +108,13 @@ t.test('the SQLite database survives crashes, a wiped disk and a replaced member
       name: 'Error',
       status: 409,
     });
-  for (const sql of ['COMMIT', 'INSERT INTO notes VALUES (random())', 'DROP TABLE _applied', 5])
+  for (const sql of [
+    'COMMIT',
+    'INSERT INTO notes VALUES (random())',
+    'INSERT OR ROLLBACK INTO notes VALUES (NULL)',
+    'DROP TABLE _applied',
+    5,
+  ])
     await t.rejects(cluster.call(2, '/execute', [[sql]]), { name: 'Error', status: 400 });
   await t.rejects(
     cluster.call(3, '/query', ['WITH one AS (SELECT 1) INSERT INTO notes SELECT * FROM one']),

@@ -15,7 +15,7 @@ import type { OrderedLogStore } from '@kvd/storage';
 import { test } from 'tap';
 import { scaled } from '../support/scale.js';
 import { firstSeed } from './support/first-seed.js';
-import { deposit, HoldingLedger, Ledger, StoredLedger } from './support/ledger.js';
+import { deposit, HoldingLedger, Ledger, StoredLedger, TransactionalLedger } from './support/ledger.js';
 import { say } from './support/say.js';
 import { testRuns } from '../support/random.js';
 
@@ -53,7 +53,8 @@ const APPLICATIONS = {
   'a machine with a hash and storage': HOLDING_STORED,
   'a rolling upgrade in memory': upgrading(HOLDING),
   'a rolling upgrade with storage': upgrading(HOLDING_STORED),
-};
+  'a machine with transactions': { ...STORED, machine: ({ storage }) => new TransactionalLedger(storage) },
+} satisfies Record<string, Application>;
 
 for (const [position, [name, application]] of Object.entries(APPLICATIONS).entries())
   test(`random runs pass with ${name}`, async (t) => {
@@ -120,11 +121,8 @@ const PROTOCOL_BUGS = {
   'long-cut': /^S9/,
   'read-without-round': /^linearizability/,
 };
-for (const [name, expected] of Object.entries(PROTOCOL_BUGS)) {
-  // With this bug, seed 7 first breaks another rule: a replica of a quiet cluster keeps a chosen slot as a vote (L9).
-  const seeds = { first: name === 'read-without-round' ? 8 : 1, step: 1 };
-  finds(name, expected, PLANTED_BUGS.find((bug) => bug.name === name) ?? {}, IN_MEMORY, seeds);
-}
+for (const [name, expected] of Object.entries(PROTOCOL_BUGS))
+  finds(name, expected, PLANTED_BUGS.find((bug) => bug.name === name) ?? {});
 
 function inReplica(plant: (replica: MachineReplica) => unknown): ReplicaOverrides {
   return { machineReplica: (replica) => void plant(replica) };

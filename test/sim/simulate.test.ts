@@ -21,6 +21,7 @@ import {
   HoldingLedger,
   Ledger,
   StoredLedger,
+  TransactionalLedger,
 } from './support/ledger.js';
 
 type Options<M extends Machine<Deposit>> = Omit<SimulateOptions<M>, 'command'>;
@@ -382,4 +383,17 @@ test('invalid options are refused', async (t) => {
     /empty storage/,
   );
   await t.rejects(simulate({ ...valid, command: () => new Set() as never }), /command\(\) failed.*Set/);
+});
+
+passes('a machine that changes its state only at a commit', {
+  machine: () => new TransactionalLedger(new Map()),
+  state: ({ balances }) => balances,
+});
+
+test('it finds an aroundApply() that never calls run()', async (t) => {
+  const machine = () => Object.assign(new Ledger(), { aroundApply() {} });
+  t.match(
+    (await failureOf({ machine })).message,
+    /aroundApply\(\) failed on replica \d.*without calling run/,
+  );
 });

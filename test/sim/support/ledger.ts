@@ -64,7 +64,7 @@ export class StoredLedger extends Ledger {
     this.store(context.index);
   }
 
-  private store(index: number): void {
+  protected store(index: number): void {
     this.storage.set('index', index).set('balances', [...this.balances]);
   }
 }
@@ -135,3 +135,20 @@ export class HoldingLedger implements Machine<HoldCommand> {
 
 const sorted = (values: Record<string, number>) =>
   Object.entries(values).sort(([a], [b]) => a.localeCompare(b));
+
+/** Keeps its changes aside until the commit, which a crash undoes for some transactions. */
+export class TransactionalLedger extends StoredLedger {
+  private pending = new Ledger();
+
+  aroundApply(run: () => number): void {
+    this.pending.balances = new Map(this.balances);
+    const index = run();
+    this.balances = this.pending.balances;
+    this.pending = new Ledger();
+    if (index % 8 < 5) this.store(index);
+  }
+
+  override apply(command: Deposit, context: ApplyContext): unknown {
+    return this.pending.apply(command, context);
+  }
+}

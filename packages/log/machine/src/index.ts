@@ -19,10 +19,16 @@ export {
   type NewCluster,
   type NewReplica,
 } from './recovery/new-cluster.js';
-export { checkMachine, digestOfHash, encodeTimer, synchronous } from './state/machine-driver.js';
+export {
+  checkMachine,
+  digestOfHash,
+  encodeTimer,
+  runInTransaction,
+  synchronous,
+} from './state/machine-driver.js';
 export { isMirrorFile } from './state/index-files.js';
 export { MachineState } from './state/machine-state.js';
 export { headIn } from './state/snapshot-file.js';
-export { decodeValue, encodeValue } from './values.js';
+export { decodeCommand, decodeValue, encodeValue } from './values.js';
 export { entryCodec, machinePeerCodec } from './wire.js';
 export { untilAborted } from './until-aborted.js';

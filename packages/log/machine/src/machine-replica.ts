@@ -217,7 +217,10 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         this.leaderTasks.pump();
         if (this.waiters.length > 0) this.checkWaiters();
       },
-      onApplied: () => this.mode.onApplied(),
+      onApplied: (entry) => {
+        this.mode.onApplied();
+        this.ports.onApplied?.(entry);
+      },
       onStateReplaced: () => this.mode.onStateReplaced(),
       onStateDistrusted: (_reason, divergence) => {
         if (divergence === undefined || this.state === null) return;

@@ -53,6 +53,15 @@ export interface Machine<Command = unknown, Result = unknown> {
    */
   apply(command: Command, context: ApplyContext): Result;
   /**
+   * Lets many commands share one transaction of a database. It must be synchronous, and call `run` exactly once. That calls
+   * `apply()` for one or more commands, and returns the index of the last. Which commands share a call differs between
+   * replicas, so no result may depend on it.
+   *
+   * No result is delivered, no read runs and no other method is called before it has returned. If it throws, or `apply()` does,
+   * the replica stops, and none of those commands counts as applied. So roll the transaction back then.
+   */
+  aroundApply?(run: () => number): void;
+  /**
    * Captures the state at the call. The chunks are read later, while `apply()` goes on, and must not reflect later
    * commands. A generator function is refused, because its body does not run at the call. Unless the machine has
    * `durableIndex()`, the first snapshot is that of index 0.

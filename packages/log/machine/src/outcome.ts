@@ -8,6 +8,7 @@ import {
   KvdError,
   messageOf,
   messageText,
+  MsgpackWriter,
   type OneOf,
   supports,
   Union,
@@ -15,7 +16,7 @@ import {
 } from '@kvd/protocol';
 import { Rejection } from './machine.js';
 import { decodeRejection, encodeRejection } from './stored-rejection.js';
-import { decodeValue, encodeValue } from './values.js';
+import { decodeValue, type PreparedValue, prepareValue, writeValue } from './values.js';
 
 export type Outcome =
   | { readonly type: 'returned'; readonly value: unknown }
@@ -33,6 +34,7 @@ const STORED = {
   rejected: [4, { bytes: bin('rejection', VALUE_BYTES_MAX) }],
 } as const;
 const storedCodec = new Union<OneOf<typeof STORED>>('outcome', STORED);
+const writer = new MsgpackWriter();
 
 /**
  * A missing outcome has no bytes. Peers get these bytes too, so a Rejection is stored in full only at a cluster version
@@ -48,11 +50,21 @@ export function encodeOutcome(outcome: Outcome, clusterVersion = 0): Uint8Array 
   }
   if (outcome.value === undefined) return encodeAs(storedCodec, { type: 'undefined' });
   try {
-    return encodeAs(storedCodec, { type: 'value', bytes: encodeValue(outcome.value, 'its result') });
+    return encodeResult(prepareValue(outcome.value, 'its result'));
   } catch (error) {
     const message = `the command was applied, but ${messageOf(error)}`;
     return encodeAs(storedCodec, { type: 'failed', code: 'KVD_RESULT_LOST', message });
   }
+}
+
+/** Writes the same bytes as storedCodec, without encoding the value by itself first. */
+function encodeResult(value: PreparedValue): Uint8Array {
+  writer.begin(value.length);
+  writer.array(2);
+  writer.uint(STORED.value[0]);
+  writer.binHeader(value.length);
+  writeValue(writer, value);
+  return writer.finish();
 }
 
 export function decodeOutcome(bytes: Uint8Array): Outcome {

@@ -1,5 +1,6 @@
 /** What a replica of an application's machine needs from its host, which is `openLog()` or the simulator. */
 import type { LogOptions, LogPorts, ReadSource, WitnessState } from '@kvd/log-core';
+import type { ChosenEntry } from '@kvd/paxos';
 import type { KvdError } from '@kvd/protocol';
 
 /** A directory for snapshots and a few small files. Its methods reject if the disk fails. */
@@ -69,6 +70,8 @@ export interface MachinePorts extends Omit<LogPorts, 'state' | 'steadyMs'> {
   readonly lagOf?: (replicaId: number) => number | null;
   /** The first slot that the host needs, as for an archiver, or Infinity. */
   readonly retainFrom?: () => number;
+  /** Called inside the main loop, after each slot. */
+  readonly onApplied?: (entry: ChosenEntry) => void;
   /** Called once, if the machine fails after `start()` has resolved. The host must then call `stop()`. */
   readonly onMachineFailure: (error: KvdError) => void;
   /** Called for a failure of the application's code that stops nothing. */

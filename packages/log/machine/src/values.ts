@@ -7,6 +7,7 @@
 import { isDate, isUint8Array } from 'node:util/types';
 import { hiddenFieldsOf, KvdError, MsgpackWriter, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { Decoder, Encoder, ExtData } from '@msgpack/msgpack';
+import { pooledCopyOf } from './buffer-pool.js';
 
 const DEPTH_MAX = 100;
 /** The MessagePack extension type of a string in UTF-16. */
@@ -39,6 +40,10 @@ export type PreparedValue =
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
 export function prepareValue(value: unknown, what = 'the command'): PreparedValue {
+  if (Number.isSafeInteger(value) && !Object.is(value, -0)) {
+    const text = String(value);
+    return { type: 'json', length: text.length, text };
+  }
   if (isUint8Array(value) && problemOf(value) === null) {
     const { length } = value;
     const format = length < 2 ** 8 ? BIN_8 : length < 2 ** 16 ? BIN_16 : BIN_32;
@@ -110,12 +115,22 @@ class SizeGuard {
   }
 }
 
+/** Copies the bytes from `start` on. */
+type Copy = (bytes: Uint8Array, start: number) => Uint8Array;
+
+const ownCopyOf: Copy = (bytes, start) => new Uint8Array(bytes.subarray(start));
+
 /** The value shares no memory with `bytes`, so an application may keep or change it. */
-export function decodeValue(bytes: Uint8Array): unknown {
+export function decodeValue(bytes: Uint8Array, copy = ownCopyOf): unknown {
   const first = bytes[0] as number;
   if (first < 0x80) return JSON.parse(utf8.decode(bytes));
-  if (first >= BIN_8 && first <= BIN_32) return new Uint8Array(bytes.subarray(headerBytesOf(first)));
-  return fromDecoded(decoder.decode(bytes));
+  if (first >= BIN_8 && first <= BIN_32) return copy(bytes, headerBytesOf(first));
+  return fromDecoded(decoder.decode(bytes), copy);
+}
+
+/** Like decodeValue(), for apply(). Small byte arrays are views of a pool. */
+export function decodeCommand(bytes: Uint8Array): unknown {
+  return decodeValue(bytes, pooledCopyOf);
 }
 
 function isPlainJson(value: unknown, size: SizeGuard, depth: number): boolean {
@@ -134,14 +149,14 @@ function isPlainJson(value: unknown, size: SizeGuard, depth: number): boolean {
   });
 }
 
-function fromDecoded(value: unknown): unknown {
+function fromDecoded(value: unknown, copy: Copy): unknown {
   if (typeof value !== 'object' || value === null) return value;
-  if (isUint8Array(value)) return new Uint8Array(value);
+  if (isUint8Array(value)) return copy(value, 0);
   if (value instanceof ExtData) return Buffer.from(value.data as Uint8Array).toString('utf16le');
-  if (Array.isArray(value)) return value.map(fromDecoded);
+  if (Array.isArray(value)) return value.map((item) => fromDecoded(item, copy));
   const fields = value as Record<string, unknown>;
   for (const name of Object.keys(fields))
-    if (typeof fields[name] === 'object') fields[name] = fromDecoded(fields[name]);
+    if (typeof fields[name] === 'object') fields[name] = fromDecoded(fields[name], copy);
   return value;
 }
 

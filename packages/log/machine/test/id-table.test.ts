@@ -1,6 +1,7 @@
+import { createHash } from 'node:crypto';
 import { IDEMPOTENCY_TTL_MS } from '@kvd/protocol';
 import { test } from 'tap';
-import { IdTable } from '../src/state/id-table.js';
+import { fingerprintOf, IdTable, isSameCommand } from '../src/state/id-table.js';
 
 test('an id is found for exactly its lifetime, also in a copy, and its memory is then freed', async (t) => {
   const count = 20_000;
@@ -40,4 +41,13 @@ test('an id is found for exactly its lifetime, also in a copy, and its memory is
   }
   table.expire(nowMs + IDEMPOTENCY_TTL_MS + count);
   t.equal(table.bytes, 0);
+});
+
+test('a retry is recognized by the fingerprint of either cluster version', async (t) => {
+  const [command, other] = [Buffer.from('"pay 1"'), Buffer.from('"pay 2"')];
+  t.equal(fingerprintOf(command, 11), createHash('sha256').update(command).digest().readUIntBE(0, 6));
+  for (const version of [11, 12]) {
+    const record = { index: 1, appliedMs: 0, outcome: other, fingerprint: fingerprintOf(command, version) };
+    t.strictSame([isSameCommand(record, command), isSameCommand(record, other)], [true, false]);
+  }
 });

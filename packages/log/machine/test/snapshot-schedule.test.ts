@@ -14,7 +14,7 @@ function mibUntilDue(msPerMib: number, snapshotBytes = 0): number {
   schedule.onStored(snapshotBytes);
   let mib = 0;
   for (; !schedule.isDue(false); mib++) {
-    schedule.onApplied(BATCH, 0);
+    schedule.onApplied(BATCH);
     nowMs += msPerMib;
   }
   return mib;

@@ -1,7 +1,8 @@
 /** The limits of a command or a result: its size and its nesting. */
+import { isDeepStrictEqual } from 'node:util';
 import { VALUE_BYTES_MAX } from '@kvd/protocol';
 import { test } from 'tap';
-import { decodeValue, encodeValue } from '../src/values.js';
+import { decodeCommand, decodeValue, encodeValue } from '../src/values.js';
 
 function nested(levels: number, leaf: unknown, wrap = (value: unknown): unknown => [value]): unknown {
   return levels === 0 ? leaf : wrap(nested(levels - 1, leaf, wrap));
@@ -38,4 +39,16 @@ test('the densest values are accepted up to the last byte', async (t) => {
   const header = 5;
   t.equal(encodeValue(Array.from({ length: VALUE_BYTES_MAX - header }, () => 1)).length, VALUE_BYTES_MAX);
   t.equal(encodeValue('x'.repeat(VALUE_BYTES_MAX - 2)).length, VALUE_BYTES_MAX);
+});
+
+test('the bytes that apply() gets are its own, and keep a bounded amount of memory', async (t) => {
+  const sent = Array.from({ length: 1500 }, (_, length) => new Uint8Array(length).fill(length));
+  const encoded = sent.map((bytes, at) => encodeValue(at % 2 === 0 ? bytes : [bytes]));
+  const received = encoded.flatMap((bytes) => decodeCommand(bytes) as Uint8Array);
+  for (const bytes of encoded) bytes.fill(0);
+  t.ok(isDeepStrictEqual(received, sent));
+  for (const [at, bytes] of received.entries()) if (at % 3 === 0) bytes.fill(1);
+  t.ok(received.every((bytes, at) => at % 3 === 0 || isDeepStrictEqual(bytes, sent[at])));
+  t.ok(received.every(({ buffer, length }) => buffer.byteLength === (length > 1024 ? length : 8192)));
+  t.ok(received.every(({ byteOffset }) => byteOffset % 8 === 0));
 });

@@ -5,7 +5,10 @@ export {
   BLOCK_HEADER_BYTES,
   type BlockFile,
   blockLengthOf,
+  type BlockContent,
   encodeBlockFrame,
+  encodeBlocks,
+  encodeBlockHeader,
   BlockReader,
   decodeBlock,
 } from './bytes/blocks.js';

@@ -25,6 +25,9 @@ export class SentGroups {
   valueBytes = 0;
   /** Commands that were applied, but whose outcome this replica does not have. The submitter asks the peers for it. */
   readonly withoutOutcome: Submission[] = [];
+  /** The outcomes of the machine's open transaction. They are never delivered if that fails. */
+  readonly held: { readonly submission: Submission; readonly outcome: Outcome }[] = [];
+  private isHolding = false;
   private readonly bySequence = new Map<number, SentGroup>();
   private lastSequence = 0;
 
@@ -68,6 +71,14 @@ export class SentGroups {
     };
   }
 
+  /** Delivers the outcomes of a transaction once it has returned. */
+  holdingOutcomes(transaction: () => void): void {
+    this.isHolding = true;
+    transaction();
+    this.isHolding = false;
+    for (const { submission, outcome } of this.held.splice(0)) this.deliver(submission, outcome);
+  }
+
   /** Settles the commands that a snapshot has covered, or may have covered if it has forgotten this session. */
   onStateReplaced({ sessions, ids }: Metadata, mayBeForgotten: boolean): void {
     for (const group of this.all) {
@@ -88,9 +99,13 @@ export class SentGroups {
 
   private settle(submission: Submission, outcome: Outcome): void {
     if (submission.isSettled) return;
-    const own = detached(outcome);
-    if (own.type === 'returned') submission.resolve(own.value);
-    else if (own.type === 'failed') submission.reject(errorOf(own));
+    if (this.isHolding) this.held.push({ submission, outcome: detached(outcome) });
+    else this.deliver(submission, detached(outcome));
+  }
+
+  private deliver(submission: Submission, outcome: Outcome): void {
+    if (outcome.type === 'returned') submission.resolve(outcome.value);
+    else if (outcome.type === 'failed') submission.reject(errorOf(outcome));
     else this.withoutOutcome.push(submission);
   }
 }

@@ -174,7 +174,8 @@ export class Submitter {
   get calls(): readonly Call<unknown>[] {
     const { sent, queue } = this;
     const inFlight = [...sent.all].flatMap(({ encoded }) => encoded.submissions);
-    return [...sent.withoutOutcome, ...inFlight, ...queue.submissions];
+    const held = sent.held.map(({ submission }) => submission);
+    return [...sent.withoutOutcome, ...held, ...inFlight, ...queue.submissions];
   }
 
   private checkQueued(submission: Submission, nowMs: number, waitingFor: string | (() => string)): boolean {

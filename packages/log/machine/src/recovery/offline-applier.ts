@@ -30,12 +30,13 @@ export function createOfflineApplier(
     commands: { add: () => undefined },
     sessionIdleMs: SESSION_IDLE_MS,
     journal: {
-      appendIdOutcome: () => undefined,
+      appendIdOutcomes: () => undefined,
       appendRuns: () => undefined,
       recovered: new JournalContents(),
     },
     earlierIds: [],
     listenerOf: () => null,
+    holdingOutcomes: (transaction) => transaction(),
     shouldYield: () => false,
     ...dependencies,
   });

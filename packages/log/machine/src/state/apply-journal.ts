@@ -10,7 +10,7 @@
  */
 import { checksumOfValue, valueCodec } from '@kvd/log-core';
 import type { Slot, Value } from '@kvd/paxos';
-import { bin, decodeAs, encodeAs, record, uint } from '@kvd/protocol';
+import { bin, type Decoded, decodeAs, encodeAs, record, uint } from '@kvd/protocol';
 import { OUTCOME_BYTES_MAX } from '../outcome.js';
 import type { MachineFiles } from '../ports.js';
 import { JournalFiles } from './journal-files.js';
@@ -21,6 +21,8 @@ const KIND = { outcome: 1, chosen: 2, runs: 3, value: 4 } as const;
 const outcomeCodec = record('outcome', { index: uint('index'), outcome: bin('outcome', OUTCOME_BYTES_MAX) });
 const chosenCodec = record('chosen', { slot: uint('slot'), checksum: uint('checksum') });
 const chosenValueCodec = record('chosen value', { slot: uint('slot'), value: valueCodec });
+
+export type IdOutcome = Decoded<typeof outcomeCodec>;
 
 /** What earlier processes have written. */
 export class JournalContents {
@@ -70,8 +72,10 @@ export class ApplyJournal {
     return this.recovered;
   }
 
-  appendIdOutcome(index: number, outcome: Uint8Array): void {
-    this.outcomeFiles.append(KIND.outcome, encodeAs(outcomeCodec, { index, outcome }));
+  appendIdOutcomes(outcomes: readonly IdOutcome[]): void {
+    this.outcomeFiles.appendAll(
+      outcomes.map((each) => ({ kind: KIND.outcome, body: encodeAs(outcomeCodec, each) })),
+    );
   }
 
   /** Called before the slot is applied, because apply() may end the process. */

@@ -5,7 +5,8 @@
  * copies nothing, and expiry drops whole segments. id-index.ts finds a record by the hash of its id.
  */
 import { hash } from 'node:crypto';
-import { type ClusterMs, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_TTL_MS } from '@kvd/protocol';
+import { crc32 } from 'node:zlib';
+import { type ClusterMs, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_TTL_MS, supports } from '@kvd/protocol';
 import { hashOf, IdIndex } from './id-index.js';
 
 const SEGMENT_BYTES = 256 * 1024;
@@ -39,11 +40,28 @@ interface Segment {
 
 /** The id that was looked up or added last, in UTF-8. A character that was not valid there takes three bytes. */
 const encodedId = Buffer.alloc(3 * IDEMPOTENCY_KEY_BYTES_MAX);
+let encoded = { id: '', length: 0, hash: hashOf(encodedId, 0, 0) };
 
-/** The first 6 bytes of the SHA-256 hash. */
-export function fingerprintOf(command: Uint8Array): number {
-  return Number.parseInt(hash('sha256', command).slice(0, 12), 16);
+/** An id is added right after it was looked up. */
+function encode(id: string): typeof encoded {
+  if (id === encoded.id) return encoded;
+  const length = encodedId.write(id);
+  encoded = { id, length, hash: hashOf(encodedId, 0, length) };
+  return encoded;
 }
+
+/** Has 6 bytes. A collision would hide a caller's mistake, and apply nothing, so it needs no cryptographic hash. */
+export function fingerprintOf(command: Uint8Array, clusterVersion: number): number {
+  return supports(clusterVersion, 'crc-fingerprints') ? crcOf(command) : sha256Of(command);
+}
+
+/** A record does not say at which cluster version it was added. */
+export function isSameCommand({ fingerprint }: IdRecord, command: Uint8Array): boolean {
+  return fingerprint === crcOf(command) || fingerprint === sha256Of(command);
+}
+
+const crcOf = (command: Uint8Array): number => (command.length % 2 ** 16) * 2 ** 32 + crc32(command);
+const sha256Of = (command: Uint8Array): number => Number.parseInt(hash('sha256', command).slice(0, 12), 16);
 
 export class IdTable {
   /** The memory that the segments take. */
@@ -56,12 +74,12 @@ export class IdTable {
   private index = new IdIndex();
 
   get(id: string): IdRecord | null {
-    const length = encodedId.write(id);
-    return this.index.find(hashOf(encodedId, 0, length), (address) => this.recordAt(address, length));
+    const { length, hash: idHash } = encode(id);
+    return this.index.find(idHash, (address) => this.recordAt(address, length));
   }
 
   add(id: string, { index, appliedMs, fingerprint, outcome }: IdRecord): void {
-    const idLength = encodedId.write(id);
+    const { length: idLength, hash: idHash } = encode(id);
     const segment = this.segmentWithRoom(HEADER_BYTES + idLength + outcome.length);
     const { bytes, used: offset } = segment;
     bytes.writeUIntBE(index % INDEX_HIGH_UNIT, offset + INDEX, 6);
@@ -73,7 +91,7 @@ export class IdTable {
     for (let i = 0; i < idLength; i += 1) bytes[offset + HEADER_BYTES + i] = encodedId[i] as number;
     bytes.set(outcome, offset + HEADER_BYTES + idLength);
     const firstAddress = this.droppedSegments * ADDRESSES_PER_SEGMENT;
-    this.index.add(hashOf(encodedId, 0, idLength), this.lastSegmentAddress + offset, firstAddress);
+    this.index.add(idHash, this.lastSegmentAddress + offset, firstAddress);
     segment.used += HEADER_BYTES + idLength + outcome.length;
     segment.lastMs = appliedMs;
   }

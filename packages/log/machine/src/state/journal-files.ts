@@ -1,5 +1,5 @@
 /** The files of a journal, which keeps blocks until a snapshot makes them unnecessary. They are not synced, so any may be lost. */
-import { type Block, BlockReader, damaged, encodeBlockFrame } from '@kvd/storage';
+import { type Block, type BlockContent, BlockReader, damaged, encodeBlocks } from '@kvd/storage';
 import type { MachineFiles, UnsyncedFile } from '../ports.js';
 import { numberedFiles } from './numbered-files.js';
 
@@ -30,8 +30,13 @@ export class JournalFiles {
   }
 
   append(kind: number, body: Uint8Array): void {
+    this.appendAll([{ kind, body }]);
+  }
+
+  /** Takes one system call. */
+  appendAll(blocks: readonly BlockContent[]): void {
     this.current ??= this.files.openUnsynced(this.prefix + this.fileNumber);
-    this.current.append(encodeBlockFrame(kind, body));
+    this.current.append(encodeBlocks(blocks));
   }
 
   /** Ends the current file. Returns the argument for removeBefore(). */

@@ -57,8 +57,9 @@ export function checkMachine(machine: Machine<never>): void {
     refuse(
       'machine.snapshot must not be a generator function: its body would run after later commands, which a restart would then apply twice. Copy the state in a plain function, and return a generator over that copy',
     );
-  if (!['undefined', 'function'].includes(typeof machine.durableIndex))
-    refuse('machine.durableIndex must be a function');
+  for (const name of ['durableIndex', 'aroundApply'] as const)
+    if (!['undefined', 'function'].includes(typeof machine[name]))
+      refuse(`machine.${name} must be a function`);
   const { version = 1, oldestVersion = 1 } = machine;
   if (!Number.isSafeInteger(version) || version < 1) refuse('machine.version must be a positive integer');
   if (!Number.isSafeInteger(oldestVersion) || oldestVersion < 1 || oldestVersion > version)
@@ -72,6 +73,7 @@ export class MachineDriver {
   migratedVersion = 0;
   readonly version: number;
   readonly hasOwnStorage: boolean;
+  readonly hasTransactions: boolean;
   readonly hasHash: boolean;
   readonly hasTimers: boolean;
   readonly hasMigrations: boolean;
@@ -86,6 +88,7 @@ export class MachineDriver {
     this.version = machine.version ?? 1;
     this.oldestVersion = machine.oldestVersion ?? 1;
     this.hasOwnStorage = machine.durableIndex !== undefined;
+    this.hasTransactions = machine.aroundApply !== undefined;
     // A machine may have data in fields with these names.
     this.hasHash = typeof machine.hash === 'function';
     this.hasTimers = typeof machine.nextTimer === 'function';
@@ -148,6 +151,22 @@ export class MachineDriver {
       if (cause instanceof Rejection)
         return { type: 'failed', code: 'KVD_REJECTED', message: cause.message, cause };
       throw new MachineError(`apply() failed at index ${index}`, { cause, index });
+    }
+  }
+
+  /** Runs `applyCommands`, which begins with command `index`, inside aroundApply(). @throws MachineError */
+  inTransaction(index: number, applyCommands: () => void): void {
+    const before = this.index;
+    try {
+      runInTransaction(this.machine, () => {
+        applyCommands();
+        return this.index;
+      });
+    } catch (cause) {
+      this.index = before;
+      throw cause instanceof MachineError
+        ? cause
+        : new MachineError(`aroundApply() failed for the commands from index ${index} on`, { cause, index });
     }
   }
 
@@ -240,6 +259,31 @@ export class MachineDriver {
     this.index = context.index;
     this.migratedVersion = context.version;
   }
+}
+
+/** Calls aroundApply(), and checks that it keeps its contract. An error of `run` is thrown even if the machine has caught it. */
+export function runInTransaction(machine: Pick<Machine, 'aroundApply'>, run: () => number): void {
+  const errors: unknown[] = [];
+  let mayRun = true;
+  try {
+    synchronous(
+      machine.aroundApply?.(() => {
+        try {
+          if (!mayRun) throw new TypeError('it must call run() exactly once, before it returns');
+          mayRun = false;
+          return run();
+        } catch (error) {
+          errors.push(error);
+          throw error;
+        }
+      }),
+    );
+    if (mayRun) throw new TypeError('it has returned without calling run()');
+  } catch (error) {
+    errors.push(error);
+  }
+  mayRun = false;
+  if (errors.length > 0) throw errors[0];
 }
 
 /** Checks and encodes a result of nextTimer(). @throws TypeError, KvdError */

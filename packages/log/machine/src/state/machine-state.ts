@@ -24,7 +24,6 @@ import { InitialSnapshot } from './initial-snapshot.js';
 import { type EncodedTimer, MachineDriver, MachineError } from './machine-driver.js';
 import { Metadata } from './metadata.js';
 import { ReplayGuard } from './replay-guard.js';
-import { ScavengePacer } from './scavenge-pacer.js';
 import { SESSION_IDLE_MS } from './sessions.js';
 import { SlotApplier } from './slot-applier.js';
 import { SnapshotLoader } from './snapshot-loader.js';
@@ -50,7 +49,6 @@ export class MachineState implements StateMachine, StateParts {
   readonly sessionIdleMs: number;
   private readonly initial: InitialSnapshot;
   private readonly hasher: ContentHasher;
-  private readonly pacer = new ScavengePacer();
   private applier: SlotApplier;
   /** The tables that reloads have replaced, until the metadata has caught up with the machine. */
   private readonly earlierIds: IdTable[] = [];
@@ -63,7 +61,7 @@ export class MachineState implements StateMachine, StateParts {
     machine: Machine,
     private readonly options: MachineOptions,
     readonly ports: MachinePorts,
-    private readonly sent: Pick<SentGroups, 'listenerOf'>,
+    private readonly sent: Pick<SentGroups, 'listenerOf' | 'holdingOutcomes'>,
     private readonly slots: () => Pick<LogSlots, 'durableChosenThrough' | 'hasWritten'>,
     private readonly onFailure: (error: MachineError) => void,
   ) {
@@ -282,8 +280,7 @@ export class MachineState implements StateMachine, StateParts {
 
   private onSlotFinished(value: Value): void {
     this.unfinishedSlot = null;
-    this.schedule.onApplied(value, this.applier.addedIds);
-    if (value.type === 'batch') this.pacer.onBatch(value.bytes.length);
+    this.schedule.onApplied(value);
     const isReplaying = this.appliedThrough < this.ports.log.recovered.chosenThrough;
     if (this.earlierIds.length === 0 || this.index < this.driver.index || isReplaying) return;
     this.earlierIds.length = 0;
@@ -300,6 +297,7 @@ export class MachineState implements StateMachine, StateParts {
       journal,
       earlierIds,
       listenerOf: (group) => this.sent.listenerOf(group),
+      holdingOutcomes: (transaction) => this.sent.holdingOutcomes(transaction),
       onVersion: (version) => this.initial.capture(version),
       shouldYield: () => this.ports.monotonicMs() >= this.sliceEndMs,
     });

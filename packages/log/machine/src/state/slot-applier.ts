@@ -2,15 +2,15 @@
  * Applies the entries of a slot to the metadata and the machine: deduplicates commands, numbers them, and changes the
  * version. Which commands get which index follows from the log alone, never from what the machine returns.
  */
-import { addConfiguration, compareLeaders, decodeBatch, trimConfigurations } from '@kvd/log-core';
+import { addConfiguration, type Batch, compareLeaders, decodeBatch, trimConfigurations } from '@kvd/log-core';
 import { clusterVersionOf, type Slot, type Value } from '@kvd/paxos';
 import { decodeAs } from '@kvd/protocol';
 import { decodeOutcome, encodeOutcome, MISSING, type Outcome } from '../outcome.js';
-import { decodeValue } from '../values.js';
+import { decodeCommand } from '../values.js';
 import { type EncodedCommand, type Entry, entryCodec, type Group } from '../wire.js';
-import type { ApplyJournal } from './apply-journal.js';
+import type { ApplyJournal, IdOutcome } from './apply-journal.js';
 import type { CommandIndex } from './command-index.js';
-import { fingerprintOf, type IdRecord, type IdTable } from './id-table.js';
+import { fingerprintOf, type IdRecord, type IdTable, isSameCommand } from './id-table.js';
 import type { MachineDriver } from './machine-driver.js';
 import type { Metadata } from './metadata.js';
 import { ACCEPTED, type OutcomeRun, type RecordedOutcome, RunBuilder } from './outcome-runs.js';
@@ -24,10 +24,12 @@ export interface SlotApplierDependencies {
   readonly commands: Pick<CommandIndex, 'add'>;
   readonly sessionIdleMs: number;
   /** Where the outcomes are of commands that the machine has, but the metadata does not. */
-  readonly journal: Pick<ApplyJournal, 'appendIdOutcome' | 'appendRuns' | 'recovered'>;
+  readonly journal: Pick<ApplyJournal, 'appendIdOutcomes' | 'appendRuns' | 'recovered'>;
   readonly earlierIds: IdTable[];
   /** Returns null unless this process waits for the group. */
   readonly listenerOf: (group: Group) => OutcomeListener | null;
+  /** Runs a transaction of the machine, and withholds the outcomes from the callers unless that returns. */
+  readonly holdingOutcomes: (transaction: () => void) => void;
   /** Called where a version has taken effect, after its migration. */
   readonly onVersion?: (version: number) => void;
   readonly shouldYield: () => boolean;
@@ -35,9 +37,10 @@ export interface SlotApplierDependencies {
   readonly withhold?: (index: number) => Outcome | null;
 }
 
+/** Why the applying of a batch is interrupted. A pause also ends a transaction. */
+type Interruption = 'pause' | 'begin-transaction' | 'end-transaction';
+
 export class SlotApplier {
-  /** How many ids the current slot has added. */
-  addedIds = 0;
   /** What the command index needs to know of the current slot: how many commands it had so far, which were applied, and with what outcome. */
   private position = 0;
   private skipped: number[] = [];
@@ -45,48 +48,28 @@ export class SlotApplier {
   private outcomes: OutcomeRun[] = [];
   /** The outcomes that the journal does not have yet. */
   private runs = new RunBuilder();
+  private idOutcomes: IdOutcome[] = [];
+  private isInTransaction = false;
 
   constructor(private readonly deps: SlotApplierDependencies) {}
 
   /** Pauses between commands when it has run for long. Returns, for each entry, whether it has taken effect. */
   *apply(slot: Slot, value: Value): Generator<void, readonly boolean[]> {
-    const { metadata, commands, sessionIdleMs } = this.deps;
-    const { head, ids, sessions } = metadata;
+    const { metadata, commands } = this.deps;
+    const { head } = metadata;
     const firstIndex = metadata.nextIndex;
     this.position = 0;
     this.skipped = [];
     this.appliedBytes = 0;
     this.outcomes = [];
     this.runs = new RunBuilder();
-    this.addedIds = 0;
     const results: boolean[] = [];
     const batch = value.type === 'batch' ? decodeBatch(value.bytes) : null;
     // The batch of a superseded leader has no effect (S6).
     if (batch !== null && compareLeaders(batch.ballot, head.leader) >= 0) {
-      head.leader = batch.ballot;
-      head.clusterMs = Math.max(head.clusterMs, batch.clusterMs);
-      head.timeMs = Math.max(head.timeMs, batch.wallMs);
-      ids.expire(head.clusterMs);
-      for (const bytes of batch.commands) {
-        const entry = decodeAs(entryCodec, bytes, 'entry');
-        if (!('commands' in entry)) {
-          results.push(this.changeSettings(entry, slot));
-          continue;
-        }
-        const admission = sessions.admit(entry, head.clusterMs, sessionIdleMs);
-        results.push(admission !== 'early');
-        if (admission !== 'new') {
-          for (let count = entry.commands.length; count > 0; count -= 1) this.skipped.push(this.position++);
-          continue;
-        }
-        const listener = this.deps.listenerOf(entry);
-        for (
-          let next = this.applyCommands(entry, 0, listener);
-          next !== null;
-          next = this.applyCommands(entry, next, listener)
-        )
-          yield;
-      }
+      const steps = this.applyBatch(slot, batch, results);
+      for (const step of steps)
+        if ((step === 'begin-transaction' ? this.runTransaction(steps) : step) === 'pause') yield;
     }
     this.journalOutcomes();
     if (value.type === 'configuration')
@@ -111,16 +94,90 @@ export class SlotApplier {
     this.outcomes.push(...runs);
   }
 
-  /** Returns the position at which to continue after a pause, or null at the end. */
-  private applyCommands({ commands }: Group, from: number, listener: OutcomeListener | null): number | null {
-    for (let position = from; position < commands.length; position += 1) {
+  private *applyBatch(slot: Slot, batch: Batch, results: boolean[]): Generator<Interruption, undefined> {
+    const { metadata, sessionIdleMs } = this.deps;
+    const { head, ids, sessions } = metadata;
+    head.leader = batch.ballot;
+    head.clusterMs = Math.max(head.clusterMs, batch.clusterMs);
+    head.timeMs = Math.max(head.timeMs, batch.wallMs);
+    ids.expire(head.clusterMs);
+    for (const bytes of batch.commands) {
+      const entry = decodeAs(entryCodec, bytes, 'entry');
+      if (!('commands' in entry)) {
+        // A change of version may call upgrade() and snapshot().
+        if (this.isInTransaction) yield 'end-transaction';
+        results.push(this.changeSettings(entry, slot));
+        continue;
+      }
+      const admission = sessions.admit(entry, head.clusterMs, sessionIdleMs);
+      results.push(admission !== 'early');
+      if (admission !== 'new') {
+        for (let count = entry.commands.length; count > 0; count -= 1) this.skipped.push(this.position++);
+        continue;
+      }
+      const start = this.position;
+      const listener = this.deps.listenerOf(entry);
+      for (let step; (step = this.applyCommands(entry, start, listener)) !== null; ) yield step;
+    }
+    if (this.isInTransaction) yield 'end-transaction';
+  }
+
+  /**
+   * Takes the next step inside aroundApply(), and returns what has ended it.
+   *
+   * Rule: the journal gets the outcomes before the machine commits them, and the callers only afterward.
+   * Why: a crash after the commit then loses no result. If there is no commit, the commands are applied again, and their later
+   *   outcomes are the ones that count.
+   */
+  private runTransaction(steps: Iterator<Interruption, undefined>): Interruption | undefined {
+    const { driver, metadata, holdingOutcomes } = this.deps;
+    const { index } = metadata.head;
+    let next: Interruption | undefined;
+    const applyCommands = (): void => {
+      next = steps.next().value;
+      this.journalIdOutcomes();
+      this.journalOutcomes();
+    };
+    this.isInTransaction = true;
+    try {
+      holdingOutcomes(() => driver.inTransaction(metadata.nextIndex, applyCommands));
+      return next;
+    } catch (error) {
+      metadata.head.index = index;
+      this.runs = new RunBuilder();
+      throw error;
+    } finally {
+      this.isInTransaction = false;
+    }
+  }
+
+  /** Continues with a group whose first command has the position `start` in the batch. Returns null at its end. */
+  private applyCommands(
+    { commands }: Group,
+    start: number,
+    listener: OutcomeListener | null,
+  ): Interruption | null {
+    const needsTransaction = this.deps.driver.hasTransactions && !this.isInTransaction;
+    for (let position = this.position - start; position < commands.length; position += 1) {
       const command = commands[position] as EncodedCommand;
+      if (needsTransaction && this.reachesMachine(command)) return 'begin-transaction';
       const outcome = command.id === '' ? this.executeWithoutId(command) : this.executeOnce(command);
       this.position += 1;
       listener?.(position, outcome);
-      if (this.deps.shouldYield()) return position + 1;
+      if (this.deps.shouldYield()) return 'pause';
     }
     return null;
+  }
+
+  private reachesMachine({ id }: EncodedCommand): boolean {
+    const { driver, metadata, withhold } = this.deps;
+    const { nextIndex, ids } = metadata;
+    return nextIndex > driver.index && (id === '' || ids.get(id) === null) && !withhold?.(nextIndex);
+  }
+
+  private journalIdOutcomes(): void {
+    if (this.idOutcomes.length > 0) this.deps.journal.appendIdOutcomes(this.idOutcomes);
+    this.idOutcomes = [];
   }
 
   private executeWithoutId(command: EncodedCommand): Outcome {
@@ -146,7 +203,7 @@ export class SlotApplier {
     const outcome =
       index <= driver.index
         ? MISSING
-        : (this.deps.withhold?.(index) ?? driver.apply(decodeValue(bytes), { index, timeMs, version }));
+        : (this.deps.withhold?.(index) ?? driver.apply(decodeCommand(bytes), { index, timeMs, version }));
     // A migration has no index of its own, so it counts as a change by the command that follows it.
     if (outcome.type !== 'failed' || driver.mayJustHaveMigrated(head)) head.changedIndex = index;
     head.index = index;
@@ -158,7 +215,6 @@ export class SlotApplier {
   private executeOnce(command: EncodedCommand): Outcome {
     const {
       driver,
-      journal,
       metadata: { head, ids },
     } = this.deps;
     const earlier = ids.get(command.id);
@@ -173,11 +229,13 @@ export class SlotApplier {
     ids.add(command.id, {
       index: head.index,
       appliedMs: head.clusterMs,
-      fingerprint: fingerprintOf(command.bytes),
+      fingerprint: fingerprintOf(command.bytes, clusterVersion),
       outcome,
     });
-    this.addedIds += 1;
-    if (isNew && driver.hasOwnStorage) journal.appendIdOutcome(head.index, outcome);
+    if (isNew && driver.hasOwnStorage) {
+      this.idOutcomes.push({ index: head.index, outcome });
+      if (!this.isInTransaction) this.journalIdOutcomes();
+    }
     const result = isNew ? executed : decodeOutcome(outcome);
     this.record(result, outcome);
     return result;
@@ -227,7 +285,7 @@ function recordOf(outcome: Outcome, encoded: Uint8Array | null): RecordedOutcome
 }
 
 export function outcomeOfRetry({ id, bytes }: EncodedCommand, earlier: IdRecord): Outcome {
-  if (earlier.fingerprint === fingerprintOf(bytes)) return decodeOutcome(earlier.outcome);
+  if (isSameCommand(earlier, bytes)) return decodeOutcome(earlier.outcome);
   const message = `the id '${id}' was used for a different command, at index ${earlier.index}; nothing was done`;
   return { type: 'failed', code: 'KVD_IDEMPOTENCY_CONFLICT', message };
 }

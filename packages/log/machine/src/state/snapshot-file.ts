@@ -11,10 +11,12 @@ import { crc32 } from 'node:zlib';
 import { decodeAs, encodeAs, identifier, list, record, uint } from '@kvd/protocol';
 import {
   type Block,
+  type BlockContent,
   BLOCK_HEADER_BYTES,
   damaged,
   decodeBlock,
   encodeBlockFrame,
+  encodeBlocks,
   Hash64,
   blockLengthOf,
 } from '@kvd/storage';
@@ -40,8 +42,6 @@ const extensionCodec = record('extension', {
 });
 const skipsCodec = uint('checksum');
 const endCodec = uint('checksum');
-
-type BlockContent = Pick<Block, 'kind'> & { readonly body: Uint8Array };
 
 /** The blocks of the metadata as it is now. */
 export function captureMetadata({
@@ -70,19 +70,23 @@ export async function* encodeSnapshot(
   machineBlocks: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Buffer> {
   let checksum = 0;
-  const encode = (kind: number, body: Uint8Array): Buffer => {
-    const block = encodeBlockFrame(kind, body);
-    checksum = withBlock(checksum, block);
-    return block;
+  const encode = (blocks: readonly BlockContent[]): Buffer => {
+    const bytes = encodeBlocks(blocks);
+    let at = 0;
+    for (const { body } of blocks) {
+      checksum = withBlock(checksum, bytes.subarray(at));
+      at += BLOCK_HEADER_BYTES + body.length;
+    }
+    return bytes;
   };
-  const pending: Buffer[] = [];
-  for (const [i, { kind, body }] of metadata.entries()) {
-    pending.push(encode(kind, body));
-    if (kind === KIND.ids && metadata[i + 1]?.kind === kind && pending.length < ID_BLOCKS_PER_WRITE) continue;
-    yield Buffer.concat(pending.splice(0));
+  const pending: BlockContent[] = [];
+  for (const [i, block] of metadata.entries()) {
+    pending.push(block);
+    const continues = block.kind === KIND.ids && metadata[i + 1]?.kind === KIND.ids;
+    if (!continues || pending.length === ID_BLOCKS_PER_WRITE) yield encode(pending.splice(0));
   }
-  for await (const body of machineBlocks) yield encode(KIND.machine, body);
-  yield encode(KIND.end, encodeAs(endCodec, checksum));
+  for await (const body of machineBlocks) yield encode([{ kind: KIND.machine, body }]);
+  yield encode([{ kind: KIND.end, body: encodeAs(endCodec, checksum) }]);
 }
 
 const withBlock = (checksum: number, block: Buffer): number =>

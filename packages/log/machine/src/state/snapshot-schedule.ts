@@ -14,8 +14,6 @@ const BURST_LOG_BYTES_MIN = 64 * 1024 * 1024;
 const SNAPSHOT_FRACTION = 1 / 4;
 /** What a slot costs in the log besides its commands. */
 const SLOT_OVERHEAD_BYTES = 256;
-/** A command with an id counts as this much larger, because it takes longer to replay than its size suggests. */
-const ID_OVERHEAD_BYTES = 256;
 const RETRY_MS = 5_000;
 
 /** This replica's position among the members that run the machine, from 0. */
@@ -59,9 +57,8 @@ export class SnapshotSchedule {
     return rank < 0 || members === 1 ? 1 : (rank + 1 - this.jitter / 2) / members;
   }
 
-  onApplied(value: Value, addedIds: number): void {
+  onApplied(value: Value): void {
     this.slots += 1;
-    this.logBytes += ID_OVERHEAD_BYTES * addedIds;
     this.logBytes += SLOT_OVERHEAD_BYTES + (value.type === 'batch' ? value.bytes.length : 0);
   }
 

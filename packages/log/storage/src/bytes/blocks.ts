@@ -5,7 +5,7 @@
  *
  * The checksum detects corruption before the length or the body of a block is used. Numbers are big-endian.
  */
-import { crc32 } from 'node:zlib';
+import { combineCrc32, crc32Of } from './crc32.js';
 
 export const BLOCK_HEADER_BYTES = 9;
 const LENGTH_OFFSET = 1;
@@ -13,13 +13,49 @@ const CRC_OFFSET = 5;
 /** Larger than any valid body: the contents of one log slot, or one batch of a backup's records. */
 const BODY_BYTES_MAX = 16 * 1024 * 1024;
 
+export interface BlockContent {
+  readonly kind: number;
+  readonly body: Uint8Array;
+}
+
 export function encodeBlockFrame(kind: number, body: Uint8Array): Buffer {
-  const bytes = Buffer.allocUnsafe(BLOCK_HEADER_BYTES + body.length);
-  bytes.writeUInt8(kind, 0);
-  bytes.writeUInt32BE(body.length, LENGTH_OFFSET);
-  bytes.set(body, BLOCK_HEADER_BYTES);
-  bytes.writeUInt32BE(crcOf(bytes, body), CRC_OFFSET);
+  return encodeBlocks([{ kind, body }]);
+}
+
+/** Encodes consecutive blocks into one buffer. */
+export function encodeBlocks(blocks: readonly BlockContent[]): Buffer {
+  const bytes = Buffer.allocUnsafe(
+    blocks.reduce((sum, { body }) => sum + BLOCK_HEADER_BYTES + body.length, 0),
+  );
+  let at = 0;
+  for (const { kind, body } of blocks) {
+    const end = at + BLOCK_HEADER_BYTES + body.length;
+    bytes.writeUInt8(kind, at);
+    bytes.writeUInt32BE(body.length, at + LENGTH_OFFSET);
+    bytes.set(body, at + BLOCK_HEADER_BYTES);
+    bytes.writeUInt32BE(crcOf(bytes, at, end), at + CRC_OFFSET);
+    at = end;
+  }
   return bytes;
+}
+
+/** The header of a block whose body is in parts. It reads only their checksums. */
+export function encodeBlockHeader(
+  kind: number,
+  parts: readonly { readonly length: number; readonly crc: number }[],
+): Buffer {
+  const header = Buffer.allocUnsafe(BLOCK_HEADER_BYTES);
+  header.writeUInt8(kind, 0);
+  header.writeUInt32BE(
+    parts.reduce((sum, { length }) => sum + length, 0),
+    LENGTH_OFFSET,
+  );
+  const start = crc32Of(header, 0, CRC_OFFSET);
+  header.writeUInt32BE(
+    parts.reduce((sum, { crc, length }) => combineCrc32(sum, crc, length), start),
+    CRC_OFFSET,
+  );
+  return header;
 }
 
 /** The length of a whole block, according to its header. */
@@ -46,7 +82,8 @@ export interface BlockFile {
 /** Verifies the checksum of a complete block and parses it. */
 export function decodeBlock(bytes: Buffer, { damagedError }: Pick<BlockFile, 'damagedError'>): Block {
   const body = bytes.subarray(BLOCK_HEADER_BYTES);
-  if (bytes.readUInt32BE(CRC_OFFSET) !== crcOf(bytes, body)) throw damagedError('a block fails its checksum');
+  if (bytes.readUInt32BE(CRC_OFFSET) !== crcOf(bytes, 0, bytes.length))
+    throw damagedError('a block fails its checksum');
   return { kind: bytes.readUInt8(0), body, bytes };
 }
 
@@ -96,6 +133,6 @@ export class BlockReader {
   }
 }
 
-function crcOf(block: Buffer, body: Uint8Array): number {
-  return crc32(body, crc32(block.subarray(0, CRC_OFFSET)));
+function crcOf(bytes: Buffer, start: number, end: number): number {
+  return crc32Of(bytes, start + BLOCK_HEADER_BYTES, end, crc32Of(bytes, start, start + CRC_OFFSET));
 }

@@ -13,7 +13,16 @@ import type { Application } from './application.js';
 import { show } from './fields.js';
 import type { MachinePool, OpenedMachine } from './machine-pool.js';
 import { failedCall, Mistake } from './mistake.js';
-import { applyTo, hashOf, type Outcome, type Reference, showOutcome, timerOf, upgrade } from './reference.js';
+import {
+  applyTo,
+  hashOf,
+  inTransaction,
+  type Outcome,
+  type Reference,
+  showOutcome,
+  timerOf,
+  upgrade,
+} from './reference.js';
 import { excerptOf, inRandomChunks, isEqualApartFromOrder, readAll } from './snapshot-bytes.js';
 
 /** A state with more values is compared after each restore, but only after some of the commands. */
@@ -43,6 +52,7 @@ export class CheckedMachine {
    * change how an equal state is encoded.
    */
   private origin = '';
+  private isInTransaction = false;
 
   constructor(
     private readonly name: string,
@@ -55,9 +65,9 @@ export class CheckedMachine {
     this.who = name;
   }
 
-  /** Applies a command that the reference has applied. */
+  /** Applies a command that the reference has applied. A machine with aroundApply() must be inside aroundApply(). */
   apply(index: number): Outcome {
-    const { bytes, context, outcome: expected, fields } = this.checks.reference.at(index);
+    const { bytes, context, outcome: expected } = this.checks.reference.at(index);
     const outcome = applyTo(this.machine, bytes, context, this.who);
     this.index = index;
     this.version = context.version;
@@ -66,16 +76,33 @@ export class CheckedMachine {
         'result',
         `the result of apply(${show(decodeValue(bytes))}) differs at index ${index}\n  ${this.who}: ${showOutcome(outcome)}\n  ${REFERENCE_NAME}: ${showOutcome(expected)}`,
       );
-    if (fields.size <= SMALL_STATE_FIELDS || index % LARGE_STATE_EVERY === 0) this.checkState();
-    this.checkInvariant();
+    if (!this.isInTransaction) this.checkAfterCommand();
     return outcome;
+  }
+
+  /** A machine may put off its changes until the commit, so its state is examined only after that. */
+  aroundApply(run: () => number): void {
+    this.isInTransaction = true;
+    inTransaction(this.machine, this.who, run);
+    this.isInTransaction = false;
+    this.checkAfterCommand();
+  }
+
+  private checkAfterCommand(): void {
+    const { index } = this;
+    const isSmall = this.checks.reference.at(index).fields.size <= SMALL_STATE_FIELDS;
+    if (isSmall || index % LARGE_STATE_EVERY === 0) this.checkState();
+    this.checkInvariant();
   }
 
   applyThrough(index: number): void {
     while (this.index < index) {
       const version = this.checks.reference.versionAt(this.index + 1);
       if (version > this.version) this.upgrade({ index: this.index, version });
-      this.apply(this.index + 1);
+      this.aroundApply(() => {
+        this.apply(this.index + 1);
+        return this.index;
+      });
     }
     this.checkState();
   }

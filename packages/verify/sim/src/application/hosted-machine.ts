@@ -39,6 +39,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
   readonly version: number;
   readonly oldestVersion: number;
   readonly durableIndex?: () => number;
+  readonly aroundApply?: (run: () => number) => void;
   readonly upgrade?: (position: StatePosition) => void;
   readonly hash?: (position: StatePosition) => string | undefined;
   readonly nextTimer?: () => Timer<NumberedCommand> | undefined;
@@ -57,6 +58,8 @@ export class HostedMachine implements Machine<NumberedCommand> {
         this.wasAskedForIndex = true;
         return index;
       };
+    if (machine.aroundApply !== undefined)
+      this.aroundApply = (run) => process.guard(() => checked.aroundApply(run));
     if (typeof machine.upgrade === 'function')
       this.upgrade = (position) => process.guard(() => checked.upgrade(position));
     if (typeof machine.hash === 'function' && process.hasHash)

@@ -5,12 +5,14 @@
 import { isDeepStrictEqual } from 'node:util';
 import {
   type ApplyContext,
+  decodeCommand,
   decodeValue,
   digestOfHash,
   encodeTimer,
   encodeValue,
   type Machine,
   Rejection,
+  runInTransaction,
   type StatePosition,
   synchronous,
 } from '@kvd/machine';
@@ -55,10 +57,26 @@ export function showOutcome(outcome: Outcome): string {
 /** `who` names the replica in errors. @throws Mistake */
 export function applyTo(machine: Machine, bytes: Uint8Array, context: ApplyContext, who: string): Outcome {
   try {
-    return returned(synchronous(machine.apply(decodeValue(bytes), { ...context })));
+    return returned(synchronous(machine.apply(decodeCommand(bytes), { ...context })));
   } catch (cause) {
     if (cause instanceof Rejection) return { type: 'rejected', message: cause.message };
     throw failedCall(`apply(${show(decodeValue(bytes))}) failed at index ${context.index} on ${who}`, cause);
+  }
+}
+
+/** Calls `applyCommands` inside aroundApply(), if the machine has that. It returns the index of its last command. @throws Mistake */
+export function inTransaction(machine: Machine, who: string, applyCommands: () => number): void {
+  if (machine.aroundApply === undefined) return void applyCommands();
+  let isOwnError = false;
+  try {
+    runInTransaction(machine, () => {
+      isOwnError = true;
+      const index = applyCommands();
+      isOwnError = false;
+      return index;
+    });
+  } catch (cause) {
+    throw isOwnError ? cause : failedCall(`aroundApply() failed on ${who}`, cause);
   }
 }
 
@@ -130,7 +148,11 @@ export class Reference {
     const earlierTimer = this.timer;
     this.hasFailed = true;
     if (version > this.versionAt(index - 1)) upgrade(this.machine, { index: index - 1, version }, who);
-    const outcome = applyTo(this.machine, bytes, context, who);
+    let outcome = returned(undefined);
+    inTransaction(this.machine, who, () => {
+      outcome = applyTo(this.machine, bytes, context, who);
+      return index;
+    });
     const fields = this.fieldsOf(this.machine);
     for (const path of differingPaths(fields, this.fields)) this.changedPaths.add(path);
     this.fields = fields;
