@@ -257,6 +257,7 @@ export class LogHost<Command, Result> {
       onWarning: (message) => process.emitWarning(message, { code: 'KVD_MACHINE_FAILED' }),
       lagOf: (id) => this.#lag.lagOf(id),
       retainFrom: () => this.#shipping?.retainFrom ?? Number.POSITIVE_INFINITY,
+      onApplied: (entry) => this.#shipping?.onApplied(entry),
       listeners: this.#host.listeners({
         onChange: () => {
           const { leadership } = this.replica.log.handle;

@@ -24,17 +24,22 @@ import {
   encodeAs,
   identifier,
   KvdError,
+  MsgpackWriter,
   record,
   REPLICA_ID_MAX,
   str,
   uint,
 } from '@kvd/protocol';
-import { decodeBatch, valueBytesHint, valueCodec } from '@kvd/log-core';
+import { checksumOfValue, decodeBatch, valueCodec } from '@kvd/log-core';
 import {
   type Block,
   BLOCK_HEADER_BYTES,
   type BlockFile,
+  type BlockContent,
+  crc32Of,
   encodeBlockFrame,
+  encodeBlockHeader,
+  encodeBlocks,
   BlockReader,
   readU53,
   U53_BYTES,
@@ -49,6 +54,10 @@ export const LOG_FILE: BlockFile = {
   damagedError: damagedLog,
 };
 const LOG_FORMAT = 1;
+
+/** Copying a batch of this size costs about as much as sending it as a part of its own. */
+const COPIED_BYTES_MAX = 4 * 1024;
+const writer = new MsgpackWriter();
 
 const TEXT_BYTES_MAX = 64;
 const ANNOTATION_BYTES_MAX = 8 * 1024 * 1024;
@@ -131,7 +140,7 @@ export function encodeLogItem(item: LogItem): Buffer {
     case 'origin':
       return encodeBlockFrame(KIND.origin, encodeAs(ORIGIN, { ...item, format: LOG_FORMAT }));
     case 'entry':
-      return encodeEntry(item);
+      return Buffer.concat(encodeLogEntries([item]));
     case 'state':
       return encodeBlockFrame(KIND.state, encodeAs(STATE, item));
     case 'complete':
@@ -144,14 +153,45 @@ export function encodeLogItem(item: LogItem): Buffer {
   }
 }
 
-function encodeEntry({ slot, value, annotation }: ArchivedEntry): Buffer {
-  const bytesHint = valueBytesHint(value) + (annotation?.length ?? 0);
-  return annotation === undefined
-    ? encodeBlockFrame(KIND.entry, encodeAs(ENTRY, { slot, value }, bytesHint))
-    : encodeBlockFrame(
-        KIND.annotatedEntry,
-        encodeAs(ANNOTATED_ENTRY, { slot, value, annotation }, bytesHint),
-      );
+/** The blocks of these entries, in parts. A replica does this for all that is archived, so a large batch is a part of its own. */
+export function encodeLogEntries(entries: readonly ArchivedEntry[]): readonly Uint8Array[] {
+  const parts: Uint8Array[] = [];
+  const small: BlockContent[] = [];
+  const addSmall = (): void => void (small.length > 0 && parts.push(encodeBlocks(small.splice(0))));
+  for (const { slot, value, annotation } of entries) {
+    const kind = annotation === undefined ? KIND.entry : KIND.annotatedEntry;
+    if (value.type === 'batch' && value.bytes.length > COPIED_BYTES_MAX) {
+      addSmall();
+      parts.push(...encodeAroundBatch(kind, slot, value, annotation));
+    } else if (annotation === undefined) small.push({ kind, body: encodeAs(ENTRY, { slot, value }) });
+    else small.push({ kind, body: encodeAs(ANNOTATED_ENTRY, { slot, value, annotation }) });
+  }
+  addSmall();
+  return parts;
+}
+
+/** Gives the same bytes as ENTRY and ANNOTATED_ENTRY, and neither copies nor reads the batch. */
+function encodeAroundBatch(
+  kind: number,
+  slot: Slot,
+  batch: Extract<Value, { type: 'batch' }>,
+  annotation: Uint8Array | undefined,
+): readonly Uint8Array[] {
+  writer.begin();
+  writer.array(annotation === undefined ? 2 : 3);
+  writer.uint(slot);
+  valueCodec.begin(writer, batch);
+  writer.binHeader(batch.bytes.length);
+  const before = writer.finish();
+  writer.begin();
+  if (annotation !== undefined) writer.bin(annotation);
+  const after = writer.finish();
+  const header = encodeBlockHeader(kind, [
+    { length: before.length, crc: crc32Of(before) },
+    { length: batch.bytes.length, crc: checksumOfValue(batch) },
+    { length: after.length, crc: crc32Of(after) },
+  ]);
+  return [Buffer.concat([header, before]), batch.bytes, after];
 }
 
 /** An item, and its bytes in the log. */

@@ -18,7 +18,13 @@
  * `truncatedThrough` is the last that was truncated, and `chosenThrough` the last up to which all are chosen.
  */
 import type { ServerResponse } from 'node:http';
-import { type DecodedLogItem, encodeLogItem, LOG_MAGIC, type StateCheckpoint } from '@kvd/archive';
+import {
+  type DecodedLogItem,
+  encodeLogEntries,
+  encodeLogItem,
+  LOG_MAGIC,
+  type StateCheckpoint,
+} from '@kvd/archive';
 import type { Slot } from '@kvd/paxos';
 import { type ErrorResponse, KvdError, type MembersResponse } from '@kvd/protocol';
 import { performance, sleep } from '@kvd/socket';
@@ -31,7 +37,7 @@ import { ReaderCheckpoint } from './reader-checkpoint.js';
 
 /** Each reader costs this process CPU time and disk reads. */
 const READERS_MAX = 4;
-const PAGE_BYTES = 256 * 1024;
+const PAGE_BYTES = 1024 * 1024;
 /** How often to look for new entries. */
 const POLL_MS = 50;
 const LEADER_CHECK_MS = 1_000;
@@ -176,9 +182,11 @@ class LogStream {
     if (this.nextSlot <= lastSendableSlot) {
       const entries = await source.read(this.nextSlot, lastSendableSlot, PAGE_BYTES);
       if (entries[0]?.slot !== this.nextSlot) return false;
-      const blocks = entries.map((entry) => encodeLogItem({ type: 'entry', ...entry }));
       this.nextSlot += entries.length;
-      if (!response.write(Buffer.concat(blocks))) await drained(response);
+      response.cork();
+      for (const part of encodeLogEntries(entries)) response.write(part);
+      response.uncork();
+      if (response.writableNeedDrain) await drained(response);
     }
     if (this.nextSlot - 1 === target.slot && this.#lastHashedSlot !== target.slot) {
       this.#lastHashedSlot = target.slot;

@@ -7,6 +7,7 @@
  */
 import type { ServerResponse } from 'node:http';
 import { join } from 'node:path';
+import type { ArchivedEntry } from '@kvd/archive';
 import {
   freeBytes,
   type HttpResponse,
@@ -73,7 +74,14 @@ export class LogShipping {
     this.#streams.add(response);
     await this.#shipper
       .serve(response, query, async () => this.#source.refusal === null)
-      .finally(() => this.#streams.delete(response));
+      .finally(() => {
+        this.#streams.delete(response);
+        this.#source.recent.clear();
+      });
+  }
+
+  onApplied(entry: ArchivedEntry): void {
+    if (this.#streams.size > 0) this.#source.recent.add(entry);
   }
 
   /** @throws KvdError KVD_BAD_REQUEST */

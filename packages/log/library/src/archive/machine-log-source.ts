@@ -3,8 +3,10 @@ import type { ArchivedEntry, StateCheckpoint } from '@kvd/archive';
 import type { LogSource } from '@kvd/host';
 import type { MachineReplica } from '@kvd/machine';
 import { asPromise } from '@kvd/storage';
+import { RecentSlots } from './recent-slots.js';
 
 export class MachineLogSource implements LogSource {
+  readonly recent = new RecentSlots();
   #checkpoint: StateCheckpoint = { slot: 0, revision: 0, stateHash: '' };
 
   constructor(private readonly replica: MachineReplica) {}
@@ -69,9 +71,11 @@ export class MachineLogSource implements LogSource {
    */
   async read(from: number, through: number, bytesMax: number): Promise<readonly ArchivedEntry[]> {
     const { slots } = this.replica.log.handle;
-    const entries = await asPromise<readonly ArchivedEntry[]>((done) =>
-      slots.read(from, through, bytesMax, done),
-    );
+    let entries: readonly ArchivedEntry[] = this.recent.take(from, through, bytesMax);
+    if (entries.length === 0)
+      entries = await asPromise<readonly ArchivedEntry[]>((done) =>
+        slots.read(from, through, bytesMax, done),
+      );
     const recordedBefore = this.replica.recordedThrough;
     const records = await this.replica.recordsOf(from, entries.at(-1)?.slot ?? from);
     const recordedThrough = Math.min(recordedBefore, this.replica.recordedThrough);
