@@ -140,13 +140,12 @@ export function scanPage(state: KvStateMachine, more: Partial<ScanRequest> = {})
 /** All pages of a scan. */
 export async function scanAll(state: KvStateMachine, more: Partial<ScanRequest> = {}): Promise<Entry[]> {
   const entries: Entry[] = [];
-  let from: Uint8Array | null = more.from ?? bytes('');
-  while (from !== null) {
-    const page: ScanPage = await scanPage(state, { ...more, from });
-    entries.push(...page.entries);
-    from = page.next;
+  for (let rest = more; ; ) {
+    const { entries: found, next } = await scanPage(state, rest);
+    entries.push(...found);
+    if (next === null) return entries;
+    rest = { ...more, [more.reverse === true ? 'to' : 'from']: next };
   }
-  return entries;
 }
 
 export async function readSnapshot(reader: SnapshotReader, bytesMax = 1000): Promise<Uint8Array[]> {

@@ -164,6 +164,7 @@ export function liveKeysIn(
     const message = `a range that is compared has at most ${RANGE_COMPARE_KEYS_MAX} keys; nothing was changed`;
     return errorResult('KVD_TOO_LARGE', message);
   }
+  live.isContiguous = true;
   return withinDeletionLimits(live);
 }
 

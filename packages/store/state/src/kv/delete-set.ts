@@ -24,6 +24,8 @@ export class DeleteSet {
   leasedCount = 0;
   /** False if some records were dropped to save memory. These have to be looked up again. */
   hasAllRecords = true;
+  /** True if no other key exists between its first and its last. A copy does not inherit that. */
+  isContiguous = false;
   /** For each key, where its record is in the arena, or NOT_RETAINED. */
   private readonly offsets: number[] = [];
   /** For each key, the length of its record in the arena. If the record was not retained, its share of `bytes`. */

@@ -27,7 +27,7 @@ import { type ExpiryFilter, expiryFilterAt, refreshExpiryIndex } from '../expiry
 import { isDeletedIn } from './delete-set.js';
 import { diskRange, keyStringRangeOf } from './key-range.js';
 import { entryOf, type KvRecord, modRevisionOf, valueStart } from './kv-record.js';
-import { overlayPage } from '../persistence/overlay.js';
+import { overlayPage, withoutDeletedSpans } from '../persistence/overlay.js';
 import { checkedPair } from '../persistence/state-loader.js';
 import { USER_KEY_OFFSET } from '../persistence/state-records.js';
 import {
@@ -180,7 +180,9 @@ function currentRecordsStream(
   } = overlayPage(range, keySpace.writeBack.layers(), reverse, countMax, isWantedInMemory);
   // If the overlay was cut off at `rangeEnd`, the disk read must stop there too.
   const truncatedBound = rangeEnd === null ? {} : reverse ? { from: `${rangeEnd}\0` } : { to: rangeEnd };
-  const reader = store.range({ ...diskRange(generation, { ...range, ...truncatedBound }), reverse });
+  const parts = withoutDeletedSpans({ ...range, ...truncatedBound }, deleted);
+  if (reverse) parts.reverse();
+  const reader = store.range(...parts.map((part) => ({ ...diskRange(generation, part), reverse })));
   const decode: PairDecoder = (pair) => {
     const { key: bytes, record } = checkedPair(pair);
     const key = keyText(bytes);

@@ -6,6 +6,7 @@
  * single keys, and bulk deletions: sorted lists of deleted keys (`DeleteSet`). A range includes `from` and excludes
  * `to`. An empty `to` means no upper bound.
  */
+import { compareText } from '../kv/compare-text.js';
 import { isDeletedIn, type DeleteSet } from '../kv/delete-set.js';
 import type { KeyStringRange } from '../kv/key-range.js';
 import type { KvRecord } from '../kv/kv-record.js';
@@ -34,6 +35,21 @@ export function overlayIn(range: KeyStringRange, layers: readonly Layer[]): Over
 /** False if none of the keys can be in the range. */
 export function mayOverlapRange({ keys }: DeleteSet, { from, to }: KeyStringRange): boolean {
   return keys.length > 0 && (keys.at(-1) as string) >= from && (to === '' || (keys[0] as string) < to);
+}
+
+/** The parts of the range in which the disk may have keys that these deletions do not hide, in ascending order. */
+export function withoutDeletedSpans(range: KeyStringRange, deleted: readonly DeleteSet[]): KeyStringRange[] {
+  const spans = deleted
+    .filter((deleteSet) => deleteSet.isContiguous && mayOverlapRange(deleteSet, range))
+    .map(({ keys }) => ({ from: keys[0] as string, to: `${keys.at(-1)}\0` }))
+    .sort((a, b) => compareText(a.from, b.from));
+  const parts: KeyStringRange[] = [];
+  let { from } = range;
+  for (const span of spans) {
+    if (from < span.from) parts.push({ from, to: span.from });
+    if (from < span.to) from = span.to;
+  }
+  return range.to === '' || from < range.to ? [...parts, { from, to: range.to }] : parts;
 }
 
 export interface OverlayPage {

@@ -74,10 +74,11 @@ import {
   outdatedValueKeyOf,
   valuesBeyond,
 } from './state-records.js';
+import { Deletions, TombstoneCompactor } from './tombstone-compactor.js';
 
 /** Opens the two databases of a state. */
 interface StateDatabases {
-  openRecords(): Promise<OrderedStore>;
+  openRecords(): Promise<CompactableStore>;
   /** @throws StoreError if the database does not exist and `create` is false */
   openValues(create: boolean): Promise<CompactableStore>;
   /** True if the values database exists. */
@@ -123,6 +124,7 @@ export class StateStore implements OrderedStore {
   /** The highest key that this process has swept. Space is reclaimed up to this key. */
   private highestSweptKey: Buffer | null = null;
   private readonly reclaimer: Reclaimer;
+  private readonly tombstones: TombstoneCompactor;
   /** False if no record has its value in the values database. */
   private hasValues = false;
   /** True if the records database may hold values too, as in data directories of early releases (identity-file.ts). */
@@ -131,11 +133,12 @@ export class StateStore implements OrderedStore {
   private failure: Error | null = null;
 
   private constructor(
-    private readonly records: OrderedStore,
+    private readonly records: CompactableStore,
     private readonly values: CompactableStore,
     private readonly options: Pick<StateDatabases, 'paced' | 'outdatedMax' | 'deadBytesMax'>,
   ) {
     this.reclaimer = new Reclaimer(values);
+    this.tombstones = new TombstoneCompactor(records);
   }
 
   /** @throws StoreError: locked, damaged or io */
@@ -242,11 +245,13 @@ export class StateStore implements OrderedStore {
     // A failure to open is reported as `io`, not `damaged`. A snapshot would not help, because it could not be written.
     this.failure = error && new StoreError('io', error.message);
     if (this.failure !== null) throw this.failure;
+    this.tombstones.resume();
     yield* this.load();
   }
 
   close(done: Done<void>): void {
     this.reclaimer.stop();
+    this.tombstones.stop();
     runInSerialQueue(this.batches, this, closeBoth(this.values, this.records), done);
   }
 
@@ -377,6 +382,7 @@ export class StateStore implements OrderedStore {
         this.isLastValueKeyUnknown = false;
         if (shouldSweep) this.onSwept(swept, sweptBytes);
         for (const value of removed) this.addOutdated(value);
+        this.tombstones.onWritten(batch.deletions);
       }
       finish(error);
     });
@@ -430,6 +436,7 @@ export class StateStore implements OrderedStore {
 class PendingBatch {
   readonly added: StoreOp[] = [];
   readonly removed: OutdatedValue[] = [];
+  readonly deletions = new Deletions();
 
   constructor(
     readonly records: StoreBatch,
@@ -437,6 +444,7 @@ class PendingBatch {
   ) {}
 
   add(ops: readonly StoreOp[]): void {
+    this.deletions.addAll(ops);
     if (!ops.some(({ key }) => isValueKey(key))) return this.records.add(ops);
     const recordOps: StoreOp[] = [];
     for (const op of ops) {

@@ -11,7 +11,19 @@ import { KvState } from '../../src/kv-state.js';
 import { putRecord } from '../../src/kv/kv-record.js';
 import { initialStateOps, freshState } from '../../src/persistence/state-loader.js';
 import { generationPrefix, kvKey } from '../../src/persistence/state-records.js';
-import { apply, batch, bytes, call, delRange, flush, put, randomFrom, run } from '../helpers.js';
+import {
+  apply,
+  batch,
+  bytes,
+  call,
+  delRange,
+  flush,
+  put,
+  randomFrom,
+  run,
+  scanAll,
+  text,
+} from '../helpers.js';
 import { testSeed } from '../../../../../test/support/random.js';
 
 const NO_ORIGIN = { session: 0, sequence: 0, lowestUnanswered: 0 };
@@ -21,6 +33,7 @@ const KEYS = 2_000;
 class CountingStore extends MemoryStore {
   lookups = 0;
   readers = 0;
+  lastRanges: readonly KeyRange[] = [];
 
   override get(key: Buffer): Buffer | undefined {
     this.lookups += 1;
@@ -29,6 +42,7 @@ class CountingStore extends MemoryStore {
 
   override range(...ranges: readonly KeyRange[]): RangeReader {
     this.readers += 1;
+    this.lastRanges = ranges;
     return super.range(...ranges);
   }
 }
@@ -190,4 +204,31 @@ test('deleting keys in bulk or one by one gives the same results and hashes', as
     await flush(state);
     await call<void>((done) => state.scrub(done));
   }
+});
+
+test('a scan does not read the keys of a range deletion that is not on disk yet, and misses no other', async (t) => {
+  const random = randomFrom(testSeed());
+  const pick = (bound: number): number => Math.floor(random() * bound);
+  const { state, store } = open(2);
+  const live = new Set<string>();
+  for (let step = 0; step < 300; step += 1) {
+    const [first, count] = [pick(200), 1 + pick(40)];
+    const isPut = random() < 0.6;
+    await run(state, [isPut ? txnOfPuts(first, count) : delRange(name(first), name(first + count))]);
+    for (let i = first; i < first + count; i += 1) live[isPut ? 'add' : 'delete'](name(i));
+    if (random() < 0.2) await flush(state);
+    const [from, to, reverse] = [name(pick(100)), name(100 + pick(150)), random() < 0.5];
+    const found = await scanAll(state, { from: bytes(from), to: bytes(to), reverse, limit: 1 + pick(50) });
+    const expected = [...live].filter((key) => key >= from && key < to).sort();
+    deepStrictEqual(
+      found.map(({ key }) => text(key)),
+      reverse ? expected.reverse() : expected,
+    );
+  }
+  await run(state, [txnOfPuts(0, 250)]);
+  await flush(state);
+  await run(state, [delRange(name(0), name(249))]);
+  t.equal((await scanAll(state)).length, 1);
+  const deleted = kvKey(generationPrefix(freshState().head.generation), name(100));
+  t.ok(store.lastRanges.every(({ gte, lt }) => deleted.compare(gte) < 0 || deleted.compare(lt) >= 0));
 });

@@ -19,7 +19,9 @@ import {
   ALL_VALUES,
   DEAD_BYTES_KEY,
   emptyHead,
+  generationPrefix,
   generationRanges,
+  kvKey,
   LAST_VALUE_KEY,
   currentRecordsRanges,
   STATE_HEAD_KEY,
@@ -30,6 +32,7 @@ import {
 } from '../../src/persistence/state-records.js';
 import { StateStore } from '../../src/persistence/state-store.js';
 import { bytes, call, randomFrom, scratch } from '../helpers.js';
+import { until } from '../../../../../test/support/kvd-process.js';
 import { scaled } from '../../../../../test/support/scale.js';
 import { testRuns, testSeed } from '../../../../../test/support/random.js';
 
@@ -353,19 +356,20 @@ test('a batch is atomic, for readers and after a crash at any point', async (t) 
 const SMALL = { writeBufferBytes: 128 * 1024, cacheBytes: 0, compression: false };
 
 /** A state on LevelDB that reclaims the disk space of deleted values much earlier than usual. */
-async function openSmall(path: string): Promise<{ store: StateStore; valuesBytes: () => Promise<number> }> {
+async function openSmall(path: string) {
   const options = { ...SMALL, createIfMissing: true };
   const values = await LevelStore.open(join(path, 'values'), { ...options, tableBytes: 128 * 1024 });
+  const records = await LevelStore.open(join(path, 'state'), options);
   const store = await StateStore.open({
     mayCreate: true,
     paced: true,
     outdatedMax: 64,
     deadBytesMax: 1024 * 1024,
     hasValues: () => true,
-    openRecords: () => LevelStore.open(join(path, 'state'), options),
+    openRecords: () => Promise.resolve(records),
     openValues: () => Promise.resolve(values),
   });
-  return { store, valuesBytes: () => call<number>((done) => values.bytes(null, done)) };
+  return { store, records, valuesBytes: () => call<number>((done) => values.bytes(null, done)) };
 }
 
 test('the disk space of deleted values is reclaimed, also after a restart', async (t) => {
@@ -479,4 +483,21 @@ test('a corrupt dead-bytes record is ignored, but a corrupt last-value record ma
 
   await damage(LAST_VALUE_KEY);
   await t.rejects(openSmall(path), { kind: 'damaged' } as unknown as Error);
+});
+
+test('the tombstones of many neighboring keys are compacted away', async (t) => {
+  const path = scratch(t);
+  const { store, records } = await openSmall(path);
+  const keys = Array.from({ length: 30_000 }, (_, at) => kvKey(generationPrefix(GENERATION), `key ${at}`));
+  const size = () => call<number>((done) => records.bytes(null, done));
+  for (const value of [Buffer.alloc(100), null])
+    await call((done) =>
+      store.batch(
+        keys.map((key) => ({ key, value })),
+        done,
+      ),
+    );
+  await until(async () => (await size()) < 10_000, 'a compaction');
+  t.equal(store.get(keys[0] as Buffer), undefined);
+  await call((done) => store.close(done));
 });
