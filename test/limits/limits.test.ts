@@ -171,7 +171,9 @@ async function jobWith(folder: 'step' | 'wait', count: number): Promise<string> 
   const jobs = replica.newQueue();
   await jobs.add(null, { id: 'j' });
   const value =
-    folder === 'step' ? `"s"\n"${MEGABYTE}"` : JSON.stringify({ ended: 'signal', value: MEGABYTE });
+    folder === 'step'
+      ? `"s"\n"${MEGABYTE}"`
+      : JSON.stringify({ endMs: 1, outcome: 'signal', value: MEGABYTE });
   for (let i = 1; i <= count; i += 1)
     await kv.put(
       `kvd/queue/${jobs.name}/${folder}/j/${String(i).padStart(folder === 'step' ? 16 : 1, '0')}`,
