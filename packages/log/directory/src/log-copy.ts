@@ -89,11 +89,12 @@ function readAcknowledged(copy: LogFileDisk): number {
 
 async function copyLog(from: string, to: string): Promise<void> {
   await mkdir(to);
-  for (const name of await readdir(from)) {
+  for (const entry of await readdir(from, { withFileTypes: true })) {
+    const { name } = entry;
     const isSegment = name === segmentFileName(Number.parseInt(name, 10));
     if (isSegment) await symlink(join(from, name), join(to, name));
     // Closing LOCK would release a lock that this process has on it.
-    else if (name !== 'LOCK') await copyIfReadable(join(from, name), join(to, name));
+    else if (name !== 'LOCK' && !entry.isDirectory()) await copyIfReadable(join(from, name), join(to, name));
   }
 }
 

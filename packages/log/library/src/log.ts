@@ -99,7 +99,8 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    * Appends a command to the log. Resolves with the result of `apply()` once a quorum has the command on disk and this
    * replica has applied it. Commands that are submitted at one replica are applied in that order, each at most once.
    *
-   * Commands and results are what MessagePack carries, including `Uint8Array`. `apply()` receives a copy.
+   * Commands and results are what MessagePack carries, including `Uint8Array`. `apply()` receives a copy, in which
+   * a small `Uint8Array` may share its `buffer` with others.
    *
    * @throws KvdError KVD_REJECTED: `apply()` threw a Rejection. KVD_OUTCOME_UNKNOWN: the command may have been applied,
    *   or may still be; if it has an `id`, submit it again. KVD_RESULT_LOST: it was applied, but its result is too large,

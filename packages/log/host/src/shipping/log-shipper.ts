@@ -183,10 +183,9 @@ class LogStream {
       const entries = await source.read(this.nextSlot, lastSendableSlot, PAGE_BYTES);
       if (entries[0]?.slot !== this.nextSlot) return false;
       this.nextSlot += entries.length;
-      response.cork();
-      for (const part of encodeLogEntries(entries)) response.write(part);
-      response.uncork();
-      if (response.writableNeedDrain) await drained(response);
+      // The parts share a system call without cork(), after which Node.js 22 and 24 may emit no 'drain' (nodejs/node#60432).
+      const hasRoom = encodeLogEntries(entries).map((part) => response.write(part));
+      if (hasRoom.includes(false)) await drained(response);
     }
     if (this.nextSlot - 1 === target.slot && this.#lastHashedSlot !== target.slot) {
       this.#lastHashedSlot = target.slot;

@@ -2,7 +2,7 @@
  * The files of the command index (command-index.ts), which are made of checksummed blocks:
  *
  *     commands-SLOT           contents | page | page | …     the pages after the previous file, through that slot
- *     mirror-commands-SLOT    the same bytes. A replica may have no peer with these pages, so each is stored twice
+ *     mirror-commands-SLOT    the same bytes. A replica may have no peer with these pages, so each is stored twice, in different folders
  *     command-files           a summary of each file, so that a start need not read them all. It may be missing or behind
  */
 import type { ReadSource } from '@kvd/log-core';

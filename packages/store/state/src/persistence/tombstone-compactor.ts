@@ -8,7 +8,7 @@ import { isKeyRecord } from './state-records.js';
 /** Passing over this many tombstones takes about a millisecond. */
 const DELETIONS_MIN = 20_000;
 /** If their range has more bytes than this for each, the deletions are scattered, and not worth rewriting it. */
-const BYTES_PER_DELETION_MAX = 2048;
+const BYTES_PER_DELETION_MAX = 1024;
 
 /** Deletions of keys, and the range that they span. */
 export class Deletions {
