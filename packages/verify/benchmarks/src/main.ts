@@ -19,6 +19,10 @@ const BENCHMARKS: Readonly<Record<string, Entry>> = {
     summary: 'a replicated counter on kvd/log, hashicorp/raft and Dragonboat',
     load: () => import('./log/log-peers.js'),
   },
+  'log-loads': {
+    summary: 'kvd/log with objects, with ids, at a follower, and on SQLite',
+    load: () => import('./log/log-loads.js'),
+  },
   'log-growth': {
     summary: 'the memory and disk space of kvd/log over ten million commands',
     load: () => import('./log/log-growth.js'),

@@ -4,13 +4,14 @@ import { fetchJson } from '../harness/probes.js';
 import type { CommandLine, Sandbox } from '../harness/sandbox.js';
 import { waitFor } from '../harness/wait.js';
 
-const program = (file: string): CommandLine => ({
+const program = (file: string, ...args: string[]): CommandLine => ({
   command: process.execPath,
-  args: [fileURLToPath(new URL(file, import.meta.url))],
+  args: [fileURLToPath(new URL(file, import.meta.url)), ...args],
 });
 
 export const KVD_LOG = program('./member.js');
 export const FLOOR = program('./floor-member.js');
+export const bankMember = (kind: string): CommandLine => program('./bank-member.js', kind);
 
 export interface CounterMember {
   readonly url: string;

@@ -5,8 +5,7 @@ import { defineBenchmark, integerOption, numberOption } from '../benchmark.js';
 import { describeMachine, formatMachine } from '../harness/machine.js';
 import { missingFromPath } from '../harness/programs.js';
 import { type CommandLine, Sandbox } from '../harness/sandbox.js';
-import { median } from '../harness/statistics.js';
-import { formatNumber, markdownTable } from '../harness/table.js';
+import { formatNumber, formatSpread, markdownTable } from '../harness/table.js';
 import { FLOOR, KVD_LOG, type Load, runLoad, startCounter } from './counter-cluster.js';
 
 const LOADS: readonly (Load & { readonly name: string })[] = [
@@ -51,7 +50,7 @@ export const benchmark = defineBenchmark({
       }
     const rows = systems.map(({ name, rates }) => [
       name,
-      ...COLUMNS.map((_, column) => formatNumber(median(rates.map((row) => row[column] ?? Number.NaN)))),
+      ...COLUMNS.map((_, column) => formatSpread(rates.map((row) => row[column] ?? Number.NaN))),
     ]);
     console.log(markdownTable(['commands per second', ...COLUMNS], rows));
   },

@@ -1,0 +1,103 @@
+/**
+ * One member of a `kvd/log` cluster that keeps balances: `bank-member.js KIND ID PEERS CONTROL_PORT`, with its data in the
+ * working directory. log-loads.ts describes the kinds.
+ */
+import { randomUUID } from 'node:crypto';
+import { json } from 'node:stream/consumers';
+import { type Machine, openLog } from '@kvd/log-library';
+import { serveLoad } from './load-server.js';
+
+interface Payment {
+  readonly account: string;
+  readonly cents: number;
+  readonly reference: string;
+}
+
+/** The part of node:sqlite that is used. Node.js 20 has no such module. */
+interface Sqlite {
+  readonly DatabaseSync: new (
+    file: string,
+  ) => {
+    exec(sql: string): void;
+    prepare(sql: string): { get(...values: unknown[]): { readonly value: number }; all(): unknown[] };
+  };
+}
+
+const ACCOUNTS = 10_000;
+
+function inMemory(): Machine<Payment, number> {
+  let balances = new Map<string, number>();
+  return {
+    apply({ account, cents }) {
+      const balance = (balances.get(account) ?? 0) + cents;
+      balances.set(account, balance);
+      return balance;
+    },
+    snapshot: () => [Buffer.from(JSON.stringify([...balances]))],
+    async restore(chunks) {
+      balances = new Map((await json(chunks)) as [string, number][]);
+    },
+  };
+}
+
+function inSqlite(sharesTransactions: boolean): Machine<Payment, number> {
+  const database = new (process.getBuiltinModule('node:sqlite') as Sqlite).DatabaseSync('bank.sqlite');
+  database.exec(`PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
+    CREATE TABLE accounts (name PRIMARY KEY, value); CREATE TABLE position (value); INSERT INTO position VALUES (0)`);
+  const pay = database.prepare(
+    'INSERT INTO accounts VALUES (?, ?) ON CONFLICT DO UPDATE SET value = value + excluded.value RETURNING value',
+  );
+  const saveIndex = database.prepare('UPDATE position SET value = ?');
+  const inTransaction = (run: () => number): void => {
+    database.exec('BEGIN');
+    saveIndex.get(run());
+    database.exec('COMMIT');
+  };
+  const common = {
+    durableIndex: () => 0,
+    snapshot: () => [Buffer.from(JSON.stringify(database.prepare('SELECT * FROM accounts').all()))],
+    restore() {
+      throw new Error('a member has fallen too far behind for this benchmark');
+    },
+  };
+  if (sharesTransactions)
+    return {
+      ...common,
+      aroundApply: inTransaction,
+      apply: ({ account, cents }) => pay.get(account, cents).value,
+    };
+  return {
+    ...common,
+    apply({ account, cents }, { index }) {
+      let balance = 0;
+      inTransaction(() => {
+        balance = pay.get(account, cents).value;
+        return index;
+      });
+      return balance;
+    },
+  };
+}
+
+const [kind, id, peers = '', controlPort] = process.argv.slice(2);
+const machine = kind === 'sqlite' || kind === 'batched' ? inSqlite(kind === 'batched') : inMemory();
+const log = await openLog({ id: Number(id), peers, data: 'data', machine });
+let count = 0;
+
+serveLoad(
+  {
+    get isLeader() {
+      return log.isLeader;
+    },
+    submit() {
+      count += 1;
+      const payment = {
+        account: `account ${count % ACCOUNTS}`,
+        cents: count % 500,
+        reference: `invoice ${count} of this year`,
+      };
+      return kind === 'json' ? log.submit(payment) : log.submit(payment, { id: randomUUID() });
+    },
+  },
+  Number(controlPort),
+);
