@@ -121,8 +121,11 @@ const PROTOCOL_BUGS = {
   'long-cut': /^S9/,
   'read-without-round': /^linearizability/,
 };
-for (const [name, expected] of Object.entries(PROTOCOL_BUGS))
-  finds(name, expected, PLANTED_BUGS.find((bug) => bug.name === name) ?? {});
+for (const [name, expected] of Object.entries(PROTOCOL_BUGS)) {
+  // The seed is one of the store's runs, and would switch off the WAL.
+  const { seed: _seed, ...overrides } = PLANTED_BUGS.find((bug) => bug.name === name) ?? {};
+  finds(name, expected, overrides);
+}
 
 function inReplica(plant: (replica: MachineReplica) => unknown): ReplicaOverrides {
   return { machineReplica: (replica) => void plant(replica) };
