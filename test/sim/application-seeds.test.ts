@@ -88,6 +88,10 @@ test('a wiped replica that is asked for a snapshot still replays no dropped vers
   t.equal((await runApplication(upgrading(IN_MEMORY), 9950638)).violation, null);
 });
 
+test('one corrupt state and two lost disks during an upgrade leave five voters without a majority', async (t) => {
+  t.equal((await runApplication(upgrading(HOLDING), 4302678623)).violation, null);
+});
+
 test('an index that is rebuilt from the log forgets sessions as the replica did', async (t) => {
   t.equal((await runApplication(STORED, 4302677307)).violation, null);
 });

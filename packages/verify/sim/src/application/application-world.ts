@@ -25,7 +25,7 @@ const UNDECIDED_MS = 15_000;
 export class ApplicationWorld extends LogWorld<ApplicationHost> {
   declare readonly plan: ApplicationPlan;
   readonly commands: CommandChecker;
-  readonly corruption = new CorruptionChecker(this);
+  readonly corruption: CorruptionChecker;
   readonly history: HistoryChecker = new HistoryChecker(this);
   private readonly workload: Workload;
   private readonly readers: Readers;
@@ -45,6 +45,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
   ) {
     super(plan, machinePeerCodec, options);
     this.commands = new CommandChecker(checks.reference);
+    this.corruption = new CorruptionChecker(this, checks.reference);
     this.workload = new Workload(this);
     this.readers = new Readers(this, () => this.convergence.dataMembers);
     this.time = new TimeChecker(this);

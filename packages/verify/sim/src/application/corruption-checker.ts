@@ -7,6 +7,7 @@ import { majorityOf, type Member } from '@kvd/paxos';
 import { safety } from '../checkers/violation.js';
 import type { LogCluster } from '../run/cluster.js';
 import type { ApplicationHost } from './application-host.js';
+import type { Reference } from './reference.js';
 
 export class CorruptionChecker {
   /** For each machine that was ever corrupt, whether it was when it last ran. */
@@ -16,7 +17,10 @@ export class CorruptionChecker {
   /** The corrupt machines whose replicas have learned that states differ. */
   private readonly noticed = new Set<ApplicationHost>();
 
-  constructor(private readonly world: LogCluster<ApplicationHost>) {}
+  constructor(
+    private readonly world: LogCluster<ApplicationHost>,
+    private readonly reference: Reference,
+  ) {}
 
   /** Called after each event. */
   observe(): void {
@@ -71,9 +75,22 @@ export class CorruptionChecker {
     return (
       differs &&
       [corrupt, right].every(
-        (side) => side.filter((host) => !isCopy(host)).length < majorityOf(voters.length),
+        (side) =>
+          side.filter((host) => !isCopy(host) && !this.needsCopy(host)).length < majorityOf(voters.length),
       )
     );
+  }
+
+  /**
+   * True if a replica with a new disk lacks commands that are older than its program. It may not replay those, so its state can
+   * only become a copy.
+   */
+  private needsCopy({ identity, machine }: ApplicationHost): boolean {
+    if (machine === null) return false;
+    const initialMembers = this.world.protocol.chain.initial?.members ?? [];
+    if (initialMembers.some(({ incarnation }) => incarnation === identity?.incarnation)) return false;
+    const nextVersion = this.reference.versionAt(machine.checked.index + 1);
+    return nextVersion > 0 && nextVersion < machine.version;
   }
 
   private get voters(): readonly Member[] {
