@@ -13,7 +13,5 @@ allowBuilds:
   protobufjs: false
 
 overrides:
-  # 5.1 asks for Node 22 (it comes with pino-pretty).
-  strip-json-comments: 5.0.3
   # The SDK that the tests use supports no later version, and kvd/otel must get the same copy.
   "@opentelemetry/api": ~1.9.0

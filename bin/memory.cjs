@@ -26,7 +26,7 @@ module.exports = function boundMemory() {
 };
 
 function canReexecute() {
-  // Node.js before 22.15 has no execve, and an IPC channel to the parent would be lost.
+  // Another runtime may lack execve, and an IPC channel to the parent would be lost.
   if (process.platform !== 'linux' || process.execve === undefined || process.connected) return false;
   try {
     accessSync(process.execPath, constants.X_OK);

@@ -7,7 +7,6 @@ import { createHash, randomInt } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { availableParallelism, constants, getPriority } from 'node:os';
 import { longestFirst, saveDurations } from './lib/durations.mjs';
-import { otherNode, shippedNodeVersion } from './lib/other-node.mjs';
 import { Progress } from './lib/progress.mjs';
 import { RunRecord } from './lib/run-record.mjs';
 import { filesNamed, readArguments, USAGE, UsageError } from './lib/test-arguments.mjs';
@@ -18,7 +17,6 @@ import {
   isLong,
   isRandomized,
   isTimed,
-  runsOnOtherNode,
   testFiles,
   tierOf,
   timeoutSecondsOf,
@@ -31,7 +29,7 @@ if (flags.watch) {
   process.exit();
 }
 
-/** The duration of each file that has passed on this Node.js. */
+/** The duration of each file that has passed. */
 const durationsMs = new Map();
 const totals = { passed: 0, failed: 0, skipped: 0 };
 /** The beginning of each report of a failure. They are repeated at the end, where nobody has to search for them. */
@@ -51,21 +49,16 @@ try {
   ({ runTestFile } = await import('./lib/test-file.mjs'));
   const { TestBundle } = await import('./lib/bundle-tests.mjs');
   const files = longestFirst(chosen(testFiles()));
-  const again = flags.all && !flags.search ? files.filter(runsOnOtherNode) : [];
   record = openRecord(files);
   if (record.seed !== undefined) {
     process.env.KVD_TEST_SEED = record.seed;
     console.log(`KVD_TEST_SEED=${record.seed}`);
   }
-  const dueFiles = files.filter((file) => isDue(taskOf(file, false)));
-  const dueAgain = again.filter((file) => isDue(taskOf(file, true)));
-  countEarlierResults([
-    ...files.map((file) => taskOf(file, false)),
-    ...again.map((file) => taskOf(file, true)),
-  ]);
+  const dueFiles = files.filter(isDue);
+  countEarlierResults(files);
   bundle = new TestBundle();
-  await bundle.build([...new Set([...dueFiles, ...dueAgain])]);
-  await runAll(dueFiles, dueAgain);
+  await bundle.build(dueFiles);
+  await runAll(dueFiles);
   if (flags.grep !== undefined && Object.values(totals).every((number) => number === 0))
     fail(`no test matches ${flags.grep}`);
   if (flags['save-durations']) saveDurations(durationsMs, testFiles());
@@ -128,26 +121,21 @@ function openRecord(files) {
   return earlier;
 }
 
-/** The name under which a run of the file is recorded. */
-function taskOf(file, isOnOtherNode) {
-  return isOnOtherNode ? `${file} on the other Node.js` : file;
-}
-
-function isDue(task) {
-  const result = record.results.get(task);
+function isDue(file) {
+  const result = record.results.get(file);
   if (result === undefined) return flags.resume || !flags.failed;
   return flags.failed && result.failed > 0;
 }
 
-/** Counts the tasks that are not run now, so that the total is always that of the whole suite. */
-function countEarlierResults(tasks) {
-  const omitted = tasks.filter((task) => !isDue(task));
-  const results = omitted.flatMap((task) => record.results.get(task) ?? []);
+/** Counts the files that are not run now, so that the total is always that of the whole suite. */
+function countEarlierResults(files) {
+  const omitted = files.filter((file) => !isDue(file));
+  const results = omitted.flatMap((file) => record.results.get(file) ?? []);
   results.forEach(count);
   if (results.length > 0)
-    console.log(`${results.length} of ${tasks.length} files keep their results of the earlier run`);
+    console.log(`${results.length} of ${files.length} files keep their results of the earlier run`);
   if (results.length < omitted.length)
-    fail(`not run yet: ${omitted.length - results.length} of ${tasks.length} files. Add --resume`);
+    fail(`not run yet: ${omitted.length - results.length} of ${files.length} files. Add --resume`);
 }
 
 function count(result) {
@@ -161,13 +149,11 @@ function summarize({ passed, failed, skipped, report }) {
   return { passed, failed, skipped, summary: lines.slice(0, LINES_OF_A_FAILURE).map((line) => `  ${line}`) };
 }
 
-/** `again` are the files to run on the other Node.js. */
-async function runAll(files, again) {
-  progress = new Progress(files.length + again.length);
+async function runAll(files) {
+  progress = new Progress(files.length);
   const foreground = async () => {
     const parallel = files.filter((file) => !isBackground(file) && !isTimed(file));
     await runByTier(parallel);
-    if (again.length > 0 && !interrupted) await runOnOtherNode(again);
     await runConcurrently(files.filter(isTimed), 1);
   };
   const background = runConcurrently(files.filter(isBackground), 2, {
@@ -178,33 +164,21 @@ async function runAll(files, again) {
   if (interrupted) fail('interrupted. Add --resume to continue');
 }
 
-async function runOnOtherNode(files) {
-  const major = shippedNodeVersion();
-  try {
-    await runByTier(files, await otherNode(major));
-  } catch (error) {
-    fail(`Node.js ${major}: ${error.message}`);
-  }
-}
-
-async function runByTier(files, node) {
+async function runByTier(files) {
   // Quick files wait for a third of their time, so four of them keep two cores busy.
   await runConcurrently(
     files.filter((file) => !isLong(file)),
     4,
-    { node },
   );
   // A long file runs whole clusters. With less than a core for it, leaders change for lack of CPU time.
-  await runConcurrently(files.filter(isLong), Math.min(3, availableParallelism()), { node });
+  await runConcurrently(files.filter(isLong), Math.min(3, availableParallelism()));
 }
 
 /** Runs the files, `jobs` at a time. */
-async function runConcurrently(files, jobs, { priority = getPriority(), node } = {}) {
-  // More seeds on the second Node.js would show nothing new.
-  const isFullSize = flags.all && node === undefined;
+async function runConcurrently(files, jobs, { priority = getPriority() } = {}) {
+  const isFullSize = flags.all;
   const options = {
     priority,
-    node,
     isFullSize,
     failOnSkip: flags['fail-on-skip'],
     grep: flags.grep,
@@ -217,12 +191,11 @@ async function runConcurrently(files, jobs, { priority = getPriority(), node } =
       progress.begin(file);
       const timeoutS = Number(flags.timeout ?? timeoutSecondsOf(file, isFullSize));
       const result = await runTestFile(file, bundle.moduleOf(file), { ...options, timeoutS });
-      if (node === undefined && result.failed === 0 && !result.interrupted)
-        durationsMs.set(file, result.durationMs);
+      if (result.failed === 0 && !result.interrupted) durationsMs.set(file, result.durationMs);
       interrupted ||= result.interrupted;
       const summary = summarize(result);
       count(summary);
-      if (!result.interrupted) record.add(taskOf(file, node !== undefined), summary);
+      if (!result.interrupted) record.add(file, summary);
       progress.done(file, result.report);
     }
   };

@@ -10,19 +10,12 @@ permissions:
 jobs:
   all:
     runs-on: ubuntu-latest
-    strategy:
-      fail-fast: false
-      matrix:
-        # The recommended release, and the oldest one that is supported.
-        node: [26, 20]
     steps:
       - uses: actions/checkout@v5
         with:
           # The upgrade tests build earlier releases from the history.
           fetch-depth: 0
       - uses: ./.github/actions/setup
-        with:
-          node-version: ${{ matrix.node }}
       - run: .ci/install-tools
       # As root, so that the tests of full disks and power cuts can mount file systems.
       - run: sudo env "PATH=$PATH" npm run test:all -- --fail-on-skip

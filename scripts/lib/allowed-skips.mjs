@@ -5,8 +5,6 @@ const isRoot = process.getuid?.() === 0;
 
 /** `reason` matches what the test reports. An entry with `when` applies only on such machines. */
 const ALLOWED_SKIPS = [
-  // test:all runs this file again on a newer Node.js.
-  { file: 'test/daemon/daemon.test.ts', reason: /^Node\.js 22\.15 and later/ },
   // The examples with etcd's Go and Java clients download and build for minutes.
   { file: 'test/docs/languages.nightly.test.ts', reason: /^only test:all runs it$/ },
   // Only root can mount a file system, and many containers have no loop devices.

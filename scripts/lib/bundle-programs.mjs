@@ -34,7 +34,7 @@ export async function bundlePrograms({ programs, home = root, external = [] }) {
     format: 'esm',
     outExtension: { '.js': '.mjs' },
     platform: 'node',
-    target: 'node20',
+    target: 'node26',
     // Optional dependencies of ws.
     external: ['bufferutil', 'utf-8-validate', ...external],
     plugins: [jsoncParserPlugin, originalPathsPlugin({ programs, outdir: path.join(root, 'bin/dist') })],

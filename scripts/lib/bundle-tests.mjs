@@ -13,7 +13,7 @@ import { root } from './run.mjs';
 /** The libraries that are bundled. All others are loaded from where they are installed. */
 const BUNDLED = /^(tap$|@kvd\/)/;
 const SEEDED_FAST_CHECK = path.join(root, 'scripts/lib/seeded-fast-check.mjs');
-const TARGET = 'node20';
+const TARGET = 'node26';
 
 export class TestBundle {
   directory = mkdtempSync(path.join(root, '.setup/tests-'));

@@ -192,7 +192,7 @@ async function bundleCommonJs(contents, lib, name, plugins) {
     bundle: true,
     format: 'cjs',
     platform: 'node',
-    target: 'node20',
+    target: 'node26',
     external: [...DEPENDENCIES, ...OPTIONAL_PEERS, 'bufferutil', 'utf-8-validate'],
     plugins: [
       ...plugins,

@@ -1,7 +1,7 @@
 // Takes the place of fast-check in test files (bundle-tests.mjs), so that no property draws a seed from the clock.
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { testRuns, testSeed } from '../../test/support/random.js';
 
 fc.configureGlobal({ seed: testSeed(), numRuns: testRuns(100) });
 
-export default fc;
+export * from 'fast-check';

@@ -4,18 +4,6 @@ import path from 'node:path';
 import { root } from './run.mjs';
 import { packageFolders } from './workspace.mjs';
 
-/** The longer tests of the workflow engine. */
-const WORKFLOW_ENGINE = [
-  'test/jobs/workflows/catch-up-property.test.ts',
-  'test/jobs/workflows/client-workflows.test.ts',
-  'test/jobs/workflows/host-process.test.ts',
-  'test/jobs/workflows/simultaneous-events.test.ts',
-  'test/jobs/workflows/structured-property.test.ts',
-  'test/jobs/workflows/workflow-cancellation.test.ts',
-  'test/jobs/workflows/workflow-engine.test.ts',
-  'test/jobs/workflows/workflow-scopes.test.ts',
-];
-
 /** The end of a file name that states its tier. */
 const TIER_SUFFIX = /\.(quick|ci|nightly)\.test\.ts$/;
 
@@ -32,16 +20,6 @@ const BACKGROUND = [
   'test/jobs/workflows/explorer-deep.nightly.test.ts',
   'test/jobs/workflows/explorer-wide.nightly.test.ts',
   'test/jobs/workflows/structured-seeds.nightly.test.ts',
-];
-/** Long files that also run on the other version of Node.js, because signals, terminals, promises, HTTP and garbage collection differ. */
-const DEPENDS_ON_NODE = [
-  'packages/store/etcd/test/like-etcd.ci.test.ts',
-  'packages/store/daemon/test/gc-scheduler.ci.test.ts',
-  'packages/store/daemon/test/http-data.ci.test.ts',
-  'test/daemon/daemon.test.ts',
-  'test/http/write-routes.test.ts',
-  'test/kvctl/kvctl-data.nightly.test.ts',
-  ...WORKFLOW_ENGINE,
 ];
 
 /** The files that draw from the seed, themselves or through a helper. `npm run test:search` runs these. */
@@ -60,7 +38,7 @@ export function isRandomized(file) {
 }
 
 /** Every path above. A test checks that each of them exists. */
-export const LISTED_PATHS = [TIMED, BACKGROUND, DEPENDS_ON_NODE].flat();
+export const LISTED_PATHS = [TIMED, BACKGROUND].flat();
 
 /** All test files, from the root, with slashes. */
 export function testFiles() {
@@ -88,7 +66,6 @@ export function tierOf(file) {
 export const isLong = (file) => tierOf(file) !== 'quick';
 export const isTimed = (file) => TIMED.some((name) => isIn(file, name));
 export const isBackground = (file) => BACKGROUND.some((name) => isIn(file, name));
-export const runsOnOtherNode = (file) => !isLong(file) || DEPENDS_ON_NODE.includes(file);
 
 /** The time after which a file counts as hanging. It is several times what the slowest file of its kind needs. */
 export function timeoutSecondsOf(file, isFullSize) {

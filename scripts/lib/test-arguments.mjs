@@ -10,7 +10,7 @@ export const USAGE = `Usage: npm test -- [FILE or FOLDER ...] [FLAGS]
 
   npm test                    the quick tier
   npm test -- --ci            the files that .ci/run adds to it
-  npm run test:all            every file at full size, and the quick tier again on the Node.js of the Docker image
+  npm run test:all            every file at full size
   npm run test:search         the randomized files of all tiers, with a fresh seed
   npm test -- test/jobs       the given files or folders, whatever their tier
 

@@ -32,7 +32,6 @@ function prioritize(pid, priority) {
  * Runs a test file. Resolves with the numbers of passed, failed and skipped tests and a report.
  *
  * @param bundle the compiled file (bundle-tests.mjs)
- * @param options.node the Node.js that runs the file and the programs that it starts
  * @param options.isFullSize whether randomized tests use their larger size (test/support/scale.ts)
  * @param options.timeoutS the time after which the file fails
  * @param options.failOnSkip whether a skip that allowed-skips.mjs does not list is a failure
@@ -42,7 +41,7 @@ function prioritize(pid, priority) {
 export async function runTestFile(
   file,
   bundle,
-  { priority, node = process.execPath, isFullSize, timeoutS, failOnSkip, grep, showsOutput },
+  { priority, isFullSize, timeoutS, failOnSkip, grep, showsOutput },
 ) {
   const counts = { passed: 0, failed: 0, skipped: 0 };
   const notes = [];
@@ -72,7 +71,7 @@ export async function runTestFile(
   });
 
   const startedAt = performance.now();
-  const options = { node, isFullSize, timeoutS, grep };
+  const options = { isFullSize, timeoutS, grep };
   const { exitCode, interrupted, isTimedOut } = await runInScratch(file, bundle, options, (child) => {
     prioritize(child.pid, priority);
     child.stdout.pipe(parser);
@@ -96,9 +95,8 @@ export async function runTestFile(
   const told = Object.entries(counts)
     .filter(([, count]) => count > 0)
     .map(([kind, count]) => `${count} ${kind}`);
-  const where = node === process.execPath ? '' : ' on the LTS release of Node.js';
   const state = counts.failed > 0 ? 'FAIL' : interrupted ? 'stop' : 'ok  ';
-  const title = `${state}  ${file}${where}  ${told.join(', ')}`;
+  const title = `${state}  ${file}  ${told.join(', ')}`;
   const durationMs = performance.now() - startedAt;
   const report = [
     notes.join('').trimEnd(),
@@ -114,17 +112,17 @@ export async function runTestFile(
 }
 
 /** Runs the file with a temporary folder of its own, which goes in any case. */
-async function runInScratch(file, bundle, { node, isFullSize, timeoutS, grep }, onSpawn) {
+async function runInScratch(file, bundle, { isFullSize, timeoutS, grep }, onSpawn) {
   const scratch = new Scratch(file);
   let timer;
   let isTimedOut = false;
   try {
-    const result = await run(node, [main, file, bundle], {
+    const result = await run(process.execPath, [main, file, bundle], {
       env: {
         ...withoutTap(process.env),
         // Loading extra CA certificates doubles the startup time of Node.js. Only long files reach a registry.
         ...(isLong(file) ? {} : { NODE_EXTRA_CA_CERTS: undefined }),
-        PATH: `${path.dirname(node)}${path.delimiter}${process.env.PATH}`,
+        PATH: `${path.dirname(process.execPath)}${path.delimiter}${process.env.PATH}`,
         KVD_TEST_FULL: isFullSize ? '1' : undefined,
         TAP: '1',
         TAP_GREP: grep === undefined ? undefined : `/${grep}/`,

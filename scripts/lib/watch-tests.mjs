@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { root, run } from './run.mjs';
 import { packageFolders } from './workspace.mjs';
 
-/** Polling also sees editors that save by renaming, which the recursive fs.watch() of Node.js 20 loses on Linux. */
+/** Polling also sees editors that save by renaming. */
 const POLL_MS = 500;
 
 /** Runs scripts/test.mjs with `args` until this process is interrupted. Each run builds what is out of date. */

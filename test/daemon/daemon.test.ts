@@ -365,9 +365,7 @@ test('UV_THREADPOOL_SIZE sets the number of threads, which is 16 by default', as
   }
 });
 
-test("kvd sets its own memory limits, and keeps the user's settings", {
-  skip: !('execve' in process) && 'Node.js 22.15 and later can do it',
-}, async (t) => {
+test("kvd sets its own memory limits, and keeps the user's settings", async (t) => {
   const [port = 0] = await freePorts(1);
   const flags = ['--id', '1', '--peers', peersOf([port]), '--data', t.testdir({})];
   const replica = await new KvdProcess(t, flags, { MALLOC_ARENA_MAX: '3' }).ready();

@@ -18,7 +18,7 @@ import { codeBlocksOf } from '../docs/support/manual.js';
 import { runPageWithReplica } from '../docs/support/manual-with-replica.js';
 import { goProgram, NO_GO } from './support/go.js';
 
-const VERSION = 'v3.7.4';
+const VERSION = 'v3.7.5';
 const MAIN = `package main
 
 import "go.etcd.io/etcd/etcdctl/v3/ctlv3"
@@ -27,7 +27,7 @@ func main() { ctlv3.MustStart() }
 `;
 
 /** Without a Go version, it would download hundreds of modules that only the tests of dependencies need. */
-const GO_MOD = `module etcdctl\n\ngo 1.26.0\n\nrequire go.etcd.io/etcd/etcdctl/v3 ${VERSION}\n`;
+const GO_MOD = `module etcdctl\n\ngo 1.27.0\n\nrequire go.etcd.io/etcd/etcdctl/v3 ${VERSION}\n`;
 
 function buildEtcdctl(): string {
   return goProgram('etcdctl', ['-mod=mod', '.'], { 'main.go': MAIN, 'go.mod': GO_MOD });

@@ -8,7 +8,7 @@ import path from 'node:path';
 import { KvdError, op } from '@kvd/client';
 import { freePorts } from '@kvd/processes';
 import { CLUSTER_VERSION, VALUE_BYTES_MAX } from '@kvd/store-protocol';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import { switchEndpoint } from '../../packages/tools/console/src/api/call.js';
 import { readCoordination } from '../../packages/tools/console/src/coordination/coordination.js';
@@ -76,7 +76,7 @@ const before = (await kv.put('before', '')).revision;
 
 const lease = await kv.lease.grant({ ttlMs: 600_000 });
 const odd = [
-  ...fc.sample(reservedEntry, { seed, numRuns: 150, unbiased: true }).map(calmed),
+  ...(await fc.sample(reservedEntry, { seed, numRuns: 150, unbiased: true })).map(calmed),
   { key: `kvd/queue/${'n'.repeat(4_084)}/x`, value: '' },
   { key: 'kvd/queue/q/schedule/deep', value: `{"everyMs":9e6,"x":${DEEP}}` },
   {

@@ -61,7 +61,7 @@ async function filled(t: Test, size: number, settings: Partial<OpenLogOptions> =
   const filesOf = (id: number, part: string): string[] => storedFiles(cluster.dataOf(id), part, /./);
   const flip = (id: number, index: number): void => {
     for (const file of filesOf(id, 'log').filter((name) => name.endsWith('.wal')))
-      for (let at = 0; (at = readFileSync(file).indexOf(textOf(index))) >= 0; ) flipByte(file, at);
+      for (let at = 0; (at = readFileSync(file).indexOf(textOf(index))) >= 0;) flipByte(file, at);
   };
   const flipSnapshot = (id: number): void => {
     for (const file of filesOf(id, 'snapshots'))
@@ -87,7 +87,7 @@ async function textsAround(
   read: (from: number) => AsyncIterable<{ index: number; command: unknown }>,
 ): Promise<unknown[]> {
   const found: unknown[] = [];
-  for (let from = 1; ; ) {
+  for (let from = 1; ;) {
     try {
       for await (const { index, command } of read(from)) {
         found.push(command);

@@ -80,7 +80,7 @@ test('a witness that runs out of space stops accepting and does not truncate its
 
   const acknowledged: string[] = [];
   const stopped = async (): Promise<boolean> => (await cluster.status(WITNESS))?.role === 'stopped';
-  for (let refused = false; !refused && acknowledged.length < VALUES_MAX; ) {
+  for (let refused = false; !refused && acknowledged.length < VALUES_MAX;) {
     const key = `key ${acknowledged.length}`;
     try {
       await kv.put(key, VALUE, { timeoutMs: REFUSED_MS });

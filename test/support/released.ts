@@ -113,7 +113,7 @@ function install(
     outdir: path.join(place, 'dist'),
     outbase: path.join(place, 'src'),
     format: 'esm',
-    target: 'node20',
+    target: 'node26',
     logLevel: 'error',
   });
   for (const dependency of dependencies) {

@@ -169,9 +169,9 @@ test('seeds are fixed, except in a search, whose seed reproduces its failures', 
   const checkout = new Checkout(t, { plain: PASSES, drawing: `import './draw.js'; ${FAILS}` });
   checkout.write(
     'test/draw.ts',
-    `import fc from 'fast-check';
+    `import * as fc from 'fast-check';
      import { testSeed } from './support/random.js';
-     console.error('drawn', testSeed(), ...fc.sample(fc.noBias(fc.integer()), 3));`,
+     console.error('drawn', testSeed(), ...(await fc.sample(fc.integer(), { numRuns: 3, unbiased: true })));`,
   );
   const drawn = ({ stdout }: { stdout: string }) => /^drawn .*/m.exec(stdout)?.[0];
   const fixed = drawn(checkout.run(['--ci']));

@@ -335,12 +335,11 @@ test('the lists of the runner name only tests that exist, and CI runs tests of e
   t.strictSame(foldersOf(files.filter((file) => tierOf(file) !== 'nightly')), foldersOf(files));
 });
 
-test('the Docker image ships the version of Node.js that test:all uses', async (t) => {
+test('the Docker image ships the version of Node.js that the package requires', async (t) => {
   const read = (file: string): string => fs.readFileSync(path.join(root, file), 'utf8');
-  const { shippedNodeVersion } = await import(path.join(root, 'scripts/lib/other-node.mjs'));
-  const tested = shippedNodeVersion();
+  const required = JSON.parse(read('package.json')).engines.node.replace('>=', '');
   const shipped = [...read('Dockerfile').matchAll(/^FROM node:(\d+)/gm)].map(([, major]) => major);
-  t.strictSame(shipped, [tested, tested]);
+  t.strictSame(shipped, [required, required]);
 });
 
 test('the check for nondeterministic code finds every forbidden name', (t) => {

@@ -1,19 +1,22 @@
 name: Set up
-description: Installs Node.js and Go, and restores the Go programs that earlier runs have built.
-inputs:
-  node-version:
-    description: The release of Node.js.
-    required: true
+description: Installs Node.js, Go, Java and Python, and restores the Go programs that earlier runs have built.
 runs:
   using: composite
   steps:
     - uses: actions/setup-node@v5
       with:
-        node-version: ${{ inputs.node-version }}
+        node-version: 26
     - uses: actions/setup-go@v6
       with:
-        go-version: stable
+        go-version: "1.27"
         cache: false
+    - uses: actions/setup-java@v5
+      with:
+        distribution: temurin
+        java-version: 25
+    - uses: actions/setup-python@v6
+      with:
+        python-version: "3.15"
     - uses: actions/cache@v4
       with:
         path: ~/.cache/kvd-test

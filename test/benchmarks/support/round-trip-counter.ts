@@ -80,7 +80,7 @@ export class RoundTripCounter {
   }
 
   private async untilClientIsIdle(): Promise<void> {
-    for (let idleTurns = 0; idleTurns < IDLE_TURNS; ) {
+    for (let idleTurns = 0; idleTurns < IDLE_TURNS;) {
       const { length } = this.toLeader;
       await nextTurn();
       idleTurns = this.toLeader.length === length ? idleTurns + 1 : 0;

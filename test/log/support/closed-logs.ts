@@ -89,7 +89,7 @@ export function flipByte(file: string, offset: number): void {
 
 export function damageCommand(data: string, index: number): void {
   for (const file of filesOf(data, 'log', /\.wal$/))
-    for (let at = 0; (at = readFileSync(file).indexOf(textOf(index))) >= 0; ) flipByte(file, at);
+    for (let at = 0; (at = readFileSync(file).indexOf(textOf(index))) >= 0;) flipByte(file, at);
 }
 
 /** The name, the time of the last change and a hash of the contents of everything in a directory. */

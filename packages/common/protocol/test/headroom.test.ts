@@ -1,5 +1,5 @@
 /** Layers wrap a large payload in place. Whatever they do, they get the bytes of a copy, and earlier bytes never change. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { test } from 'tap';
 import { HEADROOM_BYTES, payloadOf, TAILROOM_BYTES } from '../src/msgpack/headroom.js';
 import { MsgpackWriter } from '../src/msgpack/msgpack-writer.js';
@@ -36,7 +36,7 @@ test('any sequence of wrappings gives the bytes of a copy, and changes no earlie
     parts: fc.array(fc.nat(), { minLength: 1, maxLength: 2 }),
     trailer: fc.uint8Array({ maxLength: TAILROOM_BYTES + 5, size: 'max' }),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 8 }), (steps) => {
       const results = [payload(10, 1), payload(9_000, 2), payload(70_000, 3)];
       const copies = results.map((bytes) => Buffer.from(bytes));

@@ -1,5 +1,5 @@
 /** Messages that moved to @msgpack/msgpack must keep the bytes that kvd's own codec wrote in earlier releases. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { test } from 'tap';
 import { bool, decodeAs, encodeAs, fields, record, uint } from '../src/msgpack/codec.js';
 import { identifier } from '../src/msgpack/identifier-codec.js';
@@ -23,10 +23,10 @@ const integer = fc.oneof(
 );
 const id = fc.uint8Array({ minLength: 16, maxLength: 16 }).map((bytes) => Buffer.from(bytes).toString('hex'));
 
-test('integers, booleans, identifiers and nested records have the same bytes in both codecs', (t) => {
-  for (const [slot, granted, counter, ballotId] of fc.sample(
+test('integers, booleans, identifiers and nested records have the same bytes in both codecs', async (t) => {
+  for (const [slot, granted, counter, ballotId] of await fc.sample(
     fc.tuple(integer, fc.boolean(), integer, id),
-    200,
+    { numRuns: 200 },
   )) {
     const value = { type: 'sample', slot, granted, ballot: { counter, id: ballotId } } as const;
     const bytes = encodeAs(own, value);

@@ -1,6 +1,6 @@
 /** fast-check generators of everything that clients and replicas send each other. */
 import { ERROR_CODES } from '@kvd/protocol';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type {
   Command,
   CommandResult,

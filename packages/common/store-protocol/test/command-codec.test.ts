@@ -1,7 +1,7 @@
 import { ERROR_CODES } from '@kvd/protocol';
 import assert from 'node:assert/strict';
 import { decode } from '@msgpack/msgpack';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import { decodeCommand, encodeCommand } from '../src/commands/command-codec.js';
 import { NO_ORIGIN } from '../src/commands/command-fields.js';
@@ -16,7 +16,7 @@ const put = (key: Uint8Array, value: Uint8Array): Command => ({ type: 'put', ori
 
 t.test('commands and results of every type are generated', async (t) => {
   const seen = new Set<string>();
-  for (const c of fc.sample(command, 2_000)) {
+  for (const c of await fc.sample(command, { numRuns: 2_000 })) {
     seen.add(c.type);
     assert.equal(peekCommand(encodeCommand(c)).type, c.type);
   }
@@ -24,16 +24,16 @@ t.test('commands and results of every type are generated', async (t) => {
     'close-session compact compact-programs complete-erasures delete delete-range erase expire-leases guarded keep-alive keep-journal keyed keyed-outcome lease-grant ' +
     'lease-keep-alive lease-revoke noted open-session outcome put set-retention txn';
   t.equal([...seen].sort().join(' '), commands);
-  const results = new Set(fc.sample(result, 2_000).map((r) => r.type));
+  const results = new Set((await fc.sample(result, { numRuns: 2_000 })).map((r) => r.type));
   t.equal([...results].sort().join(' '), 'applied deleted done erased error lease outcome put session txn');
 });
 
 t.test('commands and results round-trip through encoding and decoding', async (t) => {
-  holds(
+  await holds(
     t,
     fc.property(command, (c) => assert.deepStrictEqual(decodeCommand(encodeCommand(c)), c)),
   );
-  holds(
+  await holds(
     t,
     fc.property(result, (r) => assert.deepStrictEqual(decodeResult(encodeResult(r)), r)),
   );

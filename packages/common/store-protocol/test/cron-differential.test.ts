@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict';
 import { Cron } from 'croner';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import { nextTime } from '../src/queue/schedules.js';
 import { holds } from './frames.js';
@@ -91,7 +91,7 @@ for (const [timeZone, date, what] of CHANGES)
     const property = fc.property(cron, fc.array(nearChange, { minLength: 10 }), (text, starts) =>
       agreesWithModel(text, timeZone, times, [fromMs, changeMs - 1, changeMs, ...starts]),
     );
-    holds(t, property, { seed, numRuns });
+    await holds(t, property, { seed, numRuns });
   });
 
 t.test('the day fields agree with the model over four years', async (t) => {
@@ -104,7 +104,7 @@ t.test('the day fields agree with the model over four years', async (t) => {
   const property = fc.property(joined(day, month, weekday), starts, (days, from) =>
     agreesWithModel(`0 0 ${days}`, 'UTC', times, from),
   );
-  holds(t, property, { seed, numRuns: 5 * numRuns });
+  await holds(t, property, { seed, numRuns: 5 * numRuns });
 });
 
 t.test('seconds, years, L, W, #, + and ? have the same meaning as in croner', async (t) => {
@@ -126,5 +126,5 @@ t.test('seconds, years, L, W, #, + and ? have the same meaning as in croner', as
       expected === null ? { kind: 'never' } : { kind: 'at', atMs: expected.getTime() },
     );
   });
-  holds(t, property, { seed, numRuns: 5 * numRuns });
+  await holds(t, property, { seed, numRuns: 5 * numRuns });
 });

@@ -1,6 +1,6 @@
 import { decodeAs, encodeAs, MsgpackReader, MsgpackWriter, VALUE_BYTES_MAX } from '@kvd/protocol';
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import { encodeCommand } from '../src/commands/command-codec.js';
 import type { Entry } from '../src/commands/commands.js';
@@ -22,7 +22,7 @@ import * as gen from './arbitraries.js';
 
 const BAD_FRAME = { code: 'KVD_BAD_FRAME' };
 t.test('requests and responses that share a message are decoded one by one', async (t) => {
-  holds(
+  await holds(
     t,
     fc.property(gen.clientHello, fc.array(gen.request), (hello, requests) => {
       const frame = Buffer.concat([
@@ -35,7 +35,7 @@ t.test('requests and responses that share a message are decoded one by one', asy
       ]);
     }),
   );
-  holds(
+  await holds(
     t,
     fc.property(gen.welcome, fc.array(gen.response), (welcome, responses) => {
       const frame = Buffer.concat([encodeWelcome(welcome), ...responses.map((r, i) => encodeResponse(i, r))]);
@@ -48,7 +48,7 @@ t.test('requests and responses that share a message are decoded one by one', asy
 });
 
 t.test('watches and watch messages round-trip when mixed with requests and responses', async (t) => {
-  holds(
+  await holds(
     t,
     fc.property(fc.array(gen.watchRequest), gen.request, (watches, request) => {
       const frame = Buffer.concat([
@@ -63,7 +63,7 @@ t.test('watches and watch messages round-trip when mixed with requests and respo
       ]);
     }),
   );
-  holds(
+  await holds(
     t,
     fc.property(fc.array(gen.watchMessage), gen.response, (messages, response) => {
       const frame = Buffer.concat([
@@ -76,12 +76,12 @@ t.test('watches and watch messages round-trip when mixed with requests and respo
       ]);
     }),
   );
-  const types = new Set(fc.sample(gen.watchMessage, 200).map(({ type }) => type));
+  const types = new Set((await fc.sample(gen.watchMessage, { numRuns: 200 })).map(({ type }) => type));
   t.strictSame([...types].sort(), ['created', 'ended', 'events', 'progress'], 'all types are generated');
 });
 
 t.test('revision notes round-trip through encoding and decoding', async (t) => {
-  holds(
+  await holds(
     t,
     fc.property(gen.note, (note) => {
       const writer = new MsgpackWriter();

@@ -1,15 +1,15 @@
 /** Helpers for codec tests: decoding a frame into its items, and converting bytes to and from hex. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Test } from 'tap';
 import { decodeClientFrame, decodeServerFrame } from '../src/requests/frame-codec.js';
 
 /** Checks a property in one assertion. A failure prints seed, path and the smallest counterexample. */
-export function holds(
+export async function holds(
   t: Test,
-  property: fc.IProperty<unknown>,
+  property: fc.Property<unknown>,
   parameters: fc.Parameters<unknown> = {},
-): void {
-  t.doesNotThrow(() => fc.assert(property, parameters), 'holds for all generated values');
+): Promise<void> {
+  await t.resolves(fc.assert(property, parameters), 'holds for all generated values');
 }
 
 export const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex');

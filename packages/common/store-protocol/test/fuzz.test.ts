@@ -27,11 +27,11 @@ const serverFrames = { onWelcome: ignore, onResponse: ignore, onWatchMessage: ig
 fuzz({
   name: 'frames of clients and of their replicas',
   valid: [
-    ...sample(gen.clientHello).map(encodeClientHello),
-    ...sample(gen.request).map((request) => encodeRequest(9, request)),
-    ...sample(gen.response).map((response) => encodeResponse(9, response)),
-    ...sample(gen.watchRequest).map((request) => encodeWatch(9, request)),
-    ...sample(gen.watchMessage).map((message) => encodeWatchMessage(9, message)),
+    ...(await sample(gen.clientHello)).map(encodeClientHello),
+    ...(await sample(gen.request)).map((request) => encodeRequest(9, request)),
+    ...(await sample(gen.response)).map((response) => encodeResponse(9, response)),
+    ...(await sample(gen.watchRequest)).map((request) => encodeWatch(9, request)),
+    ...(await sample(gen.watchMessage)).map((message) => encodeWatchMessage(9, message)),
     encodeUnwatch(9),
   ],
   decoders: [

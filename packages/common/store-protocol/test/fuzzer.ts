@@ -1,5 +1,5 @@
 /** A fuzzer that feeds decoders random frames and corrupted copies of valid ones. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import { testSeed } from '../../../../test/support/random.js';
 
@@ -112,7 +112,7 @@ function throwAt(
 }
 
 /** Examples of `values`, for FuzzTarget.valid. */
-export const sample = <T>(values: fc.Arbitrary<T>): T[] => fc.sample(values, { numRuns: 300, seed });
+export const sample = <T>(values: fc.Arbitrary<T>): Promise<T[]> => fc.sample(values, { numRuns: 300, seed });
 
 export interface FuzzTarget {
   readonly name: string;

@@ -1,5 +1,5 @@
 /** fast-check generators for the basic fields of messages. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Entry } from '../src/commands/commands.js';
 
 /** fast-check's own record() makes some objects without a prototype. */

@@ -1,5 +1,5 @@
 /** The JSON scanner agrees with the engine's built-in JSON, and has no nesting limit. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { test } from 'tap';
 import {
   canonicalJson,
@@ -81,7 +81,7 @@ test(`the scanner accepts and serializes what the engine does (KVD_TEST_SEED=${s
       parsed.every(([name, value]) => byEngine(members.get(name) ?? '') === JSON.stringify(value))
     );
   });
-  t.doesNotThrow(() => fc.assert(agrees, { seed, numRuns: 2_000 }));
+  await t.resolves(fc.assert(agrees, { seed, numRuns: 2_000 }));
 });
 
 test('sorting changes the order of members, but not that of items, nor a number', async (t) => {

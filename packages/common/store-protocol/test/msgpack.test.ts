@@ -1,7 +1,7 @@
 import { KvdError, MsgpackReader, MsgpackWriter } from '@kvd/protocol';
 import assert from 'node:assert/strict';
 import { decode, encode } from '@msgpack/msgpack';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import { uint } from './arbitraries.js';
 import { holds, unhex } from './frames.js';
@@ -15,7 +15,7 @@ const reader = (text: string, purpose: 'frame' | 'request' = 'frame') =>
 
 t.test('the library reads what the writer writes', async (t) => {
   const writer = new MsgpackWriter();
-  holds(
+  await holds(
     t,
     fc.property(
       fc.array(uint),
@@ -50,7 +50,7 @@ t.test('the reader and the library read strings of any length', async (t) => {
 });
 
 t.test('the reader reads what the library writes', async (t) => {
-  holds(
+  await holds(
     t,
     fc.property(
       fc.array(uint),
@@ -162,7 +162,7 @@ t.test('values of an unexpected type are rejected', async (t) => {
 
 t.test('skipValue() skips every value that the library can write', async (t) => {
   const value = fc.anything({ withDate: false, withBigInt: false, withNullPrototype: false, maxDepth: 5 });
-  holds(
+  await holds(
     t,
     fc.property(fc.jsonValue({ maxDepth: 6 }), value, (json, other) => {
       for (const sample of [json, typeof other === 'object' ? null : other]) {

@@ -2,7 +2,7 @@
  * Samples of each transaction operation: its encoding, which never changes, and its JSON form. An operation without
  * samples is a compile error.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import type { Operations, TxnOperation, TxnOperationResult } from '../src/operations/operations.js';
 import { utf8 } from './frames.js';
 import { entry, int64, ofType, record, uint, value } from './generators.js';

@@ -1,6 +1,6 @@
 /** Reading text and JSON in the encodings in which users save them, and the resulting error messages. */
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import {
   decodeLines,
@@ -164,7 +164,7 @@ t.test('jsonDocuments accepts exactly what JSON.parse accepts', async (t) => {
 t.test(
   'writeJson writes JSON-representable values unchanged, and rejects others with their path',
   async (t) => {
-    fc.assert(
+    await fc.assert(
       fc.property(fc.jsonValue(), (value) => assert.deepStrictEqual(JSON.parse(writeJson(value, '')), value)),
     );
     class Point {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { decode } from '@msgpack/msgpack';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import { decodeCommand, encodeCommand } from '../src/commands/command-codec.js';
 import { NO_ORIGIN } from '../src/commands/command-fields.js';
@@ -88,7 +88,7 @@ t.test(
       .filter((branch) => branch.every((op) => op.type !== 'delete-range' || isProper(op)))
       // Five ranges are too many for a command of the first cluster version, whether or not they overlap.
       .filter((branch) => branch.filter((op) => op.type === 'delete-range').length < 5);
-    holds(
+    await holds(
       t,
       fc.property(branches, (branch) => {
         const command = txn({ success: branch });
@@ -221,7 +221,7 @@ t.test('a transaction at its limits is accepted, and one above them is rejected 
 });
 
 t.test('a 64-bit integer has exactly one decimal form', async (t) => {
-  holds(
+  await holds(
     t,
     fc.property(fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n }), (n) => {
       assert.equal(parseInt64(n.toString()), n);

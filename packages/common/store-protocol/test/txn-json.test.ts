@@ -2,7 +2,7 @@
 /* oxlint-disable unicorn/no-thenable -- the `then` of a transaction in JSON is a list, which nobody awaits */
 import { KvdError } from '@kvd/protocol';
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import { decodeCommand, encodeCommand } from '../src/commands/command-codec.js';
 import { NO_ORIGIN } from '../src/commands/command-fields.js';
@@ -231,7 +231,7 @@ t.test('arbitrary JSON is either rejected or yields a transaction that can be se
     fc.record({ then: fc.array(item, { minLength: 1, maxLength: 3 }) });
   const txn = fc.oneof(fragment, branch(operation), branch(fc.oneof(operation, fragment)));
   let taken = 0;
-  holds(
+  await holds(
     t,
     fc.property(txn, (json) => {
       const bytes = encodedOrRefused(json);

@@ -71,7 +71,7 @@ function transfer({
     false,
   );
   for (receiver.start(1); !isInstalled; now += 1) {
-    for (let at; (at = due.findIndex(({ tick }) => tick <= now)) >= 0; ) due.splice(at, 1)[0]?.run();
+    for (let at; (at = due.findIndex(({ tick }) => tick <= now)) >= 0;) due.splice(at, 1)[0]?.run();
     sender.tick();
     receiver.tick();
   }

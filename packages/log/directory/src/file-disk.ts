@@ -306,7 +306,6 @@ export function makeDirectory(path: string, mode = PRIVATE_MODE): void {
   if (existsSync(path)) return;
   makeDirectory(dirname(path), DEFAULT_MODE);
   try {
-    // Not recursive: Node.js 20 would retry forever if a parent allows no subdirectories (procfs).
     mkdirSync(path, { mode });
   } catch (error) {
     if (!isFileError(error) || !('code' in error) || error.code !== 'EEXIST') throw error;

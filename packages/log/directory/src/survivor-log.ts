@@ -73,7 +73,7 @@ export function mismatchOf(identityFile: Identity | null, logIdentity: Identity)
 async function lastDamageOf(log: OrderedLogStore): Promise<DamagedSlot | undefined> {
   const { truncatedThrough, historyThrough } = log.wal.database.head;
   let last: DamagedSlot | undefined;
-  for (let slot = truncatedThrough + 1; slot <= historyThrough; ) {
+  for (let slot = truncatedThrough + 1; slot <= historyThrough;) {
     const page = await asPromise<ScannedPage>((done) => log.scan(slot, historyThrough, PAGE_BYTES_MAX, done));
     last = page.damaged.at(-1) ?? last;
     slot = page.throughSlot + 1;

@@ -199,7 +199,7 @@ class DiskDraft implements DraftFile {
 
   async append(bytes: Uint8Array): Promise<void> {
     // appendFile() would take a turn of the event loop for each 512 KiB.
-    for (let offset = 0; offset < bytes.length; )
+    for (let offset = 0; offset < bytes.length;)
       offset += (await this.file.write(bytes, offset)).bytesWritten;
     this.#unsyncedBytes += bytes.length;
     if (this.#unsyncedBytes < UNSYNCED_BYTES_MAX) return;

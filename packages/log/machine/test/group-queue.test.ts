@@ -1,7 +1,7 @@
 /** Commands are encoded into their groups when they are submitted. The leader must read exactly the commands that still wait. */
 import { decodeBatch, encodeBatch } from '@kvd/log-core';
 import { decodeAs, encodeAs, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { test } from 'tap';
 import { type EncodedGroup, GroupQueue, type Submission } from '../src/calls/group-queue.js';
 import { decodeValue, encodeValue, prepareValue } from '../src/values.js';
@@ -110,7 +110,7 @@ test('commands that were given up are left out, and the others keep their order 
     fate: fc.constantFrom('sent', 'dropped by a tick', 'dropped when sent'),
     isFollowedByTick: fc.boolean(),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(command, { maxLength: 12 }), (commands) => {
       const queue = new GroupQueue();
       const fateOf = ({ id }: Submission) => commands[Number(id)]?.fate;

@@ -125,7 +125,7 @@ test('a large promise is paginated; each page holds at least one entry', async (
   const accepted = [2, 3, 5].map((slot) => at(slot, ballot(1, 1), large));
   const { acceptor, out } = acceptorWith(member(2, IDS, { accepted, promised: ballot(1, 1) }));
   const pages: (Slot | null)[] = [];
-  for (let from: Slot | null = 2; from !== null; ) {
+  for (let from: Slot | null = 2; from !== null;) {
     acceptor.onPrepare(3, { type: 'prepare', ballot: ballot(2, 3), fromSlot: from });
     const page = promiseIn(out);
     t.equal(page.accepted.length, 1);

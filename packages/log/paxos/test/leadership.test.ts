@@ -21,7 +21,7 @@ function lead(cluster: Cluster, id: number, among: readonly number[]): void {
 function settle(cluster: Cluster, among: readonly number[]): void {
   const inside = ({ from, to }: { from: { replicaId: number }; to: number }): boolean =>
     among.includes(from.replicaId) && among.includes(to);
-  for (let busy = true; busy; ) {
+  for (let busy = true; busy;) {
     busy = false;
     while (cluster.deliver(inside)) busy = true;
     for (const id of among) busy = cluster.sync(id) || busy;

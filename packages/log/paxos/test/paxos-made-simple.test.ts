@@ -21,7 +21,7 @@ function bootstrappedCluster(size: number, alpha = 8): Cluster {
  */
 function settle(cluster: Cluster, among: readonly number[]): void {
   const inside = ({ from, to }: Packet): boolean => among.includes(from.replicaId) && among.includes(to);
-  for (let busy = true; busy; ) {
+  for (let busy = true; busy;) {
     busy = false;
     while (cluster.deliver(inside)) busy = true;
     for (const id of among) busy = cluster.sync(id) || busy;

@@ -1,5 +1,5 @@
 /** Tests that a consumer of a mirror's changes converges to the mirror's contents, however slowly it reads. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import { MirrorCache } from '../src/mirror/mirror-cache.js';
 import { LatestChanges } from '../src/mirror/latest-changes.js';
@@ -22,7 +22,7 @@ function event(type: 'put' | 'delete', key: Uint8Array, modRevision: number): Wa
 t.test(
   'a slow reader gets the latest state of each key, with a backlog of at most one change per key',
   async () => {
-    fc.assert(
+    await fc.assert(
       fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
         const changes = new LatestChanges();
         const copy = new MirrorCache((name, before, entry) => changes.record(name, before, entry));

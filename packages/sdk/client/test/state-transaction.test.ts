@@ -4,7 +4,7 @@
  */
 import assert from 'node:assert/strict';
 import { inspect } from 'node:util';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { Immer } from 'immer';
 import t from 'tap';
 import { freezeTree, isNode, type JsonNode } from '../src/replicate/json-tree.js';
@@ -33,7 +33,7 @@ t.test('a normalized state is unchanged by a JSON round trip', async () => {
     }),
     array: fc.array(tie('value'), { maxLength: 4 }),
   })).object as fc.Arbitrary<Record<string, unknown>>;
-  fc.assert(
+  await fc.assert(
     fc.property(json, (initial) => {
       assert.deepEqual(new StateTransaction().commit(initial), JSON.parse(JSON.stringify(initial)));
     }),
@@ -146,6 +146,6 @@ t.test(
       }
       for (const [earlier, text] of read) assert.equal(JSON.stringify(earlier), text);
     });
-    fc.assert(property, { numRuns: 300 });
+    await fc.assert(property, { numRuns: 300 });
   },
 );

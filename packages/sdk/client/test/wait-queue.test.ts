@@ -3,7 +3,7 @@
  * holders never exceeds the capacity of any holder. Liveness: every waiter knows which contender blocks it, so none
  * waits forever.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import {
   type QueuedContender,
@@ -77,11 +77,11 @@ t.test(
       capacity === 1 || capacity === SHARED;
     const isOfSemaphore = ({ kind: { isOld } }: { kind: { isOld: boolean } }): boolean => !isOld;
     const steps = fc.array(step, { maxLength: 60 });
-    fc.assert(
+    await fc.assert(
       fc.property(steps, (all) => isKept(all.filter(isOfLock))),
       { numRuns: 2_000 },
     );
-    fc.assert(
+    await fc.assert(
       fc.property(steps, (all) => isKept(all.filter(isOfSemaphore))),
       { numRuns: 2_000 },
     );
@@ -92,7 +92,7 @@ t.test(
   "the first contender always holds, and a waiter's blocker is always ahead of it in the queue",
   async () => {
     const rooms = fc.array(fc.constantFrom(1, 2, 3, SHARED), { minLength: 1, maxLength: 12 });
-    fc.assert(
+    await fc.assert(
       fc.property(rooms, (all) => {
         const queue = all.map((capacity, i) => ({ key: String(i), createRevision: i + 1, capacity }));
         return queue.every((_, at) => {

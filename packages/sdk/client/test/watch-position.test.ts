@@ -1,6 +1,6 @@
 /** Tests that each event is delivered exactly once and in order, however often a watch resubscribes. */
 import type { KvEvent, WatchMessage } from '@kvd/store-protocol';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import { type WatchDelivery, WatchPosition } from '../src/watch/watch-position.js';
 
@@ -105,7 +105,7 @@ const history = fc.array(fc.integer({ min: 0, max: 4 }), { minLength: 1, maxLeng
 t.test(
   'across any splits and resubscriptions, every event is delivered once, in order and without gaps',
   async (t) => {
-    fc.assert(
+    await fc.assert(
       fc.property(history, fc.array(fc.nat(), { minLength: 1, maxLength: 40 }), (sizes, choices) => {
         const all = sizes.flatMap((size, i) => Array.from({ length: size }, (_, k) => put(i + 1, `k${k}`)));
         const last = sizes.length;

@@ -2,7 +2,7 @@
  * Tests how the keys and ranges of a Level database map to those of the cluster, against the semantics of Level's
  * bounds.
  */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import { beyond, fromBound, isEmpty, isIn, Keyspace, onlyKey } from '../src/keyspace.js';
 
@@ -48,7 +48,7 @@ t.test(
         [range.from, range.to ?? range.from].every((b) => b.length <= KEY_BYTES_MAX)
       );
     });
-    fc.assert(property, { numRuns: 20_000 });
+    await fc.assert(property, { numRuns: 20_000 });
     t.pass('20,000 cases');
   },
 );
@@ -63,7 +63,7 @@ t.test('a range can be narrowed to start at a bound or after a key, in both dire
     if (isIn(fromBound(whole, bound, reverse), key) !== order >= 0) return false;
     return !possible(prefix, a) || isIn(beyond(whole, bound, reverse), key) === order > 0;
   });
-  fc.assert(property, { numRuns: 20_000 });
+  await fc.assert(property, { numRuns: 20_000 });
   t.pass('20,000 cases');
 });
 

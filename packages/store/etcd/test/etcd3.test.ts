@@ -69,7 +69,7 @@ test('applications written for etcd run on kvd, and their data is visible to all
     await etcd.delete().key('left/30');
     await etcd.put('left/99').value('later');
     const pages: string[] = [];
-    for (let key = 'left/'; key !== ''; ) {
+    for (let key = 'left/'; key !== '';) {
       const range = { key: Buffer.from(key), range_end: Buffer.from('left0'), revision: header.revision };
       const { kvs, count, more } = await etcd.kv.range({ ...range, limit: 10 });
       pages.push(`${kvs.length} of ${count}`);

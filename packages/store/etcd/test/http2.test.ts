@@ -60,7 +60,7 @@ function echo(stream: Stream, keeps = false): void {
 
 function framesOf(bytes: Buffer): readonly Buffer[] {
   const frames: Buffer[] = [];
-  for (let at = 0; at + FRAME_HEADER_BYTES <= bytes.length; ) {
+  for (let at = 0; at + FRAME_HEADER_BYTES <= bytes.length;) {
     const end = at + FRAME_HEADER_BYTES + bytes.readUIntBE(at, 3);
     frames.push(bytes.subarray(at, end));
     at = end;

@@ -53,7 +53,7 @@ export class Member {
     const send = (request: object): void => socket.send(JSON.stringify(request));
     send({ create_request });
     const next = async (): Promise<Json> =>
-      (JSON.parse(String((await messages.next()).value[0])) as { result: Json }).result;
+      (JSON.parse(String((await messages.next()).value?.[0])) as { result: Json }).result;
     return { send, next };
   }
 }

@@ -94,7 +94,7 @@ test('a follower responds as an etcd follower does', async (t) => {
     const messages = on(socket, 'message');
     await once(socket, 'open');
     socket.send(JSON.stringify({ create_request: { key: base64(key) } }));
-    return [socket, async () => JSON.parse(String((await messages.next()).value[0])) as Json];
+    return [socket, async () => JSON.parse(String((await messages.next()).value?.[0])) as Json];
   };
 
   await t.test('a progress request is answered right after a watch is created', async (t) => {

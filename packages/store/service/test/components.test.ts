@@ -69,7 +69,7 @@ test('the cluster time is proposed only while there are leases and no writes, an
     done();
   });
   const run = (ms: number): void => {
-    for (const endMs = nowMs + ms; nowMs < endMs; ) housekeeper.tick((nowMs += 50));
+    for (const endMs = nowMs + ms; nowMs < endMs;) housekeeper.tick((nowMs += 50));
   };
   run(3_500);
   t.same(told, [1_000, 2_000, 3_000]);

@@ -3,7 +3,7 @@
  * random runs that have clock skew, slow disks and delayed or lost reports.
  */
 import { type OrderedStep, CAUSE_TIMEOUT_MS, StepOrder, type ReportedStep } from '@kvd/store-service/order';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { test } from 'tap';
 import { testSeed } from '../../../../test/support/random.js';
 
@@ -274,7 +274,7 @@ test('no effect is shown before its cause, whatever the clock skew, disk latency
   const seed = testSeed();
   t.comment(`KVD_TEST_SEED=${seed}`);
   let runs = 0;
-  fc.assert(
+  await fc.assert(
     fc.property(plans, (plan) => {
       runs += 1;
       judge(plan);

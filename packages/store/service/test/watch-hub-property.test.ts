@@ -5,7 +5,7 @@
  */
 import assert from 'node:assert/strict';
 import type { KvEvent, WatchMessage, WatchRequest } from '@kvd/store-protocol';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { test } from 'tap';
 import { WatchHub } from '../src/watches/watch-hub.js';
 import { ALL, FakeSink, FakeState, inRange, key, type Op, prefix, utf8 } from './watch-harness.js';
@@ -272,11 +272,7 @@ test('every watcher receives exactly the events that occurred, or an error that 
       assert.equal(world.state.watched, world.hub.size > 0);
     },
   );
-  const { failed, counterexample, errorInstance, seed } = fc.check(property, { numRuns: 1_500 });
-  t.notOk(
-    failed,
-    `seed ${seed}: ${String((errorInstance as Error)?.message)} ${JSON.stringify(counterexample)}`,
-  );
+  await fc.assert(property, { numRuns: 1_500 });
   t.comment(JSON.stringify(seen));
   t.ok(
     seen.whole > 3_000 && seen.compacted > 100 && seen.slow > 100 && seen.closed > 100,

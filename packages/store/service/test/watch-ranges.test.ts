@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { test } from 'tap';
 import { Watcher, WatchClient, type WatchGroup } from '../src/watches/watcher.js';
 import { WatchRanges } from '../src/watches/watch-ranges.js';
@@ -45,7 +45,7 @@ test('a key lookup finds the groups whose ranges contain the key, after any join
       assert.ok(left.every(({ group }) => group.contains(key) === expected.includes(group)));
     }
   });
-  t.doesNotThrow(() => fc.assert(property, { numRuns: 1_000 }));
+  await t.resolves(fc.assert(property, { numRuns: 1_000 }));
 });
 
 test('equal ranges share a group, which does not retain the buffer of the request message', async (t) => {

@@ -14,7 +14,7 @@ import {
   value,
 } from '../../../common/store-protocol/test/arbitraries.js';
 import type { PeerMessage } from '../src/peer-protocol.js';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 export const batch = record({
   ballot: fc.oneof(

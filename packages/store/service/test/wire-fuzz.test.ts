@@ -10,8 +10,8 @@ const ignore = (): void => {};
 fuzz({
   name: 'frames of peers',
   valid: [
-    ...sample(gen.peerHello).map(encodePeerHello),
-    ...sample(gen.peerMessage).map((message) => encodePeerMessage(9, message)),
+    ...(await sample(gen.peerHello)).map(encodePeerHello),
+    ...(await sample(gen.peerMessage)).map((message) => encodePeerMessage(9, message)),
   ],
   decoders: [
     (frame) => decodePeerFrame(frame, ignore),

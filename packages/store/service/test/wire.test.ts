@@ -25,7 +25,7 @@ import {
 import { uint } from '../../../common/store-protocol/test/arbitraries.js';
 import { hex, holds, unhex, utf8 } from '../../../common/store-protocol/test/frames.js';
 import { decodePeerFrame, encodePeerMessage, type PeerMessage } from '../src/peer-protocol.js';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import * as gen from './wire-arbitraries.js';
 
@@ -55,15 +55,15 @@ t.test("the Paxos core's data types round-trip through encoding and decoding", a
       t,
       fc.property(values, (v) => assert.deepStrictEqual(reencode(codec, v), v)),
     );
-  same(gen.ballot, ballotCodec);
-  same(gen.configuration, configurationCodec);
-  same(gen.configurations, configurationsCodec);
-  same(gen.logValue, valueCodec);
-  same(gen.logEntry, slotEntryCodec);
+  await same(gen.ballot, ballotCodec);
+  await same(gen.configuration, configurationCodec);
+  await same(gen.configurations, configurationsCodec);
+  await same(gen.logValue, valueCodec);
+  await same(gen.logEntry, slotEntryCodec);
 });
 
 t.test('peer messages round-trip through encoding and decoding, with their write number', async (t) => {
-  holds(
+  await holds(
     t,
     fc.property(fc.array(fc.tuple(uint, gen.peerMessage), { maxLength: 5 }), (pairs) => {
       const frame = Buffer.concat(
@@ -77,7 +77,7 @@ t.test('peer messages round-trip through encoding and decoding, with their write
     }),
     { numRuns: 500 },
   );
-  holds(
+  await holds(
     t,
     fc.property(gen.peerHello, (hello) => {
       const bytes = encodePeerHello(hello);
@@ -187,7 +187,7 @@ t.test('identifiers are validated when they are encoded', async (t) => {
 t.test(
   'a batch round-trips through encoding and decoding, and has the bytes that a MessagePack library writes',
   async (t) => {
-    holds(
+    await holds(
       t,
       fc.property(gen.batch, (b) => {
         const bytes = encodeBatch(b);

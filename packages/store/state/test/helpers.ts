@@ -140,7 +140,7 @@ export function scanPage(state: KvStateMachine, more: Partial<ScanRequest> = {})
 /** All pages of a scan. */
 export async function scanAll(state: KvStateMachine, more: Partial<ScanRequest> = {}): Promise<Entry[]> {
   const entries: Entry[] = [];
-  for (let rest = more; ; ) {
+  for (let rest = more; ;) {
     const { entries: found, next } = await scanPage(state, rest);
     entries.push(...found);
     if (next === null) return entries;

@@ -73,7 +73,6 @@ t.test(
     makeDirectory(path.join(base, 'a', 'b'));
     t.ok(existsSync(path.join(base, 'a', 'b')));
     t.throws(() => makeDirectory(path.join(base, 'file', 'b')), { exitCode: 4, message: /file is a file/ });
-    // For this path, mkdir with `recursive` never returns in Node.js 20.
     if (existsSync('/proc/self'))
       t.throws(() => writeLayout('/proc/foo/bar', five), {
         exitCode: 4,

@@ -388,7 +388,7 @@ export class Game {
   async #run(ms: number, isDone = (): boolean => false): Promise<void> {
     const { world } = this;
     const endMs = world.clock.nowMs + ms;
-    for (let hasMore = true; hasMore && !isDone(); ) {
+    for (let hasMore = true; hasMore && !isDone();) {
       // Let asynchronous work, such as opening a directory, finish before the next event.
       if (this.#hasAsyncWork) await new Promise((resolve) => setImmediate(resolve));
       this.#hasAsyncWork = false;

@@ -1,5 +1,5 @@
 /** Browser shims for the few Node.js APIs that the simulator uses. The bundler substitutes this module for them. */
-import { sha256 } from '@noble/hashes/sha2';
+import { sha256 } from '@noble/hashes/sha2.js';
 import { Buffer } from 'buffer/index.js';
 import checksums from 'crc-32';
 
@@ -41,7 +41,7 @@ export function createHash(): object {
   const state = sha256.create();
   return {
     update(data: Uint8Array | string) {
-      state.update(data);
+      state.update(typeof data === 'string' ? Buffer.from(data) : data);
       return this;
     },
     digest: (encoding?: string) =>

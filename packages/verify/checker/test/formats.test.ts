@@ -14,7 +14,7 @@ import {
   parseHistory,
   textOf,
 } from '@kvd/checker';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { test } from 'tap';
 import { linearizableHistory, Random } from './support/random.js';
 
@@ -39,8 +39,8 @@ test('operations written as JSON lines are read back unchanged', (t) => {
   t.end();
 });
 
-test('non-UTF-8 bytes round-trip as base64, and distinct bytes stay distinct', (t) => {
-  fc.assert(
+test('non-UTF-8 bytes round-trip as base64, and distinct bytes stay distinct', async (t) => {
+  await fc.assert(
     fc.property(fc.uint8Array(), fc.uint8Array(), (a, b) => {
       if (!bytesOf(textOf(a)).equals(a)) return false;
       return (textOf(a) === textOf(b)) === Buffer.from(a).equals(b);

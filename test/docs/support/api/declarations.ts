@@ -112,7 +112,7 @@ function createProgram(packages: string, files: readonly string[]): ts.Program {
     {
       module: ts.ModuleKind.NodeNext,
       target: ts.ScriptTarget.ES2023,
-      lib: ['lib.es2023.d.ts'],
+      lib: ['lib.es2025.d.ts'],
       types: ['node'],
       strict: true,
       exactOptionalPropertyTypes: true,

@@ -170,7 +170,7 @@ class Trial {
   private async signalWhileIdle(): Promise<void> {
     const { cluster, oracle } = this;
     let progress = 0;
-    for (let rounds = 0; rounds < IDLE_ROUNDS_MAX && cluster.nowMs < TRIAL_MS_MAX; ) {
+    for (let rounds = 0; rounds < IDLE_ROUNDS_MAX && cluster.nowMs < TRIAL_MS_MAX;) {
       await cluster.delay(this.changedMs + IDLE_MS - cluster.nowMs);
       if (this.isOver) return;
       if (cluster.nowMs < this.changedMs + IDLE_MS) continue;

@@ -35,7 +35,7 @@ export function nextInstant(fields: CronFields, zone: TimeZone, after: number): 
   let offset = zone.offsetAt(cursor);
   let match = nextLocalTime(fields, after + 1 + offset);
 
-  for (let transitions = 0; transitions < TRANSITIONS_MAX; ) {
+  for (let transitions = 0; transitions < TRANSITIONS_MAX;) {
     // The instant of the match, provided that the offset does not change before then.
     const candidate = match - offset;
     const horizon = Math.min(candidate, cursor + 2 * DAY_SECONDS);

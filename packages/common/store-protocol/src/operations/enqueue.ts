@@ -228,7 +228,7 @@ function buildEnqueue(queue: string, data: unknown, options: EnqueueOptions): En
   for (const name of NAMED_OPTION_NAMES) if (options[name] !== undefined) checkJobOption(name, options[name]);
   const named = namedOptionsIn(options);
   const hasWorkflowOptions = group !== undefined || maxBackoffMs !== undefined || named !== undefined;
-  // Fields are assigned, because object spread takes several microseconds in Node.js 20.
+  // Fields are assigned, because object spread is slower.
   const job: { -readonly [Field in keyof Enqueue]: Enqueue[Field] } = {
     type: 'enqueue',
     queue,

@@ -71,10 +71,10 @@ export async function clearJobs(
   let addedByRevision: number | undefined;
   let count = 0;
   // A job can move to a place that the listing has passed, so repeat until nothing is left.
-  for (let countBefore = -1; count > countBefore; ) {
+  for (let countBefore = -1; count > countBefore;) {
     countBefore = count;
     for (const listed of state === undefined ? REMOVAL_ORDER : [state]) {
-      for (let cursor: string | null = ''; cursor !== null; ) {
+      for (let cursor: string | null = ''; cursor !== null;) {
         const page: JobsPage = await access.read({
           type: 'list',
           state: listed,

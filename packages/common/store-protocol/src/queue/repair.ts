@@ -54,8 +54,7 @@ export interface RetryAccess {
 
 /** `all` is a plain retry that skips children and canceled jobs. */
 export type RetryMode =
-  | { readonly type: 'plain' | 'all' | 'force' }
-  | { readonly type: 'from'; readonly from: string };
+  { readonly type: 'plain' | 'all' | 'force' } | { readonly type: 'from'; readonly from: string };
 
 /** @throws KvdError KVD_BAD_REQUEST */
 export function retryModeOf(from: unknown, force: unknown = false): RetryMode {

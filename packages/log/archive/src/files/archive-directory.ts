@@ -275,7 +275,7 @@ export class PendingArchiveFile {
   ) {}
 
   async write(bytes: Uint8Array): Promise<void> {
-    for (let at = 0; at < bytes.length; ) at += (await this.file.write(bytes, at)).bytesWritten;
+    for (let at = 0; at < bytes.length;) at += (await this.file.write(bytes, at)).bytesWritten;
   }
 
   /** @param name the final name, if it differs from the one that the file was started with */

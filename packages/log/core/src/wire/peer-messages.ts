@@ -331,9 +331,7 @@ export const REPLICA_MESSAGES = {
 } as const;
 
 export type PeerMessage<Request extends LogRequest = LogRequest, Response extends LogResponse = LogResponse> =
-  | Message
-  | OneOf<typeof REPLICA_MESSAGES>
-  | ForwardMessage<Request, Response>;
+  Message | OneOf<typeof REPLICA_MESSAGES> | ForwardMessage<Request, Response>;
 export type MessageOf<Type extends PeerMessage['type']> = Extract<PeerMessage, { readonly type: Type }>;
 
 export const PAXOS_MESSAGES: Variants<Message> = {

@@ -121,7 +121,7 @@ function verifyEntries(
 function* verifyVotes(store: OrderedStore, files: WalFiles, { head, sealed }: LoadedLog): Coroutine {
   const { chosenThrough, gaps } = head;
   const log = { store, files, sealed, gaps, recent: () => undefined, chosenThrough };
-  for (let fromSlot = Math.max(head.truncatedThrough, head.historyThrough) + 1; fromSlot <= chosenThrough; ) {
+  for (let fromSlot = Math.max(head.truncatedThrough, head.historyThrough) + 1; fromSlot <= chosenThrough;) {
     const query = { fromSlot, throughSlot: chosenThrough, bytesMax: PAGE_BYTES };
     let page = yield* scanLog(log, query);
     // A read error may pass.

@@ -2,19 +2,18 @@
  * Ignores offers to upgrade a connection to anything but WebSocket, as RFC 9110 (7.8) allows. Some clients, such as Java's
  * HttpClient, offer HTTP/2 with every request, and Node.js gives all those to a server's `upgrade` listener.
  */
-import type { IncomingMessage, Server, ServerOptions } from 'node:http';
+import type { IncomingMessage, Server } from 'node:http';
 import type { Duplex } from 'node:stream';
 
 const UPGRADE_HEADERS = new Set(['connection', 'http2-settings', 'upgrade']);
 
 /**
- * The options of a server that calls reparseWithoutUpgrade(). Since version 25, Node.js consumes the body of an upgrade
- * request, so the body cannot be parsed again. There, a request with a body is not treated as an upgrade.
+ * The options of a server that calls reparseWithoutUpgrade(). Node.js consumes the body of an upgrade request, which could
+ * then not be parsed again. So a request with a body is not treated as an upgrade.
  */
-export const UPGRADE_OPTIONS: ServerOptions & { shouldUpgradeCallback?(request: IncomingMessage): boolean } =
-  Number.parseInt(process.versions.node, 10) >= 25
-    ? { shouldUpgradeCallback: (request) => offersWebSocket(request) || !hasBody(request) }
-    : {};
+export const UPGRADE_OPTIONS = {
+  shouldUpgradeCallback: (request: IncomingMessage): boolean => offersWebSocket(request) || !hasBody(request),
+};
 
 export function offersWebSocket({ headers }: IncomingMessage): boolean {
   return headers.upgrade?.toLowerCase() === 'websocket';

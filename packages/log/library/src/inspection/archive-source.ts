@@ -70,7 +70,7 @@ export class ArchiveSource implements SlotSource {
 
   async *slots(fromSlot: number, throughSlot: number): AsyncGenerator<SourceSlot | Gap> {
     let isListingFresh = false;
-    for (let next = fromSlot; next <= throughSlot; ) {
+    for (let next = fromSlot; next <= throughSlot;) {
       const start = next;
       try {
         for (const segment of this.segments) {

@@ -24,7 +24,7 @@ export async function* readSourceEntries(source: SlotSource, from?: number): Asy
   const hasEarlierCommands = ({ head }: Base): boolean => head.index < next;
   let reason = problems[0] ?? 'the snapshot is damaged or missing';
   // Each round begins with the latest base before the next command that has not been tried.
-  for (let at; (at = usable.findLastIndex(hasEarlierCommands)) >= 0; ) {
+  for (let at; (at = usable.findLastIndex(hasEarlierCommands)) >= 0;) {
     const metadata = await metadataOf(usable.splice(at, 1)[0] as Base);
     if (metadata === null) continue;
     next = metadata.gaps.resume(next);

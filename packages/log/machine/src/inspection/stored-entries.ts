@@ -94,7 +94,7 @@ class StoredEntryReader {
     fromIndex: number,
   ): AsyncGenerator<{ readonly applied: AppliedSlot; readonly found: SlotEntry | Gap }> {
     const { replica, commands } = this;
-    for (let index = fromIndex; (index = Math.max(index, commands.firstIndex)) <= commands.lastIndex; ) {
+    for (let index = fromIndex; (index = Math.max(index, commands.firstIndex)) <= commands.lastIndex;) {
       const page = [...(await commands.slotsFrom(index))];
       const [first, last] = [page[0], page.at(-1)];
       if (first === undefined || last === undefined) return;

@@ -228,7 +228,7 @@ async function* runsOf(
   fromSlot: Slot,
   accepted: readonly SlotEntry[],
 ): AsyncGenerator<readonly SlotEntry[]> {
-  for (let slot = fromSlot; slot <= chosenThrough; ) {
+  for (let slot = fromSlot; slot <= chosenThrough;) {
     const page = await asPromise<ScannedPage>((done) => log.scan(slot, chosenThrough, PAGE_BYTES_MAX, done));
     let start = 0;
     for (const [at, entry] of page.entries.entries()) {

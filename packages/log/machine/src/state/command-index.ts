@@ -300,7 +300,7 @@ export class CommandIndex {
   /** The records that the index has of these slots, which must be applied. @throws if the disk fails */
   async recordsIn({ previousSlot, slot }: SlotRange): Promise<readonly AppliedSlot[]> {
     const records: AppliedSlot[] = [];
-    for (let through = previousSlot; through < slot; ) {
+    for (let through = previousSlot; through < slot;) {
       const { generation } = this;
       const part = await this.partOf({ previousSlot: through, slot }, slot, 1);
       if (part === null && generation === this.generation) break;

@@ -117,7 +117,7 @@ export class IdTable {
     const segment = this.addSegment(bytes);
     const address = this.lastSegmentAddress;
     let last = 0;
-    for (let offset = 0; offset < bytes.length; ) {
+    for (let offset = 0; offset < bytes.length;) {
       last = offset;
       const idEnd = offset + HEADER_BYTES + bytes.readUInt16BE(offset + ID_LENGTH);
       this.index.load(hashOf(bytes, offset + HEADER_BYTES, idEnd), address + offset);

@@ -143,7 +143,7 @@ export class IndexRepairer {
     const ranges: SlotRange[] = [];
     for (const unindexed of this.state.commands.unindexed) {
       const last = Math.min(unindexed.slot, durableChosenThrough);
-      for (let first = nextSlot(gaps, unindexed.previousSlot); first <= last; ) {
+      for (let first = nextSlot(gaps, unindexed.previousSlot); first <= last;) {
         const slot = contiguousThrough(gaps, first, last);
         if (!this.lost.some((each) => each.previousSlot < first && slot <= each.slot))
           ranges.push({ previousSlot: first - 1, slot });

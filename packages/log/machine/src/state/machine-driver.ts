@@ -333,7 +333,7 @@ export async function* inBlocks(
       checkWanted?.();
       if (!isUint8Array(chunk))
         throw new TypeError(`each chunk must be a Uint8Array, but one is of type ${typeof chunk}`);
-      for (let offset = 0; offset < chunk.length; ) {
+      for (let offset = 0; offset < chunk.length;) {
         const part = chunk.subarray(offset, offset + blockBytes - used);
         block.set(part, used);
         offset += part.length;

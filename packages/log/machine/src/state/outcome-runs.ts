@@ -29,8 +29,7 @@ export const runsCodec = list('runs', UNLIMITED, runCodec);
 export type OutcomeRun = Decoded<typeof runCodec>;
 
 export type RecordedOutcome =
-  | { readonly isRejected: false }
-  | { readonly isRejected: true; readonly rejection: Uint8Array | null };
+  { readonly isRejected: false } | { readonly isRejected: true; readonly rejection: Uint8Array | null };
 
 export const ACCEPTED: RecordedOutcome = { isRejected: false };
 

@@ -117,7 +117,7 @@ export class SlotApplier {
       }
       const start = this.position;
       const listener = this.deps.listenerOf(entry);
-      for (let step; (step = this.applyCommands(entry, start, listener)) !== null; ) yield step;
+      for (let step; (step = this.applyCommands(entry, start, listener)) !== null;) yield step;
     }
     if (this.isInTransaction) yield 'end-transaction';
   }

@@ -124,7 +124,7 @@ export async function* readBlocks(
   from: BlockPosition = { offset: 0, checksum: 0 },
 ): AsyncGenerator<Block & BlockPosition> {
   const verifier = new SnapshotVerifier(from.checksum);
-  for (let { offset } = from; !verifier.isComplete; ) {
+  for (let { offset } = from; !verifier.isComplete;) {
     const bytes = await readBlockAt(file, offset);
     const { checksum } = verifier;
     yield { ...verifier.verify(bytes), offset, checksum };

@@ -77,7 +77,7 @@ export class DeadVersionFinder {
   async rangesOfDeletions({ range, matches }: DeletedKeys): Promise<KeyRange[]> {
     const found: KeyRange[] = [];
     const searched = new Set(this.tablesWithoutDeletions);
-    for (let isComplete = false; !isComplete; ) {
+    for (let isComplete = false; !isComplete;) {
       const tables = this.manifest.liveTables();
       const live = new Set(tables.map(({ number }) => number));
       this.tablesWithoutDeletions = new Set(

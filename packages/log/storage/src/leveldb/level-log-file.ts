@@ -50,7 +50,7 @@ export function batchFromEnd(file: Buffer, number: number): WrittenBatch {
 export function* batchesIn(file: Buffer): Generator<WrittenBatch> {
   let start = file.length;
   let fragments: Buffer[] = [];
-  for (let at = 0; at + HEADER_BYTES <= file.length; ) {
+  for (let at = 0; at + HEADER_BYTES <= file.length;) {
     const left = BLOCK_BYTES - (at % BLOCK_BYTES);
     // The end of a block is padding if it is too short for a header.
     if (left < HEADER_BYTES) {

@@ -206,7 +206,7 @@ interface Fragment {
 }
 
 function* fragmentsOf(block: Buffer, offset: number): Generator<Fragment> {
-  for (let start = offset; start + HEADER_BYTES <= block.length; ) {
+  for (let start = offset; start + HEADER_BYTES <= block.length;) {
     const length = block.readUInt16LE(start + 4);
     const type = block.readUInt8(start + 6);
     const end = start + HEADER_BYTES + length;

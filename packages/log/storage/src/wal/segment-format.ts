@@ -142,7 +142,7 @@ export interface Frame {
 
 /** The frames in `bytes`, which were read from `start` on. It skips what was never written, or is torn or corrupt. */
 export function* framesIn(bytes: Buffer, start: WalPosition, salt: Uint8Array): Generator<Frame> {
-  for (let at = bytes.indexOf(salt); at >= 0 && at + TABLE_OFFSET <= bytes.length; ) {
+  for (let at = bytes.indexOf(salt); at >= 0 && at + TABLE_OFFSET <= bytes.length;) {
     const frame = decodeFrame(bytes.subarray(at), { ...start, offset: start.offset + at });
     if (frame !== null) yield frame;
     at = bytes.indexOf(salt, frame === null ? at + 1 : frame.end.offset - start.offset);

@@ -72,7 +72,7 @@ export class WriterThread {
       else if (Atomics.load(this.fields, COUNT) % WRITES_PER_TURN_MAX !== 0) this.finish(null, result);
       else setImmediate(() => this.finish(null, result));
     });
-    this.worker.on('error', (error) => {
+    this.worker.on('error', (error: Error) => {
       this.isReady = false;
       this.finish(error, 0);
     });

@@ -40,7 +40,7 @@ const readTexts = async (opened: OpenedDirectory, from = 2, through = LAST_SLOT)
 
 async function damagedSlots({ log }: OpenedDirectory): Promise<ScannedPage['damaged']> {
   const damaged: ScannedPage['damaged'][number][] = [];
-  for (let slot = 2; slot <= LAST_SLOT; ) {
+  for (let slot = 2; slot <= LAST_SLOT;) {
     const page = await call<ScannedPage>((done) => log.scan(slot, LAST_SLOT, 1e9, done));
     damaged.push(...page.damaged);
     slot = page.throughSlot + 1;

@@ -356,7 +356,7 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     if (state !== undefined && !LISTED_STATES.includes(state))
       throw badRequest(`state: '${state}' is not one of ${LISTED_STATES.join(', ')}`);
     for (const listedState of state === undefined ? LISTED_STATES : [state])
-      for (let cursor: string | null = ''; cursor !== null; ) {
+      for (let cursor: string | null = ''; cursor !== null;) {
         const page: Pick<JobsPage, 'jobs' | 'next'> = await this.queryJobs(
           { type: 'list', state: listedState, cursor, limit: 0 },
           options,

@@ -10,7 +10,7 @@ export async function* listJournals(
   options: ReadOptions | undefined,
 ): AsyncGenerator<JournalState, void, void> {
   const consistency = caller.consistency(options);
-  for (let after = ''; ; ) {
+  for (let after = ''; ;) {
     const task = { type: 'journals', consistency, after } as const;
     const { journals, more } = await caller.submit(task, asPage, options);
     yield* journals;

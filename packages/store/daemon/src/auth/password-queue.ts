@@ -150,7 +150,7 @@ export class PasswordQueue {
     const thread = this.#createThread();
     thread.unref();
     thread.on('message', (result: string | boolean) => this.#finishRunning((job) => job.resolve(result)));
-    thread.on('error', (error) => {
+    thread.on('error', (error: Error) => {
       this.#thread = null;
       this.#finishRunning((job) => job.reject(error));
     });

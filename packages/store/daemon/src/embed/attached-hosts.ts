@@ -68,7 +68,7 @@ export class AttachedHosts {
     else if (message.type === 'attach') {
       this.#hosts.set(socket, message.fingerprint);
       // The IPC channel has kept this process running until the host that started it could attach.
-      if (message.candidatePid === process.pid && process.connected) process.disconnect();
+      if (message.candidatePid === process.pid && process.connected) process.disconnect?.();
       void send(socket, this.#replica.ready);
     } else if (message.type === 'status')
       void send(socket, { type: 'status', number: message.number, status: this.#replica.status() });

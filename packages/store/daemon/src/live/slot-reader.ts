@@ -38,7 +38,7 @@ export class SlotReader {
     commandsMax: number,
   ): Promise<ReadonlyMap<number, JsonFields>> {
     const contents = new Map<number, JsonFields>();
-    for (let polls = 0; polls <= POLLS_MAX; ) {
+    for (let polls = 0; polls <= POLLS_MAX;) {
       const nextSlot = fromSlot + contents.size;
       if (nextSlot > throughSlot) break;
       // Check before reading the log, so that a write that completes in between is found by the next iteration.
@@ -100,7 +100,7 @@ export class SlotReader {
 
   /** Reads one page at a time, so that requests are served in between. */
   async *#entries(fromSlot: number, throughSlot: number): AsyncGenerator<SlotEntry> {
-    for (let nextSlot = fromSlot; nextSlot <= throughSlot; ) {
+    for (let nextSlot = fromSlot; nextSlot <= throughSlot;) {
       const page = await readLog(this.#log, nextSlot, throughSlot, PAGE_BYTES);
       if (page.length === 0) return;
       nextSlot += page.length;

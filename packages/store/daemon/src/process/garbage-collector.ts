@@ -12,8 +12,7 @@ import { MIB } from '../options/units.js';
 /** A collection pauses the process for about 1 ms per MiB of live heap. A larger live heap is left to V8. */
 export const HEAP_BYTES_MAX = 128 * MIB;
 
-/** From V8 12 (Node.js 22) on, the heap pages that an ordinary collection frees stay resident in a pool. */
-const HAS_PAGE_POOL = Number.parseInt(process.versions.v8, 10) >= 12;
+/** The heap pages that an ordinary collection frees stay resident in a pool. */
 const RELEASE_POOL = { type: 'major', execution: 'sync', flavor: 'last-resort' } as const;
 
 type Gc = (options?: typeof RELEASE_POOL) => void;
@@ -36,8 +35,7 @@ export function createGarbageCollector(): GarbageCollector {
       gc();
       await setImmediate();
       if (getHeapStatistics().used_heap_size > HEAP_BYTES_MAX) return;
-      if (HAS_PAGE_POOL) gc(RELEASE_POOL);
-      else gc();
+      gc(RELEASE_POOL);
     },
   };
 }

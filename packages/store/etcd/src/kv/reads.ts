@@ -200,7 +200,7 @@ async function readRest(
   const { revision } = firstPage;
   let entries: readonly Entry[] = [];
   let count = 0;
-  for (let page = firstPage; ; ) {
+  for (let page = firstPage; ;) {
     count += page.count;
     entries = entries.concat(page.entries);
     await caller.memory.add(page.entries);
@@ -225,7 +225,7 @@ async function readRest(
 
 async function countKeys(caller: Caller, { from, to }: KeyRange, revision: Revision): Promise<number> {
   let count = 0;
-  for (let next: Uint8Array | null = from; next !== null && !isEmpty({ from: next, to }); ) {
+  for (let next: Uint8Array | null = from; next !== null && !isEmpty({ from: next, to });) {
     const query = { from: next, to, countOnly: true };
     const page: SuccessOf<'page'> = await withLongReadPermit(caller, () => readPage(caller, query, revision));
     count += page.count;

@@ -8,7 +8,7 @@ export async function* entriesOfState(
   state: KvState,
   { from, to }: Pick<ScanRequest, 'from' | 'to'>,
 ): AsyncGenerator<Entry, void, void> {
-  for (let next: Uint8Array | null = from; next !== null; ) {
+  for (let next: Uint8Array | null = from; next !== null;) {
     const request: ScanRequest = { ...PLAIN_SCAN, from: next, to };
     const page: ScanPage = await asPromise<ScanPage>((done) => state.scan(request, done));
     yield* page.entries;

@@ -1,5 +1,5 @@
 import { CLUSTER_VERSION } from '@kvd/store-protocol';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import t, { test } from 'tap';
@@ -176,7 +176,7 @@ test('a backup with missing, repeated, reordered or foreign blocks is refused', 
   const whole = Buffer.concat(parts);
   const foreign = Buffer.concat(others);
   const mixed = fc.array(source, { maxLength: parts.length + 2 });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(mixed, fc.shuffledSubarray(indices.map((i) => ({ own: true, i })))), (places) => {
       const bytes = Buffer.concat(places.map(partOf));
       return bytes.equals(whole) || bytes.equals(foreign) || refusalOf(bytes) !== null;

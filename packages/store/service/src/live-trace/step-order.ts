@@ -171,7 +171,7 @@ export class StepOrder<S extends ReportedStep> {
   /** Steps may wait for each other in a chain. Returns the one at its end, which blocks all the others. */
   #blockerOf(overdue: QueuedStep<S>): QueuedStep<S> {
     const seen = new Set([overdue]);
-    for (let blocker = overdue; ; ) {
+    for (let blocker = overdue; ;) {
       const cause = blocker.waitsFor
         .map((label) => this.#timingsByLabel.get(label))
         .find((timing) => timing?.emittedMs === null);

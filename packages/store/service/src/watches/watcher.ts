@@ -86,14 +86,7 @@ export class WatchGroup {
  * - over: ended or closed.
  */
 export type WatcherMode =
-  | 'starting'
-  | 'live'
-  | 'waiting'
-  | 'reading'
-  | 'stalled'
-  | 'retrying'
-  | 'moving'
-  | 'over';
+  'starting' | 'live' | 'waiting' | 'reading' | 'stalled' | 'retrying' | 'moving' | 'over';
 
 export class Watcher {
   mode: WatcherMode = 'moving';

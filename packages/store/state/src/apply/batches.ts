@@ -68,8 +68,7 @@ export interface DecodedBatch {
 
 /** A range deletion: either a standalone command or an operation in a transaction. */
 type RangeDelete =
-  | Extract<Command, { type: 'delete-range' }>
-  | Extract<TxnOperation, { type: 'delete-range' }>;
+  Extract<Command, { type: 'delete-range' }> | Extract<TxnOperation, { type: 'delete-range' }>;
 
 /** Operations for which apply has to scan all keys in a range. */
 export type RangeRead = RangeDelete | RangeCompare;

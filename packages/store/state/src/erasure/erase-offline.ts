@@ -53,7 +53,7 @@ export async function eraseOffline(
 /** Yields the target's keys without their values. It includes the expired keys, which reads hide but a state still has. */
 export async function* storedKeysIn({ store, model }: KvState, target: ErasureTarget): AsyncGenerator<Entry> {
   for (const range of rangesOfErasure(target)) {
-    for (let from: Uint8Array | null = range.from; from !== null; ) {
+    for (let from: Uint8Array | null = range.from; from !== null;) {
       const request: ScanRequest = { ...PLAIN_SCAN, from, to: range.to, keysOnly: true };
       const page: ScanPage = await asPromise<ScanPage>((done) => run(store, scanState(model, request), done));
       yield* page.entries;

@@ -62,7 +62,7 @@ export function* findRangeChanges(
     });
     if (next !== null) return null;
     for (const { modRevision } of entries) found.add(modRevision);
-    for (let count = 0; ; ) {
+    for (let count = 0; ;) {
       const pairs = yield* nextPairs(versions, DISK_PAGE_RECORDS);
       const last = pairs.at(-1);
       if (last === undefined) return foundSince(0);

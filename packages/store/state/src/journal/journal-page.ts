@@ -90,7 +90,7 @@ function* findEntries(
   firstKey: Uint8Array,
   limit: number,
 ): Coroutine<JournalScanPage> {
-  for (let from = firstKey; ; ) {
+  for (let from = firstKey; ;) {
     const { revision } = model;
     const to = Buffer.from(prefix + scanEndSuffixOf(model.journals.lastOf(prefix)));
     const { items, end } = yield* findRecords(model, { ...PLAIN_SCAN, from, to, limit }, revision);

@@ -39,7 +39,7 @@ export function* journalsPage(
   });
   try {
     // One record more than fits shows that there is another page.
-    for (let remaining = JOURNAL_PAGE_MAX + 1; remaining > 0; ) {
+    for (let remaining = JOURNAL_PAGE_MAX + 1; remaining > 0;) {
       const pairs = yield* nextPairs(reader, remaining);
       if (pairs.length === 0) break;
       for (const [key, record] of pairs) add(decodeJournal(key.subarray(PREFIX_BYTES), record));

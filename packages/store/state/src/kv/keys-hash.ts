@@ -40,7 +40,7 @@ export function* hashKeys(
   const recent = revision >= erasedAt ? model.keySpace.recentHashes.at(revision) : undefined;
   const known = revision === model.revision ? model.keySpace.hash : recent;
   const hash = known ?? new Hash64();
-  for (let from: string | null = ''; known === undefined && revision > 0 && from !== null; ) {
+  for (let from: string | null = ''; known === undefined && revision > 0 && from !== null;) {
     if (!isWanted()) throw new KvdError('KVD_TIMEOUT', 'timed out while hashing the keys');
     // `countOnly` allows the largest pages. The records, which contain their hashes, are still returned.
     const request: ScanRequest = { ...PLAIN_SCAN, from: keyBytes(from), keysOnly: true, countOnly: true };

@@ -54,7 +54,7 @@ export class SortedKeys {
     // A key that was deleted in bulk and then put again has been added twice.
     let list = this.added.sort(compareText).filter((key, i, sorted) => key !== sorted[i - 1]);
     this.added = [];
-    for (let last = this.lists.at(-1); last !== undefined && last.length < 2 * list.length; ) {
+    for (let last = this.lists.at(-1); last !== undefined && last.length < 2 * list.length;) {
       list = merged(last, list);
       this.lists.pop();
       last = this.lists.at(-1);
@@ -65,7 +65,7 @@ export class SortedKeys {
 
 function merged(a: readonly string[], b: readonly string[]): string[] {
   const keys: string[] = [];
-  for (let i = 0, j = 0; i < a.length || j < b.length; ) {
+  for (let i = 0, j = 0; i < a.length || j < b.length;) {
     const [x, y] = [a[i], b[j]];
     const key = y === undefined || (x !== undefined && x <= y) ? (x as string) : y;
     if (x === key) i += 1;

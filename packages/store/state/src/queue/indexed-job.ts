@@ -123,13 +123,7 @@ export const NEVER_MS = Number.MAX_SAFE_INTEGER;
 
 export type PendingJob = WaitingJob | DelayedJob;
 export type IndexedJob =
-  | PendingJob
-  | BlockedJob
-  | AdmittedJob
-  | RunningJob
-  | SuspendedJob
-  | FailedJob
-  | DoneJob;
+  PendingJob | BlockedJob | AdmittedJob | RunningJob | SuspendedJob | FailedJob | DoneJob;
 
 /** Returns the key that puts the job in its state, relative to the queue's prefix. */
 export function stateKeyOf(job: IndexedJob): string {

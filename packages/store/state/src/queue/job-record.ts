@@ -115,7 +115,7 @@ function numbersOf(record: Buffer): Numbers {
 /** Reads fields of the form `,"name":number` backward from the closing brace, up to the first that is anything else. */
 function trailingNumbers(tail: string): Numbers {
   const numbers: Record<string, number> = {};
-  for (let end = tail.endsWith('}') ? tail.length - 1 : 0; end > 0; ) {
+  for (let end = tail.endsWith('}') ? tail.length - 1 : 0; end > 0;) {
     const start = tail.lastIndexOf(',"', end - 1);
     const colon = start < 0 ? -1 : tail.indexOf('":', start + 2);
     const value = colon < 0 || colon >= end ? undefined : numberOf(tail.slice(colon + 2, end));

@@ -82,7 +82,7 @@ function eventText(revision: number, event: KvEvent): string {
 
 async function allPages(read: (position: HistoryPosition) => Promise<HistoryPage>): Promise<string[][]> {
   const revisions: string[][] = [];
-  for (let position: HistoryPosition | null = { revision: 0, index: 0 }; position !== null; ) {
+  for (let position: HistoryPosition | null = { revision: 0, index: 0 }; position !== null;) {
     const page: HistoryPage = await read(position);
     assert.notDeepEqual(page.next, position, 'a page advances');
     for (const { revision, events } of page.revisions)

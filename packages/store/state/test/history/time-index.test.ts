@@ -1,5 +1,5 @@
 /** The time index: finding the last change before a point in time, when clocks were temporarily wrong. */
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { type Test, test } from 'tap';
 import { TimeIndex, type ClockStamp } from '../../src/history/time-index.js';
 
@@ -137,7 +137,7 @@ test('with random periods of clock error between correct periods, every lookup f
     isBehind: fc.boolean(),
   });
   const slow = fc.double({ min: 0, max: 0.015, noNaN: true });
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(fc.tuple(right, wrong), { minLength: 1, maxLength: 4 }),
       right,

@@ -529,7 +529,7 @@ t.test('emptied journals that do not fit in memory are listed, and never repeat 
   for (const each of [state, copy]) {
     t.same(await numbersOf(each, ...appends), [2, 2, 3, 1]);
     const listed: string[] = [];
-    for (let more = true; more; ) {
+    for (let more = true; more;) {
       const page = await listPage(each, listed.at(-1));
       listed.push(...page.journals.map(({ name }) => name));
       more = page.more;

@@ -89,7 +89,7 @@ async function scan(
   more: Partial<ScanRequest>,
 ): Promise<{ entries: Entry[]; count: number }> {
   const found = { entries: [] as Entry[], count: 0 };
-  for (let from: Uint8Array | null = bytes(''); from !== null; ) {
+  for (let from: Uint8Array | null = bytes(''); from !== null;) {
     const request = scanRequest({ ...more, from });
     const page: ScanPage = await call((done) =>
       state.scan(request, done, more.revision ? undefined : at(nowMs)),

@@ -81,7 +81,7 @@ test('the timers admit the jobs that exceed the budget of a revision, and listin
   for (const half of [0, 1])
     await commit(...Array.from({ length: 1_000 }, (_, i) => add(`a${1_000 * half + i}`)));
   const listed: string[] = [];
-  for (let name: string | null = ''; name !== null; ) {
+  for (let name: string | null = ''; name !== null;) {
     const { jobs, next } = page({ of: 'waiting', name });
     listed.push(...jobs.map(({ id }) => id));
     name = next;
@@ -130,7 +130,7 @@ test('jobs that a client has written with the same position are each listed and 
   );
   await commit(...written('huge', { order: '+999994-9999999999999999' }), ...written('c', { ready: 1e16 }));
   const listed: string[] = [];
-  for (let name: string | null = ''; name !== null && listed.length < 10; ) {
+  for (let name: string | null = ''; name !== null && listed.length < 10;) {
     const { jobs, next } = page({ of: 'waiting', name, limit: 1 });
     listed.push(...jobs.map(({ id }) => id));
     name = next;

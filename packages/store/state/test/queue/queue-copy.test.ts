@@ -8,7 +8,7 @@ import {
   type TxnOperation,
   waitKey,
 } from '@kvd/store-protocol';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { test } from 'tap';
 import type { KvState } from '../../src/kv-state.js';
 import { erasableState } from '../erasure/erasure-fixture.js';
@@ -113,7 +113,7 @@ async function copyInto(state: KvState, wanted: ReadonlyMap<string, string>): Pr
 test('queues are copied intact, into an empty cluster and over their later state', async (t) => {
   const actions = fc.array(action, { minLength: 10, maxLength: 30 });
   const kinds = new Set<string | undefined>();
-  for (const [before, after] of fc.sample(fc.tuple(actions, actions), { seed: 1, numRuns: 30 })) {
+  for (const [before, after] of await fc.sample(fc.tuple(actions, actions), { seed: 1, numRuns: 30 })) {
     const { state } = await erasableState();
     await perform(state, before);
     const wanted = await contentOf(state);

@@ -19,7 +19,7 @@ import {
   tokenIdOf,
   type TxnOperation,
 } from '@kvd/store-protocol';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import { anyKey, jobId, mostly, name, oddValue, reservedEntry, START_MS } from './odd-values.js';
 
 /** What exists before the generated commands: see `PRELUDE` in replicas.ts. */

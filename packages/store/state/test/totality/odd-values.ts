@@ -1,6 +1,6 @@
 /** Generators of keys and values that kvd itself never writes: malformed, deep, huge and wrongly typed. */
 import { JOB_ID_BYTES_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/store-protocol';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 
 const latin1 = (text: string): Buffer => Buffer.from(text, 'latin1');
 const utf8 = (text: string): string => Buffer.from(text).toString('latin1');

@@ -3,9 +3,8 @@
  * every kind of read still succeeds afterwards. KVD_TEST_SEED=… repeats a run, and KVD_TEST_RUNS=… sets the number
  * of logs for each cluster version.
  */
-import { inspect } from 'node:util';
 import { BATCH_BYTES_MAX, CLUSTER_VERSION, versionOf } from '@kvd/store-protocol';
-import fc from 'fast-check';
+import * as fc from 'fast-check';
 import t from 'tap';
 import { type LoggedCommand, loggedCommand } from './odd-commands.js';
 import { mostly } from './odd-values.js';
@@ -89,7 +88,7 @@ for (const level of [versionOf('jobs'), CLUSTER_VERSION])
       t.comment(`KVD_TEST_SEED=${seed}`);
       const log = fc.array(step, { minLength: 1, maxLength: 30, size: 'max' }).map(printable);
       let shrinkUntilMs = Number.POSITIVE_INFINITY;
-      const property = fc.asyncProperty(fc.boolean(), log, async (withAuth, steps) => {
+      const property = fc.property(fc.boolean(), log, async (withAuth, steps) => {
         const interrupts = true;
         if (performance.now() > shrinkUntilMs) throw new fc.PreconditionFailure(interrupts);
         await replay(level, withAuth, steps).catch((error: unknown) => {
@@ -97,12 +96,7 @@ for (const level of [versionOf('jobs'), CLUSTER_VERSION])
           throw error;
         });
       });
-      const outcome = await fc.check(property, { seed: seed + level, numRuns });
-      t.notOk(
-        outcome.failed,
-        outcome.failed
-          ? `${fc.defaultReportMessage(outcome)}\n${inspect(outcome.errorInstance)}`
-          : `${numRuns} logs`,
-      );
+      await fc.assert(property, { seed: seed + level, numRuns });
+      t.pass(`${numRuns} logs`);
     },
   );

@@ -20,7 +20,7 @@ import {
   X509Certificate as ParsedCertificate,
   X509CertificateGenerator,
 } from '@peculiar/x509';
-import { createHash, createPublicKey, type KeyObject, webcrypto, X509Certificate } from 'node:crypto';
+import { createHash, createPublicKey, type KeyObject, X509Certificate } from 'node:crypto';
 import { refused } from '../errors.js';
 import { DAY_MS, expiryOf } from './certificate-info.js';
 import type { Host } from './names.js';
@@ -47,7 +47,7 @@ const CURVES: Readonly<Record<string, string>> = {
 type Subject = Name | { readonly [field: string]: string[] }[];
 
 interface Signer {
-  readonly key: webcrypto.CryptoKey;
+  readonly key: CryptoKey;
   readonly algorithm: { readonly name: string; readonly hash: string };
 }
 
@@ -251,7 +251,7 @@ async function signerOf(key: KeyObject): Promise<Signer> {
         : { name: 'ECDSA', namedCurve, hash };
   if (algorithm === null) throw refused(`unsupported CA key type: kvctl can sign with ECDSA and RSA keys`);
   const der = key.export({ type: 'pkcs8', format: 'der' });
-  return { key: await webcrypto.subtle.importKey('pkcs8', der, algorithm, false, ['sign']), algorithm };
+  return { key: await crypto.subtle.importKey('pkcs8', der, algorithm, false, ['sign']), algorithm };
 }
 
 function spkiOf(publicKey: KeyObject): Buffer<ArrayBuffer> {

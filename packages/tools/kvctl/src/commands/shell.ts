@@ -95,7 +95,7 @@ class Shell {
       for (const name of ['e', 'u']) lines.write(null, { ctrl: true, name });
       lines.prompt();
     });
-    // Since Node.js 24 prompt() throws after Ctrl-D, which may be typed while a line runs.
+    // prompt() throws after Ctrl-D, which may be typed while a line runs.
     let isClosed = false;
     lines.once('close', () => (isClosed = true));
     lines.prompt();

@@ -13,8 +13,7 @@ export function makeDirectory(directory: string): void {
   if (existsSync(directory)) return checkDirectory(directory);
   makeDirectory(path.dirname(directory));
   try {
-    // In Node.js 20, mkdir with `recursive` never returns if a parent does not allow new directories (procfs). Creating
-    // them one by one also gives an error with the real cause.
+    // Unlike the option `recursive`, creating them one by one gives an error with the real cause.
     mkdirSync(directory, 0o700);
   } catch (error) {
     // Another process may have created it meanwhile.
@@ -63,7 +62,7 @@ export class AtomicFileWriter {
   }
 
   async write(bytes: Buffer): Promise<void> {
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const { bytesWritten } = await this.handle.write(bytes, at, bytes.length - at, this.length);
       at += bytesWritten;
       this.length += bytesWritten;

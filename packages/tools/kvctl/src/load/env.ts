@@ -20,7 +20,7 @@ const APOSTROPHE_OR_QUOTE = new RegExp(`${APOSTROPHE.source}|'`, 'g');
 
 export function* readEnv(text: string, encoding: Encoding): Generator<LoadItem> {
   let line = 1;
-  for (let at = 0; at < text.length; ) {
+  for (let at = 0; at < text.length;) {
     const { end, item } = readStatement(text, at, line, encoding);
     const next = end + (text.startsWith('\r\n', end) ? 2 : 1);
     if (item !== undefined) yield item;

@@ -70,7 +70,7 @@ export async function* prepend<T>(head: readonly T[], rest: AsyncIterable<T>): A
  */
 async function beginsWithEntry(input: AsyncIterator<Buffer>, head: Buffer[]): Promise<boolean> {
   async function* readAhead(): AsyncGenerator<Buffer> {
-    for (let bytes = 0; ; ) {
+    for (let bytes = 0; ;) {
       const chunk = await input.next();
       if (chunk.done === true) return;
       bytes += chunk.value.length;

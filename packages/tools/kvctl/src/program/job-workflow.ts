@@ -47,7 +47,7 @@ export async function runWorkflow(
     return NO_REQUESTS;
   };
   try {
-    for (let round = 1; ; ) {
+    for (let round = 1; ;) {
       const requests = await job.step(`kvctl round ${round}`, () => runStep(round));
       if (end !== undefined) return end;
       // A worker was lost after the last round, and its result with it, so that round runs again.

@@ -167,7 +167,7 @@ function descendants(allProcesses: readonly Process[], knownPids: ReadonlySet<nu
       .map((candidate) => [candidate.pid, candidate]),
   );
   // Add the children of the processes found so far, until a pass finds no more.
-  for (let previousSize = -1; found.size > previousSize; ) {
+  for (let previousSize = -1; found.size > previousSize;) {
     previousSize = found.size;
     for (const candidate of allProcesses)
       if (found.has(candidate.parent)) found.set(candidate.pid, candidate);

@@ -27,7 +27,7 @@ export class ScriptError extends Error {
 export function parseScript(text: string, encoding: Encoding = 'text'): ScriptLine[] {
   const operations: ScriptLine[] = [];
   const lines = text.split('\n');
-  for (let index = 0; index < lines.length; ) {
+  for (let index = 0; index < lines.length;) {
     const line = index + 1;
     let part = lines[index++] ?? '';
     for (;;) {

@@ -3,6 +3,7 @@
  * working directory. log-loads.ts describes the kinds.
  */
 import { randomUUID } from 'node:crypto';
+import { DatabaseSync } from 'node:sqlite';
 import { json } from 'node:stream/consumers';
 import { type Machine, openLog } from '@kvd/log-library';
 import { serveLoad } from './load-server.js';
@@ -11,16 +12,6 @@ interface Payment {
   readonly account: string;
   readonly cents: number;
   readonly reference: string;
-}
-
-/** The part of node:sqlite that is used. Node.js 20 has no such module. */
-interface Sqlite {
-  readonly DatabaseSync: new (
-    file: string,
-  ) => {
-    exec(sql: string): void;
-    prepare(sql: string): { get(...values: unknown[]): { readonly value: number }; all(): unknown[] };
-  };
 }
 
 const ACCOUNTS = 10_000;
@@ -41,7 +32,7 @@ function inMemory(): Machine<Payment, number> {
 }
 
 function inSqlite(sharesTransactions: boolean): Machine<Payment, number> {
-  const database = new (process.getBuiltinModule('node:sqlite') as Sqlite).DatabaseSync('bank.sqlite');
+  const database = new DatabaseSync('bank.sqlite');
   database.exec(`PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
     CREATE TABLE accounts (name PRIMARY KEY, value); CREATE TABLE position (value); INSERT INTO position VALUES (0)`);
   const pay = database.prepare(
@@ -64,14 +55,14 @@ function inSqlite(sharesTransactions: boolean): Machine<Payment, number> {
     return {
       ...common,
       aroundApply: inTransaction,
-      apply: ({ account, cents }) => pay.get(account, cents).value,
+      apply: ({ account, cents }) => Number(pay.get(account, cents)?.value),
     };
   return {
     ...common,
     apply({ account, cents }, { index }) {
       let balance = 0;
       inTransaction(() => {
-        balance = pay.get(account, cents).value;
+        balance = Number(pay.get(account, cents)?.value);
         return index;
       });
       return balance;

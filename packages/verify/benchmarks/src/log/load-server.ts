@@ -23,7 +23,7 @@ async function load(log: LoadedLog, inFlight: number, bytes: number, seconds: nu
   const startMs = performance.now();
   const submitUntilDeadline = async (): Promise<void> => {
     const command = randomBytes(bytes);
-    for (let nowMs = performance.now(); nowMs < startMs + 1_000 * seconds; ) {
+    for (let nowMs = performance.now(); nowMs < startMs + 1_000 * seconds;) {
       const sentMs = nowMs;
       await log.submit(command);
       nowMs = performance.now();

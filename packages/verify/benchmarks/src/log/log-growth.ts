@@ -15,7 +15,7 @@ export const benchmark = defineBenchmark({
   async run({ commands }, sandbox) {
     const leader = await startCounter(KVD_LOG, sandbox);
     const rows: string[][] = [];
-    for (let applied = 0; applied < commands; ) {
+    for (let applied = 0; applied < commands;) {
       const target = applied + commands / SAMPLES;
       while (applied < target)
         applied += (await runLoad(leader, { inFlight: 1024, bytes: 100 }, 0.25)).commands;

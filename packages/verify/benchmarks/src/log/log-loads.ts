@@ -22,11 +22,7 @@ export const benchmark = defineBenchmark({
 
   async run({ rounds, seconds }, sandbox) {
     console.log(`${formatMachine(describeMachine(sandbox.root))}\n`);
-    const hasSqlite = process.getBuiltinModule('node:sqlite') !== undefined;
-    if (!hasSqlite) console.log('SQLite is skipped: it needs Node.js 22.13 or later\n');
-    const loads = Object.entries(KINDS)
-      .filter(([kind]) => hasSqlite || !['sqlite', 'batched'].includes(kind))
-      .map(([kind, name]) => ({ kind, name, rates: [] as number[] }));
+    const loads = Object.entries(KINDS).map(([kind, name]) => ({ kind, name, rates: [] as number[] }));
     for (let round = 1; round <= rounds; round += 1)
       for (const { kind, rates } of loads) rates.push(await measure(kind, seconds));
     const rows = loads.map(({ name, rates }) => [name, formatSpread(rates)]);

@@ -59,5 +59,4 @@ export interface LoadRequest {
 }
 
 export type LoadResponse =
-  | { readonly id: number; readonly result: unknown }
-  | { readonly id: number; readonly error: string };
+  { readonly id: number; readonly result: unknown } | { readonly id: number; readonly error: string };

@@ -93,7 +93,5 @@ function groupBy(
   samples: readonly LabeledSample[],
   label: 'table' | 'column' | 'system',
 ): [string, LabeledSample[]][] {
-  const groups = new Map<string, LabeledSample[]>();
-  for (const sample of samples) groups.set(sample[label], [...(groups.get(sample[label]) ?? []), sample]);
-  return [...groups];
+  return [...Map.groupBy(samples, (sample) => sample[label])];
 }

@@ -67,7 +67,7 @@ async function write(context: DrillContext, body: string): Promise<void> {
 async function writeSlots(context: DrillContext, count: number): Promise<void> {
   const chosenThrough = async (): Promise<number> =>
     Math.max(0, ...(await context.cluster.states()).map((state) => state.chosenThrough));
-  for (const last = (await chosenThrough()) + count; (await chosenThrough()) < last; )
+  for (const last = (await chosenThrough()) + count; (await chosenThrough()) < last;)
     for (let written = 0; written < WRITES_PER_CHECK; written += 1) await write(context, 'x');
 }
 

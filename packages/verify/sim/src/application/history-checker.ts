@@ -73,7 +73,7 @@ export class HistoryChecker {
 
   private async readAll(host: ApplicationHost): Promise<void> {
     const { replica } = host;
-    for (let next = 1; replica !== null; ) {
+    for (let next = 1; replica !== null;) {
       try {
         for await (const { index } of replica.entries({ from: next, follow: false })) next = index + 1;
         return;

@@ -17,7 +17,7 @@ export async function readAll(chunks: SnapshotChunks): Promise<Buffer> {
 
 /** Splits a small snapshot at arbitrary places, as the log splits a large one. */
 export async function* inRandomChunks(bytes: Buffer, random: Random): AsyncGenerator<Uint8Array> {
-  for (let start = 0; start < bytes.length; ) {
+  for (let start = 0; start < bytes.length;) {
     const end = start + random.integer(1, bytes.length);
     yield Buffer.from(bytes.subarray(start, end));
     start = end;

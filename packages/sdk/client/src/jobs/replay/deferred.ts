@@ -11,14 +11,13 @@ export interface Deferred<T> {
 }
 
 export function deferred<T>(): Deferred<T> {
-  let resolve!: Deferred<T>['resolve'];
-  let reject!: Deferred<T>['reject'];
-  const promise = new NativePromise<T>((onValue, onError) => {
-    resolve = onValue;
-    reject = (error) => {
+  const { promise, resolve, reject } = NativePromise.withResolvers<T>();
+  return {
+    promise,
+    resolve,
+    reject(error) {
       promise.catch(() => undefined);
-      onError(error);
-    };
-  });
-  return { promise, resolve, reject };
+      reject(error);
+    },
+  };
 }

@@ -15,7 +15,6 @@ import type { StepAttempt } from './step-options.js';
 
 const runningScope = new AsyncLocalStorage<StepScope>();
 /** How many step functions are running in this process. */
-let runningScopes = 0;
 
 class Numbering {
   private readonly taken = new Set<string>();
@@ -105,14 +104,10 @@ export class StepScope {
   async runInside(id: string, attempt: StepScope['attempt'], task: () => unknown): Promise<unknown> {
     const scope = new StepScope(id + NESTED_STEP_SEPARATOR, this.root, attempt);
     scope.isRunning = true;
-    runningScopes += 1;
     try {
       return await runningScope.run(scope, task);
     } finally {
       scope.isRunning = false;
-      runningScopes -= 1;
-      // Before Node.js 24, an enabled AsyncLocalStorage slows down every promise of the process.
-      if (runningScopes === 0) runningScope.disable();
     }
   }
 }

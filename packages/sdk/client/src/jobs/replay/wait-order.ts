@@ -26,8 +26,7 @@ const MOVED_BYTES_MAX = 512 * 1024;
 
 /** What has to happen before the handler receives a wait. `write`: the pending writes are committed. */
 export type Reordering =
-  | { readonly type: 'write' }
-  | { readonly type: 'read' | 'move'; readonly run: () => Promise<void> };
+  { readonly type: 'write' } | { readonly type: 'read' | 'move'; readonly run: () => Promise<void> };
 
 /** An end that the cluster is about to report. */
 interface ExpectedEnd {

@@ -148,7 +148,7 @@ export async function listJournals(call: HttpCall): Promise<void> {
     call.read('journals', { type: 'journals', ...consistency, after });
   const firstPage = await read('');
   await sendJsonLines(call, firstPage.revision, async function* lines() {
-    for (let page = firstPage; ; ) {
+    for (let page = firstPage; ;) {
       yield page.journals;
       const lastJournal = page.journals.at(-1);
       if (!page.more || lastJournal === undefined) return;

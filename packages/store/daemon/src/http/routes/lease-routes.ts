@@ -26,7 +26,7 @@ export function grantLease(
 export async function listLeases(call: HttpCall): Promise<void> {
   const firstPage = await readLeases(call, { after: 0 });
   async function* lines(): AsyncGenerator<readonly object[]> {
-    for (let page = firstPage; ; ) {
+    for (let page = firstPage; ;) {
       yield page.leases.map((lease) => leaseJson(lease, WITHOUT_KEYS));
       const last = page.leases.at(-1);
       if (!page.more || last === undefined) return;

@@ -25,16 +25,13 @@ const SERVER = path.join(
   WORKFLOW_ENGINES_DIRECTORY,
   'node_modules/@restatedev/restate-server-linux-x64/bin/restate-server',
 );
-const NODE_VERSION_MIN = 22;
 const JSON_TYPE = { 'content-type': 'application/json' };
 
 export const restateEngine: Engine = {
   problem() {
     if (process.platform !== 'linux' || process.arch !== 'x64')
       return 'its server is installed only on Linux x64';
-    return Number.parseInt(process.versions.node, 10) < NODE_VERSION_MIN
-      ? `it needs Node.js ${NODE_VERSION_MIN}`
-      : undefined;
+    return undefined;
   },
 
   async startServer(sandbox, directory) {

@@ -10,8 +10,7 @@ import { type Fork, Scope } from './scope.js';
 
 /** How a function has ended. */
 export type Settlement =
-  | { readonly value: unknown; readonly failure?: undefined }
-  | { readonly failure: Failure };
+  { readonly value: unknown; readonly failure?: undefined } | { readonly failure: Failure };
 
 /** What a group needs from structured-flow.ts. */
 export interface BranchRunner {

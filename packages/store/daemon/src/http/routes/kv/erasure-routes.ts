@@ -114,7 +114,7 @@ function versionReaderOf(call: HttpCall, { requesters }: ErasureRouteTargets): V
   };
   return {
     async *current(range) {
-      for (let from: Uint8Array | null = range.from; from !== null; ) {
+      for (let from: Uint8Array | null = range.from; from !== null;) {
         const page: ScanPage = expectResponse(
           await requester.request(scanOf(call, { ...range, from }), socket),
           'page',
@@ -124,7 +124,7 @@ function versionReaderOf(call: HttpCall, { requesters }: ErasureRouteTargets): V
       }
     },
     async *former(range) {
-      for (let start: HistoryPosition | null = FIRST_POSITION; start !== null; ) {
+      for (let start: HistoryPosition | null = FIRST_POSITION; start !== null;) {
         const page: HistoryPage = await readHistory(range, start);
         for (const { events } of page.revisions) yield* events.flatMap(({ previous }) => previous ?? []);
         start = page.next;
@@ -158,7 +158,7 @@ async function dryRun(
   let wouldErase = 0;
   let revision: Revision = 0;
   for (const { from: first, to } of covered.flatMap(rangesOfErasure)) {
-    for (let from: Uint8Array | null = first; from !== null; ) {
+    for (let from: Uint8Array | null = first; from !== null;) {
       const scan = scanOf(call, { from, to, revision, keysOnly: true, countOnly: true });
       const page = expectResponse(await requester.request(scan, call.request.socket), 'page');
       wouldErase += page.count;

@@ -136,7 +136,7 @@ async function openSource(
 }
 
 async function* changesAfter(call: HttpCall, range: KeyRange, revision: Revision): AsyncGenerator<KeyChange> {
-  for (let start: HistoryPosition | null = { revision: revision + 1, index: 0 }; start !== null; ) {
+  for (let start: HistoryPosition | null = { revision: revision + 1, index: 0 }; start !== null;) {
     const page: HistoryPage = await call.read('history', { type: 'history', ...range, start, limit: 0 });
     for (const { events, note } of page.revisions)
       for (const event of events)
@@ -166,7 +166,7 @@ async function* keysChangedAfter(
 ): AsyncGenerator<Uint8Array, void, void> {
   const idempotencyKey = call.headers.idempotencyKey;
   const keys: Uint8Array[] = [];
-  for (let start: HistoryPosition | null = { revision: baseRevision + 1, index: 0 }; start !== null; ) {
+  for (let start: HistoryPosition | null = { revision: baseRevision + 1, index: 0 }; start !== null;) {
     const page: HistoryPage = await call.read('history', { type: 'history', ...range, start, limit: 0 });
     for (const { note, events } of page.revisions) {
       const hasSameKey =

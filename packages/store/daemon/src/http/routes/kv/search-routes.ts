@@ -88,7 +88,7 @@ const SPACE = 32;
 
 function splitWords(text: Uint8Array): Uint8Array[] {
   const words: Uint8Array[] = [];
-  for (let start = 0; start < text.length; ) {
+  for (let start = 0; start < text.length;) {
     const spaceIndex = text.indexOf(SPACE, start);
     const end = spaceIndex < 0 ? text.length : spaceIndex;
     if (end > start) words.push(text.subarray(start, end));

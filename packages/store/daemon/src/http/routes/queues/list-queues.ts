@@ -13,7 +13,7 @@ export async function listQueues(call: HttpCall): Promise<void> {
     call.read('queues', { type: 'queues', ...consistency, name, after });
   const firstPage = await read('');
   await sendJsonLines(call, firstPage.revision, async function* lines() {
-    for (let page = firstPage; ; ) {
+    for (let page = firstPage; ;) {
       yield page.queues;
       const lastQueue = page.queues.at(-1);
       if (!page.more || lastQueue === undefined) return;

@@ -91,7 +91,7 @@ async function* pagesOf(
   limit: number,
   options: ReadOptions,
 ): AsyncGenerator<readonly StoredJob[]> {
-  for (let cursor: string | null = ''; cursor !== null; ) {
+  for (let cursor: string | null = ''; cursor !== null;) {
     const page: JobsPage = await queue.readJobs({ type: 'list', state: jobState, cursor, limit }, options);
     yield page.jobs;
     cursor = page.next;
