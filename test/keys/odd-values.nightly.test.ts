@@ -76,7 +76,7 @@ const before = (await kv.put('before', '')).revision;
 
 const lease = await kv.lease.grant({ ttlMs: 600_000 });
 const odd = [
-  ...(await fc.sample(reservedEntry, { seed, numRuns: 150, unbiased: true })).map(calmed),
+  ...(await fc.sample(fc.noBias(reservedEntry), { seed, numRuns: 150 })).map(calmed),
   { key: `kvd/queue/${'n'.repeat(4_084)}/x`, value: '' },
   { key: 'kvd/queue/q/schedule/deep', value: `{"everyMs":9e6,"x":${DEEP}}` },
   {

@@ -171,7 +171,7 @@ test('seeds are fixed, except in a search, whose seed reproduces its failures', 
     'test/draw.ts',
     `import * as fc from 'fast-check';
      import { testSeed } from './support/random.js';
-     console.error('drawn', testSeed(), ...(await fc.sample(fc.integer(), { numRuns: 3, unbiased: true })));`,
+     console.error('drawn', testSeed(), ...(await fc.sample(fc.noBias(fc.integer()), { numRuns: 3 })));`,
   );
   const drawn = ({ stdout }: { stdout: string }) => /^drawn .*/m.exec(stdout)?.[0];
   const fixed = drawn(checkout.run(['--ci']));
