@@ -8,7 +8,7 @@ import { scaled } from '../support/scale.js';
 import { ExampleCluster, installProject } from './support/example-cluster.js';
 import { ExampleLoad } from './support/example-load.js';
 
-const project = installProject(t, 'node-sqlite3-wasm@0.8');
+const project = installProject(t);
 const FLAGS = ['--snapshotSlots=20'];
 const WRITERS = 6;
 
@@ -102,6 +102,7 @@ t.test('the SQLite database survives crashes, a wiped disk and a replaced member
     insert(null),
     ['INSERT OR FAIL INTO notes VALUES (1), (NULL)'],
     ['INSERT nonsense'],
+    ['INSERT INTO notes VALUES (9007199254740993) RETURNING name'],
     [...insert('a'), 'b'],
   ])
     await t.rejects(cluster.call(2, '/execute', [insert('rolled back'), failing]), {
@@ -120,6 +121,10 @@ t.test('the SQLite database survives crashes, a wiped disk and a replaced member
     cluster.call(3, '/query', ['WITH one AS (SELECT 1) INSERT INTO notes SELECT * FROM one']),
     /readonly/,
   );
+
+  t.strictSame(await cluster.call(3, '/query', ['SELECT typeof(?) AS a, typeof(?) AS b', 1, 1.5]), [
+    { a: 'integer', b: 'real' },
+  ]);
 
   const load = new ExampleLoad(cluster, '/execute', (name) => [insert(name)], WRITERS);
   await drill(t, cluster, load, async (id) => {

@@ -11,14 +11,14 @@ import { jsonLines, kvctlBin, root, runProgram } from '../../support/cluster.js'
 import { http, peersOf, until } from '../../support/kvd-process.js';
 import { call } from './admin.js';
 
-/** Returns a project that has kvd and `packages` installed, with the examples and the programs of this folder. */
-export function installProject(t: Test, ...packages: string[]): string {
+/** Returns a project that has kvd installed, with the examples and the programs of this folder. */
+export function installProject(t: Test): string {
   const project = mkdtempSync(path.join(tmpdir(), 'kvd-log-project-'));
   t.teardown(() => rmSync(project, { recursive: true, force: true }));
   execFileSync('npm', ['run', '--silent', 'pack', '--', '--out', project], { cwd: root, stdio: 'pipe' });
   const archive = readdirSync(project).find((name) => /^kvd-\d/.test(name));
   writeFileSync(path.join(project, 'package.json'), '{ "private": true }');
-  execFileSync('npm', ['install', '--no-audit', '--no-fund', `./${archive}`, ...packages], {
+  execFileSync('npm', ['install', '--no-audit', '--no-fund', `./${archive}`], {
     cwd: project,
     stdio: 'pipe',
   });
