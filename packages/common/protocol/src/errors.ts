@@ -204,7 +204,8 @@ export const ERRORS = {
   KVD_NONDETERMINISTIC: meaning(409, 1, 'not-done', false),
   /**
    * The state machine given to `kvd/log` has thrown, or does not fit its log. The replica has stopped. `cause` has the
-   * exception, and `index` identifies the command. Correct the program, and open the log again.
+   * exception, and `index` identifies the command, or the first of those in an `aroundApply()`.
+   * Correct the program, and open the log again.
    */
   KVD_MACHINE_FAILED: meaning(500, 3, 'unknown', false),
   /**

@@ -269,7 +269,7 @@ export function runInTransaction(machine: Pick<Machine, 'aroundApply'>, run: () 
     synchronous(
       machine.aroundApply?.(() => {
         try {
-          if (!mayRun) throw new TypeError('it must call run() exactly once, before it returns');
+          if (!mayRun) throw new TypeError('aroundApply() must call run() exactly once, before it returns');
           mayRun = false;
           return run();
         } catch (error) {
