@@ -62,11 +62,14 @@ for (const [inFlight, allowed] of Object.entries(PER_1000)) {
   });
 }
 
-/** The same, with a watch open at each follower: an unbatched put costs one more notification for each follower. */
+/**
+ * The same, with a watch open at each follower. Each slot costs one more message for each follower, which learns at once that
+ * the slot is chosen, and so applies it at the same time as the leader.
+ */
 const WATCHED_PER_1000: Record<number, Pick<Counts, 'messages' | 'frames'>> = {
   1: { messages: 6_320, frames: 6_080 },
-  64: { messages: 69, frames: 65 },
-  1024: { messages: 4, frames: 4 },
+  64: { messages: 99, frames: 97 },
+  1024: { messages: 6, frames: 6 },
 };
 
 for (const [inFlight, allowed] of Object.entries(WATCHED_PER_1000)) {
