@@ -31,7 +31,7 @@ t.test(
       queue.add(
         { takesMs: Math.floor(random() * 40) },
         // On a busy machine, healthy workers also lose their short leases. Each loss costs an attempt.
-        { id: `order-${index}`, delayMs: random() < 0.2 ? 300 : 0, attempts: 1_000, backoffMs: 1 },
+        { id: `order-${index}`, delayMs: random() < 0.2 ? 300 : 0, attempts: 1_000, backoffMs: 1, keepMs: 0 },
       );
     await Promise.all(Array.from({ length: JOBS / 2 }, (_, index) => add(index)));
     await untilDone(5);
@@ -234,6 +234,7 @@ t.test('kvctl queue', async (t) => {
     `{"data":${data},`,
   );
   t.match(await work('1', 'echo again: $KVD_JOB_ATTEMPT'), { stdout: 'again: 1\n' });
+  t.match(await kvctl('drop', 'mails', 'a'), { code: 0 }, 'the id of a completed job is kept');
   t.match(await kvctl('drop', 'mails', 'a'), { code: 1 });
   t.match(await kvctl('work', 'mails'), { code: 2 });
 

@@ -219,7 +219,7 @@ test('a restored key is reattached to its lease, or is left out if that lease no
   ]);
   t.match((await send('POST', '/v1/restore', body)).json(), { put: 1, withoutLease: 1 });
   t.match(linesOf(await send('GET', '/v1/kv')), [{ key: 'a', lease: alive }]);
-  t.match((await send('POST', '/v1/restore', body)).json(), { put: 0, same: 2 });
+  t.match((await send('POST', '/v1/restore', body)).json(), { put: 0, same: 1, withoutLease: 1 });
 });
 
 test('a restore too large for one transaction is rejected with its size, or is applied in parts', async (t) => {

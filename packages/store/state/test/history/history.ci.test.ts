@@ -373,6 +373,8 @@ for (const kind of KINDS) {
       }
       await assert.rejects(getAt(state, name, states.length), { code: 'KVD_FUTURE_REVISION' });
     }
+    // The first flush may only store a snapshot that an earlier step has captured.
+    await flush(state);
     await flush(state);
     await call<void>((done) => state.scrub(done));
     await call<void>((done) => state.reload(done));
