@@ -52,6 +52,7 @@ export const RECOVER_COMMANDS: CommandRows = {
     options: survivorOptions,
     epilogue: RECOVER_PLAN_HELP,
     run: async (context, args) => {
+      requireReplicaPlatform();
       const { areLogs, printPlan } = await importLogRecovery();
       if (areLogs(args.directories)) return printPlan(context.out, args);
       return withRecovery(context, args, async ({ plan }) => {
@@ -78,6 +79,7 @@ export const RECOVER_COMMANDS: CommandRows = {
     },
     epilogue: RECOVER_APPLY_HELP,
     run: async (context, args) => {
+      requireReplicaPlatform();
       checkDirectory(args.data);
       const { areLogs, applyPlan } = await importLogRecovery();
       if (areLogs(args.directories)) return applyPlan(context.out, args);
@@ -146,7 +148,6 @@ function withRecovery<T>(
   work: (recovery: Recovery, recoveryModule: RecoveryModule) => Promise<T>,
 ): Promise<T> {
   const skipRequests = skip.map(parseSkip);
-  requireReplicaPlatform();
   return withRecoveryModule(
     (recoveryModule) =>
       withScratchDirectory(scratch, 'recover', async (scratchDir) => {
