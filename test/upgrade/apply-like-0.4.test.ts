@@ -210,7 +210,16 @@ test('a cluster of 0.4.0 that is stuck on a nested schedule starts after the upg
   timeout: 200_000,
 }, async (t) => {
   let program = released.kvd;
-  const cluster = await startCluster({ replicas: 3, programOf: () => program });
+  // 0.4.0 gets stuck where JSON.stringify() is recursive, as it was in the Node.js of its time.
+  const preload = path.join(
+    t.testdir({ 'flag.cjs': "require('node:v8').setFlagsFromString('--no-json-stringify-fast-path');" }),
+    'flag.cjs',
+  );
+  const cluster = await startCluster({
+    replicas: 3,
+    programOf: () => program,
+    env: { NODE_OPTIONS: `--require "${preload}"` },
+  });
   t.teardown(() => cluster.close());
   await cluster.waitFor(
     'version 6',
