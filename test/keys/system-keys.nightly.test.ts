@@ -137,7 +137,7 @@ t.test('erasing a job erases its descendants, and the copy of its result', async
   };
   const start = async (id: string): Promise<void> => {
     await roots.add(`secret-${id}`, { id });
-    await until(async () => (await kv.count({ prefix: `kvd/queue/roots/wait/${id}/` })) === 2, 'the child');
+    await until(async () => (await roots.get(id))?.waits?.end !== undefined, 'the child');
     await until(
       async () => (await kv.get(`kvd/queue/roots/suspended/${id}`)) !== undefined,
       'the suspension',
@@ -188,7 +188,7 @@ t.test('erasing a job erases a retried child, but no later job with its id', asy
     client: (id: string) => parents.erase(id),
     http: (job: string) => post('erase', { queue: parents.name, job }),
   };
-  const fates = ['retried', 'reused', 'replaced', 'loaded'];
+  const fates = ['retried', 'reused', 'replaced', 'loaded', 'unlinked'];
   const ids = Object.keys(erasers).flatMap((api) => fates.map((fate) => `${api}-${fate}`));
   for (const id of ids) {
     await parents.add(`patient-${id}`, { id });
@@ -213,6 +213,9 @@ t.test('erasing a job erases a retried child, but no later job with its id', asy
     await erase(id);
     t.match(await children.get(id), { data: 'another patient' }, 'a replacement in one transaction');
     await children.retry(`${api}-loaded`);
+    await children.retry(`${api}-unlinked`);
+    // In the dump of an earlier release, a retried child does not name its parent.
+    await kv.delete(`kvd/queue/retried/parent/${api}-unlinked`);
   }
 
   const prefix = 'kvd/queue/retr';
@@ -220,12 +223,14 @@ t.test('erasing a job erases a retried child, but no later job with its id', asy
   await kv.delete({ prefix });
   await kvctl('load', file);
   for (const [api, erase] of Object.entries(erasers)) {
+    t.notMatch(await erase(`${api}-loaded`), { childrenUnknown: true });
+    t.equal(await children.get(`${api}-loaded`), undefined);
     t.match(
-      await erase(`${api}-loaded`),
+      await erase(`${api}-unlinked`),
       { childrenUnknown: true },
       'a load hides whether it is the same job',
     );
-    t.ok(await children.get(`${api}-loaded`));
+    t.ok(await children.get(`${api}-unlinked`));
   }
 });
 
