@@ -62,6 +62,8 @@ class Trial {
   private readonly ended = new Promise<void>((resolve) => {
     this.onEnded = resolve;
   });
+  /** Asking a failed job to cancel retries it. The explorer checks retries, so this trial ends with the failure. */
+  private resultBeforeRetry: TrialResult | undefined;
   private changedMs = 0;
   private isOver = false;
   private isInterrupting = false;
@@ -90,6 +92,7 @@ class Trial {
     this.isOver = true;
     await Promise.all(this.requests);
     const [job, counters] = await Promise.all([queue.get(ID), kv.list({ prefix: COUNTERS })]);
+    if (this.resultBeforeRetry !== undefined) return this.resultBeforeRetry;
     if (job === undefined) oracle.report('ends', 'the job has vanished');
     else oracle.onJobEnded(job);
     if (counters.some((counter) => counter.text() !== '1'))
@@ -136,6 +139,8 @@ class Trial {
     this.changedMs = this.cluster.nowMs;
     if (key.endsWith(POSTPONEMENT_RECORD))
       this.oracle.report('same-observations', `a job is postponed: ${value}`);
+    if (traced === `/failed/${ID}` && value === undefined)
+      this.resultBeforeRetry ??= { violation: this.oracle.violation, trace: [...this.oracle.trace] };
     if (traced === `/done/${ID}` || traced === `/failed/${ID}`)
       this.cluster.after(INTERRUPTION_DELAY_MS_MAX, this.onEnded);
     if (!POSITION.test(key) || this.isInterrupting) return;
