@@ -3,8 +3,9 @@ import { connect, op } from '@kvd/client';
 
 const kv = await connect({ endpoints: process.argv[2] ?? '127.0.0.1:15000' });
 const mails = kv.queue('mails');
+// `keepMs: 0` frees each id when its job completes, so that you can run this program again.
 for (const name of ['ann', 'bob'])
-  await mails.add({ name }, { id: `welcome-${name}`, attempts: 2, backoffMs: 10 });
+  await mails.add({ name }, { id: `welcome-${name}`, attempts: 2, backoffMs: 10, keepMs: 0 });
 await kv.put('address/ann', 'ann@example.com');
 await kv.delete('address/bob');
 
