@@ -58,13 +58,14 @@ export interface Machine<Command = unknown, Result = unknown> {
    * replicas, so no result may depend on it.
    *
    * No result is delivered, no read runs and no other method is called before it has returned. If it throws, or `apply()` does,
-   * the replica stops, and none of those commands counts as applied. So roll the transaction back then.
+   * the replica stops, and `durableIndex()` decides at the next start which commands are applied again. So roll the
+   * transaction back then.
    */
   aroundApply?(run: () => number): void;
   /**
    * Captures the state at the call. The chunks are read later, while `apply()` goes on, and must not reflect later
    * commands. A generator function is refused, because its body does not run at the call. Unless the machine has
-   * `durableIndex()`, the first snapshot is that of index 0.
+   * `durableIndex()`, the first snapshot is that of index 0. The next is taken only when the log has stopped reading this one.
    *
    * `position` is what `restore()` will be told. Write a format that every program of that version can read. If this fails,
    * the replica goes on, reports the error in `status()`, and tries again in 5 s.

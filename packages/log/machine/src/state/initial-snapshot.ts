@@ -21,6 +21,8 @@ import type { StateParts } from './state-parts.js';
 const NAME = 'initial-snapshot';
 
 export class InitialSnapshot {
+  /** True until the machine's chunks have been read. Its next snapshot may reuse their source, such as a file. */
+  isWriting = false;
   private isWanted = false;
 
   constructor(
@@ -75,12 +77,16 @@ export class InitialSnapshot {
         inBlocks(chunks, PAGE_BYTES_MAX, this.chunkCheckOf(chunks)),
         this.abandoned,
       );
-      void queue.run(() =>
-        this.write(version, machineBlocks).catch((error: unknown) => {
+      this.isWriting = true;
+      void queue.run(async () => {
+        try {
+          await this.write(version, machineBlocks);
+        } catch (error) {
           onFailure(error);
-          return release({ machineBlocks });
-        }),
-      );
+          await release({ machineBlocks });
+        }
+        this.isWriting = false;
+      });
     } catch (error) {
       onFailure(error);
     }

@@ -240,7 +240,7 @@ export class MachineState implements StateMachine, StateParts {
 
   get isSnapshotDue(): boolean {
     const { head } = this.metadata;
-    if (!this.isAtSlotBoundary || !this.mayCapture) return false;
+    if (!this.isAtSlotBoundary || !this.mayCapture || this.initial.isWriting) return false;
     // Release 0.9.0 finds the index only through a file of the snapshot's own slot.
     if (this.commands.isAhead(head.slot) && !this.schedule.isWanted) return false;
     // The last two cases let a later version of the program recover without a peer.
@@ -306,7 +306,8 @@ export class MachineState implements StateMachine, StateParts {
   // Snapshots
 
   captureSnapshot(): Slot {
-    this.writer.capture(this.metadata);
+    // A replica that stops asks although no snapshot is due.
+    if (!this.initial.isWriting) this.writer.capture(this.metadata);
     return this.appliedThrough;
   }
 

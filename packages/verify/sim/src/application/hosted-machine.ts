@@ -136,6 +136,8 @@ export class HostedMachine implements Machine<NumberedCommand> {
   snapshot(position: StatePosition): SnapshotChunks {
     let chunks: SnapshotChunks = [];
     this.process.guard(() => {
+      if (this.unreadSnapshots.size > 0)
+        throw safety('snapshot', `${this.process.name} takes a snapshot while another is open`);
       const read = this.checked.snapshot(position);
       this.unreadSnapshots.add(read);
       chunks = this.readLater(this.index, this.isCorrupt, read);
