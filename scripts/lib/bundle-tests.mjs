@@ -41,7 +41,10 @@ export class TestBundle {
       sourcesContent: false,
       // Without this, esbuild would follow the `paths` of tsconfig files.
       tsconfigRaw: {},
-      alias: { 'async-hook-domain': path.join(root, 'scripts/lib/test-domain.mjs') },
+      alias: {
+        'async-hook-domain': path.join(root, 'scripts/lib/test-domain.mjs'),
+        '@tapjs/typescript': path.join(root, 'scripts/lib/test-typescript.mjs'),
+      },
       plugins: [compiledSources, installedLibraries, originalLocations],
       banner: { js: `const require = process.getBuiltinModule('module').createRequire(import.meta.url);` },
       logLevel: 'silent',
