@@ -2,6 +2,7 @@
  * Runs one program, one event at a time. Between two events it lists what can happen next, and a chooser decides.
  * Afterward an operator repairs the job as the manual says.
  */
+import { setTimeout as sleep } from 'node:timers/promises';
 import type { JobHistoryEvent, KvdClient, RetryOptions } from '@kvd/client';
 import { type KvdError, op } from '@kvd/store-protocol';
 import type { Deployment } from './deployment.js';
@@ -136,6 +137,8 @@ class Trial {
     cluster.wallMs += 1;
     await run?.();
     await cluster.settle();
+    // A suspect of a crash waits for its previous run, which a timer of one ms ends. This later timer fires after that one.
+    if (this.hasLostWorker && label.startsWith('dispatch')) await sleep(1).then(() => cluster.settle());
     while (interpreter.timeouts.size > 0) await cluster.until(Promise.all(interpreter.timeouts));
     const cutOff = [...interpreter.activities].filter(({ run }) => run.job.state !== 'running');
     for (const activity of cutOff) activity.end('throws');
