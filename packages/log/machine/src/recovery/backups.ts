@@ -104,7 +104,7 @@ export class Backups {
     const head = state.snapshots.latest?.head;
     const isStored = head !== undefined && head.slot >= backup.slot && head.index >= backup.index;
     const mayOpen = isStored && refusal === null;
-    const isWriting = isTakingSnapshot && !log.slots.hasFailed;
+    const isWriting = (isTakingSnapshot || state.initial.isWriting) && !log.slots.hasFailed;
     const problem = refusal?.message || state.writer.error || backup.openError;
     const waitingFor = `a snapshot of this replica's state${problem === '' ? '' : ` (${problem})`}`;
     if (!this.check(backup, isWriting || (mayOpen && backup.openError === ''), waitingFor)) return;

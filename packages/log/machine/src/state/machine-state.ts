@@ -46,8 +46,8 @@ export class MachineState implements StateMachine, StateParts {
   readonly queue: SnapshotQueue;
   readonly writer: SnapshotWriter;
   readonly loader: SnapshotLoader;
+  readonly initial: InitialSnapshot;
   readonly sessionIdleMs: number;
-  private readonly initial: InitialSnapshot;
   private readonly hasher: ContentHasher;
   private applier: SlotApplier;
   /** The tables that reloads have replaced, until the metadata has caught up with the machine. */
