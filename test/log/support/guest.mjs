@@ -7,8 +7,9 @@ import { connect } from 'node:net';
 import v8 from 'node:v8';
 
 function surroundings() {
-  // Node.js defines some globals when they are first read.
-  for (const name of Object.getOwnPropertyNames(globalThis)) void globalThis[name];
+  // Node.js defines some globals when they are first read. It warns about reading `localStorage`.
+  for (const name of Object.getOwnPropertyNames(globalThis))
+    if (name !== 'localStorage') void globalThis[name];
   const builtIns = [
     globalThis,
     Promise,
