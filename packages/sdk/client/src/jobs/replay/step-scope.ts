@@ -14,7 +14,6 @@ import { NESTED_STEP_SEPARATOR } from '@kvd/store-protocol';
 import type { StepAttempt } from './step-options.js';
 
 const runningScope = new AsyncLocalStorage<StepScope>();
-/** How many step functions are running in this process. */
 
 class Numbering {
   private readonly taken = new Set<string>();
