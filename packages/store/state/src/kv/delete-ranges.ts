@@ -170,6 +170,8 @@ export function liveKeysIn(
 
 /** Returns the keys of one deletion that covers two ranges, or an error if there are too many. Both have all records. */
 export function joinDeletion(lower: DeleteSet, upper: DeleteSet): DeleteSet | ErrorResult {
+  // A copy would not be contiguous, and scans would have to read its keys.
+  if (lower.length === 0) return upper;
   return withinDeletionLimits(lower.with(upper.keys.map((key, i) => [key, upper.recordAt(i)])));
 }
 

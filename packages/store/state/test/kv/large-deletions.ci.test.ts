@@ -3,7 +3,7 @@
  * same as if the keys were deleted one by one. The tests count reads rather than measure time.
  */
 import { deepStrictEqual, strictEqual } from 'node:assert';
-import { type Command, type CommandResult, encodeCommand } from '@kvd/store-protocol';
+import { CLUSTER_VERSION, type Command, type CommandResult, encodeCommand } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { LeaseTable } from '../../src/lease/lease-table.js';
 import { type KeyRange, MemoryContent, MemoryStore, type RangeReader } from '@kvd/storage';
@@ -11,6 +11,7 @@ import { KvState } from '../../src/kv-state.js';
 import { putRecord } from '../../src/kv/kv-record.js';
 import { initialStateOps, freshState } from '../../src/persistence/state-loader.js';
 import { generationPrefix, kvKey } from '../../src/persistence/state-records.js';
+import { setClusterVersion } from '../cluster-version.js';
 import {
   apply,
   batch,
@@ -19,6 +20,7 @@ import {
   delRange,
   flush,
   put,
+  putAll,
   randomFrom,
   run,
   scanAll,
@@ -230,5 +232,19 @@ test('a scan does not read the keys of a range deletion that is not on disk yet,
   await run(state, [delRange(name(0), name(249))]);
   t.equal((await scanAll(state)).length, 1);
   const deleted = kvKey(generationPrefix(freshState().head.generation), name(100));
+  t.ok(store.lastRanges.every(({ gte, lt }) => deleted.compare(gte) < 0 || deleted.compare(lt) >= 0));
+});
+
+test('nor does it read those of a deletion of everything, which spares the keys below kvd/', async (t) => {
+  const { state, store } = open(2);
+  await setClusterVersion(state, CLUSTER_VERSION);
+  await run(state, [putAll(['kvd/kept', 'user/1', 'user/2', 'user/3'])]);
+  await flush(state);
+  await run(state, [delRange('', '')]);
+  t.same(
+    (await scanAll(state)).map(({ key }) => text(key)),
+    ['kvd/kept'],
+  );
+  const deleted = kvKey(generationPrefix(freshState().head.generation), 'user/2');
   t.ok(store.lastRanges.every(({ gte, lt }) => deleted.compare(gte) < 0 || deleted.compare(lt) >= 0));
 });
