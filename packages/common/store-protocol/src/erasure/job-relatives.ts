@@ -28,6 +28,8 @@ type Version = Pick<Entry, 'value' | 'createRevision' | 'modRevision'> & {
 const SINGLE_READS_MAX = 16;
 
 export interface VersionReader {
+  /** Unlike a scan, this does not have to pass over the deleted keys that follow, such as those of thousands of children. */
+  get(key: Uint8Array): Promise<Version | undefined>;
   current(range: KeyRange): AsyncIterable<Version>;
   /** The versions that were overwritten or deleted, as far as the history has them. */
   former(range: KeyRange): AsyncIterable<Version>;
@@ -74,7 +76,7 @@ export async function findJobRelatives(reader: VersionReader, root: JobErasureTa
     }
   }
   // Links may be in the compacted history. The age of the job proves nothing, because an earlier one may have had its id.
-  const isPartial = hasUncertainChild || (await reader.compactRevision(keyOf(root, 'job'))) > 0;
+  const isPartial = hasUncertainChild || (await reader.compactRevision(rangeOfKey(keyOf(root, 'job')))) > 0;
   return { relatives: relatives.reverse(), isPartial, keepsQuotes };
 }
 
@@ -147,15 +149,15 @@ async function relationOf(
   parent: JobErasureTarget,
   { child, revision }: Link,
 ): Promise<'child' | 'former child' | 'uncertain' | 'unrelated'> {
-  const [half] = await all(reader.current(keyOf(child, 'parent')));
+  const half = await reader.get(keyOf(child, 'parent'));
   const named = half === undefined ? null : jobTargetOf(parseRecordJson(Buffer.from(half.value).toString()));
   if (named !== null && nameOf(named) === nameOf(parent)) return 'child';
-  const [record] = await all(reader.current(keyOf(child, 'job')));
+  const record = await reader.get(keyOf(child, 'job'));
   if (record === undefined) return named === null ? 'child' : 'unrelated';
   if (record.createRevision > revision) return 'unrelated';
   if (named !== null) return 'uncertain';
-  const ends = await all(reader.current(keyOf(child, 'done')), reader.current(keyOf(child, 'failed')));
-  if (ends.length > 0 && record.modRevision <= revision) return 'child';
+  const end = (await reader.get(keyOf(child, 'done'))) ?? (await reader.get(keyOf(child, 'failed')));
+  if (end !== undefined && record.modRevision <= revision) return 'child';
   // Only adding a job writes its record. A replacement in one transaction keeps the `createRevision`.
   const hasNamedParent = (await parentsOf(reader, child)).some(
     ({ job, sinceRevision }) => nameOf(job) === nameOf(parent) && sinceRevision >= record.modRevision,
@@ -172,7 +174,7 @@ async function copiesOfResult(reader: VersionReader, child: JobErasureTarget): P
   )) {
     const key = Buffer.from(text);
     if (key.length > KEY_BYTES_MAX) continue;
-    const [current] = await all(reader.current(rangeOfKey(key)));
+    const current = await reader.get(key);
     // A wait names its child, unless a result of the maximum size has displaced `sinceMs` and `child`.
     if (current !== undefined && waitWithoutValue(current.value)['sinceMs'] !== undefined) continue;
     const wait = (await all(reader.former(rangeOfKey(key)))).findLast((version) => {
@@ -191,8 +193,8 @@ async function copiesOfResult(reader: VersionReader, child: JobErasureTarget): P
  */
 async function quotesOfError(reader: VersionReader, root: JobErasureTarget): Promise<JobRelative[]> {
   const quotes: JobRelative[] = [];
-  const versionsOf = (range: KeyRange): Promise<Version[]> =>
-    all(reader.former(range), reader.current(range));
+  const versionsOf = (key: Uint8Array): Promise<Version[]> =>
+    all(reader.former(rangeOfKey(key)), reader.current(rangeOfKey(key)));
   const quote = (key: Uint8Array, { modRevision }: Version): JobRelative => ({
     target: { type: 'key', key },
     isLinked: false,
@@ -208,17 +210,17 @@ async function quotesOfError(reader: VersionReader, root: JobErasureTarget): Pro
     for (const [text, parent] of waits) {
       const key = Buffer.from(text);
       if (key.length > KEY_BYTES_MAX) continue;
-      const versions = await versionsOf(rangeOfKey(key));
+      const versions = await versionsOf(key);
       const failure = versions.findLast((wait) => isFailureOf(wait, job));
       if (failure === undefined) continue;
       // The state machine finds the root's current failure. Another outcome must stay, because the parent may have to replay it.
-      const [current] = await all(reader.current(rangeOfKey(key)));
+      const current = await reader.get(key);
       const isOver = current !== undefined && waitWithoutValue(current.value)['endMs'] !== undefined;
       if (!isOver || (job !== root && isFailureOf(current, job))) quotes.push(quote(key, failure));
       if (failed.has(nameOf(parent))) continue;
       failed.set(nameOf(parent), parent);
       const errors = await versionsOf(keyOf(parent, 'failed'));
-      if (errors.length > 0) quotes.push(quote(keyOf(parent, 'failed').from, failure));
+      if (errors.length > 0) quotes.push(quote(keyOf(parent, 'failed'), failure));
     }
   }
   return quotes;
@@ -240,7 +242,7 @@ interface Parent {
 
 /** The jobs that `parent/ID` names or has named. */
 async function parentsOf(reader: VersionReader, child: JobErasureTarget): Promise<readonly Parent[]> {
-  const range = keyOf(child, 'parent');
+  const range = rangeOfKey(keyOf(child, 'parent'));
   return (await all(reader.current(range), reader.former(range))).flatMap(({ value, modRevision }) => {
     const record = (parseRecordJson(Buffer.from(value).toString()) ?? {}) as { readonly name?: unknown };
     const job = jobTargetOf(record);
@@ -259,8 +261,8 @@ function nameOf({ queue, id }: JobErasureTarget): string {
   return `${queue}/${id}`;
 }
 
-function keyOf({ queue, id }: JobErasureTarget, kind: string): KeyRange {
-  return rangeOfKey(Buffer.from(`${queuePrefix(queue)}${kind}/${id}`));
+function keyOf({ queue, id }: JobErasureTarget, kind: string): Uint8Array {
+  return Buffer.from(`${queuePrefix(queue)}${kind}/${id}`);
 }
 
 async function all(...sources: readonly AsyncIterable<Version>[]): Promise<Version[]> {

@@ -15,7 +15,7 @@ import type { Caller } from '../requests/caller.js';
 import type { ClusterVersionCache } from './cluster-version.js';
 import { warn } from './warn.js';
 
-type HistoryReads = Pick<Reads, 'scan' | 'history' | 'compactRevisionOf'>;
+type HistoryReads = Pick<Reads, 'get' | 'scan' | 'history' | 'compactRevisionOf'>;
 
 const NO_RELATIVES: JobRelatives = { relatives: [], isPartial: false, keepsQuotes: false };
 
@@ -58,6 +58,7 @@ async function familyOf(
 ): Promise<JobRelatives> {
   const readOptions = { ...commonOptionsOf(options), consistency: 'linearizable' } as const;
   const reader: VersionReader = {
+    get: (key) => reads.get(key, readOptions),
     current: (range) => reads.scan({ ...range, ...readOptions }),
     async *former(range) {
       for await (const { events } of reads.history({ ...range, ...readOptions }))

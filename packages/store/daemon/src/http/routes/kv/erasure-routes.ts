@@ -103,16 +103,16 @@ function checkPermission(call: HttpCall, { replica }: ErasureRouteTargets, targe
 function versionReaderOf(call: HttpCall, { requesters }: ErasureRouteTargets): VersionReader {
   const requester = requesters.forToken(INTERNAL_TOKEN);
   const { socket } = call.request;
+  const read = { timeoutMs: call.timeoutMs, consistency: 'linearizable' } as const;
   const readHistory = async (range: KeyRange, start: HistoryPosition): Promise<HistoryPage> => {
-    const request = {
-      type: 'history',
-      timeoutMs: call.timeoutMs,
-      consistency: 'linearizable',
-      limit: 0,
-    } as const;
-    return expectResponse(await requester.request({ ...request, ...range, start }, socket), 'history');
+    const request = { type: 'history', ...read, ...range, start, limit: 0 } as const;
+    return expectResponse(await requester.request(request, socket), 'history');
   };
   return {
+    async get(key) {
+      const request = { type: 'get', ...read, key, revision: 0 } as const;
+      return expectResponse(await requester.request(request, socket), 'entry').entry ?? undefined;
+    },
     async *current(range) {
       for (let from: Uint8Array | null = range.from; from !== null;) {
         const page: ScanPage = expectResponse(
