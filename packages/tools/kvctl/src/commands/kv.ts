@@ -141,7 +141,7 @@ export const KEY_COMMANDS: CommandRows = {
     globalOptions: KEY_WRITE_OPTIONS,
     options: {
       key: optionalText('the key'),
-      prefix: optionalText('delete all keys with this prefix'),
+      prefix: optionalText('delete all keys with this non-empty prefix'),
       'if-revision': number('delete it only if the key was last modified at this revision'),
     },
     epilogue: 'Exits with 1 when the condition is false.',

@@ -114,7 +114,7 @@ export const KEY_ROUTES: Routes = {
     operationId: 'deletePrefix',
     tag: 'keys',
     summary: 'Delete all keys with a prefix',
-    requiredQuery: { prefix: { ...string('The prefix.'), minLength: 1 } },
+    requiredQuery: { prefix: { ...string('The prefix, which must not be empty.'), minLength: 1 } },
     query: {
       limit: limit(
         'Delete only the first keys, at most this many. Repeat the request until `more` is false. It cannot have ' +
