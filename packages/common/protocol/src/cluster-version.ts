@@ -42,12 +42,14 @@ export const LOG_CAPABILITIES = {
   'snapshot-window': 12,
   /** `kvd/log` tells a retry from another command with the same id by a checksum, and not by SHA-256. */
   'crc-fingerprints': 12,
+
+  // Release 0.11.0
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;
 
 /** The highest cluster version that this release supports. */
-export const CLUSTER_VERSION: number = 12;
+export const CLUSTER_VERSION: number = 13;
 
 /** The oldest release whose replicas may connect. */
 export const OLDEST_PEER_RELEASE = '0.9.0';
