@@ -46,8 +46,9 @@ export const ERRORS = {
   KVD_PROTOCOL_VERSION: meaning(400, 4, 'not-done', false),
   /**
    * Another cluster has replaced the one that the client was connected to, as after a restore from a backup. Call
-   * `connect()` again, and discard any data that you have cached. If `connect()` itself fails, the endpoints belong to
-   * different clusters: the list is wrong, or a replica has founded a second cluster. In `replayLog()`, the backup and the
+   * `connect()` again, and discard any data that you have cached. It also means that the endpoints belong to
+   * different clusters: the list is wrong, or a replica has founded a second cluster. Then `connect()` fails, or the client
+   * closes as soon as a late endpoint answers. In `replayLog()`, the backup and the
    * directory are of different histories.
    */
   KVD_WRONG_CLUSTER: meaning(400, 4, 'not-done', false),

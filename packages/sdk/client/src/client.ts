@@ -113,8 +113,8 @@ const HANDSHAKE_MS = 2_000;
  * - KVD_SESSION_EXPIRED: the cluster no longer has this client's session, so it cannot determine whether it applied the
  *   mutation.
  * - KVD_OVERLOADED: too many operations are pending. Await some of them first.
- * - KVD_WRONG_CLUSTER: another cluster has replaced this client's cluster, as after a restore. The client is closed;
- *   call connect() again.
+ * - KVD_WRONG_CLUSTER: another cluster has replaced this client's cluster, as after a restore, or an endpoint that
+ *   answered late belongs to another cluster. The client is closed; call connect() again.
  * - KVD_CLOSED: the client was closed, or the AbortSignal fired before the request was sent.
  *
  * `error.outcome` is 'not-done' if the operation definitely had no effect, and 'unknown' otherwise. A mutation can fail

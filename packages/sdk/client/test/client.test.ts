@@ -3,7 +3,7 @@
  * and how its promises settle.
  */
 import { compare, connect, KvdClient, op, parseEndpoints, tlsFor } from '@kvd/client';
-import { type Response, SESSION_IN_FLIGHT_MAX } from '@kvd/store-protocol';
+import { KvdError, type Response, SESSION_IN_FLIGHT_MAX } from '@kvd/store-protocol';
 import path from 'node:path';
 import { freePorts } from '@kvd/processes';
 import t from 'tap';
@@ -67,20 +67,45 @@ t.test('a leader of another cluster is not used, even if it responds late', asyn
   t.equal(other.replica(1).requests.length, 0);
 });
 
-/**
- * The error with which a connection to the endpoints fails. The client gives the other endpoints only a short time to
- * respond, which a busy machine may exceed, so there are several attempts.
- */
+/** The error of connect(), or of the first call that fails if the other cluster answers after it. */
 async function objectionTo(endpoints: readonly string[]): Promise<unknown> {
-  for (let attempt = 0; attempt < 20; attempt += 1) {
-    const error = await connect({ endpoints }).then(
-      (kv) => kv.close(),
-      (reason: unknown) => reason,
-    );
-    if (error !== undefined) return error;
+  try {
+    await using kv = await connect({ endpoints });
+    for (;;) await kv.get('a');
+  } catch (error) {
+    return error;
   }
-  return undefined;
 }
+
+for (const lateness of ['is slow', 'is down at first'])
+  t.test(`an endpoint of another cluster that ${lateness} closes the client`, async (t) => {
+    const [ours, other] = await Promise.all([FakeCluster.start(1), FakeCluster.start(1)]);
+    t.teardown(() => Promise.all([ours.close(), other.close()]));
+    other.clusterId = 'd'.repeat(32);
+    const endpoints = [...ours.endpoints, ...other.endpoints];
+    const release = Promise.withResolvers<void>();
+    let isDown = lateness === 'is down at first';
+    const kv = await KvdClient.connect({ endpoints }, (address, options, events) => {
+      if (ours.endpoints.includes(address)) return openSocket(address, options, events);
+      const socket = openSocket(address, options, {
+        ...events,
+        onWelcome: (welcome) => {
+          if (!isDown) return void release.promise.then(() => events.onWelcome(welcome));
+          socket.close();
+          events.onClosed(new KvdError('KVD_UNAVAILABLE', 'down'));
+        },
+      });
+      return socket;
+    });
+    t.teardown(() => kv.close());
+    await kv.put('a', '1');
+    isDown = false;
+    release.resolve();
+    let error: unknown;
+    while (error === undefined) await kv.get('a').catch((reason: unknown) => (error = reason));
+    t.match(error, { code: 'KVD_WRONG_CLUSTER', message: /belongs to a different cluster than / });
+    t.equal(other.replica(1).requests.length, 0);
+  });
 
 t.test('endpoints from two clusters are rejected, in any order and proportion', async (t) => {
   const [ours, other] = await Promise.all([FakeCluster.start(1), FakeCluster.start(2)]);

@@ -2,7 +2,6 @@
 import { type ErrorCode, KvdError, withCause } from '@kvd/store-protocol';
 import { setTimeout } from '@kvd/socket';
 import { type Connector, PROCESS_STALL_MS } from './connector.js';
-import { checkSameCluster } from './same-cluster.js';
 
 const POLL_INTERVAL_MS = 5;
 /** Error codes with which a replica rejects a client permanently. */
@@ -13,6 +12,10 @@ const PERMANENT_REJECTIONS: readonly (ErrorCode | undefined)[] = [
   // The port requires TLS, or the token does.
   'KVD_BAD_REQUEST',
 ];
+
+export function isPermanentRejection(code: ErrorCode | undefined): boolean {
+  return PERMANENT_REJECTIONS.includes(code);
+}
 
 export interface FirstConnectionOptions {
   readonly timeoutMs: number;
@@ -47,7 +50,6 @@ export async function waitForFirstConnection(
     if (failure !== null) throw failure;
     await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
   }
-  await checkSameCluster(connector);
 }
 
 /**
@@ -61,7 +63,7 @@ function failureOf(
   failsFast: boolean,
 ): KvdError | null {
   const codes = [...errors.values()].map((e) => (e instanceof KvdError ? e.code : undefined));
-  const rejection = codes.find((code) => PERMANENT_REJECTIONS.includes(code));
+  const rejection = codes.find(isPermanentRejection);
   if (rejection !== undefined && codes.every((code) => code === rejection))
     return new KvdError(rejection, `refused by every endpoint (${reasonsText(errors)})`, 'not-done');
   const haveAllFailed = [...errors.values()].every((error) => error !== undefined);

@@ -12,6 +12,7 @@ import { onAbort } from '../abort.js';
 import { Connector, type ConnectorOptions } from '../connection/connector.js';
 import { waitForFirstConnection, type FirstConnectionOptions } from '../connection/first-connection.js';
 import type { Link } from '../connection/link.js';
+import { SameClusterCheck } from '../connection/same-cluster.js';
 import { WatchManager } from '../watch/watch-manager.js';
 
 export type SenderDriverOptions = ConnectorOptions & Omit<SenderOptions, 'controlTimeoutMs' | 'wakeAt'>;
@@ -30,6 +31,7 @@ export class SenderDriver {
   readonly connector: Connector;
   readonly watches: WatchManager;
   private readonly sender: Sender<Link>;
+  private readonly sameCluster: SameClusterCheck;
   /** The earliest time at which the Sender has a timeout or a retry due. Infinity if it has none. */
   private nextWakeMs = Number.POSITIVE_INFINITY;
   private sweepTimer: NodeJS.Timeout | null = null;
@@ -73,6 +75,10 @@ export class SenderDriver {
       },
       now,
     );
+    this.sameCluster = new SameClusterCheck(this.connector, ({ code, message }) => {
+      this.failAll(code, message);
+      void this.close();
+    });
     this.watches = new WatchManager(
       {
         activeLink: () => this.connector.current,
@@ -112,12 +118,13 @@ export class SenderDriver {
     if (signal !== undefined && !operation.settled) this.abortOn(operation, signal);
   }
 
-  /** Connects for the first time. Resolves and rejects as waitForFirstConnection(). */
+  /** Connects for the first time. Rejects as waitForFirstConnection() and SameClusterCheck.start() do. */
   async connect(options: FirstConnectionOptions): Promise<void> {
     this.connecting = true;
     this.startSweeper();
     try {
       await waitForFirstConnection(this.connector, this.now, options);
+      await this.sameCluster.start();
     } finally {
       this.connecting = false;
     }
@@ -149,7 +156,7 @@ export class SenderDriver {
       this.sender.closeSession(this.now(), SESSION_CLOSE_TIMEOUT_MS, resolve),
     );
     this.stopSweeper();
-    await this.connector.close();
+    await Promise.all([this.connector.close(), this.sameCluster.close()]);
     // Callbacks of the operations that just failed may start new ones. Wait one turn of the event loop, so that those
     // have failed too, and their timers are gone, when close() resolves.
     await new Promise((resolve) => setImmediate(resolve));
