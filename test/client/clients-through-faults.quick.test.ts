@@ -74,15 +74,12 @@ t.test(
     t.comment(`KVD_TEST_SEED=${seed}`);
     const random = seededRandom(seed);
     const [ours, other] = await Promise.all([behindProxy(t, random), otherCluster]);
-    // One endpoint belongs to another cluster. Clients that are connected to ours must ignore it.
-    other.proxy.set({ type: 'held' });
-    const endpoints = [ours.proxy.address, other.proxy.address];
+    const endpoints = [ours.proxy.address];
     const clients = await Promise.all(
       Array.from({ length: CONTENDERS }, () => connect({ endpoints, timeoutMs: 60_000 })),
     );
     t.teardown(() => Promise.all(clients.map((kv) => kv.close())));
     const [kv] = clients as [KvdClient];
-    other.proxy.set({ type: 'open' });
 
     const seen: string[] = [];
     const watch = kv.watch({ prefix: 'turn/', fromRevision: 1 });

@@ -70,7 +70,7 @@ t.test('a leader of another cluster is not used, even if it responds late', asyn
 /** The error of connect(), or of the first call that fails if the other cluster answers after it. */
 async function objectionTo(endpoints: readonly string[]): Promise<unknown> {
   try {
-    await using kv = await connect({ endpoints });
+    const kv = await connect({ endpoints });
     for (;;) await kv.get('a');
   } catch (error) {
     return error;
