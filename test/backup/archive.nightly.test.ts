@@ -19,7 +19,7 @@ import {
   startCluster,
 } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
-import { releasedProgram } from '../support/released.js';
+import { PREVIOUS_RELEASE, releasedProgram } from '../support/released.js';
 import { seededRandom, testSeed } from '../support/random.js';
 
 const random = seededRandom(testSeed());
@@ -28,7 +28,7 @@ test('an archive has every revision although the archiver is killed repeatedly u
   await runArchiveScenario(t, { seed: testSeed(), kills: 8, revisions: 10, writes: 400 });
 });
 
-const released = releasedProgram('0.9.0');
+const released = releasedProgram(PREVIOUS_RELEASE);
 
 test('archiving continues through a rolling upgrade under load', async (t) => {
   const upgraded = new Set<number>();

@@ -15,7 +15,7 @@ import t, { type Test } from 'tap';
 import { RoundTripCounter } from '../benchmarks/support/round-trip-counter.js';
 import { jsonLines, kvctlBin, root, runProgram, startCluster } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
-import { releasedClient } from '../support/released.js';
+import { PREVIOUS_RELEASE, releasedClient } from '../support/released.js';
 
 t.setTimeout(600_000);
 
@@ -24,7 +24,7 @@ const DEADLINE = { timeoutMs: 60_000 };
 const CANCELED = { code: 'KVD_JOB_FAILED', message: /cancel/ };
 const CONDITION_FALSE = { code: 'KVD_CONDITION_FALSE' };
 
-const previousClient = await releasedClient('0.9.0');
+const previousClient = await releasedClient(PREVIOUS_RELEASE);
 
 const cluster = await startCluster({ replicas: 3 });
 const follower = cluster.address(((await cluster.leader()) % 3) + 1);
@@ -291,7 +291,7 @@ t.test('a handler that crashes its process at once is found, and counts its atte
 });
 
 // https://github.com/taskforcesh/bullmq/issues/3282
-for (const [version, open] of Object.entries({ current: connect, '0.9.0': previousClient.connect })) {
+for (const [version, open] of Object.entries({ current: connect, previous: previousClient.connect })) {
   t.test(
     `a job that has crashed out fails without a worker, and ${version} workers report it once`,
     async (t) => {

@@ -69,28 +69,31 @@ t.test('a range deletion spares kvd/, unless it lies inside it', async (t) => {
   t.match(await kv.delete({ prefix: 'kvd/' }), { deleted: system });
 });
 
-t.test('the client spares kvd/ also in a cluster of the previous release', async (t) => {
-  const old = await startCluster({ replicas: 1, programOf: () => releasedProgram('0.9.0').kvd });
-  const kv = await old.connect();
-  t.teardown(async () => {
-    await kv.close();
-    await old.close();
-  });
-  await kv.queue('mails').add('hello');
-  const system = await kv.count({ prefix: 'kvd/' });
-  const fill = () => Promise.all(['a', 'k1', 'kz'].map((key) => kv.put(key, 'mine')));
-  await fill();
-  t.match(await kv.delete({ prefix: 'k' }), { deleted: 2 });
-  await fill();
-  t.match(await kv.deleteRange({ to: 'kvd/z' }, { inParts: true }), { deleted: 2 });
-  await fill();
-  const { results } = await kv.txn().then(op.deletePrefix('k'), op.delete('a')).commit();
-  t.strictSame(results, [
-    { type: 'deleted', deleted: 2 },
-    { type: 'deleted', deleted: 1 },
-  ]);
-  t.strictSame([await kv.count({ prefix: 'kvd/' }), await kv.count()], [system, system]);
-});
+t.test(
+  'the client spares kvd/ also in a cluster below the minimum version, which it cannot recognize',
+  async (t) => {
+    const old = await startCluster({ replicas: 1, programOf: () => releasedProgram('0.9.0').kvd });
+    const kv = await old.connect();
+    t.teardown(async () => {
+      await kv.close();
+      await old.close();
+    });
+    await kv.journal('events').append('hello');
+    const system = await kv.count({ prefix: 'kvd/' });
+    const fill = () => Promise.all(['a', 'k1', 'kz'].map((key) => kv.put(key, 'mine')));
+    await fill();
+    t.match(await kv.delete({ prefix: 'k' }), { deleted: 2 });
+    await fill();
+    t.match(await kv.deleteRange({ to: 'kvd/z' }, { inParts: true }), { deleted: 2 });
+    await fill();
+    const { results } = await kv.txn().then(op.deletePrefix('k'), op.delete('a')).commit();
+    t.strictSame(results, [
+      { type: 'deleted', deleted: 2 },
+      { type: 'deleted', deleted: 1 },
+    ]);
+    t.strictSame([await kv.count({ prefix: 'kvd/' }), await kv.count()], [system, system]);
+  },
+);
 
 t.test('no part of a large deletion falls into kvd/', async (t) => {
   await Promise.all(Array.from({ length: 3 }, (_, i) => kv.journal('parts').append(`${i}`)));

@@ -10,7 +10,7 @@ import {
   storedEntries,
 } from '@kvd/log-library';
 import { type Test, test } from 'tap';
-import { releasedLogLibrary } from '../support/released.js';
+import { PREVIOUS_RELEASE, releasedLogLibrary } from '../support/released.js';
 import { backupOf, collect, emptyDirectory, filesOf } from './support/closed-logs.js';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 import { freeAddress } from './support/counters.js';
@@ -131,8 +131,8 @@ test('the outcomes of a machine that has diverged are replaced by those of the m
   t.strictSame(await rejectedIn(storedEntries({ data: dataOf(3) })), REJECTED);
 });
 
-test('while a member runs 0.9.0, that release can read the index that this one has written', async (t) => {
-  const old: typeof library = await import(releasedLogLibrary('0.9.0'));
+test('while a member runs the previous release, that release can read the index and the outcomes that this one has written', async (t) => {
+  const old: typeof library = await import(releasedLogLibrary(PREVIOUS_RELEASE));
   const { open, optionsOf } = await logCluster(t, 3, { retainBytes: 2 ** 20 });
   const openOld = (id: number) => old.openLog({ ...optionsOf(id), machine: new Counter() });
   const [first, , third] = await Promise.all([open(new Counter(), 1), open(new Counter(), 2), openOld(3)]);
@@ -140,13 +140,13 @@ test('while a member runs 0.9.0, that release can read the index that this one h
   t.strictSame(await rejectedAt(first), REJECTED);
   await backupOf(first as never);
   await first.close();
-  t.strictSame(filesOf(optionsOf(1).data, 'snapshots', /^applied-/), []);
   const rolledBack = await openOld(1);
   const entries = await collect(rolledBack.entries({ from: 1, follow: false }));
+  t.strictSame(await rejectedAt(rolledBack), REJECTED);
   await Promise.all([rolledBack.close(), third.close()]);
   t.strictSame(
     entries.map(({ command }) => command),
     AMOUNTS,
   );
-  t.strictSame(await rejectedIn(storedEntries({ data: optionsOf(1).data })), Array(5).fill(undefined));
+  t.strictSame(await rejectedIn(storedEntries({ data: optionsOf(1).data })), REJECTED);
 });

@@ -1,4 +1,4 @@
-/** The container recipes and the way from release 0.9.0 to a closed cluster, with processes in place of containers. */
+/** The container recipes and the way from an open cluster to a closed cluster, with processes in place of containers. */
 import { inOwnNetwork } from './support/own-network.js';
 import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -11,7 +11,7 @@ import { connect, type ConnectOptions } from '@kvd/client';
 import { type Test, test } from 'tap';
 import { kvdBin, root } from '../support/cluster.js';
 import { until } from '../support/kvd-process.js';
-import { releasedProgram } from '../support/released.js';
+import { PREVIOUS_RELEASE, releasedProgram } from '../support/released.js';
 
 type Environment = Readonly<Record<string, string>>;
 interface Service {
@@ -119,7 +119,7 @@ test('the Kubernetes recipe is closed before and after its last step', inOwnNetw
 });
 
 test(
-  'an open cluster of release 0.9.0 is upgraded and then closed without downtime',
+  'an open cluster of the previous release is upgraded and then closed without downtime',
   inOwnNetwork(),
   async (t) => {
     const directory = t.testdir({});
@@ -133,8 +133,7 @@ test(
         env,
       );
     const insecure = { KVD_INSECURE: 'true' };
-    // The variable is set first, because that release ignores it.
-    const stops = ids.map((id) => launch(releasedProgram('0.9.0').kvd, id, insecure));
+    const stops = ids.map((id) => launch(releasedProgram(PREVIOUS_RELEASE).kvd, id, insecure));
     const ca = `${directory}/ca.pem`;
     const restartAll = async (env: Environment, flags = ''): Promise<void> => {
       for (const id of ids) {

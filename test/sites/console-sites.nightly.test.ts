@@ -15,9 +15,9 @@ import {
 import { openBrowser, openConsole, pageErrors, runShownCommand } from '../console/support/console.js';
 import { startDaemonCluster } from '../support/daemon-cluster.js';
 import { until } from '../support/kvd-process.js';
-import { releasedProgram } from '../support/released.js';
+import { PREVIOUS_RELEASE, releasedProgram } from '../support/released.js';
 
-const released = releasedProgram('0.9.0');
+const released = releasedProgram(PREVIOUS_RELEASE);
 
 function portOf(address: string): number {
   return Number(address.split(':')[1]);
@@ -126,7 +126,7 @@ t.test('the console shows sites', { skip: NO_BROWSER }, async (t) => {
     await page.close();
   });
 
-  await t.test('a held upgrade, in which one replica still runs 0.9.0', async (t) => {
+  await t.test('a held upgrade, in which one replica still runs the previous release', async (t) => {
     const cluster = await startCluster({
       replicas: 2,
       programOf: (id) => (id === 1 ? kvdBin : released.kvd),
@@ -134,7 +134,7 @@ t.test('the console shows sites', { skip: NO_BROWSER }, async (t) => {
     });
     t.teardown(() => cluster.close());
     const page = await openConsole(browser, portOf(cluster.address(1)), '#/cluster');
-    await page.getByRole('region', { name: 'Site berlin' }).getByText('held at cluster version 11').waitFor();
+    await page.getByRole('region', { name: 'Site berlin' }).getByText('held at cluster version 12').waitFor();
     const old = page.getByRole('region', { name: 'No site' }).getByRole('article', { name: 'Replica 2' });
     await old.getByText(/^uptime/).waitFor();
     t.notMatch(await old.innerText(), /upgrade|site/);

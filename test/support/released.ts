@@ -16,6 +16,7 @@ import {
 import path from 'node:path';
 import { pathToFileURL } from 'node:url';
 import type * as client from '@kvd/client';
+import { OLDEST_PEER_RELEASE } from '@kvd/store-protocol';
 import { buildSync } from 'esbuild';
 import { root } from './cluster.js';
 import { type WorkspacePackage, workspacePackages } from './workspace.js';
@@ -33,9 +34,13 @@ export const RELEASES = {
   '0.7.0': '927e9820',
   '0.8.0': '0c508014',
   '0.9.0': '0cb51422',
+  '0.10.0': 'aef317ff',
 } as const;
 
 export type Release = keyof typeof RELEASES;
+
+/** The release whose replicas and programs work beside this one. Its cluster version is CLUSTER_VERSION_MIN. */
+export const PREVIOUS_RELEASE: Release = OLDEST_PEER_RELEASE;
 
 /** Paths of kvd and kvctl of a release. @throws Error if the git history does not contain it */
 export function releasedProgram(version: Release): {
@@ -102,20 +107,30 @@ function make(commit: string, directory: string): void {
   for (const each of packages) install(each, packages);
 }
 
+/** The extension of a source file, its module format, and the extension of the compiled file. */
+const MODULE_KINDS = [
+  ['.ts', 'esm', '.js'],
+  ['.cts', 'cjs', '.cjs'],
+] as const;
+
 /** Compiles a package file by file and links its dependencies. */
 function install(
   { name, directory: place, dependencies }: WorkspacePackage,
   release: readonly WorkspacePackage[],
 ): void {
   const sources = readdirSync(path.join(place, 'src'), { recursive: true, encoding: 'utf8' });
-  buildSync({
-    entryPoints: sources.filter((file) => file.endsWith('.ts')).map((file) => path.join(place, 'src', file)),
-    outdir: path.join(place, 'dist'),
-    outbase: path.join(place, 'src'),
-    format: 'esm',
-    target: 'node26',
-    logLevel: 'error',
-  });
+  for (const [extension, format, built] of MODULE_KINDS)
+    buildSync({
+      entryPoints: sources
+        .filter((file) => file.endsWith(extension))
+        .map((file) => path.join(place, 'src', file)),
+      outdir: path.join(place, 'dist'),
+      outbase: path.join(place, 'src'),
+      outExtension: { '.js': built },
+      format,
+      target: 'node26',
+      logLevel: 'error',
+    });
   for (const dependency of dependencies) {
     const link = path.join(place, 'node_modules', dependency);
     mkdirSync(path.dirname(link), { recursive: true });

@@ -1,18 +1,18 @@
 /** Held upgrades: real processes of the previous release are upgraded, rolled back, upgraded again and finalized, under load. */
 import path from 'node:path';
-import { CLUSTER_VERSION } from '@kvd/store-protocol';
+import { CLUSTER_VERSION, CLUSTER_VERSION_MIN } from '@kvd/store-protocol';
 import { test } from 'tap';
 import { jsonLines, kvctlBin, kvdBin, runProgram, startCluster } from '../support/cluster.js';
 import { MixedWorkload } from './support/mixed-workload.js';
-import { releasedProgram } from '../support/released.js';
+import { PREVIOUS_RELEASE, releasedProgram } from '../support/released.js';
 import { assertNothingLost, Writers } from '../support/writers.js';
 
 const HOLD = ['--hold-upgrade'];
 const TIMEOUT = ['--timeout', '60000'];
 
-test('a held upgrade from 0.9.0 can be rolled back with all data, until it is finalized', async (t) => {
-  const released = releasedProgram('0.9.0');
-  const oldVersion = 11;
+test('a held upgrade from the previous release can be rolled back with all data, until it is finalized', async (t) => {
+  const released = releasedProgram(PREVIOUS_RELEASE);
+  const oldVersion = CLUSTER_VERSION_MIN;
   /** The flags of each replica that runs the current release. */
   const upgraded = new Map<number, readonly string[]>();
   const cluster = await startCluster({

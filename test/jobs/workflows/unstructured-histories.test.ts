@@ -1,10 +1,10 @@
 /**
  * The jobs that handlers of release 0.9.0 have begun without `structured: true` continue, or are postponed until a worker of that release
- * finishes them (docs/internals/WORKFLOWS.md, H17). The replica is of that release first, and is then upgraded.
+ * finishes them (docs/internals/WORKFLOWS.md, H17). They are stored on a replica of that release, which is then upgraded.
  */
 import path from 'node:path';
 import { connect, type Job, type KvdClient, op, type Queue, type WorkOptions } from '@kvd/client';
-import { CLUSTER_VERSION } from '@kvd/store-protocol';
+import { CLUSTER_VERSION, CLUSTER_VERSION_MIN } from '@kvd/store-protocol';
 import t, { type Test } from 'tap';
 import { kvctlBin, kvdBin, runProgram, startCluster } from '../../support/cluster.js';
 import { until } from '../../support/kvd-process.js';
@@ -22,8 +22,7 @@ t.teardown(() => cluster.close());
 const file = path.join(released.kvd, '../../packages/sdk/client/dist/index.js');
 const connectOptions = { endpoints: cluster.endpoints, timeoutMs: 60_000 };
 const old = await ((await import(file)) as { connect: typeof connect }).connect(connectOptions);
-const kv = await connect(connectOptions);
-t.teardown(() => Promise.all([old.close(), kv.close()]));
+t.teardown(() => old.close());
 
 /** Runs a step that records its name. */
 type Step = (job: Job, name: string) => Promise<unknown>;
@@ -38,8 +37,6 @@ interface Case {
   readonly begin?: (queue: Queue) => Promise<unknown>;
   /** The old worker never ends this step: it is lost, or closes after its timeout. */
   readonly interruption?: { readonly step: string; readonly how: 'lost' | 'closed' };
-  /** From cluster version 12 on, the job counts as a new one. */
-  readonly isOnlyDuringUpgrade?: true;
   /** What happens while there is no worker. Default: the signal `go`. */
   readonly resume?: (queue: Queue) => Promise<unknown>;
   /** Why the job is postponed. Without it, the worker of this release finishes the job. */
@@ -164,14 +161,6 @@ const CASES: Record<string, Case> = {
     reason: /would now skip 'release'/,
     effects: ['reserve', 'release', 'release'],
   },
-  'a first step whose worker is lost': {
-    handler: saga(release),
-    interruption: { step: 'reserve', how: 'lost' },
-    isOnlyDuringUpgrade: true,
-    resume: cancel,
-    reason: /would now skip 'release'/,
-    effects: ['reserve', 'reserve', 'release'],
-  },
   'a structured handler that ignores the error of its cancellation': {
     handler: saga((job, step) => step(job, 'charge').catch(String)),
     options: { structured: true },
@@ -202,8 +191,11 @@ const CASES: Record<string, Case> = {
   },
 };
 
+/** Checks how a stored job continues with a client of this release. */
+type Check = (kv: KvdClient) => Promise<unknown>;
+
 /** Lets the old worker begin the job, and returns the function that checks how it continues. */
-async function store(t: Test, name: string, each: Case): Promise<() => Promise<void>> {
+async function store(t: Test, name: string, each: Case): Promise<Check> {
   const { method = 'workflow', handler, converted = handler, options, begin, interruption, reason } = each;
   const { resume = (queue: Queue) => queue.signal('a', 'go') } = each;
   const effects: string[] = [];
@@ -217,7 +209,7 @@ async function store(t: Test, name: string, each: Case): Promise<() => Promise<v
     });
   const workerOf = (client: KvdClient, code: Case['handler'], more?: WorkOptions) =>
     client.queue(name)[method]((job) => code(job, step), { ttlMs: 600_000, ...more });
-  const queue = kv.queue(name, { keepMs: DAY_MS });
+  const queue = old.queue(name, { keepMs: DAY_MS });
   const first = workerOf(old, handler);
   await queue.add(null, { id: 'a', backoffMs: DAY_MS });
   await until(async () => isStuck || /suspended|delayed/.test((await queue.get('a'))?.state ?? ''), name);
@@ -225,22 +217,19 @@ async function store(t: Test, name: string, each: Case): Promise<() => Promise<v
   if (interruption !== undefined) await until(async () => isStuck, `the step ${interruption.step}`);
   if (interruption?.how === 'lost') {
     await queue.pause();
-    await kv.delete((await kv.list({ prefix: `kvd/queue/${name}/worker/` }))[0]?.key ?? '');
+    await old.delete((await old.list({ prefix: `kvd/queue/${name}/worker/` }))[0]?.key ?? '');
   }
   await first.close(interruption && { timeoutMs: 3_000 });
   await queue.resume();
-  return async () => {
+  return async (kv) => {
+    const queue = kv.queue(name, { keepMs: DAY_MS });
     await resume(queue);
     const workers = [workerOf(kv, converted, options)];
     if (reason !== undefined) {
-      // A replica of 0.9.0 does not add the reason to the job.
       const record = (): Promise<string | undefined> =>
         kv.get(`kvd/queue/${name}/wait/a/kvd:calls/postponed`).then((entry) => entry?.text());
       await until(async () => (await record()) !== undefined, `the postponement of ${name}`);
       t.match(await record(), reason, name);
-      // Below cluster version 12, a job that has had a failed attempt is not passed to a particular worker.
-      if ((method === 'work' || interruption?.how === 'lost') && (await cluster.members())?.level === 11)
-        await workers[0]?.close();
       workers.push(workerOf(old, handler));
     }
     await queue.result('a', { timeoutMs: 60_000 });
@@ -249,13 +238,11 @@ async function store(t: Test, name: string, each: Case): Promise<() => Promise<v
   };
 }
 
-async function storeAll(t: Test, when: string, isDuringUpgrade = true): Promise<() => Promise<unknown>> {
+async function storeAll(t: Test, when: string): Promise<Check> {
   const checks = await Promise.all(
-    Object.entries(CASES)
-      .filter(([, each]) => isDuringUpgrade || !each.isOnlyDuringUpgrade)
-      .map(([name, each]) => store(t, `${name}, ${when}`, each)),
+    Object.entries(CASES).map(([name, each]) => store(t, `${name}, ${when}`, each)),
   );
-  return () => Promise.all(checks.map((check) => check()));
+  return (kv) => Promise.all(checks.map((check) => check(kv)));
 }
 
 const reachVersion = (version: number): Promise<void> =>
@@ -263,18 +250,18 @@ const reachVersion = (version: number): Promise<void> =>
 
 t.test('the jobs of unstructured handlers lose nothing', async (t) => {
   await reachVersion(11);
-  const checkBefore = await storeAll(t, 'before the upgrade');
   const checkHeld = await storeAll(t, 'during a held upgrade');
-  const checkAfter = await storeAll(t, 'after the upgrade', false);
-  await checkBefore();
+  const checkAfter = await storeAll(t, 'after the upgrade');
 
   await cluster.kill(1);
   program = kvdBin;
   await cluster.restart(1, ['--hold-upgrade']);
-  await checkHeld();
-  t.equal((await cluster.members())?.level, 11);
+  const kv = await connect(connectOptions);
+  t.teardown(() => kv.close());
+  await checkHeld(kv);
+  t.equal((await cluster.members())?.level, CLUSTER_VERSION_MIN);
 
   await runProgram(kvctlBin, ['upgrade', 'finalize', '-e', cluster.address(1), '--timeout', '60000']);
   await reachVersion(CLUSTER_VERSION);
-  await checkAfter();
+  await checkAfter(kv);
 });

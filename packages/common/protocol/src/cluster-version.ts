@@ -52,10 +52,10 @@ export type Capability = keyof typeof LOG_CAPABILITIES;
 export const CLUSTER_VERSION: number = 13;
 
 /** The oldest release whose replicas may connect. */
-export const OLDEST_PEER_RELEASE = '0.9.0';
+export const OLDEST_PEER_RELEASE = '0.10.0';
 
 /** The cluster version of OLDEST_PEER_RELEASE. A cluster that is below it raises it before it serves requests. */
-export const CLUSTER_VERSION_MIN = 11;
+export const CLUSTER_VERSION_MIN = 12;
 
 export function isBelowMinimum(clusterVersion: number): boolean {
   return clusterVersion < CLUSTER_VERSION_MIN;

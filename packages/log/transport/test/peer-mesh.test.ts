@@ -572,20 +572,20 @@ test('closing a mesh flushes queued messages, and nothing is sent afterwards', a
 });
 
 test('peers exchange their supported cluster versions', async (t) => {
-  const a = await startNode(t, 1, { supportedVersion: 13 });
-  const b = await startNode(t, 2, { supportedVersion: 11 });
+  const a = await startNode(t, 1, { supportedVersion: 14 });
+  const b = await startNode(t, 2, { supportedVersion: 12 });
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
   await until('both send', () => stats(a).connected && stats(b).connected);
-  t.same([a.told.levels, b.told.levels], [[11], [13]]);
+  t.same([a.told.levels, b.told.levels], [[12], [14]]);
 });
 
 test('a replica below the minimum version is refused, with the whole remedy', async (t) => {
   const a = await startNode(t, 1);
-  const b = await startNode(t, 2, { supportedVersion: 10 });
+  const b = await startNode(t, 2, { supportedVersion: 11 });
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
   await until('it is refused', () => b.log.named('peer-refused-us').length > 0);
   t.match(b.log.named('peer-refused-us')[0]?.fields, {
-    reason: /^replica 2 runs a release before 0\.9\.0: upgrade through 0\.9\.0, or .* together$/,
+    reason: /^replica 2 runs a release before 0\.10\.0: upgrade through 0\.10\.0, or .* together$/,
   });
   t.same(a.told.levels, []);
 });
@@ -599,14 +599,14 @@ test('a replica learns which of its peers hold the upgrade', async (t) => {
 });
 
 test('both ends reject a replica that does not support the cluster version', async (t) => {
-  const a = await startNode(t, 1, { supportedVersion: 12 });
-  const b = await startNode(t, 2, { supportedVersion: 11 });
+  const a = await startNode(t, 1, { supportedVersion: 13 });
+  const b = await startNode(t, 2, { supportedVersion: 12 });
   for (const node of [a, b]) node.mesh.setPeers(peersOf(a, b));
   await until('both send', () => stats(a).connected && stats(b).connected);
-  a.mesh.setCluster(incarnation('c'), 12);
+  a.mesh.setCluster(incarnation('c'), 13);
   await until('they part', () => !stats(a).connected && !stats(b).connected);
   t.match(a.log.named('peer-refused')[0]?.fields, {
-    reason: /replica 2 is too old: it supports cluster version 11, but the cluster is at version 12/,
+    reason: /replica 2 is too old: it supports cluster version 12, but the cluster is at version 13/,
   });
   t.match(b.log.named('peer-refused-us')[0]?.fields, { reason: /replica 2 is too old/ });
 });
