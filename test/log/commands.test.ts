@@ -118,6 +118,21 @@ test('a value arrives the same, with or without binary data beside it', async (t
   ]);
 });
 
+test('a Buffer arrives as a Buffer in apply(), in a result, in a retry and at a reader', async (t) => {
+  const { open } = await logCluster(t, 1);
+  const log = await open(stateless((command: unknown) => command));
+  const values = [Buffer.from('first'), { text: Buffer.from('hello'), bytes: Uint8Array.of(1) }];
+  for (const [at, value] of values.entries())
+    for (const options of [{}, { id: `${at}` }, { id: `${at}` }])
+      t.ok(isDeepStrictEqual(await log.submit(value, options), value));
+  const commands = await Array.fromAsync(log.entries({ follow: false }), ({ command }) => command);
+  t.ok(isDeepStrictEqual(commands, [values[0], values[0], values[1], values[1]]));
+  t.ok(
+    isDeepStrictEqual(await log.submit(new TextEncoder().encode('first'), { id: '0' }), values[0]),
+    'a retry is recognized although an earlier release has sent its Buffer as a Uint8Array',
+  );
+});
+
 test('commands and results are copies, and what cannot be copied is refused', async (t) => {
   const { open } = await logCluster(t, 1);
   const seen: unknown[] = [];

@@ -30,7 +30,7 @@ test('a command keeps its bytes, by which the retry of its id is recognized', as
   for (const value of [
     { a: [1, undefined], b: undefined },
     { b: 1n, 2: new Date(5), c: undefined },
-    Buffer.of(1),
+    Uint8Array.of(1),
   ])
     t.strictSame([...current.encodeValue(value)], [...released.encodeValue(value)]);
 });

@@ -44,6 +44,8 @@ export const LOG_CAPABILITIES = {
   'crc-fingerprints': 12,
 
   // Release 0.11.0
+  /** A command or a result of `kvd/log` says which of its byte arrays are Buffers. */
+  'buffer-values': 13,
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;

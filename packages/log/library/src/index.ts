@@ -11,6 +11,7 @@ export {
   type Machine,
   type MachineStatus,
   type MemberStatus,
+  readRecords,
   Rejection,
   type Replay,
   type RestoreContext,
@@ -18,6 +19,7 @@ export {
   type StatePosition,
   type SubmitOptions,
   type Timer,
+  writeRecords,
 } from '@kvd/machine';
 export { KvdError } from '@kvd/protocol';
 export { inspectLog, storedEntries } from './inspection/inspect-log.js';

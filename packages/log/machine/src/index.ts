@@ -12,6 +12,7 @@ export { StoredSnapshot } from './inspection/stored-snapshot.js';
 export * from './machine.js';
 export { MachineReplica } from './machine-replica.js';
 export type * from './ports.js';
+export { readRecords, writeRecords } from './records.js';
 export { BACKUP_MAGIC, readBackup } from './recovery/backup-format.js';
 export {
   createFromBackup,
@@ -29,6 +30,6 @@ export {
 export { isMirrorFile } from './state/index-files.js';
 export { MachineState } from './state/machine-state.js';
 export { headIn } from './state/snapshot-file.js';
-export { decodeCommand, decodeValue, encodeValue } from './values.js';
+export { decodeValue, encodeValue } from './values.js';
 export { entryCodec, machinePeerCodec } from './wire.js';
 export { untilAborted } from './until-aborted.js';

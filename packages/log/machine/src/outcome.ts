@@ -1,6 +1,7 @@
 /** What became of a command, and how that is stored for a retry with the same id. */
 import {
   bin,
+  CLUSTER_VERSION,
   decodeAs,
   encodeAs,
   type ErrorCode,
@@ -16,7 +17,15 @@ import {
 } from '@kvd/protocol';
 import { Rejection } from './machine.js';
 import { decodeRejection, encodeRejection } from './stored-rejection.js';
-import { decodeValue, type PreparedValue, prepareValue, writeValue } from './values.js';
+import {
+  decodeValue,
+  encodeValue,
+  type PreparedValue,
+  prepareValue,
+  valueForCluster,
+  withoutBufferPrefix,
+  writeValue,
+} from './values.js';
 
 export type Outcome =
   | { readonly type: 'returned'; readonly value: unknown }
@@ -46,11 +55,17 @@ export function encodeOutcome(outcome: Outcome, clusterVersion = 0): Uint8Array 
     const { cause } = outcome;
     const isStorable = cause instanceof Rejection && supports(clusterVersion, 'stored-rejections');
     const bytes = isStorable ? encodeRejection(cause) : null;
-    return encodeAs(storedCodec, bytes === null ? outcome : { type: 'rejected', bytes });
+    return encodeAs(
+      storedCodec,
+      bytes === null ? outcome : { type: 'rejected', bytes: valueForCluster(bytes, clusterVersion) },
+    );
   }
   if (outcome.value === undefined) return encodeAs(storedCodec, { type: 'undefined' });
   try {
-    return encodeResult(prepareValue(outcome.value, 'its result'));
+    if (supports(clusterVersion, 'buffer-values'))
+      return encodeResult(prepareValue(outcome.value, 'its result'));
+    const bytes = withoutBufferPrefix(encodeValue(outcome.value, 'its result'));
+    return encodeAs(storedCodec, { type: 'value', bytes });
   } catch (error) {
     const message = `the command was applied, but ${messageOf(error)}`;
     return encodeAs(storedCodec, { type: 'failed', code: 'KVD_RESULT_LOST', message });
@@ -84,7 +99,7 @@ export function rejected(cause: Error): Outcome {
 export function detached(outcome: Outcome): Outcome {
   if (outcome.type !== 'returned' || outcome.value === undefined || typeof outcome.value === 'number')
     return outcome;
-  return decodeOutcome(encodeOutcome(outcome));
+  return decodeOutcome(encodeOutcome(outcome, CLUSTER_VERSION));
 }
 
 export function errorOf({ code, message, cause }: Extract<Outcome, { type: 'failed' }>): KvdError {

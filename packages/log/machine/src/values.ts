@@ -3,13 +3,26 @@
  *
  * Plain JSON is stored as text, which V8 encodes and decodes natively. Anything else is MessagePack. The first byte tells
  * them apart: JSON begins with an ASCII character, and MessagePack does so only for small integers, which are JSON.
+ *
+ * MessagePack has one type for bytes. So a value that contains a Buffer begins with a *Buffer prefix*:
+ *
+ *     0xc1 | bitmap | MessagePack
+ *
+ * MessagePack never uses 0xc1. Bit N of the bitmap is set if the value's Nth byte array is a Buffer. Each byte holds seven
+ * bits, lowest first, and its top bit says that another follows. Without the prefix, the value is what a cluster without
+ * the capability `buffer-values` expects, and its Buffers arrive as Uint8Arrays.
  */
 import { isDate, isUint8Array } from 'node:util/types';
-import { hiddenFieldsOf, KvdError, MsgpackWriter, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { hiddenFieldsOf, KvdError, MsgpackWriter, supports, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { Decoder, Encoder, ExtData } from '@msgpack/msgpack';
-import { pooledCopyOf } from './buffer-pool.js';
+
+export interface ValueLimits {
+  readonly bytesMax: number;
+  readonly depthMax: number;
+}
 
 const DEPTH_MAX = 100;
+const COMMAND_LIMITS: ValueLimits = { bytesMax: VALUE_BYTES_MAX, depthMax: DEPTH_MAX };
 /** The MessagePack extension type of a string in UTF-16. */
 const UTF16_EXTENSION = 1;
 /** The decoder keeps the byte order mark of a string of up to this length, such as the first column name of a CSV file. */
@@ -18,9 +31,15 @@ const SHORT_STRING_LENGTH = 64;
 const BIN_8 = 0xc4;
 const BIN_16 = 0xc5;
 const BIN_32 = 0xc6;
+const BUFFER_PREFIX = 0xc1;
+const BITS_PER_BYTE = 7;
+const HAS_MORE = 0x80;
+const NO_PREFIX = new Uint8Array(0);
+/** The prefix of a value that is a Buffer. */
+const FIRST_IS_BUFFER = Uint8Array.of(BUFFER_PREFIX, 1);
 
-/** The encoder counts the value inside the innermost array or object as a level too. */
-const ENCODER_OPTIONS = { useBigInt64: true, ignoreUndefined: true, maxDepth: DEPTH_MAX + 1 };
+/** toEncodable() limits the depth. */
+const ENCODER_OPTIONS = { useBigInt64: true, ignoreUndefined: true, maxDepth: Number.POSITIVE_INFINITY };
 const encoder = new Encoder(ENCODER_OPTIONS);
 /** For a value that contains -0, which the other would write as the integer 0. */
 const floatEncoder = new Encoder({ ...ENCODER_OPTIONS, forceIntegerToFloat: true });
@@ -31,40 +50,82 @@ const writer = new MsgpackWriter();
 /** A value that has been checked and measured. `length` is that of its encoding. */
 export type PreparedValue =
   | { readonly type: 'json'; readonly length: number; readonly text: string }
-  /** A `binary` value is its bytes, after a header. `encoded` bytes are MessagePack. */
-  | { readonly type: 'binary' | 'encoded'; readonly length: number; readonly bytes: Uint8Array };
+  /** A `binary` value is its bytes, after a header. `encoded` bytes are MessagePack. The Buffer prefix may be empty. */
+  | {
+      readonly type: 'binary' | 'encoded';
+      readonly length: number;
+      readonly prefix: Uint8Array;
+      readonly bytes: Uint8Array;
+    };
 
 /**
  * The result must be written before the application's code runs again. `what` names the value in errors. As in JSON,
  * `undefined` is omitted from objects, and is null elsewhere.
  * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
  */
-export function prepareValue(value: unknown, what = 'the command'): PreparedValue {
+export function prepareValue(value: unknown, what = 'the command', limits = COMMAND_LIMITS): PreparedValue {
   if (Number.isSafeInteger(value) && !Object.is(value, -0)) {
     const text = String(value);
     return { type: 'json', length: text.length, text };
   }
   if (isUint8Array(value) && problemOf(value) === null) {
-    const { length } = value;
-    const format = length < 2 ** 8 ? BIN_8 : length < 2 ** 16 ? BIN_16 : BIN_32;
-    return { type: 'binary', length: checkLength(headerBytesOf(format) + length, what), bytes: value };
+    const format = value.length < 2 ** 8 ? BIN_8 : value.length < 2 ** 16 ? BIN_16 : BIN_32;
+    const prefix = Buffer.isBuffer(value) ? FIRST_IS_BUFFER : NO_PREFIX;
+    const length = checkLength(prefix.length + headerBytesOf(format) + value.length, what, limits);
+    return { type: 'binary', length, prefix, bytes: value };
   }
-  if (isPlainJson(value, new SizeGuard(what), 1)) {
+  if (isPlainJson(value, new SizeGuard(what, limits), 1)) {
     const text = JSON.stringify(value);
     const length = Buffer.byteLength(text);
     // Escapes can make it much longer than MessagePack.
-    if (length <= VALUE_BYTES_MAX) return { type: 'json', length, text };
+    if (length <= limits.bytesMax) return { type: 'json', length, text };
   }
-  const conversion = { what, size: new SizeGuard(what), hasNegativeZero: false };
+  const size = new SizeGuard(what, limits);
+  const conversion: Conversion = { what, size, hasNegativeZero: false, byteArrays: 0, bitmap: [] };
   const encodable = toEncodable(value, conversion, 1);
-  const bytes = (conversion.hasNegativeZero ? floatEncoder : encoder).encodeSharedRef(encodable);
-  return { type: 'encoded', length: checkLength(bytes.length, what), bytes };
+  const bytes = encoderFor(conversion).encodeSharedRef(encodable);
+  const prefix = bufferPrefixOf(conversion.bitmap);
+  return { type: 'encoded', length: checkLength(prefix.length + bytes.length, what, limits), prefix, bytes };
+}
+
+function encoderFor({ size, hasNegativeZero }: Conversion): Encoder {
+  // An encoder keeps the memory of the largest value that it has encoded.
+  if (size.bytes > VALUE_BYTES_MAX)
+    return new Encoder({ ...ENCODER_OPTIONS, forceIntegerToFloat: hasNegativeZero });
+  return hasNegativeZero ? floatEncoder : encoder;
+}
+
+function bufferPrefixOf(bitmap: readonly number[]): Uint8Array {
+  if (bitmap.length === 0) return NO_PREFIX;
+  const prefix = new Uint8Array(1 + bitmap.length);
+  prefix[0] = BUFFER_PREFIX;
+  for (const [at, bits] of bitmap.entries()) prefix[1 + at] = at < bitmap.length - 1 ? bits | HAS_MORE : bits;
+  return prefix;
 }
 
 export function writeValue(out: MsgpackWriter, value: PreparedValue): void {
-  if (value.type === 'json') out.rawText(value.text, value.length);
-  else if (value.type === 'binary') out.bin(value.bytes);
+  if (value.type === 'json') return out.rawText(value.text, value.length);
+  if (value.prefix.length > 0) out.raw(value.prefix);
+  if (value.type === 'binary') out.bin(value.bytes);
   else out.raw(value.bytes);
+}
+
+/** 0 if the value has no Buffer prefix. */
+function bufferPrefixBytesOf(bytes: Uint8Array): number {
+  if (bytes[0] !== BUFFER_PREFIX) return 0;
+  let last = 1;
+  while ((bytes[last] ?? 0) >= HAS_MORE) last += 1;
+  return last + 1;
+}
+
+/** The same value with a Uint8Array in place of each Buffer. It copies nothing. */
+export function withoutBufferPrefix(bytes: Uint8Array): Uint8Array {
+  return bytes[0] === BUFFER_PREFIX ? bytes.subarray(bufferPrefixBytesOf(bytes)) : bytes;
+}
+
+/** The encoded value in a form that every replica of a cluster at this version decodes alike. */
+export function valueForCluster(bytes: Uint8Array, clusterVersion: number): Uint8Array {
+  return supports(clusterVersion, 'buffer-values') ? bytes : withoutBufferPrefix(bytes);
 }
 
 /** @throws KvdError as prepareValue() does */
@@ -77,9 +138,9 @@ export function encodeValue(value: unknown, what?: string): Uint8Array {
 
 const headerBytesOf = (format: number): number => 1 + (1 << (format - BIN_8));
 
-function checkLength(length: number, what: string): number {
-  if (length <= VALUE_BYTES_MAX) return length;
-  throw new KvdError('KVD_TOO_LARGE', `${what} has ${length} bytes, and the limit is ${VALUE_BYTES_MAX}`);
+function checkLength(length: number, what: string, { bytesMax }: ValueLimits): number {
+  if (length <= bytesMax) return length;
+  throw new KvdError('KVD_TOO_LARGE', `${what} has ${length} bytes, and the limit is ${bytesMax}`);
 }
 
 /**
@@ -87,9 +148,12 @@ function checkLength(length: number, what: string): number {
  * at the limit, even if shared references make its encoding exponential. It adds up what both encodings need at least.
  */
 class SizeGuard {
-  private bytes = 0;
+  bytes = 0;
 
-  constructor(private readonly what: string) {}
+  constructor(
+    private readonly what: string,
+    readonly limits: ValueLimits,
+  ) {}
 
   /** Counts a value without its children. Call it before looking at them. @throws KvdError KVD_TOO_LARGE */
   addValue(value: unknown): void {
@@ -107,30 +171,33 @@ class SizeGuard {
 
   private add(bytes: number): void {
     this.bytes += bytes;
-    if (this.bytes > VALUE_BYTES_MAX)
+    if (this.bytes > this.limits.bytesMax)
       throw new KvdError(
         'KVD_TOO_LARGE',
-        `${this.what} has at least ${this.bytes} bytes, and the limit is ${VALUE_BYTES_MAX}`,
+        `${this.what} has at least ${this.bytes} bytes, and the limit is ${this.limits.bytesMax}`,
       );
   }
 }
 
-/** Copies the bytes from `start` on. */
-type Copy = (bytes: Uint8Array, start: number) => Uint8Array;
-
-const ownCopyOf: Copy = (bytes, start) => new Uint8Array(bytes.subarray(start));
-
-/** The value shares no memory with `bytes`, so an application may keep or change it. */
-export function decodeValue(bytes: Uint8Array, copy = ownCopyOf): unknown {
-  const first = bytes[0] as number;
-  if (first < 0x80) return JSON.parse(utf8.decode(bytes));
-  if (first >= BIN_8 && first <= BIN_32) return copy(bytes, headerBytesOf(first));
-  return fromDecoded(decoder.decode(bytes), copy);
+/**
+ * The value shares no memory with `bytes`, so an application may keep or change it. A Uint8Array owns its ArrayBuffer. A small
+ * Buffer comes from the pool of Node.js, because an ArrayBuffer costs more than all else that a replica does for a small command.
+ */
+export function decodeValue(bytes: Uint8Array): unknown {
+  if ((bytes[0] as number) < 0x80) return JSON.parse(utf8.decode(bytes));
+  const start = bufferPrefixBytesOf(bytes);
+  const format = bytes[start] as number;
+  if (format >= BIN_8 && format <= BIN_32)
+    return copyOf(bytes.subarray(start + headerBytesOf(format)), start > 0);
+  const decoded = decoder.decode(start === 0 ? bytes : bytes.subarray(start));
+  return fromDecoded(decoded, { bytes, prefixBytes: start, byteArrays: 0 });
 }
 
-/** Like decodeValue(), for apply(). Small byte arrays are views of a pool. */
-export function decodeCommand(bytes: Uint8Array): unknown {
-  return decodeValue(bytes, pooledCopyOf);
+function copyOf(bytes: Uint8Array, isBuffer: boolean): Uint8Array {
+  if (!isBuffer) return new Uint8Array(bytes);
+  const copy = Buffer.allocUnsafe(bytes.length);
+  copy.set(bytes);
+  return copy;
 }
 
 function isPlainJson(value: unknown, size: SizeGuard, depth: number): boolean {
@@ -138,7 +205,7 @@ function isPlainJson(value: unknown, size: SizeGuard, depth: number): boolean {
   size.addValue(value);
   if (typeof value !== 'object') return typeof value === 'string' || typeof value === 'boolean';
   if (value === null) return true;
-  if (depth > DEPTH_MAX || 'toJSON' in value || isUint8Array(value) || problemOf(value) !== null)
+  if (depth > size.limits.depthMax || 'toJSON' in value || isUint8Array(value) || problemOf(value) !== null)
     return false;
   if (Array.isArray(value)) return value.every((item) => isPlainJson(item ?? null, size, depth + 1));
   if (Object.hasOwn(value, '__proto__')) return false;
@@ -149,15 +216,30 @@ function isPlainJson(value: unknown, size: SizeGuard, depth: number): boolean {
   });
 }
 
-function fromDecoded(value: unknown, copy: Copy): unknown {
+interface Decoding {
+  readonly bytes: Uint8Array;
+  readonly prefixBytes: number;
+  /** How many were visited so far. */
+  byteArrays: number;
+}
+
+/** Visits the byte arrays in the same order as toEncodable(). */
+function fromDecoded(value: unknown, decoding: Decoding): unknown {
   if (typeof value !== 'object' || value === null) return value;
-  if (isUint8Array(value)) return copy(value, 0);
+  if (isUint8Array(value)) return copyOf(value, isNextBuffer(decoding));
   if (value instanceof ExtData) return Buffer.from(value.data as Uint8Array).toString('utf16le');
-  if (Array.isArray(value)) return value.map((item) => fromDecoded(item, copy));
+  if (Array.isArray(value)) return value.map((item) => fromDecoded(item, decoding));
   const fields = value as Record<string, unknown>;
   for (const name of Object.keys(fields))
-    if (typeof fields[name] === 'object') fields[name] = fromDecoded(fields[name], copy);
+    if (typeof fields[name] === 'object') fields[name] = fromDecoded(fields[name], decoding);
   return value;
+}
+
+function isNextBuffer(decoding: Decoding): boolean {
+  const position = decoding.byteArrays++;
+  const at = 1 + Math.floor(position / BITS_PER_BYTE);
+  const bits = at < decoding.prefixBytes ? (decoding.bytes[at] as number) : 0;
+  return (bits & (1 << (position % BITS_PER_BYTE))) !== 0;
 }
 
 /** UTF-8 has no form for half of a surrogate pair, and the decoder drops a leading byte order mark from long strings. */
@@ -168,6 +250,19 @@ interface Conversion {
   readonly what: string;
   readonly size: SizeGuard;
   hasNegativeZero: boolean;
+  /** How many were visited so far. */
+  byteArrays: number;
+  /** That of the Buffer prefix, up to the last Buffer. */
+  readonly bitmap: number[];
+}
+
+function noteByteArray(value: Uint8Array, conversion: Conversion): void {
+  const position = conversion.byteArrays++;
+  if (!Buffer.isBuffer(value)) return;
+  const { bitmap } = conversion;
+  const at = Math.floor(position / BITS_PER_BYTE);
+  while (bitmap.length <= at) bitmap.push(0);
+  bitmap[at] = (bitmap[at] as number) | (1 << (position % BITS_PER_BYTE));
 }
 
 /** Returns a copy for the encoder, in which the strings that UTF-8 would change are UTF-16. @throws KvdError */
@@ -178,10 +273,15 @@ function toEncodable(value: unknown, conversion: Conversion, depth: number): unk
   if (typeof value === 'string')
     return survivesUtf8(value) ? value : new ExtData(UTF16_EXTENSION, Buffer.from(value, 'utf16le'));
   conversion.hasNegativeZero ||= Object.is(value, -0);
-  if (typeof value !== 'object' || value === null || isUint8Array(value)) return value;
+  if (typeof value !== 'object' || value === null) return value;
+  if (isUint8Array(value)) {
+    noteByteArray(value, conversion);
+    return value;
+  }
   // The encoder does not recognize the Date of another realm, such as a test runner's.
   if (isDate(value)) return new Date(value.getTime());
-  if (depth > DEPTH_MAX) throw notEncodable(conversion.what, `a cycle, or more than ${DEPTH_MAX} levels`);
+  const { depthMax } = conversion.size.limits;
+  if (depth > depthMax) throw notEncodable(conversion.what, `a cycle, or more than ${depthMax} levels`);
   if (Array.isArray(value)) return value.map((item) => toEncodable(item, conversion, depth + 1));
   const copy: Record<string, unknown> = {};
   for (const name of Object.keys(value)) {

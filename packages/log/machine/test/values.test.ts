@@ -1,8 +1,9 @@
-/** The limits of a command or a result: its size and its nesting. */
+/** The limits of a command or a result: its size and its nesting. And the types of its bytes. */
 import { isDeepStrictEqual } from 'node:util';
 import { VALUE_BYTES_MAX } from '@kvd/protocol';
+import * as fc from 'fast-check';
 import { test } from 'tap';
-import { decodeCommand, decodeValue, encodeValue } from '../src/values.js';
+import { decodeValue, encodeValue, withoutBufferPrefix } from '../src/values.js';
 
 function nested(levels: number, leaf: unknown, wrap = (value: unknown): unknown => [value]): unknown {
   return levels === 0 ? leaf : wrap(nested(levels - 1, leaf, wrap));
@@ -41,14 +42,35 @@ test('the densest values are accepted up to the last byte', async (t) => {
   t.equal(encodeValue('x'.repeat(VALUE_BYTES_MAX - 2)).length, VALUE_BYTES_MAX);
 });
 
-test('the bytes that apply() gets are its own, and keep a bounded amount of memory', async (t) => {
-  const sent = Array.from({ length: 1500 }, (_, length) => new Uint8Array(length).fill(length));
-  const encoded = sent.map((bytes, at) => encodeValue(at % 2 === 0 ? bytes : [bytes]));
-  const received = encoded.flatMap((bytes) => decodeCommand(bytes) as Uint8Array);
-  for (const bytes of encoded) bytes.fill(0);
-  t.ok(isDeepStrictEqual(received, sent));
-  for (const [at, bytes] of received.entries()) if (at % 3 === 0) bytes.fill(1);
-  t.ok(received.every((bytes, at) => at % 3 === 0 || isDeepStrictEqual(bytes, sent[at])));
-  t.ok(received.every(({ buffer, length }) => buffer.byteLength === (length > 1024 ? length : 8192)));
-  t.ok(received.every(({ byteOffset }) => byteOffset % 8 === 0));
+test('a Buffer arrives as a Buffer, and a Uint8Array as one that owns its memory', async (t) => {
+  for (const length of [0, 1, 255, 256, 1024, 65_535, 65_536, 300_000])
+    for (const sent of [Buffer.alloc(length, 7), new Uint8Array(length + 2).fill(7).subarray(2)])
+      for (const wrap of [(bytes: unknown) => bytes, (bytes: unknown) => [bytes]]) {
+        const encoded = encodeValue(wrap(sent));
+        const received = [decodeValue(encoded)].flat()[0] as Uint8Array;
+        encoded.fill(0);
+        const ownsMemory = Buffer.isBuffer(sent) || received.buffer.byteLength === length;
+        t.ok(
+          isDeepStrictEqual(received, sent) && ownsMemory,
+          `${length} bytes of a ${sent.constructor.name}`,
+        );
+      }
+});
+
+test('each byte array of a value keeps its type, and the prefix is all that tells them apart', async (t) => {
+  const valueOf = (kinds: readonly boolean[]): unknown => {
+    const [b, two, ...rest] = kinds.map((isBuffer, at) => (isBuffer ? Buffer.of(at) : Uint8Array.of(at)));
+    return { b: b ?? null, half: '\ud800', 2: { two: two ?? null, at: new Date(1) }, rest };
+  };
+  fc.assert(
+    fc.property(fc.array(fc.boolean(), { maxLength: 40, size: 'max' }), (kinds) => {
+      const encoded = encodeValue(valueOf(kinds));
+      const plain = encodeValue(valueOf(kinds.map(() => false)));
+      return (
+        isDeepStrictEqual(decodeValue(encoded), valueOf(kinds)) &&
+        Buffer.compare(withoutBufferPrefix(encoded), plain) === 0
+      );
+    }),
+  );
+  t.pass();
 });

@@ -4,13 +4,20 @@
  * happen at most once (sessions.ts).
  */
 import type { LogHandle } from '@kvd/log-core';
-import { type ClusterMs, encodeAs, IDEMPOTENCY_KEY_BYTES_MAX, KvdError } from '@kvd/protocol';
+import {
+  type ClusterMs,
+  decodeAs,
+  encodeAs,
+  IDEMPOTENCY_KEY_BYTES_MAX,
+  KvdError,
+  supports,
+} from '@kvd/protocol';
 import type { SubmitOptions } from '../api.js';
 import type { MachinePorts } from '../ports.js';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';
-import { prepareValue } from '../values.js';
-import { encodedGroupCodec } from '../wire.js';
+import { prepareValue, withoutBufferPrefix } from '../values.js';
+import { commandCodec, encodedGroupCodec } from '../wire.js';
 import { type Call, checkCallOptions, DEFAULT_TIMEOUT_MS, obstacleOf } from './call.js';
 import { type EncodedGroup, GroupQueue, type Submission } from './group-queue.js';
 import type { OutcomeFinder } from './outcome-finder.js';
@@ -123,7 +130,10 @@ export class Submitter {
 
   private send(group: SentGroup, after: number): void {
     const { sequence, encoded } = group;
-    const commands = { count: encoded.submissions.length, bytes: encoded.bytes };
+    const bytes = supports(this.log.cluster.version, 'buffer-values')
+      ? encoded.bytes
+      : withoutBuffers(encoded);
+    const commands = { count: encoded.submissions.length, bytes };
     const { seenMs } = this;
     const { session } = this.sent;
     const entry = { type: 'stamped-group', session, sequence, after, commands, seenMs } as const;
@@ -184,4 +194,17 @@ export class Submitter {
     this.queuedBytes -= submission.valueBytes;
     return false;
   }
+}
+
+/** The group's commands for a cluster without the capability `buffer-values`. submit() may not know the cluster's version yet. */
+function withoutBuffers({ submissions, bytes }: EncodedGroup): Uint8Array {
+  const commands = submissions.map(({ start, end }) =>
+    decodeAs(commandCodec, bytes.subarray(start, end), 'command'),
+  );
+  if (commands.every((command) => withoutBufferPrefix(command.bytes) === command.bytes)) return bytes;
+  return Buffer.concat(
+    commands.map((command) =>
+      encodeAs(commandCodec, { id: command.id, bytes: withoutBufferPrefix(command.bytes) }),
+    ),
+  );
 }

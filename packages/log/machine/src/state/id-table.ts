@@ -7,6 +7,7 @@
 import { hash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import { type ClusterMs, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_TTL_MS, supports } from '@kvd/protocol';
+import { withoutBufferPrefix } from '../values.js';
 import { hashOf, IdIndex } from './id-index.js';
 
 const SEGMENT_BYTES = 256 * 1024;
@@ -51,12 +52,15 @@ function encode(id: string): typeof encoded {
 }
 
 /** Has 6 bytes. A collision would hide a caller's mistake, and apply nothing, so it needs no cryptographic hash. */
-export function fingerprintOf(command: Uint8Array, clusterVersion: number): number {
+export function fingerprintOf(bytes: Uint8Array, clusterVersion: number): number {
+  // A retry must be recognized although only one of the attempts was sent with the capability `buffer-values`.
+  const command = withoutBufferPrefix(bytes);
   return supports(clusterVersion, 'crc-fingerprints') ? crcOf(command) : sha256Of(command);
 }
 
 /** A record does not say at which cluster version it was added. */
-export function isSameCommand({ fingerprint }: IdRecord, command: Uint8Array): boolean {
+export function isSameCommand({ fingerprint }: IdRecord, bytes: Uint8Array): boolean {
+  const command = withoutBufferPrefix(bytes);
   return fingerprint === crcOf(command) || fingerprint === sha256Of(command);
 }
 

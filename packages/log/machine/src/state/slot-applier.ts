@@ -6,7 +6,7 @@ import { addConfiguration, type Batch, compareLeaders, decodeBatch, trimConfigur
 import { clusterVersionOf, type Slot, type Value } from '@kvd/paxos';
 import { decodeAs } from '@kvd/protocol';
 import { decodeOutcome, encodeOutcome, MISSING, type Outcome } from '../outcome.js';
-import { decodeCommand } from '../values.js';
+import { decodeValue } from '../values.js';
 import { type EncodedCommand, type Entry, entryCodec, type Group } from '../wire.js';
 import type { ApplyJournal, IdOutcome } from './apply-journal.js';
 import type { CommandIndex } from './command-index.js';
@@ -203,7 +203,7 @@ export class SlotApplier {
     const outcome =
       index <= driver.index
         ? MISSING
-        : (this.deps.withhold?.(index) ?? driver.apply(decodeCommand(bytes), { index, timeMs, version }));
+        : (this.deps.withhold?.(index) ?? driver.apply(decodeValue(bytes), { index, timeMs, version }));
     // A migration has no index of its own, so it counts as a change by the command that follows it.
     if (outcome.type !== 'failed' || driver.mayJustHaveMigrated(head)) head.changedIndex = index;
     head.index = index;

@@ -30,7 +30,12 @@ export function entryText({ index, timeMs, version, command, id, rejected }: Log
 
 /** One line of JSON for any value that a command can have. A terminal interprets none of its characters. */
 export function jsonOf(value: unknown): string {
-  return escapedJson(JSON.stringify(value, (_name, each: unknown) => asJsonValue(each)));
+  return escapedJson(
+    JSON.stringify(value, function (this: Record<string, unknown>, name, each: unknown) {
+      // A Buffer's toJSON() has already replaced `each`.
+      return asJsonValue(isUint8Array(this[name]) ? this[name] : each);
+    }),
+  );
 }
 
 function asJsonValue(value: unknown): unknown {

@@ -5,7 +5,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import {
   type ApplyContext,
-  decodeCommand,
   decodeValue,
   digestOfHash,
   encodeTimer,
@@ -57,7 +56,7 @@ export function showOutcome(outcome: Outcome): string {
 /** `who` names the replica in errors. @throws Mistake */
 export function applyTo(machine: Machine, bytes: Uint8Array, context: ApplyContext, who: string): Outcome {
   try {
-    return returned(synchronous(machine.apply(decodeCommand(bytes), { ...context })));
+    return returned(synchronous(machine.apply(decodeValue(bytes), { ...context })));
   } catch (cause) {
     if (cause instanceof Rejection) return { type: 'rejected', message: cause.message };
     throw failedCall(`apply(${show(decodeValue(bytes))}) failed at index ${context.index} on ${who}`, cause);
