@@ -26,8 +26,6 @@ export const LOG_CAPABILITIES = {
   'sealed-segments': 11,
 
   // Release 0.10.0
-  /** A leader tells its followers that a contest between states is about their contents (S12). */
-  'contested-contents': 12,
   /** A log keeps its history when a snapshot skips later slots, and records those as a gap. */
   'log-gaps': 12,
   /** A replica of `kvd/log` sends the indexes of old commands to a peer that lacks them. */
@@ -38,8 +36,6 @@ export const LOG_CAPABILITIES = {
   'recorded-outcomes': 12,
   /** A restore or a recovery of `kvd/log` leaves a gap in the indexes. */
   'index-gaps': 12,
-  /** The receiver of a snapshot keeps the chunks that arrive before it has requested them. */
-  'snapshot-window': 12,
   /** `kvd/log` tells a retry from another command with the same id by a checksum, and not by SHA-256. */
   'crc-fingerprints': 12,
 

@@ -506,8 +506,7 @@ export type LogEvent =
   /**
    * This replica cannot read the slots from `slot` through `throughSlot` any more, usually because they are damaged and no
    * member has a copy. All other history stays readable. `reason` says whether the state needs them. Take a backup.
-   * It is a warning if the replica has only caught up by a snapshot below cluster version 12.
-   * @levels warn, error
+   * @levels error
    * @fields slot, throughSlot, reason
    */
   | 'log-history-lost'

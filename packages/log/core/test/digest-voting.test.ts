@@ -8,7 +8,7 @@ function verdictOf(voters: number, ...digests: string[]): string {
     digests.flatMap((text) => decodeVote(text) ?? []),
     voters,
   );
-  return result.type === 'majority' ? encodeVerdict(result, true) : result.type;
+  return result.type === 'majority' ? encodeVerdict(result) : result.type;
 }
 
 test('the majority of all voters decides, whichever responds first', async (t) => {
@@ -43,7 +43,7 @@ test('a copy overrules nothing, and counts only if all voters agree', async (t) 
   t.equal(verdictOf(3, 'a:x', '=a:x', '=a:x'), 'a:x');
 });
 
-test('verdicts survive the wire, and 0.9.0 gets only those that it knows', async (t) => {
+test('verdicts survive the wire', async (t) => {
   const digest = { history: 'a', contents: 'x' };
   const verdicts: Verdict[] = [
     { type: 'undecided' },
@@ -54,9 +54,8 @@ test('verdicts survive the wire, and 0.9.0 gets only those that it knows', async
     { type: 'uncontested', digest },
   ];
   t.strictSame(
-    verdicts.map((verdict) => decodeVerdict(encodeVerdict(verdict, true))),
+    verdicts.map((verdict) => decodeVerdict(encodeVerdict(verdict))),
     verdicts,
   );
-  t.equal(encodeVerdict({ type: 'contested', isAboutContents: true }, false), 'contested');
   t.strictSame(decodeVerdict('00ff'), { type: 'majority', digest: { history: '00ff', contents: null } });
 });

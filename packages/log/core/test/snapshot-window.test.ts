@@ -9,12 +9,7 @@ const CHUNKS = 200;
 const BYTES = new Uint8Array(MIB + CHUNKS);
 
 /** Returns how long the transfer took, and how long a message behind its chunks would have queued at most. */
-function transfer({
-  roundTripTicks = 16,
-  mibPerTick = 1,
-  hasWindow = true,
-  isLost = (_count: number) => false,
-}) {
+function transfer({ roundTripTicks = 16, mibPerTick = 1, isLost = (_count: number) => false }) {
   const due: { tick: number; run: () => void }[] = [];
   const later = (tick: number, run: () => void) => void due.push({ tick, run });
   const written: number[] = [];
@@ -38,7 +33,7 @@ function transfer({
     () => undefined,
     { bytesAt: () => 0, onSnapshotSent() {} } as never,
     () => false,
-    () => (hasWindow ? new SendWindow(5) : null),
+    () => new SendWindow(5),
   );
   const installer = {
     write(bytes: Uint8Array, done: (error: null) => void) {
@@ -93,8 +88,4 @@ test('other messages wait only briefly behind a snapshot', async (t) => {
 
 test('lost chunks are sent again', async (t) => {
   t.ok(transfer({ isLost: (count) => count % 37 === 1 }).isComplete);
-});
-
-test('a receiver of release 0.9.0 gets one chunk at a time', async (t) => {
-  t.match(transfer({ hasWindow: false }), { isComplete: true, queuedTicks: 1 });
 });

@@ -1,6 +1,7 @@
 /**
  * Splits the range deletions of a transaction around the system keyspace (K1). A cluster without the capability
- * `scoped-deletion`, as during an upgrade, would otherwise delete the jobs, journals and locks in between.
+ * `scoped-deletion` would otherwise delete the jobs, journals and locks in between. That includes replicas of the previous
+ * release that hold an earlier upgrade, which the handshake does not reveal.
  */
 import { isUint8Array } from 'node:util/types';
 import { crossesSystemKeyspace, scopedRanges, type TxnOperation } from '@kvd/store-protocol';

@@ -94,23 +94,16 @@ export class HistoryManager {
     const { truncator } = this;
     const { node } = this.deps;
     const { chosenThrough } = node;
-    const keepsHistory =
-      this.deps.options.witness !== true &&
-      truncator.keepsHistory(slot, configurations.at(-1)?.configuration);
+    const keepsHistory = this.deps.options.witness !== true && truncator.keepsHistory(slot);
     if (keepsHistory && slot > chosenThrough)
       this.deps.tracer.event('warn', 'log-gap', { slot: chosenThrough + 1, throughSlot: slot });
-    if (!keepsHistory && truncator.hasReadHistory) {
-      const hasDiverged = truncator.divergedThrough !== null;
-      const why = hasDiverged
-        ? "it differed from the majority's"
-        : "below cluster version 12, a log cannot keep what precedes a peer's snapshot";
+    // A log that has readers loses its history only if that has diverged.
+    if (!keepsHistory && truncator.hasReadHistory)
       this.reportLoss(
         truncator.deletedThrough + 1,
         Math.min(slot, chosenThrough),
-        `the history through slot ${slot} was deleted, because ${why}`,
-        !hasDiverged,
+        `the history through slot ${slot} was deleted, because it differed from the majority's`,
       );
-    }
     node.step({ type: 'snapshot-installed', slot, configurations, from, keepsHistory });
   }
 
@@ -128,8 +121,8 @@ export class HistoryManager {
     );
   }
 
-  private reportLoss(slot: Slot, throughSlot: Slot, reason: string, isExpected = false): void {
-    this.deps.tracer.event(isExpected ? 'warn' : 'error', 'log-history-lost', { slot, throughSlot, reason });
+  private reportLoss(slot: Slot, throughSlot: Slot, reason: string): void {
+    this.deps.tracer.event('error', 'log-history-lost', { slot, throughSlot, reason });
     this.deps.ports.listeners?.onHistoryLost?.(reason);
   }
 

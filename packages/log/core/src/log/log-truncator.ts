@@ -6,9 +6,8 @@
  * - when they are deleted. Nothing else deletes history, and this does so only for the retention (retention.ts), for an
  *   erasure, or because the history is not the cluster's (L14).
  */
-import type { Configuration, PaxosNode, Slot } from '@kvd/paxos';
-import { clusterVersionOf, hasWitness } from '@kvd/paxos';
-import { supports } from '@kvd/protocol';
+import type { PaxosNode, Slot } from '@kvd/paxos';
+import { hasWitness } from '@kvd/paxos';
 import type { StateMachine } from '../ports.js';
 import type { LogDriver } from './log-driver.js';
 import type { Retention } from './retention.js';
@@ -76,17 +75,14 @@ export class LogTruncator {
   }
 
   /**
-   * Whether the log keeps its history when a peer's snapshot of this slot is installed. `latest` is the snapshot's last
-   * configuration. If the snapshot is ahead of the log, that takes a gap.
+   * Whether the log keeps its history when a peer's snapshot of this slot is installed. If the snapshot is ahead of the
+   * log, that takes a gap.
    *
    * Rule: it does, unless the history has diverged, or it ends before the snapshot and no reader needs it. (L14)
    */
-  keepsHistory(slot: Slot, latest: Configuration | undefined): boolean {
+  keepsHistory(slot: Slot): boolean {
     if (this.divergedThrough !== null) return false;
-    return (
-      slot <= this.node.chosenThrough ||
-      (this.hasReadHistory && supports(clusterVersionOf(latest), 'log-gaps'))
-    );
+    return slot <= this.node.chosenThrough || this.hasReadHistory;
   }
 
   /** True if the log has slots that the retention keeps for readers. */

@@ -3,7 +3,6 @@
  * collects the voters' digests, and announces the verdict in its heartbeats.
  */
 import { type Digest, majorityOf, type Member, type Message, type ReplicaId, type Slot } from '@kvd/paxos';
-import { supports } from '@kvd/protocol';
 import type { ReplicaContext } from '../replica-context.js';
 import type { Confirmation } from './confirmation.js';
 import {
@@ -21,8 +20,7 @@ import {
 /** Without a majority, the leader waits this many times as long as usual, for voters that lag. */
 export const PATIENCE = 5;
 
-export interface DigestPollerDependencies
-  extends Pick<ReplicaContext, 'identity' | 'node' | 'neighbors' | 'versions'> {
+export interface DigestPollerDependencies extends Pick<ReplicaContext, 'identity' | 'node' | 'neighbors'> {
   /** While the log grows, a verdict is announced for this long. */
   readonly pollTicks: number;
   readonly confirmation: Pick<Confirmation, 'isConfirmed' | 'contest' | 'awaitedSlot' | 'isDecisive'>;
@@ -155,11 +153,11 @@ export class DigestPoller {
 
   /** Announces the verdict that the responses so far allow, and acts on it. */
   private count(poll: Poll): void {
-    const { node, confirmation, versions } = this.deps;
+    const { node, confirmation } = this.deps;
     const own = this.deps.ownDigest(poll.slot);
     if (own === null || !node.isLeading) return;
     poll.verdict = this.verdictOf(poll, own);
-    const hash = encodeVerdict(poll.verdict, supports(versions.current, 'contested-contents'));
+    const hash = encodeVerdict(poll.verdict);
     if (hash !== poll.announced) {
       poll.announced = hash;
       poll.announcedTicks = 0;

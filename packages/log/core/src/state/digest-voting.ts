@@ -124,8 +124,7 @@ export function decodeVote(text: string): Vote | null {
   return digest && { ...digest, isCopy };
 }
 
-/** @param namesContents true if all members understand that a contest is about the contents */
-export function encodeVerdict(verdict: Verdict, namesContents: boolean): string {
+export function encodeVerdict(verdict: Verdict): string {
   switch (verdict.type) {
     case 'undecided':
       return '';
@@ -134,7 +133,7 @@ export function encodeVerdict(verdict: Verdict, namesContents: boolean): string 
     case 'majority':
       return encodeDigest(verdict.digest);
     case 'contested':
-      return verdict.isAboutContents && namesContents ? CONTESTED_CONTENTS : verdict.type;
+      return verdict.isAboutContents ? CONTESTED_CONTENTS : verdict.type;
     case 'split':
       return verdict.type;
   }

@@ -30,8 +30,7 @@ interface OutgoingSnapshot {
   readonly capturedAtBytes: number;
   /** True if a majority had agreed on the state when the snapshot was opened. */
   readonly isAgreed: boolean;
-  /** Null if the receiver takes only the chunk that it has requested. */
-  readonly window: SendWindow | null;
+  readonly window: SendWindow;
   /** The number of the first chunk that is not acknowledged. */
   sequence: number;
   /** The chunks from `sequence` on that have been read. They are kept for retransmission. */
@@ -59,7 +58,7 @@ export class SnapshotSender {
     private readonly retention: Retention,
     /** True if a majority has agreed on the state after this slot. */
     private readonly isAgreed: (slot: Slot) => boolean,
-    private readonly windowFor: (to: ReplicaId) => SendWindow | null,
+    private readonly createWindow: () => SendWindow,
   ) {}
 
   /** The first slot of the log that a receiver still needs, or Infinity if no snapshot is being sent. */
@@ -129,7 +128,7 @@ export class SnapshotSender {
         reader,
         capturedAtBytes: this.retention.bytesAt(reader.slot),
         isAgreed: this.isAgreed(reader.slot),
-        window: this.windowFor(to),
+        window: this.createWindow(),
         sequence: 0,
         chunks: [],
         isReading: false,
@@ -153,14 +152,14 @@ export class SnapshotSender {
   private acknowledge(to: ReplicaId, sending: OutgoingSnapshot, count: number): void {
     if (sending.chunks[count - 1]?.last) return this.finish(to, sending);
     for (const { records, sentTick } of sending.chunks.splice(0, count))
-      if (sentTick !== null) sending.window?.onAcknowledged(records.length, this.nowTick - sentTick);
+      if (sentTick !== null) sending.window.onAcknowledged(records.length, this.nowTick - sentTick);
     sending.sequence += count;
     this.fillWindow(to, sending);
   }
 
   private retransmit(to: ReplicaId, sending: OutgoingSnapshot): void {
     for (const chunk of sending.chunks) chunk.sentTick = null;
-    sending.window?.onLoss();
+    sending.window.onLoss();
     this.fillWindow(to, sending);
   }
 
@@ -171,7 +170,7 @@ export class SnapshotSender {
       if (chunk.sentTick === null) this.sendChunk(to, sending, sequence + at, chunk);
       inFlightBytes += chunk.records.length;
       // The receiver may refuse the snapshot when it sees the first chunk.
-      if (chunk.last || sequence === 0 || window?.hasRoom(inFlightBytes) !== true) return;
+      if (chunk.last || sequence === 0 || !window.hasRoom(inFlightBytes)) return;
     }
     if (!sending.isReading) this.readChunk(to, sending);
   }

@@ -3,7 +3,6 @@
  * after a failed attempt. Whether a snapshot may be installed, and what follows from it, is up to `StateManager`.
  */
 import type { ReplicaId, Slot } from '@kvd/paxos';
-import { supports } from '@kvd/protocol';
 import type { LogStatus } from '../api.js';
 import { logBaseOf } from '../log/log-head.js';
 import type { Retention } from '../log/retention.js';
@@ -67,10 +66,7 @@ export class SnapshotTransfers {
       (error) => handler.onUnreadable(error),
       deps.retention,
       (slot) => handler.isAgreed(slot),
-      (to) =>
-        supports(neighbors.versionOf(to) ?? 0, 'snapshot-window')
-          ? new SendWindow(deps.toTicks(QUEUING_MS_MAX))
-          : null,
+      () => new SendWindow(deps.toTicks(QUEUING_MS_MAX)),
     );
     this.receiver = new SnapshotReceiver(
       { createInstaller: () => service.createInstaller?.() ?? state.createInstaller() },

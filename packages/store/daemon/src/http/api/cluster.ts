@@ -1,7 +1,7 @@
 /** Declares the routes for membership and backups. */
 import { ADMIN, BACKUP, INTERNAL_TOKEN, MEMBERS_JSON_BYTES_MAX, readMembersQuery } from '@kvd/store-protocol';
 import { binary, json } from '../openapi/content.js';
-import { boolean, integer, object, string } from '../openapi/json-schema.js';
+import { integer, object, string } from '../openapi/json-schema.js';
 import { CONSISTENCY, RETRY_HEADERS, REVISION_HEADER, TIMEOUT_HEADER } from '../openapi/parameters.js';
 import { MEMBERS_REPORT, MEMBERS_REQUEST } from '../openapi/schemas/members.js';
 import { protocolBody } from '../request-body.js';
@@ -43,10 +43,7 @@ export const CLUSTER_ROUTES: Routes = {
     tag: 'cluster',
     summary: 'Download a backup',
     description: 'With `max_staleness_ms` or `min_revision`, the backup is always linearizable.',
-    query: {
-      ...CONSISTENCY,
-      archive: boolean('Has no effect: the log can be replayed on every backup. `kvctl` 0.9.0 sends it.'),
-    },
+    query: CONSISTENCY,
     headers: TIMEOUT_HEADER,
     responses: {
       200: {
