@@ -1,6 +1,7 @@
 /** The root component of the console, kvd's web UI: the header, the login form, and the view selected by the URL. */
 import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
+import { token } from './api/call.js';
 import { ClusterView } from './cluster/cluster-view.js';
 import { CoordinationView } from './coordination/coordination-view.js';
 import { DataView } from './data/data-view.js';
@@ -101,7 +102,7 @@ function Header({ views, now: current }: { readonly views: readonly View[]; read
           </a>
         ))}
       </nav>
-      {tokenName.value !== undefined && (
+      {(tokenName.value !== undefined || token.value !== '') && (
         <span class="account">
           {tokenName.value}
           <Button class="quiet" onClick={logOut}>

@@ -69,6 +69,33 @@ test('JSON is pretty-printed for editing and saved in its original format', asyn
   t.equal(windows.toStored('a=1\nb=3\n'), 'a=1\r\nb=3\r\n', 'lines end as before');
 });
 
+test('an edit changes no byte that the user has not changed', async (t) => {
+  const cases: [stored: string, edit: (text: string) => string, expected: string][] = [
+    ['a\r\nb\nc\rd', (text) => `${text}x`, 'a\r\nb\nc\rdx'],
+    ['a\r\nb\nc\r\nd\n', (text) => text.replace('b\n', ''), 'a\r\nc\r\nd\n'],
+    ['a\r\nb\nc\r\nd\n', (text) => `A${text.replace('d', 'D')}`, 'Aa\r\nb\nc\r\nD\n'],
+    ['a\nb\r\nc\n', (text) => text.replace('b', 'b\nnew'), 'a\nb\r\nnew\r\nc\n'],
+    ['a\nb\r\nc', (text) => text.replace('\n', ''), 'ab\r\nc'],
+    ['a\r\nb', (text) => `${text}\nc`, 'a\r\nb\r\nc'],
+    ['{"a": 1, "b": [1, 2]}', (text) => text.replace('2', '3'), '{"a": 1, "b": [1, 3]}'],
+    ['{"a": 1, "b": [1, 2]}', (text) => text.replace('2', '2,3'), '{"a": 1, "b": [1, 2, 3]}'],
+    [' { "a" :1,\t"b":[ ] }\r\n', (text) => text.replace('1', '"x y"'), ' { "a" :"x y",\t"b":[ ] }\r\n'],
+    ['[1,  2,3,   4]', (text) => text.replace('1', '0').replace('4', '5'), '[0,  2,3,   5]'],
+    ['{"a": 1}', (text) => text.replace('1', '1,"b":2'), '{"a": 1, "b": 2}'],
+    ['{"a": 1, "b": [1, 2]}', (text) => `${text}x`, '{"a": 1, "b": [1, 2]}x'],
+    ['{"a": 1, "b": [1, 2]}', (text) => text.replace('2', 'two'), '{"a": 1, "b": [1, two]}'],
+    ['{"a": 1}', () => 'no  JSON', 'no  JSON'],
+  ];
+  for (const [stored, edit, expected] of cases) {
+    const { text, toStored } = toEditable(stored);
+    t.equal(toStored(text), stored);
+    t.equal(toStored(edit(text)), expected);
+  }
+  const lines = Array.from({ length: 5_000 }, (_, i) => `${i}${i % 3 === 0 ? '\r\n' : '\n'}`).join('');
+  const many = toEditable(lines);
+  t.equal(many.toStored(many.text.replaceAll(/\d+/g, '$&!')), lines.replaceAll(/\d+/g, '$&!'));
+});
+
 test('the holders of a lock or semaphore are derived from the capacities of its contenders', async (t) => {
   const lease = 'kvd/lock/a-2/00000000000a0000';
   t.same(

@@ -55,6 +55,8 @@ export class ApiError extends Error {
     readonly code: string,
     message: string,
     readonly status: number,
+    /** `not-done`: this request had no effect. `unknown`: it may have had one. */
+    readonly outcome: 'not-done' | 'unknown' = 'unknown',
   ) {
     super(message);
   }
@@ -81,15 +83,15 @@ const UNREACHABLE_MESSAGES = {
 export async function call(path: string, options: CallOptions = {}): Promise<Response> {
   const { method = 'GET', body, headers = {}, signal, withoutToken = false } = options;
   if (reachability.peek() !== 'open' && path !== STATUS_PATH)
-    throw new ApiError('KVD_UNREACHABLE', UNREACHABLE_MESSAGES[reachability.peek()], 0);
+    throw new ApiError('KVD_UNREACHABLE', UNREACHABLE_MESSAGES[reachability.peek()], 0, 'not-done');
   const init: RequestInit = {
     method,
-    headers: {
+    headers: checkedHeaders({
       // Header values are byte strings, with one character per byte.
       ...(method !== 'GET' && author.value !== '' && { 'Kvd-Principal': bytesOf(author.value) }),
       ...(token.value !== '' && !withoutToken && { Authorization: `Bearer ${token.value}` }),
       ...headers,
-    },
+    }),
     cache: 'no-store',
   };
   init.signal = signal === undefined ? endpointAbort.signal : AbortSignal.any([signal, endpointAbort.signal]);
@@ -105,6 +107,16 @@ export async function call(path: string, options: CallOptions = {}): Promise<Res
   return response;
 }
 
+/** fetch() would report a header that it cannot send like a replica that does not respond. */
+function checkedHeaders(headers: Record<string, string>): Record<string, string> {
+  for (const [name, value] of Object.entries(headers))
+    if (/[^\t\x20-\x7e\x80-\xff]/.test(value)) {
+      const message = `the text for ${name} has a character that cannot be sent; nothing was done`;
+      throw new ApiError('KVD_BAD_REQUEST', message, 400, 'not-done');
+    }
+  return headers;
+}
+
 export async function callJson<T>(path: string, options: CallOptions = {}): Promise<T> {
   return (await call(path, options)).json();
 }
@@ -114,11 +126,20 @@ export function revisionOf({ headers }: Response): number {
   return Number(headers.get('Kvd-Revision'));
 }
 
+/** The statuses with which a replica reports an unknown outcome (ERRORS.md). */
+const IN_DOUBT = [500, 504];
+
 async function errorOf(response: Response): Promise<ApiError> {
   const text = await response.text();
   try {
     const { code, message } = JSON.parse(text);
-    return new ApiError(String(code), String(message), response.status);
+    const { status } = response;
+    return new ApiError(
+      String(code),
+      String(message),
+      status,
+      IN_DOUBT.includes(status) ? 'unknown' : 'not-done',
+    );
   } catch {
     return new ApiError(
       'KVD_UNREACHABLE',

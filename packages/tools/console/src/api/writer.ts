@@ -14,31 +14,45 @@ export interface WriteRequest extends Pick<CallOptions, 'body' | 'headers'> {
   readonly path: string;
 }
 
+interface Unresolved {
+  readonly request: WriteRequest;
+  /** The attempts that are pending, or have ended with an unknown outcome. */
+  attemptsInDoubt: number;
+}
+
+const ADVICE = 'The change may have been made. It is safe to try again: it will be made only once.';
+
 export class Writer {
   /** True while a write may or may not have been applied. */
   readonly isInDoubt = signal(false);
-  readonly #unresolved = new Map<string, WriteRequest>();
+  readonly #unresolved = new Map<string, Unresolved>();
 
   /**
    * @param intent what the user has asked for, such as the name and the data of a signal
-   * @throws ApiError
+   * @throws ApiError whose message gives one outcome for all attempts with this intent
    */
   async send(intent: readonly unknown[], request: WriteRequest): Promise<Response> {
     const id = JSON.stringify(intent);
-    const keyed = this.#unresolved.get(id) ?? withIdempotencyKey(request);
-    this.#unresolved.set(id, keyed);
+    const write = this.#unresolved.get(id) ?? { request: withIdempotencyKey(request), attemptsInDoubt: 0 };
+    write.attemptsInDoubt += 1;
+    this.#unresolved.set(id, write);
     this.isInDoubt.value = true;
     try {
-      const response = await call(keyed.path, keyed);
+      const response = await call(write.request.path, write.request);
       this.#resolve(id);
       return response;
     } catch (error) {
-      if (!(error instanceof ApiError) || isRefusal(error)) {
+      if (error instanceof ApiError && error.outcome === 'not-done') write.attemptsInDoubt -= 1;
+      if (!(error instanceof ApiError) || isRefusal(error) || write.attemptsInDoubt === 0) {
         this.#resolve(id);
         throw error;
       }
-      const advice = 'The change may have been made. It is safe to try again: it will be made only once';
-      throw new ApiError(error.code, `${error.message}. ${advice}.`, error.status);
+      // The replica's message would say that nothing was done, which holds only for this attempt.
+      const cause =
+        error.outcome === 'unknown'
+          ? error.message
+          : `The cluster cannot say now what became of the earlier attempt (${error.code})`;
+      throw new ApiError(error.code, `${cause}. ${ADVICE}`, error.status);
     }
   }
 

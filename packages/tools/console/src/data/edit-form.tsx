@@ -21,11 +21,11 @@ import { Writer, type WriteRequest } from '../api/writer.js';
 import { describeSystemKey } from '../coordination/system-keyspace.js';
 import { Button, Form } from '../ui/controls.js';
 import { formatDateTime } from '../ui/format.js';
-import { setterOf, useAsyncTask } from '../ui/hooks.js';
+import { setterOf, useAsyncTask, useLostFocus } from '../ui/hooks.js';
 import { HelpText, ErrorMessage, Preformatted } from '../ui/text.js';
 import { DiffView, shortened } from './diff-view.js';
 import { draftOf, saveDraft } from './drafts.js';
-import type { Entry } from './entry.js';
+import type { Confirmation, Entry } from './entry.js';
 import { toEditable, jsonSyntaxError } from './editable-text.js';
 import { NoteFields } from './note-fields.js';
 import { ValueEditor } from './value-editor.js';
@@ -35,8 +35,8 @@ interface EditFormProps {
   readonly name: Bytes;
   /** The key's latest known value and revision, or null if the key does not exist. */
   readonly entry: Entry | null;
-  /** `confirmation` is empty if the user has canceled. */
-  readonly onDone: (confirmation: string) => void;
+  /** `confirmation` is null if the user has canceled. */
+  readonly onDone: (confirmation: Confirmation | null) => void;
   /** Called when the key has changed on the server and the page does not reflect that yet. */
   readonly onConflict: () => void;
 }
@@ -68,7 +68,10 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
   const isOutdated = !mayBeOwnChange && entry?.modRevision !== baseEntry.value?.modRevision;
   const precondition = baseEntry.value === null ? 'if_absent' : `if_revision=${baseEntry.value.modRevision}`;
   // Encoding and checking a large value is slow, so `edited` and `syntaxError` are computed only in the review step.
-  const edited = isReviewing.value ? bytesOf(original.toStored(text.value)) : '';
+  const edited = useMemo(
+    () => (isReviewing.value ? bytesOf(original.toStored(text.value)) : ''),
+    [isReviewing.value, original, text.value],
+  );
   const value = isBinary ? (file.value ?? baseEntry.value?.value ?? '') : edited;
   const syntaxError = isReviewing.value ? jsonSyntaxError(stored, text.value) : '';
   // After a conflict, the text that the other client wrote.
@@ -80,7 +83,7 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
       isChanged ? { text: text.value, reason: reason.value, baseEntry: baseEntry.value, writer } : null,
     );
   }, [text.value, reason.value, baseEntry.value]);
-  const close = (confirmation = ''): void => {
+  const close = (confirmation: Confirmation | null): void => {
     saveDraft(name, null);
     onDone(confirmation);
   };
@@ -93,18 +96,26 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
   const save = async (): Promise<void> => {
     // `keep_lease` also keeps the expiry time of a key with a TTL.
     const putPath = baseEntry.value === null ? path : `${path}&keep_lease`;
-    await send({ method: 'PUT', path: putPath, body: toArray(value) }, value);
-    close('The key was saved.');
+    const response = await send({ method: 'PUT', path: putPath, body: toArray(value) }, value);
+    const { revision } = (await response.json()) as { readonly revision: number };
+    close({ text: 'The key was saved.', modRevision: revision });
   };
   const remove = (): void => {
     if (!confirm(`Delete the key ${escapeForDisplay(name)}?`)) return;
     rerun(async () => {
       await send({ method: 'DELETE', path }, null);
-      close('The key was deleted.');
+      close({ text: 'The key was deleted.', modRevision: undefined });
     });
   };
+  const isSubmitDisabled = isReviewing.value && (isOutdated || value === baseEntry.value?.value);
+  const form = useLostFocus<HTMLFormElement>([isReviewing.value, isOutdated, isSubmitDisabled]);
   return (
-    <Form class="edit" onSend={isReviewing.value ? () => rerun(save) : setterOf(isReviewing, true)}>
+    <Form
+      class="edit"
+      ref={form}
+      tabIndex={-1}
+      onSend={isReviewing.value ? () => rerun(save) : setterOf(isReviewing, true)}
+    >
       {describeSystemKey(name) !== '' && (
         <ErrorMessage
           text={`This key belongs to ${describeSystemKey(name)}. Applications depend on its value, and editing it manually can cause data loss.`}
@@ -177,7 +188,7 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
         <button
           type="submit"
           class="primary"
-          disabled={isReviewing.value && (isOutdated || value === baseEntry.value?.value)}
+          disabled={isSubmitDisabled}
           onClick={(event) => {
             // The second click of a double click would save before the user has seen the diff.
             if (event.detail > 1) event.preventDefault();
@@ -185,7 +196,7 @@ export function EditForm({ name, entry, onDone, onConflict }: EditFormProps) {
         >
           {!isReviewing.value ? 'Review changes' : syntaxError === '' ? 'Save' : 'Save anyway'}
         </button>
-        <Button onClick={isReviewing.value ? setterOf(isReviewing, false) : () => close()}>
+        <Button onClick={isReviewing.value ? setterOf(isReviewing, false) : () => close(null)}>
           {isReviewing.value ? 'Keep editing' : 'Cancel'}
         </Button>
         {baseEntry.value === null || isReviewing.value ? null : (

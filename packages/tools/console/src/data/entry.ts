@@ -12,6 +12,13 @@ export interface Entry {
   readonly expiresMs?: number;
 }
 
+/** Tells the user what their write has done. It is shown only while the key is as that write has left it. */
+export interface Confirmation {
+  readonly text: string;
+  /** Undefined if the write has deleted the key. */
+  readonly modRevision: number | undefined;
+}
+
 /**
  * Reads a key at `revision` (0: the current state). Returns null if the key does not exist. The request scans the range
  * that holds only this key, because a scan does not report a missing key as an error.

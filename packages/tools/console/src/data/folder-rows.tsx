@@ -12,7 +12,7 @@ import { readAllLines } from '../api/streams.js';
 import { TextField, Form } from '../ui/controls.js';
 import { EmptyState, ErrorMessage } from '../ui/text.js';
 import { formatBytes, count } from '../ui/format.js';
-import { useAbortableEffect, useAsyncTask } from '../ui/hooks.js';
+import { setterOf, useAbortableEffect, useAsyncTask } from '../ui/hooks.js';
 import { sleep } from '../sleep.js';
 import { navigate, hasNavigated, hrefOf, revisionQueryOf } from '../state/route.js';
 import { mayBrowse, mayReadKey } from '../state/session.js';
@@ -43,6 +43,7 @@ export function FolderRows({ list, filter, folder, selectedKey, revision: viewed
   const container = useRef<HTMLDivElement>(null);
   const top = useSignal(0);
   const height = useSignal(600);
+  const focusedName = useSignal(selectedKey);
 
   useLayoutEffect(() => {
     const box = container.current;
@@ -68,6 +69,11 @@ export function FolderRows({ list, filter, folder, selectedKey, revision: viewed
     void list.loadMore();
   const visibleRows = list.rows.slice(first, last);
   const details = useDetails(list, visibleRows);
+  // The list is one stop for the Tab key, however long it is. The arrow keys move within it.
+  const tabStop =
+    visibleRows.find(({ name }) => name === focusedName.value) ??
+    list.rows[Math.ceil(top.value / ROW_HEIGHT)] ??
+    visibleRows[0];
   const onKey = (event: KeyboardEvent): void => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (step === undefined) return;
@@ -103,6 +109,8 @@ export function FolderRows({ list, filter, folder, selectedKey, revision: viewed
                   was: revisionQueryOf(viewedRevision),
                 })}
                 aria-current={name === selectedKey ? 'true' : undefined}
+                tabIndex={name === tabStop?.name ? 0 : -1}
+                onFocus={setterOf(focusedName, name)}
               >
                 <RowName text={escapeForDisplay(name.slice(folder.length))} />
                 {!isFolder && (

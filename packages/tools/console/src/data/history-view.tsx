@@ -27,7 +27,7 @@ import {
   readHistory,
   type HistoryCriteria,
 } from './history.js';
-import { RestoreForm, OtherKeys } from './restore-form.js';
+import { RestoreForm, type RestoreResult, OtherKeys } from './restore-form.js';
 import type { FolderPanelProps } from './watch-prefix.js';
 
 const PAGE_SIZE = 50;
@@ -62,10 +62,11 @@ interface HistoryListProps {
   readonly version?: number;
   /** The filter to start with. If one is given, the filter form is hidden. */
   readonly initialFilter?: HistoryCriteria;
+  readonly onRestored?: (result: RestoreResult) => void;
 }
 
 /** The list of revisions that changed keys in `range`. The view of a single key uses it too. */
-export function HistoryList({ range, version = 0, initialFilter = NO_FILTER }: HistoryListProps) {
+export function HistoryList({ range, version = 0, initialFilter = NO_FILTER, onRestored }: HistoryListProps) {
   // The loaded revisions that match the filter. Null until the first read completes.
   const found = useSignal<readonly HistoryRevision[] | null>(null);
   /** The revision at which to continue reading, or 0 if there is nothing older. */
@@ -119,7 +120,10 @@ export function HistoryList({ range, version = 0, initialFilter = NO_FILTER }: H
               key={each.revision}
               entry={each}
               range={range}
-              onRestored={() => (restoreCount.value += 1)}
+              onRestored={(result) => {
+                restoreCount.value += 1;
+                onRestored?.(result);
+              }}
             />
           ))}
         </ol>
@@ -139,7 +143,7 @@ export function HistoryList({ range, version = 0, initialFilter = NO_FILTER }: H
 interface RevisionProps {
   readonly entry: HistoryRevision;
   readonly range: KeySelector;
-  readonly onRestored: () => void;
+  readonly onRestored: (result: RestoreResult) => void;
 }
 
 /** One revision: its author and reason, a diff for each changed key, and a button to undo it. */
@@ -174,7 +178,7 @@ function Revision({ entry, range, onRestored }: RevisionProps) {
       ))}
       <OtherKeys count={events.length - EVENTS_SHOWN} />
       <footer class="actions">
-        {!isKey && (
+        {!isKey && revision > 1 && (
           <a href={hrefOf('data', { at: name, was: String(revision - 1) })}>View before this change</a>
         )}
         {keys.every(mayWrite) && (

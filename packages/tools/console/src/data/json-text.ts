@@ -24,9 +24,9 @@ export function prettyPrint(text: string): string | null {
   );
 }
 
-/** Removes the whitespace between tokens. Returns null if the text is not a JSON object or array. */
-export function minify(text: string): string | null {
-  return tokenizeJson(text) === null ? null : (text.match(TOKEN_PATTERN) ?? []).join('');
+/** Splits valid JSON into its tokens, and the whitespace before each. `gaps` has one more item: what follows the last token. */
+export function splitJson(json: string): { readonly tokens: string[]; readonly gaps: string[] } {
+  return { tokens: json.match(TOKEN_PATTERN) ?? [], gaps: json.split(TOKEN_PATTERN) };
 }
 
 function isTooDeep(parts: readonly string[]): boolean {

@@ -8,14 +8,15 @@ import { Button } from '../ui/controls.js';
 import { HelpText, ErrorMessage, SidePanelTitle, Preformatted } from '../ui/text.js';
 import { shellQuote } from '../ui/command-text.js';
 import { count, plural, formatBytes, formatDateTime } from '../ui/format.js';
-import { setterOf, useAsyncTask } from '../ui/hooks.js';
+import { setterOf, useAsyncTask, useLostFocus } from '../ui/hooks.js';
 import { mayWrite } from '../state/session.js';
 import { draftOf } from './drafts.js';
 import { EditForm } from './edit-form.js';
-import { type Entry, readEntry } from './entry.js';
+import { type Confirmation, type Entry, readEntry } from './entry.js';
 import { onChanges } from './watch-prefix.js';
 import { HistoryList } from './history-view.js';
 import { tokenizeJson } from './json-text.js';
+import type { RestoreResult } from './restore-form.js';
 
 /** Shows the key `name` at `revision`. Revision 0 means the current state, which is editable and updates live. */
 export function KeyView({
@@ -34,7 +35,9 @@ export function KeyView({
   const version = useSignal(0);
   // Reopen the editor if the user left an unsaved draft of this key.
   const isEditing = useSignal(revision === 0 && draftOf(name) !== undefined);
-  const confirmation = useSignal('');
+  const confirmation = useSignal<Confirmation | null>(null);
+  const hasEdited = useSignal(false);
+  const editButton = useLostFocus<HTMLButtonElement>([isEditing.value], hasEdited.value);
   useEffect(() => {
     rerun(async (signal) => {
       entry.value = await readEntry(name, revision, signal);
@@ -51,6 +54,12 @@ export function KeyView({
   const found = entry.value;
   const reload = (): void => {
     version.value += 1;
+  };
+  const onRestored = (result: RestoreResult): void => {
+    const text = result.put > 0 ? 'The key was restored.' : 'The restore has deleted the key.';
+    const modRevision = result.put > 0 ? result.revision : undefined;
+    if (result.put + result.deleted > 0) confirmation.value = { text, modRevision };
+    reload();
   };
   return (
     <article class="key">
@@ -78,6 +87,7 @@ export function KeyView({
           entry={found}
           onDone={(outcome) => {
             confirmation.value = outcome;
+            hasEdited.value = true;
             isEditing.value = false;
             reload();
           }}
@@ -85,22 +95,24 @@ export function KeyView({
         />
       ) : (
         <>
-          {confirmation.value !== '' && (
+          {confirmation.value !== null && confirmation.value.modRevision === found?.modRevision && (
             <p class="done" role="status">
-              {confirmation.value}
+              {confirmation.value.text}
             </p>
           )}
           {found ? <ValueView value={found.value} /> : null}
           {revision === 0 && found !== undefined && mayWrite(name) && (
             <div class="actions">
-              <Button onClick={setterOf(isEditing, true)}>{found === null ? 'Create' : 'Edit'}</Button>
+              <Button ref={editButton} onClick={setterOf(isEditing, true)}>
+                {found === null ? 'Create' : 'Edit'}
+              </Button>
               {found !== null && <Command text={`kvctl get ${quoteKey(name)}`} />}
             </div>
           )}
         </>
       )}
       <h3>History</h3>
-      <HistoryList range={{ by: 'key', name }} version={version.value} />
+      <HistoryList range={{ by: 'key', name }} version={version.value} onRestored={onRestored} />
     </article>
   );
 }

@@ -7,10 +7,10 @@ import { useSignal } from '@preact/signals';
 import { useEffect } from 'preact/hooks';
 import { bytesField, readBytesField, bytesOf, escapeForDisplay } from '../api/bytes.js';
 import { author, call, isApiError, errorMessageOf } from '../api/call.js';
-import { linesOf, readAllLines } from '../api/streams.js';
+import { readAllLines } from '../api/streams.js';
 import { Form, Select } from '../ui/controls.js';
 import { plural } from '../ui/format.js';
-import { useAsyncTask, useWriter } from '../ui/hooks.js';
+import { useAsyncTask, useLostFocus, useWriter } from '../ui/hooks.js';
 import { HelpText, ErrorMessage } from '../ui/text.js';
 import type { KeySelector } from './history.js';
 import { NoteFields } from './note-fields.js';
@@ -30,6 +30,10 @@ interface Totals {
   readonly system?: number;
 }
 
+export interface RestoreResult extends Totals {
+  readonly revision: number;
+}
+
 const LISTED_KEYS_MAX = 20;
 /** The maximum number of keys in one transaction. Fewer fit if the values are large. */
 const TXN_KEYS_MAX = 1_024;
@@ -37,8 +41,9 @@ const TXN_KEYS_MAX = 1_024;
 interface RestoreFormProps {
   /** The ranges that can be restored. The first is the default. */
   readonly ranges: readonly KeySelector[];
+  /** 0 is the empty state before the first write. */
   readonly revision: number;
-  readonly onDone: () => void;
+  readonly onDone: (result: RestoreResult) => void;
 }
 
 /** The restore is one transaction if it fits. Otherwise the form warns the user and allows several (`parts: true`). */
@@ -55,10 +60,11 @@ export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
   const isTooLarge = useSignal(false);
   const body = {
     ...bytesField(by, name),
-    revision,
+    ...(revision === 0 ? { empty: true } : { revision }),
   };
   const { isBusy, errorMessage, run } = useAsyncTask((error) => {
-    if (isApiError(error, 404)) return 'The version of this replica does not support restoring keys.';
+    if (isApiError(error, 'KVD_CONDITION_FALSE'))
+      return `${errorMessageOf(error)}. The preview below is new: check it, and restore again.`;
     if (!isApiError(error, 'KVD_TOO_LARGE')) return errorMessageOf(error);
     isTooLarge.value = true;
     return '';
@@ -89,20 +95,30 @@ export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
       body: { ...body, ifUnchangedSince, ...(needsSeveralTransactions && { parts: true }) },
       headers: { 'Kvd-Reason': bytesOf(reason.value) },
     } as const;
-    // A restore in parts cannot have an Idempotency-Key. After a failure, a new preview shows what remains to be done.
-    const response = needsSeveralTransactions
-      ? await call(request.path, request).catch(async (error: unknown) => {
-          await readPlan(signal);
-          throw error;
-        })
-      : await writer.send([request, author.value], request);
-    const lines = await linesOf<object>(response);
-    successMessage.value = `Done: ${describeTotals(lines)}.`;
-    onDone();
+    // A restore in parts cannot have an Idempotency-Key.
+    const sent = needsSeveralTransactions
+      ? call(request.path, request)
+      : writer.send([request, author.value], request);
+    const response = await sent.catch(async (error: unknown) => {
+      // The preview may be outdated, and the same request would then be refused for ever. A write that is in doubt has
+      // to be repeated as it was.
+      const isOutdated = isApiError(error, 'KVD_CONDITION_FALSE') || isApiError(error, 'KVD_COMPACTED');
+      if (needsSeveralTransactions || isOutdated) await readPlan(signal);
+      throw error;
+    });
+    const result = (await response.json()) as RestoreResult;
+    successMessage.value = `Done: ${describeTotals([result])}.`;
+    onDone(result);
   };
-  if (successMessage.value !== '') return <p class="done">{successMessage.value}</p>;
+  const done = useLostFocus<HTMLParagraphElement>([successMessage.value]);
+  if (successMessage.value !== '')
+    return (
+      <p class="done" ref={done} tabIndex={-1}>
+        {successMessage.value}
+      </p>
+    );
   return (
-    <Form class="restore" onSend={() => run(restore)}>
+    <Form class="restore" onSend={() => isBusy.value || run(restore)}>
       {ranges.length >= 2 && (
         <label class="reason">
           <span>Keys to restore. Later changes to them are also undone.</span>
@@ -113,7 +129,8 @@ export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
       {plan.value !== null && (
         <>
           <p>
-            Restore to revision {revision}: {describeTotals(plan.value)}.
+            Restore to {revision === 0 ? 'the empty state' : `revision ${revision}`}:{' '}
+            {describeTotals(plan.value)}.
           </p>
           <ul>
             {changes.slice(0, LISTED_KEYS_MAX).map((line) => (
@@ -136,7 +153,7 @@ export function RestoreForm({ ranges, revision, onDone }: RestoreFormProps) {
             </p>
           )}
           <NoteFields reason={reason} />
-          <button type="submit" class="primary" disabled={changes.length === 0 || isBusy.value}>
+          <button type="submit" class="primary" disabled={changes.length === 0} aria-busy={isBusy.value}>
             {isBusy.value ? 'Restoring…' : 'Restore'}
           </button>
         </>

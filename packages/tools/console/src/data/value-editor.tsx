@@ -1,6 +1,7 @@
 /** The text area in which a console user edits the value of a key. */
 import { type Signal, useSignal } from '@preact/signals';
 import { useMemo } from 'preact/hooks';
+import { useLostFocus } from '../ui/hooks.js';
 
 /** The number of characters edited at a time. In a longer text field, the browser takes seconds per keystroke. */
 export const EDITOR_PART_LENGTH = 40_000;
@@ -13,6 +14,7 @@ export function ValueEditor({ text }: { readonly text: Signal<string> }) {
     [],
   );
   const partIndex = useSignal(0);
+  const field = useLostFocus<HTMLTextAreaElement>([]);
   // The index of the first part that contains `query`, or 0 if none does.
   const find = (query: string): number =>
     Math.max(
@@ -45,6 +47,7 @@ export function ValueEditor({ text }: { readonly text: Signal<string> }) {
         </div>
       )}
       <textarea
+        ref={field}
         aria-label="Value"
         rows={Math.min(24, (parts[partIndex.value] ?? '').split('\n').length + 3)}
         spellcheck={false}

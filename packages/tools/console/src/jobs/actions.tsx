@@ -66,6 +66,8 @@ interface ActionButtonProps {
   readonly situation?: unknown;
   /** Set if the button is still there after its action. Otherwise the keyboard focus moves to the message. */
   readonly keepsFocus?: boolean;
+  /** A button that disappeared instead would let its neighbor move under the pointer. */
+  readonly isDisabled?: boolean;
   /** Asked before an action that cannot be undone. A deletion has a default. */
   readonly question?: string;
   /** Throws if the response says that the action was carried out only in part. */
@@ -85,7 +87,14 @@ export function ActionButton(props: ActionButtonProps) {
     if (!keepsFocus) actions.messageRef.current?.focus({ preventScroll: true });
   };
   return (
-    <Button aria-label={label} onClick={() => void send()}>
+    <Button
+      aria-label={label}
+      disabled={props.isDisabled === true}
+      onClick={({ detail }) => {
+        // By the second click of a double click, the button may have another action, such as Resume after Pause.
+        if (detail <= 1) void send();
+      }}
+    >
       {caption}
     </Button>
   );

@@ -7,6 +7,7 @@ import { shellQuote } from '../ui/command-text.js';
 import { usePolling } from '../ui/polling.js';
 import { EmptyState, ErrorMessage, HelpText } from '../ui/text.js';
 import { ActionMessage, JobButtons, useActions } from './actions.js';
+import { hasCompleted } from './deleted-job.js';
 import { findJobs, type Job, readJob, readOriginalParent } from './jobs.js';
 import { JobLink, JobSummary, JobValues, PageTitle } from './parts.js';
 import type { JobRef } from './paths.js';
@@ -29,7 +30,7 @@ export function JobView({ queue, id }: JobRef) {
     (signal) => readDetails({ queue, id }, timeline, limit.value, signal),
     [limit.value, actions.count],
   );
-  const details = result === 'not-found' ? null : result;
+  const details = typeof result === 'string' ? null : result;
   const showMore = (): void => {
     limit.value += ENTRIES_SHOWN;
   };
@@ -39,6 +40,9 @@ export function JobView({ queue, id }: JobRef) {
       <ActionMessage actions={actions} />
       <ErrorMessage text={problem} />
       {result === null && problem === '' && <HelpText>Loading…</HelpText>}
+      {result === 'completed' && (
+        <EmptyState>This job has completed. It is no longer retained, so it has no details.</EmptyState>
+      )}
       {result === 'not-found' && (
         <EmptyState>
           This job does not exist. A job is deleted when it is canceled, and when it is done and no longer
@@ -103,11 +107,12 @@ async function readDetails(
   timeline: TimelineReader,
   limit: number,
   signal: AbortSignal,
-): Promise<JobDetails | 'not-found'> {
+): Promise<JobDetails | 'completed' | 'not-found'> {
+  const whyAbsent = async () => ((await hasCompleted(ref, signal)) ? 'completed' : 'not-found');
   const [found] = await findJobs(ref.queue, ref.id, 1, signal);
-  if (found?.id !== ref.id) return 'not-found';
+  if (found?.id !== ref.id) return whyAbsent();
   const [job, entries] = await Promise.all([readJob(found, signal), timeline.read(limit, signal)]);
-  if (job === null) return 'not-found';
+  if (job === null) return whyAbsent();
   const hasEnded = job.state === 'done' || job.state === 'failed';
   const parent =
     job.parent ?? (hasEnded ? await readOriginalParent(ref, found.addedRevision, signal) : undefined);

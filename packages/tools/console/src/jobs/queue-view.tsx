@@ -6,6 +6,7 @@ import { shellQuote } from '../ui/command-text.js';
 import { Button } from '../ui/controls.js';
 import { count, formatDuration } from '../ui/format.js';
 import { usePolling } from '../ui/polling.js';
+import { useSteadyRows } from '../ui/steady-rows.js';
 import { EmptyState, ErrorMessage } from '../ui/text.js';
 import {
   ActionButton,
@@ -66,13 +67,14 @@ export function QueueView({ queue, state }: QueueProps) {
             {each} <b>{result ? count(result.counts[each]) : '…'}</b>
           </a>
         ))}
-        {state === 'failed' && result !== null && total > 0 && (
+        {state === 'failed' && result !== null && (
           <ActionButton
             actions={actions}
             caption="Retry all"
             confirmation="All failed jobs that the page had counted will be retried, except those that were canceled."
             path={() => `${apiPath('queues', queue, 'retry')}?if_unchanged_since=${result.revision}`}
             check={checkAllRetried}
+            isDisabled={total === 0}
           />
         )}
         <ActionButton
@@ -114,22 +116,24 @@ function JobList({ queue, state, total, actions, queueProblem }: JobListProps) {
     (signal) => listJobs(queue, state, limit.value, signal),
     [limit.value, actions.count],
   );
+  const { rows, listRef } = useSteadyRows(jobs ?? []);
   return (
     <>
       <ErrorMessage text={problem || queueProblem} />
-      {jobs?.length === 0 && <EmptyState>No {state} jobs.</EmptyState>}
-      <ul class="cards" aria-label="Jobs">
-        {jobs?.map((job) => (
-          <li key={job.id}>
+      <ul class="cards" aria-label="Jobs" ref={listRef}>
+        {rows.map(({ item: job, isGone }) => (
+          <li key={job.id} class={isGone ? 'is-gone' : undefined}>
             <b>
               <JobLink job={job} />
             </b>
             <JobSummary job={job} />
             <JobButtons job={job} actions={actions} />
             <JobValues job={job} />
+            {isGone && <p class="help gone-note">Job {escapeForDisplay(job.id)} has left this list.</p>}
           </li>
         ))}
       </ul>
+      {jobs?.length === 0 && <EmptyState>No {state} jobs.</EmptyState>}
       {total > limit.value && (
         <Button onClick={() => (limit.value += JOBS_SHOWN)}>Show more of {count(total)}</Button>
       )}

@@ -35,6 +35,8 @@ export type LoginSession =
   | { readonly phase: 'in'; readonly auth: AuthInfo; readonly problem: string };
 
 const STATUS_TIMEOUT_MS = 1_000;
+/** What fits into a header. Only the replica can tell whether such a text is a token. */
+const TOKEN_PATTERN = /^[!-~]{1,4096}$/;
 
 export const session = signal<LoginSession>({ phase: 'asking' });
 
@@ -190,6 +192,12 @@ function tokenNeeded(): LoginSession {
 }
 
 export async function logIn(value: string): Promise<void> {
+  if (!TOKEN_PATTERN.test(value.trim())) {
+    const loginError =
+      'This token is invalid: it is too long, or has a space or another character that no token has. That may be an invisible one, so copy the token again.';
+    session.value = { phase: 'token-needed', loginError };
+    return;
+  }
   token.value = value.trim();
   await startSession();
 }

@@ -1,6 +1,7 @@
 /** Hooks for asynchronous work that is tied to the lifetime of a component. */
 import { type Signal, useSignal } from '@preact/signals';
-import { useEffect, useMemo, useRef } from 'preact/hooks';
+import type { RefObject } from 'preact';
+import { useEffect, useLayoutEffect, useMemo, useRef } from 'preact/hooks';
 import { isAborted, errorMessageOf } from '../api/call.js';
 import { Writer } from '../api/writer.js';
 
@@ -62,6 +63,22 @@ export function useAsyncTask(describeError: (error: unknown) => string = errorMe
 /** The writer of a button or a form. Once one of `inputs` has changed, a click no longer repeats an earlier one. */
 export function useWriter(inputs: readonly unknown[] = []): Writer {
   return useMemo(() => new Writer(), inputs);
+}
+
+/**
+ * For an element that follows a control which has removed or disabled itself, such as the Edit button after Save. When
+ * one of `inputs` changes, the element takes the keyboard focus if nothing else has it.
+ */
+export function useLostFocus<T extends HTMLElement>(
+  inputs: readonly unknown[],
+  isEnabled = true,
+): RefObject<T | null> {
+  const target = useRef<T>(null);
+  useLayoutEffect(() => {
+    const { activeElement, body } = document;
+    if (isEnabled && (activeElement === body || activeElement?.matches(':disabled'))) target.current?.focus();
+  }, inputs);
+  return target;
 }
 
 /** Returns an event handler that sets a signal to this value. */

@@ -62,7 +62,7 @@ const COMPACT_REQUEST = component(
 
 const RESTORE_REQUEST = component(
   'RestoreRequest',
-  'Names either a `key` or a `prefix`, and either a `revision` or a time (`at`).',
+  'Names either a `key` or a `prefix`, and one of `revision`, `at` and `empty`.',
   closedObject(
     {},
     {
@@ -70,6 +70,7 @@ const RESTORE_REQUEST = component(
       ...bytes('prefix', 'Restore all keys with this prefix.'),
       revision: integer('Restore the state at this revision.', 1),
       at: dateTime('Restore the state at this time.'),
+      empty: boolean('Restore the state before revision 1, which has no keys. So the keys are deleted.'),
       plan: boolean('A dry run: only list what would change.'),
       ifUnchangedSince: integer(
         'Only if no key has changed since this revision. Required with an `Idempotency-Key`.',

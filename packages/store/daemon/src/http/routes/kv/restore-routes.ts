@@ -48,10 +48,12 @@ import { firstPage, followPages, scanOf } from './scan-routes.js';
 
 interface RestoreRequest extends BytesField<'key' | 'prefix'>, Partial<Omit<RestoreParams, 'range'>> {
   readonly at?: string;
+  readonly empty?: boolean;
 }
 
 interface RestoreParams {
   readonly range: KeyRange;
+  /** 0 is the empty state. */
   readonly revision: Revision;
   /** The restore fails if a key of the range was modified after this revision. 0: not given. */
   readonly ifUnchangedSince: Revision;
@@ -79,6 +81,11 @@ async function readParams(call: HttpCall<RestoreRequest>): Promise<RestoreParams
   const range = rangeOf(body);
   if (body.ifUnchangedSince === 0)
     rejectField('ifUnchangedSince', 'must be at least 1; omit it for no condition');
+  if (body.empty === true) {
+    if (at !== undefined || body.revision !== undefined)
+      rejectField('empty', 'cannot be combined with revision or at');
+    return { range, revision: 0, ifUnchangedSince, plan, parts };
+  }
   if (at !== undefined && body.revision !== undefined) rejectField('at', 'cannot be combined with revision');
   const revision = at === undefined ? body.revision : await revisionAt(call, at);
   if (revision === undefined) rejectField('revision', 'is missing');
@@ -106,7 +113,8 @@ async function openSource(
   { range, revision, ifUnchangedSince }: RestoreParams,
 ): Promise<{ readonly scanBoth: () => RestoreSource; readonly baseRevision: Revision }> {
   const scanAt = (at: Revision): ScanRequest => scanOf(call, { ...range, revision: at });
-  const targetPage = await firstPage(call, scanAt(revision));
+  // A scan at revision 0 would read the current state.
+  const targetPage = revision === 0 ? null : await firstPage(call, scanAt(revision));
   // If `ifUnchangedSince` was not given, it is 0, which scans at the current revision.
   const basePage = await firstPage(call, scanAt(ifUnchangedSince));
   // Whether a lease of the past still exists, so that a restored key can be attached to it.
@@ -125,7 +133,7 @@ async function openSource(
   };
   const scanBoth = (): RestoreSource => ({
     range,
-    past: entriesOf(followPages(call, scanAt(revision), targetPage)),
+    past: entriesOf(targetPage === null ? [] : followPages(call, scanAt(revision), targetPage)),
     present: entriesOf(followPages(call, scanAt(basePage.revision), basePage)),
     hasLease,
     hasExpiredSince: expiredKeyFinder(changesAfter(call, range, revision)),
@@ -150,7 +158,9 @@ async function* changesAfter(call: HttpCall, range: KeyRange, revision: Revision
   }
 }
 
-async function* entriesOf(pages: AsyncIterable<ScanPage>): AsyncGenerator<Entry, void, void> {
+async function* entriesOf(
+  pages: AsyncIterable<ScanPage> | readonly ScanPage[],
+): AsyncGenerator<Entry, void, void> {
   for await (const { entries } of pages) yield* entries;
 }
 
