@@ -86,6 +86,69 @@ test('no two restores use the same index, whether of the same backup or of each 
   }
 });
 
+test('read() gives the position after which a reader of that state continues', async (t) => {
+  const log = await openIn(t, await restored(t, await oldBackup(t)));
+  const position = () => log.read(({ index }) => index, PATIENT);
+  t.equal(await position(), 5);
+  const first = await log.submit('new', PATIENT);
+  t.strictSame(await indexesFrom(log, 6), [first]);
+  t.equal(await position(), first);
+  await log.close();
+});
+
+test('after a recovery with skip, only a reader that has copied the new state continues', async (t) => {
+  const old = emptyDirectory(t);
+  let log = await openIn(t, old);
+  await submitRange(log, 1, 3);
+  await log.close();
+  const replay = await replayLog({ data: old, machine: new Digest(), skip: [2] });
+  const data = await restored(t, await (await replay.backup()).toArray());
+  const refusal = { code: 'KVD_COMPACTED', message: /has skipped commands/ };
+  log = await openIn(t, data);
+  await t.rejects(indexesFrom(log, 4), refusal, 'before any new command');
+  const unchanged = await backupOf(log);
+  const position = await log.read(({ index }) => index, PATIENT);
+  const { firstIndex } = await log.status();
+  const fromBeginning = log.entries().next();
+  const first = await log.submit('new', PATIENT);
+  t.match((await fromBeginning).value, { index: first });
+  for (const from of [position + 1, firstIndex]) t.strictSame(await indexesFrom(log, from), [first]);
+  for (const from of [2, 3, 4, 5]) await t.rejects(indexesFrom(log, from), { code: 'KVD_COMPACTED' });
+  await log.close();
+  await t.rejects(collect(storedEntries({ data, from: 4 })), refusal);
+  t.match(await collect(storedEntries({ data })), { length: 1, 0: { index: first } });
+
+  log = await openIn(t, data);
+  const later = await backupOf(log);
+  await log.close();
+  log = await openIn(t, await restored(t, unchanged));
+  await t.rejects(indexesFrom(log, 4), refusal, 'after another restore of that state');
+  await log.close();
+  log = await openIn(t, await restored(t, later));
+  t.strictSame(await indexesFrom(log, first + 1), [], 'a later position is shared');
+  await log.close();
+});
+
+test('a restore on a host with a fast clock misleads neither later restores nor their readers', async (t) => {
+  const early = await oldBackup(t);
+  const { now } = Date;
+  Date.now = () => now() + 3_600_000;
+  const fast = await openIn(t, await restored(t, early).finally(() => (Date.now = now)));
+  const seen = await fast.submit('seen', PATIENT);
+  const late = await backupOf(fast);
+  await fast.close();
+  const indexes = new Set([seen]);
+  for (const backup of [late, late, early]) {
+    const log = await openIn(t, await restored(t, backup));
+    for (const foreign of indexes)
+      for (const follow of foreign === seen && backup === late ? [] : [true, false])
+        await t.rejects(log.entries({ from: foreign + 1, follow }).next(), { code: 'KVD_COMPACTED' });
+    indexes.add(await log.submit('new', PATIENT));
+    await log.close();
+  }
+  t.equal(indexes.size, 4);
+});
+
 test('the history of a recovered log is read and replayed across the gap', async (t) => {
   const data = emptyDirectory(t);
   const old = await openIn(t, data);

@@ -42,6 +42,8 @@ export const LOG_CAPABILITIES = {
   // Release 0.11.0
   /** A command or a result of `kvd/log` says which of its byte arrays are Buffers. */
   'buffer-values': 13,
+  /** A snapshot of `kvd/log` records through which index a replay with `skip` has rewritten the history. */
+  'rewritten-history': 13,
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;

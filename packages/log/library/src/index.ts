@@ -12,6 +12,7 @@ export {
   type MachineStatus,
   type MemberStatus,
   readRecords,
+  type ReadContext,
   Rejection,
   type Replay,
   type RestoreContext,

@@ -10,6 +10,7 @@ import type {
   LeaderTask,
   LogEntry,
   MachineStatus,
+  ReadContext,
   SubmitOptions,
 } from '@kvd/machine';
 import { checkNoOptions, type KvdError } from '@kvd/protocol';
@@ -115,16 +116,16 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
   /**
    * A linearizable read, which writes nothing. Waits until this replica has applied every command that was acknowledged
    * before the call, then calls `reader` and resolves with its result. `reader` must not change the state. If it awaits
-   * anything, later commands may be applied meanwhile.
+   * anything, later commands may be applied meanwhile. It gets the state's position in the log, after which `entries()` can continue.
    *
    * @throws KvdError KVD_TIMEOUT: no quorum confirmed the read in time, or this replica did not catch up.
    *   KVD_OVERLOADED: too many reads are pending. An error of `reader` is passed on.
    */
-  read<T>(reader: () => T, options?: CallOptions): Promise<Awaited<T>> {
+  read<T>(reader: (context: ReadContext) => T, options?: CallOptions): Promise<Awaited<T>> {
     if (typeof reader !== 'function') return this.#host.replica.read(reader, options);
     // Reads are served in batches, but each reader must see its own caller's AsyncLocalStorage.
     const caller = new AsyncResource('kvd-log-read');
-    return this.#host.replica.read(() => caller.runInAsyncScope(reader), options);
+    return this.#host.replica.read((context) => caller.runInAsyncScope(reader, undefined, context), options);
   }
 
   /**

@@ -9,6 +9,15 @@ export interface CallOptions {
   readonly signal?: AbortSignal;
 }
 
+/** What `log.read()` tells its reader. */
+export interface ReadContext {
+  /**
+   * The position of the state in the log: `entries({ from: index + 1 })` yields exactly the commands that follow this state. It is the
+   * index of the last command, except between a recovery with `skip` and the next command.
+   */
+  readonly index: number;
+}
+
 /** The options of `log.submit()`. */
 export interface SubmitOptions extends CallOptions {
   /**

@@ -30,6 +30,7 @@ import type {
   LeaderTask,
   LogEntry,
   MachineStatus,
+  ReadContext,
   SubmitOptions,
 } from './api.js';
 import { LeaderTasks } from './calls/leader-tasks.js';
@@ -272,7 +273,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     return this.call(() => this.requireService().submitter.submit(command, options) as Promise<Result>);
   }
 
-  read<T>(reader: () => T, options?: CallOptions): Promise<Awaited<T>> {
+  read<T>(reader: (context: ReadContext) => T, options?: CallOptions): Promise<Awaited<T>> {
     return this.call(() => this.requireService().reader.read(reader, options) as Promise<Awaited<T>>);
   }
 
@@ -374,7 +375,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       leader,
       ready: ready && catchingUp === '' && this.failure === null,
       index: this.state?.index ?? 0,
-      firstIndex: this.state?.commands.firstIndex ?? 1,
+      firstIndex: (this.state?.metadata.gaps.positionAt(this.state.commands.firstIndex - 1) ?? 0) + 1,
       snapshotIndex: this.state?.snapshots.latest?.head.index ?? 0,
       snapshotError: this.state?.writer.error ?? '',
       version: this.state?.version ?? 0,

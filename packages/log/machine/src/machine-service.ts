@@ -62,7 +62,7 @@ export class MachineService implements MachineMode {
     this.reader = new Reader(log, state, ports.steadyMs, whyNotReady);
     this.indexRepairer = new IndexRepairer(log, state);
     this.outcomeRepairer = new OutcomeRepairer(log, state);
-    this.entries = new EntryReader(log, state, this.indexRepairer, this.outcomeRepairer);
+    this.entries = new EntryReader(log, state, this.indexRepairer, this.outcomeRepairer, this.reader);
     this.backups = new Backups(log, state, this.reader, ports.steadyMs);
     this.scrubber = new FileScrubber(state);
     this.versions = new VersionManager(log, state);

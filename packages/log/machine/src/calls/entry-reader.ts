@@ -7,12 +7,14 @@ import type { Slot, SlotEntry } from '@kvd/paxos';
 import { checkOptionNames, decodeAs, KvdError, messageOf, PAGE_BYTES_MAX, withCause } from '@kvd/protocol';
 import type { EntriesOptions, LogEntry } from '../api.js';
 import type { ApplyContext } from '../machine.js';
+import { foreignPositionError } from '../state/index-gaps.js';
 import type { AppliedSlot } from '../state/index-records.js';
 import type { MachineState } from '../state/machine-state.js';
 import { OutcomeTable } from '../state/outcome-runs.js';
 import { decodeValue } from '../values.js';
 import { type EncodedCommand, entryCodec } from '../wire.js';
 import { Call, checkCallOptions } from './call.js';
+import type { Reader } from './reader.js';
 
 interface Waiter {
   readonly call: Call<unknown>;
@@ -29,6 +31,7 @@ export class EntryReader {
     private readonly state: MachineState,
     private readonly indexRepairer: { isPendingBefore(slot: Slot): boolean },
     private readonly outcomeRepairer: { readonly settledThrough: Slot },
+    private readonly reader: Pick<Reader, 'read'>,
   ) {}
 
   get isWaiting(): boolean {
@@ -57,16 +60,19 @@ export class EntryReader {
     check();
     let mustBeginAtFirst = from === undefined;
     if (mustBeginAtFirst) await waitFor(() => !this.isBeginningPending);
-    let next = state.metadata.gaps.resume(from ?? commands.firstIndex);
+    const afterGap = (index: number): number =>
+      mustBeginAtFirst ? state.metadata.gaps.begin(index) : state.metadata.gaps.resume(index);
+    if (from !== undefined) await this.refuseForeignPosition(from, follow, signal, waitFor);
+    let next = afterGap(from ?? commands.firstIndex);
     while (next <= lastIndex) {
       // A replica that has just joined learns of a gap with its first snapshot.
       await waitFor(
         () =>
-          state.metadata.gaps.isLost(next) ||
+          (!mustBeginAtFirst && state.metadata.gaps.isLost(next)) ||
           (next <= commands.lastIndex && (!follow || this.log.serving.isConfirmed)),
       );
       check();
-      next = state.metadata.gaps.resume(next);
+      next = afterGap(next);
       const batches = await this.readBatches(next, mustBeginAtFirst, waitFor).finally(check);
       if (mustBeginAtFirst && batches.length === 0) next = commands.firstIndex;
       else mustBeginAtFirst = false;
@@ -106,6 +112,35 @@ export class EntryReader {
     const call = new Call<unknown>(Number.POSITIVE_INFINITY, signal);
     this.waiters.push({ call, isDone });
     await call.promise;
+  }
+
+  /**
+   * A position beyond this replica's last command is either one that it has yet to reach, or one of a lost cluster whose clock
+   * was ahead (index-gaps.ts). A linearizable read tells which. Without a quorum, only a reader that follows the log keeps trying.
+   * @throws KvdError KVD_COMPACTED
+   */
+  private async refuseForeignPosition(
+    from: number,
+    follow: boolean,
+    signal: AbortSignal | undefined,
+    waitFor: (isDone: () => boolean) => Promise<void>,
+  ): Promise<void> {
+    const { state } = this;
+    const isAhead = (): boolean => from > state.metadata.nextIndex;
+    const isRestored = (): boolean => state.metadata.gaps.all.length > 0;
+    while (isAhead()) {
+      if (!follow && !isRestored()) return;
+      await waitFor(() => isRestored() || !isAhead());
+      if (!isAhead()) return;
+      this.log.loop.drainAtEndOfTurn();
+      const isForeign = await this.reader.read(isAhead, signal && { signal }).catch((error: unknown) => {
+        if (error instanceof KvdError && error.code === 'KVD_TIMEOUT') return false;
+        throw error;
+      });
+      if (isForeign === true)
+        throw foreignPositionError(from, 'it was restored or recovered, and has no such command');
+      if (!follow) return;
+    }
   }
 
   /** True while commands before `firstIndex` may yet be indexed. */

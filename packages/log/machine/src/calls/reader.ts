@@ -5,7 +5,7 @@
 import type { LogHandle } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol';
-import type { CallOptions } from '../api.js';
+import type { CallOptions, ReadContext } from '../api.js';
 import { REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';
 import { Call, checkCallOptions, DEFAULT_TIMEOUT_MS, obstacleOf } from './call.js';
@@ -14,7 +14,7 @@ const PENDING_READS_MAX = 100_000;
 
 interface Read {
   readonly call: Call<unknown>;
-  readonly run: () => unknown;
+  readonly run: (context: ReadContext) => unknown;
 }
 
 /** Reads that share a read index. */
@@ -40,7 +40,7 @@ export class Reader {
   }
 
   /** @throws KvdError */
-  read(run: () => unknown, options: CallOptions = {}): Promise<unknown> {
+  read(run: (context: ReadContext) => unknown, options: CallOptions = {}): Promise<unknown> {
     if (typeof run !== 'function')
       throw new KvdError('KVD_BAD_REQUEST', 'read() takes a function that reads the state');
     checkCallOptions('read()', options);
@@ -98,9 +98,10 @@ export class Reader {
   private serve(round: Round): void {
     this.rounds.delete(round);
     this.pendingReads -= round.reads.length;
+    const index = this.state.metadata.gaps.positionAt(this.state.machineIndex);
     for (const { call, run } of round.reads) {
       try {
-        if (!call.isSettled) call.resolve(run());
+        if (!call.isSettled) call.resolve(run({ index }));
       } catch (error) {
         call.reject(error);
       }

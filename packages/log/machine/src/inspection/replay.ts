@@ -58,6 +58,7 @@ export async function replay(request: ReplayRequest): Promise<Replay> {
   const metadata = await restore(driver, plan.base);
   const rejected = await applySlots({ source, plan, skip, driver, metadata, onApplied: request.onApplied });
   metadata.skipChecksum = skip.extendChecksum(metadata.skipChecksum);
+  if (!skip.isEmpty) metadata.gaps.rewrittenThrough = plan.index;
   return { index: plan.index, rejected, backup: async () => backupOf(driver, metadata) };
 }
 

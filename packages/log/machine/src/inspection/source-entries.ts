@@ -27,9 +27,11 @@ export async function* readSourceEntries(source: SlotSource, from?: number): Asy
   for (let at; (at = usable.findLastIndex(hasEarlierCommands)) >= 0;) {
     const metadata = await metadataOf(usable.splice(at, 1)[0] as Base);
     if (metadata === null) continue;
-    next = metadata.gaps.resume(next);
+    const { gaps } = metadata;
+    const afterGap = (index: number): number => (from === undefined ? gaps.begin(index) : gaps.resume(index));
+    next = afterGap(next);
     for await (const found of numberedSlots(source, metadata)) {
-      next = metadata.gaps.resume(next);
+      next = afterGap(next);
       if (isGap(found)) reason = found.reason;
       else if (found.applied !== null && found.applied.lastIndex >= next) {
         yield* await entriesIn(source, found, found.applied, next);

@@ -18,7 +18,8 @@ import { entriesIn, unreadableFrom } from './source-entries.js';
 export async function* readStoredEntries(replica: ClosedReplica, from?: number): AsyncGenerator<LogEntry> {
   const commands = await replica.openCommandIndex();
   const firstIndex = replica.isUntruncated ? 1 : commands.firstIndex;
-  const reader = new StoredEntryReader(replica, commands, await gapsOf(replica), from ?? firstIndex);
+  const gaps = await gapsOf(replica);
+  const reader = new StoredEntryReader(replica, commands, gaps, from ?? gaps.begin(firstIndex));
   if (reader.next < firstIndex && replica.logDamage === null)
     throw new KvdError(
       'KVD_COMPACTED',

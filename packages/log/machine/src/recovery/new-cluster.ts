@@ -10,6 +10,7 @@
  *   for follow the gap.
  * Why safe: the old cluster may have chosen other commands in their slots, whose indexes readers have seen.
  */
+import { crc32 } from 'node:zlib';
 import {
   addConfiguration,
   encodeBatch,
@@ -79,7 +80,7 @@ export async function createFromBackup(backup: SnapshotChunks, replica: NewRepli
   await writeSnapshot(readBackup(backup), replica);
   const { metadata } = await withFile(replica.files, FIRST_SNAPSHOT, readMetadata);
   const { slot, index, leader } = metadata.head;
-  const { configurations, upgrade } = withIndexGaps(metadata.head.configurations, slot);
+  const { configurations, upgrade } = withIndexGaps(metadata.head.configurations, slot, metadata);
   const entries = entriesAfter(slot, [...upgrade, gapAfter(metadata, replica)]);
   await replica.createLog([
     { entries: [], chosenThrough: slot, truncatedThrough: slot, configurations },
@@ -114,7 +115,7 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   let inherited = isLogBehind ? head.configurations : inspected.configurations;
   for (const { slot, value } of accepted)
     if (value.type === 'configuration') inherited = addConfiguration(inherited, slot, value.configuration);
-  const { configurations, upgrade } = withIndexGaps(reconfigured(inherited, replica), lastSlot);
+  const { configurations, upgrade } = withIndexGaps(reconfigured(inherited, replica), lastSlot, metadata);
   const { older, truncatedThrough } = survivor.log.recovered;
   // Without gaps, the log can only begin after the last slot that it lacks.
   const hasGaps = supports(clusterVersionOf(latestOf(inherited)), 'log-gaps') && !survivor.hasDivergedLog;
@@ -163,17 +164,19 @@ export async function createFromSurvivor(survivor: Survivor, replica: NewReplica
   return { index: head.index, configuration: latestOf(configurations) };
 }
 
-/** If the cluster version is too low for a gap, `upgrade` is the value that raises it in the slot after `lastSlot`. */
+/** If the cluster version is too low for the gaps, `upgrade` is the value that raises it in the slot after `lastSlot`. */
 function withIndexGaps(
   configurations: readonly ConfigurationAt[],
   lastSlot: Slot,
+  { gaps }: Metadata,
 ): { readonly configurations: readonly ConfigurationAt[]; readonly upgrade: readonly Value[] } {
   const latest = latestOf(configurations);
-  if (supports(clusterVersionOf(latest), 'index-gaps')) return { configurations, upgrade: [] };
+  const capability = gaps.rewrittenThrough > 0 ? 'rewritten-history' : 'index-gaps';
+  if (supports(clusterVersionOf(latest), capability)) return { configurations, upgrade: [] };
   const configuration = {
     ...latest,
     replaces: configurations.at(-1)?.slot ?? 0,
-    level: versionOf('index-gaps'),
+    level: versionOf(capability),
   };
   return {
     configurations: addConfiguration(configurations, lastSlot + 1, configuration),
@@ -182,8 +185,9 @@ function withIndexGaps(
 }
 
 /** A batch that begins a gap in the indexes, and changes neither the leader nor the time. */
-function gapAfter({ head, gaps }: Metadata, { nowMs }: NewReplica): Value {
-  const nextIndex = gaps.chooseNext(head.index, Math.max(nowMs, head.timeMs));
+function gapAfter({ head, gaps }: Metadata, { nowMs, identity }: NewReplica): Value {
+  // Each new cluster's member has a random incarnation.
+  const nextIndex = gaps.chooseNext(head, nowMs, crc32(identity.incarnation) / 2 ** 32);
   const commands = [encodeAs(entryCodec, { type: 'skip-indexes', nextIndex })];
   const { leader: ballot, clusterMs, timeMs: wallMs } = head;
   return { type: 'batch', bytes: encodeBatch({ ballot, clusterMs, wallMs, commands }) };

@@ -4,13 +4,22 @@
  * Rule: an index that may have been seen never means another command.
  * Why safe: a new cluster continues at the time of its creation, in microseconds since 1970. No cluster applies a million
  *   commands a second for its whole life, so that is above the indexes of all earlier ones, also of those that were restored from
- *   the same backup. A fixed step would give two such clusters the same indexes.
+ *   the same backup. A fixed step would give two such clusters the same indexes. If the clock is behind the state, it tells them
+ *   apart no better, so the step is random: two clusters of n commands then share an index with a probability of 2n in 10^12.
+ *
+ * A reader's *position* is the index after which it continues.
+ * Rule: a position is accepted only if this history has the same commands through it as the one that the reader has seen.
+ * Why safe: the positions of lost commands lie in a gap, or beyond the last command (entry-reader.ts). A replay with `skip` keeps the
+ *   indexes, and changes the state at them. So its last index is no position, and that state gets the last index of the gap instead.
  */
 import { type Decoded, KvdError, list, record, uint } from '@kvd/protocol';
 
 const INDEXES_PER_MS = 1_000;
-/** The size of a gap if the clock is behind the indexes. */
+/** The smallest gap if the clock is wrong, and how much larger it may be. */
 const FALLBACK_STEP = 1_000_000_000;
+const FALLBACK_SPREAD = 1_000_000_000_000;
+/** The year 2200. A later time would leave too few safe integers. */
+const CLOCK_MS_MAX = Date.UTC(2200, 0);
 const GAPS_MAX = 65_536;
 
 /** No command has an index between these two. */
@@ -20,6 +29,8 @@ export const gapsCodec = list('gaps', GAPS_MAX, gapCodec);
 export class IndexGaps {
   /** In ascending order. */
   all: readonly Decoded<typeof gapCodec>[] = [];
+  /** The last index of the latest replay with `skip` that has led to this state, or 0. Requires the capability `rewritten-history`. */
+  rewrittenThrough = 0;
 
   /** A gap that no command has followed is extended. */
   add(lastIndex: number, nextIndex: number): void {
@@ -32,11 +43,25 @@ export class IndexGaps {
     return gap?.lastIndex === lastIndex ? gap.nextIndex : lastIndex + 1;
   }
 
-  /** The first index of a cluster that is created now, from a state with this last command. */
-  chooseNext(lastIndex: number, nowMs: number): number {
+  /**
+   * The first index of a cluster that is created now from this state.
+   * @param random from 0 to below 1
+   */
+  chooseNext(
+    state: { readonly index: number; readonly timeMs: number },
+    nowMs: number,
+    random: number,
+  ): number {
     const byClock = Math.floor(nowMs) * INDEXES_PER_MS;
-    const unused = this.after(lastIndex);
-    return byClock > unused ? byClock : unused + FALLBACK_STEP;
+    const unused = this.after(state.index);
+    if (byClock > unused && nowMs >= state.timeMs && nowMs < CLOCK_MS_MAX) return byClock;
+    const byState = state.timeMs < CLOCK_MS_MAX ? state.timeMs * INDEXES_PER_MS : 0;
+    return Math.max(unused, byState) + FALLBACK_STEP + Math.floor(random * FALLBACK_SPREAD);
+  }
+
+  /** The position of a reader that has the state after this command. */
+  positionAt(index: number): number {
+    return this.isRewritten(index) ? this.begin(index + 1) - 1 : index;
   }
 
   /** True if a reader that asks for this index has seen a command that this cluster lacks. */
@@ -44,11 +69,18 @@ export class IndexGaps {
     return this.gapWithPredecessorOf(from) !== undefined;
   }
 
+  /** The index at which a reader begins that has seen nothing, if the commands before this one are gone. */
+  begin(from: number): number {
+    return this.all.find(({ lastIndex }) => lastIndex === from - 1)?.nextIndex ?? from;
+  }
+
   /** The index at which a reader continues that asks for this one. @throws KvdError KVD_COMPACTED if isLost() */
   resume(from: number): number {
     const gap = this.gapWithPredecessorOf(from);
-    if (gap === undefined) return this.all.find(({ lastIndex }) => lastIndex === from - 1)?.nextIndex ?? from;
+    if (gap === undefined) return this.begin(from);
     const { lastIndex, nextIndex } = gap;
+    if (this.isRewritten(lastIndex))
+      throw foreignPositionError(from, `a point-in-time recovery to index ${lastIndex} has skipped commands`);
     const message = `command ${from - 1} is not in this log, which was restored or recovered to index ${lastIndex}; discard what was derived from later commands, and continue from index ${nextIndex}`;
     throw Object.assign(new KvdError('KVD_COMPACTED', message), { nextIndex });
   }
@@ -61,7 +93,22 @@ export class IndexGaps {
     );
   }
 
-  private gapWithPredecessorOf(from: number): Decoded<typeof gapCodec> | undefined {
-    return this.all.find(({ lastIndex, nextIndex }) => from - 1 > lastIndex && from < nextIndex);
+  private isRewritten(index: number): boolean {
+    return index > 0 && index === this.rewrittenThrough;
   }
+
+  private gapWithPredecessorOf(from: number): Decoded<typeof gapCodec> | undefined {
+    const position = from - 1;
+    return this.all.find(
+      ({ lastIndex, nextIndex }) =>
+        from < nextIndex && (position > lastIndex || (position === lastIndex && this.isRewritten(position))),
+    );
+  }
+}
+
+export function foreignPositionError(from: number, reason: string): KvdError {
+  return new KvdError(
+    'KVD_COMPACTED',
+    `a reader at index ${from - 1} cannot continue in this log, because ${reason}; discard the reader's data, copy the state in read(), and continue after the index that read() gives`,
+  );
 }

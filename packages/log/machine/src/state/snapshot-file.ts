@@ -1,9 +1,9 @@
 /**
  * The format of a snapshot, on disk and between replicas: a sequence of checksummed blocks (blocks.ts in @kvd/storage).
  *
- *     head | sessions… | ids… | gaps | skips | extension | the machine's bytes… | end
+ *     head | sessions… | ids… | gaps | skips | rewritten | extension | the machine's bytes… | end
  *
- * The gaps exist only after a restore or a recovery (index-gaps.ts), the skips only after a replay with `skip`,
+ * The gaps exist only after a restore or a recovery (index-gaps.ts), the skips and the last rewritten index only after a replay with `skip`,
  * and the extension from the capability `confirmed-history` on.
  * The end block has a checksum of the other blocks' checksums, so that none can be missing or out of order.
  */
@@ -24,7 +24,17 @@ import type { ReadableFile } from '../ports.js';
 import { gapsCodec } from './index-gaps.js';
 import { type Head, headCodec, Metadata } from './metadata.js';
 
-const KIND = { head: 1, sessions: 2, ids: 3, machine: 4, end: 5, extension: 6, gaps: 7, skips: 8 } as const;
+const KIND = {
+  head: 1,
+  sessions: 2,
+  ids: 3,
+  machine: 4,
+  end: 5,
+  extension: 6,
+  gaps: 7,
+  skips: 8,
+  rewritten: 9,
+} as const;
 const BLOCK_BYTES_MAX = 2 * 1024 * 1024;
 const SESSIONS_PER_BLOCK = 4096;
 /** Each write waits for a turn of the event loop. With one block at a time, a busy replica would never finish. */
@@ -41,6 +51,7 @@ const extensionCodec = record('extension', {
   oldestMs: uint('oldest id'),
 });
 const skipsCodec = uint('checksum');
+const rewrittenCodec = uint('index');
 const endCodec = uint('checksum');
 
 /** The blocks of the metadata as it is now. */
@@ -59,6 +70,8 @@ export function captureMetadata({
   for (const body of ids.capture()) blocks.push({ kind: KIND.ids, body });
   if (gaps.all.length > 0) blocks.push({ kind: KIND.gaps, body: encodeAs(gapsCodec, gaps.all) });
   if (skipChecksum !== 0) blocks.push({ kind: KIND.skips, body: encodeAs(skipsCodec, skipChecksum) });
+  if (gaps.rewrittenThrough > 0)
+    blocks.push({ kind: KIND.rewritten, body: encodeAs(rewrittenCodec, gaps.rewrittenThrough) });
   const { retentionMs, oldestMs } = ids;
   if (history !== null)
     blocks.push({ kind: KIND.extension, body: encodeAs(extensionCodec, { history, retentionMs, oldestMs }) });
@@ -181,6 +194,8 @@ async function metadataIn<B extends Block>(
     else if (kind === KIND.ids) metadata.ids.load(body);
     else if (kind === KIND.gaps) metadata.gaps.all = decodeAs(gapsCodec, body, 'gaps');
     else if (kind === KIND.skips) metadata.skipChecksum = decodeAs(skipsCodec, body, 'skips');
+    else if (kind === KIND.rewritten)
+      metadata.gaps.rewrittenThrough = decodeAs(rewrittenCodec, body, 'index');
     else if (kind === KIND.sessions)
       for (const session of decodeAs(sessionsCodec, body, 'sessions')) metadata.sessions.add(session);
     else if (kind === KIND.extension) {
