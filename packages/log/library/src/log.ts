@@ -137,7 +137,7 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    * for await (const { index, command } of log.entries({ from: 41 })) console.log(index, command);
    *
    * @throws KvdError KVD_COMPACTED: the next command is no longer at this replica (`firstIndex`, `retainBytes`), or
-   *   the command before `from` was lost in a restore or a recovery.
+   *   a restore or a recovery has undone a command before `from`. Start again from `read()`.
    *   KVD_CLOSED: the signal has fired, or the log is closed. KVD_STATE_DIVERGED: this replica differs from the majority.
    *   KVD_STORAGE: the log on this replica's disk cannot be read. If only some commands are missing, the error's `nextIndex`
    *   is the first one after them.
