@@ -1,15 +1,8 @@
 /** The field `rejected` of entries, and which commands a closed directory shows, after stops, crashes and repairs. */
 import { rmSync } from 'node:fs';
 import type * as library from '@kvd/log-library';
-import {
-  type ApplyContext,
-  type Log,
-  Rejection,
-  recoverLog,
-  replayLog,
-  storedEntries,
-} from '@kvd/log-library';
-import { type Test, test } from 'tap';
+import { type ApplyContext, type Log, Rejection, recoverLog, storedEntries } from '@kvd/log-library';
+import { test } from 'tap';
 import { PREVIOUS_RELEASE, releasedLogLibrary } from '../support/released.js';
 import { backupOf, collect, emptyDirectory, filesOf } from './support/closed-logs.js';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
@@ -55,27 +48,13 @@ test('after a clean stop, every directory has every acknowledged command with it
     t.strictSame(await rejectedIn(storedEntries({ data: dataOf(id) })), [...REJECTED, ...REJECTED]);
 });
 
-/** The directory of a replica that was killed while it applied the last of AMOUNTS. */
-async function killedInApply(t: Test, when: 'voting' | 'catching up'): Promise<string> {
+test('after a crash inside apply(), the tools say that commands may follow, and a recovery keeps them', async (t) => {
   const root = emptyDirectory(t);
   const addresses = [await freeAddress(), await freeAddress(), await freeAddress()];
-  t.ok(await runUntilKilled('applying-cluster.mjs', root, when, AMOUNTS.length, ...addresses));
-  return `${root}/2`;
-}
-
-test('after a crash inside apply(), the directory has commands that its log had yet to write', async (t) => {
-  const data = await killedInApply(t, 'catching up');
-  t.match(
-    await collect(storedEntries({ data })),
-    AMOUNTS.map((command) => ({ command })),
-  );
+  t.ok(await runUntilKilled('applying-cluster.mjs', root, AMOUNTS.length, ...addresses));
+  const data = `${root}/2`;
+  await t.rejects(collect(storedEntries({ data })), { code: 'KVD_STORAGE', message: /later commands/ });
   t.strictSame(await recoverLog({ data }), { index: 5 });
-});
-
-test('after a crash inside apply(), the directory has that command and the outcomes of all before it', async (t) => {
-  const data = await killedInApply(t, 'voting');
-  t.strictSame(await rejectedIn(storedEntries({ data })), [false, true, false, true, undefined]);
-  t.equal((await replayLog({ data, machine: new Counter(), skip: [5] })).index, 5);
 });
 
 test('a machine with its own storage keeps its outcomes across a restart, and lost ones are unknown', async (t) => {

@@ -105,7 +105,6 @@ function slotsOf({ node, logDriver, repairer, scrubber, stateManager }: HandleDe
     get durableChosenThrough() {
       return logDriver.chosenThrough;
     },
-    hasWritten: (slot, value) => logDriver.hasWritten(slot, value),
     get acceptedThrough() {
       return node.acceptedThrough;
     },

@@ -2,7 +2,7 @@
  * What a service may ask of the log (`ReplicatedLog.handle`). service.ts has the other direction. The log's components
  * are private, and a service knows only this interface.
  */
-import type { Identity, Member, LogGap, ReplicaId, Slot, SlotEntry, Value } from '@kvd/paxos';
+import type { Identity, Member, LogGap, ReplicaId, Slot, SlotEntry } from '@kvd/paxos';
 import type { ClusterMs, MembersQuery } from '@kvd/protocol';
 import type { LogOptions } from './api.js';
 import type { RequestSummarizer } from './live-trace/step.js';
@@ -141,8 +141,6 @@ export interface LogSlots {
   readonly chosenThrough: Slot;
   /** The same, as recorded on disk. */
   readonly durableChosenThrough: Slot;
-  /** True if the log on disk is known to hold this chosen value, although perhaps only as a vote. */
-  hasWritten(slot: Slot, value: Value): boolean;
   /** The last slot for which this replica has a value, chosen or not. */
   readonly acceptedThrough: Slot;
   /** On the leader: tells all followers its `chosenThrough` now, and not with the next heartbeat. */

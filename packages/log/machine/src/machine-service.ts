@@ -51,6 +51,7 @@ export class MachineService implements MachineMode {
   private isProposingRetention = false;
   /** What the observer was last told. */
   private reported = { index: 0, migratedVersion: 0, wasRestored: false };
+  private hasFlushedInTurn = false;
   private isClosed = false;
 
   constructor(private readonly deps: MachineServiceDependencies) {
@@ -113,6 +114,8 @@ export class MachineService implements MachineMode {
   resumeQueuedWork(): void {
     const { log, state } = this.deps;
     state.commands.trim(log.slots.deletingThrough, log.slots.durableChosenThrough);
+    // The leader's log does not show that its last slot is chosen, and a machine with its own storage applies no command again.
+    if (log.leadership.isLeading || state.driver.hasOwnStorage) this.flushJournal();
     this.submitter.pump();
     this.reader.pump();
     this.entries.pump();
@@ -122,6 +125,7 @@ export class MachineService implements MachineMode {
 
   onTick(): void {
     const nowMs = this.deps.ports.steadyMs();
+    this.flushJournal();
     this.versions.tick();
     this.submitter.tick();
     this.reader.tick();
@@ -184,6 +188,14 @@ export class MachineService implements MachineMode {
       this.indexRepairer.onReply(from.replicaId, message);
       this.outcomeRepairer.onReply(from.replicaId, message);
     }
+  }
+
+  /** Writes at most once in a turn of the event loop. What remains is written by a later pass, or on the next tick. */
+  private flushJournal(): void {
+    const { state, log, ports } = this.deps;
+    if (this.hasFlushedInTurn || !state.journal.flush(log.slots.durableChosenThrough)) return;
+    this.hasFlushedInTurn = true;
+    ports.endOfTurn(() => (this.hasFlushedInTurn = false));
   }
 
   private reportApplied(): void {

@@ -4,16 +4,7 @@
  * persist before sending). It also tracks what the log on disk holds, and reloads the log after a failure or when a
  * Paxos role that chaos testing killed is restored.
  */
-import type {
-  Envelope,
-  LogGap,
-  WriteNumber,
-  Persist,
-  RecoveredLog,
-  ReplicaId,
-  Slot,
-  Value,
-} from '@kvd/paxos';
+import type { Envelope, LogGap, WriteNumber, Persist, RecoveredLog, ReplicaId, Slot } from '@kvd/paxos';
 import { truncationOf, withoutRole } from '@kvd/paxos';
 import type { PaxosRole } from '../api.js';
 import type { LogStore } from '../ports.js';
@@ -46,8 +37,6 @@ export class LogDriver {
   failureMessage = '';
   /** The messages that wait for the current write. */
   private deferredMessages: readonly Envelope[] = [];
-  /** The values that this process has written to the slots after `chosenThrough`. */
-  private readonly writtenValues = new Map<Slot, Value>();
   private writing = false;
   private reloading = false;
   /** A write that waits for the reload to complete. */
@@ -65,11 +54,6 @@ export class LogDriver {
 
   get hasFailed(): boolean {
     return this.failed;
-  }
-
-  /** True if the log on disk is known to hold this chosen value, although perhaps only as a vote. */
-  hasWritten(slot: Slot, value: Value): boolean {
-    return slot <= this.chosenThrough || this.writtenValues.get(slot) === value;
   }
 
   /** Called for each Ready with something to persist. The core issues no further write until this one completes. */
@@ -90,9 +74,6 @@ export class LogDriver {
       this.failureMessage = '';
       this.writeNumber = writeNumber;
       this.chosenThrough = Math.max(this.chosenThrough, persist.chosenThrough ?? 0);
-      for (const { slot, value } of persist.entries) this.writtenValues.set(slot, value);
-      for (const slot of this.writtenValues.keys())
-        if (slot <= this.chosenThrough) this.writtenValues.delete(slot);
       this.truncatedThrough = Math.max(this.truncatedThrough, truncationOf(persist));
       this.deletedThrough = Math.max(this.deletedThrough, persist.truncatedThrough ?? 0);
       if (truncationOf(persist) > 0)
@@ -138,7 +119,6 @@ export class LogDriver {
 
   private adopt(recovered: RecoveredLog): void {
     this.failed = false;
-    this.writtenValues.clear();
     this.writeNumber = recovered.writeNumber;
     this.chosenThrough = recovered.chosenThrough;
     this.truncatedThrough = recovered.truncatedThrough;

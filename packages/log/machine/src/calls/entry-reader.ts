@@ -44,6 +44,15 @@ export class EntryReader {
 
   /** @param checkOpen throws once the log is closed */
   async *entries(options: EntriesOptions, checkOpen: () => void): AsyncGenerator<LogEntry> {
+    this.state.commands.readers += 1;
+    try {
+      yield* this.read(options, checkOpen);
+    } finally {
+      this.state.commands.readers -= 1;
+    }
+  }
+
+  private async *read(options: EntriesOptions, checkOpen: () => void): AsyncGenerator<LogEntry> {
     const { state, epoch } = this;
     const { commands } = state;
     const { from, follow = true, signal } = checkOptions(options);
@@ -176,6 +185,18 @@ export class EntryReader {
       slots = await commands.slotsFrom(index);
       const isIndexed = slots[0] !== undefined && slots[0].firstIndex <= index;
       const settled = slots.map(({ slot }) => slot).filter((slot) => slot <= settledThrough);
+      const [slot] = settled;
+      if (
+        isIndexed &&
+        slot !== undefined &&
+        slot > log.durableChosenThrough &&
+        !commands.recentBatches.has(slot)
+      ) {
+        // The slot was applied before this reader began.
+        log.persistChosenThrough();
+        this.log.loop.drainAtEndOfTurn();
+        return retryAfter(() => log.durableChosenThrough >= slot || generation !== commands.generation);
+      }
       const batches = isIndexed ? await this.batchesOf(settled) : [];
       if (batches.length > 0) return batches.map((batch, at) => [slots[at] as AppliedSlot, batch]);
     } catch (error) {
@@ -238,9 +259,13 @@ export class EntryReader {
   /** The batches of the first few slots. Above its chosenThrough, the log on disk may have values that have lost. */
   private async batchesOf(slots: readonly Slot[]): Promise<readonly Uint8Array[]> {
     const { recentBatches } = this.state.commands;
-    const stored = slots.filter((slot) => !recentBatches.has(slot));
+    const stored = slots.filter((slot) => slot <= this.log.slots.durableChosenThrough);
     const [first] = stored;
-    if (first === undefined) return slots.flatMap((slot) => recentBatches.get(slot) ?? []);
+    if (first === undefined) {
+      const copies = slots.map((slot) => recentBatches.get(slot));
+      const end = copies.indexOf(undefined);
+      return (end < 0 ? copies : copies.slice(0, end)) as Uint8Array[];
+    }
     const wanted = new Set(stored);
     const entries = await new Promise<readonly SlotEntry[]>((resolve, reject) =>
       this.log.slots.read(first, stored.at(-1) ?? first, PAGE_BYTES_MAX, (error, result) =>

@@ -32,6 +32,7 @@ export function createOfflineApplier(
     journal: {
       appendIdOutcomes: () => undefined,
       appendRuns: () => undefined,
+      flush: () => false,
       recovered: new JournalContents(),
     },
     earlierIds: [],

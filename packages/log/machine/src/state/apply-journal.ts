@@ -5,12 +5,15 @@
  *     applied-N    which commands were rejected, and which slots were applied before the log on disk had them as chosen.
  *                  Written from the capability `recorded-outcomes` on
  *
+ * A write costs more than applying a small slot, so the blocks of `applied-N` wait in memory for flush().
+ *
  * The files are not synced. That a command is applied once never depends on them, because that follows from the log. What is
  * missing here is unknown, and is requested from the peers (outcome-finder.ts, outcome-repairer.ts).
  */
 import { checksumOfValue, valueCodec } from '@kvd/log-core';
 import type { Slot, Value } from '@kvd/paxos';
 import { bin, type Decoded, decodeAs, encodeAs, record, uint } from '@kvd/protocol';
+import type { BlockContent } from '@kvd/storage';
 import { OUTCOME_BYTES_MAX } from '../outcome.js';
 import type { MachineFiles } from '../ports.js';
 import { JournalFiles } from './journal-files.js';
@@ -20,6 +23,7 @@ export const APPLIED_PREFIX = 'applied-';
 const KIND = { outcome: 1, chosen: 2, runs: 3, value: 4 } as const;
 const outcomeCodec = record('outcome', { index: uint('index'), outcome: bin('outcome', OUTCOME_BYTES_MAX) });
 const chosenCodec = record('chosen', { slot: uint('slot'), checksum: uint('checksum') });
+/** Only release 0.10.0 has written these. */
 const chosenValueCodec = record('chosen value', { slot: uint('slot'), value: valueCodec });
 
 export type IdOutcome = Decoded<typeof outcomeCodec>;
@@ -43,6 +47,8 @@ export class ApplyJournal {
   recovered = new JournalContents();
   private readonly outcomeFiles: JournalFiles;
   private readonly appliedFiles: JournalFiles;
+  private unwrittenSlots: Decoded<typeof chosenCodec>[] = [];
+  private unwrittenRuns: OutcomeRun[] = [];
 
   constructor(
     files: MachineFiles,
@@ -78,29 +84,34 @@ export class ApplyJournal {
     );
   }
 
-  /** Called before the slot is applied, because apply() may end the process. */
-  appendChosen(slot: Slot, value: Value, isInLog: boolean): void {
-    if (!this.recordsOutcomes()) return;
-    if (isInLog)
-      this.appliedFiles.append(
-        KIND.chosen,
-        encodeAs(chosenCodec, { slot, checksum: checksumOfValue(value) }),
-      );
-    else
-      this.appliedFiles.append(
-        KIND.value,
-        encodeAs(chosenValueCodec, { slot, value }, value.type === 'batch' ? value.bytes.length : 0),
-      );
+  /** For a slot that the log on disk does not record as chosen yet. */
+  appendChosen(slot: Slot, value: Value): void {
+    if (this.recordsOutcomes()) this.unwrittenSlots.push({ slot, checksum: checksumOfValue(value) });
   }
 
   /** A replay repeats nothing, so that the journal does not grow with every start. */
   appendRuns(runs: readonly OutcomeRun[]): void {
     if (this.recordsOutcomes() && !runs.every((run) => this.recovered.outcomes.has(run)))
-      this.appliedFiles.append(KIND.runs, encodeAs(runsCodec, runs));
+      this.unwrittenRuns.push(...runs);
+  }
+
+  /** Returns true if it has written, which takes one system call. The log on disk records the slots through `chosenThrough` as chosen by now. */
+  flush(chosenThrough: Slot = 0): boolean {
+    if (this.unwrittenSlots.length + this.unwrittenRuns.length === 0) return false;
+    const blocks: BlockContent[] = this.unwrittenSlots
+      .filter(({ slot }) => slot > chosenThrough)
+      .map((each) => ({ kind: KIND.chosen, body: encodeAs(chosenCodec, each) }));
+    if (this.unwrittenRuns.length > 0)
+      blocks.push({ kind: KIND.runs, body: encodeAs(runsCodec, this.unwrittenRuns) });
+    this.unwrittenSlots = [];
+    this.unwrittenRuns = [];
+    if (blocks.length > 0) this.appliedFiles.appendAll(blocks);
+    return blocks.length > 0;
   }
 
   /** Called when a snapshot is captured, and at the end. Returns the argument for removeBefore(), for when the snapshot is on disk. */
   rotate(): JournalPosition {
+    this.flush();
     return { outcomes: this.outcomeFiles.rotate(), applied: this.appliedFiles.rotate() };
   }
 

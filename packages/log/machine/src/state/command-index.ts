@@ -128,8 +128,10 @@ function amended(
 const isLost = (error: unknown): boolean => isDamage(error) && !isUnreadable(error);
 
 export class CommandIndex {
-  /** The batches of the latest slots, until the log on disk has them as chosen. */
+  /** Copies of the latest batches, until the log on disk has them as chosen. They are made only while there are readers. */
   readonly recentBatches = new Map<Slot, Uint8Array>();
+  /** How many iterations of entries() have begun and not ended. */
+  readers = 0;
   /** The last command of the last slot that was applied completely. The files may go further. */
   lastIndex = 0;
   /** Changes whenever the slots that the files cover do, or the state is replaced. */
@@ -216,7 +218,8 @@ export class CommandIndex {
       if (!hasAllOutcomes(applied))
         this.onLackingOutcomes({ previousSlot: indexedThrough, slot: applied.slot });
     }
-    this.recentBatches.set(applied.slot, batch);
+    if (this.readers > 0 && applied.slot > this.chosenThrough)
+      this.recentBatches.set(applied.slot, Buffer.from(batch));
     this.lastIndex = applied.lastIndex;
   }
 

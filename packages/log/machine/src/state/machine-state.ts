@@ -62,7 +62,7 @@ export class MachineState implements StateMachine, StateParts {
     private readonly options: MachineOptions,
     readonly ports: MachinePorts,
     private readonly sent: Pick<SentGroups, 'listenerOf' | 'holdingOutcomes'>,
-    private readonly slots: () => Pick<LogSlots, 'durableChosenThrough' | 'hasWritten'>,
+    private readonly slots: () => Pick<LogSlots, 'durableChosenThrough'>,
     private readonly onFailure: (error: MachineError) => void,
   ) {
     this.driver = new MachineDriver(machine, ports.files);
@@ -119,6 +119,7 @@ export class MachineState implements StateMachine, StateParts {
     if (!queue.isClosed && (this.options.retainBytes ?? 0) > 0)
       commands.flushAll(this.appliedThrough).catch(() => undefined);
     queue.isClosed = true;
+    this.journal.flush();
     this.writer.cancel();
     return queue.idle.then(async () => {
       this.journal.rotate();
@@ -258,7 +259,7 @@ export class MachineState implements StateMachine, StateParts {
       throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
     this.guard.onApplying(slot, value);
     if (this.unfinishedSlot === null && slot > this.slots().durableChosenThrough)
-      this.journal.appendChosen(slot, value, this.slots().hasWritten(slot, value));
+      this.journal.appendChosen(slot, value);
     this.unfinishedSlot ??= this.applier.apply(slot, value);
     if (this.sliceLeftMs <= 0) this.sliceLeftMs = this.options.applySliceMs ?? APPLY_SLICE_MS;
     this.sliceEndMs = this.ports.monotonicMs() + this.sliceLeftMs;

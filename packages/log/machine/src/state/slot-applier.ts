@@ -24,7 +24,7 @@ export interface SlotApplierDependencies {
   readonly commands: Pick<CommandIndex, 'add'>;
   readonly sessionIdleMs: number;
   /** Where the outcomes are of commands that the machine has, but the metadata does not. */
-  readonly journal: Pick<ApplyJournal, 'appendIdOutcomes' | 'appendRuns' | 'recovered'>;
+  readonly journal: Pick<ApplyJournal, 'appendIdOutcomes' | 'appendRuns' | 'flush' | 'recovered'>;
   readonly earlierIds: IdTable[];
   /** Returns null unless this process waits for the group. */
   readonly listenerOf: (group: Group) => OutcomeListener | null;
@@ -137,6 +137,7 @@ export class SlotApplier {
       next = steps.next().value;
       this.journalIdOutcomes();
       this.journalOutcomes();
+      if (driver.hasOwnStorage) this.deps.journal.flush();
     };
     this.isInTransaction = true;
     try {
