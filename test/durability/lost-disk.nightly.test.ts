@@ -277,7 +277,6 @@ test('the replica that bootstrapped a cluster restarts first, with an empty disk
   t.teardown(() => kv.close());
   t.equal((await kv.get('a'))?.text(), 'kept');
 
-  const before = await statusOf(first);
   let running = start.all();
   /** Stops all replicas, and starts the one that bootstrapped the cluster on an empty disk. */
   const loseInitialMember = async (): Promise<KvdProcess> => {
@@ -299,10 +298,8 @@ test('the replica that bootstrapped a cluster restarts first, with an empty disk
     t.match(await kvctl(...words), { code: 4, stderr: /KVD_WRONG_CLUSTER.* cluster/ }, words.join(' '));
   t.equal((await statusOf(first))['role'], 'leader', 'one replica alone stops nobody');
 
-  running = [founder, second, await start.one(3)];
-  await until(async () => (await statusOf(first))['clusterId'] === before['clusterId'], 'it to join again');
-  await until(async () => (await http(first, 'GET', '/v1/kv/a')).text === 'kept', 'its data');
-  await founder.waitLogged(/directory-set-aside.*founded cluster .* but it is a member of cluster/);
+  running = [second, await start.one(3)];
+  t.equal(await founder.ended, 6, 'it does not join by itself, although nothing was written');
 
   const writer = await loseInitialMember();
   t.equal((await http(first, 'PUT', '/v1/kv/b', { body: 'new' })).status, 200);
@@ -344,8 +341,8 @@ test('the operator of a sole founder is told to use --join, which survives the l
 });
 
 /**
- * A cluster that one replica bootstrapped and two others joined. Each replica is started with the same command line
- * every time.
+ * A cluster that one replica bootstrapped and two others joined. The founder runs without its --peers while they are
+ * added, but `start` gives each replica its first command line.
  */
 async function grown(t: Test) {
   const directory = t.testdir({});
@@ -369,6 +366,11 @@ async function grown(t: Test) {
   await start.one(1);
   await untilReady(first);
   t.equal((await http(first, 'PUT', '/v1/kv/a', { body: 'kept' })).status, 200);
+  await start.all()[0]?.kill('SIGTERM');
+  started.set(
+    1,
+    await new KvdProcess(t, ['--id', '1', '--data', data(1), '--advertise', addresses[0] ?? '']).ready(),
+  );
   const addHints = new Map<number, string>();
   for (const id of [2, 3]) {
     await start.one(id);

@@ -9,7 +9,7 @@ import { test } from 'tap';
 import { jsonLines } from '../support/cluster.js';
 import { peersOf, until } from '../support/kvd-process.js';
 import { call, kvctl } from './support/admin.js';
-import { Counter, Counters, freeAddress, PATIENT } from './support/counters.js';
+import { closeToGrow, Counter, Counters, freeAddress, PATIENT } from './support/counters.js';
 
 const ADMIN = { admin: true };
 
@@ -75,11 +75,12 @@ test('status shows every member with its index, its lag and the version of its m
 
 test('kvctl grows a cluster, moves its leader, and removes the replica that it calls', async (t) => {
   const logs = new Counters(t);
-  const first = await logs.open('1', { listen: await freeAddress(), ...ADMIN });
+  let first = await logs.open('1', { listen: await freeAddress(), ...ADMIN });
   await first.submit(7);
   const join = async (id: number) =>
     logs.open(`${id}`, { id, listen: await freeAddress(), join: first.address ?? '', ...ADMIN });
   const [second, third] = [await join(2), await join(3)];
+  first = await logs.open('1', { ...(await closeToGrow(first, second)), ...ADMIN });
   const list = async (at = first) => jsonLines(await kvctl(at, 'member', 'list', '-o', 'json'));
   await until(async () => (await list()).filter(({ waiting }) => waiting).length === 2, 'both to connect');
 

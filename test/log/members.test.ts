@@ -3,7 +3,7 @@ import { rmSync } from 'node:fs';
 import { openLog } from '@kvd/log-library';
 import { test } from 'tap';
 import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
-import { Counters, freeAddress } from './support/counters.js';
+import { closeToGrow, Counters, freeAddress } from './support/counters.js';
 
 test('the next disk can be replaced as soon as a replica is ready', async (t) => {
   const { open, openThree, dataOf } = await logCluster(t, 3);
@@ -34,7 +34,13 @@ test('a cluster of one without a port grows', async (t) => {
     machine: new Counter(),
   });
   t.teardown(() => second.close());
-  await first.addMember(2);
+  const grown = await openLog({
+    ...(await closeToGrow(first, second)),
+    data: dataOf(1),
+    machine: new Counter(),
+  });
+  t.teardown(() => grown.close());
+  await grown.addMember(2);
   t.equal(await second.submit(1, PATIENT), 2);
 });
 
@@ -81,8 +87,11 @@ test('later starts use only the addresses in peers, through additions and remova
 test('a program that is too old is refused with the reason, and leaves no learner behind', async (t) => {
   const logs = new Counters(t);
   const listen = await freeAddress();
-  const first = await logs.open('1', { listen, machine: Object.assign(new Counter(), { version: 2 }) });
-  await first.submit(1, PATIENT);
+  const upgraded = () => ({ machine: Object.assign(new Counter(), { version: 2 }) });
+  const founder = await logs.open('1', { listen, ...upgraded() });
+  await founder.submit(1, PATIENT);
+  const waiting = await logs.open('3', { id: 3, listen: await freeAddress(), join: listen, ...upgraded() });
+  const first = await logs.open('1', { ...(await closeToGrow(founder, waiting)), ...upgraded() });
   const refusal = { code: 'KVD_MEMBERS_REFUSED', message: /has stopped: .*this program has only version 1/ };
   (await logs.open('2', { id: 2, listen: await freeAddress(), join: [listen] })).on('error', () => undefined);
   await t.rejects(first.addMember(2), refusal);

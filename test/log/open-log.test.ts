@@ -111,24 +111,6 @@ test('a witness keeps the quorum, and a replica opens without one', async (t) =>
   t.equal(unused.total, 0);
 });
 
-test('a first replica that lost its disk gives up the cluster that it bootstraps again', async (t) => {
-  const logs = new Counters(t);
-  const listen = await freeAddress();
-  const first = await logs.open('a', { listen });
-  await first.submit(5, PATIENT);
-  const others = [];
-  for (const id of [2, 3]) {
-    others.push(await logs.open(`r${id}`, { id, join: listen, listen: await freeAddress() }));
-    await first.addMember(id, PATIENT);
-  }
-  for (const log of others) await log.read(() => 0, PATIENT);
-  for (const log of [first, ...others]) await log.close();
-  const mistaken = once(await logs.open('empty', { listen }), 'error');
-  for (const id of [2, 3]) await logs.open(`r${id}`);
-  t.match(await mistaken, [{ message: /is a member of cluster/ }]);
-  t.equal(await (await logs.open('empty', { listen })).submit(1, PATIENT), 6);
-});
-
 test('with mutual TLS, only holders of a replica certificate take part, and a removed one closes', async (t) => {
   const logs = new Counters(t);
   const ours = new TestAuthority(logs.path('ours'), 'ours');

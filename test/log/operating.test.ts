@@ -3,7 +3,7 @@ import { rmSync } from 'node:fs';
 import type { Log } from '@kvd/log-library';
 import { test } from 'tap';
 import { until } from '../support/kvd-process.js';
-import { Counter, Counters, freeAddress, PATIENT } from './support/counters.js';
+import { closeToGrow, Counter, Counters, freeAddress, PATIENT } from './support/counters.js';
 
 type CounterLog = Log<number, number>;
 
@@ -31,6 +31,7 @@ test('a learner serves calls, survives restarts and a lost disk, and is promoted
   await voter.submit(1);
   const machine = new Counter();
   let learner = await logs.open('learner', { ...learnerOptions, machine });
+  voter = await logs.open('voter', { ...voterOptions, ...(await closeToGrow(voter, learner)) });
   await voter.addMember(2, { learner: true });
   t.strictSame(await rolesAt(learner), ['voter', 'learner'], 'it knows that it is a member');
   await learner.addMember(2, { learner: true });

@@ -80,18 +80,18 @@ test('close() does not wait for restore() or snapshot(), and reports no error', 
 
 test('addMember() of a learner waits for its state', async (t) => {
   const listen = '127.0.0.1:0';
-  const { open, dataOf } = await logCluster(t, 1, { listen });
-  const first = await open(new Counter());
-  for (let i = 0; i < 300; i++) await first.submit(1);
+  const { openThree, dataOf } = await logCluster(t, 3);
+  const [first] = await openThree(() => new Counter());
+  for (let i = 0; i < 300; i++) await first.submit(1, PATIENT);
   const machine = new (class extends Counter {
     override apply(...call: Parameters<Counter['apply']>): number {
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
       return super.apply(...call);
     }
   })();
-  const learner = await openLog({ id: 2, listen, join: first.address ?? '', data: dataOf(2), machine });
+  const learner = await openLog({ id: 4, listen, join: first.address ?? '', data: dataOf(4), machine });
   t.teardown(() => learner.close());
-  await first.addMember(2, { learner: true });
+  await first.addMember(4, { learner: true });
   t.equal(machine.state.total, 300);
 });
 

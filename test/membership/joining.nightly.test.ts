@@ -172,6 +172,10 @@ test('a cluster whose membership changed since bootstrap moves to new addresses 
     await untilRole(to, id, 'voter');
   };
   await untilReady(old);
+  // A founder adds no member while its --peers lists only itself.
+  await running[0]?.kill('SIGTERM');
+  running = [await run(1, '--advertise', at(old))];
+  await untilReady(old);
   await add(2, old);
   await add(3, old);
   t.equal((await http(old, 'PUT', '/v1/kv/a', { body: 'kept' })).status, 200);

@@ -110,8 +110,6 @@ export interface LogDirectory {
    * forbids such a directory to vote. Synced.
    */
   markLogCorrupt(reason: string): void;
-  /** Makes the next startup quarantine everything and join another cluster. Synced. */
-  leaveCluster(reason: string): void;
   /** Records that the replica was removed. From now on, opening the directory fails with `message`. Synced. */
   recordRemoval(message: string): void;
   /** Allocates the reserve file (true), or releases it (false). Throws if there is not enough disk space. */
@@ -560,11 +558,6 @@ function assemble(
     },
     markStateCorrupt: (reason) => disk.writeText('state-condemned', reason),
     markLogCorrupt: (reason) => disk.writeText('log-condemned', reason),
-    leaveCluster(reason) {
-      // Clear the cluster id first. Otherwise the reformatted directory would inherit it from the old identity file.
-      updateIdentity({ clusterId: NO_CLUSTER });
-      disk.writeText('log-condemned', reason);
-    },
     recordRemoval: (message) => disk.writeText('removed', message),
     setReserve: (held) => disk.setReserve(held && context.options.reserve !== false),
     hasReserve: () => context.options.reserve === false || disk.hasReserve(),

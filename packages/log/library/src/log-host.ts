@@ -63,8 +63,6 @@ export class LogHost<Command, Result> {
   #stopReason: KvdError | null = null;
   #claimedMachine: object | null = null;
   #isRemoved = false;
-  /** The cluster that this replica really belongs to, if it has bootstrapped another by mistake. */
-  #rival: DiscoveredCluster | null = null;
   #isClosing = false;
   #beginShutdown: () => void = () => undefined;
 
@@ -75,14 +73,11 @@ export class LogHost<Command, Result> {
       asker,
       trace,
       replica: () => this.replica.log,
-      isUnused: () => this.replica.status().index === 0,
       isCausedByFullDisk: (error) => asStoreError(error).kind === 'no-space',
       shutDown: (reason, kind) => this.#stopBecause(hostError(kind, reason)),
       yieldToCluster: (cluster) => {
         // A restored or recovered cluster was not bootstrapped by mistake, even if its former members are running.
-        if (!directory.opened.mayBootstrap) return;
-        this.#rival = cluster;
-        this.close();
+        if (directory.opened.mayBootstrap) this.#host.markers.yieldToCluster(cluster);
       },
     });
     this.#port = new PeerPort({
@@ -319,8 +314,6 @@ export class LogHost<Command, Result> {
       ?.stop(this.#stopReason ?? undefined, limitWait)
       .catch((error) => this.#stopBecause(asKvdError(error)));
     clearTimeout(impatience);
-    // Only now is it certain whether a command was applied here.
-    if (this.#rival !== null) this.#host.markers.yieldToCluster(this.#rival);
     this.#host.close();
     await this.#shipping?.close();
     await Promise.allSettled([this.#port.close(), directory.opened.close()]);

@@ -46,6 +46,8 @@ import type { PeerHost } from './peer-host.js';
 export interface InboundPeerConnectionHost extends PeerHost {
   /** Checks a peer whose hello is valid. Returns why it is refused nevertheless, or null. */
   admit(peer: Identity): HandshakeRefusal | null;
+  /** Why this replica, which belongs to no cluster yet, does not know the peer to be one of its own. Otherwise null. */
+  strangerRefusalOf(theirs: PeerHandshake): HandshakeRefusal | null;
   /** The other end of `socket` has passed the checks of the handshake. */
   onAuthenticated(socket: Duplex): void;
   /** A replica of another cluster has dialed this replica as one of its members. */
@@ -226,7 +228,11 @@ export class InboundPeerConnection {
       this.answerMisdialed(ours, refusal);
       return;
     }
-    const finalRefusal = refusal ?? this.host.admit(peer);
+    const strangerRefusal = refusal === null ? this.host.strangerRefusalOf(theirs) : null;
+    // Two new replicas may know each other under other addresses than they advertise. Each accepts the other once it has
+    // reached it, so one of them has to show who it is first.
+    if (strangerRefusal !== null && theirs.clusterId === '') this.ws.send(encodePeerHello(ours));
+    const finalRefusal = refusal ?? strangerRefusal ?? this.host.admit(peer);
     if (finalRefusal !== null) {
       this.refuse(finalRefusal.code, finalRefusal.reason);
       if (finalRefusal.code === CLOSE.wrongCluster && this.dialedId === ours.replicaId)

@@ -58,6 +58,8 @@ export interface PeerLinkHost extends PeerHost {
   onPriorityFrame(peer: PeerHandshake, bytes: Uint8Array): void;
   /** The peer reports that two processes run on copies of this replica's data directory. */
   onDuplicateDetected(reason: string): void;
+  /** The dialed replica has answered, and passed the checks of the handshake. */
+  onReached(peer: PeerHandshake): void;
   /** A replica of this cluster other than the dialed one has answered. */
   onUnexpectedReplica(peer: PeerHandshake, address: string): void;
 }
@@ -358,6 +360,7 @@ export class PeerLink {
     this.hasProblem = false;
     this.full = false;
     this.flow = { sent: 0, pinged: 0, read: 0 };
+    this.host.onReached(peer);
     this.log('info', 'peer-link-up', `incarnation ${peer.incarnation}`);
   }
 

@@ -8,7 +8,8 @@
  * both are "muted": their messages are ignored (duplicate-incarnations.ts).
  *
  * Replicas that are not peers may connect too, up to `nonMembersMax`. It is for the handler, not the mesh, to decide
- * who is a member, and which of two incarnations with the same id is the right one.
+ * who is a member, and which of two incarnations with the same id is the right one. Until this replica belongs to a
+ * cluster, only those may connect to which its own options lead (cluster-search.ts).
  *
  * Messages may be lost when a link is down or its buffer is full. Messages on one connection are never reordered. The
  * mesh does not inspect messages.
@@ -28,6 +29,7 @@ import {
 } from '@kvd/log-core';
 import { WebSocketServer } from 'ws';
 import { CLOSE, LivenessCheck, performance, refuseUpgrade, serverOptions } from '@kvd/socket';
+import { ClusterSearch } from './cluster-search.js';
 import { LogLimiter } from './log-limiter.js';
 import { InboundPeerConnection, type InboundPeerConnectionHost } from './inbound-peer-connection.js';
 import { hasCertificate, type PeerHandshake, type PeerTls, type HandshakeRefusal } from './peer-handshake.js';
@@ -111,6 +113,8 @@ export class PeerMesh implements Transport {
   /** Why a peer last said that it ignores this replica as a duplicate, and when. */
   private lastMuteNotice = { reason: '', atMs: 0 };
   private clusterId: ClusterId;
+  /** Null once this replica belongs to a cluster. */
+  private search: ClusterSearch | null;
   private clusterVersion = 0;
   private closed = false;
   private started = false;
@@ -122,6 +126,7 @@ export class PeerMesh implements Transport {
     this.liveness = new LivenessCheck(this.limits);
     this.logLimiter = new LogLimiter(this.limits.logIntervalMs);
     this.clusterId = options.clusterId;
+    this.search = options.clusterId === '' ? new ClusterSearch() : null;
     this.host = this.createHost();
     this.duplicates = new DuplicateIncarnationDetector({
       // How long only one of two duplicate processes must be connected before it is unmuted.
@@ -235,6 +240,7 @@ export class PeerMesh implements Transport {
   setCluster(clusterId: ClusterId, clusterVersion: number): void {
     if (clusterId === this.clusterId && clusterVersion === this.clusterVersion) return;
     this.clusterId = clusterId;
+    if (clusterId !== '') this.search = null;
     this.clusterVersion = clusterVersion;
     for (const link of this.links.values()) link.recheck();
     for (const inbound of this.inbounds) inbound.recheck();
@@ -334,6 +340,8 @@ export class PeerMesh implements Transport {
         clusterVersion: this.clusterVersion,
       }),
       admit: (peer) => this.admit(peer),
+      strangerRefusalOf: (theirs) => this.search?.refusalOf(theirs, this.requestedPeers) ?? null,
+      onReached: (theirs) => this.search?.onFound(theirs),
       onAuthenticated: (socket) => this.options.onAuthenticated?.(socket),
       onForeignCluster: (theirs) => this.options.onForeignCluster?.(theirs),
       onEstablished: (inbound, peer, theirs) => this.onEstablished(inbound, peer, theirs),
@@ -411,6 +419,7 @@ export class PeerMesh implements Transport {
   private onEstablished(inbound: InboundPeerConnection, peer: Identity, theirs: PeerHandshake): void {
     const { replicaId, incarnation } = peer;
     const { address } = theirs;
+    this.search?.onFound(theirs);
     const byIncarnation = this.established.get(replicaId) ?? new Map<Incarnation, InboundPeerConnection>();
     this.established.set(replicaId, byIncarnation);
     const oldInbound = byIncarnation.get(incarnation);

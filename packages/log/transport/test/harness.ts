@@ -211,7 +211,7 @@ export async function startNode(
   const mesh = new PeerMesh({
     identity: { replicaId: id, incarnation: incarnation(id.toString(16)) },
     address: server.address,
-    clusterId: '',
+    clusterId: incarnation('c'),
     initialCluster: '',
     handler: told,
     trace: log,

@@ -106,17 +106,34 @@ test('a large message is sent unbatched, and keeps its position in the order', a
   t.equal(a.mesh.send(3, Uint8Array.of(1)), false, 'to nobody');
 });
 
+test('a replica without a cluster accepts only replicas to which its own peers lead', async (t) => {
+  const node = await startNode(t, 1, { clusterId: '', initialCluster: '1=h:1,2=h:2' });
+  const peer = await startNode(t, 2);
+  const [ours, theirs] = [incarnation('c'), incarnation('d')];
+  const refusal = { code: 4003, reason: /was not given replica/ };
+  for (const change of [{ clusterId: ours }, { founding: '1=h:1,2=h:2' }])
+    t.match(await (await stranger(t, node, hello(2, change))).ended(), refusal);
+  t.strictSame(node.told.links, []);
+
+  node.mesh.setPeers([{ id: 2, address: peer.address }]);
+  await until('it has reached its peer', () => node.mesh.stats()[0]?.connected === true);
+  t.match(await (await stranger(t, node, hello(3, { clusterId: theirs }))).ended(), refusal);
+  await stranger(t, node, hello(3, { clusterId: ours }));
+  await until("a replica of its peer's cluster is accepted", () => node.told.links.length === 1);
+});
+
 test('a peer that lists the same members under different addresses is accepted', async (t) => {
-  const node = await startNode(t, 1, { initialCluster: '1=h:1,2=h:2' });
-  const stranger = await Stranger.open(t, `ws://${node.address}/peer`);
-  stranger.ws.send(hello(2, { founding: '2=moved:2,1=moved:1' }));
+  const node = await startNode(t, 1, { clusterId: '', initialCluster: '1=h:1,2=h:2' });
+  const { address } = await startNode(t, 2, { clusterId: '' });
+  node.mesh.setPeers([{ id: 2, address }]);
+  await stranger(t, node, hello(2, { address, founding: '2=moved:2,1=moved:1' }));
   await until('it is a peer', () => node.told.links.length === 1);
 });
 
 test('an incompatible hello is rejected with a code, a reason and one log line', async (t) => {
   const clusterId = incarnation('c');
   const initialCluster = '1=h:1,2=h:2';
-  const initialMember = await startNode(t, 1, { initialCluster });
+  const initialMember = await startNode(t, 1, { clusterId: '', initialCluster });
   const others = { founding: '1=h:1,3=h:3' };
   const unfit = await stranger(t, initialMember, hello(2, others));
   t.match(

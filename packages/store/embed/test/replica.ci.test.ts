@@ -108,11 +108,15 @@ test('a standalone replica grows into a cluster of three, and stays leader while
   await alone.stop();
 
   const [one, two, three] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
-  const first = await start(t, { id: 1, listen: one ?? '', data: data(1) });
+  const founder = await start(t, { id: 1, listen: one ?? '', data: data(1) });
   const others = [
     await start(t, { id: 2, listen: two ?? '', join: one ?? '', data: data(2) }),
     await start(t, { id: 3, listen: three ?? '', join: [one ?? '', two ?? ''], data: data(3) }),
   ];
+  await until(async () => (await others[0]?.status())?.members[0]?.connected === true, 'it to be known');
+  await founder.stop();
+  const first = await start(t, { id: 1, listen: one ?? '', join: two ?? '', data: data(1) });
+  await until(async () => (await others[1]?.status())?.members[0]?.connected === true, 'its return');
   for (const id of ['2', '3'])
     await promisify(execFile)(process.execPath, [kvctlBin, '-e', one ?? '', 'member', 'add', id]);
   const kv = await others[0]?.connect();
@@ -179,13 +183,18 @@ for (const shared of [false, true])
     t.match(warnings[0], /^KvdWarning: the replica is waiting for the cluster to join: 127\.0\.0\.1:\d+: \w/);
   });
 
-test('the founder of a cluster that has grown needs join', async (t) => {
+test('a sole founder needs join to add a member, and ever after', async (t) => {
   const folder = t.testdir({});
   const [one = '', two = ''] = (await freePorts(2)).map((port) => `127.0.0.1:${port}`);
   const founder = { listen: one, data: path.join(folder, '1') };
-  const first = await start(t, founder);
-  await start(t, { id: 2, listen: two, join: one, data: path.join(folder, '2') });
-  await promisify(execFile)(kvctlBin, ['-e', one, '--timeout', '60000', 'member', 'add', '2']);
+  const alone = await start(t, founder);
+  const second = await start(t, { id: 2, listen: two, join: one, data: path.join(folder, '2') });
+  const add = () => promisify(execFile)(kvctlBin, ['-e', one, '--timeout', '60000', 'member', 'add', '2']);
+  await until(async () => (await second.status()).members[0]?.connected === true, 'it to be known');
+  await t.rejects(add(), { message: /restart replica 1 before you add a member/ });
+  await alone.stop();
+  const first = await start(t, { ...founder, join: two });
+  await add();
   await first.stop();
   for (const options of [founder, { ...founder, peers: { 1: one } }])
     await t.rejects(startReplica(options), {

@@ -400,7 +400,13 @@ export class MembershipManager {
     if (change.type === 'prefer-leader')
       return planLeaderPreference(change.sites, progress, deps.sites, deps.service.hints);
     if (change.type === 'finalize-upgrade') return planFinalization(progress, deps.versions);
-    return planChange(change, progress, deps.service.hints);
+    const plan = planChange(change, progress, deps.service.hints);
+    const { growthRefusal } = deps.options;
+    if (!growthRefusal || plan.type !== 'steps') return plan;
+    const newMember = plan.steps
+      .flatMap(({ configuration }) => configuration.members)
+      .find(({ replicaId }) => replicaId !== deps.identity.replicaId);
+    return newMember === undefined ? plan : { type: 'refused', message: growthRefusal(newMember.address) };
   }
 
   /**

@@ -2,9 +2,10 @@
  * Detects that this replica has bootstrapped a new cluster by mistake, although it is a member of another one. That
  * happens when a single replica bootstraps a cluster, the cluster grows, and that first replica then loses its disk. If
  * it is restarted with its original --peers, which lists only itself, while the others are down, it cannot know about
- * them. They later connect to it, expecting their member at that id and address.
+ * them. They later connect to it, expecting their member at that id and address. second-cluster.ts prevents most such
+ * options, but cannot keep an operator from going back to them.
  *
- * Rule: it yields (shuts down, to rejoin the other cluster) only if it is the sole member of its cluster, and the other
+ * Rule: it yields (shuts down, until the operator has decided) only if it is the sole member of its cluster, and the other
  *   cluster has a leader and is missing this member.
  * Why only then: a forgotten replica of an old cluster, or another cluster at an old address, must not be able to stop
  *   a replica.

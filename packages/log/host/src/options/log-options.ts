@@ -4,6 +4,7 @@
 import { randomBytes } from 'node:crypto';
 import type { LogOptions } from '@kvd/log-core';
 import type { HostOptions } from './host-options.js';
+import { growthRefusalOf } from './second-cluster.js';
 import type { ReplicaDirectory } from '../storage/replica-directory.js';
 
 export function logOptionsOf<Options extends HostOptions>(
@@ -11,6 +12,7 @@ export function logOptionsOf<Options extends HostOptions>(
   directory: ReplicaDirectory,
 ): Options & LogOptions {
   const { address, initialMembers, seedPeers, opened } = directory;
+  const isRestored = !opened.mayBootstrap && initialMembers?.length === 1;
   return {
     ...options,
     // The initial members of the cluster, and other known replicas to connect to.
@@ -21,6 +23,7 @@ export function logOptionsOf<Options extends HostOptions>(
     // Used only if this replica bootstraps a cluster.
     newClusterId: randomBytes(16).toString('hex'),
     mayBootstrap: opened.mayBootstrap,
+    growthRefusal: growthRefusalOf(options, directory, isRestored),
     address,
   };
 }

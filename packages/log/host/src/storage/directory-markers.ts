@@ -12,8 +12,6 @@ import { formatOptions } from '../options/option-names.js';
 
 export interface DirectoryMarkersPorts {
   status(): Pick<LogStatus, 'id' | 'address' | 'clusterId'>;
-  /** True if no client has ever written anything, so that nothing is lost by discarding this cluster. */
-  isUnused(): boolean;
   readonly trace: Trace;
   /** Stops the replica. */
   shutDown(reason: string, kind: FailureKind): void;
@@ -63,24 +61,16 @@ export class DirectoryMarkers {
   }
 
   /**
-   * Stops this replica because it bootstrapped its own cluster by mistake, although it is a member of the given one.
-   * Returns true if the next start rejoins that cluster. If clients have written data here, it returns false, and the
-   * operator must decide what happens to the data.
+   * Stops this replica, because it has bootstrapped a cluster with the id and address of a member that the given one is
+   * missing. Only the operator knows whether it is that member, so it never joins that cluster by itself.
    */
-  yieldToCluster({ clusterId, members }: DiscoveredCluster): boolean {
+  yieldToCluster({ clusterId, members }: DiscoveredCluster): void {
     const { id, address, clusterId: ownClusterId } = this.#ports.status();
+    const { dataDirectory: path, nameOf } = this.#options;
     const otherAddresses = members.filter((member) => member.id !== id).map((member) => member.address);
-    const problem = `replica ${id} founded cluster ${ownClusterId} on an empty directory, but it is a member of cluster ${clusterId}`;
-    if (this.#ports.isUnused()) {
-      this.writeMarker(() => this.#directory.leaveCluster(problem));
-      this.#ports.shutDown(`${problem}: the next start rejoins that cluster`, 'removed');
-      return true;
-    }
-    const path = this.#options.dataDirectory;
-    const message = `${problem}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with ${formatOptions(this.#options.nameOf, { join: otherAddresses.join() })}. To keep using this data instead, delete ${this.#directory.name}/removed and start on an address other than ${address}`;
+    const message = `replica ${id} founded cluster ${ownClusterId} on an empty directory, but it has the id and address of a member of cluster ${clusterId}. The data written here since then is in ${path}, and the other members do not have it. To rejoin them, move ${path} away and start with ${formatOptions(nameOf, { join: otherAddresses.join() })}. To keep using this data instead, delete ${this.#directory.name}/removed, and start on an address other than ${address} or remove that member from the other cluster`;
     this.writeMarker(() => this.#directory.recordRemoval(message));
     this.#ports.shutDown(message, 'removed');
-    return false;
   }
 
   /**

@@ -130,7 +130,8 @@ async function resolveMembership<Opened extends LogDirectory>(
   const initialMembers =
     storedInitialMembers?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
   warnAboutIgnoredOptions(options, configuration, trace);
-  refuseSecondCluster(options, { address, initialMembers: storedInitialMembers, members: membersInLog });
+  const { clusterId } = opened;
+  await refuseSecondCluster(options, { clusterId, address, initialMembers: storedInitialMembers, members: membersInLog }, asker);
   warnAboutOldAddress(options, address, trace);
   // An incarnation identifies one data directory. If the log lists this one as a member, no discovery is needed.
   const isMember = ownMember?.incarnation === identity.incarnation;

@@ -4,7 +4,7 @@
  */
 import type { HostClock, Trace } from '@kvd/store-service';
 import type { KvState } from '@kvd/state';
-import type { DiscoveredCluster, HostPort, Certificates, ProtectedMode } from '@kvd/host';
+import type { HostPort, Certificates, ProtectedMode } from '@kvd/host';
 import type { ExitCode } from '../process/exit-codes.js';
 import type { EtcdListener } from '../etcd/etcd-listener.js';
 import type { DaemonInfo } from '../http/routes/admin-routes.js';
@@ -44,8 +44,6 @@ export interface Lifecycle {
   onChange(): void;
   /** Shuts down after a fatal failure. */
   shutDownAfterFailure(reason: string, exitCode: ExitCode): void;
-  /** Shuts down because this replica bootstrapped a new cluster by mistake, and really belongs to the given one. */
-  yieldToCluster(cluster: DiscoveredCluster): void;
   /** Records whether a restart after the shutdown would help. */
   setShouldRestart(shouldRestart: boolean): void;
 }

@@ -24,13 +24,9 @@ export function createHost(
     asker: { service: 'kvd', certificates },
     trace,
     replica: () => later().replica,
-    isUnused() {
-      const { revision, needsToken } = later().replica.status();
-      return revision === 0 && !needsToken;
-    },
     isCausedByFullDisk: () => host.diskSpace.freeBytesOnReserve !== null,
     shutDown: (reason, kind) => lifecycle.shutDownAfterFailure(reason, EXIT[kind]),
-    yieldToCluster: (cluster) => lifecycle.yieldToCluster(cluster),
+    yieldToCluster: (cluster) => host.markers.yieldToCluster(cluster),
     gate,
     holdsUpgrade: options.holdUpgrade,
     wrapHandler: (handler) => withLinkDelays(handler, localCluster, options.id, log),

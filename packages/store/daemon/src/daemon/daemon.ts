@@ -164,13 +164,6 @@ class RunningDaemon implements Daemon {
       isStopping: () => this.#stopping !== null,
       onChange: () => this.#onChange(),
       shutDownAfterFailure: (reason, exitCode) => this.#shutDownAfterFailure(reason, exitCode),
-      // This replica bootstrapped a new cluster by mistake, although it is a member of `cluster`.
-      yieldToCluster: (cluster) => {
-        // The callback runs after the replica has stopped, when nothing writes to the directory anymore.
-        this.#stopping ??= this.#stop(EXIT.removed, () => {
-          this.shouldRestart = this.#components.host.markers.yieldToCluster(cluster);
-        });
-      },
       setShouldRestart: (shouldRestart) => {
         this.shouldRestart = shouldRestart;
       },
@@ -329,18 +322,15 @@ class RunningDaemon implements Daemon {
     });
   }
 
-  async #stop(exitCode: ExitCode, onReplicaStopped?: () => void): Promise<ExitCode> {
-    await this.#shutDown(onReplicaStopped);
+  async #stop(exitCode: ExitCode): Promise<ExitCode> {
+    await this.#shutDown();
     this.#context.log('info', 'stopped', { exitCode });
     this.#resolveEnded(exitCode);
     return exitCode;
   }
 
-  /**
-   * Closes all components, from the ports down to the disk, so that none serves requests on behalf of a closed one.
-   * `onReplicaStopped` is called once the replica has stopped responding.
-   */
-  async #shutDown(onReplicaStopped?: () => void): Promise<void> {
+  /** Closes all components, from the ports down to the disk, so that none serves requests on behalf of a closed one. */
+  async #shutDown(): Promise<void> {
     const { localRoutes, chaos, host, tableScrubber, replica, monitors, archive } = this.#components;
     const { access, clients, http } = this.#components;
     localRoutes?.stop();
@@ -351,7 +341,6 @@ class RunningDaemon implements Daemon {
     // Do this before the replica stops, because it will soon reject all requests.
     this.#etcd?.stopAccepting();
     await withTimeout(LEADERSHIP_TRANSFER_MS, new Promise<void>((resolve) => replica.stop(resolve)));
-    onReplicaStopped?.();
     monitors.live.stop();
     monitors.peerPoller.stop();
     await archive.spool.stop();

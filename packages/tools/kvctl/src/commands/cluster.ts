@@ -184,12 +184,17 @@ export const CLUSTER_COMMANDS: CommandRows = {
       witness: flag('start a witness, which votes and stores no data'),
       site: read('start it at this site, in a cluster with sites', String),
     },
-    epilogue: 'kvctl member add makes it a member.',
+    epilogue: 'kvctl member add makes it a member. In a cluster of one, this also restarts the first replica.',
     run: async (context, { dir, witness, site }) => {
       const cluster = openExisting(dir);
       if (cluster.isDown)
         throw refused(`the cluster in ${cluster.dir} is down: start it with: ${clusterCommand('up', dir)}`);
       const id = cluster.add(witness, site);
+      // A sole founder adds no member while it runs with its --peers.
+      if (cluster.layout.replicas === 1 && cluster.layout.joined.length === 1) {
+        await cluster.stop(1);
+        await start(context, cluster, [1]);
+      }
       const { addresses } = cluster;
       // The leader lists a replica as `waiting` once that replica has contacted it but is not yet a member.
       const leader = new MembersClient(addresses, context.timeoutMs, cluster.tls);

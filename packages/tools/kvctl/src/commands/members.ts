@@ -125,13 +125,13 @@ export async function memberChange(
   }
 }
 
-/** When a cluster of one grows, its founder needs another command line (OPERATIONS, "Growing a cluster of one"). */
+/** A restored cluster of one may grow before its founder has another command line (OPERATIONS, "Growing a cluster of one"). */
 function remindSoleFounder({ out }: Context, change: MemberChange, { members }: MembersReport): void {
   if (change.type !== 'add' || change.replaces !== 0) return;
   const [founder, ...others] = members.filter(({ id }) => id !== change.replicaId);
   if (founder === undefined || others.length > 0) return;
   out.hint(
-    `kvctl: start replica ${founder.id} with --join from now on. It refuses to start with only itself in --peers, which would found a second cluster if it lost its disk (in kvd/log, these are the options join and peers)`,
+    `kvctl: start replica ${founder.id} with --join from now on, unless you already do. It refuses to start with only itself in --peers, which would found a second cluster if it lost its disk (in kvd/log, these are the options join and peers)`,
   );
 }
 
