@@ -94,7 +94,7 @@ export const enumeration = (number: number, names: readonly string[]): Field<num
   field(number, 'enum', 0, { names });
 /** A 32-bit integer. It has the kind `enum`, without names, because JSON then shows it as a number and not a string. */
 export const int32 = (number: number): Field<number> => field(number, 'enum', 0);
-/** A packed repeated field of integers or enums, encoded as one length-delimited field. */
+/** A packed repeated field of integers or enums, written as one length-delimited field. */
 export const packed = (number: number, names: readonly string[]): Field<readonly number[]> =>
   field(number, 'packed', EMPTY_LIST, { names });
 /** An embedded message. Its type `type` may be given as a function, for mutually recursive message types. */
@@ -168,10 +168,13 @@ export class Message<Read, Written> {
     return { ...this.#defaults } as Read;
   }
 
-  /** Reads fields up to the reader's end. `depth` is the number of messages that enclose this one. */
-  readFrom(reader: Reader, depth = 0): Values {
+  /**
+   * Reads fields up to the reader's end. `depth` is the number of messages that enclose this one. The fields
+   * are merged into `earlier`, since protobuf lets a sender write an embedded message in several parts.
+   */
+  readFrom(reader: Reader, depth = 0, earlier: Values | null = null): Values {
     checkDepth(depth);
-    const values: Values = { ...this.#defaults };
+    const values: Values = earlier ?? { ...this.#defaults };
     while (reader.pos < reader.len) {
       const tag = reader.tag();
       // A tag is the field number times 8, plus the wire type.
@@ -181,10 +184,17 @@ export class Message<Read, Written> {
         reader.skipType(wireType);
         continue;
       }
-      if (wireType !== WIRE_TYPES[descriptor.kind])
+      // A sender may write a list of numbers packed, one element at a time, or in any mixture of the two.
+      const isUnpacked = descriptor.kind === 'packed' && wireType === WIRE.varint;
+      if (wireType !== WIRE_TYPES[descriptor.kind] && !isUnpacked)
         throw new ProtoError(`${descriptor.name} has the wrong wire type`);
-      const value = readValue(reader, descriptor, depth);
-      if (!descriptor.repeated) values[descriptor.name] = value;
+      const value = isUnpacked
+        ? [reader.int32()]
+        : readValue(reader, descriptor, depth, values[descriptor.name]);
+      if (descriptor.kind === 'packed') {
+        if (values[descriptor.name] === EMPTY_LIST) values[descriptor.name] = [];
+        for (const element of value as number[]) (values[descriptor.name] as number[]).push(element);
+      } else if (!descriptor.repeated) values[descriptor.name] = value;
       else if (values[descriptor.name] === EMPTY_LIST) values[descriptor.name] = [value];
       else (values[descriptor.name] as unknown[]).push(value);
     }
@@ -214,7 +224,12 @@ export function define<F extends FieldTable>(fields: F): Defined<F> {
   return new Message(fields);
 }
 
-function readValue(reader: Reader, { kind, messageType }: NamedField, depth: number): unknown {
+function readValue(
+  reader: Reader,
+  { kind, messageType, repeated }: NamedField,
+  depth: number,
+  earlier: unknown,
+): unknown {
   switch (kind) {
     case 'bytes':
       return reader.bytes();
@@ -231,7 +246,11 @@ function readValue(reader: Reader, { kind, messageType }: NamedField, depth: num
     case 'packed':
       return reader.int32s();
     case 'message':
-      return messageType?.().readFrom(protobuf.Reader.create(reader.bytes()), depth + 1);
+      return messageType?.().readFrom(
+        protobuf.Reader.create(reader.bytes()),
+        depth + 1,
+        repeated ? null : (earlier as Values | null),
+      );
   }
 }
 
