@@ -31,6 +31,7 @@ export {
 export { hiddenFieldsOf } from './hidden-fields.js';
 export * from './text/certificates.js';
 export * from './text/error-text.js';
+export { forEachLine } from './text/lines.js';
 export * from './text/option-names.js';
 export { closestName } from './text/did-you-mean.js';
 export * from './text/tls-errors.js';

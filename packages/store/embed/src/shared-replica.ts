@@ -6,9 +6,8 @@
  * as long as programs are attached (attached-hosts.ts in @kvd/daemon). If it exits, each of them starts a new candidate.
  */
 import { connect, type Socket } from 'node:net';
-import { createInterface } from 'node:readline';
 import type { EmbeddedOptions, FromReplica, ToReplica } from '@kvd/daemon';
-import { KvdError, parseRecordJson } from '@kvd/store-protocol';
+import { forEachLine, KvdError, parseRecordJson } from '@kvd/store-protocol';
 import type { LogOutput } from './log-output.js';
 import { ReplicaProcess } from './replica-process.js';
 import { type ProcessExit, type ReadyMessage, ReplicaRun } from './replica-run.js';
@@ -74,8 +73,7 @@ export class SharedReplica extends ReplicaRun {
     const socket = connect(socketPath);
     this.#socket = socket;
     this.send({ type: 'attach', fingerprint, candidatePid });
-    const lines = createInterface({ input: socket });
-    lines.on('line', (line) => {
+    forEachLine(socket, (line) => {
       // The last line of a replica that was killed may be incomplete.
       const message = parseRecordJson(line) as FromReplica | null | undefined;
       if (!message) return;
@@ -83,7 +81,6 @@ export class SharedReplica extends ReplicaRun {
       this.onMessage(message);
     });
     // 'close' follows an error.
-    lines.on('error', () => undefined);
     return new Promise((resolve) => socket.on('error', () => undefined).on('close', () => resolve()));
   }
 

@@ -8,8 +8,7 @@
  *   heartbeat while it works.
  */
 import { type ChildProcess, type ChildProcessWithoutNullStreams, spawn } from 'node:child_process';
-import { createInterface } from 'node:readline';
-import { messageOf } from '@kvd/protocol';
+import { forEachLine, messageOf } from '@kvd/protocol';
 import { StoreError } from '@kvd/storage';
 import { helperEnvironment } from '@kvd/processes';
 
@@ -99,7 +98,7 @@ export async function runReaderProcess(options: ReaderProcessOptions): Promise<R
     if (stderr.length < STDERR_CHARS_MAX) stderr += text;
   });
   child.stdin.on('error', () => undefined);
-  createInterface({ input: child.stdout }).on('line', (text) => {
+  forEachLine(child.stdout, (text) => {
     const line = parseLine(text);
     watchdog.onLine(line);
     onLine(line);

@@ -7,8 +7,7 @@
  *   options, the replica stops with the last old host, and the new hosts start theirs.
  */
 import { createServer, type Socket } from 'node:net';
-import { createInterface } from 'node:readline';
-import { parseRecordJson } from '@kvd/store-protocol';
+import { forEachLine, parseRecordJson } from '@kvd/store-protocol';
 import { listen } from '@kvd/host';
 import type { FromReplica, ToReplica } from './messages.js';
 
@@ -52,14 +51,12 @@ export class AttachedHosts {
   }
 
   #accept(socket: Socket): void {
-    const lines = createInterface({ input: socket });
-    lines.on('line', (line) => {
+    forEachLine(socket, (line) => {
       // The last line of a host that was killed may be incomplete.
       const message = parseRecordJson(line) as ToReplica | null | undefined;
       if (message) this.#onMessage(socket, message);
     });
     // 'close' follows an error.
-    lines.on('error', () => undefined);
     socket.on('error', () => undefined).on('close', () => this.#detach(socket));
   }
 

@@ -4,10 +4,9 @@
  * commands here. A separate kvctl process, started on demand, executes them.
  */
 import { type ChildProcessByStdio, spawn } from 'node:child_process';
-import { createInterface } from 'node:readline';
 import type { Readable, Writable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
-import { KvdError } from '@kvd/store-protocol';
+import { forEachLine, KvdError } from '@kvd/store-protocol';
 import type { Clock, Timer } from '@kvd/host';
 import type { Fields } from '../logging/fields.js';
 
@@ -65,7 +64,7 @@ class ControlProcess {
     this.#child.on('error', () => this.#onExit());
     this.#child.on('close', () => this.#onExit());
     this.#child.stdin.on('error', () => undefined);
-    createInterface(this.#child.stdout).on('line', (line) => this.#onResponse(line));
+    forEachLine(this.#child.stdout, (line) => this.#onResponse(line));
   }
 
   request(command: Fields): Promise<Fields> {

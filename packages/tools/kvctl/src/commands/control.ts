@@ -13,12 +13,12 @@
  * (cluster/faults.ts). When stdin closes, for example because the parent replica was killed, requests in progress are
  * still completed.
  */
+import { forEachLine } from '@kvd/store-protocol';
 import type { JsonFields } from '@kvd/store-protocol';
 import { DRILLS } from '@kvd/drills';
 import { once } from 'node:events';
 import { readFileSync, renameSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
-import { createInterface } from 'node:readline';
 import { isDeepStrictEqual } from 'node:util';
 import { applyFaultAction, setFaults } from '../cluster/faults.js';
 import type { LocalCluster } from '../cluster/local-cluster.js';
@@ -54,10 +54,9 @@ export async function clusterControl({ out }: Context, dir: string): Promise<voi
     return work;
   }
 
-  const lines = createInterface(process.stdin);
   let isClientConnected = true;
   let allResponded: Promise<unknown> = Promise.resolve();
-  lines.on('line', (line) => {
+  forEachLine(process.stdin, (line) => {
     const { id, ...request } = parseObject(line);
     const work = handleRequest(request)
       .catch((error: unknown) => ({
@@ -68,7 +67,7 @@ export async function clusterControl({ out }: Context, dir: string): Promise<voi
       });
     allResponded = allResponded.then(() => work);
   });
-  await once(lines, 'close');
+  await once(process.stdin, 'end');
   isClientConnected = false;
   await allResponded;
 }

@@ -7,9 +7,8 @@
  * /v1/local/faults on that replica. POST /v1/local with {"drill":NAME} runs a scripted failure test instead.
  */
 import type { ServerResponse } from 'node:http';
-import { createInterface } from 'node:readline';
 import { COMMON_HEADERS, type HttpResponse, jsonResponse, OK } from '@kvd/host';
-import { KvdError, rejectField } from '@kvd/store-protocol';
+import { forEachLine, KvdError, rejectField } from '@kvd/store-protocol';
 import type { Chaos } from '../../../faults/chaos.js';
 import type { LinkFaults } from '../../../faults/link-faults.js';
 import type { LocalCluster } from '../../../faults/local-cluster.js';
@@ -165,11 +164,11 @@ export class LocalRoutes {
     const sendLine = (line: object): void => void response.write(`${JSON.stringify(line)}\n`);
     let hasVerdict = false;
     let lastMessage = '';
-    createInterface(drill.stderr).on('line', (line) => {
+    forEachLine(drill.stderr, (line) => {
       lastMessage = messageIn(line);
       sendLine({ progress: lastMessage });
     });
-    createInterface(drill.stdout).on('line', (line) => {
+    forEachLine(drill.stdout, (line) => {
       const report = JSON.parse(line) as Fields;
       hasVerdict = true;
       sendLine({ verdict: report.verdict, report });
