@@ -68,14 +68,14 @@ export function isDamage(error: unknown): error is StoreError {
   return error instanceof StoreError && error.kind === 'damaged';
 }
 
-/** Each error of the system by its name, with the words of strerror() for it. */
-type SystemErrors = Readonly<Record<string, string>>;
+/** Each error of the system by its name, with the texts of strerror() for it in glibc, musl and macOS. */
+type SystemErrors = Readonly<Record<string, readonly string[]>>;
 
 const isOutOfSpace = systemErrorTest({
-  ENOSPC: 'no space left',
-  EDQUOT: 'quota exceeded',
-  EMFILE: 'too many open files',
-  ENFILE: 'too many open files',
+  ENOSPC: ['no space left'],
+  EDQUOT: ['disk quota exceeded', 'disc quota exceeded', 'quota exceeded'],
+  EMFILE: ['too many open files', 'no file descriptors available'],
+  ENFILE: ['too many open files'],
 });
 
 /**
@@ -83,14 +83,14 @@ const isOutOfSpace = systemErrorTest({
  * which simulate a hanging disk by putting a pipe in place of a file.
  */
 const isDiskUnreachable = systemErrorTest({
-  ESPIPE: 'ESPIPE',
-  ESTALE: 'stale file handle',
-  ETIMEDOUT: 'connection timed out',
-  ENOTCONN: 'not connected',
-  ENXIO: 'no such device',
-  ENODEV: 'no such device',
-  EHOSTDOWN: 'host is down',
-  EREMOTEIO: 'remote i/o',
+  ESPIPE: [],
+  ESTALE: ['stale file handle', 'stale NFS file handle'],
+  ETIMEDOUT: ['connection timed out', 'operation timed out'],
+  ENOTCONN: ['transport endpoint is not connected', 'socket not connected', 'socket is not connected'],
+  ENXIO: ['no such device', 'device not configured'],
+  ENODEV: ['no such device'],
+  EHOSTDOWN: ['host is down'],
+  EREMOTEIO: ['remote I/O error'],
 });
 
 /**
@@ -98,19 +98,27 @@ const isDiskUnreachable = systemErrorTest({
  * space (EMFILE, EACCES, ENOSPC) do not indicate damaged data.
  */
 export const isUnreadable = systemErrorTest({
-  EIO: 'input/output error',
-  EBADMSG: 'EBADMSG',
-  EUCLEAN: 'EUCLEAN',
+  EIO: ['input/output error', 'I/O error'],
+  EBADMSG: ['bad message'],
+  EUCLEAN: ['structure needs cleaning', 'data consistency error'],
 });
 
-/** `errno` decides. Only an error without one is known by its text: LevelDB's, or one that another process has reported. */
+/**
+ * `errno` decides. Only an error without one is known by its text: that of LevelDB or rmSync(), or one that another process
+ * has reported. There the system's words follow a colon, which tells them from those in a path.
+ */
 function systemErrorTest(errors: SystemErrors): (error: unknown) => boolean {
-  const words = new RegExp(`\\b(${Object.entries(errors).flat().join('|')})\\b`, 'i');
+  const names = new RegExp(`(?<![\\w/])(${Object.keys(errors).join('|')})(?![\\w/])`);
+  const words = new RegExp(`(^|: )(${Object.values(errors).flat().join('|')})(?![\\w/])`, 'i');
   return (error) => {
     const name = systemErrorNameOf(error);
-    return name === null ? error instanceof Error && words.test(error.message) : Object.hasOwn(errors, name);
+    if (name !== null) return Object.hasOwn(errors, name);
+    return error instanceof Error && (names.test(error.message) || words.test(error.message));
   };
 }
+
+/** libuv's UV_UNKNOWN. rmSync() reports all but a few errors under it, with the system's words in the message. */
+const UNKNOWN_ERRNO = -4094;
 
 /** The names of error numbers. Node.js lacks that of EUCLEAN, which only Linux has. */
 const ERRNO_NAMES: ReadonlyMap<number, string> = new Map([
@@ -119,12 +127,12 @@ const ERRNO_NAMES: ReadonlyMap<number, string> = new Map([
 ]);
 
 /**
- * Null unless the error comes from a system call. libuv has no name for some, such as EDQUOT and ESTALE. Their `code` is
+ * Null unless the error has the number from a system call. libuv has no name for some, such as EDQUOT and ESTALE. Their `code` is
  * then "UNKNOWN" or "Unknown system error -122", and only `errno`, which libuv negates, tells what they are.
  */
 function systemErrorNameOf(error: unknown): string | null {
   const { errno, code = '' } = Object(error) as NodeJS.ErrnoException;
-  if (typeof errno !== 'number') return null;
+  if (typeof errno !== 'number' || errno === UNKNOWN_ERRNO) return null;
   return /^E[A-Z\d]+$/.test(code) ? code : (ERRNO_NAMES.get(-errno) ?? code);
 }
 

@@ -30,3 +30,31 @@ test('LevelDB reports only the words of the system', async (t) => {
   for (const words of ['No space left on device', 'Disk quota exceeded', 'Quota exceeded'])
     t.equal(asStoreError(new Error(`IO error: /data/000005.log: ${words}`)).kind, 'no-space');
 });
+
+test('the words of glibc and musl mean the same, from LevelDB and from rmSync()', async (t) => {
+  const kinds = {
+    unreadable: [
+      'Input/output error',
+      'I/O error',
+      'Bad message',
+      'Structure needs cleaning',
+      'Data consistency error',
+    ],
+    'no-space': ['Too many open files', 'No file descriptors available', 'No space left on device'],
+    away: [
+      'Remote I/O error',
+      'Operation timed out',
+      'Socket not connected',
+      'Transport endpoint is not connected',
+    ],
+    io: ['Permission denied', 'Read-only file system'],
+  };
+  const path = '/data/bad message/EIO/I/O error/1.ldb';
+  for (const [kind, texts] of Object.entries(kinds))
+    for (const words of texts)
+      for (const error of [
+        new Error(`IO error: ${path}: ${words}`),
+        Object.assign(new Error(`, Unknown error: ${words} '${path}'`), { errno: -4094, code: '' }),
+      ])
+        t.equal(isUnreadable(error) ? 'unreadable' : asStoreError(error).kind, kind, error.message);
+});
