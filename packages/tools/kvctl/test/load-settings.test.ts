@@ -209,3 +209,27 @@ t.test('long runs of one character take linear time', async (t) => {
   // With backtracking, each of these takes minutes.
   t.ok(process.cpuUsage(before).user < 10_000_000);
 });
+
+t.test('a closing bracket of YAML may stand below the first letter of its name', async (t) => {
+  await loads(t, [
+    [
+      'a.yaml',
+      'web:\n  hosts: [\n    a,\n    "b"\n  ]\n  port: 80\n',
+      { 'web/hosts/0': 'a', 'web/hosts/1': 'b', 'web/port': '80' },
+    ],
+    [
+      'a.yaml',
+      'a: {\r\n  b: [\r\n    1\r\n  ]\r\n} # c\r\nd:\r\n- [\r\n  2\r\n]\r\n',
+      { 'a/b/0': '1', 'd/0/0': '2' },
+    ],
+    [
+      'a.yaml',
+      'a: |\n  {\n  }\nb: [\n  1\n]\nc: |\n\n  ]\n  x\n  ]\n',
+      { a: '{\n}\n', 'b/0': '1', c: '\n]\nx\n]\n' },
+    ],
+  ]);
+  await refuses(t, [
+    ['a.yaml', 'a: b\n]\n', /^2: not YAML/],
+    ['a.yaml', 'a: [\n  1\n]\nb: 1\nb: 2\n', /^5: not YAML/],
+  ]);
+});

@@ -23,6 +23,7 @@ import {
 } from 'js-yaml';
 import { shortened, tooMany } from './entry.js';
 import { DEPTH_MAX, type Path, type SettingsFlattener, TOO_DEEP } from './settings.js';
+import { parseWithOutdentedBrackets } from './yaml-brackets.js';
 
 /** Every value but the first follows an indicator. Their number bounds the parser's memory before it runs. */
 const INDICATORS_MAX = 1_000_000;
@@ -63,8 +64,8 @@ interface Place {
 }
 
 /** @throws TextError when the text is not YAML, or cannot be stored as keys and values */
-export function readYaml(text: string, settings: SettingsFlattener): void {
-  const { events, documents } = parse(text);
+export function readYaml(given: string, settings: SettingsFlattener): void {
+  const { text, events, documents } = parse(given);
   const places = new PlaceFinder(text, events, settings).documents();
 
   function addLeaves(
@@ -96,7 +97,7 @@ function isEmpty(value: Exclude<Value, string>): boolean {
   return value instanceof Null || (Array.isArray(value) ? value.length : value.size) === 0;
 }
 
-function parse(text: string): { events: Event[]; documents: Value[] } {
+function parse(text: string): { text: string; events: Event[]; documents: Value[] } {
   const indicator = /[,[{]|[-?:](?!\S)|^\.\.\./gm;
   for (let count = 1; indicator.test(text); count++)
     if (count > INDICATORS_MAX)
@@ -106,9 +107,11 @@ function parse(text: string): { events: Event[]; documents: Value[] } {
       );
   try {
     // The library also counts the document and the scalar.
-    const events = parseEvents(text, { maxDepth: DEPTH_MAX + 2 });
-    const options = { source: text, schema: SCHEMA, maxTotalMergeKeys: MERGED_NAMES_MAX };
-    return { events, documents: constructFromEvents(events, options) as Value[] };
+    const parsed = parseWithOutdentedBrackets(text, (source) =>
+      parseEvents(source, { maxDepth: DEPTH_MAX + 2 }),
+    );
+    const options = { source: parsed.text, schema: SCHEMA, maxTotalMergeKeys: MERGED_NAMES_MAX };
+    return { ...parsed, documents: constructFromEvents(parsed.events, options) as Value[] };
   } catch (error) {
     if (!(error instanceof YAMLException)) throw error;
     throw new TextError(`not YAML: ${error.reason}`, 1 + (error.mark?.line ?? 0));
