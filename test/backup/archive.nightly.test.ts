@@ -159,7 +159,7 @@ test('archiving works over TLS, with a token that has only the backup permission
       code: 4,
       stderr: /FORBIDDEN/,
     });
-  t.match(await asAdmin('token', 'create', 'other', '--read', ''), { code: 0 });
+  t.match(await asAdmin('token', 'create', 'other', '--all-keys', 'read'), { code: 0 });
   t.equal((await asAdmin('token', 'revoke', 'archive')).code, 0);
   await until(
     () => archiver.events('waiting').some(({ reason }) => String(reason).includes('asks for a token')),

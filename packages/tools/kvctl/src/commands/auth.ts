@@ -47,15 +47,18 @@ const limitOption = (
     input === 'none' ? 0 : parseLimit(input, flag),
   );
 
+const ACCESSES = ['read', 'write', 'write-only', 'erase'];
+
 const name = text('the name of the token, which the history shows');
 const tokenOptions = {
   name,
-  read: repeatable("grant read access to this prefix; '' is every key"),
+  read: repeatable('grant read access to this prefix'),
   write: repeatable('grant read and write access to this prefix'),
   'write-only': repeatable('grant write-only access to this prefix'),
   erase: repeatable('allow erasing the keys with this prefix, which --write does not'),
   'erase-queue': repeatable('allow erasing the jobs of this queue'),
   'erase-journal': repeatable('allow erasing the entries of this journal'),
+  'all-keys': repeatable('grant this access to every key: read, write, write-only or erase'),
   range: repeatable(
     "grant access to a key range: read, write, write-only or erase, the first key, and the exclusive end ('' for none)",
     // Each --range takes three arguments.
@@ -135,7 +138,7 @@ export const AUTH_COMMANDS: CommandRows = {
     globalOptions: CONNECTION_OPTIONS,
     options: tokenOptions,
     run: async (context, args) => {
-      const createFields = { ...permissionFieldsOf(args), ...nameAndLimitFieldsOf(args) };
+      const createFields = { ...permissionFieldsOf(context, args), ...nameAndLimitFieldsOf(args) };
       await issueToken(context, args.name, (id) => ({ create: { ...createFields, id } }));
     },
   }),
@@ -156,7 +159,7 @@ export const AUTH_COMMANDS: CommandRows = {
       const keepsPermissions =
         !hasPermissions(args) && (rate ?? rateBytes ?? maxKeys ?? maxBytes) !== undefined;
       await changeAuth(context, {
-        update: { ...(!keepsPermissions && permissionFieldsOf(args)), ...limits },
+        update: { ...(!keepsPermissions && permissionFieldsOf(context, args)), ...limits },
       });
       const summary = keepsPermissions ? 'new limits; its permissions are unchanged' : 'new permissions';
       await context.out.result({ name: args.name, updated: true }, `${args.name} has ${summary}`);
@@ -203,36 +206,62 @@ export const AUTH_COMMANDS: CommandRows = {
  * Converts the permission options to fields of a /v1/auth request. Read, write and erase prefixes have their own fields. Each
  * write-only prefix is sent as the equivalent key range.
  */
-function permissionFieldsOf(args: Args<typeof tokenOptions>): JsonFields {
-  const { write, writeOnly, range, role, admin } = args;
-  const ranges: object[] = writeOnly.map((from) => ({
+function permissionFieldsOf({ out }: Context, args: Args<typeof tokenOptions>): JsonFields {
+  const { range, role, admin, allKeys } = args;
+  for (const access of allKeys)
+    if (!ACCESSES.includes(access))
+      throw usage(`--all-keys ${access}: expected read, write, write-only or erase`);
+  const prefixesFor = (access: string, given: readonly string[]): readonly string[] => {
+    if (given.includes('')) {
+      const problem = emptyArgumentMessage(`--${access}: the prefix is empty`, access);
+      // Scripts rely on --read '' for a reader of everything.
+      if (access === 'read') out.log(`kvctl: warning: ${problem}`);
+      else throw usage(problem);
+    }
+    return allKeys.includes(access) ? ['', ...given] : given;
+  };
+  const ranges: object[] = prefixesFor('write-only', args.writeOnly).map((from) => ({
     access: 'write-only',
     from,
     toBase64: Buffer.from(prefixEnd(Buffer.from(from))).toString('base64'),
   }));
   for (let at = 0; at < range.length; at += 3) {
     const [access = '', from = '', to = ''] = range.slice(at, at + 3);
-    if (!['read', 'write', 'write-only', 'erase'].includes(access))
+    if (!ACCESSES.includes(access))
       throw usage(
         `--range ${access}: expected read, write, write-only or erase, followed by the first key and the end of the range`,
       );
+    if (from === '' && to === '') throw usage(emptyArgumentMessage('--range: both ends are empty', access));
     ranges.push({ access, from, to });
   }
   if (!hasPermissions(args))
     throw usage('a token needs --read, --write, --role or --admin, or it has no permissions');
-  const erase = erasablePrefixesOf(args);
+  const erase = prefixesFor('erase', erasablePrefixesOf(args));
   return {
     admin,
-    read: args.read,
-    write,
+    read: prefixesFor('read', args.read),
+    write: prefixesFor('write', args.write),
     ...(erase.length > 0 && { erase }),
     ...(ranges.length > 0 && { ranges }),
     ...(role.length > 0 && { roles: role }),
   };
 }
 
+/** An empty argument is usually a variable that is not set. */
+function emptyArgumentMessage(problem: string, access: string): string {
+  return `${problem}, which covers every key; if you mean that, use --all-keys ${access}`;
+}
+
 function hasPermissions(args: Args<typeof tokenOptions>): boolean {
-  const lists = [args.read, args.write, args.writeOnly, erasablePrefixesOf(args), args.range, args.role];
+  const lists = [
+    args.read,
+    args.write,
+    args.writeOnly,
+    erasablePrefixesOf(args),
+    args.allKeys,
+    args.range,
+    args.role,
+  ];
   return args.admin || lists.flat().length > 0;
 }
 
