@@ -27,7 +27,10 @@ async function commandStatuses(
   return [...statuses];
 }
 
-async function openWithTls(t: Test, options: Pick<OpenLogOptions, 'tls' | 'tlsClients'> = {}) {
+async function openWithTls(
+  t: Test,
+  options: Pick<OpenLogOptions, 'tls' | 'tlsClients' | 'tlsPeerNames'> = {},
+) {
   const logs = new Counters(t);
   const authority = new TestAuthority(logs.path('ours'));
   const { cert: tlsCert, key: tlsKey } = authority.issue({ name: 'replica', hosts: HOSTS });
@@ -43,13 +46,20 @@ async function openWithTls(t: Test, options: Pick<OpenLogOptions, 'tls' | 'tlsCl
 
 for (const tlsClients of ['required', 'optional'] as const)
   test(`the commands need the certificate of a replica, with tlsClients ${tlsClients}`, async (t) => {
-    const { logs, log, authority, revoked, as } = await openWithTls(t, { tlsClients });
+    const { logs, log, authority, revoked, as } = await openWithTls(t, {
+      tlsClients,
+      tlsPeerNames: ['*.example.com'],
+    });
     const client = authority.issue({ name: 'client' });
     const refused = {
       none: undefined,
       client,
       revoked,
       'without a host': authority.issue({ name: 'nowhere', isForServers: true }),
+      'a web server': authority.issue({
+        name: 'wiki',
+        hosts: ['wiki.example.org', 'example.com', 'a.b.example.com'],
+      }),
       expired: authority.issue({ name: 'expired', hosts: HOSTS, days: -1 }),
       foreign: new TestAuthority(logs.path('other'), 'other').issue({ name: 'foreign', hosts: HOSTS }),
     };
@@ -57,7 +67,7 @@ for (const tlsClients of ['required', 'optional'] as const)
       t.strictSame(await commandStatuses(log, as(certificate)), [401], name);
     t.strictSame(await commandStatuses(log, {}), [400], 'without TLS');
     const operator = authority.issue({ name: 'operator', hosts: ['admin.example.com'] });
-    t.strictSame(await commandStatuses(log, as(operator)), [200], 'a replica may be at any host');
+    t.strictSame(await commandStatuses(log, as(operator)), [200], 'a host in tlsPeerNames');
 
     for (const path of ['/healthz', '/readyz']) t.match(await call(log, path, as()), { status: 200 }, path);
     t.match(await call(log, '/metrics', as(client)), { status: 200 });

@@ -31,12 +31,28 @@ export class TestAuthority {
   constructor(
     private readonly directory: string,
     name = 'test CA',
+    /** Makes this an intermediate CA. */
+    parent?: TestAuthority,
   ) {
     mkdirSync(directory, { recursive: true });
     this.ca = path.join(directory, 'ca.pem');
     this.key = path.join(directory, 'ca.key');
     newKey(this.key);
-    openssl('req', '-x509', '-new', '-key', this.key, '-out', this.ca, '-days', '30', '-subj', `/CN=${name}`);
+    const signed = parent === undefined ? [] : ['-CA', parent.ca, '-CAkey', parent.key];
+    openssl(
+      'req',
+      '-x509',
+      '-new',
+      '-key',
+      this.key,
+      '-out',
+      this.ca,
+      '-days',
+      '30',
+      '-subj',
+      `/CN=${name}`,
+      ...signed,
+    );
   }
 
   /** Issues a certificate, overwriting the files of an earlier one with the same name. */

@@ -5,6 +5,7 @@ export * from './liveness.js';
 export * from './loopback.js';
 export { DialDeadline } from './dialing.js';
 export { FrameCoalescer } from './frame-coalescer.js';
+export { peerCertificateOf } from './peer-certificate.js';
 export { exactSteadyMs, steadyMs } from './steady-clock.js';
 export * from './timers.js';
 export * from './ws-conventions.js';

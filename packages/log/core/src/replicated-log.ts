@@ -186,6 +186,15 @@ export class ReplicatedLog implements LogApi, TransportHandler {
     notifier.notifyHost();
   }
 
+  /** Every HOST:PORT at which a member may be, according to the log and to this replica's options. */
+  memberAddresses(): string[] {
+    const { neighbors, node } = this.internals;
+    const inForce = node.history.from(node.chosenThrough + 1);
+    return neighbors.memberAddresses(
+      inForce.length > 0 ? inForce : node.history.all.map((each) => each.configuration),
+    );
+  }
+
   isLeading(): boolean {
     return this.internals.node.isEstablished;
   }

@@ -23,6 +23,7 @@ import { type Ticked, Ticker, type TickMeter } from './time/ticker.js';
 type HostedReplica = TransportHandler &
   StorageGuardPorts['replica'] & {
     slowMs: number;
+    memberAddresses(): string[];
     status(): Pick<LogStatus, 'id' | 'incarnation' | 'address' | 'clusterId' | 'members'>;
   };
 

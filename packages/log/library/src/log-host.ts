@@ -275,11 +275,12 @@ export class LogHost<Command, Result> {
   }
 
   #adminPorts(): AdminPorts {
-    const { options, directory, asker } = this.#context;
+    const { options, directory, asker, protectedMode } = this.#context;
     const { certificates } = asker;
     const release = buildVersion();
     return {
       certificates,
+      protectedMode,
       ownHostNames: new Set(ownHostNames(directory.address, options.listen)),
       replica: () => (this.#host.mesh.isStarted ? (this.replica as MachineReplica) : null),
       shipping: () => this.#shipping,

@@ -105,10 +105,10 @@ async function openContext<Command, Result>(
       `${LOG_VERIFIER} is missing; if this program is bundled, mark the package kvd as external`,
     );
   const options = await readOptions(given);
-  const protectedMode = new ProtectedMode(options);
+  const certificates = options.tls === null ? null : new Certificates(options.tls, options.nameOf);
+  const protectedMode = new ProtectedMode(options, certificates);
   // Binding checks this too, but by then the directory has been created.
   await untilAborted(protectedMode.checkAddress(givenListenAddressOf(options)), signal);
-  const certificates = options.tls === null ? null : new Certificates(options.tls, options.nameOf);
   await certificates?.loadRevocations();
   const asker: Asker = { service: 'kvd/log', certificates, signal };
   const namesOthers = options.join !== null || options.peerAddresses.some(({ id }) => id !== options.id);

@@ -51,6 +51,11 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
   readonly tlsKey?: Pem | undefined;
   /** The CA of the cluster. */
   readonly tlsCa?: Pem | undefined;
+  /**
+   * Hosts whose certificates have a replica's rights besides the members', such as a replica that is to join, or the archiver.
+   * `*.kvd.example` stands for the names directly below that domain. A CA from `kvctl cert create` does not need this.
+   */
+  readonly tlsPeerNames?: string | readonly string[] | undefined;
   /** A certificate revocation list (CRL). */
   readonly tlsCrl?: Pem | undefined;
   /** `accept` also allows connections without TLS, for migrating a cluster, and so needs `insecure` beyond loopback. Default: `require`, with a certificate. */

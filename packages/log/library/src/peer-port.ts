@@ -51,6 +51,9 @@ const WITHOUT_ADMIN = {
     'this port serves only the replicas of a kvd/log cluster; for kvctl, open the log with admin: true',
 };
 
+const UNTRUSTED =
+  "the list of members needs a certificate; a server's must name a member, or a host in tlsPeerNames";
+
 interface PeerPortOptions {
   readonly mesh: PeerMesh;
   readonly certificates: Certificates | null;
@@ -125,8 +128,7 @@ export class PeerPort {
     if (refusal) return respond(socket, 401, { message: refusal.message });
     if (isAdminRequest(request)) return respond(socket, 404, WITHOUT_ADMIN);
     if (method !== 'GET' || url !== PATHS.status) return respond(socket, 404, NOT_THE_STORE);
-    if (!this.#options.protectedMode.trusts(socket))
-      return respond(socket, 401, { message: 'the list of members needs a certificate' });
+    if (!this.#options.protectedMode.trusts(request)) return respond(socket, 401, { message: UNTRUSTED });
     const cluster = this.#options.cluster();
     if (cluster === null) respond(socket, 503, { message: 'the replica is starting' });
     else respond(socket, 200, cluster);
@@ -136,7 +138,9 @@ export class PeerPort {
     if (!offersWebSocket(request)) return reparseWithoutUpgrade(this.#server, request, socket, head);
     // Only browsers send an origin. A web page must not reach a replica on the visitor's machine or network.
     if (request.url !== PATHS.peer || request.headers.origin !== undefined)
-      respond(socket, 404, NOT_THE_STORE);
+      return respond(socket, 404, NOT_THE_STORE);
+    const refusal = this.#options.protectedMode.plaintextRefusalOf(request);
+    if (refusal !== null) respond(socket, 401, { message: refusal });
     else this.#options.mesh.handleUpgrade(request, socket, head);
   }
 }

@@ -9,7 +9,7 @@
 import type { IncomingHttpHeaders } from 'node:http';
 import { initialIdsAndRoles, isBelowMinimum, OLDEST_PEER_RELEASE } from '@kvd/protocol';
 import type { PeerHello } from '@kvd/log-core';
-import { CLOSE, type CloseCode } from '@kvd/socket';
+import { CLOSE, type CloseCode, peerCertificateOf } from '@kvd/socket';
 import type { Duplex } from 'node:stream';
 import { type ConnectionOptions, TLSSocket } from 'node:tls';
 
@@ -100,7 +100,7 @@ export interface PeerTls {
  * certificate belongs to a replica is checked after the hello, by `checkCertificate()`.
  */
 export function hasCertificate(socket: Duplex): boolean {
-  return !(socket instanceof TLSSocket) || socket.getPeerX509Certificate() !== undefined;
+  return !(socket instanceof TLSSocket) || peerCertificateOf(socket) !== undefined;
 }
 
 /** Refuses a peer that does not prove its address. `socket` is the connection on which its hello arrived. */

@@ -24,7 +24,8 @@ function portFromEnvironment(flags: readonly string[]): string | null {
 }
 
 async function get(port: string, path: string): Promise<{ readonly status: number; readonly text: string }> {
-  const request = http.get({ host: '127.0.0.1', port, path, timeout: 2_500 });
+  // Under NODE_USE_ENV_PROXY, the global agent would send the request to HTTP_PROXY.
+  const request = http.get({ host: '127.0.0.1', port, path, timeout: 2_500, agent: false });
   request.on('timeout', () => request.destroy(new Error('the request timed out')));
   const [response] = (await once(request, 'response')) as [http.IncomingMessage];
   response.setEncoding('utf8');

@@ -180,7 +180,7 @@ test('a new replica with TLS that is stuck on an apply failure authorizes from i
 test('protected mode follows the leader when the local state is stale', async (t) => {
   const refused = { code: 'KVD_UNAUTHENTICATED', message: /protected mode/ };
   const check = (world: World, isWitness = false): Promise<Refusal | null> | null =>
-    doorOf(isWitness, world).refusalOf(ANY_TOKEN, 'a', new Socket());
+    doorOf(isWitness, world).refusalOf(ANY_TOKEN, 'a', { socket: new Socket(), headers: {} });
   t.match(await check({ leader: OFF, here: REFUSED, isEnabledHere: true }), refused, 'just disabled');
   t.equal(await check({ leader: ANN, here: null }), null, 'just enabled');
   for (const leader of [OFF, BUSY, null]) t.match(await check({ leader, here: null }), refused);

@@ -79,6 +79,12 @@ const SAMPLES: Record<
   },
   'tls-cert': { text: '/c.pem', json: '/c.pem', read: (o) => o.tls?.paths.cert, becomes: '/c.pem' },
   'tls-key': { text: '/k.pem', json: '/k.pem', read: (o) => o.tls?.paths.key, becomes: '/k.pem' },
+  'tls-peer-names': {
+    text: 'A.example, *.b.example,::1',
+    json: 'a.example,*.b.example,::1',
+    read: (o) => o.tls?.peerNames,
+    becomes: ['a.example', '*.b.example', '::1'],
+  },
   'tls-crl': { text: '/crl.pem', json: '/crl.pem', read: (o) => o.tls?.paths.crl, becomes: '/crl.pem' },
   'tls-ca': { text: '/ca.pem', json: '/ca.pem', read: (o) => o.tls?.paths.ca, becomes: '/ca.pem' },
   tls: { text: 'accept', json: 'accept', read: (o) => o.tls?.mode, becomes: 'accept' },

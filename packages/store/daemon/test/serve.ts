@@ -103,7 +103,7 @@ export async function serve(
         requesters,
         authorizer: { refusalOf: () => null },
         protectedMode: new ProtectedMode({ insecure: false, tls: null, nameOf: asFlag }),
-        requiresTls: false,
+        certificates: null,
         watches: new WatchStreams(replica),
         snapshots: new SnapshotStreams({
           state,

@@ -47,6 +47,11 @@ export interface KvdSettings {
   readonly tlsKey?: string;
   /** The CA of the cluster. */
   readonly tlsCa?: string;
+  /**
+   * Hosts whose certificates have a replica's rights besides the members', such as a replica that is to join.
+   * `*.kvd.example` stands for the names directly below that domain. A CA from `kvctl cert create` does not need this.
+   */
+  readonly tlsPeerNames?: string | readonly string[];
   /** The certificate revocation list (CRL). */
   readonly tlsCrl?: string;
   /**

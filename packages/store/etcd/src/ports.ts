@@ -8,7 +8,7 @@
  */
 import type { Origin, Password, Refusal, Request, Response, Revision, TokenId } from '@kvd/store-protocol';
 import type { LogEvent, ReplicaApi } from '@kvd/store-service';
-import type { IncomingMessage, ServerResponse } from 'node:http';
+import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import type { KeyRange } from './kv/ranges.js';
 import type { CallChannel, ResponseMemory } from './kv/response-memory.js';
@@ -87,10 +87,10 @@ export interface EtcdPorts {
    */
   checkOrigin(request: IncomingMessage, response: ServerResponse): boolean;
   /**
-   * Checks a user id and its connection. Returns null at once if it is known to be valid or none is required. Otherwise returns a
+   * Checks a user id and where its call comes from. Returns null at once if it is known to be valid or none is required. Otherwise returns a
    * promise of the reason for rejecting it, or of null if it turns out to be valid.
    */
-  refusalOf(userId: TokenId, socket: Socket): Promise<Refusal | null> | null;
+  refusalOf(userId: TokenId, sender: CallSender): Promise<Refusal | null> | null;
   /** Like `refusalOf()`, for admin-only operations. */
   adminRefusalOf(userId: TokenId): Promise<Refusal | null> | null;
   /** Called when the client of this connection has authenticated as a valid user, or does not need to. */
@@ -145,4 +145,10 @@ export interface Caller extends CallChannel {
   readonly memory: ResponseMemory;
   /** True if the client wants the call to fail when this replica has no leader (etcd's require-leader option). */
   readonly requiresLeader: boolean;
+}
+
+/** The connection and the headers of a call. */
+export interface CallSender {
+  readonly socket: Socket;
+  readonly headers: IncomingHttpHeaders | ReadonlyMap<string, string>;
 }

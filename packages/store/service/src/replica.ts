@@ -275,6 +275,10 @@ export class Replica implements ReplicaApi, TransportHandler {
     this.log.onPeerConnected(from, address, clusterId, supportedVersion, holdsUpgrade);
   }
 
+  memberAddresses(): string[] {
+    return this.log.memberAddresses();
+  }
+
   stop(done: () => void): void {
     this.store?.watches.endAll(STOPPING_REFUSAL.code, STOPPING_REFUSAL.message);
     this.log.stop(() => {

@@ -1,5 +1,5 @@
 /** Helpers for X.509 certificates: extracts them from PEM, and reads their names and key usages. No I/O. */
-import type { X509Certificate } from 'node:crypto';
+import { createHash, type KeyObject, type X509Certificate } from 'node:crypto';
 import { isIP } from 'node:net';
 
 const PEM = /-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE-----/g;
@@ -17,9 +17,29 @@ export function certificatesIn(text: string): readonly string[] {
  * puts quotes around a name that could be misread.
  */
 export function parseAltNames(subjectAltName = ''): readonly string[] {
-  return [...subjectAltName.matchAll(/[^:,]+:("(?:[^"\\]|\\.)*"|[^,]*)(?:, |$)/g)].map(([, name = '']) =>
-    name.startsWith('"') ? name.slice(1, -1) : name,
+  return typedAltNames(subjectAltName).map(({ name }) => name);
+}
+
+/** The DNS names in a certificate's subjectAltName. */
+export function dnsNamesOf({ subjectAltName = '' }: X509Certificate): readonly string[] {
+  return typedAltNames(subjectAltName).flatMap(({ type, name }) => (type === 'DNS' ? name : []));
+}
+
+function typedAltNames(subjectAltName: string): readonly { readonly type: string; readonly name: string }[] {
+  return [...subjectAltName.matchAll(/([^:,]+):("(?:[^"\\]|\\.)*"|[^,]*)(?:, |$)/g)].map(
+    ([, type = '', name = '']) => ({ type, name: name.startsWith('"') ? name.slice(1, -1) : name }),
   );
+}
+
+/** The common name that `kvctl cert create` gives to the CA with this key. */
+export function clusterAuthorityName(publicKey: KeyObject): string {
+  const spki = publicKey.export({ type: 'spki', format: 'der' });
+  return `kvd CA ${createHash('sha256').update(spki).digest('hex').slice(0, 8)}`;
+}
+
+/** Whether `kvctl cert create` has made this CA, which therefore certifies nothing but a cluster and its clients. */
+export function isClusterAuthority({ subject, publicKey }: X509Certificate): boolean {
+  return commonNameIn(subject) === clusterAuthorityName(publicKey);
 }
 
 /** The common name in a distinguished name; null: there is none. Node.js writes lines of FIELD=value. */

@@ -137,7 +137,35 @@ export class Neighbors {
    * that has connected to us, so that it can be sent responses.
    */
   peersToDial(configuration: Configuration | undefined): PeerAddresses[] {
-    const { initialMembers, seedPeers = [], fallbackAddresses = [], dialOverrides = [] } = this.options;
+    const { fallbackAddresses = [], dialOverrides = [] } = this.options;
+    const addressesById = this.addressesOfMembers(configuration);
+    for (const { identity, address } of this.nonMembers(configuration))
+      addressesById.set(identity.replicaId, [...(addressesById.get(identity.replicaId) ?? []), address]);
+    addressesById.delete(this.self.replicaId);
+    return [...addressesById].map(([id, addresses]) => {
+      const override = dialOverrides.find((entry) => entry.id === id);
+      const [address = '', ...fallbacks] = override
+        ? [override.address]
+        : new Set([...addresses, ...fallbackAddresses]);
+      return { id, address, fallbacks };
+    });
+  }
+
+  /**
+   * Every address at which a member may be. `configurations` are the one in force and the later ones: a member that is
+   * being removed still votes (rule M1 of MEMBERSHIP.md).
+   */
+  memberAddresses(configurations: readonly Configuration[]): string[] {
+    return [
+      ...configurations.flatMap(({ members }) => members.map(({ address }) => address)),
+      ...[...this.addressesOfMembers(configurations.at(-1)).values()].flat(),
+      ...(this.options.fallbackAddresses ?? []),
+    ];
+  }
+
+  /** The possible addresses of the members, and of replicas that may know them, the most likely one first. */
+  private addressesOfMembers(configuration: Configuration | undefined): Map<ReplicaId, string[]> {
+    const { initialMembers, seedPeers = [] } = this.options;
     const addressesById = new Map<ReplicaId, string[]>();
     const add = (id: ReplicaId, ...addresses: string[]): void =>
       void addressesById.set(id, [...(addressesById.get(id) ?? []), ...addresses]);
@@ -154,15 +182,7 @@ export class Neighbors {
       configuration.members.some(({ incarnation }) => incarnation === this.self.incarnation);
     for (const { id, address } of seedPeers)
       if (addressesById.has(id) || !hasLearnedMembers) add(id, address);
-    for (const { identity, address } of this.nonMembers(configuration)) add(identity.replicaId, address);
-    addressesById.delete(this.self.replicaId);
-    return [...addressesById].map(([id, addresses]) => {
-      const override = dialOverrides.find((entry) => entry.id === id);
-      const [address = '', ...fallbacks] = override
-        ? [override.address]
-        : new Set([...addresses, ...fallbackAddresses]);
-      return { id, address, fallbacks };
-    });
+    return addressesById;
   }
 }
 

@@ -2,7 +2,7 @@
  * Creates the connections to the other replicas. A *duplicate* is a second process that runs on a copy of a replica's
  * data directory.
  */
-import type { TransportHandler } from '@kvd/log-core';
+import type { ReplicatedLog, TransportHandler } from '@kvd/log-core';
 import { DEFAULT_PEER_LIMITS, PeerMesh, type PeerMeshOptions } from '@kvd/transport';
 import { startupPeersOf, type ReplicaDirectory } from '../storage/replica-directory.js';
 import type { HostOptions } from '../options/host-options.js';
@@ -14,7 +14,9 @@ export interface MeshPorts
   extends Omit<RivalClusterDetectorPorts, 'status'>,
     Pick<PeerMeshOptions, 'trace' | 'holdsUpgrade' | 'onAuthenticated' | 'gate'> {
   /** Not called before the mesh is started. */
-  replica(): TransportHandler & Pick<DuplicateIdDetectorPorts, 'status'>;
+  replica(): TransportHandler &
+    Pick<DuplicateIdDetectorPorts, 'status'> &
+    Pick<ReplicatedLog, 'memberAddresses'>;
   /** Puts something between the mesh and the replica. */
   readonly wrapHandler?: (handler: TransportHandler) => TransportHandler;
 }
@@ -57,6 +59,12 @@ export function createMesh(options: HostOptions, directory: ReplicaDirectory, po
     onForeignCluster: (handshake) => void rivalDetector.onRivalConnected(handshake),
     onClosed: () => closed.abort(),
   });
+  const storedMembers = directory.opened.log.recovered.configurations.at(-1)?.configuration.members ?? [];
+  const startupAddresses = [...storedMembers, ...directory.seedPeers].map(({ address }) => address);
+  ports.asker.certificates?.followMembers(() => [
+    directory.address,
+    ...(mesh.isStarted ? ports.replica().memberAddresses() : startupAddresses),
+  ]);
   watchForDuplicateId(mesh, options.join ?? [], detectorPorts);
   // These addresses are used until the replica learns a configuration.
   mesh.setPeers(

@@ -37,6 +37,9 @@ const STATUS = v.object({
   ),
 });
 
+/** What a store with tokens tells a caller that may not join. */
+const STATUS_WITHOUT_MEMBERS = v.object({ needsToken: v.literal(true) });
+
 /** Every response of kvd/log names its service. One of kvd is recognized by its error code. */
 const RESPONSE_OF_OTHER_SERVICE = {
   kvd: v.object({ service: v.literal('kvd/log') }),
@@ -186,7 +189,12 @@ export async function queryCluster(address: string, asker: Asker): Promise<Disco
       `is a replica of ${asker.service === 'kvd' ? 'kvd/log' : 'kvd'}, not of ${asker.service}`,
     );
   if (status !== 200) throw new Error(`responded with status ${status}: ${text.trim().slice(0, 200)}`);
-  const parsed = v.safeParse(STATUS, parseJson(text));
+  const body = parseJson(text);
+  const parsed = v.safeParse(STATUS, body);
+  if (!parsed.success && v.is(STATUS_WITHOUT_MEMBERS, body))
+    throw new Error(
+      "lists its members only for a replica's certificate: add this host to its --tls-peer-names, or connect with TLS",
+    );
   if (!parsed.success) throw new Error('is not a kvd replica');
   const { clusterId, members } = parsed.output;
   if (clusterId === '' || members.length === 0) throw new Error('does not belong to a cluster yet');

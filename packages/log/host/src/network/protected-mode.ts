@@ -4,25 +4,40 @@
  * Rule: beyond loopback, a replica serves only callers that have authenticated, unless the option `insecure` is set.
  * Why safe: a port beyond loopback is bound only if it requires TLS, under which every peer proves its certificate
  *   (peer-handshake.ts). A client there is either trusted for its certificate, or must present a token, which the
- *   service checks. A service that has no tokens, or has not enabled them, refuses that client.
+ *   service checks. A service that has no tokens, or has not enabled them, refuses that client. A request that a proxy
+ *   has forwarded counts as one from beyond loopback.
  */
 import dns from 'node:dns';
+import type { IncomingHttpHeaders } from 'node:http';
 import type { Server, Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
-import { isLoopback } from '@kvd/socket';
+import { isForServers } from '@kvd/protocol';
+import { isLoopback, peerCertificateOf } from '@kvd/socket';
 import { formatAddress, type HostPort, NO_ADDRESS, parseAddress } from '../options/addresses.js';
 import type { HostOptions } from '../options/host-options.js';
 import { badUsage, StartError } from '../start-error.js';
+import type { Certificates } from '../tls/certificates.js';
+
+/** The headers in which proxies name the client. Only the first is a standard (RFC 7239). */
+const FORWARDING_HEADERS = ['forwarded', 'x-forwarded-for', 'x-real-ip'];
+
+/** Where a request of HTTP or gRPC comes from. The names of the headers are in lower case. */
+export interface Sender {
+  readonly socket: Socket;
+  readonly headers: IncomingHttpHeaders | ReadonlyMap<string, string>;
+}
 
 type ProtectionOptions = Pick<HostOptions, 'insecure' | 'tls' | 'nameOf'>;
 
 export class ProtectedMode {
   readonly #options: ProtectionOptions;
-  /** The connections that are known to have a certificate, which is slow to read. */
+  readonly #certificates: Certificates | null;
+  /** The connections whose certificate has passed the check, which is too slow for every request. */
   readonly #certified = new WeakSet<Socket>();
 
-  constructor(options: ProtectionOptions) {
+  constructor(options: ProtectionOptions, certificates: Certificates | null = null) {
     this.#options = options;
+    this.#certificates = certificates;
   }
 
   /** With `tls: 'accept'`, anyone can pose as a replica by connecting without TLS. */
@@ -75,14 +90,37 @@ export class ProtectedMode {
   }
 
   /** Whether a client may be served without a token. TlsPort.certificateRefusalOf() rejects revoked certificates. */
-  trusts(socket: Socket): boolean {
-    if (this.#options.insecure || isLoopback(socket.remoteAddress ?? '')) return true;
-    if (!(socket instanceof TLSSocket) || !socket.authorized) return false;
+  trusts(sender: Sender): boolean {
+    if (this.#options.insecure) return true;
+    const { socket } = sender;
+    if (!(socket instanceof TLSSocket) || !socket.authorized) return isLocal(sender);
     // A resumed TLS 1.3 session counts as `authorized` even if it has no certificate.
-    if (!this.#certified.has(socket) && socket.getPeerX509Certificate() === undefined) return false;
+    const certificate = peerCertificateOf(socket);
+    if (certificate === undefined) return isLocal(sender);
+    if (this.#options.tls?.clients === 'optional' && isLocal(sender)) return true;
+    // A server's certificate is no client's: a company's CA also certifies web servers.
+    if (
+      !this.#certified.has(socket) &&
+      isForServers(certificate) &&
+      this.#certificates?.whyNotReplica(socket, null) !== null
+    )
+      return false;
     this.#certified.add(socket);
     return true;
   }
+
+  /** Why a request without TLS may not act as a replica or an operator, or null. With TLS, the certificate decides. */
+  plaintextRefusalOf(sender: Sender): string | null {
+    if (sender.socket instanceof TLSSocket || this.trusts(sender)) return null;
+    const { nameOf } = this.#options;
+    return `a request that a proxy has forwarded is not local: connect directly, or set ${nameOf('insecure')} if you trust everyone who can reach the proxy`;
+  }
+}
+
+/** Whether a request comes from this machine. A proxy connects over loopback, but says that it speaks for another. */
+export function isLocal({ socket, headers }: Sender): boolean {
+  const has = (name: string): boolean => (headers instanceof Map ? headers.has(name) : name in headers);
+  return isLoopback(socket.remoteAddress ?? '') && !FORWARDING_HEADERS.some(has);
 }
 
 /** The address that the options say to bind. Null if the replica has no port, or only its data directory has the address. */

@@ -104,10 +104,15 @@ const TLS_FILES = ['tls-cert', 'tls-key', 'tls-ca'] as const;
 /** @throws StartError if only some of the required TLS options are given */
 function tlsOf(values: OptionValues, nameOf: OptionNamer): TlsSettings | null {
   const { 'tls-cert': cert, 'tls-key': key, 'tls-ca': ca, 'tls-crl': crl } = values;
-  const { tls: mode = 'require', 'tls-clients': clients = 'optional' } = values;
+  const { tls: mode = 'require', 'tls-clients': clients = 'optional', 'tls-peer-names': peerNames } = values;
   if (cert !== undefined && key !== undefined && ca !== undefined)
-    return { paths: { cert, key, ca, ...(crl !== undefined && { crl }) }, mode, clients };
-  const names = [...TLS_FILES, 'tls-crl', 'tls', 'tls-clients'] as const;
+    return {
+      paths: { cert, key, ca, ...(crl !== undefined && { crl }) },
+      mode,
+      clients,
+      ...(peerNames && { peerNames }),
+    };
+  const names = [...TLS_FILES, 'tls-crl', 'tls-peer-names', 'tls', 'tls-clients'] as const;
   const firstGiven = names.find((name) => values[name] !== undefined);
   if (firstGiven === undefined) return null;
   const missing = TLS_FILES.filter((name) => values[name] === undefined).map(nameOf);

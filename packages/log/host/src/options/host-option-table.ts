@@ -10,6 +10,7 @@ import {
   REPLICA_ID_MAX,
   unreachableReasonOf,
 } from './addresses.js';
+import { parsePeerNames } from '../tls/peer-names.js';
 import { expandHome } from './home-path.js';
 import { integerOption, parsedOption, booleanOption, choiceOption, type OptionSpec } from './option-spec.js';
 
@@ -91,8 +92,11 @@ export const HOST_OPTION_TABLE = {
   ),
   'tls-cert': file('enable TLS with the certificate in this PEM file'),
   'tls-key': file('use the private key in this PEM file'),
-  'tls-ca': file(
-    'trust only certificates issued by the CA in this PEM file; a certificate that names a host identifies a replica',
+  'tls-ca': file('trust only certificates issued by the CA in this PEM file'),
+  'tls-peer-names': parsedOption(
+    "give a replica's rights to certificates for these hosts, besides the members'; a CA from kvctl cert create does not need this",
+    'a list of host names or IP addresses, where *.DOMAIN stands for the names directly below DOMAIN',
+    parsePeerNames,
   ),
   'tls-crl': file('reject the certificates in this PEM revocation list (CRL)'),
   tls: choiceOption(

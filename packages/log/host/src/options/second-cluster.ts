@@ -86,5 +86,7 @@ async function isAwaited(
 ): Promise<boolean> {
   const addresses = join ?? peerAddresses.filter((peer) => peer.id !== id).map((peer) => peer.address);
   const cluster = await queryAll(addresses, () => undefined, asker);
-  return cluster?.clusterId === clusterId && cluster.members.some((each) => each.id === id && !each.connected);
+  return (
+    cluster?.clusterId === clusterId && cluster.members.some((each) => each.id === id && !each.connected)
+  );
 }

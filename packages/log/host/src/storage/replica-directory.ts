@@ -131,7 +131,11 @@ async function resolveMembership<Opened extends LogDirectory>(
     storedInitialMembers?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
   warnAboutIgnoredOptions(options, configuration, trace);
   const { clusterId } = opened;
-  await refuseSecondCluster(options, { clusterId, address, initialMembers: storedInitialMembers, members: membersInLog }, asker);
+  await refuseSecondCluster(
+    options,
+    { clusterId, address, initialMembers: storedInitialMembers, members: membersInLog },
+    asker,
+  );
   warnAboutOldAddress(options, address, trace);
   // An incarnation identifies one data directory. If the log lists this one as a member, no discovery is needed.
   const isMember = ownMember?.incarnation === identity.incarnation;

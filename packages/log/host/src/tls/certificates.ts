@@ -7,7 +7,7 @@ import type { X509Certificate } from 'node:crypto';
 import { type ConnectionOptions, createSecureContext, type SecureContext, type TLSSocket } from 'node:tls';
 import { describeCertificateError, messageOf } from '@kvd/protocol';
 import type { Trace } from '@kvd/log-core';
-import { clearInterval, setInterval } from '@kvd/socket';
+import { clearInterval, peerCertificateOf, setInterval } from '@kvd/socket';
 import type { PeerTls } from '@kvd/transport';
 import { warnAndPrint } from '../warn.js';
 import { parseAddress } from '../options/addresses.js';
@@ -18,11 +18,11 @@ import {
   certificateProblemsOf,
   type Credentials,
   expiryOf,
-  isTrusted,
   parseCredentials,
   type Pems,
   replicaCertificateProblemOf,
 } from './credentials.js';
+import { hasPeerName } from './peer-names.js';
 import { PEM_PARTS, pemSourceName, readPem, readPemSync } from './pem-files.js';
 import type { Revocations } from './revocations.js';
 import type { TlsReport, TlsSettings } from './tls-settings.js';
@@ -40,6 +40,8 @@ export class Certificates implements PeerTls {
   #secureContext: SecureContext;
   /** The host that this replica advertises. Empty before startWatching(). */
   #host = '';
+  /** The HOST:PORT of the members, and of the replicas that the options name. */
+  #memberAddresses: () => readonly string[] = () => [];
   #trace: Trace = { event: () => undefined };
   #timer: NodeJS.Timeout | null = null;
   /** The contents of the files at the last poll, or the error from reading them. */
@@ -108,7 +110,7 @@ export class Certificates implements PeerTls {
 
   /** Tracks a connection, so that it is closed when its peer's certificate becomes invalid. */
   trackConnection(socket: TLSSocket): void {
-    this.#certifiedConnections.add(socket);
+    this.#certifiedConnections.add(socket, this.#credentials.authorities);
   }
 
   /** Returns why a certificate is invalid although its CA is trusted, or null if it is valid. */
@@ -117,12 +119,16 @@ export class Certificates implements PeerTls {
   }
 
   #closeUntrusted(): void {
-    const nowMs = Date.now();
-    this.#certifiedConnections.closeWhere((certificate) => {
-      if (!isTrusted(certificate, this.#credentials.authorities, nowMs))
-        return 'the CA of its certificate is no longer trusted';
-      return this.revocationReasonOf(certificate);
-    });
+    this.#certifiedConnections.closeUntrusted(
+      this.#credentials.authorities,
+      (certificate) => this.revocationReasonOf(certificate),
+      Date.now(),
+    );
+  }
+
+  /** Gives a replica's rights to certificates for the hosts of these addresses. They are read again for each check. */
+  followMembers(addresses: () => readonly string[]): void {
+    this.#memberAddresses = addresses;
   }
 
   /** True with `--tls accept`, which also allows plaintext connections while a cluster migrates to TLS. */
@@ -172,17 +178,25 @@ export class Certificates implements PeerTls {
 
   /**
    * Returns why the peer's certificate does not prove that it is the replica at `address`, or null if it does. If
-   * `address` is null, a replica at any address will do.
+   * `address` is null, any certificate with a replica's rights will do.
    */
   whyNotReplica(socket: TLSSocket, address: string | null): string | null {
-    const certificate = socket.getPeerX509Certificate();
+    const certificate = peerCertificateOf(socket);
     if (certificate === undefined) return 'it presented no certificate';
     if (!socket.authorized) return describeCertificateError(String(socket.authorizationError));
     this.trackConnection(socket);
     return (
       this.revocationReasonOf(certificate) ??
-      replicaCertificateProblemOf(certificate, address === null ? null : parseAddress(address).host)
+      replicaCertificateProblemOf(certificate, address === null ? null : parseAddress(address).host) ??
+      this.#whyNoPeerName(certificate)
     );
+  }
+
+  #whyNoPeerName(certificate: X509Certificate): string | null {
+    const hosts = this.#memberAddresses().map((address) => parseAddress(address).host);
+    const names = [...new Set([...hosts, ...(this.settings.peerNames ?? [])])];
+    if (hasPeerName(certificate, names, this.#credentials.authorities)) return null;
+    return `its certificate names neither a member nor a host in ${this.nameOf('tls-peer-names')}`;
   }
 
   expiry(): { readonly certMs: number; readonly caMs: number } {

@@ -130,12 +130,8 @@ function validityOf({ chain }: Credentials): { readonly notBeforeMs: number; rea
   };
 }
 
-/** Whether a peer's certificate was issued by a CA that is currently trusted. */
-export function isTrusted(
-  certificate: X509Certificate,
-  authorities: readonly X509Certificate[],
-  nowMs: number,
-): boolean {
+/** A peer's certificate, and the others that it has sent. */
+export function chainOf(certificate: X509Certificate): Credentials['chain'] {
   const chain: [X509Certificate, ...X509Certificate[]] = [certificate];
   for (
     let ancestor = certificate.issuerCertificate;
@@ -143,12 +139,11 @@ export function isTrusted(
     ancestor = ancestor.issuerCertificate
   )
     chain.push(ancestor);
-  const issuer = issuerOf({ chain, authorities });
-  return issuer !== null && Date.parse(issuer.validTo) > nowMs;
+  return chain;
 }
 
 /** Returns the CA at the end of the chain, or null if it is not among the authorities. */
-function issuerOf({
+export function issuerOf({
   chain,
   authorities,
 }: Pick<Credentials, 'chain' | 'authorities'>): X509Certificate | null {
@@ -164,7 +159,7 @@ function issuerOf({
   return null;
 }
 
-function isIssuedBy(certificate: X509Certificate, issuer: X509Certificate): boolean {
+export function isIssuedBy(certificate: X509Certificate, issuer: X509Certificate): boolean {
   return certificate.checkIssued(issuer) && certificate.verify(issuer.publicKey);
 }
 

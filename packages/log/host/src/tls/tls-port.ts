@@ -7,7 +7,7 @@ import type { Server, Socket } from 'node:net';
 import { createServer, type Server as TlsServer, TLSSocket } from 'node:tls';
 import { KvdError, describeTlsError, describeCertificateError } from '@kvd/protocol';
 import type { LogEvent } from '@kvd/log-core';
-import { clearTimeout, setTimeout } from '@kvd/socket';
+import { clearTimeout, peerCertificateOf, setTimeout } from '@kvd/socket';
 import type { Certificates } from './certificates.js';
 import type { Pems } from './credentials.js';
 
@@ -94,7 +94,7 @@ export class TlsPort {
   /** Returns why a client's connection fails the certificate check, or null if it passes. */
   certificateRefusalOf(socket: Socket): KvdError | null {
     if (!(socket instanceof TLSSocket)) return null;
-    const certificate = socket.getPeerX509Certificate();
+    const certificate = peerCertificateOf(socket);
     if (certificate === undefined) {
       if (this.#options.certificates.settings.clients === 'optional') return null;
       return new KvdError(

@@ -7,6 +7,8 @@ export interface TlsSettings {
   readonly mode: 'require' | 'accept';
   /** Whether clients must present a certificate issued by the CA (mutual TLS). */
   readonly clients: 'optional' | 'required';
+  /** Hosts that have a replica's rights besides the members' (peer-names.ts). Absent if there are none. */
+  readonly peerNames?: readonly string[];
 }
 
 /** The TLS section of /v1/status. Times are in ISO 8601. */

@@ -4,7 +4,14 @@
  */
 import type { IncomingMessage } from 'node:http';
 import { TLSSocket } from 'node:tls';
-import { type Certificates, hostRefusalOf, isFromBrowser, requestSourceOf, type TlsPort } from '@kvd/host';
+import {
+  type Certificates,
+  hostRefusalOf,
+  isFromBrowser,
+  type ProtectedMode,
+  requestSourceOf,
+  type TlsPort,
+} from '@kvd/host';
 import { KvdError } from '@kvd/protocol';
 import { pathOf } from './request.js';
 
@@ -18,6 +25,7 @@ export type Caller = 'anyone' | 'client' | 'peer';
 export interface AccessRules {
   readonly ownHostNames: ReadonlySet<string>;
   readonly certificates: Certificates | null;
+  readonly protectedMode: ProtectedMode;
 }
 
 /** @throws KvdError KVD_FORBIDDEN, KVD_UNAUTHENTICATED */
@@ -29,8 +37,11 @@ export function checkAccess(
 ): void {
   refuseWebPage(request, caller, rules);
   const { socket } = request;
+  if (caller === 'anyone') return;
+  const plaintextRefusal = rules.protectedMode.plaintextRefusalOf(request);
+  if (plaintextRefusal !== null) throw new KvdError('KVD_UNAUTHENTICATED', plaintextRefusal);
   // The port has already refused a connection without TLS, unless peers may make one too.
-  if (caller === 'anyone' || !(socket instanceof TLSSocket)) return;
+  if (!(socket instanceof TLSSocket)) return;
   const refusal = tlsPort?.certificateRefusalOf(socket);
   if (refusal) throw refusal;
   const problem = caller === 'peer' ? rules.certificates?.whyNotReplica(socket, null) : null;

@@ -46,7 +46,7 @@ interface Route {
 
 const LIVENESS: Route = {
   caller: 'anyone',
-  respond: (ports) => livenessResponse(ports.health(), withholdsReasons(ports)),
+  respond: (ports, request) => livenessResponse(ports.health(), withholdsReasons(ports, request)),
 };
 
 const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
@@ -55,7 +55,8 @@ const ROUTES: Readonly<Record<string, Readonly<Record<string, Route>>>> = {
   '/readyz': {
     GET: {
       caller: 'anyone',
-      respond: (ports) => readinessResponse(started(ports).status(), ports.health(), withholdsReasons(ports)),
+      respond: (ports, request) =>
+        readinessResponse(started(ports).status(), ports.health(), withholdsReasons(ports, request)),
     },
   },
   '/metrics': {
@@ -143,8 +144,8 @@ function routeOf(request: IncomingMessage, response: ServerResponse): Route {
 }
 
 /** Health checks need no certificate, and a reason may name members or quote the machine's exception. */
-function withholdsReasons({ certificates }: AdminPorts): boolean {
-  return certificates !== null;
+function withholdsReasons({ certificates, protectedMode }: AdminPorts, request: IncomingMessage): boolean {
+  return certificates !== null || !protectedMode.trusts(request);
 }
 
 function started(ports: AdminPorts): MachineReplica {

@@ -26,7 +26,7 @@ import {
   type Response,
   type TokenId,
 } from '@kvd/store-protocol';
-import { type ProtectedMode, withTimeout } from '@kvd/host';
+import { type ProtectedMode, type Sender, withTimeout } from '@kvd/host';
 import { CapacityLimiter } from '../flow-control/capacity-limiter.js';
 
 interface AuthorizerPorts {
@@ -84,8 +84,9 @@ const AUTH_STATE_UNKNOWN: Refusal = {
 const PROTECTED: Refusal = {
   code: 'KVD_UNAUTHENTICATED',
   message:
-    `${REASON_TEXTS['protected-mode']}: while authentication is disabled, it serves other machines only if they have a ` +
-    'client certificate. Create one with kvctl cert create --dir CA_DIRECTORY --client setup, and pass it to ' +
+    `${REASON_TEXTS['protected-mode']}: while authentication is disabled, it serves other machines, also through a proxy, only if they have a ` +
+    "client certificate. A server's counts only if it names a member, or a host in --tls-peer-names. " +
+    'Create one with kvctl cert create --dir CA_DIRECTORY --client setup, and pass it to ' +
     'kvctl auth enable with --tls-cert and --tls-key; or start the replica with --insecure',
 };
 
@@ -141,18 +142,18 @@ export class Authorizer {
   /**
    * Returns why the token lacks these permissions. Null, returned directly or through the promise, means that it is
    * authorized.
-   * @param connection must be given for the first check of a request, so that protected mode applies
+   * @param sender must be given for the first check of a request, so that protected mode applies
    */
   refusalOf(
     requiredPermissions: readonly RequiredPermission[],
     token: TokenId,
-    connection?: Socket,
+    sender?: Sender,
   ): Promise<Refusal | null> | null {
     if (requiredPermissions.length === 0) return null;
-    if (connection === undefined || this.#ports.protectedMode.trusts(connection))
+    if (sender === undefined || this.#ports.protectedMode.trusts(sender))
       return this.#check(requiredPermissions, token, null);
     const admit = (refusal: Refusal | null): Refusal | null => {
-      if (refusal === null) this.#trackTokenConnection(connection);
+      if (refusal === null) this.#trackTokenConnection(sender.socket);
       return refusal;
     };
     const pendingRefusal = this.#check(requiredPermissions, token, PROTECTED);

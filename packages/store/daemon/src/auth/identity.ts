@@ -15,59 +15,44 @@ import {
   parseAltNames,
   type TokenId,
 } from '@kvd/store-protocol';
-import { isLoopback } from '@kvd/host';
+import { type Certificates, isLocal } from '@kvd/host';
+import { peerCertificateOf } from '@kvd/socket';
 
 /** `kvctl cert` writes the name of a client after this URI prefix. */
 const CLIENT_URI = 'urn:kvd:client:';
 
-/** The identity established by the certificate of a connection. */
-interface ConnectionIdentity {
-  readonly token: TokenId;
-  /** True for a server certificate, because the cluster's CA issues those only to replicas. */
-  readonly isReplica: boolean;
-}
-
-const ANONYMOUS: ConnectionIdentity = { token: NO_TOKEN, isReplica: false };
-const identities = new WeakMap<TLSSocket, ConnectionIdentity>();
+const certificateTokens = new WeakMap<TLSSocket, TokenId>();
 
 /** A token in the header takes precedence over the name in the certificate. */
 export function tokenOf({ headers, socket }: IncomingMessage): TokenId {
   const presented = bearerOf(headers.authorization);
-  return presented === NO_TOKEN ? identityOf(socket).token : presented;
+  return presented === NO_TOKEN ? certificateTokenOf(socket) : presented;
 }
 
 /**
  * Whether the sender may join as a replica, and may therefore see the member list. A certificate proves that. If TLS is
  * not required, every program on this machine could impersonate a replica anyway.
  */
-export function mayJoin({ socket }: IncomingMessage, requiresTls: boolean): boolean {
-  return identityOf(socket).isReplica || (!requiresTls && isLoopback(socket.remoteAddress ?? ''));
+export function mayJoin(request: IncomingMessage, certificates: Certificates | null): boolean {
+  const { socket } = request;
+  if (socket instanceof TLSSocket && certificates?.whyNotReplica(socket, null) === null) return true;
+  return (certificates === null || certificates.acceptsPlain) && isLocal(request);
 }
 
 /** The token that the certificate of a connection maps to. */
 export function certificateTokenOf(socket: Socket): TokenId {
-  return identityOf(socket).token;
+  if (!(socket instanceof TLSSocket)) return NO_TOKEN;
+  const token = certificateTokens.get(socket) ?? readToken(socket);
+  certificateTokens.set(socket, token);
+  return token;
 }
 
-function identityOf(socket: Socket): ConnectionIdentity {
-  if (!(socket instanceof TLSSocket)) return ANONYMOUS;
-  let identity = identities.get(socket);
-  if (identity === undefined) {
-    identity = readIdentity(socket);
-    identities.set(socket, identity);
-  }
-  return identity;
-}
-
-function readIdentity(socket: TLSSocket): ConnectionIdentity {
-  const certificate = socket.authorized ? socket.getPeerX509Certificate() : undefined;
-  if (certificate === undefined) return ANONYMOUS;
+function readToken(socket: TLSSocket): TokenId {
+  const certificate = socket.authorized ? peerCertificateOf(socket) : undefined;
+  if (certificate === undefined) return NO_TOKEN;
   const client = clientNameOf(certificate);
-  return {
-    // The id includes the start of validity, so that a certificate older than a revocation of its name is rejected.
-    token: client === null ? NO_TOKEN : datedCertificateIdOf(client, Date.parse(certificate.validFrom)),
-    isReplica: isForServers(certificate),
-  };
+  // The id includes the start of validity, so that a certificate older than a revocation of its name is rejected.
+  return client === null ? NO_TOKEN : datedCertificateIdOf(client, Date.parse(certificate.validFrom));
 }
 
 /**

@@ -67,7 +67,7 @@ function createRouteTargets(
     requesters,
     authorizer,
     protectedMode,
-    requiresTls: certificates?.acceptsPlain === false,
+    certificates,
     auditLog,
     watches: new WatchStreams(replica),
     snapshots: new SnapshotStreams({

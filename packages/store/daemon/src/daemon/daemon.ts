@@ -72,11 +72,11 @@ const CLOSE_STORES_MS = 1_500;
  */
 export async function startDaemon(options: KvdOptions, ports: DaemonPorts): Promise<Daemon> {
   const trace = traceTo(ports.log.logger);
-  const protectedMode = new ProtectedMode(options);
+  const certificates = options.tls === null ? null : new Certificates(options.tls);
+  const protectedMode = new ProtectedMode(options, certificates);
   // Binding checks these too, but by then the directory has been created.
   await protectedMode.checkAddress(givenListenAddressOf(options));
   await protectedMode.checkAddress(options.etcd?.listen ?? null);
-  const certificates = options.tls === null ? null : new Certificates(options.tls);
   await certificates?.loadRevocations();
   // Opening may take long, so a temporary listener responds on the port meanwhile. It is closed even if opening fails.
   const startupListener = new StartupListener(options, certificates, trace, ports.onWait);

@@ -211,7 +211,7 @@ function authDependencies(ports: EtcdListenerPorts, logins: LoginManager, tls: T
       refusal: tls?.certificateRefusalOf(socket)?.message ?? null,
     }),
     // The first argument is the required permission. ANY_TOKEN: any valid token will do.
-    refusalOf: (token, socket) => ports.authorizer.refusalOf(ANY_TOKEN, token, socket),
+    refusalOf: (token, sender) => ports.authorizer.refusalOf(ANY_TOKEN, token, sender),
     adminRefusalOf: (token) => ports.authorizer.refusalOf(ADMIN, token),
     onRefused: createRefusalLogger(ports),
     onAuthenticated: (socket, token) => ports.connections.markAuthenticated(socket, token),

@@ -348,11 +348,7 @@ export class HttpServer {
    * returns a promise of the error to send, or of null if the token turns out to be valid.
    */
   #authenticateClient(request: IncomingMessage): Promise<RawHttpError | null> | null {
-    const pendingRefusal = this.#ports.targets.authorizer.refusalOf(
-      ANY_TOKEN,
-      tokenOf(request),
-      request.socket,
-    );
+    const pendingRefusal = this.#ports.targets.authorizer.refusalOf(ANY_TOKEN, tokenOf(request), request);
     if (pendingRefusal === null) return null;
     return pendingRefusal.then((refusal) => {
       if (refusal === null) return null;
@@ -391,11 +387,12 @@ export class HttpServer {
   #webSocketRefusalOf(request: IncomingMessage, path: string): RawHttpError | null {
     const originRefusal = webSocketOriginRefusalOf(request, path, this.#ports.originRules);
     if (originRefusal !== null) return [403, `Forbidden: ${originRefusal}`, 'KVD_FORBIDDEN', originRefusal];
-    // Peers are authenticated by their hello message.
-    const certificateRefusal = path === '/peer' ? null : this.#tls?.certificateRefusalOf(request.socket);
-    return certificateRefusal
-      ? [401, 'Unauthorized', 'KVD_UNAUTHENTICATED', certificateRefusal.message]
-      : null;
+    // The certificate of a peer is checked with its hello message.
+    const refusal =
+      path === '/peer'
+        ? this.#ports.targets.protectedMode.plaintextRefusalOf(request)
+        : this.#tls?.certificateRefusalOf(request.socket)?.message;
+    return refusal ? [401, 'Unauthorized', 'KVD_UNAUTHENTICATED', refusal] : null;
   }
 }
 

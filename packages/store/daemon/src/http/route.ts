@@ -8,7 +8,7 @@
  * The "replica" is the part of this process that runs Paxos and serves reads and writes. The "daemon" is the rest.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http';
-import type { HttpResponse, ProtectedMode } from '@kvd/host';
+import type { Certificates, HttpResponse, ProtectedMode } from '@kvd/host';
 import type { Refusal, RequiredPermission, TokenId } from '@kvd/store-protocol';
 import type { ReplicaApi } from '@kvd/store-service';
 import type { Authorizer } from '../auth/authorizer.js';
@@ -124,8 +124,8 @@ export interface RouteTargets {
   readonly requesters: RequesterCache;
   readonly authorizer: Pick<Authorizer, 'refusalOf'>;
   readonly protectedMode: ProtectedMode;
-  /** Whether this replica requires TLS. */
-  readonly requiresTls: boolean;
+  /** Null without TLS. */
+  readonly certificates: Certificates | null;
   /** The audit log of reads, or null if it is disabled. */
   readonly auditLog?: ReadAuditLog | null;
   readonly watches: WatchStreams;

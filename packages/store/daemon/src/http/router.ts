@@ -55,7 +55,7 @@ export async function route(
   // Only a client that may use a path learns which methods it has, and only an admin which paths do not exist.
   const guard = pathMatch?.route ?? pathMatch?.resource.guard;
   const requiredPermissions = guard === undefined ? ADMIN : (guard.requiredPermissions ?? ANY_TOKEN);
-  const refusal = await targets.authorizer.refusalOf(requiredPermissions, token, request.socket);
+  const refusal = await targets.authorizer.refusalOf(requiredPermissions, token, request);
   if (refusal !== null) {
     const reducedResponse = pathMatch?.route?.reducedResponse?.(request, token, targets, refusal) ?? null;
     if (reducedResponse === null) throw new KvdError(refusal.code, refusal.message);

@@ -64,7 +64,16 @@ export const OPTION_TABLE = {
     'the URL of a page',
     parseOrigin,
   ),
-  ...hostOptions('tls-cert', 'tls-key', 'tls-ca', 'tls-crl', 'tls', 'tls-clients', 'insecure'),
+  ...hostOptions(
+    'tls-cert',
+    'tls-key',
+    'tls-ca',
+    'tls-peer-names',
+    'tls-crl',
+    'tls',
+    'tls-clients',
+    'insecure',
+  ),
   ...hostOptions('witness', 'site'),
   'hold-upgrade': booleanOption(
     'keep the cluster version until kvctl upgrade finalize, so that replicas can return to the previous release',

@@ -9,7 +9,7 @@
 import { bearerOf, NO_TOKEN, type TokenId, tokenIdOf } from '@kvd/store-protocol';
 import type { Socket } from 'node:net';
 import { type CallChannel, ResponseMemory } from '../kv/response-memory.js';
-import type { Caller, EtcdPorts } from '../ports.js';
+import type { Caller, CallSender, EtcdPorts } from '../ports.js';
 import { ResponseHeaders } from '../services/id-mapping.js';
 import { CODE, StatusError, statusOf } from '../services/status.js';
 
@@ -50,8 +50,9 @@ export class CallAuthenticator {
    * Otherwise returns a promise of the error to send, or of null. Call this before reading the request message, so that
    * unauthenticated clients cannot make this process buffer large messages.
    */
-  refusalOf(socket: Socket, userId: TokenId): Promise<StatusError | null> | null {
-    const pendingRefusal = this.#ports.refusalOf(userId, socket);
+  refusalOf(sender: CallSender, userId: TokenId): Promise<StatusError | null> | null {
+    const { socket } = sender;
+    const pendingRefusal = this.#ports.refusalOf(userId, sender);
     if (pendingRefusal === null) {
       this.#markAuthenticated(socket, userId);
       return null;

@@ -7,7 +7,7 @@ import { Http2Connection } from '../http2/connection.js';
 import type { HeaderMap } from '../http2/hpack.js';
 import type { SlowReaderLimits } from '../http2/slow-reader-detector.js';
 import type { Stream, StreamHandler } from '../http2/stream.js';
-import type { Caller, EtcdPorts } from '../ports.js';
+import type { CallSender, Caller, EtcdPorts } from '../ports.js';
 import type { Method } from '../services/method.js';
 import { asStatus, CODE, StatusError } from '../services/status.js';
 import { type CallAuthenticator, logRefusal } from './call-authenticator.js';
@@ -75,7 +75,7 @@ export class GrpcServer {
       const method = this.#methods.get(path);
       if (method !== undefined) {
         const caller = this.#callerOf(socket, stream, headers);
-        stream.handler = this.#createCall(connection, socket, stream, method, caller, fail);
+        stream.handler = this.#createCall(connection, { socket, headers }, stream, method, caller, fail);
         return;
       }
       const healthResponse = healthEndpointResponse(path, ports);
@@ -106,7 +106,7 @@ export class GrpcServer {
    */
   #createCall(
     connection: Http2Connection,
-    socket: Socket,
+    sender: CallSender,
     stream: Stream,
     method: Method,
     callerOrPromise: Caller | Promise<Caller>,
@@ -123,7 +123,7 @@ export class GrpcServer {
     };
     /** Returns null if no check is needed. Otherwise starts one, which resolves with an error, or null if it passes. */
     const startUserCheck = (caller: Caller): Promise<StatusError | null> | null =>
-      method.allowsUnauthenticated ? null : authenticator.refusalOf(socket, caller.userId);
+      method.allowsUnauthenticated ? null : authenticator.refusalOf(sender, caller.userId);
 
     let userCheck: Promise<StatusError | null> | null;
     if (callerOrPromise instanceof Promise) userCheck = callerOrPromise.then(startUserCheck, asStatus);

@@ -193,7 +193,9 @@ export class JsonGateway {
       isWritable: () => true,
       whenWritable: (callback) => callback(),
     });
-    const refusal = allowsUnauthenticated ? null : await authenticator.refusalOf(socket, caller.userId);
+    const refusal = allowsUnauthenticated
+      ? null
+      : await authenticator.refusalOf({ socket, headers }, caller.userId);
     if (refusal !== null) throw refusal;
     return caller;
   }

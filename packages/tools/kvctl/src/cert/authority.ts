@@ -20,7 +20,8 @@ import {
   X509Certificate as ParsedCertificate,
   X509CertificateGenerator,
 } from '@peculiar/x509';
-import { createHash, createPublicKey, type KeyObject, X509Certificate } from 'node:crypto';
+import { createPublicKey, type KeyObject, X509Certificate } from 'node:crypto';
+import { clusterAuthorityName } from '@kvd/store-protocol';
 import { refused } from '../errors.js';
 import { DAY_MS, expiryOf } from './certificate-info.js';
 import type { Host } from './names.js';
@@ -63,11 +64,10 @@ export class CertificateAuthority {
     private readonly signer: Signer,
   ) {}
 
-  /** Creates the CA for `key`. Its name is derived from the key, so a lost CA certificate can be recreated. */
+  /** Creates the CA for `key`. Its name is derived from the key, so a lost CA certificate can be recreated, and replicas know it as the cluster's own. */
   static async create(key: KeyObject, nowMs: number): Promise<CertificateAuthority> {
     const publicKey = createPublicKey(key);
-    const id = createHash('sha256').update(spkiOf(publicKey)).digest('hex').slice(0, 8);
-    const subject = [{ CN: [`kvd CA ${id}`] }];
+    const subject = [{ CN: [clusterAuthorityName(publicKey)] }];
     const extensions = [
       // Arguments: is a CA; may have no intermediate CAs below it; the extension is critical.
       new BasicConstraintsExtension(true, 0, true),

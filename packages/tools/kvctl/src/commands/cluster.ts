@@ -184,7 +184,8 @@ export const CLUSTER_COMMANDS: CommandRows = {
       witness: flag('start a witness, which votes and stores no data'),
       site: read('start it at this site, in a cluster with sites', String),
     },
-    epilogue: 'kvctl member add makes it a member. In a cluster of one, this also restarts the first replica.',
+    epilogue:
+      'kvctl member add makes it a member. In a cluster of one, this also restarts the first replica.',
     run: async (context, { dir, witness, site }) => {
       const cluster = openExisting(dir);
       if (cluster.isDown)

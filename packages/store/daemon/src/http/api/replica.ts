@@ -16,7 +16,7 @@ import {
 
 /** Probes need no credentials, and the reason of a failure may name members. */
 function withholdsReasons({ request }: HttpCall, { replica, protectedMode }: RouteTargets): boolean {
-  return replica.status().needsToken === true || !protectedMode.trusts(request.socket);
+  return replica.status().needsToken === true || !protectedMode.trusts(request);
 }
 
 export const REPLICA_ROUTES: Routes = {
@@ -52,9 +52,9 @@ export const REPLICA_ROUTES: Routes = {
     responses: { 200: json('The status.', REPLICA_STATUS) },
     requiredPermissions: ANY_TOKEN,
     // mayJoin(): the client could join as a replica, so it may see the members' addresses.
-    reducedResponse: (request, token, { replica, requiresTls }, refusal) =>
+    reducedResponse: (request, token, { replica, certificates }, refusal) =>
       token === NO_TOKEN && reasonOf(refusal) !== 'protected-mode'
-        ? anonymousStatus(replica.status(), mayJoin(request, requiresTls))
+        ? anonymousStatus(replica.status(), mayJoin(request, certificates))
         : null,
     ignoresQuery: true,
     handler: ({ token }, { replica, daemonInfo }) => {

@@ -88,7 +88,7 @@ export async function getAuth(call: HttpCall, { authorizer }: RouteTargets): Pro
   const { query } = call;
   const list = query.flag('tokens');
   // The route is open to all, but protected mode applies to the list.
-  const refusal = list ? await authorizer.refusalOf(ANY_TOKEN, call.token, call.request.socket) : null;
+  const refusal = list ? await authorizer.refusalOf(ANY_TOKEN, call.token, call.request) : null;
   if (refusal !== null) throw new KvdError(refusal.code, refusal.message);
   const { report } = await call.read('auth', { type: 'auth', ...query.consistency(), list });
   return jsonResponse(200, reportJson(report, list));
