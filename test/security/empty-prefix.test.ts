@@ -27,6 +27,7 @@ test('kvctl grants every key only with --all-keys', async (t) => {
   t.match(await kvctl('token', 'update', 'reader', '--write', 'a/', '--write', ''), { code: 2 });
 
   const { stdout: token } = await kvctl('token', 'create', 'writer', '--all-keys', 'write');
+  t.match(await kvctl('token', 'update', 'reader', '--all-keys', 'read'), { code: 0, stderr: /^$/ });
   await kvctl('auth', 'enable');
   const env = { KVCTL_TOKEN: token.trim() };
   t.match(await runProgram(kvctlBin, ['-e', address, 'put', 'any', '1'], { env }), { code: 0 });

@@ -61,6 +61,7 @@ const ROLLBACK = 'test/upgrade/rollback.test.ts';
 const SEED = 'packages/store/recovery/test/recover/recovery.nightly.test.ts';
 const ERASURE = 'test/erasure/erasure-api.test.ts';
 const ERASED_VALUES = 'test/erasure/erased-values.quick.test.ts';
+const EMPTY_PREFIX = 'test/security/empty-prefix.test.ts';
 const RESTORE_GUARDS = 'test/erasure/restore-guards.nightly.test.ts';
 const RESTORE_ERASURES = 'packages/tools/kvctl/test/restore-erasures.test.ts';
 const CLUSTER_SITES = 'test/sites/kvctl-cluster-sites.nightly.test.ts';
@@ -276,6 +277,8 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
     ['dir', 'hosts', 'also', 'client', 'days', 'overwrite'].map((name) => [`cert create --${name}`, CERT]),
   ),
   'auth recover --data': TOKENS,
+  'token create --all-keys': EMPTY_PREFIX,
+  'token update --all-keys': EMPTY_PREFIX,
   'cluster up --secure': 'test/security/secure.test.ts',
   'cluster up --etcd': 'test/etcd/etcdctl.test.ts',
   'cert renew --dir': CERT,
