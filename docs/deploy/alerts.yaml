@@ -163,6 +163,15 @@ groups:
           summary: "The clock of replica {{ $labels.replica }} of {{ $labels.job }} is {{ $value | humanizeDuration }} off."
           description: "A replica's clock differs from the others by more than 5 seconds."
           remedy: "Synchronize it with NTP. Times in the history may be wrong, and certificates may appear to be expired."
+      - alert: KvdLogTimeAhead
+        expr: max by (job, cluster) (kvd_machine_time_ahead_seconds) > 5
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The time of the log {{ $labels.job }} is {{ $value | humanizeDuration }} ahead of the clocks."
+          description: "The commands of `kvd/log` get a time that is more than 5 seconds ahead of the replicas' clocks."
+          remedy: "Clocks were fast, so check NTP. Until the log's time has met them, recover to an index, and not to a time."
+          manual: "docs/guide/LOG-READERS-AND-TIMERS.md#timers"
       - alert: KvdQueueStuck
         # A replica that is cut off or lags sees jobs that have long since run, so the lowest age counts.
         expr: |
@@ -271,6 +280,17 @@ groups:
           summary: "The archive on {{ $labels.instance }} has a gap: `kvctl archive status` shows what cannot be restored."
           description: "The archive has acquired a gap in the last hour."
           remedy: "`kvctl archive status` shows which period cannot be restored. Find out why the archiver fell behind."
+      - alert: KvdArchiveDamaged
+        # What an archiver finds when it starts is already in the first value of its series.
+        expr: |
+          increase(kvd_archive_damages_total[1h]) > 0
+          or max_over_time((kvd_archive_damages_total > 0 unless last_over_time(kvd_archive_damages_total[5m] offset 2m))[1h:1m])
+        labels: { severity: warning }
+        annotations:
+          summary: "The archive on {{ $labels.instance }} had a damaged or missing file: `kvctl archive check` shows what remains."
+          description: "The archiver has found a damaged or missing file in the last hour."
+          remedy: "The archiver repairs what it can, and `kvctl archive check` shows the rest. Check the disk, and whether another program deletes files."
+          manual: "docs/guide/BACKUP.md#when-an-archive-is-damaged"
       - alert: KvdArchivePurgeOutstanding
         expr: kvd_archive_purge_outstanding == 1 unless kvd_archive_purge_overdue_seconds < 3600
         for: 15m

@@ -119,6 +119,7 @@ const CASES: Readonly<Record<string, Cases>> = {
   }),
   KvdTokenCrowds: simply('kvd_token_held_back 1 token="shop"', YES, '0x15 1x4'),
   KvdClockWrong: simply('kvd_clock_offset_seconds 1', always(-6), always(2)),
+  KvdLogTimeAhead: simply('kvd_machine_time_ahead_seconds 1', always(60), always(1)),
   KvdQueueStuck: {
     fires: {
       'no job starts': STUCK,
@@ -184,6 +185,13 @@ const CASES: Readonly<Record<string, Cases>> = {
       'after a long stop': { 'kvd_archive_gaps_total archive': '_x10 1x10' },
     },
     quiet: { 'after a stop without one': { 'kvd_archive_gaps_total archive': '0 stale _x8 0x10' } },
+  },
+  KvdArchiveDamaged: {
+    fires: {
+      'while it runs': { 'kvd_archive_damages_total archive': '0x9 1x10' },
+      'when it starts': { 'kvd_archive_damages_total archive': '_x10 1x10' },
+    },
+    quiet: { 'after a stop without any': { 'kvd_archive_damages_total archive': '0 stale _x8 0x10' } },
   },
   KvdArchivePurgeOutstanding: simply('kvd_archive_purge_overdue_seconds archive', '3600+60x20', NO, {
     'kvd_archive_purge_outstanding archive': YES,

@@ -71,6 +71,7 @@ test("promtool accepts the archiver's metrics", { skip }, async (t) => {
     behindMs: 1,
     revision: 1,
     gaps: 0,
+    damages: 0,
     baseMs: 1,
     isPurgeOutstanding: false,
     purgeOverdueMs: 0,

@@ -10,3 +10,4 @@ export * from './files/maintenance.js';
 export * from './files/read-archive.js';
 export * from './files/recovery-windows.js';
 export * from './files/segments.js';
+export * from './files/verify-archive.js';

@@ -3,7 +3,7 @@ import { defineMetrics, renderMetrics, type ReplicaHost } from '@kvd/host';
 import type { MachineReplica, MachineStatus } from '@kvd/machine';
 
 /** `npm run docs:reference` copies them to docs/reference/METRICS.md. */
-export const MACHINE_METRICS = defineMetrics<MachineStatus>([
+export const MACHINE_METRICS = defineMetrics<MachineStatus & { readonly timeAheadMs: number }>([
   ['kvd_machine_index', 'The index of the last command that this replica has applied', ({ index }) => index],
   ['kvd_machine_version', 'The version of `apply()` that is in effect', ({ version }) => version],
   [
@@ -29,11 +29,16 @@ export const MACHINE_METRICS = defineMetrics<MachineStatus>([
     '1 if the last snapshot could not be written',
     ({ snapshotError }) => snapshotError !== '',
   ],
+  [
+    'kvd_machine_time_ahead_seconds',
+    "How far the time that commands get is ahead of the replicas' clocks",
+    ({ timeAheadMs }) => timeAheadMs / 1_000,
+  ],
 ]);
 
 export async function metricsPage(
   host: ReplicaHost,
-  replica: Pick<MachineReplica, 'log' | 'status'>,
+  replica: Pick<MachineReplica, 'log' | 'status' | 'clock'>,
 ): Promise<string> {
   await host.diskSpace.measure();
   const status = replica.status();
@@ -44,5 +49,5 @@ export async function metricsPage(
     { ...replica.log.status(), ready: status.ready },
     labels,
   );
-  return `${logPage}\n${renderMetrics(MACHINE_METRICS, status, labels)}`;
+  return `${logPage}\n${renderMetrics(MACHINE_METRICS, { ...status, timeAheadMs: replica.clock.aheadMs }, labels)}`;
 }

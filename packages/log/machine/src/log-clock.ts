@@ -59,6 +59,11 @@ export class LogClock {
     return Math.max(earliestMs, agreedMs);
   }
 
+  /** How far the log's time is ahead of the agreed time, as after clocks that were fast have been set back. */
+  get aheadMs(): number {
+    return Math.max(0, this.nowMs() - this.agreed.peekMs());
+  }
+
   /** No later batch of this replica has an earlier time. */
   promise(timeMs: number): void {
     this.promisedMs = Math.max(this.promisedMs, timeMs);

@@ -1,5 +1,11 @@
 /** @kvd/recovery: backups, log archives for point-in-time recovery, and disaster recovery after quorum loss. */
-export { checkStoreArchive, readStoreArchive, type StoreArchiveReport } from './archive/archive.js';
+export { loadPurgeRecord } from './archive/archive-purger.js';
+export {
+  checkStoreArchive,
+  readStoreArchive,
+  STORE_BACKUPS,
+  type StoreArchiveReport,
+} from './archive/archive.js';
 export { ArchivePurger } from './archive/archive-purger.js';
 export {
   EMPTY_PURGE_RECORD,

@@ -23,7 +23,7 @@ import {
   warning,
   WHOLE_CLUSTER,
 } from './health.js';
-import { checkReplica, RENEW_COMMAND, type ClusterHealthContext } from './replica-findings.js';
+import { checkLogTime, checkReplica, RENEW_COMMAND, type ClusterHealthContext } from './replica-findings.js';
 import { checkSites } from './site-findings.js';
 
 const SEVERITY_ORDER: readonly Severity[] = ['alarm', 'warning', 'note'];
@@ -47,6 +47,7 @@ export function findings({ replicas, nowMs }: Health): Finding[] {
     ...checkUnauthenticatedAccess(replicas),
     ...checkClusterVersion(replicas),
     ...checkHeldUpgrade(replicas),
+    ...checkLogTime(replicas),
     ...[...duplicates].map(duplicateIncarnationAlarm),
     ...replicas
       .filter(({ id }) => !duplicates.has(id))

@@ -20,6 +20,7 @@ import {
   roleOf,
   stringIn,
   warning,
+  WHOLE_CLUSTER,
 } from './health.js';
 
 /** A few slots (log positions) are always in flight. A replica that lags by more than this is catching up. */
@@ -30,6 +31,8 @@ const FREE_BYTES_WARNING = 4 * 1024 * 1024 * 1024;
 const SLOW_SYNC_MS = 200;
 /** Two clocks that are each this far from their median disagree, so that short TTLs are refused. */
 const CLOCK_WARNING_MS = 500;
+/** Above the corrections that NTP makes in normal operation. */
+const LOG_TIME_WARNING_MS = 2_000;
 const DAY_MS = 86_400_000;
 const EXPIRY_WARNING_DAYS = 30;
 const EXPIRY_ALARM_DAYS = 3;
@@ -218,6 +221,14 @@ function checkClockSkew({ id, status }: ReplicaHealth): Finding[] {
   if (Math.abs(offsetMs) < CLOCK_WARNING_MS) return [];
   const message = `The clock of replica ${id} is ${formatDuration(Math.abs(offsetMs))} ${offsetMs > 0 ? 'ahead of' : 'behind'} those of the others. Times in the history may be wrong, short TTLs may be refused, and certificates may appear expired or not yet valid. Correct the clock, and keep it synchronized with NTP.`;
   return [warning(id, message)];
+}
+
+/** The time of kvd/log never goes back, so it stays ahead of clocks that were fast and have been corrected. */
+export function checkLogTime(replicas: readonly ReplicaHealth[]): Finding[] {
+  const aheadMs = Math.max(0, ...replicas.map(({ status }) => numberIn(status, 'timeAheadMs')));
+  if (aheadMs < LOG_TIME_WARNING_MS) return [];
+  const message = `The log's time is ${formatDuration(aheadMs)} ahead of the replicas' clocks, and needs ten times as long to meet them. Until then, commands get times in the future, timers fire early by the clocks, and a recovery to a time lacks commands, so recover to an index. Keep the clocks synchronized with NTP.`;
+  return [warning(WHOLE_CLUSTER, message)];
 }
 
 /** Describes how far back the replica retains old revisions. Empty if its status does not say. */

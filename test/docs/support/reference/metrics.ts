@@ -48,6 +48,7 @@ function archiveMetrics(): MetricDescription[] {
     behindMs: 0,
     revision: 0,
     gaps: 0,
+    damages: 0,
     baseMs: 0,
     isPurgeOutstanding: false,
     purgeOverdueMs: 0,

@@ -15,7 +15,7 @@ import { SegmentBuilder } from '../files/segments.js';
  * normally ends at a slot whose state hash is known. After twice this time it is written without one.
  */
 const SEGMENT_INTERVAL_MS = 500;
-const SEGMENT_BYTES = 16 * 1024 * 1024;
+export const SEGMENT_BYTES = 16 * 1024 * 1024;
 
 export class LogWriter {
   /** The next expected slot. Null if any slot after `savedThrough` is acceptable because a new recovery window begins. */
@@ -45,7 +45,7 @@ export class LogWriter {
   /** True if the state hash after the last entry is known. */
   #hasStateHash = false;
   /**
-   * The wall-clock time up to which the log is known to be complete, from the last `complete` item. 0 before the first.
+   * The cluster's time up to which the log is known to be complete, from the last `complete` item. 0 before the first.
    */
   #completeMs = 0;
   /** The revision in the last `state` item. */
@@ -71,8 +71,9 @@ export class LogWriter {
   /**
    * Consumes one item of a replica's log stream: `origin` (the header), `entry` (a chosen slot), `state` (the revision
    * and state hash so far) or `complete` (a heartbeat). Resolves when the writer is ready for more (backpressure).
+   * @param clusterNowMs the cluster's time, or 0 if it is unknown
    */
-  async consume(decoded: DecodedLogItem): Promise<void> {
+  async consume(decoded: DecodedLogItem, clusterNowMs = 0): Promise<void> {
     const { item } = decoded;
     switch (item.type) {
       case 'origin':
@@ -108,7 +109,7 @@ export class LogWriter {
         return;
       case 'complete':
         // The heartbeat says that everything chosen until `agoMs` ago has been sent.
-        this.#completeMs = Date.now() - item.agoMs;
+        if (clusterNowMs > 0) this.#completeMs = clusterNowMs - item.agoMs;
         if (this.#segment?.isEmpty !== true) return;
         await this.#save();
         return this.#recordProgress(this.#completeMs, this.#revision);

@@ -1,7 +1,6 @@
 /** What the archiver needs from the program that runs it, and from the service whose log it archives. */
 import type { Slot, Value } from '@kvd/paxos';
-import type { ArchiveDirectory } from '../files/archive-directory.js';
-import type { ArchiveReport, BackupFormat } from '../files/read-archive.js';
+import type { ArchiveReader } from '../files/verify-archive.js';
 
 /** The response of a replica to GET /v1/status, or why there is none. */
 export interface StatusReport {
@@ -19,7 +18,6 @@ export interface StatusReport {
 export interface ReplicaClient {
   /** Reports on these addresses, and on every member that one of them lists. */
   statuses(addresses: readonly string[]): Promise<readonly StatusReport[]>;
-  status(address: string): Promise<StatusReport | undefined>;
   /** Yields the whole body of a GET. @throws KvdError if the replica rejects the request; any error without `syscall` if the transfer fails */
   download(address: string, path: string, signal: AbortSignal): AsyncIterable<Buffer>;
   post(address: string, path: string, signal: AbortSignal): Promise<unknown>;
@@ -32,12 +30,9 @@ export type ReportArchiveEvent = (
   message: string,
 ) => Promise<void>;
 
-export interface ArchivedService {
-  readonly backups: BackupFormat;
+export interface ArchivedService extends ArchiveReader {
   /** What the service's users call a revision. */
   readonly revisionName: 'revision' | 'index';
-  /** Describes the archive, with the service's own files. @throws ArchiveError */
-  readonly read: (directory: ArchiveDirectory) => Promise<ArchiveReport>;
   /** Null if the service never removes anything from the past. */
   readonly purges: PurgeHooks | null;
 }
@@ -54,6 +49,8 @@ export interface PurgeHooks {
   acceptBase(slot: Slot, chunks: AsyncIterable<Buffer>, reason: string): Promise<boolean>;
   /** True if purge() has work to do, given that the newest base backup is at this slot. */
   isDue(baseSlot: Slot): boolean;
+  /** Rebuilds the service's files without data that are damaged or missing. Returns their names. */
+  repair(): Promise<readonly string[]>;
   /** Never runs during the archive's maintenance, and never rejects. */
   purge(): Promise<{ readonly needsBase: boolean }>;
 }

@@ -4,6 +4,7 @@
  * status report from each replica, in which `chosenThrough` is the last slot that it knows to be committed.
  */
 import type { ArchiveIdentity } from '../files/archive-directory.js';
+import { ClusterClock } from './cluster-clock.js';
 import type { ReplicaClient, StatusReport } from './ports.js';
 
 export interface Source extends ArchiveIdentity {
@@ -27,12 +28,13 @@ const FAILURE_PENALTY_MS = 30_000;
 const LAG_TOLERANCE_SLOTS = 1_000;
 
 export class SourceSelector {
+  readonly clock = new ClusterClock();
   /** The last known members. They are contacted when none of the endpoints responds. */
   #members: readonly string[] = [];
   /** When streaming from each address last failed. */
   readonly #failedMs = new Map<string, number>();
-  /** The slot that each address has last refused to send, as one with a hole in its log does. */
-  readonly #lackedSlots = new Map<string, number>();
+  /** The slots that each address has refused to send, as one with a hole in its log does. */
+  readonly #lackedSlots = new Map<string, Set<number>>();
 
   constructor(
     private readonly client: ReplicaClient,
@@ -40,7 +42,7 @@ export class SourceSelector {
   ) {}
 
   recordLackedSlot(address: string, slot: number): void {
-    this.#lackedSlots.set(address, slot);
+    this.#lackedSlots.set(address, (this.#lackedSlots.get(address) ?? new Set<number>()).add(slot));
   }
 
   recordFailure(address: string): void {
@@ -53,7 +55,7 @@ export class SourceSelector {
    * none of the right cluster is usable, so that the caller can report the mismatch.
    */
   async find(neededSlot: number | null, clusterId: string): Promise<SourceSelection> {
-    const reports = await this.client.statuses([...new Set([...this.endpoints, ...this.#members])]);
+    const reports = await this.poll(clusterId);
     const reachable = reports.filter((report) => report.reachable);
     if (reachable.length > 0) this.#members = reports.map(({ address }) => address);
     const withState = reachable.filter((report) => hasState(report) && shipsLog(report));
@@ -72,7 +74,7 @@ export class SourceSelector {
         ? best
         : ranked.find(
             (report) =>
-              this.#lackedSlots.get(report.address) !== neededSlot &&
+              this.#lackedSlots.get(report.address)?.has(neededSlot) !== true &&
               canStreamFrom(report, neededSlot, highestChosenSlot),
           );
     if (bestWithSlot !== undefined) return { type: 'source', source: sourceOf(bestWithSlot) };
@@ -80,10 +82,12 @@ export class SourceSelector {
     return { type: 'cut', source: sourceOf(best), missing };
   }
 
-  /** The replica's wall clock, or 0 if it does not respond. */
-  async readClockMs({ address }: Source): Promise<number> {
-    const report = await this.client.status(address);
-    return report === undefined ? 0 : numberOf(report, 'wallMs');
+  /** Asks all replicas for their status, and sets the clock by those of this cluster. */
+  async poll(clusterId: string): Promise<readonly StatusReport[]> {
+    const reports = await this.client.statuses([...new Set([...this.endpoints, ...this.#members])]);
+    const members = reports.filter((report) => clusterId === '' || textOf(report, 'clusterId') === clusterId);
+    this.clock.observe(members.map((report) => numberOf(report, 'wallMs')).filter((wallMs) => wallMs > 0));
+    return reports;
   }
 
   /** Lower is better. In order of importance: no recent failure, ready and not lagging, not the leader. */

@@ -8,7 +8,10 @@
  *     base-SLOT.backup             base backup: the state after this slot, in the service's format of a backup
  *     log-FIRST-LAST.part          log segment: the values chosen in these slots (log-format.ts)
  *     progress-TIME-SLOT-REVISION  empty and optional: the archive is complete up to this time if it has this slot
+ *     damage.json                  optional: the damage that the archiver has found, and could not repair (damage-record.ts)
  *     lock/                        held by the writing process
+ *
+ * Rule: the base backups and the segments alone can be restored. Any other file may be missing or damaged.
  *
  * The store adds files for its erasures (redacted-files.ts in @kvd/recovery).
  */
@@ -27,13 +30,18 @@ import {
   writeFile,
 } from 'node:fs/promises';
 import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
 import type { Service } from '@kvd/log-directory';
 import type { ClusterId, Slot } from '@kvd/paxos';
 import { syncDirectoryAsync, syncFile } from '@kvd/storage';
 import { ArchiveError } from '../errors.js';
+import { decodeCheckedJson, encodeCheckedJson } from './checked-json.js';
 
 /** Each service has a format of its own, so a release that knows only the store's archives refuses the others. */
 const FORMATS: Readonly<Record<Service, number>> = { kvd: 1, 'kvd/log': 2 };
+/** How a base backup of each service begins. */
+const BACKUP_PREFIXES: Readonly<Record<Service, string>> = { kvd: 'kvd backup', 'kvd/log': 'kvd/log backup' };
+const SERVICES = Object.keys(FORMATS) as Service[];
 export const IDENTITY_FILE = 'archive.json';
 const PROGRESS = /^progress-(\d{16})-(\d{16})-(\d{16})$/;
 /** The file in which release 0.9.0 and earlier ones keep the progress. */
@@ -43,6 +51,9 @@ const DIGITS = 16;
 const CHUNK_BYTES_MAX = 1024 * 1024;
 const BASE = /^base-(\d{16})\.(\w+)$/;
 const SEGMENT = /^log-(\d{16})-(\d{16})\.(\w+)$/;
+/** What is left of an archive that has lost its data and its identity. */
+const WITHOUT_DATA =
+  /^(lock|lost\+found|(archive|damage|progress|purge)\.json|progress-[\d-]+|.*\.unfinished)$/;
 /** Only the owner may read the archive, because it holds all of the cluster's data. */
 const OWNER_ONLY = { file: 0o600, directory: 0o700 };
 
@@ -77,6 +88,19 @@ export interface ArchiveIdentity {
   readonly service: Service;
 }
 
+export interface NamedIdentity extends ArchiveIdentity {
+  /** The archive's unique name. Replicas use it when they keep log entries that the archive has not received yet. */
+  readonly name: string;
+}
+
+export const newArchiveName = (): string => randomBytes(16).toString('hex');
+
+/** The last slot of a base backup or a segment of any kind. Null for another file. */
+export function lastSlotOf(name: string): Slot | null {
+  const digits = BASE.exec(name)?.[1] ?? SEGMENT.exec(name)?.[2];
+  return digits === undefined ? null : Number(digits);
+}
+
 /** How far `archive run` has come. The segments do not show that while the cluster is idle. */
 export interface ArchiveProgress {
   /** Everything chosen up to this time is in the archive. */
@@ -92,50 +116,60 @@ const progressName = ({ completeMs, slot, revision }: ArchiveProgress): string =
   `progress-${padded(completeMs)}-${padded(slot)}-${padded(revision)}`;
 
 export class ArchiveDirectory {
-  constructor(readonly path: string) {}
+  /** @param signal aborts the reading of files */
+  constructor(
+    readonly path: string,
+    private readonly signal?: AbortSignal,
+  ) {}
 
   /**
-   * The cluster that the archive belongs to; null if the directory is empty or new.
-   * @throws ArchiveError of kind no-archive, damaged or newer-format
+   * What the identity file says. Null if it is missing or damaged, or the directory is new.
+   * @throws ArchiveError of kind no-archive or newer-format
    */
-  async identity(): Promise<ArchiveIdentity | null> {
+  async identity(): Promise<NamedIdentity | null> {
     if ((await stat(this.path).catch(ifMissing(null)))?.isDirectory() === false)
       throw new ArchiveError('no-archive', `${this.path} is a file, but an archive is a directory`);
-    const text = await this.#identityText();
-    if (text === null) {
+    const { format, clusterId, name = clusterId } = await this.readJson(IDENTITY_FILE);
+    if (typeof format !== 'number' || typeof clusterId !== 'string') {
       const names = await readdir(this.path).catch(ifMissing([]));
-      if (names.some((name) => name !== 'lock' && name !== 'lost+found' && !name.endsWith(UNFINISHED)))
-        throw new ArchiveError('no-archive', `${this.path} is not empty and is not an archive`);
-      return null;
+      if (names.every((each) => WITHOUT_DATA.test(each)) || (await this.hasData())) return null;
+      throw new ArchiveError('no-archive', `${this.path} is not empty and is not an archive`);
     }
-    const { format, clusterId } = parseJsonObject(text);
-    if (typeof format !== 'number' || typeof clusterId !== 'string')
-      throw new ArchiveError('damaged', `${join(this.path, IDENTITY_FILE)} is damaged`);
-    const service = (Object.keys(FORMATS) as Service[]).find((each) => FORMATS[each] === format);
+    const service = SERVICES.find((each) => FORMATS[each] === format);
     if (service === undefined)
       throw new ArchiveError(
         'newer-format',
         `a newer version of kvd wrote ${this.path}: it has format ${format}`,
       );
-    return { clusterId, service };
-  }
-
-  async initialize({ clusterId, service }: ArchiveIdentity): Promise<void> {
-    const identity = { format: FORMATS[service], clusterId, name: randomBytes(16).toString('hex') };
-    await this.write(IDENTITY_FILE, [Buffer.from(`${JSON.stringify(identity)}\n`)]);
+    return { clusterId, service, name: String(name) };
   }
 
   /**
-   * The archive's unique name. Replicas use it to identify the archive, when they keep log entries on disk that the
-   * archive has not received yet.
+   * The service that the archive belongs to, by the identity file or else by a base backup. Null if neither shows it.
+   * @throws ArchiveError of kind no-archive or newer-format
    */
-  async name(): Promise<string> {
-    const { name, clusterId } = parseJsonObject((await this.#identityText()) ?? '');
-    return String(name ?? clusterId);
+  async service(): Promise<Service | null> {
+    const identity = await this.identity();
+    if (identity !== null || !(await this.hasData())) return identity?.service ?? null;
+    for (const { name } of (await this.list()).bases) {
+      const start = await text(createReadStream(join(this.path, name), { end: 31 })).catch(() => '');
+      const service = SERVICES.find((each) => start.startsWith(BACKUP_PREFIXES[each]));
+      if (service !== undefined) return service;
+    }
+    return null;
   }
 
-  #identityText(): Promise<string | null> {
-    return readFile(join(this.path, IDENTITY_FILE), 'utf8').catch(ifMissing(null));
+  initialize({ clusterId, service }: ArchiveIdentity, name = newArchiveName()): Promise<void> {
+    return this.writeJson(IDENTITY_FILE, { format: FORMATS[service], clusterId, name });
+  }
+
+  /** The names of the base backups and segments of all kinds. */
+  async dataFiles(): Promise<string[]> {
+    return (await readdir(this.path).catch(ifMissing([]))).filter((name) => lastSlotOf(name) !== null);
+  }
+
+  async hasData(): Promise<boolean> {
+    return (await this.dataFiles()).length > 0;
   }
 
   async list(extensions = ORIGINAL): Promise<Listing> {
@@ -160,7 +194,7 @@ export class ArchiveDirectory {
     // The stream allocates a whole chunk for each read, and most segments are much smaller than the largest chunk.
     const highWaterMark = Math.min((await this.size(name)) + 1, CHUNK_BYTES_MAX);
     try {
-      yield* createReadStream(join(this.path, name), { highWaterMark });
+      yield* createReadStream(join(this.path, name), { highWaterMark, signal: this.signal });
     } catch (error) {
       await this.#rethrow(name, error);
     }
@@ -188,6 +222,28 @@ export class ArchiveDirectory {
     const entry = isMissing(error) ? await lstat(join(this.path, name)).catch(ifMissing(null)) : null;
     if (entry?.isSymbolicLink()) throw new ArchiveError('damaged', 'it is a symbolic link to a missing file');
     throw error;
+  }
+
+  /** When the directory's entry was last written. Null if there is none. */
+  async modifiedMs(name: string): Promise<number | null> {
+    return (await lstat(join(this.path, name)).catch(ifMissing(null)))?.mtimeMs ?? null;
+  }
+
+  /** Such a link is never deleted or replaced, because its target may come back, with values that a purge must remove. */
+  async isDanglingLink(name: string): Promise<boolean> {
+    return this.size(name).then(
+      () => false,
+      (error: unknown) => error instanceof ArchiveError,
+    );
+  }
+
+  /** Returns no fields if the file is missing, unreadable or damaged. */
+  async readJson(name: string): Promise<Readonly<Record<string, unknown>>> {
+    return decodeCheckedJson(await readFile(join(this.path, name), 'utf8').catch(() => ''));
+  }
+
+  writeJson(name: string, fields: object): Promise<void> {
+    return this.write(name, [encodeCheckedJson(fields)]);
   }
 
   async write(name: string, chunks: readonly Uint8Array[]): Promise<void> {
@@ -242,9 +298,7 @@ export class ArchiveDirectory {
   }
 
   async #readProgressJson(): Promise<ArchiveProgress | null> {
-    const text = await readFile(join(this.path, PROGRESS_JSON), 'utf8').catch(ifMissing(null));
-    if (text === null) return null;
-    const { completeMs, revision, slot } = parseJsonObject(text);
+    const { completeMs, revision, slot } = await this.readJson(PROGRESS_JSON);
     const isComplete = [completeMs, revision, slot].every((each) => typeof each === 'number');
     return isComplete ? ({ completeMs, revision, slot } as ArchiveProgress) : null;
   }
@@ -257,7 +311,7 @@ export class ArchiveDirectory {
     await writeFile(join(this.path, progressName(progress)), '', { mode: OWNER_ONLY.file });
   }
 
-  /** Writes this progress, and removes the files of all other, including later times, which a clock that was fast has left. */
+  /** Writes this progress, and removes the files of all other, including later times, which clocks that were fast have left. */
   async replaceProgress(progress: ArchiveProgress): Promise<void> {
     await this.writeProgress(progress);
     const names = (await readdir(this.path)).filter((name) => PROGRESS.test(name) || name === PROGRESS_JSON);
@@ -295,15 +349,6 @@ export class PendingArchiveFile {
 
 function padded(number: number): string {
   return String(number).padStart(DIGITS, '0');
-}
-
-function parseJsonObject(text: string): Readonly<Record<string, unknown>> {
-  try {
-    const value: unknown = JSON.parse(text);
-    return typeof value === 'object' && value !== null ? { ...value } : {};
-  } catch {
-    return {};
-  }
 }
 
 /** True for a "file not found" error (ENOENT). */

@@ -12,9 +12,8 @@
  *   step, and the segment that dates it ends within another.
  */
 import { createHash, type Hash } from 'node:crypto';
-import type { Slot } from '@kvd/paxos';
 import { isArchiveDamage } from '../errors.js';
-import { type ArchiveDirectory, segmentName } from './archive-directory.js';
+import { type ArchiveDirectory, lastSlotOf, segmentName } from './archive-directory.js';
 import type { ArchiveReport } from './read-archive.js';
 import { encodeLogItem, LOG_MAGIC, type LogEnd } from './log-format.js';
 import { readSegmentBlocks, writeSegmentTail } from './segments.js';
@@ -35,27 +34,42 @@ const SMALL_SEGMENT_BYTES_MAX = 16 * 1024 * 1024;
  */
 const MERGE_TIERS_MS = [20_000, 3_600_000];
 
+/** Reads a file to its end. The caller takes note of the damage that it finds. */
+type IsIntact = (name: string) => Promise<boolean>;
+
 /**
  * Deletes the files that are not needed to restore any point in the last `keepMs`, and merges small files. The current
  * time is capped at the latest time that the replicas reported, so that a fast local clock cannot cause the archive to be
- * deleted. Returns the last slot in the archive.
- * @param replicaNowMs a replica's current time, if known. The files of an idle cluster do not show that time passes
+ * deleted. A step that fails stops no other.
+ * @param replicaNowMs the cluster's current time, if known. The files of an idle cluster do not show that time passes
+ * @throws the first failure that no damaged file explains
  */
 export async function maintainArchive(
   directory: ArchiveDirectory,
-  { bases, segments, logWindows }: ArchiveReport,
+  report: ArchiveReport,
   keepMs: number,
   nowMs = Date.now(),
   replicaNowMs = 0,
-): Promise<Slot> {
+  isIntact: IsIntact = async () => true,
+): Promise<void> {
+  const { bases, segments, logWindows } = report;
   const newestMs = Math.max(replicaNowMs, maxOf(bases, 'wallMs'), maxOf(segments, 'latestMs'));
-  const expired = await deleteExpired(directory, bases, segments, Math.min(nowMs, newestMs) - keepMs);
-  for (const run of logWindows.flatMap((window) => runsToMerge(window, keepMs)))
-    await mergeSegments(
-      directory,
-      run.filter(({ name }) => !expired.includes(name)),
-    );
-  return logWindows.at(-1)?.lastSlot ?? 0;
+  const failures: unknown[] = [];
+  await deleteExpired(directory, report, Math.min(nowMs, newestMs) - keepMs, isIntact).catch(
+    (error: unknown) => failures.push(error),
+  );
+  const remaining = new Set(await directory.dataFiles());
+  for (const run of logWindows.flatMap((window) => runsToMerge(window, keepMs))) {
+    const merged = run.filter(({ name }) => remaining.has(name));
+    try {
+      await mergeSegments(directory, merged);
+    } catch (error) {
+      let isExplained = false;
+      for (const { name } of merged) if (!(await isIntact(name))) isExplained = true;
+      if (!isExplained) failures.push(error);
+    }
+  }
+  if (failures.length > 0) throw failures[0];
 }
 
 /** The longest time from a change to the next base backup, and the longest that a merged segment may cover. */
@@ -96,32 +110,46 @@ function lastBaseBy(
   return ascending[isTakenByCutoff.lastIndexOf(true)];
 }
 
-/** Deletes what is not needed to restore any point since `cutoffMs`. Returns the names of the files that are gone. */
+/**
+ * Deletes what is not needed to restore any point since `cutoffMs`.
+ *
+ * Rule: the base backup that becomes the oldest is read to its end first.
+ * Why: if it is damaged, only the files before it can restore the points that follow it.
+ */
 async function deleteExpired(
   directory: ArchiveDirectory,
-  bases: readonly BaseBackup[],
-  segments: readonly ArchiveSegment[],
+  { bases, segments, damagedFiles }: Pick<ArchiveReport, 'bases' | 'segments' | 'damagedFiles'>,
   cutoffMs: number,
-): Promise<readonly string[]> {
+  isIntact: IsIntact,
+): Promise<void> {
+  const oldestKept = lastBaseBy(bases, segments, cutoffMs);
   const expired = expiredFilesOf(bases, segments, cutoffMs);
+  if (oldestKept === undefined) {
+    // The log before the first base backup stays for its period, because a copy of a lost earlier backup may exist.
+    const old = segments.filter((each) => expired.includes(each.name) && Math.max(each.completeMs, each.latestMs) <= cutoffMs);
+    if (old.length > 0) await directory.remove(old.map(({ name }) => name));
+    return;
+  }
+  const { slot } = oldestKept;
+  for (const { name } of damagedFiles)
+    if ((lastSlotOf(name) ?? 0) <= slot && !(await directory.isDanglingLink(name))) expired.push(name);
+  // The segments that a service has written in a format of its own cannot be shortened.
+  const spanning = segments.filter(
+    ({ name, first, last }) => first <= slot && slot < last && name === segmentName(first, last),
+  );
+  if (expired.length + spanning.length === 0 || !(await isIntact(oldestKept.name))) return;
   // These go first, so that a full disk gets space for the shortened segment.
   if (expired.length > 0) await directory.remove(expired);
-  const slot = lastBaseBy(bases, segments, cutoffMs)?.slot ?? 0;
-  for (const segment of segments) {
-    // The segments that a service has written in a format of its own cannot be shortened.
-    const isOriginal = segment.name === segmentName(segment.first, segment.last);
-    if (segment.first > slot || segment.last <= slot || !isOriginal) continue;
+  for (const segment of spanning) {
     try {
       await writeSegmentTail(directory, segment, slot);
     } catch (error) {
       // The points before the damage can still be restored. The file expires with the next base backup.
-      if (isArchiveDamage(error)) continue;
+      if (!(await isIntact(segment.name)) || isArchiveDamage(error)) continue;
       throw error;
     }
     await directory.remove([segment.name]);
-    expired.push(segment.name);
   }
-  return expired;
 }
 
 /** The runs of consecutive segments that should each become one. They do not overlap. A pure function. */

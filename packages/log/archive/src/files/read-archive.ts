@@ -1,5 +1,5 @@
 /**
- * Inspection and verification of an archive. An archive is the directory that `kvctl archive run` fills for
+ * Describes an archive from the beginnings and ends of its files. An archive is the directory that `kvctl archive run` fills for
  * point-in-time recovery. It consists of base backups (the full state as of one slot) and log segments (`.part` files,
  * each with the chosen values of a range of slots). A recovery window is a stretch of log without gaps that starts at a
  * base backup: any point in it can be restored.
@@ -23,7 +23,9 @@ import {
   recoveryWindowsOf,
 } from './recovery-windows.js';
 
-export type BackupHeader = Omit<BaseBackup, 'name' | 'bytes'>;
+export interface BackupHeader extends Omit<BaseBackup, 'name' | 'bytes'> {
+  readonly clusterId?: ClusterId | undefined;
+}
 
 /** Reads the backups of one service. The methods throw an ArchiveError for bytes that are not an intact backup. */
 export interface BackupFormat {
@@ -58,23 +60,61 @@ export interface ArchiveReport extends ArchiveFiles {
   readonly windows: readonly RecoveryWindow[];
 }
 
-/** @throws ArchiveError no-archive, newer-format, other-cluster */
-export async function readArchive(directory: ArchiveDirectory, format: BackupFormat): Promise<ArchiveReport> {
-  const identity = await directory.identity();
-  if (identity === null) throw new ArchiveError('no-archive', `there is no archive in ${directory.path}`);
-  if (identity.service !== format.service)
+/**
+ * @param knownDamage is given by those who report on an archive, or maintain it. These files are then left out, and so are
+ *   those that cannot be read. A restore or a purge gives none: it must fail at a read error, and not go on without the file
+ * @throws ArchiveError no-archive, newer-format, other-cluster
+ */
+export async function readArchive(
+  directory: ArchiveDirectory,
+  format: BackupFormat,
+  knownDamage?: readonly DamagedFile[],
+): Promise<ArchiveReport> {
+  const service = await directory.service();
+  if (service === null && !(await directory.hasData()))
+    throw new ArchiveError('no-archive', `there is no archive in ${directory.path}`);
+  if (service !== null && service !== format.service)
     throw new ArchiveError(
       'other-cluster',
-      `${directory.path} is an archive of ${identity.service}, not of ${format.service}`,
+      `${directory.path} is an archive of ${service}, not of ${format.service}`,
     );
   // The progress comes first, so that the listing has the slot that it reports.
   const progress = await directory.readProgress();
   const files = await retryIfFileRemoved(async () =>
-    readFiles(directory, await directory.list(), (base) => readBase(directory, format, base)),
+    readFiles(directory, await directory.list(), (base) => readBase(directory, format, base), knownDamage),
   );
   const windows = recoveryWindowsOf(files.bases, files.segments, progress);
   const reachedSlot = progress?.slot ?? 0;
-  return { ...files, clusterId: identity.clusterId, reachedSlot, logWindows: windows, windows };
+  const clusterId = await readClusterId(directory, format);
+  return { ...files, clusterId, reachedSlot, logWindows: windows, windows };
+}
+
+/** The cluster that the archive belongs to, by the identity file or else by the newest file that shows it. Empty if none does. */
+export async function readClusterId(
+  directory: ArchiveDirectory,
+  format: BackupFormat | null,
+): Promise<ClusterId> {
+  const identity = await directory.identity();
+  if (identity !== null) return identity.clusterId;
+  const { bases, segments } = await directory.list();
+  const originOf = async (segment: SegmentName): Promise<ClusterId | undefined> => {
+    for await (const item of readSegment(directory, segment))
+      if (item.type === 'origin') return item.clusterId;
+    return undefined;
+  };
+  const readers = [
+    ...segments.map((segment) => () => originOf(segment)),
+    ...bases.map(
+      ({ name }) =>
+        async () =>
+          (await format?.readHeader(directory.read(name)))?.clusterId,
+    ),
+  ];
+  for (const read of readers.reverse()) {
+    const clusterId = await read().catch(() => undefined);
+    if (clusterId !== undefined) return clusterId;
+  }
+  return '';
 }
 
 /**
@@ -91,11 +131,12 @@ export async function retryIfFileRemoved<T>(read: () => Promise<T>): Promise<T> 
   }
 }
 
-/** Describes the listed files from their first or last bytes. */
+/** Describes the listed files from their first or last bytes. `knownDamage` is as in readArchive(). */
 export async function readFiles(
   directory: ArchiveDirectory,
   listing: Listing,
   describeBase: (base: BaseBackupName) => Promise<BaseBackup>,
+  knownDamage?: readonly DamagedFile[],
 ): Promise<ArchiveFiles> {
   const damagedFiles: DamagedFile[] = [];
   const readUsable = async <N extends { name: string }, T>(
@@ -104,11 +145,14 @@ export async function readFiles(
   ): Promise<T[]> => {
     const usable: T[] = [];
     for (const file of files) {
+      const known = knownDamage?.find(({ name }) => name === file.name);
       try {
-        usable.push(await read(file));
+        if (known === undefined) usable.push(await read(file));
+        else damagedFiles.push({ name: known.name, reason: known.reason });
       } catch (error) {
-        if (!(error instanceof ArchiveError)) throw error;
-        damagedFiles.push({ name: file.name, reason: error.message });
+        const isUnreadable = knownDamage !== undefined && !isMissing(error);
+        if (!(error instanceof ArchiveError || isUnreadable)) throw error;
+        damagedFiles.push({ name: file.name, reason: fsErrorReason(error) });
       }
     }
     return usable;
@@ -117,49 +161,6 @@ export async function readFiles(
   const segments = await readUsable(listing.segments, (segment) => readSegmentSummary(directory, segment));
   const bytes = [...bases, ...segments].reduce((sum, each) => sum + each.bytes, 0);
   return { bases, segments, damagedFiles, bytes };
-}
-
-export interface FileCheck {
-  readonly name: string;
-  /** Throws if the file is damaged. */
-  readonly check: () => Promise<unknown>;
-}
-
-/**
- * Reads every file to its end, and calls `onFile` after each.
- * @param otherChecks those of the service's own files
- */
-export async function findDamagedFiles(
-  directory: ArchiveDirectory,
-  format: BackupFormat,
-  onFile: (done: number, total: number) => void,
-  otherChecks: readonly FileCheck[] = [],
-): Promise<DamagedFile[]> {
-  const { bases, segments } = await directory.list();
-  const damagedFiles: DamagedFile[] = [];
-  const fileChecks: readonly FileCheck[] = [
-    ...otherChecks,
-    ...bases.map((base) => ({
-      name: base.name,
-      check: async () => checkBaseSlot(await format.verify(directory.read(base.name)), base),
-    })),
-    ...segments.map((segment) => ({
-      name: segment.name,
-      check: () => readToEnd(readSegment(directory, segment)),
-    })),
-  ];
-  for (const [i, { name, check }] of fileChecks.entries()) {
-    try {
-      await check();
-    } catch (error) {
-      // The file was merged with others, or removed, after the directory was listed.
-      if (isMissing(error)) continue;
-      // An unreadable file counts as damaged, too.
-      damagedFiles.push({ name, reason: fsErrorReason(error) });
-    }
-    onFile(i + 1, fileChecks.length);
-  }
-  return damagedFiles;
 }
 
 export async function readToEnd(items: AsyncIterable<unknown>): Promise<void> {
@@ -175,12 +176,12 @@ export async function readBase(
   format: BackupFormat,
   base: BaseBackupName,
 ): Promise<BaseBackup> {
-  const header = await format.readHeader(directory.read(base.name));
+  const { clusterId: _, ...header } = await format.readHeader(directory.read(base.name));
   checkBaseSlot(header, base);
   return { ...header, name: base.name, bytes: await directory.size(base.name) };
 }
 
-function checkBaseSlot(header: BackupHeader, { slot }: BaseBackupName): void {
+export function checkBaseSlot(header: BackupHeader, { slot }: BaseBackupName): void {
   if (header.slot !== slot)
     throw new ArchiveError('damaged', 'the backup is damaged: its header belongs to another backup');
 }

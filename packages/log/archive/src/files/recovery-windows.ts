@@ -61,16 +61,35 @@ export function recoveryWindowsOf(
         bases: chain.bases,
         segments: chain.segments,
         lastSlot: chain.last,
-        revision: maxOf(files, 'revision'),
+        // A segment that was fetched again may know neither its revision nor its time.
+        revision: Math.max(maxOf(files, 'revision'), progressApplies ? progress.revision : 0),
         mayHaveLaterRevisions: chain.segments.at(-1)?.revision === 0,
         // Later base backups are ignored, because their replica's clock may have been fast.
         completeMs: Math.max(
           progressApplies ? progress.completeMs : 0,
           chain.bases[0]?.wallMs ?? 0,
-          chain.segments.at(-1)?.completeMs ?? 0,
+          chain.segments.findLast(({ completeMs }) => completeMs > 0)?.completeMs ?? 0,
         ),
       };
     });
+}
+
+/** Consecutive slots. */
+export interface SlotRange {
+  readonly first: Slot;
+  readonly last: Slot;
+}
+
+/** The parts of `range` that no segment has, in ascending order. */
+export function holesIn(range: SlotRange, segments: readonly SlotRange[]): SlotRange[] {
+  const holes: SlotRange[] = [];
+  let next = range.first;
+  for (const { first, last } of segments.toSorted((a, b) => a.first - b.first)) {
+    if (first > range.last) break;
+    if (first > next) holes.push({ first: next, last: first - 1 });
+    next = Math.max(next, last + 1);
+  }
+  return next > range.last ? holes : [...holes, { first: next, last: range.last }];
 }
 
 /** A log of this size is replayed within a minute or two. */

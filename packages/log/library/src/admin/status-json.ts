@@ -2,6 +2,9 @@
 import type { HostStatus, TlsReport } from '@kvd/host';
 import type { MachineReplica } from '@kvd/machine';
 
+/** Less is ordinary clock drift. */
+const REPORTED_AHEAD_MS_MIN = 500;
+
 export interface LogHostStatus extends HostStatus {
   /** The version of kvd. */
   readonly release: string;
@@ -17,6 +20,7 @@ export function statusJson(replica: MachineReplica, host: LogHostStatus): object
   const { whyNotReady: _whyNotReady, stateHash: _stateHash, ...log } = replica.log.status();
   const { ready, reason, index, firstIndex, snapshotIndex, snapshotError, version, members } =
     replica.status();
+  const timeAheadMs = replica.clock.aheadMs;
   const memberOf = (id: number) => members.find((member) => member.id === id);
   const { release, dataLevel, roomLeftBytes, twins, repairs, unrepairedDamage, tls } = host;
   return {
@@ -30,6 +34,7 @@ export function statusJson(replica: MachineReplica, host: LogHostStatus): object
     // For archivers. `cutThrough` does not show the history before a gap in the log.
     logKeptFrom: replica.log.heldSlots.truncatedThrough + 1,
     wallMs: Date.now(),
+    ...(timeAheadMs >= REPORTED_AHEAD_MS_MIN && { timeAheadMs }),
     // A witness runs no machine.
     ...(replica.state !== null && {
       index,

@@ -18,7 +18,7 @@ const BACKUPS: BackupFormat = {
 export const ARCHIVED_LOG: ArchivedService = {
   backups: BACKUPS,
   revisionName: 'index',
-  read: (directory) => readArchive(directory, BACKUPS),
+  read: (directory, knownDamage) => readArchive(directory, BACKUPS, knownDamage),
   purges: null,
 };
 
@@ -36,6 +36,7 @@ async function readHeader(
           revision: head.index,
           wallMs: head.timeMs,
           version: String(head.version),
+          clusterId: head.configurations.at(-1)?.configuration.clusterId,
         };
       if (extent === 'beginning') break;
     }

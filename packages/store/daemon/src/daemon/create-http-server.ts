@@ -74,7 +74,8 @@ function createRouteTargets(
       state,
       version,
       status: () => replica.status(),
-      wallMs: Date.now,
+      // The agreed time, so that one wrong clock does not misdate a backup or an archive.
+      wallMs: () => monitors.logClock.peekMs(),
       comparisons: replica,
     }),
     // GET /v1/log streams the Paxos log to archivers. INTERNAL_TOKEN has the replica's own permissions.

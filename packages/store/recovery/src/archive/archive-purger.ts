@@ -14,6 +14,7 @@ import {
   type BaseBackupName,
   readBase,
   readSegment,
+  retryIfFileRemoved,
   type SegmentName,
   stampOf,
   writeSegmentTail,
@@ -28,12 +29,13 @@ import { ifDamaged } from './damage.js';
 import {
   EMPTY_PURGE_RECORD,
   isPurgeOutstanding,
+  PURGE_RECORD,
   type PurgeRecord,
   readPurgeRecord,
   writePurgeRecord,
 } from './purge-record.js';
 import { redactArchive } from './redaction/redact-archive.js';
-import { readErasureList } from './redaction/redactor.js';
+import { ERASURE_LIST, readErasureList } from './redaction/redactor.js';
 
 export type PurgeOutcome =
   /** Nothing was to be replaced: the archive began after the erasures, or the erase commands were rejected. */
@@ -53,6 +55,8 @@ export class ArchivePurger {
   #record: PurgeRecord;
   /** The last write of the record. The log stream and a purge both update it, and their writes must not overlap. */
   #writing: Promise<unknown> = Promise.resolve();
+  /** The files that were lost, until repair() has returned them. */
+  readonly #rebuilt: string[] = [];
 
   private constructor(
     private readonly directory: ArchiveDirectory,
@@ -61,19 +65,36 @@ export class ArchivePurger {
     this.#record = record;
   }
 
-  /** @throws ArchiveError damaged: the purge record is damaged */
   static async open(directory: ArchiveDirectory): Promise<ArchivePurger> {
-    const record = await readPurgeRecord(directory);
-    const purger = new ArchivePurger(directory, record ?? EMPTY_PURGE_RECORD);
-    const { bases, segments } = await directory.list();
-    const base = bases.at(-1);
-    if (record === null ? base === undefined && segments.length === 0 : await isCurrent(directory, record))
-      return purger;
-    // An earlier release has written to the archive, or the record or the list of erasures has been lost.
-    const eraseSlot = await lastEraseSlot(directory, segments, base?.slot ?? 0);
-    const unpurged = base === undefined ? [] : await erasuresOfBase(directory, base);
-    await purger.#update(() => ({ eraseSlot, unpurged, purgedThrough: 0, outstandingSinceMs: 0 }));
+    const stored = await readPurgeRecord(directory);
+    const purger = new ArchivePurger(directory, await loadPurgeRecord(directory));
+    const isLost = stored === null && (await directory.modifiedMs(PURGE_RECORD)) !== null;
+    if (isLost) purger.#rebuilt.push(PURGE_RECORD);
+    if (stored !== null && !(await isCurrent(directory, stored))) purger.#rebuilt.push(ERASURE_LIST);
+    if (stored === null || purger.#rebuilt.length > 0) await purger.#update(() => ({}));
     return purger;
+  }
+
+  /**
+   * Writes the record again if it is lost. If the list of erasures is, another purge becomes outstanding, which rebuilds it.
+   * Returns the names of those files, also if open() has found them lost. Must not run during a purge.
+   */
+  async repair(): Promise<readonly string[]> {
+    if ((await readPurgeRecord(this.directory)) === null) {
+      await this.#update(() => ({}));
+      this.#rebuilt.push(PURGE_RECORD);
+    }
+    if (!(await isCurrent(this.directory, this.#record))) {
+      const found = await findErasures(this.directory);
+      const lastId = found.unpurged.at(-1)?.id ?? 0;
+      await this.#update(({ eraseSlot, unpurged }) => ({
+        ...found,
+        eraseSlot: Math.max(eraseSlot, found.eraseSlot),
+        unpurged: [...found.unpurged, ...unpurged.filter(({ id }) => id > lastId)],
+      }));
+      this.#rebuilt.push(ERASURE_LIST);
+    }
+    return this.#rebuilt.splice(0);
   }
 
   get purgedThrough(): ErasureId {
@@ -117,7 +138,8 @@ export class ArchivePurger {
   async onEntry(slot: Slot, value: Value): Promise<void> {
     if (!hasEraseCommand(value)) return;
     await this.#update((record) => ({
-      eraseSlot: slot,
+      // A slot that is fetched again may precede the last erase command.
+      eraseSlot: Math.max(slot, record.eraseSlot),
       ...outstandingSince(record, stampOf(value)?.wallMs),
     }));
   }
@@ -200,6 +222,26 @@ export class ArchivePurger {
     this.#writing = written.catch(() => undefined);
     return written;
   }
+}
+
+/** The record in the archive. If that or the list of erasures is lost, or an earlier release has written since, it is rebuilt in memory. */
+export async function loadPurgeRecord(directory: ArchiveDirectory): Promise<PurgeRecord> {
+  const stored = await readPurgeRecord(directory);
+  if (stored !== null && (await isCurrent(directory, stored))) return stored;
+  return { ...(stored ?? EMPTY_PURGE_RECORD), ...(await findErasures(directory)) };
+}
+
+/** What the last base backup and the log after it show. All of these erasures count as not purged. */
+function findErasures(
+  directory: ArchiveDirectory,
+): Promise<Pick<PurgeRecord, 'eraseSlot' | 'unpurged' | 'purgedThrough' | 'outstandingSinceMs'>> {
+  return retryIfFileRemoved(async () => {
+    const { bases, segments } = await directory.list();
+    const base = bases.at(-1);
+    const eraseSlot = await lastEraseSlot(directory, segments, base?.slot ?? 0);
+    const unpurged = base === undefined ? [] : await erasuresOfBase(directory, base);
+    return { eraseSlot, unpurged, purgedThrough: 0, outstandingSinceMs: 0 };
+  });
 }
 
 /** False if the record counts an erasure as purged that the redacted files or their list may not reflect. */

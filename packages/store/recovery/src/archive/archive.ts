@@ -2,16 +2,19 @@
 import {
   type ArchiveDirectory,
   ArchiveError,
+  type ArchiveReader,
   type ArchiveReport,
   type BackupFormat,
   type BackupHeader as BaseHeader,
-  findDamagedFiles,
+  type DamagedFile,
   readArchive,
   readFiles,
   readToEnd,
   type RecoveryWindow,
   recoveryWindowsOf,
   retryIfFileRemoved,
+  type Verified,
+  verifyArchive,
 } from '@kvd/archive';
 import { BackupError } from '../errors.js';
 import { BackupDecoder } from '../backup/backup-decoder.js';
@@ -33,16 +36,36 @@ export const STORE_BACKUPS: BackupFormat = {
   verify: (chunks) => checkBackup(chunks).then(({ header }) => baseHeaderOf(header), rethrowAsArchiveError),
 };
 
-/** @throws ArchiveError no-archive, newer-format, other-cluster */
-export async function readStoreArchive(directory: ArchiveDirectory): Promise<StoreArchiveReport> {
+export const STORE_ARCHIVE: ArchiveReader<StoreArchiveReport> = {
+  backups: STORE_BACKUPS,
+  read: readStoreArchive,
+  ownChecks: async (directory) => {
+    const { bases, segments } = await listRedacted(directory);
+    return [...bases, ...segments].map(({ name }) => ({
+      name,
+      check: () => readToEnd(readEffects(directory, name)),
+    }));
+  },
+};
+
+/** `knownDamage` is as in readArchive(). @throws ArchiveError no-archive, newer-format, other-cluster */
+export async function readStoreArchive(
+  directory: ArchiveDirectory,
+  knownDamage?: readonly DamagedFile[],
+): Promise<StoreArchiveReport> {
   // In this order, because a purge writes the redacted files before it deletes the others.
-  const log = await readArchive(directory, STORE_BACKUPS);
+  const log = await readArchive(directory, STORE_BACKUPS, knownDamage);
   const redacted = await retryIfFileRemoved(async () =>
-    readFiles(directory, await listRedacted(directory), async (base) => ({
-      ...base,
-      ...(await readRedactedHeader(directory, base.name)),
-      bytes: await directory.size(base.name),
-    })),
+    readFiles(
+      directory,
+      await listRedacted(directory),
+      async (base) => ({
+        ...base,
+        ...(await readRedactedHeader(directory, base.name)),
+        bytes: await directory.size(base.name),
+      }),
+      knownDamage,
+    ),
   );
   const redactedWindows = recoveryWindowsOf(redacted.bases, redacted.segments);
   return {
@@ -57,27 +80,19 @@ export async function readStoreArchive(directory: ArchiveDirectory): Promise<Sto
 }
 
 /**
- * Reads every file to its end, and calls `onFile` after each.
+ * Reads the files to their ends, the newest first and at most `bytesMax`, and calls `onFile` after each.
  * @throws ArchiveError no-archive, newer-format, other-cluster
  */
 export async function checkStoreArchive(
   directory: ArchiveDirectory,
   onFile: (done: number, total: number) => void,
-): Promise<StoreArchiveReport> {
-  const report = await readStoreArchive(directory);
-  const { bases, segments } = await listRedacted(directory);
-  const isListLost = bases.length > 0 && (await readErasureList(directory)).length === 0;
-  const redactedChecks = [...bases, ...segments].map(({ name }) => ({
-    name,
-    check: () => readToEnd(readEffects(directory, name)),
-  }));
-  const damagedFiles = await findDamagedFiles(directory, STORE_BACKUPS, onFile, redactedChecks);
-  if (isListLost)
-    damagedFiles.unshift({
-      name: ERASURE_LIST,
-      reason: 'it is missing or damaged; restart archive run to rebuild it',
-    });
-  return { ...report, damagedFiles };
+  bytesMax = Number.POSITIVE_INFINITY,
+): Promise<Verified<StoreArchiveReport>> {
+  const report = await verifyArchive(directory, STORE_ARCHIVE, { onFile, bytesMax });
+  const { bases } = await listRedacted(directory);
+  if (bases.length === 0 || (await readErasureList(directory)).length > 0) return report;
+  const list = { name: ERASURE_LIST, reason: 'it is missing or damaged; archive run rebuilds it' };
+  return { ...report, damagedFiles: [list, ...report.damagedFiles] };
 }
 
 async function readBackupHeader(chunks: AsyncIterable<Buffer>): Promise<BackupHeader> {
@@ -89,8 +104,8 @@ async function readBackupHeader(chunks: AsyncIterable<Buffer>): Promise<BackupHe
   throw new BackupError('damaged', 'the backup is damaged: its header is missing');
 }
 
-function baseHeaderOf({ head, wallMs, version }: BackupHeader): BaseHeader {
-  return { slot: head.appliedThrough, revision: head.revision, wallMs, version };
+function baseHeaderOf({ head, wallMs, version, clusterId }: BackupHeader): BaseHeader {
+  return { slot: head.appliedThrough, revision: head.revision, wallMs, version, clusterId };
 }
 
 function rethrowAsArchiveError(error: unknown): never {

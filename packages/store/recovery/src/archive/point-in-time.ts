@@ -34,7 +34,7 @@ import {
 import { DEFAULT_REVISION_STEP, SLOT_STEP } from '../bootstrap/convert-snapshot.js';
 import { restorePointOf } from '../erasure/reapply-erasures.js';
 import { ifDamaged, isDamage } from './damage.js';
-import { readPurgeRecord } from './purge-record.js';
+import { loadPurgeRecord } from './archive-purger.js';
 import { readErasureList } from './redaction/redactor.js';
 import { restoreEffects } from './redaction/restore-effects.js';
 import { slotsAt } from './time-lookup.js';
@@ -120,10 +120,10 @@ export async function unpurgedErasures(
   const directory = new ArchiveDirectory(path);
   // The bases are read first, because a base's erasures are recorded before it gets its name.
   const { clusterId, bases } = await readStoreArchive(directory);
-  const record = await readPurgeRecord(directory);
-  const eraseSlot = record?.eraseSlot ?? 0;
+  const record = await loadPurgeRecord(directory);
+  const { eraseSlot } = record;
   // The list is read last, because a purge adds an erasure to it before it removes that erasure from the record.
-  const unpurged = [...(record?.unpurged ?? []), ...(await readErasureList(directory))];
+  const unpurged = [...record.unpurged, ...(await readErasureList(directory))];
   // A restore to a revision may stop in the middle of `afterSlot`.
   const needsReplay = eraseSlot > 0 && eraseSlot >= afterSlot;
   const replayed = needsReplay
@@ -234,7 +234,10 @@ async function replayToTarget(
   }
 }
 
-/** If a base backup is damaged, falls back to the previous one, which yields the same state with more of the log. */
+/**
+ * If a base backup is damaged, falls back to the previous one, which yields the same state with more of the log.
+ * If that log is damaged, a base backup may have been taken at the target itself.
+ */
 async function replayFrom(
   directory: ArchiveDirectory,
   { base: plannedBase, window }: RestorePlan,
@@ -242,17 +245,26 @@ async function replayFrom(
   scratchPath: string,
   onProgress: BackupProgress | undefined,
 ): Promise<ArchiveReplayResult> {
-  const bases = window.bases.filter(({ slot }) => slot <= plannedBase.slot).reverse();
-  for (const [i, base] of bases.entries()) {
+  const earlier = window.bases.filter(({ slot }) => slot <= plannedBase.slot).reverse();
+  const atTarget = window.bases.filter(
+    ({ revision, slot }) => slot > plannedBase.slot && (revision === target.revision || slot === target.slot),
+  );
+  let failure: unknown = new ArchiveError('out-of-range', 'the archive has no base backup yet');
+  let isLogDamaged = false;
+  for (const [i, base] of [...earlier, ...atTarget].entries()) {
+    if (isLogDamaged && earlier.includes(base)) continue;
     try {
       const path = join(scratchPath, String(i));
       if (isRedacted(base)) return await restoreEffects(directory, { base, window }, target, path);
       return await replayArchive(directory, { base, window }, target, path, onProgress);
     } catch (error) {
-      if (!(error instanceof BackupError) || i === bases.length - 1) throw error;
+      const isOfLog = error instanceof ArchiveError && error.kind === 'damaged';
+      if (!(isOfLog || error instanceof BackupError)) throw error;
+      isLogDamaged ||= isOfLog;
+      failure = error;
     }
   }
-  throw new ArchiveError('out-of-range', 'the archive has no base backup yet');
+  throw failure;
 }
 
 /**

@@ -2,11 +2,11 @@
  * The file `purge.json` of an archive, which records what the archiver knows about erasures. It is always written
  * before the files that it describes, so after a crash it may overstate the outstanding work, but never understates it.
  */
-import { type ArchiveDirectory, ArchiveError, isMissing } from '@kvd/archive';
+import type { ArchiveDirectory } from '@kvd/archive';
 import type { Slot } from '@kvd/paxos';
 import { type Erasure, type ErasureId, erasureJson, KvdError, readErasure } from '@kvd/store-protocol';
 
-const PURGE_RECORD = 'purge.json';
+export const PURGE_RECORD = 'purge.json';
 
 export interface PurgeRecord {
   /** No file of the archive contains a value that this erasure or an earlier one has erased. */
@@ -40,15 +40,10 @@ export function isPurgeOutstanding({ eraseSlot, unpurged }: PurgeRecord): boolea
   return eraseSlot > 0 || unpurged.length > 0;
 }
 
-/**
- * Returns null if there is no such file.
- * @throws ArchiveError damaged
- */
+/** Returns null if the file is missing or damaged. loadPurgeRecord() then rebuilds the record. */
 export async function readPurgeRecord(directory: ArchiveDirectory): Promise<PurgeRecord | null> {
   try {
-    const chunks: Buffer[] = [];
-    for await (const chunk of directory.read(PURGE_RECORD)) chunks.push(chunk);
-    const json: Record<string, unknown> = { ...JSON.parse(Buffer.concat(chunks).toString()) };
+    const json = await directory.readJson(PURGE_RECORD);
     const { purgedThrough, eraseSlot, unpurged, shortenedToSlot } = json;
     const { purgedThroughSlot = shortenedToSlot, outstandingSinceMs = 0, redactedThrough = 0 } = json;
     if (
@@ -70,18 +65,14 @@ export async function readPurgeRecord(directory: ArchiveDirectory): Promise<Purg
         unpurged: unpurged.map((each) => readErasure(each)),
       };
   } catch (error) {
-    if (isMissing(error)) return null;
-    if (!(error instanceof SyntaxError || error instanceof KvdError)) throw error;
+    if (!(error instanceof KvdError)) throw error;
   }
-  throw new ArchiveError(
-    'damaged',
-    `${PURGE_RECORD} is damaged: delete it, and kvctl archive run rebuilds it`,
-  );
+  return null;
 }
 
 export function writePurgeRecord(directory: ArchiveDirectory, record: PurgeRecord): Promise<void> {
   const json = { ...record, unpurged: record.unpurged.map((erasure) => erasureJson(erasure)) };
-  return directory.write(PURGE_RECORD, [Buffer.from(`${JSON.stringify(json)}\n`)]);
+  return directory.writeJson(PURGE_RECORD, json);
 }
 
 function isCount(value: unknown): value is number {

@@ -3,7 +3,7 @@ import type { ArchiveDirectory, ArchivedService, PurgeHooks, ReportArchiveEvent 
 import type { Slot, Value } from '@kvd/paxos';
 import { fsErrorReason } from '@kvd/store-protocol';
 import { erasuresOfBackup } from '../backup/backup-source.js';
-import { readStoreArchive, STORE_BACKUPS } from './archive.js';
+import { STORE_ARCHIVE } from './archive.js';
 import { ArchivePurger } from './archive-purger.js';
 import { removeScratch } from './redaction/redacted-files.js';
 
@@ -32,14 +32,14 @@ export interface ArchivedStore extends ArchivedService {
   readonly purges: PurgeHooks & { readonly metrics: PurgeMetrics };
 }
 
-/** The caller must hold the archive's lock. @throws ArchiveError damaged: the purge record is damaged */
+/** The caller must hold the archive's lock. */
 export async function openArchivedStore(
   directory: ArchiveDirectory,
   options: PurgeOptions,
 ): Promise<ArchivedStore> {
   await removeScratch(directory);
   const purges = new PurgeScheduler(await ArchivePurger.open(directory), options);
-  return { backups: STORE_BACKUPS, revisionName: 'revision', read: readStoreArchive, purges };
+  return { ...STORE_ARCHIVE, revisionName: 'revision', purges };
 }
 
 class PurgeScheduler implements PurgeHooks {
@@ -99,6 +99,10 @@ class PurgeScheduler implements PurgeHooks {
       'the erase commands erased nothing: the archive is unchanged',
     );
     return false;
+  }
+
+  repair(): Promise<readonly string[]> {
+    return this.purger.repair();
   }
 
   isDue(baseSlot: Slot): boolean {

@@ -2,7 +2,7 @@
 import type { ReplicaClient } from '@kvd/archive';
 import { fetchBytes } from '../backup/fetch-bytes.js';
 import { httpCall } from '../http.js';
-import { type ClusterAccess, fetchEndpointReports, fetchReplicaReports } from '../replicas.js';
+import { type ClusterAccess, fetchReplicaReports } from '../replicas.js';
 
 /** How long to wait for the other replicas once one has responded. */
 const STRAGGLERS_MS_MAX = 1_000;
@@ -11,7 +11,6 @@ export function createReplicaClient({ timeoutMs, tls }: Omit<ClusterAccess, 'end
   return {
     statuses: (addresses) =>
       fetchReplicaReports(addresses, timeoutMs, Math.min(timeoutMs, STRAGGLERS_MS_MAX), tls),
-    status: async (address) => (await fetchEndpointReports([address], timeoutMs, timeoutMs, tls))[0],
     download: (address, path, signal) => fetchBytes(address, path, { timeoutMs, tls, signal }),
     post: (address, path, stop) => httpCall('POST', address, path, timeoutMs, undefined, { tls, stop }),
   };

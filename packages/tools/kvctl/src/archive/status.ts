@@ -1,25 +1,21 @@
 /** Runs `kvctl archive status` and `kvctl archive check`. */
-import { ArchiveDirectory, type ArchiveReport, findDamagedFiles } from '@kvd/archive';
+import { ArchiveDirectory, type ArchiveReport, type Verified, verifyArchive } from '@kvd/archive';
 import { ARCHIVED_LOG } from '@kvd/log-library/archive';
-import {
-  checkStoreArchive,
-  EMPTY_PURGE_RECORD,
-  isPurgeOutstanding,
-  readPurgeRecord,
-  readStoreArchive,
-} from '@kvd/recovery';
+import { checkStoreArchive, isPurgeOutstanding, loadPurgeRecord } from '@kvd/recovery';
 import { EXIT, type ExitCode, refused } from '../errors.js';
 import { timeOf } from '../io/entries.js';
 import { fieldsTable } from '../io/fitted-table.js';
 import type { Output } from '../io/output.js';
 import { withProgress } from '../io/progress.js';
 
-/** `full` reads every file to its end. */
-type Depth = 'summary' | 'full';
+/** How much is read to the end, beginning with the newest files. */
+const VERIFIED_BYTES_MAX = { summary: 128 * 1024 * 1024, full: Number.POSITIVE_INFINITY };
+type Depth = keyof typeof VERIFIED_BYTES_MAX;
+type OnFile = (done: number, total: number) => void;
 
 /** An archive, with what only its service has to say. */
 interface Description {
-  readonly report: ArchiveReport;
+  readonly report: Verified<ArchiveReport>;
   readonly revisionName: string;
   readonly fields: object;
   readonly lines: readonly string[];
@@ -32,8 +28,10 @@ interface Description {
 export async function printStatus(out: Output, path: string, depth: Depth): Promise<ExitCode> {
   const directory = new ArchiveDirectory(path);
   const describe = (await isLogArchive(directory)) ? describeLog : describeStore;
-  const { report, revisionName, ...own } = await describe(directory, depth);
-  const { clusterId, windows, bytes, damagedFiles } = report;
+  const { report, revisionName, ...own } = await withProgress('checking', 'files', (onFile) =>
+    describe(directory, onFile, VERIFIED_BYTES_MAX[depth]),
+  );
+  const { clusterId, windows, bytes, damagedFiles, unreadFiles } = report;
   const last = windows.at(-1);
   const revision = last?.revision ?? null;
   const fields = {
@@ -55,9 +53,15 @@ export async function printStatus(out: Output, path: string, depth: Depth): Prom
         : `GAP: nothing between ${from} and ${to} can be restored (after ${revisionName} ${afterRevision}, before ${beforeRevision})`,
     ),
     ...damagedFiles.map(({ name, reason }) => `DAMAGED: ${name}: ${reason.replace(`${name}: `, '')}`),
+    ...(unreadFiles === 0
+      ? []
+      : [`not verified: ${unreadFiles} large or older files, which kvctl archive check reads`]),
   ];
   // The JSON has `revision` for both services, so that one script can monitor either.
-  await out.result({ ...fields, revision, ...own.fields, gaps, damages: damagedFiles }, lines.join('\n'));
+  await out.result(
+    { ...fields, revision, ...own.fields, gaps, damages: damagedFiles, unreadFiles },
+    lines.join('\n'),
+  );
   return damagedFiles.length === 0 && last !== undefined && gaps.length === 0 ? EXIT.done : EXIT.negative;
 }
 
@@ -70,31 +74,27 @@ export async function refuseLogArchive(path: string): Promise<void> {
 }
 
 async function isLogArchive(directory: ArchiveDirectory): Promise<boolean> {
-  return (await directory.identity())?.service === 'kvd/log';
+  return (await directory.service()) === 'kvd/log';
 }
 
-async function describeLog(directory: ArchiveDirectory, depth: Depth): Promise<Description> {
-  const { backups, read, revisionName } = ARCHIVED_LOG;
-  const report = await read(directory);
-  const damagedFiles =
-    depth === 'full'
-      ? await withProgress('checking', 'files', (onFile) => findDamagedFiles(directory, backups, onFile))
-      : report.damagedFiles;
-  return {
-    report: { ...report, damagedFiles },
-    revisionName,
-    fields: { service: backups.service },
-    lines: [],
-  };
+async function describeLog(
+  directory: ArchiveDirectory,
+  onFile: OnFile,
+  bytesMax: number,
+): Promise<Description> {
+  const { backups, revisionName } = ARCHIVED_LOG;
+  const report = await verifyArchive(directory, ARCHIVED_LOG, { onFile, bytesMax });
+  return { report, revisionName, fields: { service: backups.service }, lines: [] };
 }
 
-async function describeStore(directory: ArchiveDirectory, depth: Depth): Promise<Description> {
-  const report =
-    depth === 'full'
-      ? await withProgress('checking', 'files', (onFile) => checkStoreArchive(directory, onFile))
-      : await readStoreArchive(directory);
+async function describeStore(
+  directory: ArchiveDirectory,
+  onFile: OnFile,
+  bytesMax: number,
+): Promise<Description> {
+  const report = await checkStoreArchive(directory, onFile, bytesMax);
   const firstBase = report.windows[0]?.bases[0];
-  const record = (await readPurgeRecord(directory)) ?? EMPTY_PURGE_RECORD;
+  const record = await loadPurgeRecord(directory);
   const fields = {
     purgedThrough: record.purgedThrough,
     purgeOutstanding: isPurgeOutstanding(record),

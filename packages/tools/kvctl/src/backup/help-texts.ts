@@ -40,6 +40,10 @@ export const ARCHIVE_RUN_HELP = [
   'With --keep, the archiver takes a base backup every quarter of the period, unless nothing has ' +
     'changed. Older data is deleted in steps, so a deleted value leaves a running archive within one and ' +
     'a half periods and a few minutes.',
+  'Once a minute, the archiver looks for missing files, and rereads a part of the archive. It fetches what ' +
+    'is damaged or missing from a replica, or else takes a new base backup. Its events for that are damaged, ' +
+    'missing and repaired. When it is told to stop, it first saves what the cluster has acknowledged, or ' +
+    'reports the event unsaved after ten seconds.',
   'While the archiver is stopped, the replicas keep at most one day or 1 GiB of log for it. At 500 ' +
     'small writes per second, 1 GiB lasts about three hours. That log may not be larger than the ' +
     'remaining free disk space. After an erasure, they keep it only until the archiver has been offline ' +
@@ -61,6 +65,8 @@ export const ARCHIVE_RUN_HELP = [
 
 export const ARCHIVE_STATUS_HELP = [
   'Exits with 1 when a file is damaged, the archive has a gap, or nothing can be restored.',
+  'Verifies the newest 128 MiB, and also shows the damage that the archiver has found. unreadFiles counts ' +
+    'the other files, which kvctl archive check reads.',
   [
     'Fields of -o json about erasures:',
     '  purgeOutstanding         the files may still contain erased values',

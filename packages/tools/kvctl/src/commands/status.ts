@@ -39,6 +39,7 @@ const OPTIONAL_FIELDS = [
   'roomLeftBytes',
   'twins',
   'clockOffsetMs',
+  'timeAheadMs',
   'copying',
   'tls',
   'repairs',

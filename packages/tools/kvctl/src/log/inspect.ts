@@ -1,7 +1,7 @@
 /** Runs `kvctl inspect`. */
 import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { IDENTITY_FILE } from '@kvd/archive';
+import { ArchiveDirectory, IDENTITY_FILE } from '@kvd/archive';
 import { inspectLog, type LogInspection, storedEntries, type StoredEntriesOptions } from '@kvd/log-library';
 import { KvdError } from '@kvd/store-protocol';
 import { withScratchDirectory } from '../backup/scratch-directory.js';
@@ -34,7 +34,10 @@ export async function inspect(out: Output, { path, entries, from, ...args }: Ins
     return printInspection(out, await inspectLog({ backup }).catch(refuse));
   }
   return withScratchDirectory(args.scratch, 'inspect', async (scratch) => {
-    const source = existsSync(join(path, IDENTITY_FILE)) ? { archive: path } : { data: path, scratch };
+    const isArchive =
+      existsSync(join(path, IDENTITY_FILE)) ||
+      (await new ArchiveDirectory(path).hasData().catch(() => false));
+    const source = isArchive ? { archive: path } : { data: path, scratch };
     if (!entries) return printInspection(out, await inspectLog(source).catch(refuse));
     const failure = await printEntries(out, source, from);
     // The commands may be intact while another part is not.
