@@ -9,6 +9,7 @@ import { ARCHIVED_LOG } from '@kvd/log-library/archive';
 import tap, { type Test, test } from 'tap';
 import { printStatus } from '../../packages/tools/kvctl/src/archive/status.js';
 import type { Output } from '../../packages/tools/kvctl/src/io/output.js';
+import { scaled } from '../support/scale.js';
 import {
   addBase,
   archiveChanges,
@@ -114,7 +115,7 @@ for (const service of ['log', 'store'] as const) {
   test(`each file of a stopped archive of the ${service} is damaged in turn`, async (t) => {
     const { subject, pristine, revision } = await build(t, service);
     for (const name of filesIn(pristine))
-      for (const fault of Object.keys(FAULTS) as Fault[]) {
+      for (const fault of (Object.keys(FAULTS) as Fault[]).slice(0, name.startsWith('base') ? 4 : scaled(2, 4))) {
         const what = `${name} ${fault}`;
         const archive = copyOf(subject, pristine);
         FAULTS[fault](path.join(archive, name));

@@ -59,14 +59,12 @@ export async function storeSubject(t: Test): Promise<Subject & { erase(): Promis
   const kv = await cluster.connect();
   t.teardown(() => kv.close());
   await kv.put('secret', 'value');
-  let isErased = false;
   return {
     address: cluster.address(1),
     top,
     write: async () => (await kv.put('key', 'value')).revision,
     erase: async () => {
       await kv.erase({ key: 'secret' });
-      isErased = true;
     },
     // The restore compares its state with the replicas' hashes.
     replay: async (archive, revision) => {
@@ -74,7 +72,8 @@ export async function storeSubject(t: Test): Promise<Subject & { erase(): Promis
       const { revision: reached, appliedThrough } = restored.state;
       await restored.close();
       const { erasures } = await unpurgedErasures(archive, appliedThrough, { scratch: top });
-      if (isErased && erasures.length === 0) throw new Error('the restore does not know of the erasure');
+      // Only a point before the purge has a placeholder for the erased key.
+      if (restored.isRedacted && erasures.length === 0) throw new Error('the restore does not know of the erasure');
       return reached;
     },
   };

@@ -126,7 +126,9 @@ async function deleteExpired(
   const expired = expiredFilesOf(bases, segments, cutoffMs);
   if (oldestKept === undefined) {
     // The log before the first base backup stays for its period, because a copy of a lost earlier backup may exist.
-    const old = segments.filter((each) => expired.includes(each.name) && Math.max(each.completeMs, each.latestMs) <= cutoffMs);
+    const old = segments.filter(
+      (each) => expired.includes(each.name) && Math.max(each.completeMs, each.latestMs) <= cutoffMs,
+    );
     if (old.length > 0) await directory.remove(old.map(({ name }) => name));
     return;
   }

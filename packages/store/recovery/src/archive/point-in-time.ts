@@ -222,11 +222,21 @@ async function replayToTarget(
     const plan = planRestore(inRestoreOrder(report.logWindows, report.redactedWindows), target);
     const attemptPath = mkdtempSync(join(scratchPath, 'attempt-'));
     try {
-      return {
+      const replay = async (from: RestorePlan, path: string) => ({
         report,
-        base: plan.base,
-        result: await replayFrom(directory, plan, target, attemptPath, onProgress),
-      };
+        base: from.base,
+        result: await replayFrom(directory, from, target, path, onProgress),
+      });
+      return await replay(plan, attemptPath).catch((error: unknown) => {
+        // The redacted files end where the log begins, so both have that point.
+        const { revision = Number.POSITIVE_INFINITY } = target;
+        const isAlsoRedacted = report.redactedWindows.some(
+          (window) => (window.bases[0]?.revision ?? 0) <= revision && revision <= window.revision,
+        );
+        const isFileDamaged = error instanceof BackupError || (isDamage(error) && error.kind === 'damaged');
+        if (!isFileDamaged || isRedacted(plan.base) || !isAlsoRedacted) throw error;
+        return replay(planRestore(report.redactedWindows, target), mkdtempSync(join(attemptPath, 'redacted-')));
+      });
     } catch (error) {
       if (!isMissing(error)) throw error;
       rmSync(attemptPath, { recursive: true, force: true });
