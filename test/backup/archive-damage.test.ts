@@ -115,7 +115,10 @@ for (const service of ['log', 'store'] as const) {
   test(`each file of a stopped archive of the ${service} is damaged in turn`, async (t) => {
     const { subject, pristine, revision } = await build(t, service);
     for (const name of filesIn(pristine))
-      for (const fault of (Object.keys(FAULTS) as Fault[]).slice(0, name.startsWith('base') ? 4 : scaled(2, 4))) {
+      for (const fault of (Object.keys(FAULTS) as Fault[]).slice(
+        0,
+        name.startsWith('base') ? 4 : scaled(2, 4),
+      )) {
         const what = `${name} ${fault}`;
         const archive = copyOf(subject, pristine);
         FAULTS[fault](path.join(archive, name));

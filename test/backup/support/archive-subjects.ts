@@ -73,7 +73,8 @@ export async function storeSubject(t: Test): Promise<Subject & { erase(): Promis
       await restored.close();
       const { erasures } = await unpurgedErasures(archive, appliedThrough, { scratch: top });
       // Only a point before the purge has a placeholder for the erased key.
-      if (restored.isRedacted && erasures.length === 0) throw new Error('the restore does not know of the erasure');
+      if (restored.isRedacted && erasures.length === 0)
+        throw new Error('the restore does not know of the erasure');
       return reached;
     },
   };

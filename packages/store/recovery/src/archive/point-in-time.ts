@@ -235,7 +235,10 @@ async function replayToTarget(
         );
         const isFileDamaged = error instanceof BackupError || (isDamage(error) && error.kind === 'damaged');
         if (!isFileDamaged || isRedacted(plan.base) || !isAlsoRedacted) throw error;
-        return replay(planRestore(report.redactedWindows, target), mkdtempSync(join(attemptPath, 'redacted-')));
+        return replay(
+          planRestore(report.redactedWindows, target),
+          mkdtempSync(join(attemptPath, 'redacted-')),
+        );
       });
     } catch (error) {
       if (!isMissing(error)) throw error;
