@@ -17,7 +17,8 @@ import type { Jobs, ObservedJob } from './jobs.js';
 import { isWithin } from './programs.js';
 
 export interface Violation {
-  readonly rule: 1 | 2 | 3 | 4;
+  /** 5 is the promise about effects (effects/effect-trial.ts). */
+  readonly rule: 1 | 2 | 3 | 4 | 5;
   readonly message: string;
 }
 

@@ -3,7 +3,7 @@ import { seededRandom } from '../../../../support/random.js';
 import type { Deployment } from './deployment.js';
 import type { Violation } from './oracle.js';
 import { describeProgram, type Program, randomProgram } from './programs.js';
-import { type Choice, type Deviation, runTrial, type TrialResult } from './trial.js';
+import { type Choice, type Chooser, type Deviation, runTrial, type TrialResult } from './trial.js';
 
 /** The most deviations of each kind in a schedule, and of all kinds together. */
 export type Bounds = Readonly<Record<Deviation | 'total', number>>;
@@ -25,26 +25,33 @@ export type Search = AsyncGenerator<Finding | undefined>;
 /** The choice to make at each position that deviates. */
 type Schedule = ReadonlyMap<number, number>;
 
-/** A depth-first search that runs each schedule from the beginning, because a worker's state cannot be copied. */
 export async function* searchAll(deployment: Deployment, { programs, bounds }: Scope): Search {
-  for (const program of programs) {
-    const stack: { readonly schedule: Schedule; readonly left: Bounds }[] = [
-      { schedule: new Map(), left: bounds },
-    ];
-    for (let next = stack.pop(); next !== undefined; next = stack.pop()) {
-      const { schedule, left } = next;
-      const last = Math.max(-1, ...schedule.keys());
-      let position = -1;
-      const choose = (choices: readonly Choice[]): number => {
-        position += 1;
-        if (position > last)
-          for (const [index, { deviation }] of choices.entries())
-            if (isAllowed(left, deviation))
-              stack.push({ schedule: new Map(schedule).set(position, index), left: spend(left, deviation) });
-        return schedule.get(position) ?? 0;
-      };
-      yield findingOf(program, await runTrial(deployment, program, choose));
-    }
+  for (const program of programs)
+    yield* searchSchedules(describeProgram(program), bounds, (choose) => runTrial(deployment, program, choose));
+}
+
+/** A depth-first search that runs each schedule from the beginning, because a worker's state cannot be copied. */
+export async function* searchSchedules(
+  program: string,
+  bounds: Bounds,
+  run: (choose: Chooser) => Promise<TrialResult>,
+): Search {
+  const stack: { readonly schedule: Schedule; readonly left: Bounds }[] = [
+    { schedule: new Map(), left: bounds },
+  ];
+  for (let next = stack.pop(); next !== undefined; next = stack.pop()) {
+    const { schedule, left } = next;
+    const last = Math.max(-1, ...schedule.keys());
+    let position = -1;
+    const choose = (choices: readonly Choice[]): number => {
+      position += 1;
+      if (position > last)
+        for (const [index, { deviation }] of choices.entries())
+          if (isAllowed(left, deviation))
+            stack.push({ schedule: new Map(schedule).set(position, index), left: spend(left, deviation) });
+      return schedule.get(position) ?? 0;
+    };
+    yield findingOf(program, await run(choose));
   }
 }
 
@@ -73,7 +80,7 @@ export async function* searchAtRandom(deployment: Deployment, firstSeed: number,
       if (deviation !== undefined) left = spend(left, deviation);
       return index;
     };
-    const finding = findingOf(program, await runTrial(deployment, program, choose));
+    const finding = findingOf(describeProgram(program), await runTrial(deployment, program, choose));
     yield finding && { ...finding, program: `${finding.program}, with KVD_TEST_SEED=${seed}` };
   }
 }
@@ -86,6 +93,6 @@ function spend(left: Bounds, deviation: Deviation): Bounds {
   return { ...left, [deviation]: left[deviation] - 1, total: left.total - 1 };
 }
 
-function findingOf(program: Program, { violation, trace }: TrialResult): Finding | undefined {
-  return violation && { violation, trace, program: describeProgram(program) };
+function findingOf(program: string, { violation, trace }: TrialResult): Finding | undefined {
+  return violation && { violation, trace, program };
 }

@@ -1,0 +1,5 @@
+/** A workflow never hides an effect that it has not undone (docs/internals/WORKFLOWS.md, "The explorer"). */
+import { EFFECT_SCOPES, searchEffects } from './support/explorer/effects/effect-scopes.js';
+import { testSearch } from './support/explorer/scopes.js';
+
+for (const scope of EFFECT_SCOPES) testSearch(scope.name, (deployment) => searchEffects(deployment, scope));

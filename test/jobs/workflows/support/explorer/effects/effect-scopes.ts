@@ -1,0 +1,74 @@
+/** The handlers that the explorer runs against an outside system, and what may happen to each. */
+import type { Deployment } from '../deployment.js';
+import { type Bounds, type Search, searchSchedules } from '../search.js';
+import { EffectTrial, type Intervention } from './effect-trial.js';
+import {
+  all,
+  cause,
+  child,
+  compensated,
+  type Handler,
+  patched,
+  pause,
+  promiseAll,
+  sequence,
+  unprotected,
+} from './handlers.js';
+
+export interface EffectScope {
+  readonly name: string;
+  readonly handler: Handler;
+  readonly interventions: readonly Intervention[];
+  readonly bounds: Bounds;
+}
+
+function scope(
+  name: string,
+  handler: Handler,
+  interventions: readonly Intervention[],
+  { intervention = 1, failure = 0, order = 0 },
+): EffectScope {
+  const bounds = { intervention, failure, order, total: intervention + failure + order };
+  return { name, handler, interventions, bounds };
+}
+
+const KIT = cause('kit');
+const FEE = cause('fee');
+const SAGA = compensated(['kit'], sequence(KIT, pause));
+/** Its compensation needs the result of the step, so the `try` block begins after that. */
+const SAGA_WITH_RESULT = sequence(KIT, compensated(['kit'], pause));
+const both = (body: Handler): Handler => compensated(['kit', 'fee'], sequence(body, pause));
+
+export const EFFECT_SCOPES: readonly EffectScope[] = [
+  scope('a canceled step', SAGA_WITH_RESULT, ['cancel'], {}),
+  scope('lost responses', SAGA_WITH_RESULT, ['cancel'], { failure: 2 }),
+  scope('a failed compensation', SAGA, ['cancel'], { failure: 1 }),
+  scope('a skipped compensation', sequence(KIT, unprotected('kit', pause)), ['cancel'], {}),
+  scope('a worker that dies', SAGA_WITH_RESULT, ['cancel', 'crash'], { intervention: 2 }),
+  scope('the last step', compensated(['kit'], KIT), ['cancel'], {}),
+  scope('branches', both(all(KIT, FEE)), ['cancel'], { failure: 1 }),
+  scope('steps in Promise.all', both(promiseAll(KIT, FEE)), [], { failure: 2, order: 1 }),
+  scope('a child in Promise.all', both(promiseAll(child('depot', KIT), FEE)), [], { failure: 1, order: 1 }),
+  scope('a saga in a child', compensated(['kit'], sequence(child('depot', SAGA), pause)), ['cancel'], {
+    failure: 1,
+  }),
+  scope('a repair', both(sequence(KIT, FEE)), ['repair'], { intervention: 2, failure: 1 }),
+  scope('a patch', sequence(pause, patched('kit'), FEE), ['deploy'], { failure: 1 }),
+  scope('a restore', sequence(FEE, child('depot', child('courier', KIT), 'kit-1')), ['restore'], {
+    intervention: 2,
+  }),
+];
+
+/** `more` adds to each bound. */
+export function searchEffects(
+  deployment: Deployment,
+  { name, handler, interventions, bounds }: EffectScope,
+  more: Partial<Bounds> = {},
+): Search {
+  const sum = (kind: keyof Bounds): number => bounds[kind] + (more[kind] ?? 0);
+  return searchSchedules(
+    name,
+    { intervention: sum('intervention'), failure: sum('failure'), order: sum('order'), total: sum('total') },
+    (choose) => new EffectTrial(deployment, interventions).run(handler, choose),
+  );
+}
