@@ -195,7 +195,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Jobs in the queue {{ $labels.queue }} of {{ $labels.job }} have failed and will not be retried. `kvctl queue failed` shows their errors."
-          description: "A job has failed for good in the last 15 minutes. Attempts that will be retried do not count."
+          description: "A job has failed for good in the last 15 minutes, or its compensation has failed or was skipped. Clean cancellations, and attempts that will be retried, do not count."
           remedy: "Read the errors with `kvctl queue failed NAME`, fix the cause, and run `kvctl queue retry NAME --all`."
       - alert: KvdJobsPostponed
         # A postponed job is offered again at least once a minute.

@@ -67,7 +67,7 @@ t.test('a target or option that could erase the wrong keys is rejected', async (
   ];
   for (const target of targets)
     await t.rejects(kv.erase(target as never), { code: 'KVD_BAD_REQUEST' }, JSON.stringify(target));
-  for (const options of [{ dryRun: true }, { wait: 5 }, { wait: true, timeoutMs: 0 }])
+  for (const options of [{ dry_run: true }, { wait: 5 }, { wait: true, timeoutMs: 0 }])
     await t.rejects(kv.erase({ key: 'a' }, options as never), { code: 'KVD_BAD_REQUEST' });
   await t.rejects(kv.journal('j').erase(0), { code: 'KVD_BAD_REQUEST' });
   await t.rejects(kv.queue('q').erase(undefined as never), { code: 'KVD_BAD_REQUEST' });

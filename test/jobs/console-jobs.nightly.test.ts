@@ -215,11 +215,13 @@ t.test('the Jobs view', { skip: NO_BROWSER }, async (t) => {
     await trips.result('u').catch(() => undefined);
     await open(page, 'jobs?queue=trips&state=failed');
     await page.getByRole('link', { name: 'u', exact: true }).waitFor();
-    t.equal(await page.getByText('canceled', { exact: true }).count(), 1);
+    t.equal(await page.getByRole('link', { name: 't', exact: true }).count(), 0);
+    await page.getByRole('link', { name: 'canceled 1' }).waitFor();
     await press(page, 'Retry all');
     await page.getByRole('alert').getByText('Retried 0 jobs, and refused 1').waitFor();
     await open(page, 'jobs?queue=trips&job=t');
     await page.getByLabel('First step to run again').selectOption('reserve');
+    await page.getByLabel('Revoke the cancellation').check();
     await press(page, 'Retry from there');
     await timeline.getByText('Wait confirmed').waitFor();
     for (const id of ['t', 'u']) await trips.cancel(id);

@@ -179,7 +179,8 @@ const CASES: Record<string, (t: Test, operator: Operator) => Promise<void>> = {
     await reaches('approval', 'failed');
     const types = (await operator.history(QUEUE, 'approval')).map(({ type }) => type);
     t.strictSame(types, ['step', 'cancel', 'step']);
-    await operator.retry(QUEUE, 'approval', 'reserve');
+    await t.rejects(operator.retry(QUEUE, 'approval', 'reserve'), { message: /'revoke' to 'kvd:cancel'/ });
+    await operator.retry(QUEUE, 'approval', 'reserve', undefined, 'kvd:cancel');
     await reaches('approval', 'suspended');
     t.strictSame(runs, ['reserve', 'release', 'reserve']);
   },

@@ -5,7 +5,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
-import { compare, op } from '@kvd/client';
+import { compare, KvdError, op } from '@kvd/client';
 import { parseCommandLine } from '@kvd/daemon';
 import {
   attemptEnd,
@@ -336,7 +336,7 @@ const CASES: Readonly<Record<string, (...figures: number[]) => Case | readonly C
     check(async (t) => {
       const storedLength = (fields: number): number => {
         const error = Object.assign(
-          new Error(),
+          new KvdError('KVD_TIMEOUT', ''),
           { stack: '' },
           ...times(fields, (i) => ({ [`f${i}`]: 'x'.repeat(1_000) })),
         );

@@ -5,7 +5,7 @@ import { jsonLines, kvctlBin, runProgram } from '../../support/cluster.js';
 /** A request that fails rejects with an error whose `code` is that of the interface. */
 export interface Operator {
   history(queue: string, id: string): Promise<readonly JobHistoryEvent[]>;
-  retry(queue: string, id: string, from?: string, force?: true): Promise<unknown>;
+  retry(queue: string, id: string, from?: string, force?: true, revoke?: 'kvd:cancel'): Promise<unknown>;
   /** `refusal` is the reason why a job was not retried, or empty. */
   retryAll(queue: string): Promise<{ readonly retried: number; readonly refusal: string }>;
   requestCancel(queue: string, id: string): Promise<unknown>;
@@ -32,7 +32,7 @@ function errorOf(json: string): Error {
 export function clientOperator({ kv }: Access): Operator {
   return {
     history: (queue, id) => kv.queue(queue).history(id),
-    retry: (queue, id, from, force) => kv.queue(queue).retry(id, { from, force }),
+    retry: (queue, id, from, force, revoke) => kv.queue(queue).retry(id, { from, force, revoke }),
     retryAll: async (queue) => {
       let refusal = '';
       const onWarning = ({ message }: Error): void => void (refusal = message);
@@ -44,7 +44,7 @@ export function clientOperator({ kv }: Access): Operator {
     },
     canceledIds: async (queue) => {
       const jobs: unknown[] = [];
-      for await (const job of kv.queue(queue).failed()) jobs.push(job);
+      for await (const job of kv.queue(queue).failed({ canceled: true })) jobs.push(job);
       return idsOfCanceled(jobs);
     },
     requestCancel: async (queue, id) => {
@@ -63,10 +63,10 @@ export function httpOperator({ endpoint, token }: Access): Operator {
   };
   return {
     history: (queue, id) => request('GET', `${queue}/${id}/history`),
-    retry: (queue, id, from, force) =>
+    retry: (queue, id, from, force, revoke) =>
       request(
         'POST',
-        `${queue}/${id}/retry?${new URLSearchParams({ ...(from && { from }), ...(force && { force: 'true' }) })}`,
+        `${queue}/${id}/retry?${new URLSearchParams({ ...(from && { from }), ...(force && { force: 'true' }), ...(revoke && { revoke }) })}`,
       ),
     retryAll: async (queue) => {
       const [body] = await request<{ retried: number; refused?: { message: string }[] }>(
@@ -75,7 +75,7 @@ export function httpOperator({ endpoint, token }: Access): Operator {
       );
       return { retried: Number(body?.retried), refusal: body?.refused?.[0]?.message ?? '' };
     },
-    canceledIds: async (queue) => idsOfCanceled(await request('GET', `${queue}?state=failed`)),
+    canceledIds: async (queue) => idsOfCanceled(await request('GET', `${queue}?state=failed&canceled=true`)),
     requestCancel: (queue, id) => request('POST', `${queue}/${id}/request-cancel`),
   };
 }
@@ -92,13 +92,14 @@ export function kvctlOperator({ endpoint, token }: Access): Operator {
   };
   return {
     history: async (queue, id) => (await kvctl('history', queue, id)) as JobHistoryEvent[],
-    retry: (queue, id, from, force) =>
+    retry: (queue, id, from, force, revoke) =>
       kvctl(
         'retry',
         queue,
         id,
         ...(from === undefined ? [] : ['--from', from]),
         ...(force ? ['--force'] : []),
+        ...(revoke ? ['--revoke', revoke] : []),
       ),
     retryAll: async (queue) => {
       const ended = await run('retry', queue, '--all');
@@ -111,7 +112,7 @@ export function kvctlOperator({ endpoint, token }: Access): Operator {
         ['queue', 'list', queue, '-e', endpoint, '--timeout', '60000'],
         { env: { KVCTL_TOKEN: token } },
       );
-      return idsOfCanceled(await kvctl('failed', queue)).filter((id) =>
+      return idsOfCanceled(await kvctl('failed', queue, '--canceled')).filter((id) =>
         new RegExp(`^${id}\tfailed\t.*\tcanceled$`, 'm').test(stdout),
       );
     },

@@ -139,7 +139,8 @@ t.test(
   async (t) => {
     const { children, lose } = await race(
       t,
-      (job) => job.step('reserve', ({ signal }) => aborted(signal).then(() => 'room 12')),
+      (job) =>
+        job.step('reserve', ({ signal }) => aborted(signal).then(() => 'room 12'), { interruptible: true }),
       { attemptTimeoutMs: 3_000 },
       'workflow',
     );

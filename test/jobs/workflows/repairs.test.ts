@@ -85,11 +85,12 @@ t.test('a retry is refused once a cancellation has completed the compensation of
   await queue.requestCancel('a');
   t.match(await failure(queue), /ship is down/);
   await t.rejects(queue.retry('a'), {
-    message: /no compensation has failed.*the earliest step that 'refund' has undone(?!.*kvd:cancel)/,
+    message:
+      /no compensation has failed.*the earliest step that 'refund' has undone(?!.*'from' set to 'kvd:cancel')/,
   });
   t.match(await failure(queue), /ship is down/);
   down.clear();
-  await queue.retry('a', { from: 'pay' });
+  await queue.retry('a', { from: 'pay', revoke: 'kvd:cancel' });
   await resultOf(queue);
   t.strictSame(effects(), ['pay', 'ship', 'refund', 'refund', 'pay', 'ship']);
 });

@@ -86,8 +86,8 @@ for (const [mode, options] of MODES) {
     await queue.requestCancel('a');
     await t.rejects(resultOf(queue), /was asked to cancel/);
     t.equal(await namesOf(queue), 'reserve x,reserve y,kvd:cancel,release x,release y,kvd:skipped');
-    await t.rejects(queue.retry('a'), { code: 'KVD_BAD_REQUEST' }, 'a plain retry is refused');
-    await queue.retry('a', { from: 'reserve x' });
+    await t.rejects(queue.retry('a', { force: true }), { code: 'KVD_BAD_REQUEST' }, 'it stays canceled');
+    await queue.retry('a', { from: 'reserve x', revoke: 'kvd:cancel' });
     await send(queue, 'z', 'y', 'x');
     t.strictSame(await resultOf(queue), [3, 2, 1]);
   });
@@ -105,7 +105,10 @@ for (const culprit of ['a step', 'the code of a branch'])
       const queue = await begin(t, (job) =>
         job.all([
           (job) => job.waitFor('x').then(() => (culprit === 'a step' ? job.step('check', check) : check())),
-          (job) => job.step('slow', ({ signal }) => (isBroken ? untilAborted(signal) : 'slow')),
+          (job) =>
+            job.step('slow', ({ signal }) => (isBroken ? untilAborted(signal) : 'slow'), {
+              interruptible: true,
+            }),
           (job) => job.call('child', children, null, { id: 'a' }),
           (job) => job.waitFor('y'),
         ]),
@@ -122,13 +125,17 @@ for (const culprit of ['a step', 'the code of a branch'])
   );
 
 t.test(
-  'a step that has lost in its backoff leaves no wait behind, and a retry of the job does not repeat it',
+  'an interruptible step that has lost in its backoff leaves no wait behind, and a retry of the job does not repeat it',
   async (t) => {
     let attempts = 0;
     let isBroken = true;
     const queue = await begin(t, async (job) => {
       const { key } = await job.race({
-        flaky: (job) => job.step('flaky', () => raise(new Error(`${++attempts}`)), { backoffMs: DAY_MS }),
+        flaky: (job) =>
+          job.step('flaky', () => raise(new Error(`${++attempts}`)), {
+            backoffMs: DAY_MS,
+            interruptible: true,
+          }),
         stopped: (job) => job.waitFor('x'),
       });
       await job.sleep('rest', 2 * DAY_MS);
@@ -194,10 +201,14 @@ t.test(
     const handler = (job: Job): Promise<unknown> =>
       job.race({
         heartbeat: (job) =>
-          job.step('heartbeat', ({ signal }) => {
-            onRunning();
-            return untilAborted(signal);
-          }),
+          job.step(
+            'heartbeat',
+            ({ signal }) => {
+              onRunning();
+              return untilAborted(signal);
+            },
+            { interruptible: true },
+          ),
         work: (job) => job.waitFor('x').then(() => job.step('work', () => 1)),
       });
     const worker = queue.workflow(handler, STRUCTURED);
@@ -234,7 +245,9 @@ t.test('a canceled branch can neither complete nor release the job', async (t) =
     const queue = await begin(t, (job) =>
       job.race({
         loser: (job) =>
-          job.step('ship', ({ signal }) => untilAborted(signal).catch(String)).then(() => end(job)),
+          job
+            .step('ship', ({ signal }) => untilAborted(signal).catch(String), { interruptible: true })
+            .then(() => end(job)),
         winner: (job) => job.step('win', () => 1),
       }),
     );
@@ -244,7 +257,9 @@ t.test('a canceled branch can neither complete nor release the job', async (t) =
 
 t.test('a cancellation fires the signal of a nested step', async (t) => {
   const nest = (job: Job, depth: number): Promise<unknown> =>
-    job.step('nest', ({ signal }) => (depth === 0 ? untilAborted(signal) : nest(job, depth - 1)));
+    job.step('nest', ({ signal }) => (depth === 0 ? untilAborted(signal) : nest(job, depth - 1)), {
+      interruptible: true,
+    });
   const queue = await begin(t, (job) =>
     job.race({ loser: (job) => nest(job, 2), winner: (job) => job.step('win', () => 1) }),
   );
@@ -322,7 +337,7 @@ t.test('a canceled pool compensates only the items whose step has succeeded', as
 
 t.test('a branch without a result is null in the result of the job', async (t) => {
   const run = async (job: Job): Promise<unknown> => ({
-    all: await job.all([(job) => job.sleep('nap', 0), () => 1]),
+    all: await job.all([(job) => job.sleep('nap', 0), (_job) => 1]),
   });
   for (const handler of [run, async (job: Job) => job.finishWith(await run(job))])
     t.strictSame(await resultOf(await begin(t, handler)), { all: [null, 1] });
@@ -359,7 +374,7 @@ const OVERLAPS: [message: RegExp, handler: (job: Job) => Promise<unknown>][] = [
     (job) => Promise.race([job.waitFor('x'), job.sleep('nap', 1)]),
   ],
   [/waitFor\('x'\).*step\('ask'\)/, (job) => Promise.all([job.step('ask', String), job.waitFor('x')])],
-  [/waitFor\('x'\) was called while job\.race\(\)/, (job) => job.race({ outer: () => job.waitFor('x') })],
+  [/waitFor\('x'\) was called while job\.race\(\)/, (job) => job.race({ outer: (_job) => job.waitFor('x') })],
   [
     /nonCancelable\(\).*waitFor\('x'\)/,
     (job) => Promise.all([job.all([(job) => job.waitFor('x')]), job.nonCancelable(String)]),
@@ -383,8 +398,8 @@ t.test('branches without calls, and ordinary promises', async (t) => {
   const queue = await begin(t, async (job) => {
     const step = job.step('step', String);
     await step;
-    const pair: [number, string] = await job.all([() => 1, async (job) => job.id]);
-    const winner = await job.race({ never: (job) => job.waitFor('x'), now: () => 1 });
+    const pair: [number, string] = await job.all([(_job) => 1, async (job) => job.id]);
+    const winner = await job.race({ never: (job) => job.waitFor('x'), now: (_job) => 1 });
     return [Object.getPrototypeOf(step) === Promise.prototype, await job.all([]), pair, winner];
   });
   t.strictSame(await resultOf(queue), [true, [], [1, 'a'], { key: 'now', value: 1 }]);
@@ -394,7 +409,7 @@ t.test('a loser that catches its cancellation in an endless loop fails the job',
   const stubborn = async (job: Job): Promise<never> => {
     for (;;) await job.sleep('nap', DAY_MS).catch(String);
   };
-  const queue = await begin(t, (job) => job.race({ stubborn, now: () => 1 }));
+  const queue = await begin(t, (job) => job.race({ stubborn, now: (_job) => 1 }));
   await reaches(queue, 'failed');
   await t.rejects(resultOf(queue), /keeps calling job\.sleep\('nap'\)/);
 });

@@ -142,7 +142,9 @@ t.test('a compensation whose worker is lost is completed', async (t) => {
   const effects: string[] = [];
   const queue = await start(t, (job) =>
     job
-      .step('book', ({ signal }) => (effects.push('book'), once(signal, 'abort').then(down)), {})
+      .step('book', ({ signal }) => (effects.push('book'), once(signal, 'abort').then(down)), {
+        interruptible: true,
+      })
       .catch(() =>
         job.nonCancelable((job) =>
           job.step('undo', () => (effects.push('undo') === 2 ? new Promise(() => undefined) : 'undone')),
@@ -164,7 +166,7 @@ t.test('so is the compensation of a job that was canceled between two steps', as
     await own.requestCancel('a');
     await job.setProgress('booked');
     return job
-      .step('ship', ({ signal }) => once(signal, 'abort').then(down))
+      .step('ship', ({ signal }) => once(signal, 'abort').then(down), { interruptible: true })
       .catch(() =>
         job.nonCancelable((job) =>
           job.step('undo', () => (++undos === 1 ? new Promise(() => undefined) : 'undone')),

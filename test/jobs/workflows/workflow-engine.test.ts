@@ -194,7 +194,7 @@ t.test('a cancellation reaches an attempt that begins by reopening a step', asyn
   const worker = queue.work(async (job) => {
     if (job.attempt === 2) await queue.requestCancel('a');
     await job.step('s', () => job.attempt > 1 || raise(new Error('once more')));
-    await job.step('next', ({ signal }) => sleep(DAY_MS, null, { signal }), {});
+    await job.step('next', ({ signal }) => sleep(DAY_MS, null, { signal }), { interruptible: true });
   }, QUIET);
   t.teardown(() => worker.close());
   await queue.add(null, { id: 'a', backoffMs: 0 });
@@ -266,7 +266,7 @@ t.test('a cancellation during a step waits for its outcome', async (t) => {
       isRunning = true;
       return new Promise((resolve) => signal.addEventListener('abort', () => resolve('charged')));
     };
-    const charged = await job.step('charge', charge);
+    const charged = await job.step('charge', charge, { interruptible: true });
     return job
       .step('ship', () => 'shipped')
       .catch((error) => job.step('refund', () => `${charged}, ${error.code}`, { cancelable: false }));
@@ -300,10 +300,14 @@ t.test(
 t.test('a cancellation spares protected steps, and is raised at the next call', async (t) => {
   const queue = newQueue();
   const handler = async (job: Job): Promise<unknown> => {
-    await job.step('work', async ({ signal }) => {
-      await queue.requestCancel('a');
-      await until(async () => signal.aborted, 'the request');
-    });
+    await job.step(
+      'work',
+      async ({ signal }) => {
+        await queue.requestCancel('a');
+        await until(async () => signal.aborted, 'the request');
+      },
+      { interruptible: true },
+    );
     const cleaned = await job.step('clean up', ({ signal }) => !signal.aborted, { cancelable: false });
     return job.step('next', () => 'ran').catch((error) => [cleaned, error.code, error.message]);
   };

@@ -123,7 +123,9 @@ t.test('a function that nothing awaits can throw the error after its compensatio
   };
   const handler = (job: Job): unknown => {
     void book(job, 'hotel', () =>
-      job.step('pay', ({ signal }) => (onReady(), once(signal, 'abort').then(() => raise(signal.reason)))),
+      job.step('pay', ({ signal }) => (onReady(), once(signal, 'abort').then(() => raise(signal.reason))), {
+        interruptible: true,
+      }),
     );
     return job.sleep('deadline', DAY_MS).catch(codeOf);
   };

@@ -118,6 +118,10 @@ const CAPABILITIES = {
   'repair-rules': 12,
   /** The erasure of a job's error keeps the job failed, and its link to its parent. */
   'erased-errors': 12,
+
+  // Release 0.11.0
+  /** A job's failure can be a clean cancellation, a child's keys follow from its call, and a signal-with-start loses no signal. */
+  'clean-cancellation': 13,
 } as const;
 
 export type Capability = keyof typeof CAPABILITIES;

@@ -13,6 +13,7 @@ export type * from './erasure/erasures.js';
 export * from './erasure/erasure-codec.js';
 export * from './erasure/erasure-json.js';
 export * from './erasure/erasure-ranges.js';
+export * from './erasure/due-compensations.js';
 export * from './erasure/job-relatives.js';
 export * from './erasure/unscoped-prefix.js';
 export * from './erasure/partial-object.js';
@@ -29,6 +30,7 @@ export * from './queue/queue-reference.js';
 export * from './queue/trace-context.js';
 export * from './queue/pending-retry.js';
 export * from './queue/reopen.js';
+export * from './queue/queue-counts.js';
 export * from './queue/repair.js';
 export * from './queue/schedules.js';
 export * from './queue/step-records.js';
@@ -146,7 +148,15 @@ export * from './requests/requests.js';
 export * from './requests/responses.js';
 
 export { commandSummary, requestSummary } from './json/command-json.js';
-export { countedAttempt, hasLostWorker, jobDataOf, isIsolated, jobJson, validJson } from './json/job-json.js';
+export {
+  countedAttempt,
+  hasLostWorker,
+  jobDataOf,
+  isCanceled,
+  isIsolated,
+  jobJson,
+  validJson,
+} from './json/job-json.js';
 export * from './json/entry-json.js';
 export * from './json/json.js';
 export * from './commands/operation-id.js';

@@ -387,6 +387,18 @@ export const SAMPLES: {
         bytes: '99 18 a171 a169 c3 07 c2 c403226522 c2 a0',
         level: 8,
       },
+      {
+        operation: {
+          type: 'fail-job',
+          ...theAttempt,
+          error: utf8('"e"'),
+          permanent: true,
+          cause: '',
+          isCanceled: true,
+        },
+        bytes: '9a 27 a171 a169 c3 07 c2 c403226522 c3 a0 c3',
+        level: 13,
+      },
     ],
     any: () =>
       record({

@@ -17,6 +17,8 @@ import {
   erase,
   type EraseOptions,
   type EraseResult,
+  type EraseResultOf,
+  type ErasureCount,
   type EraseTarget,
   type ErasureReport,
   type ErasuresOptions,
@@ -26,7 +28,7 @@ import {
 } from './erasures.js';
 import { ErasureRecords } from './erasure-records.js';
 import { DeletedJobs } from './jobs/deleted-jobs.js';
-import { eraseJob } from './jobs/erase-job.js';
+import { eraseJob, type EraseJobOptions } from './jobs/erase-job.js';
 import { ClusterVersionCache } from './jobs/cluster-version.js';
 import { countJobs, listQueues, type QueueSummary } from './jobs/list-queues.js';
 import { jobQueryFor } from './jobs/operations.js';
@@ -247,7 +249,10 @@ export class KvdClient {
    *   and then erase the prefix. KVD_BAD_REQUEST: the target is a part of a replicated object.
    *   KVD_FORBIDDEN: the token lacks the permission to erase. If the error has an `erasureId`, the erasure was applied, and only `wait` failed, as with KVD_TIMEOUT.
    */
-  async erase(target: EraseTarget, options: EraseOptions = {}): Promise<EraseResult> {
+  async erase<DryRun extends boolean = false>(
+    target: EraseTarget,
+    options: EraseOptions<DryRun> = {},
+  ): Promise<EraseResultOf<DryRun>> {
     return erase(this.caller, toErasureTarget(target), options);
   }
 
@@ -501,7 +506,10 @@ export class KvdClient {
     options: TypedQueueOptions<Data, Parsed> = {},
   ): Queue<Data, Result, Parsed> {
     const { caller, resources, clusterVersion } = this;
-    const eraseById = (id: string, eraseOptions: EraseOptions): Promise<EraseResult> =>
+    const eraseById = (
+      id: string,
+      eraseOptions: EraseJobOptions<boolean>,
+    ): Promise<EraseResult | ErasureCount> =>
       eraseJob(caller, this, clusterVersion, { type: 'job', queue: name, id }, eraseOptions);
     return new Queue<Data, Result, Parsed>(
       this,

@@ -4,20 +4,31 @@
  */
 import {
   checkOptionNames,
+  encodeCommand,
   type Erasure,
   type ErasuresPage,
   type ErasureTarget,
   KvdError,
+  NO_ORIGIN,
   partialObjectRefusal,
   pendingMembers,
   pendingMembersText,
   type PurgeProgress,
+  rangesOfErasure,
   type Response,
+  type ScanPage,
   withCause,
 } from '@kvd/store-protocol';
 import { performance } from '@kvd/socket';
 import { type Bytes, toBytes } from './bytes.js';
-import { badRequest, checkFlag, checkNonNegativeInteger, checkSignal, checkTimeout } from './checks.js';
+import {
+  badRequest,
+  checkFlag,
+  checkNonNegativeInteger,
+  checkSignal,
+  checkTimeout,
+  commonOptionsOf,
+} from './checks.js';
 import { isTransientError, pause } from './jobs/retry.js';
 import type { MutationOptions, OperationOptions } from './options.js';
 import { type Caller, unexpectedResponse } from './requests/caller.js';
@@ -26,13 +37,26 @@ import { type Caller, unexpectedResponse } from './requests/caller.js';
 export type EraseTarget = { readonly key: Bytes } | { readonly prefix: Bytes };
 
 /** Options of `kv.erase()`, `queue.erase()` and `journal.erase()`. `principal` and `reason` stay on record for good. */
-export interface EraseOptions extends MutationOptions {
+export interface EraseOptions<DryRun extends boolean = false> extends MutationOptions {
   /**
    * Resolve only when every member has purged the values from its files. `timeoutMs` then covers the wait too, and
    * defaults to 120,000. Default: false.
    */
   readonly wait?: boolean;
+  /** Change nothing, and count the keys that would be deleted. This needs the permission to read them, and not that to erase. Default: false. */
+  readonly dryRun?: DryRun;
 }
+
+/** The result of an erasure with `dryRun`. */
+export interface ErasureCount {
+  /** The number of keys that exist and would be deleted. */
+  readonly wouldErase: number;
+  /** The revision at which they were counted. */
+  readonly revision: number;
+}
+
+/** What an erasure resolves with: a count for a dry run. */
+export type EraseResultOf<DryRun extends boolean> = DryRun extends true ? ErasureCount : EraseResult;
 
 /** The result of an erasure. */
 export interface EraseResult {
@@ -67,6 +91,14 @@ export interface ErasureReport {
 
 const DEFAULT_WAIT_MS = 120_000;
 const POLL_MS = 250;
+const COUNTING_SCAN = {
+  type: 'scan',
+  consistency: 'linearizable',
+  limit: 0,
+  reverse: false,
+  keysOnly: true,
+  countOnly: true,
+} as const;
 
 /** @throws KvdError KVD_BAD_REQUEST */
 export function toErasureTarget(target: EraseTarget): ErasureTarget {
@@ -80,20 +112,58 @@ export function toErasureTarget(target: EraseTarget): ErasureTarget {
 }
 
 /** @throws KvdError KVD_BAD_REQUEST */
-export function checkEraseOptions(options: EraseOptions): void {
-  checkOptionNames('erase', options, ['wait', 'timeoutMs', 'signal', 'principal', 'reason']);
-  checkFlag('wait', options.wait);
+export function checkEraseOptions(options: EraseOptions<boolean>): void {
+  checkOptionNames('erase', options, ['wait', 'dryRun', 'timeoutMs', 'signal', 'principal', 'reason']);
+  const waits = checkFlag('wait', options.wait);
+  if (checkFlag('dryRun', options.dryRun) && waits) throw badRequest('dryRun cannot be combined with wait');
 }
 
-export async function erase(
+/** Erases the target, or with `dryRun` counts its keys. */
+export async function erase<DryRun extends boolean>(
   caller: Caller,
   target: ErasureTarget,
-  options: EraseOptions,
-): Promise<EraseResult> {
+  options: EraseOptions<DryRun>,
+): Promise<EraseResultOf<DryRun>> {
   checkEraseOptions(options);
   const refusal = partialObjectRefusal(target);
   if (refusal !== null) throw badRequest(refusal);
-  const { wait, ...mutationOptions } = options;
+  const result = options.dryRun
+    ? countKeys(caller, [target], options)
+    : commitErasure(caller, target, options);
+  return (await result) as EraseResultOf<DryRun>;
+}
+
+/** Counts the keys that these erasures would delete, at one revision. */
+export async function countKeys(
+  caller: Caller,
+  targets: readonly ErasureTarget[],
+  options: OperationOptions,
+): Promise<ErasureCount> {
+  let wouldErase = 0;
+  let revision = 0;
+  for (const target of targets) {
+    // The command must be valid, as in a real erasure.
+    encodeCommand({ type: 'erase', origin: NO_ORIGIN, target });
+    for (const { from: first, to } of rangesOfErasure(target))
+      for (let from: Uint8Array | null = first; from !== null;) {
+        const page: ScanPage = await caller.submit(
+          { ...COUNTING_SCAN, from, to, revision },
+          asScanPage,
+          commonOptionsOf(options),
+        );
+        wouldErase += page.count;
+        ({ revision, next: from } = page);
+      }
+  }
+  return { wouldErase, revision };
+}
+
+async function commitErasure(
+  caller: Caller,
+  target: ErasureTarget,
+  options: EraseOptions<boolean>,
+): Promise<EraseResult> {
+  const { wait, dryRun: _dryRun, ...mutationOptions } = options;
   if (!wait) return caller.mutate({ type: 'erase', target }, asErased, mutationOptions);
   const timeoutMs = checkTimeout('timeoutMs', options.timeoutMs ?? DEFAULT_WAIT_MS);
   const deadlineMs = performance.now() + timeoutMs;
@@ -178,6 +248,11 @@ function readPage(
 function asPage(response: Response): ErasuresPage {
   if (response.type !== 'erasures') throw unexpectedResponse(response, 'not-done');
   return response.page;
+}
+
+function asScanPage(response: Response): ScanPage {
+  if (response.type !== 'page') throw unexpectedResponse(response, 'not-done');
+  return response;
 }
 
 function asErased(response: Response): EraseResult {

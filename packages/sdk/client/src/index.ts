@@ -62,6 +62,7 @@ export type { ErrorClass } from './jobs/replay/error-classes.js';
 export type {
   ClearOptions,
   FailedJob,
+  FailedOptions,
   Queue,
   QueueSettings,
   RetryAllOptions,
@@ -88,7 +89,16 @@ export type { RestoreOptions, RestoreResult } from './restore.js';
 /** @internal */
 export { restoreWith } from './restore.js';
 export type { Entry, Value } from './entry.js';
-export type { EraseOptions, EraseResult, EraseTarget, ErasureReport, ErasuresOptions } from './erasures.js';
+export type {
+  EraseOptions,
+  EraseResult,
+  EraseResultOf,
+  EraseTarget,
+  ErasureCount,
+  ErasureReport,
+  ErasuresOptions,
+} from './erasures.js';
+export type { EraseJobOptions } from './jobs/erase-job.js';
 export type { Fenced } from './ownership/fenced.js';
 export type { GrantOptions, Lease, Leases, LeaseStatus } from './lease.js';
 export type { Lock, LockOptions, Locks } from './ownership/lock.js';

@@ -8,8 +8,8 @@ import { QUEUE_METRICS, QueueMetrics } from '../src/metrics/queue-metrics.js';
 type Fields = Partial<QueueStatistics> & { readonly waiting?: number; readonly lastFailure?: number };
 
 function queue(name: string, { waiting = 0, lastFailure = 0, ...fields }: Fields): QueueStatistics {
-  const jobs = { waiting, delayed: 0, running: 0, suspended: 0, failed: 0 };
-  const outcomes = { completed: 0, failed: 0, failedAttempts: 0, postponed: 0, lastFailure };
+  const jobs = { waiting, delayed: 0, running: 0, suspended: 0, failed: 0, canceled: 0 };
+  const outcomes = { completed: 0, failed: 0, canceled: 0, failedAttempts: 0, postponed: 0, lastFailure };
   return {
     name,
     jobs,

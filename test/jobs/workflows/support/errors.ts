@@ -12,8 +12,7 @@ const THROWN = {
   ownClass: (message: string) => new CardDeclined(message),
   permanent: (message: string) => new PermanentError(message),
   kvd: (message: string) => new KvdError('KVD_TIMEOUT', message, 'unknown'),
-  fields: (message: string) =>
-    Object.assign(new Error(message), { code: 'ECONNRESET', retry: { afterMs: 5 } }),
+  code: (message: string) => Object.assign(new Error(message), { code: 'ECONNRESET' }),
   cause: (message: string) => new TypeError(message, { cause: new CardDeclined('inner', { cause: 7 }) }),
   aggregate: (message: string) => new AggregateError([new CardDeclined('first'), 'second'], message),
   text: (message: string) => message,

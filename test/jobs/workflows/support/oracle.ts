@@ -22,6 +22,7 @@ export type Rule =
   | 'pool'
   | 'waits-are-canceled'
   | 'step-signal-fires'
+  | 'step-is-not-interrupted'
   | 'steps-end-first'
   | 'children-end-first'
   | 'failed-compensation'

@@ -244,6 +244,7 @@ export class StructuredInterpreter {
         return job.step(call.name, (context) => this.attempt(call, path, context), {
           attempts: call.attempts ?? 1,
           backoffMs: call.backoffMs,
+          interruptible: call.obeysSignal === true,
         });
       case 'transaction':
         return job.transact(call.name, op.add(call.fails ? NOT_A_COUNTER : COUNTERS + path, 1));
@@ -260,7 +261,9 @@ export class StructuredInterpreter {
     const { environment } = this.run;
     const token = await environment.oracle.onStep(this.job.id, path, context.attempt, environment.isLost);
     if (step.takesMs > 0) await environment.delay(step.takesMs);
-    if (this.is('yes') && !context.signal.aborted) {
+    if (!step.obeysSignal)
+      this.expect(!isCancellation(context.signal.reason), 'step-is-not-interrupted', path);
+    else if (this.is('yes') && !context.signal.aborted) {
       await environment.delay(SIGNAL_DELAY_MS_MAX);
       this.expect(context.signal.aborted, 'step-signal-fires', path);
     }

@@ -408,6 +408,7 @@ const TYPES: readonly (CommandType | undefined)[] = [
     versionOf('keyed-requests'),
   ),
   defineType('txn', 'session', txnCodec(versionOf('final-cancellation')), versionOf('final-cancellation')),
+  defineType('txn', 'session', txnCodec(versionOf('clean-cancellation')), versionOf('clean-cancellation')),
 ];
 /** The type number of the newest, most expressive form of a command. */
 const newestTypeNumber = (name: Command['type']): number =>

@@ -61,6 +61,11 @@ export function isIsolated(job: Attempt): boolean {
   return job.attempt > 1 && crashesOf(job).isolatedAttempt === job.attempt;
 }
 
+/** Whether the job has ended with a clean cancellation, and so needs nobody's attention (rule J18). */
+export function isCanceled({ state, notes }: Pick<StoredJob, 'state' | 'notes'>): boolean {
+  return state === 'failed' && membersOf(notes).get('canceled') === 'true';
+}
+
 /** A worker of release 0.9.0 that continues a postponed job leaves its record behind, so that counts only until the job gets further. */
 function postponementReasonOf({ state, attempt }: StoredJob, record = ''): string | undefined {
   const fields = jsonMembers(record);
@@ -92,13 +97,14 @@ export function jobJson(job: StoredJob, extraFields: object = {}): string {
     parent: notes.get('parent'),
     progress: notes.get('progress'),
     waits: notes.get('waits'),
-    cancelRequested: state !== 'done' && notes.get('cancelRequested') === 'true' ? 'true' : undefined,
+    cancelRequested: notes.get('cancelRequested') === 'true' ? 'true' : undefined,
+    canceled: isCanceled(job) ? 'true' : undefined,
     postponed: postponementReasonOf(job, notes.get('postponed')),
     result: validJson(job.result),
     resultError: state === 'done' ? notes.get('resultError') : undefined,
     unreadSignals: state === 'done' ? ifNonNegativeInteger(notes.get('unreadSignals')) : undefined,
     error: state === 'done' ? undefined : validJson(job.error),
-    addedMs: ifNonNegativeInteger(record.get('addedMs')),
+    addedMs: ifNonNegativeInteger(record.get('calledMs') ?? record.get('addedMs')),
     startMs: startMs === 0 ? undefined : String(startMs),
     endMs: endMs === 0 ? undefined : String(endMs),
   };

@@ -78,6 +78,8 @@ export interface FailJob extends AttemptReference {
   readonly permanent: boolean;
   /** @internal The error with its class and fields, as JSON text for the job's parent, or empty. */
   readonly cause: string;
+  /** @internal Set if the job ends because it was asked to cancel, and has left nothing to undo (rule J18). */
+  readonly isCanceled?: boolean;
 }
 
 /** Returns a running job to its queue without using an attempt. */
@@ -373,13 +375,24 @@ export const completeJob = {
   },
 } satisfies OperationDescription<CompleteJob, JobChanged>;
 
+const failureFields = {
+  ...attemptFields,
+  error: boundedBytes('error of a job', JOB_DATA_BYTES_MAX),
+  permanent: bool('permanent'),
+  cause: message('cause of an error', ERROR_CAUSE_BYTES_MAX),
+};
+
 export const failJob = {
-  ...describe<FailJob>(24, {
-    ...attemptFields,
-    error: boundedBytes('error of a job', JOB_DATA_BYTES_MAX),
-    permanent: bool('permanent'),
-    cause: message('cause of an error', ERROR_CAUSE_BYTES_MAX),
-  }),
+  ...describe<FailJob>(24, failureFields),
+  encodings: [
+    {
+      number: 39,
+      clusterVersion: versionOf('clean-cancellation'),
+      fields: { ...failureFields, isCanceled: bool('isCanceled') },
+      matches: (operation) => operation.isCanceled !== undefined,
+    },
+    { number: 24, clusterVersion: versionOf('job-life-cycle'), fields: failureFields },
+  ],
   json: { fail: readerOf(buildFail, ['claim', 'required', 'error', 'permanent']) },
   build: {
     /** Fails the attempt of a running job. The job is retried after its own backoff, if it has attempts left. */

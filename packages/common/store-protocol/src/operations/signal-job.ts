@@ -77,6 +77,10 @@ export const signalJob = {
     /**
      * Sends a signal to a job, which receives it from `job.waitFor(name)`, now or later. `data` is any JSON value, and
      * null if it is left out. If there is no such job, or it is done, `signaled` is false.
+     *
+     * After `op.enqueue()` with the same id (signal-with-start), the signal is never discarded. That operation then replaces a
+     * completed job with the default `keepMs`. If any other completed or canceled job holds the id, the transaction fails with
+     * KVD_CONDITION_FALSE. This requires cluster version 13.
      */
     signal: buildSignalJob,
   },

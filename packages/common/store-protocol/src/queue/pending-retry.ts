@@ -81,7 +81,7 @@ export async function mayHaveToCompensate(
   if (history.steps.length === 0 && history.waits.every((wait) => wait === request)) return false;
   if (retry === undefined || request === undefined || !hasEndedAsCanceled(retry, request)) return true;
   const { steps, waits } = compensationsOf(history, retry, request);
-  if (steps.length + waits.length > 0) return true;
+  if (retry.isIncomplete || steps.length + waits.length > 0) return true;
   for await (const child of relatives.failedChildren(job, history.waits))
     if (child.isLinked && child.history && (await mayHaveToCompensate(relatives, child, child.history)))
       return true;

@@ -22,8 +22,13 @@ export interface JobRecord extends NamedOptions, Partial<TraceContext> {
   readonly attemptTimeoutMs?: number;
   /** How long the job and its id are retained after it has finished. */
   readonly keepMs?: number;
-  /** When the job was added, in ms since 1970. Missing if the cluster was older than capability `jobs` then. */
+  /**
+   * When the job was added, in ms since 1970. Missing if the cluster was older than capability `jobs` then. The idempotency keys of
+   * its steps follow from this field, so a child with `calledMs` has a fraction here that identifies its parent's call (rule J19).
+   */
   readonly addedMs?: number;
+  /** When a child was added, in ms since 1970. */
+  readonly calledMs?: number;
 }
 
 /**

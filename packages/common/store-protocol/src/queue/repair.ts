@@ -2,7 +2,7 @@
  * Decides whether an operator's retry of a failed job is accepted, and prepares the job's history for it (WORKFLOWS.md, "Retries").
  * The client and the HTTP API share this.
  *
- * Rule R1: a canceled job is retried only to compensate, unless `from` goes back to before the request.
+ * Rule R1: a canceled job is retried only to compensate, unless the retry names the request, as its `from` or its `revoke`.
  * Rule R3: a retry that cannot change anything is refused, and the error names the job and the option that would.
  * Rule R4: only `from` repeats an effect under a new key, and only `from` or `force` continues behind a step that may have been undone.
  */
@@ -13,6 +13,7 @@ import type { TxnParts } from '../commands/txn-codec.js';
 import { jsonMembers } from '../json/json-scan.js';
 import type { TxnOperation } from '../operations/operations.js';
 import {
+  hasCancelRequest,
   type HistoryReader,
   isStepResult,
   listEvents,
@@ -41,6 +42,7 @@ import { callEventOf, type ReopenedCalls, type RetryEvent } from './step-records
 import { CANCEL_REQUEST } from './waits.js';
 
 const NAMES_SHOWN_MAX = 5;
+const AND_REVOKE = `, and 'revoke' set to '${CANCEL_REQUEST}'`;
 
 /** How `prepareRetry()` reaches a queue. */
 export interface RetryAccess {
@@ -52,17 +54,25 @@ export interface RetryAccess {
   readonly commit: (txn: TxnParts) => Promise<boolean>;
 }
 
-/** `all` is a plain retry that skips children and canceled jobs. */
-export type RetryMode =
-  { readonly type: 'plain' | 'all' | 'force' } | { readonly type: 'from'; readonly from: string };
+/** `all` is a plain retry that skips children and canceled jobs, unless they have a compensation to repeat. */
+export type RetryMode = { readonly type: 'plain' | 'all' | 'force' } | RetryFrom;
+
+interface RetryFrom {
+  readonly type: 'from';
+  readonly from: string;
+  /** True if the job may forget a request to cancel. */
+  readonly mayRevoke: boolean;
+}
 
 /** @throws KvdError KVD_BAD_REQUEST */
-export function retryModeOf(from: unknown, force: unknown = false): RetryMode {
+export function retryModeOf(from: unknown, force: unknown = false, revoke?: unknown): RetryMode {
+  if (revoke !== undefined && (revoke !== CANCEL_REQUEST || from === undefined))
+    throw refusal(`revoke: expected '${CANCEL_REQUEST}', together with 'from'`);
   if (typeof force !== 'boolean') throw refusal('force: expected true or false');
   if (from === undefined) return { type: force ? 'force' : 'plain' };
   if (typeof from !== 'string') throw refusal('from: expected the name of a step or a wait');
   if (force) throw refusal("'force' repeats only the failed call, so it cannot be combined with 'from'");
-  return { type: 'from', from };
+  return { type: 'from', from, mayRevoke: from === CANCEL_REQUEST || revoke !== undefined };
 }
 
 /** A job that would fail again, and what it needs instead. */
@@ -92,8 +102,7 @@ export async function prepareRetry(access: RetryAccess, id: string, mode: RetryM
   const key = keys.keyOf('failed', id);
   let isUnchanged: Compare | undefined;
   for await (const { modRevision, value } of read({ key })) {
-    if (mode.type === 'all' && (jsonMembers(value).has('isChild') || (await relatives.hasParent(job))))
-      return false;
+    if (mode.type === 'all' && (await isSkippedChild(access, job, value))) return false;
     isUnchanged = { key: Buffer.from(key), target: 'mod-revision', comparison: '=', number: modRevision };
   }
   if (isUnchanged === undefined) return false;
@@ -105,22 +114,41 @@ export async function prepareRetry(access: RetryAccess, id: string, mode: RetryM
   return true;
 }
 
+/** Rule R3. A canceled child only compensates, which its parent may no longer be there to ask for. */
+async function isSkippedChild({ read, keys }: RetryAccess, job: JobName, failure: string): Promise<boolean> {
+  const fields = jsonMembers(failure);
+  if (!fields.has('isChild') && !(await new Relatives(read).hasParent(job))) return false;
+  if (fields.has('canceled')) return true;
+  if (!(await hasCancelRequest(read, keys, job.id))) return true;
+  const history = await readHistory(read, keys, job.id);
+  const request = cancelRequestIn(history);
+  if (!request?.final && !request?.direct) return true;
+  const { steps, waits } = compensationsOf(history, retryOf(history), request);
+  return steps.length + waits.length === 0 && pendingRetryOf(history)?.isIncomplete !== true;
+}
+
 /** Returns null if the job is skipped. */
 async function operationsFor(failed: FailedJob, mode: RetryMode): Promise<TxnOperation[] | null> {
   const { job, history, access, relatives } = failed;
   const isParent = history.waits.some(({ child }) => child) && (await relatives.isStructuredParent(job));
-  if (mode.type === 'from') return goBack(failed, mode.from, isParent);
+  if (mode.type === 'from') return goBack(failed, mode, isParent);
   const request = cancelRequestIn(history);
   const forced = mode.type === 'force' ? forcedRetryOf(history) : undefined;
   if (request === undefined) {
     const obstacle = await obstacleToResuming(failed, forced ?? retryOf(history));
     if (obstacle?.isDeliberate && mode.type === 'all') return null;
     if (obstacle !== undefined) throw refusalFor(job, obstacle);
-  } else if (mode.type === 'all') return null;
+  } else if (mode.type === 'all' && !(await hasLeftEffects(failed))) return null;
   else await checkCompensation(failed, request, mode);
   return forced === undefined
     ? reopenFailure(access.keys, job, history, isParent)
     : storeRetry(access.keys, job, history, forced);
+}
+
+/** `retryAll()` either retries such a canceled job, or reports it. */
+async function hasLeftEffects({ job, history, access }: FailedJob): Promise<boolean> {
+  if (pendingRetryOf(history)?.uncompensated !== undefined) return true;
+  return mayHaveToCompensate(new Relatives(access.read), job, history);
 }
 
 async function obstacleToResuming(failed: FailedJob, retry: RetryEvent): Promise<Obstacle | undefined> {
@@ -128,7 +156,12 @@ async function obstacleToResuming(failed: FailedJob, retry: RetryEvent): Promise
   const ancestor = await relatives.canceledAncestorOf(job);
   if (ancestor !== undefined) {
     const problem = `was canceled, and so is its descendant '${job.id}'`;
-    return { job: ancestor, problem, remedy: `to compensate, or ${fromUndoneStep([])}`, isDeliberate: true };
+    return {
+      job: ancestor,
+      problem,
+      remedy: `to compensate, or ${fromUndoneStep([])}${AND_REVOKE}`,
+      isDeliberate: true,
+    };
   }
   const below = await obstacleAmong(relatives, job, history, retry.forced ?? retry);
   return retry.needsFrom ? withDescendant(hasReacted(job, history, retry), below) : below;
@@ -149,8 +182,13 @@ async function checkCompensation(failed: FailedJob, request: StoredWait, mode: R
   const retry = retryOf(history);
   const canceled = wasCanceled(job, history);
   if (mode.type === 'force') throw refusalFor(job, canceled);
-  if (!(await mayHaveToCompensate(new Relatives(access.read), job, history)))
-    throw refusalFor(job, { ...canceled, problem: 'was canceled, and no compensation has failed' });
+  if (!(await mayHaveToCompensate(new Relatives(access.read), job, history))) {
+    const doubt =
+      retry.uncompensated === undefined
+        ? ''
+        : `, but its step '${retry.uncompensated}' has, and may have had its effect: check that, and then drop the job`;
+    throw refusalFor(job, { ...canceled, problem: `was canceled, and no compensation has failed${doubt}` });
+  }
   const compensations = compensationsOf(history, retry, request);
   // An older cluster lifts the request, and the worker then reopens all that the record lists.
   const isOnlyCompensation =
@@ -167,7 +205,11 @@ async function checkCompensation(failed: FailedJob, request: StoredWait, mode: R
   if (obstacle !== undefined) throw refusalFor(job, obstacle);
 }
 
-async function goBack(failed: FailedJob, from: string, isParent: boolean): Promise<TxnOperation[]> {
+async function goBack(
+  failed: FailedJob,
+  { from, mayRevoke }: RetryFrom,
+  isParent: boolean,
+): Promise<TxnOperation[]> {
   const { job, history, relatives } = failed;
   const retry = pendingRetryOf(history);
   // If nothing has been undone, the steps that have succeeded despite the request keep their outcomes.
@@ -179,7 +221,13 @@ async function goBack(failed: FailedJob, from: string, isParent: boolean): Promi
   const operations = reopenFrom(job, history, from, isParent);
   const events = listEvents(history).map(({ name, entry }) => ({ name, ...entry }));
   const forgotten = events.slice(events.findIndex(({ name }) => name === from));
-  const staysCanceled = cancelRequestIn(history) && !forgotten.some(({ name }) => name === CANCEL_REQUEST);
+  const revokes = forgotten.some(({ name }) => name === CANCEL_REQUEST);
+  if (revokes && !mayRevoke)
+    throw refusal(
+      `job '${job.id}' was canceled after '${from}', and this retry would revoke that. Nothing was done. ` +
+        `If the job is to run again despite its cancellation, also set 'revoke' to '${CANCEL_REQUEST}'`,
+    );
+  const staysCanceled = cancelRequestIn(history) && !revokes;
   // After another result, a child may be called with other data, and is then replaced (rule J17).
   const firstResult = forgotten.findIndex(({ step, wait }) =>
     step === undefined ? wait?.outcome !== 'failed' && wait?.outcome !== 'canceled' : isStepResult(step),
@@ -247,11 +295,11 @@ function hasReacted(job: JobName, history: StoredHistory, { reactions }: RetryEv
   const request = cancelRequestIn(history);
   if (request !== undefined && !request.afterFailure)
     return { ...wasCanceled(job, history), isDeliberate: false };
-  const force = request === undefined ? ", or with 'force' if nothing was undone" : '';
+  const alternative = request === undefined ? ", or with 'force' if nothing was undone" : AND_REVOKE;
   return {
     job,
     problem: `ran ${listOf(reactions)} after its failure, which may have undone earlier steps`,
-    remedy: fromUndoneStep(reactions) + force,
+    remedy: fromUndoneStep(reactions) + alternative,
     isDeliberate: false,
   };
 }
@@ -261,7 +309,7 @@ function wasCanceled(job: JobName, history: StoredHistory): Obstacle {
   const compensations = retry?.needsFrom ? retry.reactions : stepsAfterRequest(history, retry);
   const remedy =
     retry?.needsFrom || compensations.length > 0
-      ? `${fromUndoneStep(compensations)}, and no later than the request to cancel`
+      ? `${fromUndoneStep(compensations)}, no later than the request to cancel${AND_REVOKE}`
       : `with 'from' set to '${CANCEL_REQUEST}'`;
   return { job, problem: 'was canceled', remedy, isDeliberate: true };
 }

@@ -18,6 +18,8 @@ export interface CallEvent {
   readonly attempt?: number | undefined;
   /** Set if this attempt is not the last: the name of the wait that delays the next one, or empty for no delay. */
   readonly backoff?: string | undefined;
+  /** Set on the last attempt of a canceled step, whose outcome is stored after those of the other canceled steps (rule H4). */
+  readonly isLast?: true | undefined;
   /** Set on the error of a step whose branch `job.race()` or `job.all()` had canceled. */
   readonly lost?: true | undefined;
   /** Set if the job has only ever had structured handlers (rule H17). Releases up to 0.9.0 do not store it. */
@@ -45,6 +47,10 @@ export interface RetryEvent extends ReopenedCalls {
   readonly compensations?: ReopenedCalls;
   /** Set if the handler has ended because of a request to cancel, and not because of a failure that preceded the request. */
   readonly isCanceled?: true;
+  /** Set if a compensation of a canceled job was skipped, or has thrown outside of its calls. A retry with corrected code completes it. */
+  readonly isIncomplete?: true;
+  /** A step that has failed for good after its cancellation, and that no compensation has followed (rule J18). */
+  readonly uncompensated?: string;
   /** Set if one of the failed children was deleted by somebody other than this job. */
   readonly hasCanceledChild?: true;
   /** True once a retry has reopened them. The handler may then pass over earlier outcomes. */

@@ -271,7 +271,7 @@ const REQUESTS = {
   ),
   /**
    * Counts the jobs of the queue `name`. If that is null, lists one page of the queues whose names come after `after`,
-   * and only those that the token may read.
+   * and only those that the token may read. With a `name`, `after` may be WITH_CANCELED_JOBS (queue-counts.ts).
    */
   queues: defineRequest(
     16,

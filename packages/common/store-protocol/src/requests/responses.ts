@@ -207,7 +207,7 @@ const queueSummary = record('queue', {
   running: uint('running jobs'),
   /** Jobs that sleep, or wait for a signal or a child job. */
   suspended: uint('suspended jobs'),
-  /** Jobs that have exhausted their attempts. */
+  /** Jobs that have failed and need a person. Clean cancellations do not count. */
   failed: uint('failed jobs'),
 });
 /**

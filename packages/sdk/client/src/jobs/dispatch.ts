@@ -30,6 +30,7 @@ import {
   type QueueOptions,
   POSTPONEMENT_RECORD,
   type StoredJob,
+  supports,
   type TxnOperation,
   waitKey,
   writeJson,
@@ -250,22 +251,22 @@ export class Dispatch {
 
   /**
    * Records a failed attempt. Returns true if it was the last one, which it is in any case with `isPermanent`. `operations`
-   * are committed with it if they can be.
+   * are committed with it if they can be. `isCanceled` marks a clean cancellation.
    */
   async fail(
     error: unknown,
     isPermanent: boolean,
     operations: readonly TxnOperation[] = [],
+    isCanceled = false,
   ): Promise<boolean> {
     if (await this.waitForTransition()) return false;
+    const marksCanceled = isCanceled && supports(this.context.clusterVersion, 'clean-cancellation');
     const report = errorReport(error);
     const cause = this.notes.hasParent ? causeJsonOf(error) : '';
     const { changed } = await failWithinQuota(report, (text) => {
       const isWhole = text === report;
-      return this.transitionWith(
-        isWhole ? operations : [],
-        attemptEnd.fail(this.reference, text, isPermanent, isWhole ? cause : ''),
-      );
+      const end = attemptEnd.fail(this.reference, text, isPermanent, isWhole ? cause : '');
+      return this.transitionWith(isWhole ? operations : [], marksCanceled ? { ...end, isCanceled } : end);
     });
     return changed.state === 'failed';
   }

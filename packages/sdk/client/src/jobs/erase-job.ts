@@ -1,5 +1,6 @@
 /** Implements `queue.erase()`. It first erases the relatives that only the history links to the job (job-relatives.ts). */
 import {
+  checkNoCompensationDue,
   findJobRelatives,
   type JobErasureTarget,
   type JobRelatives,
@@ -8,12 +9,25 @@ import {
   type VersionReader,
   withCause,
 } from '@kvd/store-protocol';
-import { commonOptionsOf } from '../checks.js';
-import { checkEraseOptions, erase, type EraseOptions, type EraseResult } from '../erasures.js';
+import { checkFlag, checkObject, commonOptionsOf } from '../checks.js';
+import {
+  checkEraseOptions,
+  countKeys,
+  erase,
+  type EraseOptions,
+  type EraseResult,
+  type ErasureCount,
+} from '../erasures.js';
 import type { Reads } from '../reads.js';
 import type { Caller } from '../requests/caller.js';
 import type { ClusterVersionCache } from './cluster-version.js';
 import { warn } from './warn.js';
+
+/** Options of `queue.erase()`. */
+export interface EraseJobOptions<DryRun extends boolean = false> extends EraseOptions<DryRun> {
+  /** Erases the job even if it, or a descendant, has a compensation due. That compensation then never runs. Default: false. */
+  readonly force?: boolean;
+}
 
 type HistoryReads = Pick<Reads, 'get' | 'scan' | 'history' | 'compactRevisionOf'>;
 
@@ -24,12 +38,16 @@ export async function eraseJob(
   reads: HistoryReads,
   versions: ClusterVersionCache,
   job: JobErasureTarget,
-  options: EraseOptions,
-): Promise<EraseResult> {
-  checkEraseOptions(options);
+  jobOptions: EraseJobOptions<boolean>,
+): Promise<EraseResult | ErasureCount> {
+  const { force, ...eraseOptions } = checkObject('options', jobOptions);
+  checkEraseOptions(eraseOptions);
+  const { dryRun, ...options } = eraseOptions;
+  const isForced = checkFlag('force', force);
   // erase() reports what is wrong with an invalid id.
   const { relatives, isPartial, keepsQuotes } =
-    jobTargetOf(job) === null ? NO_RELATIVES : await familyOf(versions, reads, job, options);
+    jobTargetOf(job) === null ? NO_RELATIVES : await familyOf(versions, reads, job, options, isForced);
+  if (dryRun) return countKeys(caller, [job, ...relatives.map(({ target }) => target)], options);
   if (keepsQuotes)
     warn(
       `the error of job '${job.id}' may remain in the error of its parent`,
@@ -39,8 +57,8 @@ export async function eraseJob(
   const earlier: EraseResult[] = [];
   try {
     for (const { target, isLinked } of relatives)
-      if (!isLinked) earlier.push(await erase(caller, target, { ...options, wait: false }));
-    const result = await erase(caller, job, options);
+      if (!isLinked) earlier.push(await erase<false>(caller, target, { ...options, wait: false }));
+    const result = await erase<false>(caller, job, options);
     const erased = earlier.reduce((sum, each) => sum + each.erased, result.erased);
     return { ...result, erased, ...(isPartial && { childrenUnknown: true }) };
   } catch (error) {
@@ -55,6 +73,7 @@ async function familyOf(
   reads: HistoryReads,
   job: JobErasureTarget,
   options: EraseOptions,
+  isForced: boolean,
 ): Promise<JobRelatives> {
   const readOptions = { ...commonOptionsOf(options), consistency: 'linearizable' } as const;
   const reader: VersionReader = {
@@ -68,12 +87,15 @@ async function familyOf(
     clusterVersion: () => versions.refresh(commonOptionsOf(options)).then(() => versions.known),
   };
   try {
-    return await findJobRelatives(reader, job);
+    const family = await findJobRelatives(reader, job);
+    if (!isForced)
+      await checkNoCompensationDue(reader, [job, ...family.relatives.map(({ target }) => target)]);
+    return family;
   } catch (error) {
     if (!(error instanceof KvdError && error.code === 'KVD_FORBIDDEN')) throw error;
     // The permission to erase does not include reading.
     warn(
-      `the history cannot be searched for former children and parents of job '${job.id}'`,
+      `the history cannot be searched for due compensations, former children and parents of job '${job.id}'`,
       error,
       error.code,
     );

@@ -21,9 +21,17 @@ import type { TaskRunner } from '../awaiters.js';
 import { TIMER_MS_MAX } from '../timeouts.js';
 import { attemptTimeoutError, type Dispatch, type DispatchListener, jobLostError } from './dispatch.js';
 import { isPermanent } from './permanent-error.js';
-import { cancelRequestError, type Failure, type JobScope, type ScopeTask } from './replay/call.js';
+import {
+  cancelRequestError,
+  type Failure,
+  type JobScope,
+  replayError,
+  type ScopeTask,
+} from './replay/call.js';
 import type { ExecutionHost, ReplayOptions } from './replay/context.js';
-import { Execution } from './replay/execution.js';
+import { encodeError } from './replay/error-codec.js';
+import { type AttemptRecord, Execution, NO_RECORD } from './replay/execution.js';
+import { isCausedByCancellation } from './replay/structured/cancellation-audit.js';
 import { ignoreIfUnhandled } from './replay/unhandled.js';
 
 /** How a dispatch ends for the handler. `replay`: another run must start from the beginning, under the same dispatch. */
@@ -33,7 +41,9 @@ export type RunEnd =
       readonly type: 'failed';
       readonly error: unknown;
       readonly isPermanent: boolean;
-      readonly operations: readonly TxnOperation[];
+      readonly record: AttemptRecord;
+      /** What the job stores of the error, if that is less than all of it. */
+      readonly storedError?: unknown;
     }
   | { readonly type: 'postponed'; readonly reason: KvdError }
   | { readonly type: 'suspended' | 'handed-over' | 'replay' };
@@ -196,8 +206,15 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
       return this.giveUp({ type: 'returned', value });
     }
     const permanent = this.options.isWorkflow || this.isPermanentFailure(value);
-    const operations = execution?.retryOperations(value, permanent || this.dispatch.isLastAttempt) ?? [];
-    this.giveUp({ type: 'failed', error: value, isPermanent: permanent, operations });
+    const record = execution?.endAttempt(value, permanent || this.dispatch.isLastAttempt) ?? {
+      operations: [],
+      isCanceled: this.dispatch.isCancelRequested && isCausedByCancellation(value),
+    };
+    // In work(), a step rejects with the very error that it has thrown, whose other fields are not to be stored.
+    const isOfStep =
+      !this.options.isWorkflow && execution?.calls.calls.some(({ failure }) => failure?.error === value);
+    const storedError = isOfStep ? this.options.decoder.decode(encodeError(value)) : undefined;
+    this.giveUp({ type: 'failed', error: value, isPermanent: permanent, record, storedError });
   }
 
   onEnd(how: 'drained' | 'suspended' | 'handed-over' | 'replay'): void {
@@ -220,6 +237,11 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
     return this.isLive
       ? this.execution.useFlow().runNonCancelable(parent, task)
       : task({ parent, isNonCancelable: true });
+  }
+
+  /** Rule H14: a job that other code has taken past this point must not fail, or compensate, because this code is refused. */
+  postponeIfPassed(refusal: KvdError): void {
+    if (this.isLive && this.current?.patches.hasEarlierRunGoneOn) this.postpone(replayError(refusal.message));
   }
 
   /** @throws KvdError KVD_JOB_CANCELED: the scope is a canceled branch */
@@ -275,7 +297,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
           ? []
           : [
               ...(execution?.steps.releaseOperations(caller) ?? []),
-              ...(execution?.retryOperations(undefined, false, scope) ?? []),
+              ...(execution?.endAttempt(undefined, false, scope).operations ?? []),
             ],
       );
       // The handler's pending waits will never end, so it must not keep its place.
@@ -328,7 +350,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
   }
 
   failJob(error: KvdError): void {
-    this.giveUp({ type: 'failed', error, isPermanent: true, operations: [] }, error);
+    this.giveUp({ type: 'failed', error, isPermanent: true, record: NO_RECORD }, error);
   }
 
   postpone(reason: KvdError): void {
@@ -337,7 +359,7 @@ export class HandlerRun implements ExecutionHost, DispatchListener {
 
   failAttempt(error: unknown): void {
     this.giveUp(
-      { type: 'failed', error, isPermanent: this.isPermanentFailure(error), operations: [] },
+      { type: 'failed', error, isPermanent: this.isPermanentFailure(error), record: NO_RECORD },
       error,
     );
   }

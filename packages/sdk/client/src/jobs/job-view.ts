@@ -46,8 +46,10 @@ export interface JobView<Data = unknown, Result = unknown> {
    * for a job that is not done. `queue.jobs()` returns only the pending waits of suspended jobs.
    */
   readonly waits?: Readonly<Record<string, WaitRecord>>;
-  /** True if the job was asked to cancel and is not done. A failed job then counts as canceled. Otherwise missing. */
+  /** True if the job was asked to cancel, even if it has completed regardless. Otherwise missing. */
   readonly cancelRequested?: true;
+  /** True if a failed job has ended with a clean cancellation. Otherwise missing: any other failed job needs a person. */
+  readonly canceled?: true;
   /** Why a worker could not replay the job, while it waits to be offered again. Missing unless the job is postponed. */
   readonly postponed?: string;
   /** What the worker reported with setProgress(). */

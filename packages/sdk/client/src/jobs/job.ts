@@ -37,8 +37,9 @@ import {
 } from './replay/wait-requests.js';
 import { warn } from './warn.js';
 
-/** An arrow function without parameters. Any other function with a `length` of 0 may still use its arguments. */
-const IGNORES_ARGUMENTS = /^(async\s*)?\(\s*\)\s*=>/;
+/** The head of an arrow function without parameters, and that of any other such function or method. */
+const ARROW_WITHOUT_PARAMETERS = /^(async\s*)?\(\s*\)\s*=>/;
+const FUNCTION_WITHOUT_PARAMETERS = /^[\w$\s]*\(\s*\)\s*\{/;
 
 /** Options of `job.release()`. */
 export interface ReleaseOptions {
@@ -254,13 +255,15 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * Runs `task`, usually a compensation, and passes it a job whose steps, waits and children are not canceled with this job or branch.
    * The job does not end before `task` has, even if the handler ends first. If `task` fails after that, so does the job. The call itself is not stored, so a replay runs `task` again.
    *
+   * `task` begins when the unprotected steps, transactions and children that are pending on this job object have ended, so it cannot overtake them.
+   *
    * @throws KvdError KVD_BAD_REQUEST: `task` has no parameter for that job, or the call is inside a step
    */
   nonCancelable<T>(task: (job: Job<Data, Result, Parsed>) => T): Promise<Awaited<T>> {
     const run = this.#run;
     checkNoOptions('nonCancelable', arguments[1]);
     // Calls on the outer job would look protected, and fail only once a job is canceled.
-    if (typeof task !== 'function' || IGNORES_ARGUMENTS.test(String(task)))
+    if (typeof task !== 'function' || ignoresArguments(task))
       throw badRequest(
         "nonCancelable takes a function with a parameter, the job whose calls are protected: job.nonCancelable((job) => job.step('undo', …))",
       );
@@ -271,7 +274,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
 
   /**
    * Runs the branches concurrently, each with a job of its own. The first to end decides the outcome and cancels the others: their
-   * calls reject with KVD_JOB_CANCELED, their waits take no signal, the `signal` of their running steps fires, and their children
+   * calls reject with KVD_JOB_CANCELED, their waits take no signal, their steps that have begun run to their end unless they are `interruptible`, and their children
    * are asked to cancel. It settles when every branch has ended. If a canceled branch ends with the error of its
    * `nonCancelable()`, that error replaces the result.
    * So does the error of a step with `cancelable: false`. But if an earlier failure had caused the cancellation, that
@@ -280,7 +283,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    *
    * A branch that awaits a promise of your own cannot be canceled, and holds up the race.
    *
-   * @throws KvdError KVD_BAD_REQUEST: the worker is not one of `queue.workflow()`, there is no branch, or the call is inside a step
+   * @throws KvdError KVD_BAD_REQUEST: the worker is not one of `queue.workflow()`, there is no branch, a branch has no parameter, or the call is inside a step
    */
   race<Branches extends Record<string, Branch<Data, Result, Parsed>>>(
     branches: Branches,
@@ -291,6 +294,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       throw badRequest(
         "race takes an object of functions: job.race({ paid: (job) => job.waitFor('pay'), late: (job) => job.sleep('due', ms) })",
       );
+    this.#checkParameters('race', Object.values(branches));
     const tasks = new Map(Object.entries(branches).map(([key, branch]) => [key, this.#inScope(branch)]));
     return this.#fork('race', (flow) => flow.race(this.#scope, tasks));
   }
@@ -301,7 +305,7 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    *
    * If the handler returns the array of results, `undefined` in it is stored as `null`.
    *
-   * @throws KvdError KVD_BAD_REQUEST: the worker is not one of `queue.workflow()`, an argument is invalid, or the call is inside a step
+   * @throws KvdError KVD_BAD_REQUEST: the worker is not one of `queue.workflow()`, an argument is invalid, a branch has no parameter, or the call is inside a step
    */
   all<Branches extends readonly Branch<Data, Result, Parsed>[] | []>(
     branches: Branches,
@@ -318,16 +322,19 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       throw badRequest(
         "all takes an array of functions: job.all(items.map((item) => (job) => job.step('send', …)))",
       );
+    this.#checkParameters('all', branches);
     const tasks = branches.map((branch) => this.#inScope(branch));
     return this.#fork('all', (flow) => flow.all(this.#scope, tasks, concurrency));
   }
 
   /**
    * Lets a handler change while jobs are under way: `if (await job.patched('insurance')) await job.step('insurance', …)`. Resolves with
-   * true in a job that first reaches this point under code that has the call, and with false in a job that has passed it without.
+   * true in a job that first reaches this point under code that has the call, and with false in a job that has passed it without. A job that has lost a worker
+   * since its last step may have done so, and gets false too.
    * All calls with this name get the same answer in a job, in every replay.
    *
    * True is stored in the history as `kvd:patch:NAME`. A worker whose code lacks the call postpones such a job, so leave the call in place.
+   * When you remove the old path, run the new one whatever the answer.
    *
    * @throws KvdError KVD_BAD_REQUEST: the worker is not one of `queue.workflow()`, the name is empty or has more than 200 characters,
    *   or the call is inside a step
@@ -348,6 +355,16 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     if (!run.acceptsCalls) return run.refuseCall(true);
     if (run.hasEndedItself) return this.#rejectAsEnded();
     return run.execution.patched(name);
+  }
+
+  /** Calls on the outer job would look like those of the branch, and go on after it has been canceled. */
+  #checkParameters(method: 'race' | 'all', branches: readonly Branch<Data, Result, Parsed>[]): void {
+    if (!branches.some(ignoresArguments)) return;
+    const refusal = badRequest(
+      `each branch of job.${method}() is a function with a parameter, the job on which it makes its calls: (job) => job.step('send', …)`,
+    );
+    this.#run.postponeIfPassed(refusal);
+    throw refusal;
   }
 
   #fork<T>(method: 'race' | 'all', start: (flow: StructuredFlow) => Promise<unknown>): Promise<T> {
@@ -518,6 +535,14 @@ export class Job<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
       this.#scope,
     );
   }
+}
+
+/** A function with a `length` of 0 may still have a rest parameter or a default, use `arguments`, or be bound. */
+function ignoresArguments(task: (job: never) => unknown): boolean {
+  if (task.length > 0) return false;
+  const source = String(task);
+  if (ARROW_WITHOUT_PARAMETERS.test(source)) return true;
+  return FUNCTION_WITHOUT_PARAMETERS.test(source) && !/\barguments\b|\[native code]/.test(source);
 }
 
 function isFunction(value: unknown): boolean {

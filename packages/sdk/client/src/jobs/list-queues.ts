@@ -1,10 +1,12 @@
 /** Lists the queues, and counts the jobs of one queue: `kv.queues()` and `queue.status()`. */
 import {
+  countsInRows,
   type QueueKeys,
   type QueuesPage,
   type QueuesRequest,
   type QueueSummary,
   type Response,
+  WITH_CANCELED_JOBS,
 } from '@kvd/store-protocol';
 import type { ReadOptions } from '../options.js';
 import { type Caller, unexpectedResponse } from '../requests/caller.js';
@@ -21,8 +23,10 @@ export interface QueueStatus {
   readonly running: number;
   /** Jobs that sleep, or wait for a signal or a child job. */
   readonly suspended: number;
-  /** Jobs that have exhausted their attempts. */
+  /** Jobs that have failed and need a person, including canceled ones whose compensation has failed or was skipped. */
   readonly failed: number;
+  /** Jobs that have ended with a clean cancellation. Missing if there are none. */
+  readonly canceled?: number;
 }
 
 export async function listQueues(caller: Caller, options: ReadOptions | undefined): Promise<QueueSummary[]> {
@@ -35,9 +39,16 @@ export async function listQueues(caller: Caller, options: ReadOptions | undefine
 }
 
 export async function countJobs(caller: Caller, keys: QueueKeys, options: ReadOptions): Promise<QueueStatus> {
-  const { queues } = await readPage(caller, { name: keys.queue, after: '' }, options);
-  const { waiting = 0, delayed = 0, running = 0, suspended = 0, failed = 0 } = queues[0] ?? {};
-  return { waiting, delayed, running, suspended, failed };
+  const { queues } = await readPage(caller, { name: keys.queue, after: WITH_CANCELED_JOBS }, options);
+  const {
+    waiting = 0,
+    delayed = 0,
+    running = 0,
+    suspended = 0,
+    failed = 0,
+    canceled,
+  } = countsInRows(queues) ?? {};
+  return { waiting, delayed, running, suspended, failed, ...(canceled !== undefined && { canceled }) };
 }
 
 function readPage(

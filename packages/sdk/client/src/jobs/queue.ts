@@ -45,9 +45,10 @@ import {
   type TxnParts,
 } from '@kvd/store-protocol';
 import type { HeldResources } from '../held-resources.js';
-import { badRequest, checkObject } from '../checks.js';
+import { badRequest, checkFlag, checkObject } from '../checks.js';
 import { onAbort } from '../abort.js';
-import type { EraseOptions, EraseResult } from '../erasures.js';
+import type { EraseResult, EraseResultOf, ErasureCount } from '../erasures.js';
+import type { EraseJobOptions } from './erase-job.js';
 import type { MutationOptions, OperationOptions, ReadOptions } from '../options.js';
 import { traceCall } from '../tracing.js';
 import { op, type OperationDone } from '../txn.js';
@@ -123,8 +124,14 @@ export interface FailedJob<Data = unknown> {
   readonly error: string;
   /** When the last attempt failed, in ms since 1970. */
   readonly failedMs: number;
-  /** True if the job was asked to cancel, so that `retryAll()` leaves it alone. Otherwise missing. */
+  /** True if the job was asked to cancel, so that a retry only repeats its compensations. Otherwise missing. */
   readonly cancelRequested?: true;
+}
+
+/** Options of `queue.failed()`. */
+export interface FailedOptions extends ReadOptions {
+  /** Lists the jobs that have ended with a clean cancellation, instead of those that need a person. Default: false. */
+  readonly canceled?: boolean | undefined;
 }
 
 /** Options of `queue.clear()`. */
@@ -147,11 +154,13 @@ export interface RetryOptions extends MutationOptions {
    *
    * - A step that had succeeded runs again with a new `idempotencyKey`. A transaction commits again, and a child that was done is added again.
    * - Later signals are received again. If the outcome is that of a `waitFor()`, the job waits for a new signal there.
-   * - A canceled job stays canceled, unless the outcome is `kvd:cancel` or an earlier one.
+   * - A canceled job stays canceled, unless the outcome is `kvd:cancel`. An earlier outcome is refused without `revoke`.
    * - A child that has failed is retried, or replaced if it is gone or is now called with other data. If it has compensated, it needs a `from` of its own.
    * - A workflow is refused while one of its children has not ended.
    */
   readonly from?: string | undefined;
+  /** Lets a `from` that precedes a request to cancel revoke that request, so that the job runs again. Default: such a retry is refused. */
+  readonly revoke?: 'kvd:cancel' | undefined;
   /**
    * Repeats only the failed call, although steps have run in reaction to it. Use it if those have undone nothing, like an audit step in a
    * `finally` block. Whatever has succeeded keeps its outcome. It is refused for a canceled job, and together with `from`. Default: false.
@@ -188,7 +197,10 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     private readonly kv: QueueClient,
     private readonly queryJobs: QueryJobs,
     private readonly countJobs: (keys: QueueKeys, options: ReadOptions) => Promise<QueueStatus>,
-    private readonly eraseJob: (id: string, options: EraseOptions) => Promise<EraseResult>,
+    private readonly eraseJob: (
+      id: string,
+      options: EraseJobOptions<boolean>,
+    ) => Promise<EraseResult | ErasureCount>,
     private readonly deletedJobs: DeletedJobs,
     private readonly resources: HeldResources,
     private readonly versionCache: ClusterVersionCache,
@@ -400,7 +412,9 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * A handler that makes no further call does not notice the request, and runs to its end. A job of `work()` starts no new attempt,
    * so one that is failed or in its backoff does not compensate: compensations need `workflow()`.
    *
-   * `retryAll()` leaves a canceled job alone. The history records the request as `kvd:cancel`. If the request keeps steps,
+   * A step that has begun runs to its end, unless it is `interruptible`. If it was the last, the job is done, and `get()` still shows the request.
+   *
+   * The history records the request as `kvd:cancel`. If the request keeps steps,
    * transactions or children from starting, a final entry `kvd:skipped` names them.
    */
   async requestCancel(id: string, options: MutationOptions = {}): Promise<boolean> {
@@ -460,9 +474,14 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    * greater than 1. Afterward, `result()` throws KVD_NOT_FOUND, and the parent's `job.call()` rejects as for a canceled
    * child. Each descendant gets its own record, and a later job that has reused a child's id is left alone. A parent with
    * a `keepMs` keeps the links to the children that it has awaited, so they are found even without the history.
+   *
+   * @throws KvdError KVD_BAD_REQUEST: the job or a descendant has a compensation due, and `force` is not set
    */
-  async erase(id: string, options: EraseOptions = {}): Promise<EraseResult> {
-    return this.eraseJob(id, options);
+  async erase<DryRun extends boolean = false>(
+    id: string,
+    options: EraseJobOptions<DryRun> = {},
+  ): Promise<EraseResultOf<DryRun>> {
+    return (await this.eraseJob(id, options)) as EraseResultOf<DryRun>;
   }
 
   /** Stops dispatching jobs to workers until resume() is called. Running jobs continue. */
@@ -602,16 +621,18 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
     return this.countJobs(this.keys, options);
   }
 
-  /** Lists the jobs that have exhausted their attempts. */
-  async *failed(options: ReadOptions = {}): AsyncGenerator<FailedJob<Data>, void, void> {
+  /** Lists the failed jobs that need a person, including canceled ones whose compensation has failed or was skipped. */
+  async *failed(failedOptions: FailedOptions = {}): AsyncGenerator<FailedJob<Data>, void, void> {
+    const { canceled: flag, ...options } = checkObject('options', failedOptions);
     checkOptions(options, ['revision']);
+    const canceled = checkFlag('canceled', flag);
     const prefix = this.keys.keyOf('failed');
     for await (const entry of this.kv.scan({ ...options, prefix })) {
       const id = parseIdFromKey(entry, prefix);
-      if (id === null) continue;
+      const failure = parseJsonFields(entry);
+      if (id === null || (failure.get('canceled') === 'true') !== canceled) continue;
       const jobEntry = await this.kv.get(this.keys.keyOf('job', id), options);
       if (jobEntry === undefined) continue;
-      const failure = parseJsonFields(entry);
       const data = jobDataOf(jobEntry.value);
       yield {
         id,
@@ -637,8 +658,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
    *   job's children require cluster version 12
    */
   async retry(id: string, options: RetryOptions = {}): Promise<void> {
-    const { from, force, ...mutationOptions } = checkObject('options', options);
-    const mode = retryModeOf(from, force);
+    const { from, force, revoke, ...mutationOptions } = checkObject('options', options);
+    const mode = retryModeOf(from, force, revoke);
     checkOptions(mutationOptions);
     await this.versionCache.refresh(waitOptionsOf(options));
     const isRetried =
@@ -664,8 +685,8 @@ export class Queue<Data = unknown, Result = unknown, Parsed = Jsonified<Data>> {
   }
 
   /**
-   * Like retry(), for all jobs that have failed so far, oldest first. Resolves with their number. It skips canceled jobs,
-   * child jobs, which are retried through their parents, and the jobs that retry() would refuse.
+   * Like retry(), for all jobs that have failed so far, oldest first. Resolves with their number. A canceled job only repeats its
+   * failed compensations, if it has any. It skips other child jobs, which are retried through their parents, and the jobs that retry() would refuse.
    */
   async retryAll(retryOptions: RetryAllOptions = {}): Promise<number> {
     const { onRefused, ...options } = checkObject('options', retryOptions);

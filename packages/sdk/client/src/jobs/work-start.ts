@@ -52,7 +52,9 @@ export async function checkStart({ context, reference, assigned }: Dispatch): Pr
     (await retryTransient(() => kv.get(flagKey, LINEARIZABLE), session.signal)) !== undefined;
   if (hasBegunToCompensate) return undefined;
   const operations = steps.length === 0 ? [] : storeRetry(keys, reference, history, canceledRetryOf(history));
-  return { type: 'failed', error: cancelRequestError(reference.id), isPermanent: true, operations };
+  // Rule J18: the handler gets no chance to undo its steps.
+  const record = { operations, isCanceled: steps.length === 0 && !hasLostWorker(assigned) };
+  return { type: 'failed', error: cancelRequestError(reference.id), isPermanent: true, record };
 }
 
 /** Says that the job has nothing to compensate, and how it goes on if the request is removed. */

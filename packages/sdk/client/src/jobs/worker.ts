@@ -43,6 +43,7 @@ import { Job } from './job.js';
 import type { Jsonified } from './json-types.js';
 import type { QueryJobs, QueueClient } from './operations.js';
 import { postpone } from './postponement.js';
+import { NO_RECORD } from './replay/execution.js';
 import { MissingCalls } from './replay/missing-calls.js';
 import { isTransientError, pause, retryTransient, LINEARIZABLE } from './retry.js';
 import { StartGate } from './start-gate.js';
@@ -500,7 +501,7 @@ export class Worker<Data = unknown> {
     const end: RunEnd =
       problem === undefined
         ? await this.runAttempt(dispatch, task, cached !== undefined)
-        : { type: 'failed', error: problem, isPermanent: true, operations: [] };
+        : { type: 'failed', error: problem, isPermanent: true, record: NO_RECORD };
     await this.endDispatch(dispatch, task, end);
   }
 
@@ -537,7 +538,7 @@ export class Worker<Data = unknown> {
         : start());
     } catch (error) {
       if (isCached) run.evict();
-      return { type: 'failed', error, isPermanent: false, operations: [] };
+      return { type: 'failed', error, isPermanent: false, record: NO_RECORD };
     }
   }
 
@@ -555,7 +556,14 @@ export class Worker<Data = unknown> {
     // A job that was interrupted by close() has not failed: it goes back to the queue.
     if (end.type !== 'failed' || end.error === this.closedError)
       return dispatch.release(undefined, handler.run.releaseOperations());
-    if (await dispatch.fail(end.error, end.isPermanent, end.operations))
+    if (
+      await dispatch.fail(
+        end.storedError ?? end.error,
+        end.isPermanent,
+        end.record.operations,
+        end.record.isCanceled,
+      )
+    )
       await this.reportFailure(handler.job, end.error, task);
   }
 

@@ -17,7 +17,7 @@ import { badRequest, checkFields, checkId, checkObject, checkNonNegativeInteger 
 import { type Caller, unexpectedResponse } from '../requests/caller.js';
 import type { MutationOptions, ReadOptions } from '../options.js';
 import type { ClientContext } from '../client-context.js';
-import { erase, type EraseOptions, type EraseResult } from '../erasures.js';
+import { erase, type EraseOptions, type EraseResultOf } from '../erasures.js';
 import { asDone, type DeleteResult } from '../results.js';
 import { op } from '../txn.js';
 import type { JournalEntry } from './journal-entry.js';
@@ -132,7 +132,10 @@ export class Journal {
    * Erases one entry, also from the history, as `kv.erase()` does for a key. Readers skip its index, and the other
    * entries keep theirs.
    */
-  async erase(index: number, options: EraseOptions = {}): Promise<EraseResult> {
+  async erase<DryRun extends boolean = false>(
+    index: number,
+    options: EraseOptions<DryRun> = {},
+  ): Promise<EraseResultOf<DryRun>> {
     return erase(this.caller, { type: 'journal-entry', journal: this.name, index }, options);
   }
 

@@ -32,7 +32,7 @@ const FAILING_QUEUES_MAX = 25;
 const HISTORY_TIMEOUT_MS = 2_000;
 /** Shows the metrics of all queues to a token that may not read their jobs. No key is stored there. */
 const ALL_QUEUES_PERMISSION = readPermission(Buffer.from('kvd/metrics/queues'));
-const STATES = ['waiting', 'delayed', 'running', 'suspended', 'failed'] as const;
+const STATES = ['waiting', 'delayed', 'running', 'suspended', 'failed', 'canceled'] as const;
 
 interface ReportedQueue extends QueueStatistics {
   readonly oldestWaitingSeconds: number;
@@ -64,8 +64,13 @@ export const QUEUE_METRICS = defineMetrics<ScrapedQueues>([
   ],
   [
     'kvd_queue_failed_total queue',
-    'Jobs that have failed and will not be retried',
+    'Jobs that have failed and need a person, including canceled ones whose compensation has failed or was skipped',
     byQueue((queue) => queue.outcomes.failed),
+  ],
+  [
+    'kvd_queue_canceled_total queue',
+    'Jobs that have ended with a clean cancellation',
+    byQueue((queue) => queue.outcomes.canceled),
   ],
   [
     'kvd_queue_failed_attempts_total queue',

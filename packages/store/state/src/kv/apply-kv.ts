@@ -143,8 +143,9 @@ export class KvCommands {
     }
     const note = clientNote(model, command.origin, commandContext, session);
     const revision = this.committer.commit(changes, note, { replaced, endedAttempts });
-    for (const { queue, to, isPostponed } of endedAttempts) {
+    for (const { queue, to, isPostponed, isCanceled } of endedAttempts) {
       if (isPostponed) model.queues.outcomes.recordPostponement(queue.name, revision);
+      else if (isCanceled) model.queues.outcomes.recordCancellation(queue.name);
       else model.queues.outcomes.record(queue.name, to, revision);
     }
     return { type: 'txn', revision, succeeded, results };

@@ -94,7 +94,7 @@ export function runTxn(
   const deletions = operations.filter(({ type }) => type === 'delete-range').length;
   const branch = new TxnBranch(keySpace, context, deletions);
   for (const operation of operations) {
-    const failure = branch.run(operation) ?? branch.checkResultSize();
+    const failure = branch.run(operation, operations) ?? branch.checkResultSize();
     if (failure !== null) return failure;
   }
   return {
@@ -139,7 +139,8 @@ class TxnBranch implements JobBranch {
   }
 
   /** Like the methods that it calls, returns null on success, or the error that aborts the transaction. */
-  run(operation: TxnOperation): ErrorResult | null {
+  /** `operations` are all those of the branch. */
+  run(operation: TxnOperation, operations: readonly TxnOperation[]): ErrorResult | null {
     switch (operation.type) {
       case 'get': {
         const record = this.recordOf(keyText(operation.key));
@@ -173,7 +174,7 @@ class TxnBranch implements JobBranch {
         return null;
       }
       default:
-        return this.runJobOperation(operation);
+        return this.runJobOperation(operation, operations);
     }
   }
 
@@ -252,8 +253,8 @@ class TxnBranch implements JobBranch {
     return this.putOrDelete(keyOf(index), value);
   }
 
-  private runJobOperation(operation: JobOperation): ErrorResult | null {
-    this.jobOperations ??= new JobOperations(this, this.context);
+  private runJobOperation(operation: JobOperation, operations: readonly TxnOperation[]): ErrorResult | null {
+    this.jobOperations ??= new JobOperations(this, this.context, operations);
     const outcome = this.jobOperations.run(operation);
     if (outcome.type === 'error') return outcome;
     this.results.push(outcome);

@@ -70,6 +70,8 @@ export type Move =
       readonly unreported: FailureCause | null;
       /** The error for the job's parent, or empty. */
       readonly cause?: string;
+      /** True for a clean cancellation (rule J18). */
+      readonly isCanceled?: boolean;
     }
   /** `keepMs` is how long the job reserves its id. `resultError` says why its result is missing, or is empty. */
   | {
@@ -90,7 +92,7 @@ export interface MovedJob {
   readonly rules: QueueRules;
   /** The job's key `group/ID`, if it has a group. */
   readonly member: GroupMember | undefined;
-  /** True if the job has a parent, a failed child, pending waits or unread signals. */
+  /** True if the job has a parent, a failed child, pending waits, unread signals or a request to cancel. */
   readonly isLinked: boolean;
   readonly hasParent: boolean;
   /** The job's crash record, if a suspension is to clear it of the suspicion that it crashes workers. */
@@ -172,6 +174,7 @@ export function changesOfMove(
         unreported: move.unreported ?? undefined,
         isChild: (rules.marksFailedChildren && hasParent) || undefined,
         cause: move.cause || undefined,
+        canceled: move.isCanceled || undefined,
       });
       const error = move.error.length === 0 ? Buffer.from('null') : move.error;
       return [leaveOldState, [`failed/${id}`, surround('{"error":', error, `,${fields}}`)]];

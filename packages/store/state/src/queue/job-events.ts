@@ -54,6 +54,8 @@ export interface EndedAttempt {
   readonly isByWorker: boolean;
   /** True if the job was released together with the record of a postponement (rule H14). */
   readonly isPostponed: boolean;
+  /** True if the job has ended with a clean cancellation (rule J18). */
+  readonly isCanceled: boolean;
 }
 
 type Operation = JobEventOperation | CancelJob | MoveJob;
@@ -159,6 +161,7 @@ export class JobEvents {
       options: () => parseJobOptions(this.storedValueOf(jobKey)),
       rules: queue.rules,
       finalRequest: () => queue.finalRequestOf(id),
+      hasCancelRequest: () => queue.cancelRequestOf(id) !== undefined,
       maySuspend: () => job.state === 'running' && this.maySuspend(target, queue, job),
       waits: {
         lastSequence: () =>
@@ -263,6 +266,7 @@ export class JobEvents {
       queue.waits.linkOf(id) !== undefined ||
       this.hasPendingWaits(target, queue) ||
       (move.to === 'done' && this.context.queues.links.hasFailedChild(queue, id)) ||
+      (rules.retainsCanceledJobs && queue.cancelRequestOf(id) !== undefined) ||
       (rules.keepsUnreadSignals && this.jobs.signalCount(target) > 0);
     const moved: MovedJob = {
       job,
@@ -308,6 +312,7 @@ export class JobEvents {
         isDeleted: deletesJob(move, isLinked),
         isByWorker,
         isPostponed,
+        isCanceled: move.to === 'failed' && move.isCanceled === true,
       });
     }
     return (

@@ -11,6 +11,7 @@
  *     resumes         the claim under which this worker suspended the job. The steps and waits are then omitted
  *     endedWaits      the waits that have ended since then, or null if they were too large to include
  *     cancelRequested true if the job was asked to cancel. A listing has this field too
+ *     canceled        true if it has ended with a clean cancellation. A listing has this field too
  *     postponed       the record of the job's latest postponement. A listing has this field too
  *     parent          the job's parent, from the key `parent/ID`
  *     crashes         how often the job's worker was lost, from the key `crashes/ID`
@@ -46,6 +47,7 @@ const COMPUTED_FIELDS = [
   'endedWaits',
   'unreadSignals',
   'cancelRequested',
+  'canceled',
   'postponed',
 ] as const;
 
@@ -68,7 +70,7 @@ export function notesForWorker(
   const fields = jsonMembers(storedNotes.toString());
   for (const name of COMPUTED_FIELDS) fields.delete(name);
   if (crashes !== null) fields.set('crashes', JSON.stringify(crashes));
-  if (queue.cancelRequestOf(id) !== undefined) fields.set('cancelRequested', 'true');
+  setCancellation(fields, queue, id);
   if (queue.waits.hasPostponement(id)) fields.set('postponed', postponementJson(id, valueOf));
   const parent = queue.waits.parentOf(id);
   if (parent !== undefined)
@@ -111,7 +113,7 @@ export function notesForWorker(
 export function withoutCopiedWaits(storedNotes: Uint8Array): Uint8Array {
   if (!mayContainComputedFields(asBuffer(storedNotes))) return storedNotes;
   const fields = jsonMembers(asBuffer(storedNotes).toString());
-  const copies = ['waits', 'parent', 'cancelRequested'].filter((name) => fields.delete(name));
+  const copies = ['waits', 'parent', 'cancelRequested', 'canceled'].filter((name) => fields.delete(name));
   return (copies.length > 0 && encodeIfFits(fields)) || storedNotes;
 }
 
@@ -142,9 +144,18 @@ export function notesOfDone(
   );
 }
 
-/** Adds to the notes of a listed job that it was asked to cancel. */
-export function withCancelRequest(notes: Uint8Array): Uint8Array {
-  return encodeIfFits(jsonMembers(asBuffer(notes).toString()).set('cancelRequested', 'true')) ?? notes;
+/** Adds to the notes of a listed job whether it was asked to cancel, and how that has ended. */
+export function withCancellation(notes: Uint8Array, queue: QueueIndex, id: string): Uint8Array {
+  if (queue.cancelRequestOf(id) === undefined) return notes;
+  const fields = jsonMembers(asBuffer(notes).toString());
+  setCancellation(fields, queue, id);
+  return encodeIfFits(fields) ?? notes;
+}
+
+function setCancellation(fields: Map<string, string>, queue: QueueIndex, id: string): void {
+  if (queue.cancelRequestOf(id) === undefined) return;
+  fields.set('cancelRequested', 'true');
+  if (queue.failed.get(id)?.isCanceled) fields.set('canceled', 'true');
 }
 
 /** Adds the record of its postponement to the notes of a listed job. */

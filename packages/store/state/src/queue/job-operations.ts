@@ -13,6 +13,7 @@ import {
   type CallJob,
   CANCEL_REQUEST,
   type CancelJob,
+  DEFAULT_JOB_ID_KEEP_MS,
   type Enqueue,
   type JobEventOperation,
   jobOrder,
@@ -23,12 +24,22 @@ import {
   type RecordStep,
   type SignalJob,
   supports,
+  type TxnOperation,
   VALUE_BYTES_MAX,
   waitKey,
   type WithdrawWait,
 } from '@kvd/store-protocol';
 import { errorResult, type ErrorResult } from '../apply/batches.js';
-import { BranchJobs, type JobBranch, type JobContext, type Outcome, type Target } from './job-branch.js';
+import { valueOf } from '../kv/kv-record.js';
+import type { ChildIdentity } from './child-identity.js';
+import {
+  BranchJobs,
+  type JobBranch,
+  type JobContext,
+  type Outcome,
+  requirementFailed,
+  type Target,
+} from './job-branch.js';
 import { groupValue, type KeyChange } from './job-changes.js';
 import { JobEvents } from './job-events.js';
 import { jobRecordOf } from './job-record.js';
@@ -36,6 +47,7 @@ import { isRawRequeue } from './earlier-versions/move-job.js';
 import { prefixOf, toKeyString } from './queue-keys.js';
 import { positionOf } from './queue-position.js';
 import { recordStep } from './record-step.js';
+import { keepMsOfDone } from './records.js';
 import { WaitOperations } from './wait-operations.js';
 
 export type JobOperation =
@@ -67,6 +79,8 @@ export class JobOperations {
   constructor(
     private readonly branch: JobBranch,
     private readonly context: JobContext,
+    /** All operations of the branch. */
+    private readonly operations: readonly TxnOperation[],
   ) {
     this.jobs = new BranchJobs(branch, context);
     this.events = new JobEvents(branch, context, this.jobs);
@@ -80,7 +94,7 @@ export class JobOperations {
   run(operation: JobOperation): Outcome {
     switch (operation.type) {
       case 'enqueue':
-        return this.enqueue(operation);
+        return this.isSignalWithStart(operation) ? this.startForSignal(operation) : this.enqueue(operation);
       case 'complete-job':
       case 'fail-job':
       case 'release-job':
@@ -110,13 +124,46 @@ export class JobOperations {
     }
   }
 
+  private isSignalWithStart(enqueue: Enqueue): boolean {
+    const { queue, id } = enqueue;
+    if (id === '' || !this.context.queues.rules.signalsWithStart) return false;
+    // Few ids belong to a job that has ended, so most branches are not searched.
+    if (this.context.queues.get(toKeyString(queue))?.endOf(toKeyString(id)) === undefined) return false;
+    return this.operations
+      .slice(this.operations.indexOf(enqueue))
+      .some((each) => each.type === 'signal-job' && each.queue === queue && each.id === id);
+  }
+
+  /**
+   * Rule J20: the signal that follows must reach a job that will run. A completed job gives up the reservation that every chosen id gets
+   * by default, but not one that was asked for, or that its parent needs.
+   */
+  private startForSignal(operation: Enqueue): Outcome {
+    const target = this.jobs.targetOf(operation.queue, operation.id);
+    const { id, prefix, queue } = target;
+    const end = queue?.endOf(id);
+    const done = end?.state === 'done' ? this.branch.storedRecordOf(`${prefix}done/${id}`) : null;
+    const isReplaced =
+      done !== null && keepMsOfDone(valueOf(done)) === DEFAULT_JOB_ID_KEEP_MS && !queue?.waits.linkOf(id);
+    const enqueued = this.enqueue(operation, isReplaced);
+    if (enqueued.type === 'error' || enqueued.added || this.jobs.stateInBranch(target) === 'added')
+      return enqueued;
+    // A job that has failed keeps the signal for its retry.
+    if (end?.state === 'failed' && !end.isCanceled) return enqueued;
+    return requirementFailed(
+      operation,
+      'has ended and still holds its id, so it would never receive the signal. Drop it, or use another id',
+    );
+  }
+
   /** Adds a job. If its id is taken, nothing is written and the result has `added: false`. */
   enqueue(
     operation: Omit<Enqueue, 'type'>,
     replacesEndedJob = false,
+    child?: ChildIdentity,
   ): Extract<Outcome, { type: 'enqueued' | 'error' }> {
     const { wallMs, clusterVersion, queues } = this.context;
-    const id = operation.id === '' ? this.generateJobId(operation.queue) : operation.id;
+    const id = operation.id === '' ? this.generateJobId(operation.queue, child) : operation.id;
     const target = this.jobs.targetOf(operation.queue, id);
     const { jobKey, prefix } = target;
     // The queue's in-memory index knows whether a finished job still reserves the id.
@@ -134,7 +181,7 @@ export class JobOperations {
     const result = { type: 'enqueued', id, added } as const;
     if (!added) return result;
 
-    const record = jobRecordOf(operation, supports(clusterVersion, 'jobs') ? wallMs : null);
+    const record = jobRecordOf(operation, supports(clusterVersion, 'jobs') ? wallMs : null, child?.keySeed);
     if (operation.group !== undefined && record.length > VALUE_BYTES_MAX) return JOB_TOO_LARGE;
     const entry = operation.group
       ? this.groupEntry(operation, operation.group, target)
@@ -225,9 +272,11 @@ export class JobOperations {
   /**
    * Generates an unused job id, in a form that a client would not choose (as it might choose a row number from its
    * database). The id consists of the time and the command's position in the log, with a counter appended for further
-   * jobs of the same command.
+   * jobs of the same command. A child gets the id that follows from its call, if that is free.
    */
-  private generateJobId(queue: string): string {
+  private generateJobId(queue: string, child: ChildIdentity | undefined): string {
+    const isFree = (id: string): boolean => !this.branch.exists(`${prefixOf(toKeyString(queue))}job/${id}`);
+    if (child !== undefined && isFree(child.id)) return child.id;
     const { clusterVersion, position, wallMs } = this.context;
     const baseId = supports(clusterVersion, 'jobs')
       ? `auto-${wallMs.toString(36)}-${position.toString(36)}`
@@ -235,7 +284,7 @@ export class JobOperations {
     for (;;) {
       this.generatedIds += 1;
       const id = this.generatedIds === 1 ? baseId : `${baseId}.${this.generatedIds}`;
-      if (!this.branch.exists(`${prefixOf(toKeyString(queue))}job/${id}`)) return id;
+      if (isFree(id)) return id;
     }
   }
 }

@@ -6,8 +6,9 @@ import type { JobTarget, Revision } from '@kvd/store-protocol';
 
 export interface JobOutcomeCounts {
   completed: number;
-  /** Jobs that have failed for good. */
+  /** Jobs that have failed for good, other than by a clean cancellation. */
   failed: number;
+  canceled: number;
   /** Attempts that have failed or timed out, including a job's last one. */
   failedAttempts: number;
   /** How often a worker has postponed a job, because it could not replay it. */
@@ -37,6 +38,10 @@ export class JobOutcomes {
     }
   }
 
+  recordCancellation(queue: string): void {
+    this.countsOf(queue).canceled += 1;
+  }
+
   recordPostponement(queue: string, revision: Revision): void {
     const counts = this.countsOf(queue);
     counts.postponed += 1;
@@ -50,7 +55,7 @@ export class JobOutcomes {
     if (this.byQueue.size >= 2 * this.queues.size + FORMER_QUEUES_MAX) {
       for (const other of this.byQueue.keys()) if (!this.queues.has(other)) this.byQueue.delete(other);
     }
-    counts = { completed: 0, failed: 0, failedAttempts: 0, postponed: 0, lastFailure: 0 };
+    counts = { completed: 0, failed: 0, canceled: 0, failedAttempts: 0, postponed: 0, lastFailure: 0 };
     this.byQueue.set(name, counts);
     return counts;
   }

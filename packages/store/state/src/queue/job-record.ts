@@ -33,7 +33,7 @@ export interface StoredOptions extends NamedOptions {
 /** More than all numeric options take together. */
 const OPTIONS_BYTES_MAX = 320;
 
-/** `addedMs` is null, and omitted, in clusters so old that some replicas would not write it. */
+/** `addedMs` is null, and omitted, in clusters so old that some replicas would not write it. `keySeed` is that of a child. */
 export function jobRecordOf(
   {
     data,
@@ -46,6 +46,7 @@ export function jobRecordOf(
     trace,
   }: Omit<Enqueue, 'type'>,
   addedMs: number | null,
+  keySeed?: string,
 ): Buffer {
   // Older releases read only the end of the record, from `attempts` on, so newer options come before it.
   let options = '';
@@ -57,7 +58,8 @@ export function jobRecordOf(
   if (terms !== undefined && terms.attemptTimeoutMs > 0)
     options += `,"attemptTimeoutMs":${terms.attemptTimeoutMs}`;
   if (terms !== undefined && terms.keepMs > 0) options += `,"keepMs":${terms.keepMs}`;
-  if (addedMs !== null) options += `,"addedMs":${addedMs}`;
+  if (keySeed !== undefined) options += `,"addedMs":${keySeed},"calledMs":${addedMs}`;
+  else if (addedMs !== null) options += `,"addedMs":${addedMs}`;
   const record = surround('{"data":', data, `${traceFieldsOf(trace)}${options}}`);
   // The trace context must not be the reason why a job is too large.
   return record.length > VALUE_BYTES_MAX ? surround('{"data":', data, `${options}}`) : record;
@@ -89,9 +91,14 @@ export function parseJobOptions(record: Uint8Array | null): StoredOptions {
     maxBackoffMs: valid('maxBackoffMs') ?? DEFAULT_JOB_MAX_BACKOFF_MS,
     attemptTimeoutMs: valid('attemptTimeoutMs') ?? 0,
     keepMs: valid('keepMs'),
-    addedMs: numbers['addedMs'],
+    addedMs: numbers['calledMs'] ?? numbers['addedMs'],
   };
   return Object.assign(options, namedOptionsIn(numbers));
+}
+
+/** What the idempotency keys of the job's steps follow from, besides its queue and its id (child-identity.ts). */
+export function keySeedOf(record: Uint8Array | null): number {
+  return (record && numbersOf(asBuffer(record))['addedMs']) ?? 0;
 }
 
 const TIMEOUT_FIELD = Buffer.from('"attemptTimeoutMs"');

@@ -37,7 +37,7 @@ import {
   notesOfDone,
   notesOfEndedWaits,
   notesOfSuspended,
-  withCancelRequest,
+  withCancellation,
   withoutCopiedWaits,
   withPostponement,
 } from './job-notes.js';
@@ -242,17 +242,19 @@ class JobReader {
     const { tries, hasNotes } = queue.extras.get(id);
     const storedNotes = (): Uint8Array => (hasNotes ? withoutCopiedWaits(readValue(`notes/${id}`)) : EMPTY);
     const listedNotes = (): Uint8Array => {
-      if (state === 'done')
-        return notesOfDone(
-          storedNotes(),
-          resultErrorOfDone(readValue(`done/${id}`)),
-          queue.waits.signalCount(id),
+      if (state === 'done') {
+        const resultError = resultErrorOfDone(readValue(`done/${id}`));
+        return withCancellation(
+          notesOfDone(storedNotes(), resultError, queue.waits.signalCount(id)),
+          queue,
+          id,
         );
+      }
       let notes =
         state === 'suspended' ? notesOfSuspended(queue, id, storedNotes(), readValue) : storedNotes();
       if (detail === 'no contents') return notes;
       if (queue.waits.hasPostponement(id)) notes = withPostponement(notes, id, readValue);
-      return queue.cancelRequestOf(id) === undefined ? notes : withCancelRequest(notes);
+      return withCancellation(notes, queue, id);
     };
     const hasSteps = detail === 'with steps' || detail === 'for its worker';
     const resumes = detail === 'for its worker' && indexed.state === 'running' ? indexed.resumes : 0;

@@ -60,6 +60,8 @@ export interface JobFacts<Job extends IndexedJob = IndexedJob> {
   readonly options: () => StoredOptions;
   readonly rules: QueueRules;
   readonly finalRequest: () => FinalRequest | null;
+  /** Only the operations of a worker need it. */
+  readonly hasCancelRequest?: () => boolean;
   /** Rule J4. */
   readonly maySuspend: () => boolean;
   /** The job's waits and signals. Only the operations of a worker need them. */
@@ -116,9 +118,11 @@ const TRANSITIONS: Table = {
       ifSignalsRead && waits?.unreadSignals()
         ? null
         : { to: 'done', result, resultError, keepMs: retentionMs(options().keepMs, defaultKeepMs, rules) },
-    'fail-job': ({ error, permanent, cause }, facts) => {
+    'fail-job': ({ error, permanent, cause, isCanceled = false }, facts) => {
       const move = permanent ? finalFailure(facts, error, null) : failedAttempt(facts, error, null);
-      return move.to === 'failed' ? { ...move, cause } : move;
+      return move.to === 'failed'
+        ? { ...move, cause, isCanceled: isCanceled && facts.hasCancelRequest?.() === true }
+        : move;
     },
     'time-out': ({ hasCallback }, facts) => {
       const error = asJson(attemptTimeoutMessage(facts.options().attemptTimeoutMs));

@@ -95,6 +95,8 @@ export class QueueIndex {
   readonly running = new JobList<RunningJob>(byPosition);
   readonly suspended = new JobList<SuspendedJob>(byPosition);
   readonly failed = new JobList<FailedJob>(byPosition);
+  /** How many of the failed jobs are clean cancellations. */
+  canceledCount = 0;
   readonly done = new JobList<DoneJob>(byExpiry);
   /** The running, suspended and failed jobs that have a deadline, earliest first. */
   private readonly timedSuspensions = new SortedSet<SuspendedJob>(byDeadline);
@@ -500,6 +502,7 @@ export class QueueIndex {
     const previous = this.failed.get(id);
     if (previous !== undefined && previous.untilMs !== null) this.expiringFailures.delete(previous);
     if (previous?.unreported) this.unreported.delete(previous);
+    this.canceledCount += (job?.isCanceled ? 1 : 0) - (previous?.isCanceled ? 1 : 0);
     this.failed.set(id, job);
     this.refreshRetention(id);
     if (job?.unreported) this.unreported.add(job);

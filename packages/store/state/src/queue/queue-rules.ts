@@ -55,6 +55,8 @@ export const CURRENT_RULES = {
   keepsCancelRequests: true,
   /** The failure of a child says that it is one, so that `retryAll()` skips it after its link is gone. */
   marksFailedChildren: true,
+  /** Rule J18: a job that completes despite a request to cancel is retained, so that it can show the request. */
+  retainsCanceledJobs: true,
 
   // Schedules
   /** Each run of a schedule is its own revision. */
@@ -93,6 +95,10 @@ export const CURRENT_RULES = {
   retainsChildren: true,
   /** Rule H14: the key `resume/ID` of a postponed job does not mean that it has reached a suspension. */
   postponesJobs: true,
+  /** Rule J19: the id and the idempotency keys of a child follow from its parent's call. */
+  derivesChildIdentity: true,
+  /** Rule J20: a signal-with-start delivers its signal, or fails its transaction. */
+  signalsWithStart: true,
 } as const;
 
 export type QueueRules = { readonly [Rule in keyof typeof CURRENT_RULES]: boolean };

@@ -11,7 +11,7 @@ import { isListed, summaryOf } from './queues-page.js';
 
 export interface QueueStatistics {
   readonly name: string;
-  readonly jobs: Omit<QueueSummary, 'name'>;
+  readonly jobs: Omit<QueueSummary, 'name'> & { readonly canceled: number };
   readonly outcomes: Readonly<JobOutcomeCounts>;
   readonly isPaused: boolean;
   /** The revision since which the oldest job that can start has been ready. Null if there is no such job. */
@@ -25,6 +25,7 @@ export interface QueueStatistics {
 const NO_OUTCOMES: JobOutcomeCounts = {
   completed: 0,
   failed: 0,
+  canceled: 0,
   failedAttempts: 0,
   postponed: 0,
   lastFailure: 0,
@@ -42,7 +43,7 @@ export function queueStatistics({ queues: table, keySpace }: StateModel, wallMs:
     const { name, ...jobs } = summaryOf(queue, wallMs);
     return {
       name,
-      jobs,
+      jobs: { ...jobs, canceled: queue.canceledCount },
       outcomes: { ...(byQueue.get(queue.name) ?? NO_OUTCOMES) },
       isPaused: queue.isPaused,
       oldestReady: oldest?.revision ?? null,

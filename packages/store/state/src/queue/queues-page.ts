@@ -4,7 +4,14 @@
  *
  * Rule: the answer depends only on the keys and the time, so a replica that has just restarted gives the same one.
  */
-import { QUEUE_PAGE_MAX, type QueuesPage, type QueuesRequest, type QueueSummary } from '@kvd/store-protocol';
+import {
+  QUEUE_PAGE_MAX,
+  type QueuesPage,
+  type QueuesRequest,
+  type QueueSummary,
+  rowsOfQueue,
+  WITH_CANCELED_JOBS,
+} from '@kvd/store-protocol';
 import type { StateModel } from '../apply/state-model.js';
 import { isDue } from './indexed-job.js';
 import type { QueueIndex } from './queue-index.js';
@@ -21,7 +28,8 @@ export function queuesPage(
   for (const queue of name === null ? table.after(toKeyString(after)) : [table.get(toKeyString(name))]) {
     if (queue === undefined || !isListed(queue) || !mayRead(fromKeyString(queue.name))) continue;
     if (queues.length === QUEUE_PAGE_MAX) return { type: 'queues', queues, more: true, revision };
-    queues.push(summaryOf(queue, wallMs));
+    const canceled = name !== null && after === WITH_CANCELED_JOBS ? queue.canceledCount : 0;
+    queues.push(...rowsOfQueue(summaryOf(queue, wallMs), canceled));
   }
   return { type: 'queues', queues, more: false, revision };
 }
@@ -41,6 +49,6 @@ export function summaryOf(queue: QueueIndex, wallMs: number): QueueSummary {
     delayed: delayed.size - due,
     running: queue.running.size,
     suspended: queue.suspended.size,
-    failed: queue.failed.size,
+    failed: queue.failed.size - queue.canceledCount,
   };
 }

@@ -125,13 +125,14 @@ export function parseRunning(id: string, value: Uint8Array, claim: number): Runn
 
 export function parseFailed(id: string, value: Uint8Array, revision: number): FailedJob {
   const fields = parseJsonFields(value);
-  const { untilMs, unreported } = fields;
+  const { untilMs, unreported, canceled } = fields;
   return {
     state: 'failed',
     id,
     position: positionIn(fields) ?? FIRST_POSITION,
     untilMs: asNonNegativeInteger(untilMs) ?? null,
     unreported: unreported === 'crash' || unreported === 'timeout' ? unreported : null,
+    isCanceled: canceled === true,
     revision,
   };
 }
@@ -192,6 +193,13 @@ export function parseDone(id: string, value: Uint8Array): DoneJob | null {
   // The job is retained until `untilMs`, but its id rejects duplicates only for `keepMs` after it ended.
   const reusableFromMs = keepMs === '0' ? 0 : Number(endMs) + Number(keepMs);
   return { state: 'done', id, untilMs: Number(untilMs), reusableFromMs };
+}
+
+/** For how long `done/ID` reserves the job's id, or NaN if the record is malformed. */
+export function keepMsOfDone(value: Uint8Array): number {
+  const head = new FieldScanner(asBuffer(value).toString('latin1', 0, DONE_HEAD_BYTES));
+  head.digitsAfter('{"untilMs":', TIME_DIGITS_MAX);
+  return Number(head.digitsAfter(',"keepMs":', TIME_DIGITS_MAX) ?? Number.NaN);
 }
 
 /** Cuts the result, which comes last, out of `done/ID` without parsing it. Returns undefined if there is none. */

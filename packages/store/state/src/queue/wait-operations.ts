@@ -4,6 +4,7 @@ import {
   type CallJob,
   type Enqueue,
   firstNumberOf,
+  GENERATION_RECORD,
   JOB_SIGNALS_MAX,
   JOB_WAITS_MAX,
   type MoveWait,
@@ -28,6 +29,7 @@ import {
   TOO_MANY_WAITS,
 } from './job-branch.js';
 import { cancelRequestAfter } from './cancel-request.js';
+import { type ChildIdentity, childIdentityOf, nextGenerationValue } from './child-identity.js';
 import type { KeyChange } from './job-changes.js';
 import type { JobEvents } from './job-events.js';
 import { hasData } from './job-record.js';
@@ -54,6 +56,7 @@ export interface JobAdder {
   enqueue(
     operation: Omit<Enqueue, 'type'>,
     replacesEndedJob?: boolean,
+    child?: ChildIdentity,
   ): Extract<Outcome, { type: 'enqueued' | 'error' }>;
   /** If the branch has reused the job's id, marks the key as one of the new job. */
   keepForNewJob(target: Target, key: string): void;
@@ -156,7 +159,11 @@ export class WaitOperations {
       former.child.id === toKeyString(operation.id);
     const enqueued =
       this.adoptChild(parent, operation, former, endedLink) ??
-      this.adder.enqueue(operation, holdsId || this.isIdOnlyRetained(operation));
+      this.adder.enqueue(
+        operation,
+        holdsId || this.isIdOnlyRetained(operation),
+        this.identityOf(parent, operation),
+      );
     if (enqueued.type === 'error') return enqueued;
 
     const child = this.jobs.targetOf(operation.queue, enqueued.id);
@@ -179,6 +186,19 @@ export class WaitOperations {
       this.jobs.write(parent, [[key, pendingWaitValue(condition)]]) ??
       ADDED
     );
+  }
+
+  private identityOf({ id, prefix, jobKey }: Target, { wait }: CallJob): ChildIdentity | undefined {
+    if (!this.context.queues.rules.derivesChildIdentity) return undefined;
+    const generation = this.storedValueOf(prefix + waitKey(id, GENERATION_RECORD));
+    return childIdentityOf(wait, this.storedValueOf(jobKey), generation);
+  }
+
+  /** Rule J19: the children that the job adds from now on get other keys than those that it has forgotten. */
+  private beginGeneration({ id, prefix }: Target): ErrorResult | null {
+    const key = prefix + waitKey(id, GENERATION_RECORD);
+    if (!this.context.queues.rules.derivesChildIdentity || this.branch.hasChanged(key)) return null;
+    return this.branch.putOrDelete(key, nextGenerationValue(this.storedValueOf(key)));
   }
 
   /**
@@ -305,8 +325,10 @@ export class WaitOperations {
     if (ended?.child && (ended.childOutcome === 'failed' || link))
       change = [key, reopenedWaitValue(ended.child, this.jobs.eventMs(target), keepsChild)];
     const hasSignal = signal !== null && ended !== undefined && fields['outcome'] === 'signal';
+    const mayReplaceChild = isChild && !keepsChild && (isFailed || fields['outcome'] === 'failed');
     return (
       this.jobs.write(target, [change]) ??
+      (mayReplaceChild ? this.beginGeneration(target) : null) ??
       (hasSignal ? this.giveBack(target, toKeyString(signal), record, fields) : null) ?? {
         type: 'wait-withdrawn',
         withdrawn: true,

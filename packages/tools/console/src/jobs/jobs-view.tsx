@@ -12,7 +12,7 @@ import { mayRead } from '../state/session.js';
 import { EmptyState } from '../ui/text.js';
 import { JobSearch } from './job-search.js';
 import { JobView } from './job-view.js';
-import { JOB_STATES } from './jobs.js';
+import { JOB_LISTS } from './jobs.js';
 import { PageTitle } from './parts.js';
 import { queuePrefix } from './paths.js';
 import { QueueList } from './queue-list.js';
@@ -41,6 +41,6 @@ function SelectedPage() {
   if (idPrefix) return <JobSearch key={`${queue ?? ''}/${idPrefix}`} queue={queue} idPrefix={idPrefix} />;
   if (queue === undefined) return <QueueList />;
   if (id) return <JobView key={`${queue}/${id}`} queue={queue} id={id} />;
-  const state = JOB_STATES.find((each) => each === query.get('state')) ?? 'waiting';
+  const state = JOB_LISTS.find((each) => each === query.get('state')) ?? 'waiting';
   return <QueueView key={queue} queue={queue} state={state} />;
 }

@@ -9,6 +9,9 @@ import { type CallEntry, pendingWaitsOf } from './timeline.js';
 
 export const JOB_STATES = ['waiting', 'delayed', 'running', 'suspended', 'failed', 'done'] as const;
 export type JobState = (typeof JOB_STATES)[number];
+/** The lists of a queue's page. `canceled` has the clean cancellations, which `failed` leaves out. */
+export const JOB_LISTS = [...JOB_STATES, 'canceled'] as const;
+export type JobListName = (typeof JOB_LISTS)[number];
 
 /** `data`, `progress`, `result`, `resultError` and `error` are JSON text. */
 export interface Job extends JobRef {
@@ -34,6 +37,8 @@ export interface Job extends JobRef {
   readonly maySleep: boolean;
   readonly pendingWaits: readonly CallEntry[];
   readonly isCancelRequested: boolean;
+  /** True if it has ended with a clean cancellation. */
+  readonly isCanceled: boolean;
   /** Why a worker could not replay the job, as JSON. Undefined unless it is postponed. */
   readonly postponed: string | undefined;
 }
@@ -63,18 +68,21 @@ export function parseJob(queue: Bytes, json: string, revision: number): Job {
     maySleep: waits.length === 0 || waits.some(isPendingSleep),
     pendingWaits: pendingWaitsOf(record.record('waits')),
     isCancelRequested: record.json('cancelRequested') === 'true',
+    isCanceled: record.json('canceled') === 'true',
     postponed: record.json('postponed'),
   };
 }
 
 export async function listJobs(
   queue: Bytes,
-  state: JobState,
+  list: JobListName,
   limit: number,
   signal: AbortSignal,
 ): Promise<Job[]> {
   const jobs: Job[] = [];
-  const response = await call(`${apiPath('queues', queue)}?state=${state}&limit=${limit}`, { signal });
+  const isFailed = list === 'failed' || list === 'canceled';
+  const filter = isFailed ? `state=failed&canceled=${list === 'canceled'}` : `state=${list}`;
+  const response = await call(`${apiPath('queues', queue)}?${filter}&limit=${limit}`, { signal });
   for await (const line of textLines(response)) jobs.push(parseJob(queue, line, revisionOf(response)));
   return jobs;
 }

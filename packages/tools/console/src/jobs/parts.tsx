@@ -7,7 +7,7 @@ import { hasNavigated, hrefOf } from '../state/route.js';
 import { formatZonedDateTime, plural } from '../ui/format.js';
 import { type ChildrenProps, HelpText, Preformatted } from '../ui/text.js';
 import { useFailedStep } from './failed-step.js';
-import type { Job, JobState } from './jobs.js';
+import type { Job, JobListName } from './jobs.js';
 import type { JobRef } from './paths.js';
 import type { QueueSummary } from './queues.js';
 
@@ -15,7 +15,7 @@ import type { QueueSummary } from './queues.js';
 const COLLAPSED_LENGTH = 80;
 const EXPANDED_LENGTH = 100_000;
 
-export function hrefOfQueue(queue: Bytes, state?: JobState): string {
+export function hrefOfQueue(queue: Bytes, state?: JobListName): string {
   return hrefOf('jobs', { queue, state });
 }
 
@@ -70,6 +70,11 @@ export function WorkerCount({ queue: { workers, counts } }: { readonly queue: Qu
   );
 }
 
+function cancellationText({ state, isCanceled }: Job): string {
+  if (state === 'failed') return isCanceled ? 'canceled' : 'cancellation incomplete';
+  return state === 'done' ? 'canceled too late' : 'canceling';
+}
+
 /** The group, the attempts and the times of a job. */
 export function JobSummary({ job }: { readonly job: Job }) {
   const { state, group, attempt, attempts, addedMs, startMs, endMs } = job;
@@ -80,7 +85,7 @@ export function JobSummary({ job }: { readonly job: Job }) {
     <small class="help">
       {job.isCancelRequested && (
         <>
-          <span class="badge warning">{state === 'failed' ? 'canceled' : 'canceling'}</span>{' '}
+          <span class="badge warning">{cancellationText(job)}</span>{' '}
         </>
       )}
       {job.postponed !== undefined && (

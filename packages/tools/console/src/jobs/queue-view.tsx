@@ -17,7 +17,7 @@ import {
   useActions,
 } from './actions.js';
 import { SearchForm } from './job-search.js';
-import { JOB_STATES, type JobState, listJobs } from './jobs.js';
+import { JOB_LISTS, type JobListName, listJobs } from './jobs.js';
 import {
   hrefOfQueue,
   JobLink,
@@ -36,12 +36,13 @@ const JOBS_SHOWN = 50;
 
 interface QueueProps {
   readonly queue: Bytes;
-  readonly state: JobState;
+  readonly state: JobListName;
 }
 
 export function QueueView({ queue, state }: QueueProps) {
   const actions = useActions(queue);
   const { result, problem } = usePolling((signal) => readQueue(queue, signal), [actions.count]);
+  const quotedName = shellQuote(escapeForDisplay(queue));
   const total = result?.counts[state] ?? 0;
   return (
     <>
@@ -62,16 +63,18 @@ export function QueueView({ queue, state }: QueueProps) {
         ))}
       </ul>
       <nav class="job-states" aria-label="Jobs by state">
-        {JOB_STATES.map((each) => (
-          <a key={each} href={hrefOfQueue(queue, each)} aria-current={each === state ? 'page' : undefined}>
-            {each} <b>{result ? count(result.counts[each]) : '…'}</b>
-          </a>
-        ))}
+        {JOB_LISTS.filter((each) => each !== 'canceled' || each === state || result?.counts.canceled).map(
+          (each) => (
+            <a key={each} href={hrefOfQueue(queue, each)} aria-current={each === state ? 'page' : undefined}>
+              {each} <b>{result ? count(result.counts[each]) : '…'}</b>
+            </a>
+          ),
+        )}
         {state === 'failed' && result !== null && (
           <ActionButton
             actions={actions}
             caption="Retry all"
-            confirmation="All failed jobs that the page had counted will be retried, except those that were canceled."
+            confirmation="All failed jobs that the page had counted will be retried. Those that were canceled only repeat their compensations."
             path={() => `${apiPath('queues', queue, 'retry')}?if_unchanged_since=${result.revision}`}
             check={checkAllRetried}
             isDisabled={total === 0}
@@ -98,7 +101,13 @@ export function QueueView({ queue, state }: QueueProps) {
           queueProblem={problem}
         />
       )}
-      <Command text={`kvctl queue list ${shellQuote(escapeForDisplay(queue))} --state ${state}`} />
+      <Command
+        text={
+          state === 'canceled'
+            ? `kvctl queue failed ${quotedName} --canceled`
+            : `kvctl queue list ${quotedName} --state ${state}`
+        }
+      />
     </>
   );
 }

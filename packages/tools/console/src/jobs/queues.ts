@@ -3,7 +3,7 @@ import { type Bytes, bytesOf, percentEncode } from '../api/bytes.js';
 import { call, callJson, revisionOf } from '../api/call.js';
 import { textLines } from '../api/streams.js';
 import { type Entry, readEntry } from '../data/entry.js';
-import type { JobState } from './jobs.js';
+import type { JobListName } from './jobs.js';
 import { JsonRecord, jsonElements } from './json-record.js';
 import { apiPath, queuePrefix } from './paths.js';
 
@@ -30,7 +30,7 @@ export interface Schedule {
 }
 
 export interface QueueDetails extends QueueSummary {
-  readonly counts: Readonly<Record<JobState, number>>;
+  readonly counts: Readonly<Record<JobListName, number>>;
   /** The revision at which the jobs were counted. Everything else was read later. */
   readonly revision: number;
   /** `revision` is that of the last change, or 0 for the defaults. */
@@ -80,7 +80,7 @@ export async function readQueue(name: Bytes, signal: AbortSignal): Promise<Queue
   const perMs = rateLimit.integer('perMs');
   return {
     name,
-    counts: { ...counts, done },
+    counts: { canceled: 0, ...counts, done },
     revision,
     isPaused,
     workers,

@@ -17,13 +17,14 @@ interface RetryFormProps {
 
 export function RetryForm({ job, names, actions }: RetryFormProps) {
   const from = useSignal<Bytes>('');
+  const revokes = useSignal(false);
   const writer = useWriter([job.endMs]);
   const send = async (): Promise<void> => {
     const confirmation = `Job ${escapeForDisplay(job.id)} will be retried from ${escapeForDisplay(from.value)}.`;
     await actions.run(confirmation, () =>
-      writer.send([from.value], {
+      writer.send([from.value, revokes.value], {
         method: 'POST',
-        path: `${actionPath(job, 'retry')}&from=${percentEncode(from.value)}`,
+        path: `${actionPath(job, 'retry')}&from=${percentEncode(from.value)}${revokes.value ? '&revoke=kvd:cancel' : ''}`,
       }),
     );
     actions.messageRef.current?.focus();
@@ -44,6 +45,16 @@ export function RetryForm({ job, names, actions }: RetryFormProps) {
             ))}
           </select>
         </label>
+        {job.isCancelRequested && (
+          <label>
+            <input
+              type="checkbox"
+              checked={revokes.value}
+              onChange={(event) => (revokes.value = event.currentTarget.checked)}
+            />{' '}
+            Revoke the cancellation, if that step precedes it
+          </label>
+        )}
         <button type="submit">Retry from there</button>
       </Form>
     </section>

@@ -112,7 +112,12 @@ export const QUEUE_ERASE_COMMANDS: CommandRows = {
   'queue erase <name> <id>': command({
     summary: "erase a job's data, steps, result and error",
     globalOptions: WRITE_OPTIONS,
-    options: { name: text('the name of the queue'), id: text('the id of the job'), ...ERASE_OPTIONS },
+    options: {
+      name: text('the name of the queue'),
+      id: text('the id of the job'),
+      force: flag('erase it even if it has a compensation due'),
+      ...ERASE_OPTIONS,
+    },
     epilogue: EPILOGUE,
     run: (context, { name, id, ...args }) => runErase(context, { type: 'job', queue: name, id }, args),
   }),
@@ -188,16 +193,17 @@ async function saveAndForget(
 async function runErase(
   context: Context,
   target: ErasureTarget,
-  { dryRun, wait: waitMs }: Args<typeof ERASE_OPTIONS>,
+  { dryRun, wait: waitMs, force = false }: Args<typeof ERASE_OPTIONS> & { readonly force?: boolean },
 ): Promise<ExitCode> {
   const { out } = context;
   if (dryRun && waitMs !== undefined) throw usage('--dry-run and --wait are mutually exclusive');
-  if (dryRun) return showDryRun(context, target);
+  if (dryRun) return showDryRun(context, target, force);
   return context.withClient(async (client) => {
     const { id, erased, revision, childrenUnknown } = await eraseTarget(
       client,
       target,
       context.changeOptions,
+      force,
     );
     await out.result(
       defined({ id, revision, erased, childrenUnknown }),
@@ -223,23 +229,28 @@ async function runErase(
   });
 }
 
-function eraseTarget(client: KvdClient, target: ErasureTarget, options: EraseOptions): Promise<EraseResult> {
+function eraseTarget(
+  client: KvdClient,
+  target: ErasureTarget,
+  options: EraseOptions,
+  force: boolean,
+): Promise<EraseResult> {
   switch (target.type) {
     case 'key':
       return client.erase({ key: target.key }, options);
     case 'prefix':
       return client.erase({ prefix: target.prefix }, options);
     case 'job':
-      return client.queue(target.queue).erase(target.id, options);
+      return client.queue(target.queue).erase(target.id, { ...options, force });
     case 'journal-entry':
       return client.journal(target.journal).erase(target.index, options);
   }
 }
 
 /** The replica does the dry run, because it also checks the token's permission to erase. */
-async function showDryRun(context: Context, target: ErasureTarget): Promise<ExitCode> {
+async function showDryRun(context: Context, target: ErasureTarget, force: boolean): Promise<ExitCode> {
   const parse = (body: string) => JSON.parse(body) as { readonly wouldErase: number };
-  const request = { ...erasureTargetJson(target), dry_run: true };
+  const request = { ...erasureTargetJson(target), dry_run: true, ...(force && { force }) };
   const plan = await requestCluster(context, parse, 'POST', '/v1/erase', request);
   await context.out.result(
     plan,

@@ -7,6 +7,7 @@
 import {
   type Job,
   type JobState,
+  type JobView,
   JsonText,
   PermanentError,
   type Queue,
@@ -37,6 +38,8 @@ import { type ProgramEnd, RoundFailed, runWorkflow } from '../program/job-workfl
 import { runProgram } from '../program/program.js';
 import { anyAborted, stoppable } from '../stop.js';
 import { readValue } from './kv.js';
+
+const INCOMPLETE_CANCELLATION = 'cancellation incomplete';
 
 interface QueueArgs {
   readonly name: string;
@@ -210,6 +213,12 @@ function pendingWaitsText(waits: Readonly<Record<string, WaitRecord>> = {}): str
   return texts.join(', ');
 }
 
+function cancellationText({ state, cancelRequested, canceled }: JobView): string {
+  if (!cancelRequested) return '';
+  if (state === 'failed') return canceled ? 'canceled' : INCOMPLETE_CANCELLATION;
+  return state === 'done' ? 'canceled too late' : 'canceling';
+}
+
 export async function queueList(
   context: Context,
   { name, state }: { readonly name: string | undefined; readonly state: JobState | undefined },
@@ -240,7 +249,7 @@ const listJobs = queueCommand(async (queue, { state }: { readonly state: JobStat
       data,
       job.postponed === undefined ? errorLine(job.error) : `postponed: ${errorLine(job.postponed)}`,
       job.state === 'suspended' ? pendingWaitsText(job.waits) : '',
-      job.cancelRequested ? (job.state === 'failed' ? 'canceled' : 'canceling') : '',
+      cancellationText(job),
     ];
     await out.result(new JsonText(job.json()), tabSeparated(columns).trimEnd());
   }
@@ -281,43 +290,53 @@ function errorJson(error: unknown): string {
   }
 }
 
-export const queueFailed = queueCommand(async (queue, _, { out }) => {
-  for await (const { id, text, attempts, error, failedMs, cancelRequested } of queue.failed()) {
-    const time = timeJson(failedMs);
-    const fields = {
-      id: JSON.stringify(id),
-      data: text(),
-      attempts: String(attempts),
-      error: errorJson(error),
-      time: JSON.stringify(time),
-      cancelRequested: JSON.stringify(cancelRequested),
-    };
-    await out.result(
-      new JsonText(joinJsonMembers(Object.entries(fields))),
-      tabSeparated([id, time, errorLine(error), ...(cancelRequested ? ['canceled'] : [])]),
-    );
-  }
-});
+export const queueFailed = queueCommand(
+  async (queue, { canceled }: { readonly canceled: boolean }, { out }) => {
+    for await (const { id, text, attempts, error, failedMs, cancelRequested } of queue.failed({ canceled })) {
+      const time = timeJson(failedMs);
+      const fields = {
+        id: JSON.stringify(id),
+        data: text(),
+        attempts: String(attempts),
+        error: errorJson(error),
+        time: JSON.stringify(time),
+        cancelRequested: JSON.stringify(cancelRequested),
+      };
+      await out.result(
+        new JsonText(joinJsonMembers(Object.entries(fields))),
+        tabSeparated([
+          id,
+          time,
+          errorLine(error),
+          ...(cancelRequested ? [canceled ? 'canceled' : INCOMPLETE_CANCELLATION] : []),
+        ]),
+      );
+    }
+  },
+);
 
 interface RetryArgs extends QueueArgs {
   readonly id: string | undefined;
   readonly all: boolean;
   readonly from: string | undefined;
   readonly force: boolean;
+  readonly revoke: string | undefined;
 }
 
 export async function queueRetry(
   context: Context,
-  { name, id, all, from, force }: RetryArgs,
+  { name, id, all, from, force, revoke }: RetryArgs,
 ): Promise<ExitCode> {
   if (all === (id !== undefined)) throw usage('specify either a job id or --all');
   if (all && from !== undefined) throw usage('--from names a step of one job, so it requires a job id');
+  if (revoke !== undefined && (revoke !== 'kvd:cancel' || from === undefined))
+    throw usage('--revoke takes kvd:cancel, and requires --from');
   if (all && force) throw usage('--force is a decision about one job, so it requires a job id');
   return context.withClient(async (client) => {
     const { out, changeOptions } = context;
     const queue = client.queue(name);
     if (id !== undefined) {
-      await queue.retry(id, { ...changeOptions, from, force });
+      await queue.retry(id, { ...changeOptions, from, force, revoke });
       await out.result({ id }, 'done');
       return EXIT.done;
     }

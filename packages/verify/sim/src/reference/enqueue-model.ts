@@ -17,6 +17,7 @@ import {
   isRetained,
   isBlocked,
   membersOf,
+  parentOf,
   placeOf,
   signalsOf,
   subkeyPrefix,
@@ -32,20 +33,47 @@ import {
   storedView,
   type TxnBranchState,
 } from './txn-branch.js';
-import { parseDoneRecord } from './versions.js';
+import { parseDoneRecord, parseJsonRecord } from './versions.js';
 
 /** The options of a new job. `call-job` has them too. */
 type Enqueue = Omit<EnqueueOperation, 'type'>;
+
+/** Rule J19: what a child takes from its parent's call. */
+export interface CallIdentity {
+  readonly id: string;
+  readonly keySeed: string;
+}
+
+/** Rule J20: an `enqueue` that a signal to its id follows replaces a completed job with the default reservation, or else must not be in vain. */
+export function enqueueOrStart(branch: TxnBranchState, operation: EnqueueOperation): EnqueueDone | ErrorCode {
+  const { operations, context } = branch;
+  const [prefix, id] = [`kvd/queue/${utf8(operation.queue)}/`, utf8(operation.id)];
+  const isSignaled = operations
+    .slice(operations.indexOf(operation))
+    .some((each) => each.type === 'signal-job' && each.queue === operation.queue && each.id === operation.id);
+  const stored = storedView(branch);
+  const end =
+    isSignaled && supports(context.clusterVersion, 'clean-cancellation') && endOf(stored, prefix, id);
+  if (!end) return enqueue(branch, operation);
+  const { keepMs, canceled } = (end.name === 'done' ? parseDoneRecord : parseJsonRecord)(end.entry.value);
+  const isReplaced = end.name === 'done' && keepMs === 3_600_000 && parentOf(stored, prefix, id) === null;
+  const enqueued = enqueue(branch, operation, isReplaced);
+  if (typeof enqueued === 'string' || enqueued.added || branch.added.has(`${prefix}job/${id}`))
+    return enqueued;
+  return end.name === 'failed' && canceled !== true ? enqueued : 'KVD_CONDITION_FALSE';
+}
 
 /** Adds a job, unless a job with this id exists. If the id is empty, one is generated. */
 export function enqueue(
   branch: TxnBranchState,
   operation: Enqueue,
   replacesEndedJob = false,
+  call?: CallIdentity,
 ): EnqueueDone | ErrorCode {
   const { versions, changed, context } = branch;
   const prefix = `kvd/queue/${utf8(operation.queue)}/`;
-  const id = operation.id === '' ? generateJobId(branch, prefix) : operation.id;
+  const derivedId = call && currentEntry(branch, `${prefix}job/${call.id}`) === null ? call.id : undefined;
+  const id = operation.id || (derivedId ?? generateJobId(branch, prefix));
   const encodedId = utf8(id);
   const jobKey = `${prefix}job/${encodedId}`;
   if (hasStrictQueues(context) && branch.added.has(jobKey)) return { type: 'enqueued', id, added: false };
@@ -65,7 +93,7 @@ export function enqueue(
   if (changed.has(waitingKey)) return 'KVD_BAD_REQUEST';
   // Events follow the order of `changed`. Deleting first moves a key that is already there to the end.
   changed.delete(jobKey);
-  changed.set(jobKey, putEntry(versions, jobKey, jobRecordOf(operation, context)));
+  changed.set(jobKey, putEntry(versions, jobKey, jobRecordOf(operation, context, call)));
   changed.set(waitingKey, putEntry(versions, waitingKey, waitingValue));
   // The successor inherits the parent. A job that a worker of release 0.3.0 requeues keeps its attempt count and its notes.
   const isDeleted = (kind: string): boolean => changed.get(`${prefix}${kind}/${encodedId}`) === null;
@@ -168,12 +196,14 @@ function jobRecordOf(
     named = {},
   }: Enqueue,
   { clusterVersion, wallMs }: ModelTxnContext,
+  call: CallIdentity | undefined,
 ): string {
   const { attemptTimeoutMs = 0, keepMs = 0 } = extendedOptions ?? {};
   const optionalFields = [
     attemptTimeoutMs > 0 ? `,"attemptTimeoutMs":${attemptTimeoutMs}` : '',
     keepMs > 0 ? `,"keepMs":${keepMs}` : '',
-    supports(clusterVersion, 'jobs') ? `,"addedMs":${wallMs}` : '',
+    call ? `,"addedMs":${call.keySeed}` : '',
+    supports(clusterVersion, 'jobs') ? `,"${call ? 'calledMs' : 'addedMs'}":${wallMs}` : '',
   ].join('');
   const groupField = group === null ? '' : `,"group":${JSON.stringify(utf8(group))}`;
   const maxBackoffField = maxBackoffMs === null ? '' : `,"maxBackoffMs":${maxBackoffMs}`;

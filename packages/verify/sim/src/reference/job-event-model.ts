@@ -151,7 +151,11 @@ function newStateOf(
       const counters = branch.reset.has(jobKey) ? currentView(branch) : stored;
       const delayMs = isFinal ? null : retryDelayOf(counters, queue, id, branch.context.wallMs);
       return delayMs === null
-        ? move('failed', { value: operation.error }, { cause: operation.cause })
+        ? move(
+            'failed',
+            { value: operation.error },
+            { cause: operation.cause, isCanceled: operation.isCanceled === true },
+          )
         : move('delayed', { value: operation.error, delayMs: isUrgent ? 0 : delayMs });
     }
     case 'release-job': {

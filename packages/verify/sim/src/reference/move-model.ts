@@ -8,6 +8,7 @@ import {
   type MoveJob,
   type TxnOperationResult,
   PARENT_RECORD,
+  supports,
 } from '@kvd/store-protocol';
 import { digits, putEntry, text, utf8 } from './entries.js';
 import {
@@ -30,7 +31,7 @@ import {
   waitsOf,
   withdrawnTimesAt,
 } from './job-records.js';
-import { failureSuffixOf } from './life-cycle-model.js';
+import { cancelRequestOf, failureSuffixOf } from './life-cycle-model.js';
 import {
   currentEntry,
   currentView,
@@ -54,6 +55,8 @@ export interface MoveDetails {
   readonly resultError?: string;
   /** The error of a failed job, for its parent. */
   readonly cause?: string;
+  /** The worker reports a clean cancellation. */
+  readonly isCanceled?: boolean;
   readonly byWorker?: boolean;
   /** Set for `suspend-job`. Null unless the worker keeps the handler in memory. */
   readonly cached?: CachedHandler | null;
@@ -174,7 +177,9 @@ function leaveState(branch: TxnBranchState, job: MovedJob, operation: Move): Out
   const hasFailedChild =
     withdrawnTimesAt(before, subkeyPrefix(queue, 'wait', id) + PARENT_RECORD) !== null &&
     waitsOf(before, queue, id).some(({ key }) => formerChildAt(before, key)?.link.outcome === 'failed');
-  const isLinked = isWaiting || hasParent || hasSignals || hasFailedChild;
+  const showsRequest =
+    supports(context.clusterVersion, 'clean-cancellation') && cancelRequestOf(before, queue, id) !== null;
+  const isLinked = isWaiting || hasParent || hasSignals || hasFailedChild || showsRequest;
   // A job that finishes without a result, `keepMs`, links or unread signals is deleted entirely.
   const deletesJob = to === 'done' && value.length === 0 && resultError === '' && keepMs === 0 && !isLinked;
   if (changed.has(state.entry.key) || (deletesJob && changed.has(jobKey))) return 'KVD_BAD_REQUEST';
@@ -221,7 +226,7 @@ function writeNewState(
   branch: TxnBranchState,
   { queue, id, state, member }: MovedJob,
   order: string,
-  { to, delayMs, keepMs, value, resultError = '', cause = '', cached }: Move,
+  { to, delayMs, keepMs, value, resultError = '', cause = '', isCanceled, cached }: Move,
 ): void {
   const { versions, changed, context } = branch;
   const { wallMs } = context;
@@ -269,9 +274,10 @@ function writeNewState(
     case 'failed': {
       const retention = hasLifeCycle(context) ? failureSuffixOf(storedView(branch), queue, id, context) : '';
       const causeField = cause === '' ? '' : `,"cause":${utf8(JSON.stringify(cause))}`;
+      const isClean = isCanceled && cancelRequestOf(storedView(branch), queue, id) !== null;
       return put(
         `failed/${id}`,
-        `{"error":${valueJson || 'null'},"failedMs":${wallMs},${orderJson.slice(1, -1)}${startField}${retention}${causeField}}`,
+        `{"error":${valueJson || 'null'},"failedMs":${wallMs},${orderJson.slice(1, -1)}${startField}${retention}${causeField}${isClean ? ',"canceled":true' : ''}}`,
       );
     }
     case 'done': {

@@ -1,5 +1,5 @@
 /** The state of one transaction branch in the reference model (txn-model.ts), which its operations read and change. */
-import { type ErrorCode, supports } from '@kvd/store-protocol';
+import { type ErrorCode, supports, type TxnOperation } from '@kvd/store-protocol';
 import { putEntry } from './entries.js';
 import { jobClockOf, type KeyView, lastSequenceOf, numbersBefore, viewOf } from './job-records.js';
 import type { ModelEntry, MvccModel } from './versions.js';
@@ -21,6 +21,7 @@ export interface ModelTxnContext {
 export interface TxnBranchState {
   readonly versions: MvccModel;
   readonly context: ModelTxnContext;
+  readonly operations: readonly TxnOperation[];
   /** The new entry of each key changed so far, or null if the key is deleted. */
   readonly changed: Map<string, ModelEntry | null>;
   readonly numbers: Map<string, number>;

@@ -17,7 +17,7 @@ import {
   type TxnOperationResult,
   type WatchRequest,
 } from '@kvd/store-protocol';
-import { enqueue } from './enqueue-model.js';
+import { enqueueOrStart } from './enqueue-model.js';
 import { digits, putEntry, text, utf8 } from './entries.js';
 import { applyJobEvent, applyMove, recordStep } from './job-event-model.js';
 import { currentEntry, type ModelTxnContext, nextNumber, type TxnBranchState } from './txn-branch.js';
@@ -56,6 +56,7 @@ export function evaluateTxn(
   const branch: TxnBranchState = {
     versions,
     context,
+    operations: succeeded ? success : failure,
     changed: new Map(),
     numbers: new Map(),
     added: new Map(),
@@ -68,7 +69,7 @@ export function evaluateTxn(
     generatedIdCount: 0,
   };
   const results: TxnOperationResult[] = [];
-  for (const operation of succeeded ? success : failure) {
+  for (const operation of branch.operations) {
     const result = runOperation(branch, operation);
     if (typeof result === 'string') return result;
     results.push(result);
@@ -162,7 +163,7 @@ function runOperation(branch: TxnBranchState, operation: TxnOperation): TxnOpera
       return { type: 'appended', index };
     }
     case 'enqueue':
-      return enqueue(branch, operation);
+      return enqueueOrStart(branch, operation);
     case 'cancel-job':
       return cancelJob(branch, operation);
     case 'signal-job':

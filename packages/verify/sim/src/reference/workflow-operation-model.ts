@@ -3,8 +3,10 @@
  * (WORKFLOWS.md). They only write keys. wait-model.ts adds what follows from them. The limits on the number and the size of
  * waits and signals are not modeled.
  */
+import { createHash } from 'node:crypto';
 import {
   CANCEL_REQUEST,
+  GENERATION_RECORD,
   supports,
   type AddWait,
   type CallJob,
@@ -19,7 +21,7 @@ import {
 } from '@kvd/store-protocol';
 import { cancelerOf, cancelRequestOf } from './life-cycle-model.js';
 import { callAt } from './erasure-model.js';
-import { enqueue } from './enqueue-model.js';
+import { type CallIdentity, enqueue } from './enqueue-model.js';
 import { digits, text, utf8 } from './entries.js';
 import { applyJobEvent } from './job-event-model.js';
 import {
@@ -125,7 +127,12 @@ export function callJob(branch: TxnBranchState, operation: CallJob): Outcome {
   const holdsId = former?.queue === queuePrefixOf(utf8(operation.queue)) && former.id === utf8(operation.id);
   const enqueued =
     formerChildOf(branch, key, operation) ??
-    enqueue(branch, operation, holdsId || hasOwnChildExpired(branch, operation));
+    enqueue(
+      branch,
+      operation,
+      holdsId || hasOwnChildExpired(branch, operation),
+      identityOf(branch, operation),
+    );
   if (typeof enqueued === 'string') return enqueued;
   const parent = jobKeysOf(operation.wait);
   const eventMs = eventMsOf(branch, parent);
@@ -149,6 +156,28 @@ export function callJob(branch: TxnBranchState, operation: CallJob): Outcome {
     writeOnce(branch, linkKey, utf8(JSON.stringify({ queue, id, name }))) ??
     writeOnce(branch, key, JSON.stringify(condition)) ??
     WAIT_ADDED
+  );
+}
+
+/** Rule J19. */
+function identityOf(branch: TxnBranchState, { wait }: CallJob): CallIdentity | undefined {
+  if (!supports(branch.context.clusterVersion, 'clean-cancellation')) return undefined;
+  const parent = jobKeysOf(wait);
+  const record = storedView(branch).get(parent.jobKey)?.value ?? '';
+  const [, seed = '0'] = /"addedMs":([\d.]+)(?:,"calledMs":\d+)?\}$/.exec(record) ?? [];
+  const call = [wait.queue, wait.id, Number(seed), wait.name, generationOf(branch, parent)];
+  const hash = createHash('sha256').update(JSON.stringify(call)).digest('hex');
+  const fraction = BigInt(`0x${hash.slice(0, 12)}`).toString();
+  return { id: `auto-${hash.slice(12, 36)}`, keySeed: `0.${fraction.padStart(15, '0')}` };
+}
+
+function generationKeyOf({ queue, id }: JobKeys): string {
+  return subkeyPrefix(queue, 'wait', id) + GENERATION_RECORD;
+}
+
+function generationOf(branch: TxnBranchState, job: JobKeys): number {
+  return nonNegativeInteger(
+    parseJsonRecord(storedView(branch).get(generationKeyOf(job))?.value)['generation'],
   );
 }
 
@@ -254,8 +283,17 @@ export function withdrawWait(
     rest = { endMs: eventMs, outcome: 'failed', reopened: true, ...kept, sinceMs: eventMs, child };
   else if (!reopens && isCount(sinceMs))
     rest = { withdrawn: { sinceMs, ...(isCount(untilMs) && { untilMs }) } };
+  // Rule J19.
+  const beginsGeneration =
+    supports(branch.context.clusterVersion, 'clean-cancellation') &&
+    isCall &&
+    !kept &&
+    (isFailed || fields['outcome'] === 'failed') &&
+    !branch.changed.has(generationKeyOf(job));
+  const generation = JSON.stringify({ withdrawn: { sinceMs: 0 }, generation: generationOf(branch, job) + 1 });
   return (
     writeOnce(branch, key, rest && JSON.stringify(rest)) ??
+    (beginsGeneration ? writeOnce(branch, generationKeyOf(job), generation) : null) ??
     (outcome === 'signal' && signal !== null ? returnSignal(branch, job, key, utf8(signal)) : null) ?? {
       type: 'wait-withdrawn',
       withdrawn: true,

@@ -53,7 +53,13 @@ export class Interpreter {
     const { oracle } = this;
     switch (program.type) {
       case 'step':
-        return input + (await this.step(job, run, path, program.timesOut && this.hasSlowSteps));
+        return (
+          input +
+          (await this.step(job, run, path, {
+            timesOut: program.timesOut === true && this.hasSlowSteps,
+            interruptible: program.interruptible === true,
+          }))
+        );
       case 'transaction':
         await oracle.observeCall(
           run,
@@ -106,7 +112,7 @@ export class Interpreter {
           await this.execute(job, run, program.body, `${path}.try`, input);
         } catch (error) {
           if (program.type === 'hold' && (error as KvdError).code !== 'KVD_JOB_CANCELED') throw error;
-          const undo = job.nonCancelable((job) => this.step(job, run, `${path}.undo`, false, key));
+          const undo = job.nonCancelable((job) => this.step(job, run, `${path}.undo`, {}, key));
           await oracle.observeCompensation(run, `${path}.undo`, undo);
           throw error;
         }
@@ -141,14 +147,28 @@ export class Interpreter {
   }
 
   /** Returns its idempotency key. `undoes` is that of the step which it compensates for. */
-  private step(job: Job, run: Run, path: string, timesOut = false, undoes?: string): Promise<string> {
-    const task = async ({ idempotencyKey, signal }: StepContext): Promise<string> => {
-      if (timesOut) await this.timeOut(run, path, idempotencyKey, signal);
-      await this.perform(job, run, path, idempotencyKey, signal, undoes);
+  private step(
+    job: Job,
+    run: Run,
+    path: string,
+    { timesOut = false, interruptible = false } = {},
+    undoes?: string,
+  ): Promise<string> {
+    const task = async ({ idempotencyKey, signal, attempt }: StepContext): Promise<string> => {
+      try {
+        if (timesOut) await this.timeOut(run, path, idempotencyKey, signal);
+        await this.perform(job, run, path, idempotencyKey, signal, undoes);
+      } catch (error) {
+        const hasAttemptsLeft = !(error instanceof PermanentError) && attempt < STEP_OPTIONS.attempts;
+        // The attempt of a lost worker does not count.
+        if (!run.isAbandoned()) this.oracle.onAttemptEnded(run, path, hasAttemptsLeft && !interruptible);
+        throw error;
+      }
+      if (!run.isAbandoned()) this.oracle.onAttemptEnded(run, path, false);
       if (undoes !== undefined) this.oracle.onUndone(undoes);
       return idempotencyKey;
     };
-    const options = timesOut ? { ...STEP_OPTIONS, timeoutMs: 1 } : STEP_OPTIONS;
+    const options = { ...STEP_OPTIONS, interruptible, ...(timesOut && { timeoutMs: 1 }) };
     return this.oracle.observeCall(run, path, job.step(path, task, options));
   }
 

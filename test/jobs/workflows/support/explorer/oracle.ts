@@ -2,12 +2,12 @@
  * Judges a trial by what the handlers did, what the operator was told, and the states of the jobs. It states the four rules for repair
  * of docs/guide/WORKFLOWS.md:
  *
- * 1. A cancellation is final. No unprotected effect of its scope begins, unless a `from` has gone back to before it. The scope ends as
- *    soon as none of its code is running, and plain retries complete its compensations.
+ * 1. A cancellation is final. No unprotected effect of its scope begins, unless a retry has revoked it. The scope ends as
+ *    soon as none of its steps is running or has attempts left, and plain retries complete its compensations.
  * 2. Time does not stop for a failed job. It accepts a request to cancel, and compensates. No effect begins in a race that a signal or a
  *    deadline had decided when the job was dispatched. No signal has to be sent twice.
- * 3. A tree is repaired from its root. `retryAll()` runs no child whose parent has received its failure. A retry is refused if and only if
- *    it cannot help, and the retries that the refusals recommend complete the job. A deployment alone fails no job.
+ * 3. A tree is repaired from its root. `retryAll()` runs no child whose parent has received its failure, except to compensate. A retry is
+ *    refused if and only if it cannot help, and the retries that the refusals recommend complete the job. A deployment alone fails no job.
  * 4. An effect happens under one idempotency key, and a transaction commits once, unless a `from` names it. A job that has undone nothing
  *    needs no `from`, and no job completes with a step that it has undone.
  */
@@ -63,6 +63,8 @@ interface Facts {
   readonly openSagas: Map<string, string>;
   /** The steps that an interrupted run has begun, or was about to. The manual says that they run again despite a cancellation. */
   readonly interrupted: Set<string>;
+  /** The steps whose last attempt has failed, and was not their last. A cancellation leaves them their other attempts. */
+  readonly retrying: Set<string>;
   /** Any of its runs has been interrupted. */
   wasInterrupted: boolean;
 }
@@ -106,6 +108,7 @@ export class Oracle {
       patches: new Map<string, boolean>(),
       openSagas: new Map<string, string>(),
       interrupted: new Set<string>(),
+      retrying: new Set<string>(),
       wasInterrupted: false,
     };
     this.facts.set(job, facts);
@@ -164,7 +167,7 @@ export class Oracle {
     const facts = this.of(run.job);
     this.trace.push(`  ${path} begins`);
     run.begun.add(path);
-    const wasInterrupted = facts.interrupted.delete(path);
+    const wasInterrupted = facts.interrupted.delete(path) || facts.retrying.has(path);
     this.effects += 1;
     if (path.endsWith('.undo')) facts.hasCompensated = true;
     else if (path.endsWith('.audit')) facts.hasAudited = true;
@@ -172,6 +175,12 @@ export class Oracle {
     else if (facts.isCanceled || isInLoser(run, path))
       this.report(1, `${path} begins after its cancellation`);
     else this.checkRivals(run, path);
+  }
+
+  onAttemptEnded({ job }: Run, path: string, hasAttemptsLeft: boolean): void {
+    const { retrying } = this.of(job);
+    if (hasAttemptsLeft) retrying.add(path);
+    else retrying.delete(path);
   }
 
   private checkRivals({ job, races, waits }: Run, path: string): void {
@@ -214,10 +223,8 @@ export class Oracle {
   }
 
   onPatched({ job }: Run, path: string, isPatched: boolean): void {
-    const { patches, interrupted } = this.of(job);
+    const { patches } = this.of(job);
     if (patches.get(path) === !isPatched) this.report(4, `the patch ${path} changes its answer`);
-    // As the manual says, nothing shows in which step an old worker was lost. So it may have been the one that the patch adds.
-    if (isPatched && !patches.has(path) && interrupted.size > 0) interrupted.add(path);
     patches.set(path, isPatched);
   }
 
@@ -280,13 +287,15 @@ export class Oracle {
     if (forgotten[0]?.type === 'signal') job.signals.delete(forgotten[0].name);
     const facts = this.of(job);
     facts.isDetached = true;
+    facts.retrying.clear();
     if (forgotten.length > 0) facts.patches.clear();
     if (forgotten.length > 0 && !job.hasRequest)
       Object.assign(facts, { isRequested: false, isCanceledByParent: false, isCanceled: false });
   }
 
   onRetriedWithAll(job: ObservedJob): void {
-    if (job.parent !== undefined) this.report(3, `retryAll() runs ${job.path}, whose parent has its failure`);
+    if (job.parent !== undefined && !job.hasRequest)
+      this.report(3, `retryAll() runs ${job.path}, whose parent has its failure`);
     this.onRetried(job);
   }
 
@@ -363,7 +372,7 @@ export class Oracle {
     for (const job of this.jobs.all) {
       const { run, isCanceled, isCanceledByParent } = this.of(job);
       if (job.state === 'failed' || job.state === 'done' || job.state === 'deleted') continue;
-      active.push(...(run?.compensations ?? []));
+      active.push(...(run?.compensations ?? []), ...this.of(job).retrying);
       // The manual says that only a parent ends the delay of a job, and not one that the job has begun after its cancellation.
       const mayWait = !isCanceledByParent || job.dispatchesAtFinalRequest < job.dispatches;
       if (job.state === 'delayed' && (mayWait || job.isPostponed)) active.push(job.path);

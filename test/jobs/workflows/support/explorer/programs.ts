@@ -6,7 +6,7 @@ export type Program =
   /** A step behind `job.patched()`, which only the new version of the handlers has. */
   | { readonly type: 'patch' }
   /** With `timesOut`, the step exceeds its `timeoutMs` until a job has been retried. */
-  | { readonly type: 'step'; readonly timesOut?: true }
+  | { readonly type: 'step'; readonly timesOut?: true; readonly interruptible?: true }
   /** A child workflow if it has a body, and otherwise a job of `work()`. */
   | { readonly type: 'child'; readonly hasId: boolean; readonly body?: Program }
   /** A step, and then the body. If that throws, a compensation undoes the step. */
@@ -81,6 +81,7 @@ export function describeProgram(program: Program): string {
     case 'patch':
       return program.type;
     case 'step':
+      if (program.interruptible) return 'interruptibleStep';
       return program.timesOut ? 'slowStep' : 'step';
     case 'child': {
       const id = program.hasId ? 'WithId' : '';

@@ -35,6 +35,7 @@ export const SMALL_SCOPES: readonly Scope[] = [
   scope('a step and then a child', [fork('sequence', STEP, CHILD)], upTo(2, { intervention: 1, order: 0 })),
   scope('one call', programsOf(FULL_GRAMMAR, 1), upTo(2)),
   scope('a step', [STEP], upTo(3, { failure: 0 })),
+  scope('an interruptible step', [{ type: 'step', interruptible: true }], upTo(2)),
   scope('a saga', [SAGA], upTo(2, { intervention: 0 })),
   scope('two steps or children', programsOf(STEPS_AND_CHILDREN, 2), upTo(1)),
   scope('a step in two sagas or workflows', programsOf(WRAPPED_STEPS, 3), upTo(1, { intervention: 0 })),

@@ -27,7 +27,9 @@ type Schedule = ReadonlyMap<number, number>;
 
 export async function* searchAll(deployment: Deployment, { programs, bounds }: Scope): Search {
   for (const program of programs)
-    yield* searchSchedules(describeProgram(program), bounds, (choose) => runTrial(deployment, program, choose));
+    yield* searchSchedules(describeProgram(program), bounds, (choose) =>
+      runTrial(deployment, program, choose),
+    );
 }
 
 /** A depth-first search that runs each schedule from the beginning, because a worker's state cannot be copied. */

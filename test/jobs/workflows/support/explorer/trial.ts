@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { JobHistoryEvent, KvdClient, RetryOptions } from '@kvd/client';
-import { type KvdError, op } from '@kvd/store-protocol';
+import { CANCEL_REQUEST, type KvdError, op } from '@kvd/store-protocol';
 import type { Deployment } from './deployment.js';
 import {
   ATTEMPT_TIMEOUT_MS,
@@ -275,7 +275,10 @@ class Trial {
       choices.push(...this.signals(job, job.body === undefined ? [] : signalsOf(job.body, `${job.path}.w`)));
       const names = this.historyNames.get(job) ?? (await this.historyOf(job)).map(({ name }) => name);
       this.historyNames.set(job, names);
-      for (const options of [{ force: true }, ...names.map((from) => ({ from }))]) {
+      for (const options of [
+        { force: true },
+        ...names.map((from) => ({ from, revoke: CANCEL_REQUEST }) as const),
+      ]) {
         const run = (): Promise<unknown> => {
           this.oracle.hasArbitraryRetry = true;
           return this.retry(job, options);
@@ -397,7 +400,9 @@ class Trial {
     const job = this.jobs.get(queue, id) as ObservedJob;
     if (job.state !== 'failed') return;
     const isForced = !this.oracle.hasCompensated(job) && !/was canceled|no longer exists/.test(refusal);
-    const options = isForced ? { force: true } : { from: (await this.historyOf(job))[0]?.name };
+    const options = isForced
+      ? { force: true }
+      : ({ from: (await this.historyOf(job))[0]?.name, revoke: CANCEL_REQUEST } as const);
     this.trace.push(`  ${refusal}`);
     // The refusal for a child is followed as if the operator had met it there.
     const next = await this.retry(job, job === refused ? options : {});

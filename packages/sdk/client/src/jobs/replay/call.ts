@@ -111,6 +111,11 @@ export abstract class Call {
     return this.type === 'sleep' || this.type === 'signal';
   }
 
+  /** True for a step, a transaction or a child. */
+  get isEffect(): boolean {
+    return !this.isSleepOrSignal;
+  }
+
   get isSettled(): boolean {
     return this.settledAt !== Number.POSITIVE_INFINITY;
   }

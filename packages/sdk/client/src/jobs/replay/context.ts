@@ -50,7 +50,11 @@ export interface ControlFlow {
   readonly cancelRequest: CancelRequest;
   readonly hasWork: boolean;
   hasLost(call: Call): boolean;
+  /** Returns true if the step has to wait for earlier calls. It calls `begin` after those. */
+  delays(call: Call, begin: () => void): boolean;
   onCancelRequest(): void;
+  /** Returns false if no compensation was waiting for earlier calls. */
+  beginDelayed(): boolean;
   beforeWrites(): void;
   takeTurn(): boolean;
   needsRecheck(): boolean;

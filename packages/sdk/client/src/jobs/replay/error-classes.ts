@@ -32,6 +32,15 @@ const USE_KEYS = 'pass an object such as { CardDeclined }, whose keys a minifier
 const storedNames = sharedAcrossCopies('errorClassNames', new WeakMap<object, string>());
 for (const [name, { prototype }] of BUILT_IN) storedNames.set(prototype, name);
 
+const listed = sharedAcrossCopies('listedErrorClasses', new WeakSet<object>());
+
+/** True if a worker of this process has the error's class, or an ancestor of it, in `errorClasses`. kvd's own errors always count. */
+export function hasListedClass(error: object): boolean {
+  for (let each = Object.getPrototypeOf(error); each !== null; each = Object.getPrototypeOf(each))
+    if (listed.has(each) || storedNames.get(each) === 'KvdError') return true;
+  return false;
+}
+
 export function storedNameOf(prototype: object): string {
   return storedNames.get(prototype) ?? String(prototype.constructor?.name);
 }
@@ -63,7 +72,10 @@ export function registerErrorClasses(option: unknown): ReadonlyMap<string, Error
       );
     classes.set(name, each);
   }
-  for (const [name, { prototype }] of classes) storedNames.set(prototype, name);
+  for (const [name, { prototype }] of classes) {
+    storedNames.set(prototype, name);
+    listed.add(prototype);
+  }
   return new Map([...BUILT_IN, ...classes]);
 }
 

@@ -1,13 +1,16 @@
 /**
- * Turns what a step has thrown into JSON and back, so that a replay sees the same error: its class, message and stack, its
- * `cause` and other fields, and whether it is permanent. Neither direction throws. No I/O.
+ * Turns what a step has thrown into JSON and back, so that a replay sees the same error: its class, name, message, code, stack and
+ * causes, and whether it is permanent. Neither direction throws. No I/O.
+ *
+ * Rule H21: other fields are stored only for the classes in `errorClasses`, and never for a thrown value or a cause that is no error.
+ * Why: the errors of HTTP clients carry their requests, with the credentials, and every reader and backup of the queue would have those.
  *
  * A string, a finite number, a boolean and null stand for themselves. Anything else is an object with a `type`.
  */
 import { isDate, isMap, isSet, isUint8Array } from 'node:util/types';
 import { isError } from '@kvd/store-protocol';
 import { isPermanent, markPermanent } from '../permanent-error.js';
-import { type ErrorClass, storedNameOf } from './error-classes.js';
+import { type ErrorClass, hasListedClass, storedNameOf } from './error-classes.js';
 
 type Fields = readonly (readonly [name: string, value: Encoded])[];
 export type Encoded =
@@ -32,6 +35,8 @@ interface EncodedError {
   readonly fields: Fields;
   /** The fields that are not enumerable, such as `cause`. */
   readonly hidden: Fields;
+  /** Set if fields were left out, because its class is not listed. */
+  readonly isPartial?: true;
 }
 
 const DEFAULT_CHARACTERS_MAX = 32_768;
@@ -42,6 +47,8 @@ const DEPTH_MAX = 12;
 const VALUE_CHARACTERS = 24;
 const UNDEFINED = { type: 'undefined' } as const;
 const STANDARD_FIELDS: ReadonlySet<string> = new Set(['name', 'message', 'stack']);
+/** What is stored of any other object. */
+const SAFE_FIELDS: ReadonlySet<string> = new Set([...STANDARD_FIELDS, 'code', 'cause']);
 
 /** Values beyond about `charactersMax` are left out. */
 export function encodeError(thrown: unknown, charactersMax = DEFAULT_CHARACTERS_MAX): Encoded {
@@ -71,6 +78,7 @@ class Encoder {
   private object(value: object, path: readonly object[]): Encoded {
     if (isError(value)) return this.error(value, path);
     if (isDate(value)) return { type: 'date', text: String(value.getTime()) };
+    if (!isInListedError(path) && (isUint8Array(value) || isMap(value))) return UNDEFINED;
     if (isUint8Array(value))
       return { type: 'bytes', text: this.text(Buffer.from(value.subarray(0, TEXT_MAX)).toString('base64')) };
     if (Array.isArray(value)) return { type: 'array', items: this.items(value, path) };
@@ -78,7 +86,7 @@ class Encoder {
     if (isMap(value)) return { type: 'map', items: this.items(value, path) };
     // The fields of a fetch() response are getters of its class.
     const names: string[] = [];
-    for (const name in value) names.push(name);
+    for (const name in value) if (isInListedError(path) || SAFE_FIELDS.has(name)) names.push(name);
     return { type: 'object', fields: this.fields(value, names, path) };
   }
 
@@ -90,7 +98,10 @@ class Encoder {
       each = Object.getPrototypeOf(each)
     )
       if (each.constructor?.name !== 'Object') classes.push(this.text(storedNameOf(each)));
-    const names = Object.getOwnPropertyNames(error).filter((name) => !STANDARD_FIELDS.has(name));
+    const all = Object.getOwnPropertyNames(error).filter((name) => !STANDARD_FIELDS.has(name));
+    const isSafe = (name: string): boolean =>
+      SAFE_FIELDS.has(name) || (name === 'errors' && classes.includes('AggregateError'));
+    const names = hasListedClass(error) ? all : all.filter(isSafe);
     const isEnumerable = (name: string): boolean => Object.prototype.propertyIsEnumerable.call(error, name);
     const [name, message] = [this.text(String(error.name)), this.text(String(error.message))];
     // Small fields such as `code` come first, and the stack last, in case there is no room for everything.
@@ -120,6 +131,7 @@ class Encoder {
       isPermanent: isPermanent(error),
       fields: [...small, ...large],
       hidden,
+      ...(names.length < all.length && { isPartial: true }),
     };
   }
 
@@ -157,6 +169,13 @@ class Encoder {
   }
 }
 
+/** True if the last value of the path belongs to the fields of an error with a listed class. A cause does not. */
+function isInListedError(path: readonly object[]): boolean {
+  const index = path.findLastIndex(isError);
+  const error = path[index] as Error | undefined;
+  return error !== undefined && hasListedClass(error) && path[index + 1] !== error.cause;
+}
+
 /** Also true for the plain objects of another realm. */
 function isPlain(value: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(value);
@@ -164,7 +183,7 @@ function isPlain(value: object): boolean {
 }
 
 export class ErrorDecoder {
-  /** The errors whose own class is unknown, with its name. They have the nearest ancestor that is known. */
+  /** The errors that have lost fields, or whose own class is unknown, with its name. They have the nearest ancestor that is known. */
   readonly lostClasses = new WeakMap<object, string>();
 
   constructor(private readonly classes: ReadonlyMap<string, ErrorClass>) {}
@@ -216,11 +235,12 @@ export class ErrorDecoder {
     isPermanent: permanent,
     fields,
     hidden,
+    isPartial,
   }: EncodedError): Error {
     const known = classes.find((each) => this.classes.has(each)) ?? 'Error';
     const error = classes.includes('DOMException') ? new DOMException(message, name) : new Error(message);
     Object.setPrototypeOf(error, this.classes.get(known)?.prototype as object);
-    if (known !== classes[0]) this.lostClasses.set(error, classes[0] ?? '');
+    if (known !== classes[0] || isPartial) this.lostClasses.set(error, classes[0] ?? '');
     this.define(error, [['stack', stack], ...hidden], false);
     if (name !== inheritedNameOf(error)) this.define(error, [['name', name]], true);
     this.define(error, fields, true);

@@ -8,7 +8,9 @@ import {
   hasLostWorker,
   type JobRecord,
   type KvdError,
+  NO_CALLS,
   RETRY_STEP,
+  type RetryEvent,
   type TxnOperation,
   type WaitTarget,
 } from '@kvd/store-protocol';
@@ -28,12 +30,22 @@ import { ReplayOrder } from './replay-order.js';
 import { SkippedCalls } from './skipped-calls.js';
 import { StepScope } from './step-scope.js';
 import { type StepRequest, Steps } from './steps.js';
+import { isCausedByCancellation } from './structured/cancellation-audit.js';
 import { StructuredFlow } from './structured/structured-flow.js';
 import { type TurnContext, Turns } from './turns.js';
 import { WaitCall } from './wait-call.js';
 import type { WaitCallType, WaitOperation } from './wait-requests.js';
 import { Waits } from './waits.js';
 import { WriteQueue } from './write-queue.js';
+
+/** What is stored with the end of an attempt. */
+export interface AttemptRecord {
+  readonly operations: readonly TxnOperation[];
+  /** True for a clean cancellation (rule J18). */
+  readonly isCanceled: boolean;
+}
+
+export const NO_RECORD: AttemptRecord = { operations: [], isCanceled: false };
 
 export class Execution implements TurnContext {
   readonly scope = new StepScope();
@@ -239,10 +251,10 @@ export class Execution implements TurnContext {
     return this.check.hasRetried && (this.steps.hasUnclaimed || this.waits.hasUnclaimed);
   }
 
-  /** The operations that tell the next attempt what to reopen. They belong in the transaction that ends this one. */
-  retryOperations(thrown: unknown, isFinal: boolean, scope?: JobScope): TxnOperation[] {
-    const { store, options, skippedCalls, calls: log, hasPassedOverOutcomes } = this;
-    const { cancelRequest, hiddenErrors } = this.flow;
+  /** `operations` tell the next attempt what to reopen. They belong in the transaction that ends this one. */
+  endAttempt(thrown: unknown, isFinal: boolean, scope?: JobScope): AttemptRecord {
+    const { store, options, skippedCalls, calls: log, hasPassedOverOutcomes, flow } = this;
+    const { cancelRequest, hiddenErrors } = flow;
     const isRequested = this.turns.feed.request !== undefined;
     try {
       const event = retryEventOf({
@@ -257,12 +269,24 @@ export class Execution implements TurnContext {
         hiddenErrors,
         hasPassedOverOutcomes,
       });
-      if (event === undefined) return [];
-      const steps = skippedCalls.stored === undefined ? event.steps : [...event.steps, SKIPPED_STEP];
-      return store.operationsFor([{ name: RETRY_STEP, result: 'null', event: { ...event, steps } }]);
+      if (event === undefined) return NO_RECORD;
+      const { steps: failedSteps, waits: failedWaits } = event.compensations ?? NO_CALLS;
+      const hasCompensated = event.isCanceled === true && failedSteps.length + failedWaits.length === 0;
+      const leftovers = hasCompensated ? flow.leftoversOf(thrown) : {};
+      const isCanceled =
+        hasCompensated && Object.keys(leftovers).length === 0 && isCausedByCancellation(thrown);
+      const stored: RetryEvent = {
+        ...event,
+        steps: skippedCalls.stored === undefined ? event.steps : [...event.steps, SKIPPED_STEP],
+        ...leftovers,
+      };
+      return {
+        operations: store.operationsFor([{ name: RETRY_STEP, result: 'null', event: stored }]),
+        isCanceled,
+      };
     } catch {
       // There is no room for the record, or a getter of the error has thrown. The next attempt replays the failure.
-      return [];
+      return NO_RECORD;
     }
   }
 }

@@ -1,7 +1,8 @@
 /**
  * The calls of `job.patched()`. No I/O.
  *
- * Rule H18: a patch is false if the history shows that an earlier run has gone past this point without it, and otherwise true.
+ * Rule H18: a patch is false if the history shows that an earlier run has gone past this point without it, or if a lost worker may
+ *   have done so unrecorded. Otherwise it is true.
  * Why it never changes: either answer is stored before anything that follows from it.
  * Persists: true as the step `kvd:patch:NAME`, which a handler without the call cannot replay. False as a flag (call-ids.ts), which such
  *   a handler ignores, so that it can still take the job.
@@ -79,11 +80,11 @@ export class Patches {
       this.undecided.delete(name);
       this.offer(outcome, answer);
     }
-    const { hasEarlierRunGoneOn } = this;
+    const mayHaveBeenPassed = this.hasEarlierRunGoneOn || this.context.steps.mayFollowLostStep;
     const unpatched: Deferred<boolean>[] = [];
     for (const [name, answer] of this.undecided) {
       const flag = `${CALL_RECORD_PREFIX}unpatched/${hashOf(name)}`;
-      if (hasEarlierRunGoneOn) ids.setFlag(flag);
+      if (mayHaveBeenPassed) ids.setFlag(flag);
       if (ids.hasFlag(flag)) unpatched.push(answer);
       else this.store(name, answer);
     }
@@ -96,7 +97,7 @@ export class Patches {
    * A step is stored only when its run has reacted to all earlier outcomes. A wait that has ended proves nothing, because no run may have
    * received it, but a call that this run has yet to make does.
    */
-  private get hasEarlierRunGoneOn(): boolean {
+  get hasEarlierRunGoneOn(): boolean {
     const { order, steps, waits, store, calls } = this.context;
     // This run has repeated a step after a retry, so it is ahead of the earlier ones, whose other calls it may never make.
     if (calls.calls.some((call) => call instanceof StepCall && call.isSettled && !call.isReplayed))

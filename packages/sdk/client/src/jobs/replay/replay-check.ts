@@ -79,6 +79,8 @@ export class ReplayCheck {
     const problem = `its history continues with ${quoted(missing.name)}, but the handler ${change}`;
     return this.context.options.isWorkflow || !this.isStrict
       ? changedHandlerError(problem)
-      : replayError(`${problem}. If it tests the class of an error, add that to errorClasses`);
+      : replayError(
+          `${problem}. If it tests the class or a field of an error, add that class to errorClasses`,
+        );
   }
 }

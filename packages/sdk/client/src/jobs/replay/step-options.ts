@@ -11,7 +11,7 @@ import { badRequest } from '../../checks.js';
 import { TIMER_MS_MAX } from '../../timeouts.js';
 import { quoted } from './call.js';
 
-/** Options of `job.step()`. Only `queue.workflow()` retries steps, so `queue.work()` accepts only the last two. */
+/** Options of `job.step()`. Only `queue.workflow()` retries steps, so `queue.work()` accepts only the last three. */
 export interface StepOptions {
   /** The maximum number of attempts of this step. Default: the job's `attempts`. */
   readonly attempts?: number | undefined;
@@ -21,13 +21,19 @@ export interface StepOptions {
   readonly maxBackoffMs?: number | undefined;
   /** An attempt that takes longer fails with KVD_TIMEOUT, and its `signal` fires. Default: no limit. */
   readonly timeoutMs?: number | undefined;
-  /** If false, `queue.requestCancel()` neither interrupts nor prevents this step, as a `finally` block needs. Default: true. */
+  /** If false, `queue.requestCancel()` does not prevent this step, as a `finally` block needs. It begins when `job.nonCancelable()` would. Default: true. */
   readonly cancelable?: boolean | undefined;
+  /**
+   * If true, a cancellation of the job or the branch fires this step's `signal`, and ends its attempts. Choose it for a step that has no
+   * effect, such as a search. A step inside another is interrupted only with that one. Default: false, so that a cancellation only keeps the
+   * step from beginning. One that has begun runs to its end, with its remaining attempts.
+   */
+  readonly interruptible?: boolean | undefined;
 }
 
 /** What the function of a step receives. In `queue.work()`, it does so only if the step has options. */
 export interface StepContext {
-  /** Fires when the attempt times out, the job is canceled or lost, or the job has ended without this step. */
+  /** Fires when the attempt times out, the job is deleted or lost, or the job has ended without this step. With `interruptible`, also when it is canceled. */
   readonly signal: AbortSignal;
   /** The number of this attempt of the step, starting at 1. In `queue.work()`, the number of the job's attempt. */
   readonly attempt: number;
@@ -44,12 +50,13 @@ export type StepTask = (context: StepContext) => unknown;
 /** @throws KvdError KVD_BAD_REQUEST */
 export function checkStepOptions(options: StepOptions | undefined, mayRetry: boolean): StepOptions {
   if (options === undefined) return {};
-  const { timeoutMs, cancelable, ...retry } = checkOptionNames('step', options, [
+  const { timeoutMs, cancelable, interruptible, ...retry } = checkOptionNames('step', options, [
     'attempts',
     'backoffMs',
     'maxBackoffMs',
     'timeoutMs',
     'cancelable',
+    'interruptible',
   ]);
   for (const name of ['attempts', 'backoffMs', 'maxBackoffMs'] as const) {
     if (retry[name] === undefined) continue;
@@ -63,7 +70,11 @@ export function checkStepOptions(options: StepOptions | undefined, mayRetry: boo
     throw badRequest(`timeoutMs: ${String(timeoutMs)} is not a positive number of ms`);
   if (cancelable !== undefined && typeof cancelable !== 'boolean')
     throw badRequest('cancelable: expected true or false');
-  return { ...retry, timeoutMs, cancelable };
+  if (interruptible !== undefined && typeof interruptible !== 'boolean')
+    throw badRequest('interruptible: expected true or false');
+  if (interruptible && cancelable === false)
+    throw badRequest('interruptible: no cancellation reaches a step with cancelable: false');
+  return { ...retry, timeoutMs, cancelable, interruptible };
 }
 
 /** The delay after this attempt has failed, or null if it was the last. */

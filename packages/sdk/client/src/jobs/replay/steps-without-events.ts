@@ -87,7 +87,8 @@ function listedError(thrown: unknown): ListedError {
     ? (encoded as { fields?: [string, Encoded][]; name?: string; message?: string })
     : { name: undefined, message: undefined };
   const listed = fields.filter(([, value]) => typeof value !== 'object');
-  listed.push(['message', message ?? errorMessage(thrown)]);
+  const isObject = typeof thrown === 'object' && thrown !== null;
+  if (message !== undefined || !isObject) listed.push(['message', message ?? errorMessage(thrown)]);
   if (name !== undefined) listed.push(['name', name]);
   return Object.fromEntries(
     listed.map(([field, value]) => [

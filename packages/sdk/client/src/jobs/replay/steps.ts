@@ -28,6 +28,7 @@ import {
   Call,
   type CallIdentity,
   canceledError,
+  type Failure,
   FINISH_STEP,
   isRefusal,
   quoted,
@@ -64,8 +65,10 @@ export class StepCall extends Call {
   running: StepAttempt | undefined;
   /** The name of the wait that has followed its last failed attempt, or empty. */
   backoff = '';
-  /** Set if its job or its branch was canceled during the call. It then gets no further attempt. */
+  /** Set if its job or its branch was canceled during the call. */
   cancellation: KvdError | undefined;
+  /** The error of its last attempt, if an earlier run has stored that, but not the outcome. */
+  lastFailure: Failure | undefined;
   /** What a retry names in order to reopen it. Undefined if that is impossible, or it has no outcome yet. */
   recordId: string | undefined;
   /** True if an interrupted attempt of the job may have run it. A cancellation then lets it run again, so that its outcome is known. */
@@ -88,6 +91,16 @@ export class StepCall extends Call {
   /** A transaction is never interrupted once it has been sent. */
   get isCancelable(): boolean {
     return this.type === 'step' && !this.isProtected;
+  }
+
+  /** Rule H19: a cancellation lets any other step that has begun run to its end, because it may already have had its effect. */
+  get isInterruptible(): boolean {
+    return this.request.type === 'step' && this.request.options.interruptible === true;
+  }
+
+  /** The cancellation that has ended its attempts, if any. */
+  get interruption(): KvdError | undefined {
+    return this.isInterruptible ? this.cancellation : undefined;
   }
 }
 
@@ -151,11 +164,12 @@ export class Steps {
     return [...this.running.values()].some((call) => call !== undefined);
   }
 
-  /** True if a step that is due races one that is running. */
+  /** True if a step that is due races one that is running, and could interrupt it. */
   get hasDueRival(): boolean {
     for (const call of this.running.values())
       if (
         call?.isCancelable &&
+        call.isInterruptible &&
         call.cancellation === undefined &&
         this.due.some(({ scope }) => call.scope?.canLoseTo?.(scope))
       )
@@ -213,22 +227,26 @@ export class Steps {
   /** Finds the call's outcome in the history, or else prepares it to run. */
   match(call: StepCall): void {
     call.isReplayed = this.replay(call) || this.replayReleased(call);
-    const { attempt = 0, backoff = '' } = this.lastAttempts.get(call.id) ?? {};
+    const { attempt = 0, backoff = '', isLast, error } = this.lastAttempts.get(call.id) ?? {};
     this.lastAttempts.delete(call.id);
     if (call.isReplayed) return;
     call.isReplayed = attempt > 0;
     call.attempt = attempt + 1;
     call.backoff = backoff;
+    if (isLast) call.lastFailure = { error: this.context.options.decoder.decode(error) };
     call.mayHaveRun = !this.pendingBackoffs.has(backoff) && this.mayHaveRun(call);
     if (call.request.type === 'transaction') this.transact(call, call.request.operations);
     else if (this.pendingBackoffs.has(backoff)) this.backingOff.set(backoff, call);
-    else this.due.push(call);
+    else if (!this.context.flow.delays(call, () => this.due.push(call))) this.due.push(call);
   }
 
   private mayHaveRun({ id, hasNewId }: StepCall): boolean {
-    const { options, wasInterrupted } = this.context;
-    if (!options.isWorkflow) return false;
-    return this.cutOff.has(id) || (wasInterrupted && !this.isPastInterruption && !hasNewId);
+    return this.context.options.isWorkflow && (this.cutOff.has(id) || (this.mayFollowLostStep && !hasNewId));
+  }
+
+  /** True if an attempt of the job may have been cut off in a step that has left no record. */
+  get mayFollowLostStep(): boolean {
+    return this.context.wasInterrupted && !this.isPastInterruption;
   }
 
   /** The attempts that were interrupted are known to have left no step unfinished. */
@@ -294,10 +312,11 @@ export class Steps {
     return this.pendingBackoffs.delete(name);
   }
 
-  /** A running function is asked to stop, but its outcome counts, so that the handler knows what to compensate. */
+  /** The outcome of a step that has begun counts even if it is interrupted, so that the handler knows what to compensate. */
   cancel(call: StepCall, error: KvdError): void {
     call.cancellation = error;
     call.withholdsId = !call.isReplayed && !call.mayHaveRun;
+    if (!call.isInterruptible) return;
     call.running?.abort(error);
     if (this.backingOff.delete(call.backoff)) this.due.push(call);
   }
@@ -318,9 +337,12 @@ export class Steps {
 
   startAll(): void {
     for (const call of this.due.splice(0)) {
-      const { request, mayHaveRun } = call;
+      const { request, mayHaveRun, cancellation, lastFailure } = call;
       call.mayHaveRun = false;
-      if (call.cancellation !== undefined && !mayHaveRun) this.interrupted.set(call, call.cancellation);
+      const goesOn = mayHaveRun || (call.attempt > 1 && !call.isInterruptible);
+      if (cancellation !== undefined && lastFailure !== undefined)
+        this.interrupted.set(call, canceledBy(cancellation, lastFailure.error));
+      else if (cancellation !== undefined && !goesOn) this.interrupted.set(call, cancellation);
       else if (this.context.store.isFull) this.failAsUnstorable(call.id, tooManySteps());
       else if (request.type === 'step' && this.closeReason === undefined)
         void call.asyncContext.runInAsyncScope(() => this.run(call, request));
@@ -372,8 +394,8 @@ export class Steps {
       );
     try {
       const result = currentInstrumentation()?.traceStep(name, number, run) ?? run();
-      // A canceled step runs again after the loss of a worker, and may end only when its signal fires.
-      if (call?.cancellation !== undefined) attempt.abort(call.cancellation);
+      // An interrupted step runs again after the loss of a worker, and may end only when its signal fires.
+      if (call?.interruption !== undefined) attempt.abort(call.interruption);
       return await result;
     } finally {
       this.running.delete(attempt);
@@ -382,7 +404,7 @@ export class Steps {
     }
   }
 
-  /** A hash, because other systems limit the length and the characters. `addedMs` tells apart jobs that reuse an id. */
+  /** A hash, because other systems limit the length and the characters. `addedMs` tells apart jobs that reuse an id (rule J19). */
   private idempotencyKeyOf(id: string): string {
     const { target, record } = this.context;
     const parts = JSON.stringify([
@@ -472,9 +494,13 @@ export class Steps {
     const { context } = this;
     const mayRetry = context.options.isWorkflow && !isPermanent(error);
     const delayMs = mayRetry ? backoffAfter(call.attempt, options, context.record) : null;
-    if (call.cancellation !== undefined) this.interrupted.set(call, canceledBy(call.cancellation, error));
-    else if (delayMs === null) this.recordFailure(call, error);
-    else this.recordAttempt(call, error, delayMs);
+    const { cancellation } = call;
+    if (delayMs !== null && call.interruption === undefined) this.recordAttempt(call, error, delayMs);
+    else if (cancellation === undefined) this.recordFailure(call, error);
+    // The job may be suspended for the backoff of another step before this error is stored (rule H4).
+    else if (context.options.isWorkflow && !call.isInterruptible && this.outstanding.size > 1)
+      this.recordAttempt(call, error, null);
+    else this.interrupted.set(call, canceledBy(cancellation, error));
   }
 
   private recordFailure(call: StepCall, thrown: unknown): void {
@@ -514,24 +540,26 @@ export class Steps {
     ];
   }
 
-  /** Stores that an attempt has failed, together with the wait that delays the next one. */
-  private recordAttempt(call: StepCall, thrown: unknown, delayMs: number): void {
+  /** Stores that an attempt has failed, together with the wait that delays the next one. Without `delayMs`, there is no next one. */
+  private recordAttempt(call: StepCall, thrown: unknown, delayMs: number | null): void {
     if (this.closeReason !== undefined) return;
     const { context } = this;
     const error = encodeError(thrown);
-    const backoff = delayMs === 0 ? '' : backoffName(call);
-    const event = { ...this.eventOf(call), attempt: call.attempt, error, backoff };
+    const backoff = delayMs ? backoffName(call) : '';
+    const isLast = delayMs === null || undefined;
+    const event = { ...this.eventOf(call), attempt: call.attempt, error, backoff, isLast };
     context.writes.add({
       bytes: JSON.stringify(error).length + RECORD_OVERHEAD_BYTES,
       operations: () => [
         ...this.operationsFor([{ name: `${call.id}#attempt`, result: 'null', event }]),
-        ...(backoff === '' ? [] : [op.wait({ ...context.target, name: backoff }, { timeoutMs: delayMs })]),
+        ...(delayMs ? [op.wait({ ...context.target, name: backoff }, { timeoutMs: delayMs })] : []),
       ],
       onCommitted: () => {
-        call.attempt += 1;
+        if (isLast) call.lastFailure = { error: thrown };
+        else call.attempt += 1;
         call.backoff = backoff;
         if (backoff !== '') this.pendingBackoffs.add(backoff);
-        if (backoff === '' || call.cancellation !== undefined) this.due.push(call);
+        if (backoff === '' || call.interruption !== undefined) this.due.push(call);
         else this.backingOff.set(backoff, call);
       },
       onFailed: (refusal) =>

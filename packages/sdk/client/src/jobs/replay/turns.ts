@@ -168,6 +168,7 @@ export class Turns {
     const { check, calls } = this.context;
     const missing = check.firstMissing;
     if (missing === undefined) return false;
+    if (this.context.flow.beginDelayed()) return true;
     const hasGoneOn = calls.calls.some((call) => !call.isSettled);
     return !hasGoneOn || !this.timer.hasElapsed(`missing ${missing.index}`, MISSING_CALL_WAIT_MS);
   }
@@ -321,6 +322,8 @@ export class Turns {
   }
 
   private awaitMissingCall(outcome: Outcome, instead: string): void {
+    // Rule H20: an earlier release did not delay a compensation, so its history may have that first.
+    if (this.context.flow.beginDelayed()) return;
     if (!this.waitsForCall(outcome))
       this.context.postpone(this.context.check.missingCallError(outcome, instead));
   }

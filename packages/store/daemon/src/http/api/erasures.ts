@@ -38,6 +38,7 @@ const ERASE_REQUEST = component(
     {
       ...TARGET,
       reason: string('The reason, which stays on record. Replaces the header `Kvd-Reason`.'),
+      force: boolean('With `job`: erase it even if it, or a descendant, has a compensation due.'),
       dry_run: boolean('Only count the keys that would be deleted.'),
     },
   ),

@@ -50,14 +50,21 @@ const JOB = component('Job', 'A job of a queue.', object(JOB_FIELDS, JOB_DETAILS
 const QUEUE_SUMMARY = component(
   'QueueSummary',
   'A queue, and the number of its jobs in each state.',
-  object({
-    name: string(),
-    waiting: integer('Jobs that wait for a worker, or for earlier jobs of their group.'),
-    delayed: integer('Jobs that wait for their start time or for their next attempt.'),
-    running: integer('Jobs that a worker holds.'),
-    suspended: integer('Jobs that sleep, or wait for a signal or a child job.'),
-    failed: integer('Jobs that have exhausted their attempts.'),
-  }),
+  object(
+    {
+      name: string(),
+      waiting: integer('Jobs that wait for a worker, or for earlier jobs of their group.'),
+      delayed: integer('Jobs that wait for their start time or for their next attempt.'),
+      running: integer('Jobs that a worker holds.'),
+      suspended: integer('Jobs that sleep, or wait for a signal or a child job.'),
+      failed: integer('Jobs that have failed and need a person. Clean cancellations do not count.'),
+    },
+    {
+      canceled: integer(
+        'With `name`: the jobs that have ended with a clean cancellation. Missing if there are none.',
+      ),
+    },
+  ),
 );
 const REFUSED_RETRY = component(
   'RefusedRetry',
@@ -117,6 +124,9 @@ export const QUEUE_ROUTES: Routes = {
     pathParameters: QUEUE_IN_PATH,
     query: {
       state: { ...JOB_STATE, description: 'Only jobs in this state.' },
+      canceled: boolean(
+        'If true, only the jobs that have ended with a clean cancellation. If false, only the others.',
+      ),
       limit: limit('The maximum number of jobs. Default: no limit.'),
       ...CONSISTENCY,
     },
@@ -177,6 +187,9 @@ export const QUEUE_ROUTES: Routes = {
         'Forget the event with this name, and all later ones. Required if a handler of `queue.workflow()` has ' +
           'compensated. The cluster cannot tell whether an HTTP worker has compensated, so without `from` that worker ' +
           'replays the failure.',
+      ),
+      revoke: string(
+        '`kvd:cancel`, if `from` precedes a request to cancel. The job then forgets that request, and runs again.',
       ),
       force: boolean(
         'Repeat only the failed call, although steps have run in reaction to it. Whatever has succeeded keeps its outcome. ' +

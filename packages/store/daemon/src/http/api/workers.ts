@@ -123,7 +123,12 @@ export const WORKER_ROUTES: Routes = {
     ...CLAIMED,
     operationId: 'failJob',
     summary: 'Fail the current attempt',
-    query: { permanent: boolean('Fail the job without further attempts.') },
+    query: {
+      permanent: boolean('Fail the job without further attempts.'),
+      canceled: boolean(
+        'Like `permanent`. If the job was asked to cancel, it has nothing left to undo, and needs no person.',
+      ),
+    },
     body: jobBody('The error.', () => true),
     responses: {
       200: json('The job will be retried, or has failed if this was its last attempt.', ENDED_ATTEMPT),

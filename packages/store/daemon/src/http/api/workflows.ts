@@ -100,7 +100,7 @@ export const WORKFLOW_ROUTES: Routes = {
     summary: 'Ask a job to cancel itself',
     description:
       'Its handler can then compensate. A suspended job is resumed, and so is a failed one that has a history. The responses of `take` and `keep-alive` ' +
-      'have `cancelRequested` from now on. After compensating, the worker ends the job with `fail?permanent`. ' +
+      'have `cancelRequested` from now on. After compensating, the worker ends the job with `fail?canceled`, or with `fail?permanent` if it could not. ' +
       'The request is an event in the history, and an ended wait named `kvd:cancel`, so that a replay can react ' +
       'at the same place.',
     pathParameters: JOB_IN_PATH,

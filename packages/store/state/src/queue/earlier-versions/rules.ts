@@ -5,9 +5,17 @@
 import { supports } from '@kvd/store-protocol';
 import { CURRENT_RULES, type QueueRules } from '../queue-rules.js';
 
+/** Release 0.10.0 lacks the capabilities of cluster version 13. */
+const RULES_OF_0_10: QueueRules = {
+  ...CURRENT_RULES,
+  retainsCanceledJobs: false,
+  derivesChildIdentity: false,
+  signalsWithStart: false,
+};
+
 /** Release 0.9.0 lacks the capabilities of cluster version 12. */
 const RULES_OF_0_9: QueueRules = {
-  ...CURRENT_RULES,
+  ...RULES_OF_0_10,
   extendsIdRetention: false,
   postponesJobs: false,
   keepsCancelRequests: false,
@@ -71,7 +79,8 @@ const RULES_OF_0_4: QueueRules = {
 };
 
 export function queueRulesAt(clusterVersion: number): QueueRules {
-  if (supports(clusterVersion, 'extended-id-retention')) return CURRENT_RULES;
+  if (supports(clusterVersion, 'clean-cancellation')) return CURRENT_RULES;
+  if (supports(clusterVersion, 'extended-id-retention')) return RULES_OF_0_10;
   if (supports(clusterVersion, 'tracked-cancellation')) return RULES_OF_0_9;
   if (supports(clusterVersion, 'final-cancellation')) return RULES_OF_0_8;
   if (supports(clusterVersion, 'log-ordered-signals')) return RULES_OF_0_7;

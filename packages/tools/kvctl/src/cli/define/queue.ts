@@ -139,7 +139,7 @@ export const QUEUE_COMMANDS: CommandRows = {
   'queue failed <name>': command({
     summary: 'list failed jobs and their errors',
     globalOptions: READ_OPTIONS,
-    options: { name },
+    options: { name, canceled: flag('list the clean cancellations instead of the jobs that need a person') },
     run: lazy(queue, 'queueFailed'),
   }),
   'queue retry <name> [id]': command({
@@ -148,8 +148,11 @@ export const QUEUE_COMMANDS: CommandRows = {
     options: {
       name,
       id: optionalText('the id of the job'),
-      all: flag('retry all failed jobs, except child jobs and those that were canceled'),
+      all: flag('retry all failed jobs except child jobs, and repeat failed compensations'),
       from: optionalText('forget this event of the history, and all later ones'),
+      revoke: optionalText(
+        'kvd:cancel, if --from precedes a request to cancel. The job then forgets that request',
+      ),
       force: flag('repeat only the failed call, although steps have run in reaction to it'),
     },
     epilogue:

@@ -42,7 +42,7 @@ const both = (body: Handler): Handler => compensated(['kit', 'fee'], sequence(bo
 export const EFFECT_SCOPES: readonly EffectScope[] = [
   scope('a canceled step', SAGA_WITH_RESULT, ['cancel'], {}),
   scope('lost responses', SAGA_WITH_RESULT, ['cancel'], { failure: 2 }),
-  scope('a failed compensation', SAGA, ['cancel'], { failure: 1 }),
+  scope('a failed compensation', SAGA, ['cancel'], { failure: 2 }),
   scope('a skipped compensation', sequence(KIT, unprotected('kit', pause)), ['cancel'], {}),
   scope('a worker that dies', SAGA_WITH_RESULT, ['cancel', 'crash'], { intervention: 2 }),
   scope('the last step', compensated(['kit'], KIT), ['cancel'], {}),

@@ -115,7 +115,9 @@ export class EffectTrial {
   private events(): Choice[] {
     const { deployment, jobs } = this;
     const { cluster } = deployment;
-    const commits = WORKFLOW_QUEUES.flatMap((queue) => cluster.held.find(({ owner }) => owner === queue) ?? []);
+    const commits = WORKFLOW_QUEUES.flatMap(
+      (queue) => cluster.held.find(({ owner }) => owner === queue) ?? [],
+    );
     const timerMs = Math.min(...jobs.timers.values());
     const fireTimer = (): Promise<unknown> => {
       cluster.wallMs = Math.max(cluster.wallMs, timerMs);
@@ -136,7 +138,9 @@ export class EffectTrial {
   }
 
   private failures(): Choice[] {
-    return [...this.outside.pending].flatMap((request) => FAILURES.map((ending) => endingOf(request, ending)));
+    return [...this.outside.pending].flatMap((request) =>
+      FAILURES.map((ending) => endingOf(request, ending)),
+    );
   }
 
   private async operatorChoices(): Promise<Choice[]> {
@@ -154,16 +158,22 @@ export class EffectTrial {
     switch (intervention) {
       case 'cancel':
         // A job that has failed is in a person's hands, which is what `repair` stands for.
-        return offer(!this.isWithdrawn && root.state !== 'done' && root.state !== 'failed', 'requestCancel()', () =>
-          this.withdraw(),
+        return offer(
+          !this.isWithdrawn && root.state !== 'done' && root.state !== 'failed',
+          'requestCancel()',
+          () => this.withdraw(),
         );
       case 'crash':
         return offer(isRunning, 'the workers die', () => this.loseWorkers());
       case 'deploy':
-        return offer(world.version === 'old', 'the workers die, and the new version replaces them', async () => {
-          await this.loseWorkers();
-          world.version = 'new';
-        });
+        return offer(
+          world.version === 'old',
+          'the workers die, and the new version replaces them',
+          async () => {
+            await this.loseWorkers();
+            world.version = 'new';
+          },
+        );
       case 'restore':
         return this.backup === undefined
           ? offer(root.state !== 'done', 'a backup is taken', () => (this.backup = new Map(this.keys)))
@@ -206,7 +216,8 @@ export class EffectTrial {
   /** Called whenever nothing is left to happen. */
   private async judge(): Promise<void> {
     const root = await this.viewOf(this.root);
-    if (root?.state !== 'done' && root?.state !== 'failed') return this.report(`the job stays ${root?.state}`);
+    if (root?.state !== 'done' && root?.state !== 'failed')
+      return this.report(`the job stays ${root?.state}`);
     this.isWithdrawalOver = this.isWithdrawn;
     if (this.isWithdrawn && !root.cancelRequested) this.report('the job does not show its cancellation');
     for (const [effect, count] of this.outside.effects) {
@@ -221,7 +232,7 @@ export class EffectTrial {
 }
 
 function needsPerson(job: JobView | undefined): boolean {
-  return job?.state === 'failed' && !job.cancelRequested;
+  return job?.state === 'failed' && !job.canceled;
 }
 
 function endingOf({ action, effect, end }: Request, ending: Ending): Choice {

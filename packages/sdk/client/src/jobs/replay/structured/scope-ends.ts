@@ -28,7 +28,11 @@ export class ScopeEnds {
   private readonly candidates = new Set<Scope>();
   private readonly finishes: PendingFinish[] = [];
 
-  constructor(private readonly root: Scope) {}
+  /** `hasDelayedCleanups`: some have not begun, and so have no calls yet (rule H20). */
+  constructor(
+    private readonly root: Scope,
+    private readonly hasDelayedCleanups: () => boolean,
+  ) {}
 
   get isJobEnding(): boolean {
     return this.ends.has(this.root) || this.finishes.length > 0;
@@ -75,7 +79,7 @@ export class ScopeEnds {
 
   /** It waits only for calls, because a function of `job.nonCancelable()` that has none may be the one that awaits it. */
   private get isFinishDue(): boolean {
-    if (this.finishes.length === 0) return false;
+    if (this.finishes.length === 0 || this.hasDelayedCleanups()) return false;
     const cleanups = this.cleanups.get(this.root) ?? new Set();
     const isAwaited = (call: Call): boolean =>
       !this.finishes.some(({ caller }) => caller.isInside(call.id)) &&

@@ -2,7 +2,8 @@
  * The control flow of a handler. Every call names its scope through the job object on which it is made, so nothing is
  * inferred (docs/internals/WORKFLOWS.md, "Scopes"). This file runs the scopes, and connects their rules to the engine.
  */
-import { errorMessage, type KvdError } from '@kvd/store-protocol';
+import { AsyncResource } from 'node:async_hooks';
+import { COMPENSATION_RECORD, errorMessage, type KvdError, type RetryEvent } from '@kvd/store-protocol';
 import { badRequest } from '../../../checks.js';
 import {
   type BranchLoss,
@@ -12,6 +13,7 @@ import {
   type Failure,
   FINISH_STEP,
   type JobScope,
+  NAME_SHOWN_MAX,
   type ScopeTask,
 } from '../call.js';
 import { compensationFlagOf, kindOf } from '../call-ids.js';
@@ -22,7 +24,9 @@ import { withCauses } from '../error-causes.js';
 import type { TurnContext, Turns } from '../turns.js';
 import { ignoreIfUnhandled, isCancellation } from '../unhandled.js';
 import { BranchGroup, type BranchRunner, type GroupFork, type Settlement } from './branch-group.js';
+import { CancellationAudit } from './cancellation-audit.js';
 import { Cancellations } from './cancellations.js';
+import { DelayedCleanups } from './delayed-cleanups.js';
 import { describeCall, type Fork, Scope, scopeOf } from './scope.js';
 import { ScopeEnds } from './scope-ends.js';
 
@@ -39,7 +43,11 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
   readonly cancelRequest: CancelRequest = { error: undefined, raisedAt: Number.POSITIVE_INFINITY };
   private readonly root = new Scope();
   private readonly cancellations: Cancellations;
-  private readonly ends = new ScopeEnds(this.root);
+  private readonly delayed = new DelayedCleanups();
+  private readonly ends = new ScopeEnds(this.root, () => !this.delayed.isEmpty);
+  private readonly audit = new CancellationAudit();
+  /** The steps with `cancelable: false` that were called while an effect was pending. */
+  private readonly lateSteps = new WeakSet<Call>();
   /** The inner scopes whose functions have not ended. */
   private readonly running = new Set<Scope>();
   /** What the functions of `job.nonCancelable()` and the steps with `cancelable: false` have thrown. */
@@ -69,6 +77,9 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     if (!this.enter(scope, call)) return false;
     const numberInScope = scope.nextNumber(`${kindOf(call)} ${call.name}`);
     const isHeld = this.cancellations.holds(call);
+    this.audit.onCalled(call);
+    if (!isHeld) this.delayed.onBegun(call, scope);
+    if (isProtectedStep(call) && this.delayed.mustWait(scope)) this.lateSteps.add(call);
     if (isHeld && scope === this.root) this.context.origin.onCanceled(call, true);
     if (!isHeld)
       this.context.ids.assign({
@@ -83,6 +94,17 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
       this.context.ids.setFlag(compensationFlagOf(request));
     if (isHeld || isProtectedStep(call)) this.ends.addCleanup(call);
     return !isHeld;
+  }
+
+  delays(call: Call, begin: () => void): boolean {
+    if (this.lateSteps.has(call)) this.delayed.add(scopeOf(call), begin);
+    return this.lateSteps.has(call);
+  }
+
+  beginDelayed(): boolean {
+    if (this.delayed.isEmpty) return false;
+    this.context.react(() => this.delayed.begin('all'));
+    return true;
   }
 
   /** Returns false if the job has ended instead (rule H7). */
@@ -112,6 +134,8 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     // A function that nothing awaits may throw the error, at once or after its compensation.
     if (this.lastError !== undefined) ignoreIfUnhandled(this.lastError);
     scopeOf(call).remove(call);
+    this.delayed.onSettled(call, scopeOf(call));
+    this.audit.onSettled(call, cancellations.has(call));
     cancellations.onSettled(call);
     this.ends.removeCleanup(call);
   }
@@ -138,9 +162,12 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     fork: GroupFork,
     tasks: readonly ScopeTask[],
   ): Promise<unknown> {
-    return this.runFork(parent, fork, (outer, settle) =>
-      new BranchGroup(this, outer, fork, tasks, settle).advance(),
-    );
+    return this.runFork(parent, fork, (outer, settle) => {
+      const cancellation = this.cancellations.of(outer);
+      if (cancellation !== undefined && cancellation.loss === undefined && tasks.length > 0)
+        this.audit.onCanceledFork(outer, this.context.clock);
+      new BranchGroup(this, outer, fork, tasks, settle).advance();
+    });
   }
 
   runNonCancelable(parent: JobScope | undefined, task: ScopeTask): Promise<unknown> {
@@ -155,7 +182,11 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
         settle(how);
       };
       this.ends.addCleanup(scope);
-      this.runScope(scope, task, () => undefined, onOver);
+      if (this.audit.isReacting(outer, this.context.clock)) this.context.ids.setFlag(COMPENSATION_RECORD);
+      const begin = (): void => this.runScope(scope, task, () => undefined, onOver);
+      // The function must see the AsyncLocalStorage values of its call.
+      if (this.delayed.mustWait(outer)) this.delayed.add(outer, AsyncResource.bind(begin));
+      else begin();
     });
   }
 
@@ -274,12 +305,22 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     return true;
   }
 
+  /** What a canceled handler has left undone (rule J18), apart from the failed calls of its compensations. */
+  leftoversOf(thrown: unknown): Pick<RetryEvent, 'isIncomplete' | 'uncompensated'> {
+    const hasFailedCleanup = [...withCauses(thrown), ...this.hiddenErrors].some(
+      (error) => this.cleanupErrors.has(error) && !isCancellation(error),
+    );
+    if (hasFailedCleanup || this.audit.hasSkippedCompensation) return { isIncomplete: true };
+    const step = this.audit.uncompensatedAmong(this.context.calls.calls);
+    return step === undefined ? {} : { uncompensated: step.id.slice(0, NAME_SHOWN_MAX) };
+  }
+
   get hasDeferredEnd(): boolean {
     return this.ends.isJobEnding;
   }
 
   get hasWork(): boolean {
-    return this.cancellations.hasWork || this.ends.hasWork;
+    return this.cancellations.hasWork || this.delayed.hasWork || this.ends.hasWork;
   }
 
   beforeWrites(): void {
@@ -299,7 +340,9 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
     else if (cancellations.hasWork) {
       context.clock += 1;
       context.react(() => cancellations.rejectDue());
-    } else if (ends.hasWork && !context.progress.isOrdered) context.react(() => ends.proceed());
+    } else if (context.progress.isOrdered) return false;
+    else if (this.delayed.hasWork) context.react(() => this.delayed.begin('due'));
+    else if (ends.hasWork) context.react(() => ends.proceed());
     else return false;
     return true;
   }
@@ -313,6 +356,7 @@ export class StructuredFlow implements ControlFlow, BranchRunner {
   close(reason: unknown): void {
     this.cancellations.close(reason);
     this.ends.close();
+    this.delayed.begin('all');
   }
 }
 

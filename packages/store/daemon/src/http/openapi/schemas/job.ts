@@ -110,7 +110,7 @@ export const JOB_EVENT = component(
 );
 
 export const CANCEL_REQUESTED = {
-  cancelRequested: boolean('True if the job was asked to cancel. A failed job then counts as canceled.'),
+  cancelRequested: boolean('True if the job was asked to cancel, even if it has completed regardless.'),
 };
 export const UNREAD_SIGNALS = {
   unreadSignals: integer('How many signals a finished job had not received. Missing if there were none.'),
@@ -123,6 +123,9 @@ export const JOB_FIELDS = {
 };
 export const JOB_DETAILS = {
   data: anyJson('The data with which the job was added.'),
+  canceled: boolean(
+    'True if a failed job has ended with a clean cancellation. Any other failed job needs a person.',
+  ),
   attempts: integer('The maximum number of attempts.'),
   group: string('The group of the job.'),
   traceparent: string('The W3C trace context of the request that added the job.'),

@@ -4,6 +4,7 @@
  */
 import { type HttpResponse, jsonResponse } from '@kvd/host';
 import {
+  checkNoCompensationDue,
   erasePermissions,
   type ErasuresPage,
   erasureStatusJson,
@@ -46,18 +47,19 @@ interface ErasureRouteTargets {
 }
 
 export async function postErase(
-  call: HttpCall<{ readonly reason?: string; readonly dry_run?: boolean }>,
+  call: HttpCall<{ readonly reason?: string; readonly dry_run?: boolean; readonly force?: boolean }>,
   targets: ErasureRouteTargets,
 ): Promise<HttpResponse> {
-  const { reason = '', dry_run: isDryRun = false } = call.body;
+  const { reason = '', dry_run: isDryRun = false, force = false } = call.body;
   const target = readErasureTarget(fieldsOf(call.body));
+  if (force && target.type !== 'job') rejectField('force', 'applies only to a job');
   if (!reason.isWellFormed()) rejectField('reason', 'is not valid Unicode');
   const reasonOf = (headerReason: string): string => {
     if (reason !== '' && headerReason !== '') rejectField('reason', 'cannot be combined with Kvd-Reason');
     return reason || headerReason;
   };
   const mutate = prepareMutation(call, reasonOf);
-  if (isDryRun) return dryRun(call, targets, target);
+  if (isDryRun) return dryRun(call, targets, target, force);
   // The state machine refuses a token that may not erase the job itself.
   if (target.type !== 'job' || targets.replica.refusalOf(erasePermissions(target), call.token) !== null)
     return mutate({ type: 'erase', target });
@@ -83,6 +85,11 @@ export async function postErase(
   // A retry may find the relatives of a new job with the same id. So those that are newer than the first attempt are
   // erased only once the job's own erasure, which is applied once, has turned out to be newer still.
   const firstAttempt = await revisionOfFirstAttempt(call);
+  if (!force && firstAttempt === Number.POSITIVE_INFINITY)
+    await checkNoCompensationDue(versionReaderOf(call, targets), [
+      target,
+      ...relatives.map((each) => each.target),
+    ]);
   const response =
     (await eraseUnlinked(0, firstAttempt)) ?? (await mutate({ type: 'erase', target }, collect));
   const own = results.at(-1);
@@ -140,6 +147,7 @@ async function dryRun(
   call: HttpCall,
   targets: ErasureRouteTargets,
   target: ErasureTarget,
+  force: boolean,
 ): Promise<HttpResponse> {
   // A linearizable read brings this replica's permissions up to date.
   await call.clusterVersion();
@@ -153,6 +161,7 @@ async function dryRun(
     checkPermission(call, targets, relative.target);
     covered.push(relative.target);
   }
+  if (!force) await checkNoCompensationDue(versionReaderOf(call, targets), covered);
   // A token that may erase need not be allowed to read. The real erasure would tell it the same number.
   const requester = targets.requesters.forToken(INTERNAL_TOKEN);
   let wouldErase = 0;

@@ -14,6 +14,7 @@ import {
   cancellationReason,
   clearJobs,
   hasScheduleEnded,
+  isCanceled,
   isStillUnfinished,
   JOB_PAGE_MAX,
   jobJson,
@@ -67,6 +68,8 @@ export async function listJobs(queue: QueueCall): Promise<void> {
   const { query } = queue;
   const state = stateParameter(queue, 'state');
   const maxJobs = query.limit() || Number.POSITIVE_INFINITY;
+  const canceled = query.has('canceled') ? query.flag('canceled') : undefined;
+  const pageLimit = canceled === undefined ? Math.min(maxJobs, JOB_PAGE_MAX) : JOB_PAGE_MAX;
   const consistency = query.consistency();
   // This read only provides the revision for the response header, and fails before the response has begun.
   const { revision } = await queue.readJobs(
@@ -76,7 +79,8 @@ export async function listJobs(queue: QueueCall): Promise<void> {
   await sendJsonLines(queue.call, revision, async function* lines() {
     let remaining = maxJobs;
     for (const jobState of state === undefined ? LISTED_STATES : [state])
-      for await (const jobs of pagesOf(queue, jobState, Math.min(maxJobs, JOB_PAGE_MAX), consistency)) {
+      for await (const page of pagesOf(queue, jobState, pageLimit, consistency)) {
+        const jobs = canceled === undefined ? page : page.filter((job) => isCanceled(job) === canceled);
         yield jobs.slice(0, remaining).map((job) => jobJson(job));
         remaining -= jobs.length;
         if (remaining <= 0) return;

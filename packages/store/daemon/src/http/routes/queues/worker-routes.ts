@@ -36,6 +36,7 @@ import {
   WORKER_PAGE,
   type WorkerRecord,
   writeJson,
+  supports,
 } from '@kvd/store-protocol';
 import { isConflict, KeyedRequest } from '../../keyed-request.js';
 import type { JobValue } from '../../request-body.js';
@@ -312,17 +313,22 @@ export async function finishJob(queue: QueueCall<JobValue>): Promise<HttpRespons
   });
 }
 
-/** POST …/ID/fail?claim=C[&permanent]. The body is the error. A permanent failure is not retried. */
+/** POST …/ID/fail?claim=C[&permanent|canceled]. The body is the error. A permanent failure is not retried, nor is a clean cancellation. */
 export async function failJob(queue: QueueCall<JobValue>): Promise<HttpResponse> {
   const { query } = queue;
-  const isPermanent = query.flag('permanent');
+  const isCanceled = query.flag('canceled');
+  const isPermanent = query.flag('permanent') || isCanceled;
   const text = errorInBody(queue);
   const claimed = await requireClaimedJob(queue);
   const { job } = claimed;
   if (isPermanent || countedAttempt(job) >= recordOf(job).attempts)
     await storeRetryRecord(queue, job, attemptOf(queue, job));
+  const marksCanceled = isCanceled && supports(await queue.call.clusterVersion(), 'clean-cancellation');
   return failWithinQuota(text, (error) =>
-    endAttempt(queue, claimed, (attempt) => attemptEnd.fail(attempt, error, isPermanent)),
+    endAttempt(queue, claimed, (attempt) => ({
+      ...attemptEnd.fail(attempt, error, isPermanent),
+      ...(marksCanceled && { isCanceled }),
+    })),
   );
 }
 
