@@ -102,13 +102,21 @@ groups:
           remedy: "Free space if the disk is full. Otherwise check the disk, and replace it if it is broken."
           manual: "docs/guide/OPERATIONS.md#replace-a-failed-disk"
       - alert: KvdDiskDamaged
-        expr: kvd_damage_repaired > 0
+        expr: kvd_damage_repaired{part!="divergence"} > 0
         labels: { severity: warning }
         annotations:
           summary: "Replica {{ $labels.replica }} of {{ $labels.job }} found its {{ $labels.part }} corrupted and repaired it: its disk may fail soon. See `kvctl status` for details."
           description: "A replica has found and repaired corruption."
           remedy: "Check the disk, which may fail soon. Then delete the file `repairs` in the data directory."
           manual: "docs/guide/OPERATIONS.md#data-corruption"
+      - alert: KvdMachineDiverged
+        expr: kvd_machine_divergences > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "The machine of replica {{ $labels.replica }} of {{ $labels.job }} has differed from the majority, and may have given wrong results. `kvctl status` has the index."
+          description: "The same commands have given a replica of kvd/log other outcomes, or another hash, than the majority."
+          remedy: "Check that all replicas run the same program, that `apply()` is deterministic, and that changed rules have a new `version`. Then delete the file `repairs` in the data directory."
+          manual: "docs/guide/STATE-MACHINE.md#detecting-replicas-that-differ"
       - alert: KvdDamageUnrepaired
         expr: kvd_damage_unrepaired > 0
         for: 5m

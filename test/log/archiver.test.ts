@@ -68,6 +68,30 @@ test('a log is archived, with the status, the check and the metrics of the store
   t.match(await archiver.kvctl('check'), { code: 1, stdout: name });
 });
 
+test('commands are archived while a voter is down, and their outcomes follow once it has agreed', async (t) => {
+  const logs = new Counters(t);
+  const [one, two] = [await freeAddress(), await freeAddress()];
+  const peers = `1=${one},2=${two},3=${await freeAddress()}/witness`;
+  const open = (id: number) => logs.open(String(id), { id, peers, admin: true });
+  const [first, second] = await Promise.all([open(1), open(2), open(3)]);
+  await submitInTurn(first, 1);
+  const archiver = new Archiver(t, [one]);
+  archiver.start();
+  await archiver.until(1);
+  await first.transferLeadership(1, PATIENT);
+  await second.close();
+  await archiver.until(await submitInTurn(first, 2));
+  const read = () => collect(storedEntries({ archive: archiver.directory, from: 2 }));
+  await t.rejects(read(), { code: 'KVD_OUTCOME_UNKNOWN', index: 2 });
+  await open(2);
+  await until(async () => {
+    await archiver.until(await submitInTurn(first, 1));
+    return (await read().catch(() => [])).length > 0;
+  }, 'the outcomes');
+  t.match(await read(), [{ rejected: false }, { rejected: false }]);
+  t.equal(await archiver.end('SIGTERM'), 0);
+});
+
 test('the archiver ends if the log does not let it in', async (t) => {
   const logs = new Counters(t);
   const log = await logs.open('1', { listen: await freeAddress() });

@@ -190,7 +190,7 @@ test('a copy of a state on which the majority had agreed decides, and the repair
   const { open, machines, first, total } = await contest(t, 'before');
   await open(new HashedCounter(), 3);
   t.equal(await first.read(() => machines[0].state.total, PATIENT), total);
-  t.match(await first.metrics(), /kvd_damage_repaired{[^}]*part="state"[^}]*} 1/);
+  t.match(await first.metrics(), /kvd_damage_repaired{[^}]*part="divergence"[^}]*} 1/);
 });
 
 test('no backup has a state that is overruled', async (t) => {
@@ -223,7 +223,7 @@ test('without a majority, all replicas stop and say where they parted', async (t
   for (const [error] of await Promise.all(errors))
     t.match(error, {
       code: 'KVD_STATE_DIVERGED',
-      message: /between index [01] and index 2,.*hash\(\) returns different values/,
+      message: /(between index 0 and|at) index 2,.*hash\(\) returns different values/,
     });
 });
 

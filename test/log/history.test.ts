@@ -233,7 +233,6 @@ test('a cluster of one that needs a lost command refuses to open, and keeps what
 test("a replica keeps its history when a peer's snapshot replaces a damaged one", async (t) => {
   const { open, logs, flipSnapshot, filesOf } = await filled(t, 3, { retainBytes: 1500 });
   await until(async () => (await logs[2].status()).firstIndex > 1);
-  const { firstIndex } = await logs[2].status();
   await logs[2].close();
   flipSnapshot(3);
   // As after a crash, the latest commands are not indexed.
@@ -242,7 +241,8 @@ test("a replica keeps its history when a peer's snapshot replaces a damaged one"
   for (const file of filesOf(3, 'snapshots')) if (slots.slice(0, 3).includes(slotOf(file))) rmSync(file);
   const log = await open(3);
   await log.read(() => undefined, PATIENT);
-  t.strictSame(await commandsOf(log, firstIndex + 20), ALL.slice(firstIndex + 19));
+  // The last 90 commands are within the retention. How many more it keeps depends on when snapshots were taken.
+  t.strictSame(await commandsOf(log, COUNT - 89), ALL.slice(-90));
 });
 
 test('the only replica with a retention keeps its history when it has fallen behind the others', async (t) => {
@@ -358,6 +358,27 @@ test('a page that is damaged in both copies of the index costs only its own comm
   const history = await historyOf(await open());
   t.strictSame(history.slice(0, COUNT), allBut(50));
   t.strictSame(history.slice(COUNT + 4), [{ hole: [COUNT + 5, COUNT + 7] }]);
+});
+
+test('a damaged index keeps its intact pages, and counts as unrepaired while a member that is down may have the rest', async (t) => {
+  const { open, logs, filesOf, closeAll } = await filled(t, 3, { snapshotSlots: 10_000 });
+  // Two of these fill a page.
+  for (let count = 0; count < 3; count++) await logs[0].submit('x'.repeat(600_000), PATIENT);
+  for (const log of logs) await (await log.backup(PATIENT)).toArray();
+  await closeAll();
+  const indexOf = (id: number): string[] =>
+    filesOf(id, 'snapshots').filter((file) => /commands-\d+$/.test(file));
+  for (const file of indexOf(1)) flipByte(file, readFileSync(file).length - 1);
+  for (const file of indexOf(2)) rmSync(file);
+  const [first] = await Promise.all([open(1), open(2)]);
+  const isUnrepaired = async (): Promise<boolean> =>
+    /^kvd_damage_unrepaired\S* 1$/m.test(await first.metrics());
+  const reading = commandsOf(first);
+  await until(isUnrepaired);
+  for await (const { command } of first.entries({ from: 1 })) if (command === ALL.at(-1)) break;
+  await open(3);
+  t.equal((await reading).length, COUNT + 3);
+  await until(async () => !(await isUnrepaired()));
 });
 
 test('the scrubber continues where it has stopped, and then begins anew', async (t) => {

@@ -128,7 +128,7 @@ test('a former leader has the highest index, but not the highest ballot', async 
   await t.rejects(entries.next(), incomplete, 'only committed commands');
   await t.rejects(replayLog({ data, machine: new Digest() }), incomplete);
   await recoverLog({ data });
-  const recovered = await collect(storedEntries({ data }));
+  const recovered = await collect(storedEntries({ data, unknownOutcomes: true }));
   t.match(recovered, [{ command: 'first', index: 1 }, { command: 'a' }, { command: 'b' }, { command: 'c' }]);
   t.ok((recovered[1]?.index ?? 0) > 1e15, 'the index 2 means the acknowledged command');
 });

@@ -108,7 +108,14 @@ const CASES: Readonly<Record<string, Cases>> = {
     },
     quiet: { 'room was made': { ...FAILED, 'kvd_disk_reserve_used 1': '0x15 1x3 0' } },
   },
-  KvdDiskDamaged: simply('kvd_damage_repaired 1 part="state"', YES, '1x19 0'),
+  KvdDiskDamaged: {
+    fires: { 'a file was repaired': { 'kvd_damage_repaired 1 part="state"': YES } },
+    quiet: {
+      'the repairs were cleared': { 'kvd_damage_repaired 1 part="state"': '1x19 0' },
+      'a machine has diverged': { 'kvd_damage_repaired 1 part="divergence"': YES },
+    },
+  },
+  KvdMachineDiverged: simply('kvd_machine_divergences 1', YES, '1x19 0'),
   KvdDamageUnrepaired: simply('kvd_damage_unrepaired 1', YES, '0x17 1x2'),
   KvdDiskFillsUp: simply('kvd_disk_free_bytes 1', always(9), always(11), {
     'kvd_disk_total_bytes 1': always(100),

@@ -357,6 +357,56 @@ finds(
   upgrading(HOLDING_STORED),
 );
 
+// Outcomes (MACHINE.md). In every tenth seed, one machine gives a wrong outcome, and in a quarter of those it does so in a replay.
+
+const findsWithWrongOutcome = (name: string, expected: RegExp, overrides: ReplicaOverrides): void =>
+  finds(name, expected, overrides, IN_MEMORY, { first: 5, step: 20 });
+
+findsWithWrongOutcome(
+  'a difference in outcomes is ignored',
+  /goes on after a wrong outcome/,
+  inReplica(({ log }) => {
+    wrap(log.internals.stateManager.divergence, 'onServiceDiverged', () => () => undefined);
+  }),
+);
+findsWithWrongOutcome(
+  'an archiver gets outcomes that are not agreed',
+  /^archive: the archive has rejected/,
+  inState(({ commands, outcomes }) =>
+    wrap(
+      commands,
+      'recordsIn',
+      (recordsIn) => async (range) =>
+        (await recordsIn(range)).map((applied) => {
+          const own = outcomes.votes.runsIn({ first: applied.firstIndex, end: applied.lastIndex + 1 });
+          return { ...applied, outcomes: [...applied.outcomes, ...own] };
+        }),
+    ),
+  ),
+);
+findsWithWrongOutcome(
+  'a replica takes its own outcome for agreed',
+  /^archive|goes on after a wrong outcome|^false-alarm/,
+  inState(({ outcomes }) =>
+    wrap(outcomes, 'record', (record) => (index, outcome) => {
+      record(index, outcome);
+      outcomes.agree(outcomes.votes, { first: index, end: index + 1 });
+    }),
+  ),
+);
+finds(
+  'a replay is not compared with the recorded outcomes',
+  /goes on after a wrong outcome/,
+  inState(({ outcomes }) => {
+    wrap(outcomes, 'record', (record) => (index, outcome) => {
+      outcomes.agreed.delete({ first: index, end: index + 1 });
+      record(index, outcome);
+    });
+  }),
+  IN_MEMORY,
+  { first: 15, step: 40 },
+);
+
 // History and its repair (WAL.md). Every tenth seed has bit rot, and in another tenth only one replica retains its commands.
 
 const findsWithBitRot = (name: string, expected: RegExp, overrides: ReplicaOverrides): void =>

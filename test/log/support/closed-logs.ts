@@ -4,7 +4,7 @@ import { mkdtempSync, existsSync, readdirSync, readFileSync, rmSync, statSync, w
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { buffer, json } from 'node:stream/consumers';
-import { type ApplyContext, type Log, type LogEntry, type Machine, Rejection } from '@kvd/log-library';
+import { type ApplyContext, type Log, type Machine, Rejection } from '@kvd/log-library';
 import type { Test } from 'tap';
 import { PATIENT } from './counter-logs.js';
 
@@ -55,8 +55,8 @@ export async function backupOf(log: Log<string, number>): Promise<Buffer[]> {
   return [await buffer(await log.backup(PATIENT))];
 }
 
-export async function collect<T>(entries: AsyncIterable<LogEntry<T>>): Promise<LogEntry<T>[]> {
-  const all: LogEntry<T>[] = [];
+export async function collect<Entry>(entries: AsyncIterable<Entry>): Promise<Entry[]> {
+  const all: Entry[] = [];
   for await (const entry of entries) all.push(entry);
   return all;
 }

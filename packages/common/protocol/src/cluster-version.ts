@@ -40,6 +40,8 @@ export const LOG_CAPABILITIES = {
   'crc-fingerprints': 12,
 
   // Release 0.11.0
+  /** The replicas of `kvd/log` compare which commands they have rejected, and record only what they agree on. */
+  'agreed-outcomes': 13,
   /** A command or a result of `kvd/log` says which of its byte arrays are Buffers. */
   'buffer-values': 13,
   /** A snapshot of `kvd/log` records through which index a replay with `skip` has rewritten the history. */

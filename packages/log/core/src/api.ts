@@ -216,7 +216,7 @@ export interface ReplicaListeners {
   /** Called when the write of a snapshot, or a reload of the state, begins. Returns a function that is called when it ends. */
   readonly onStateWork?: (work: 'snapshot' | 'reload') => (error: Error | null) => void;
   /** Called when damaged data is replaced. A repair may be reported twice in a row, with the same reason. */
-  readonly onRepair?: (part: 'state' | 'history', reason: string) => void;
+  readonly onRepair?: (part: 'state' | 'history' | 'divergence', reason: string) => void;
   /** Called when damaged slots begin to wait for a copy, and with null when none does any more. */
   readonly onUnrepairedDamage?: (message: string | null) => void;
   /** Called when history within its retention is lost, as when no member has a copy of damaged slots. */

@@ -145,6 +145,14 @@ function stateOf({ stateManager, freshness }: HandleDependencies): LogState {
     get isDisputed() {
       return stateManager.isDisputed;
     },
+    get isHistoryConfirmed() {
+      return stateManager.isHistoryConfirmed;
+    },
+    get isCopy() {
+      return stateManager.divergence.provenance.isCopy;
+    },
+    onContested: (index) => stateManager.divergence.onServiceContested(index),
+    onDiverged: (index, isSplit) => stateManager.divergence.onServiceDiverged(index, isSplit),
     get isReceivingSnapshot() {
       return stateManager.snapshots.copying !== null;
     },

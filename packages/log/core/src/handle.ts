@@ -184,6 +184,17 @@ export interface LogState {
   hasCompared(slot: Slot): boolean;
   /** True while this replica's history may differ from that of the others (S12). */
   readonly isDisputed: boolean;
+  /** True if the other replicas have confirmed this replica's history, and no comparison of digests disputes it. */
+  readonly isHistoryConfirmed: boolean;
+  /** True if the state comes from a peer's snapshot, and no majority has agreed on it since. */
+  readonly isCopy: boolean;
+  /**
+   * For a service that compares more than the digests: the replicas differ at this `StateMachine.index`, and no majority has
+   * decided. Nothing is served until it is called with null.
+   */
+  onContested(index: number | null): void;
+  /** The same, once the majority has overruled this replica, or if there can be no majority (`isSplit`). */
+  onDiverged(index: number, isSplit: boolean): void;
   /** True while a peer's snapshot is arriving. */
   readonly isReceivingSnapshot: boolean;
   /** True if the state includes every write that was acknowledged more than `maxStalenessMs` ago. */

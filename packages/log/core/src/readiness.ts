@@ -55,10 +55,12 @@ export function whyNotReady(deps: ReadinessSources, roleReason: string): string 
   if (node.leader !== identity.replicaId && !neighbors.has(node.leader))
     return `the leader, replica ${node.leader}, is not responding`;
   if (deps.versions.isBelowMinimum) return deps.versions.belowMinimumReason;
-  const { confirmation, provenance, lacksContentHash } = deps.stateManager.divergence;
-  if (confirmation.contest !== null)
+  const { confirmation, provenance, lacksContentHash, contestedIndex } = deps.stateManager.divergence;
+  const place =
+    contestedIndex === null ? `after slot ${confirmation.contest?.slot}` : `at index ${contestedIndex}`;
+  if (confirmation.contest !== null || contestedIndex !== null)
     return sentences(
-      `the states of the replicas differ after slot ${confirmation.contest.slot}, and no majority of the voters has decided which is right`,
+      `the states of the replicas differ ${place}, and no majority of the voters has decided which is right`,
       lacksContentHash ? "this replica's hash() fails or is missing, so it does not count" : '',
       provenance.isCopy ? "this replica's state is a mere copy of a peer's, so it does not count" : '',
       'if a voter is down, start it with the same program, and otherwise recover the cluster from the replica that you trust',

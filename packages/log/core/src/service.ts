@@ -55,6 +55,8 @@ export interface LogService {
   onStateReplaced(): void;
   /** The state must not be read until it is replaced. It has failed, or, if `divergence` is given, differs from others. */
   onStateDistrusted(reason: string, divergence?: Divergence): void;
+  /** For a state that an application computes: why it differs from the majority's, although the slots do not. Otherwise the disk is suspected. */
+  describeDivergence?(divergence: Divergence): string;
 
   // Retention (log/retention.ts)
 

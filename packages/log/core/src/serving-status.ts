@@ -148,7 +148,8 @@ export class ServingStatus {
 
   /** False until the other replicas have confirmed this one's history (S12). Until then, it serves only stale reads. */
   get isConfirmed(): boolean {
-    return this.deps.stateManager.divergence.confirmation.isConfirmed;
+    const { confirmation, contestedIndex } = this.deps.stateManager.divergence;
+    return confirmation.isConfirmed && contestedIndex === null;
   }
 }
 

@@ -11,8 +11,9 @@ export interface Repair {
   /**
    * `log`: log and state were quarantined (moved aside), and the replica continued as if it had lost its disk. `state`:
    * only the state or its snapshot was rebuilt. `history`: old slots of the log were copied from a peer, or dropped.
+   * `divergence`: an application's machine differed from the majority's, which implies nothing about the disk.
    */
-  readonly part: 'log' | 'state' | 'history';
+  readonly part: 'log' | 'state' | 'history' | 'divergence';
   readonly reason: string;
   /** How many earlier repairs of this part are no longer listed. */
   readonly earlier?: number;

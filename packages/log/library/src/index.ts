@@ -7,6 +7,7 @@ export {
   type EntriesOptions,
   type LeaderTask,
   type LogEntry,
+  type UncertainLogEntry,
   type LogInspection,
   type Machine,
   type MachineStatus,

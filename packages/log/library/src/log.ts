@@ -12,6 +12,7 @@ import type {
   MachineStatus,
   ReadContext,
   SubmitOptions,
+  UncertainLogEntry,
 } from '@kvd/machine';
 import { checkNoOptions, type KvdError } from '@kvd/protocol';
 import { setImmediate } from '@kvd/socket';
@@ -38,15 +39,9 @@ export interface LogEvents {
 interface RunningHost<Command, Result> {
   readonly replica: Pick<
     Log<Command, Result>,
-    | 'submit'
-    | 'read'
-    | 'entries'
-    | 'whileLeader'
-    | 'backup'
-    | 'addMember'
-    | 'removeMember'
-    | 'transferLeadership'
+    'submit' | 'read' | 'whileLeader' | 'backup' | 'addMember' | 'removeMember' | 'transferLeadership'
   > & {
+    entries(options?: EntriesOptions): AsyncGenerator<UncertainLogEntry<Command>>;
     status(): MachineStatus;
     observer: { isActive(): boolean; onApplied(index: number): void } | null;
   };
@@ -140,9 +135,14 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
    *   a restore or a recovery has undone a command before `from`. Start again from `read()`.
    *   KVD_CLOSED: the signal has fired, or the log is closed. KVD_STATE_DIVERGED: this replica differs from the majority.
    *   KVD_STORAGE: the log on this replica's disk cannot be read. If only some commands are missing, the error's `nextIndex`
-   *   is the first one after them.
+   *   is the first one after them. KVD_OUTCOME_UNKNOWN: it is not known whether the command at the error's `index` was rejected.
    */
-  entries(options?: EntriesOptions): AsyncGenerator<LogEntry<Command>> {
+  entries(
+    options?: EntriesOptions & { readonly unknownOutcomes?: false | undefined },
+  ): AsyncGenerator<LogEntry<Command>>;
+  /** With `unknownOutcomes`, an entry may lack `rejected`. */
+  entries(options: EntriesOptions): AsyncGenerator<UncertainLogEntry<Command>>;
+  entries(options?: EntriesOptions): AsyncGenerator<UncertainLogEntry<Command>> {
     return this.#host.replica.entries(options);
   }
 

@@ -1,9 +1,12 @@
 /** The page of `log.metrics()`: the metrics of the log, as in the daemon, and those of the application's machine. */
 import { defineMetrics, renderMetrics, type ReplicaHost } from '@kvd/host';
+import { countRepairs } from '@kvd/log-directory';
 import type { MachineReplica, MachineStatus } from '@kvd/machine';
 
 /** `npm run docs:reference` copies them to docs/reference/METRICS.md. */
-export const MACHINE_METRICS = defineMetrics<MachineStatus & { readonly timeAheadMs: number }>([
+export const MACHINE_METRICS = defineMetrics<
+  MachineStatus & { readonly timeAheadMs: number; readonly divergences: number }
+>([
   ['kvd_machine_index', 'The index of the last command that this replica has applied', ({ index }) => index],
   ['kvd_machine_version', 'The version of `apply()` that is in effect', ({ version }) => version],
   [
@@ -18,6 +21,11 @@ export const MACHINE_METRICS = defineMetrics<MachineStatus & { readonly timeAhea
       Object.fromEntries(
         members.flatMap(({ id, lagCommands }) => (lagCommands === null ? [] : [[id, lagCommands]])),
       ),
+  ],
+  [
+    'kvd_machine_divergences',
+    "How often this replica's outcomes or its `hash()` have differed from the majority's; reported until the file `repairs` in the data directory is deleted",
+    ({ divergences }) => divergences,
   ],
   [
     'kvd_machine_snapshot_index',
@@ -49,5 +57,7 @@ export async function metricsPage(
     { ...replica.log.status(), ready: status.ready },
     labels,
   );
-  return `${logPage}\n${renderMetrics(MACHINE_METRICS, { ...status, timeAheadMs: replica.clock.aheadMs }, labels)}`;
+  const divergences = countRepairs(host.diskSpace.read().repairs.filter(({ part }) => part === 'divergence'));
+  const values = { ...status, timeAheadMs: replica.clock.aheadMs, divergences };
+  return `${logPage}\n${renderMetrics(MACHINE_METRICS, values, labels)}`;
 }

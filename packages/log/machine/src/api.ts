@@ -33,6 +33,11 @@ export interface EntriesOptions {
   readonly from?: number | undefined;
   /** With false, the iteration ends at the last command that was applied when it began. Default: true, which waits for more. */
   readonly follow?: boolean | undefined;
+  /**
+   * With true, an entry whose outcome this replica cannot know has no `rejected`. By default, the iteration fails there with
+   * KVD_OUTCOME_UNKNOWN, and the error has the entry's `index`.
+   */
+  readonly unknownOutcomes?: boolean | undefined;
   /** Ends the iteration, which then fails with KVD_CLOSED. */
   readonly signal?: AbortSignal | undefined;
 }
@@ -43,10 +48,13 @@ export interface LogEntry<Command = unknown> extends ApplyContext {
   readonly command: Command;
   /** The `id` that was given to `submit()`, if any. */
   readonly id?: string | undefined;
-  /**
-   * True if `apply()` has thrown a Rejection, and false if it has returned. Undefined if the source cannot know, as for a command
-   * that a release before 0.10.0 has applied.
-   */
+  /** True if `apply()` has thrown a Rejection, and false if it has returned. */
+  readonly rejected: boolean;
+}
+
+/** An entry of a reader that has passed `unknownOutcomes: true`. */
+export interface UncertainLogEntry<Command = unknown> extends Omit<LogEntry<Command>, 'rejected'> {
+  /** Undefined if the source cannot know, as for a command that a release before 0.10.0 has applied. */
   readonly rejected?: boolean | undefined;
 }
 

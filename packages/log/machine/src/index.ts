@@ -1,5 +1,6 @@
 /** Runs an application's own state machine on the replicated log, without I/O. Begin with machine-replica.ts. */
 export type * from './api.js';
+export { checkUnknownOutcomes, withKnownOutcome } from './calls/entry-reader.js';
 export { ClosedReplica } from './inspection/closed-replica.js';
 export { inspectBackup, inspectReplica, inspectSource } from './inspection/inspect.js';
 export { replay } from './inspection/replay.js';

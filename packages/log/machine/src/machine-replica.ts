@@ -13,13 +13,13 @@ import {
 } from '@kvd/log-core';
 import type { Slot } from '@kvd/paxos';
 import {
-  encodeAs,
   type ErrorResponse,
   IDEMPOTENCY_TTL_MS,
   KvdError,
   type MembersRequest,
   type MembersResponse,
   messageOf,
+  supports,
   withCause,
 } from '@kvd/protocol';
 import type {
@@ -28,10 +28,10 @@ import type {
   CallOptions,
   EntriesOptions,
   LeaderTask,
-  LogEntry,
   MachineStatus,
   ReadContext,
   SubmitOptions,
+  UncertainLogEntry,
 } from './api.js';
 import { LeaderTasks } from './calls/leader-tasks.js';
 import { MemberChanges } from './calls/member-changes.js';
@@ -40,11 +40,10 @@ import { SentGroups } from './calls/sent-groups.js';
 import { LogClock } from './log-clock.js';
 import type { Machine } from './machine.js';
 import { type WithoutMachine, withoutMachine } from './machine-mode.js';
-import { MachineService } from './machine-service.js';
+import { CHECK_THE_PROGRAM, MachineService, placeOf } from './machine-service.js';
 import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
 import { checkRecovered } from './recovery-check.js';
 import { createRequest, isCaughtUp, type MachineRequest, sendRequest } from './requests.js';
-import { slotCodec } from './state/index-records.js';
 import { checkMachine, MachineError } from './state/machine-driver.js';
 import { MachineState } from './state/machine-state.js';
 import { newSessionId } from './state/sessions.js';
@@ -68,6 +67,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
   private readonly stopNotices: StopNotices;
   private readonly memberChanges: MemberChanges;
   private readonly hasLostLog: boolean;
+  private readonly unrepaired: Record<'log' | 'index', string | null> = { log: null, index: null };
   private hasStarted = false;
   private failure: KvdError | null = null;
   private stopping: { readonly reason: Error | undefined; readonly done: Promise<void> } | null = null;
@@ -91,6 +91,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       ports,
       sent,
       () => replica.handle.slots,
+      async (index) => (replica.mode.type === 'running' ? replica.mode.agreement.settle(index) : undefined),
       (error) => replica.fail(error),
     );
     const cancel = (): void => {
@@ -151,6 +152,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
             clock: this.clock,
             whyNotReady,
             observer: () => this.observer,
+            onUnrepairedIndex: (message) => this.onUnrepaired('index', message),
             fail: (error) => this.fail(error),
           });
     this.leaderTasks = new LeaderTasks(ports, () => this.mode.term);
@@ -176,8 +178,15 @@ export class MachineReplica<Command = unknown, Result = unknown> {
         this.stopNotices.onHostMessage(from, topic, body);
         listeners?.onHostMessage?.(from, topic, body);
       },
+      onUnrepairedDamage: (message) => this.onUnrepaired('log', message),
       onInternalError: (error) => this.fail(withCause(new KvdError('KVD_INTERNAL', messageOf(error)), error)),
     };
+  }
+
+  private onUnrepaired(part: 'log' | 'index', message: string | null): void {
+    const { unrepaired } = this;
+    unrepaired[part] = message;
+    this.ports.listeners?.onUnrepairedDamage?.(message ?? unrepaired.log ?? unrepaired.index);
   }
 
   private createService({ retainBytes = 0 }: MachineOptions): LogService {
@@ -226,10 +235,15 @@ export class MachineReplica<Command = unknown, Result = unknown> {
       onStateDistrusted: (_reason, divergence) => {
         if (divergence === undefined || this.state === null) return;
         this.state.loader.hasDiverged = true;
-        this.state.loader.agreedIndex = divergence.agreedIndex;
         this.state.loader.hasLogDiverged = divergence.isLogIntact !== true;
+        const agreedThrough = supports(this.handle.cluster.version, 'agreed-outcomes')
+          ? Number.POSITIVE_INFINITY
+          : divergence.agreedIndex;
+        this.state.loader.trustedThrough = divergence.isLogIntact === true ? agreedThrough : 0;
         this.mode.onDiverged(divergence);
       },
+      describeDivergence: (divergence) =>
+        `the same commands have left it in another state than the majority ${placeOf(divergence)}. ${CHECK_THE_PROGRAM}`,
       slotUrgency: () => (this.waiters.length > 0 || this.mode.awaitsSlots ? 'apply' : 'none'),
       retainFrom: () =>
         Math.min(
@@ -277,10 +291,10 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     return this.call(() => this.requireService().reader.read(reader, options) as Promise<Awaited<T>>);
   }
 
-  async *entries(options: EntriesOptions = {}): AsyncGenerator<LogEntry<Command>> {
+  async *entries(options: EntriesOptions = {}): AsyncGenerator<UncertainLogEntry<Command>> {
     this.checkOpen();
     yield* this.requireService().entries.entries(options, () => this.checkOpen()) as AsyncGenerator<
-      LogEntry<Command>
+      UncertainLogEntry<Command>
     >;
   }
 
@@ -310,6 +324,22 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     );
   }
 
+  /**
+   * Why this replica's log may not be archived now, or null.
+   *
+   * Rule: only a history that the other replicas have confirmed is archived (S12).
+   * Why: a replica that was restored from another cluster's files has chosen slots that are not this cluster's.
+   */
+  get whyNotArchivable(): string | null {
+    const { log, mode } = this;
+    const { serving, state } = log.handle;
+    if (mode.type !== 'running')
+      return mode.type === 'witness' ? 'a witness keeps no state' : 'this replica is stopping';
+    if (!serving.isConfirmed || state.isDisputed)
+      return "the other replicas have not confirmed this replica's history";
+    return serving.refusal?.message ?? null;
+  }
+
   /** The last slot whose record is final, for recordsOf(). 0 on a witness, and once the log is closed. */
   get recordedThrough(): Slot {
     return this.mode.type === 'running' ? this.mode.recordedThrough : 0;
@@ -320,12 +350,7 @@ export class MachineReplica<Command = unknown, Result = unknown> {
    * says which commands were rejected. @throws if the disk fails
    */
   async recordsOf(fromSlot: Slot, throughSlot: Slot): Promise<ReadonlyMap<Slot, Uint8Array>> {
-    const range = {
-      previousSlot: fromSlot - 1,
-      slot: Math.min(throughSlot, this.state?.appliedThrough ?? 0),
-    };
-    const records = (await this.state?.commands.recordsIn(range)) ?? [];
-    return new Map(records.map((applied) => [applied.slot, encodeAs(slotCodec, applied)]));
+    return this.mode.type === 'running' ? this.mode.archive.read(fromSlot, throughSlot) : new Map();
   }
 
   /** Sends one membership request of any kind. */
@@ -420,6 +445,11 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     const isUpToDate = (): boolean =>
       this.state === null || this.state.appliedThrough >= acceptedThrough || !isCaughtUp(this.handle);
     await waitBriefly(() => (!this.mode.hasPendingCalls && isUpToDate()) || leadership.leader === 0);
+    if (isGraceful) slots.announceChosenThrough();
+    const { mode, state } = this;
+    const lastIndex = state?.index ?? 0;
+    // Only agreed outcomes are final in the directory.
+    await waitBriefly(() => mode.type !== 'running' || mode.agreement.isSettled(lastIndex));
     this.releaseMachine();
     if (isGraceful) slots.announceChosenThrough();
     // The next start recovers all that was applied, even without a quorum.

@@ -11,15 +11,19 @@ import { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
 import type { MachineMode } from './machine-mode.js';
 import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
+import { ArchiveRecords } from './recovery/archive-records.js';
 import { Backups } from './recovery/backups.js';
 import { proposeHere, sendRequest } from './requests.js';
 import { FileScrubber } from './state/file-scrubber.js';
 import { IndexRepairer } from './state/index-repairer.js';
 import type { MachineState } from './state/machine-state.js';
-import { OutcomeRepairer } from './state/outcome-repairer.js';
+import { OutcomeAgreement } from './state/outcome-agreement.js';
 import { TimerScheduler } from './timer-scheduler.js';
 import { VersionManager } from './version-manager.js';
 import type { Message } from './wire.js';
+
+/** A replica that diverges again within this time of its repair stops. */
+const PROBATION_MS = 10 * 60_000;
 
 export interface MachineServiceDependencies {
   readonly log: LogHandle;
@@ -30,8 +34,16 @@ export interface MachineServiceDependencies {
   readonly clock: LogClock;
   readonly whyNotReady: () => string;
   readonly observer: () => StateObserver | null;
+  readonly onUnrepairedIndex: (message: string | null) => void;
   /** Stops the replica. */
   readonly fail: (error: KvdError) => void;
+}
+
+export const CHECK_THE_PROGRAM =
+  'Check that all replicas run the same program, that apply() is deterministic, and that changed rules have a new version';
+
+export function placeOf({ index, agreedIndex }: Divergence): string {
+  return index === agreedIndex + 1 ? `at index ${index}` : `between index ${agreedIndex} and index ${index}`;
 }
 
 export class MachineService implements MachineMode {
@@ -41,7 +53,8 @@ export class MachineService implements MachineMode {
   readonly entries: EntryReader;
   readonly backups: Backups;
   readonly leaderTerm: LeaderTerm;
-  private readonly outcomeRepairer: OutcomeRepairer;
+  readonly agreement: OutcomeAgreement;
+  readonly archive: ArchiveRecords;
   private readonly scrubber: FileScrubber;
   private readonly indexRepairer: IndexRepairer;
   private readonly versions: VersionManager;
@@ -51,6 +64,8 @@ export class MachineService implements MachineMode {
   private isProposingRetention = false;
   /** What the observer was last told. */
   private reported = { index: 0, migratedVersion: 0, wasRestored: false };
+  /** When the machine was last repaired after a divergence, by the steady clock. */
+  private repairedAtMs: number | 'repairing' = Number.NEGATIVE_INFINITY;
   private hasFlushedInTurn = false;
   private isClosed = false;
 
@@ -61,9 +76,10 @@ export class MachineService implements MachineMode {
     this.finder = new OutcomeFinder(log, state);
     this.submitter = new Submitter(log, state, sent, ports, this.finder, whyNotReady);
     this.reader = new Reader(log, state, ports.steadyMs, whyNotReady);
-    this.indexRepairer = new IndexRepairer(log, state);
-    this.outcomeRepairer = new OutcomeRepairer(log, state);
-    this.entries = new EntryReader(log, state, this.indexRepairer, this.outcomeRepairer, this.reader);
+    this.indexRepairer = new IndexRepairer(log, state, deps.onUnrepairedIndex);
+    this.agreement = new OutcomeAgreement(log, state);
+    this.archive = new ArchiveRecords(state, this.agreement);
+    this.entries = new EntryReader(log, state, this.indexRepairer, this.agreement, this.reader);
     this.backups = new Backups(log, state, this.reader, ports.steadyMs);
     this.scrubber = new FileScrubber(state);
     this.versions = new VersionManager(log, state);
@@ -100,11 +116,7 @@ export class MachineService implements MachineMode {
   /** The last slot that is applied, and whose record no peer is being asked for. */
   get recordedThrough(): Slot {
     const { state } = this.deps;
-    return Math.min(
-      state.appliedThrough,
-      this.outcomeRepairer.settledThrough,
-      this.indexRepairer.settledThrough,
-    );
+    return Math.min(state.appliedThrough, this.indexRepairer.settledThrough);
   }
 
   newestVersionOf(member: Pick<Member, 'incarnation' | 'role'>): number | null {
@@ -114,6 +126,7 @@ export class MachineService implements MachineMode {
   resumeQueuedWork(): void {
     const { log, state } = this.deps;
     state.commands.trim(log.slots.deletingThrough, log.slots.durableChosenThrough);
+    this.agreement.pump();
     // The leader's log does not show that its last slot is chosen, and a machine with its own storage applies no command again.
     if (log.leadership.isLeading || state.driver.hasOwnStorage) this.flushJournal();
     this.submitter.pump();
@@ -125,6 +138,7 @@ export class MachineService implements MachineMode {
 
   onTick(): void {
     const nowMs = this.deps.ports.steadyMs();
+    this.agreement.tick();
     this.flushJournal();
     this.versions.tick();
     this.submitter.tick();
@@ -132,7 +146,6 @@ export class MachineService implements MachineMode {
     this.backups.tick();
     this.finder.tick(nowMs);
     this.indexRepairer.tick();
-    this.outcomeRepairer.tick();
     this.entries.tick(nowMs);
     this.proposeIdRetention();
     this.requestReadIndex();
@@ -144,15 +157,33 @@ export class MachineService implements MachineMode {
 
   onStateReplaced(): void {
     this.reported.wasRestored = true;
+    if (this.repairedAtMs === 'repairing') this.repairedAtMs = this.deps.ports.steadyMs();
     this.submitter.onStateReplaced();
     this.entries.onRepaired();
   }
 
   /** The log replaces a state that differs from the majority's. Without a majority, only the operator can choose one. */
-  onDiverged({ isSplit, index, agreedIndex }: Divergence): void {
-    const where = `between index ${agreedIndex} and index ${index}`;
+  onDiverged(divergence: Divergence): void {
+    const { log, ports } = this.deps;
+    const { isSplit, isLogIntact } = divergence;
+    const where = placeOf(divergence);
     if (!isSplit) {
       const reason = `this replica has diverged from the majority ${where}`;
+      const stop = (message: string): void =>
+        this.deps.fail(
+          Object.assign(new KvdError('KVD_STATE_DIVERGED', message), { index: divergence.index }),
+        );
+      if (log.cluster.members.filter(({ role }) => role !== 'witness').length === 1)
+        return stop(
+          `the machine's storage contradicts the recorded outcome ${where}, and no peer can repair it. Empty that storage, so that it is rebuilt from the log, and run the program that has the original rules`,
+        );
+      if (isLogIntact === true) {
+        if (this.repairedAtMs !== 'repairing' && ports.steadyMs() - this.repairedAtMs < PROBATION_MS)
+          return stop(
+            `${reason}, and was repaired less than ${PROBATION_MS / 60_000} minutes ago. ${CHECK_THE_PROGRAM}`,
+          );
+        this.repairedAtMs = 'repairing';
+      }
       this.entries.onDiverged(reason);
       this.backups.fail(new KvdError('KVD_STATE_DIVERGED', `${reason}; back up another replica`));
       return;
@@ -172,6 +203,7 @@ export class MachineService implements MachineMode {
   /** Ends all calls that still wait. */
   close(reason: string, cause: Error | undefined): void {
     this.isClosed = true;
+    this.agreement.close();
     for (const { calls } of [this.submitter, this.reader, this.finder, this.entries])
       for (const call of calls) call.giveUp('KVD_CLOSED', reason, cause);
     this.backups.close(new KvdError('KVD_CLOSED', `${reason}; the backup is incomplete`));
@@ -184,16 +216,16 @@ export class MachineService implements MachineMode {
     else if (message.type === 'outcome-query') this.finder.onQuery(from.replicaId, message);
     else if (message.type === 'outcome-reply') this.finder.onReply(from.replicaId, message);
     else if (message.type === 'index-query') this.indexRepairer.onQuery(from.replicaId, message);
-    else if (message.type === 'index-reply') {
-      this.indexRepairer.onReply(from.replicaId, message);
-      this.outcomeRepairer.onReply(from.replicaId, message);
-    }
+    else if (message.type === 'index-reply') this.indexRepairer.onReply(from.replicaId, message);
+    else if (message.type === 'votes') this.agreement.onVotes(from, message);
+    else if (message.type === 'votes-query') this.agreement.onQuery(from, message);
+    else if (message.type === 'votes-reply') this.agreement.onReply(from, message);
   }
 
   /** Writes at most once in a turn of the event loop. What remains is written by a later pass, or on the next tick. */
   private flushJournal(): void {
     const { state, log, ports } = this.deps;
-    if (this.hasFlushedInTurn || !state.journal.flush(log.slots.durableChosenThrough)) return;
+    if (this.hasFlushedInTurn || !state.outcomes.flush(log.slots.durableChosenThrough)) return;
     this.hasFlushedInTurn = true;
     ports.endOfTurn(() => (this.hasFlushedInTurn = false));
   }

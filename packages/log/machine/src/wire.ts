@@ -25,6 +25,7 @@ import {
 } from '@kvd/protocol';
 import { OUTCOME_BYTES_MAX } from './outcome.js';
 import { pageCodec } from './state/index-records.js';
+import { runsCodec } from './state/outcome-runs.js';
 
 export const GROUP_COMMANDS_MAX = 512;
 
@@ -137,6 +138,10 @@ const indexPages = list(
   record('page', { slots: pageCodec, commandBytes: uint('bytes') }),
 );
 
+const indexRange = { first: uint('index'), end: uint('index') };
+/** `isCopy`: the sender's state is a copy of a peer's, which no majority has confirmed. */
+const votes = { isCopy: bool('is copy'), votes: runsCodec };
+
 const MESSAGES = {
   'version-report': [64, versionReport],
   /** Asks for the stored outcome of the command with this id and index (outcome-finder.ts). */
@@ -146,6 +151,12 @@ const MESSAGES = {
   'index-query': [67, slotRange],
   /** All records of a part of the range after `querySlot`. `slot` is 0 if the sender has none. */
   'index-reply': [68, { querySlot: uint('slot'), ...slotRange, pages: indexPages }],
+  /** The sender's latest outcomes (outcome-agreement.ts). This and the next two require the capability `agreed-outcomes`. */
+  votes: [69, votes],
+  /** Asks for the outcomes of the commands from `first` to before `end`. */
+  'votes-query': [70, indexRange],
+  /** All that the sender knows of a first part of that range. */
+  'votes-reply': [71, { ...indexRange, ...votes, agreed: runsCodec }],
 } as const;
 
 export type Request = OneOf<typeof REQUESTS>;

@@ -181,14 +181,22 @@ function* checkDisk(replica: ReplicaHealth, { availableVoters }: ClusterHealthCo
       `The log of replica ${id} is damaged: ${unrepairedDamage}. Such a member may have the only copy, so replace it only if its disk is lost.`,
     );
   // `repairs` lists the corruption that the replica has found, oldest first. That includes history which it has lost.
-  const repair = listIn(status, 'repairs').at(-1);
-  if (repair !== undefined) {
-    const date = new Date(numberIn(repair, 'atMs')).toISOString().slice(0, 10);
+  const repairs = listIn(status, 'repairs');
+  const dateOf = (repair: (typeof repairs)[number]): string =>
+    new Date(numberIn(repair, 'atMs')).toISOString().slice(0, 10);
+  const howToClear = 'To clear this warning, delete the file repairs in its data directory.';
+  const divergence = repairs.findLast((each) => stringIn(each, 'part') === 'divergence');
+  if (divergence !== undefined)
     yield warning(
       id,
-      `Replica ${id} found its ${stringIn(repair, 'part').replace('history', 'log')} corrupted on ${date}: ${stringIn(repair, 'reason')}. Its disk may fail soon, so check it. To clear this warning, delete the file repairs in its data directory.`,
+      `Replica ${id} diverged on ${dateOf(divergence)}: ${stringIn(divergence, 'reason')}. ${howToClear}`,
     );
-  }
+  const repair = repairs.findLast((each) => stringIn(each, 'part') !== 'divergence');
+  if (repair !== undefined)
+    yield warning(
+      id,
+      `Replica ${id} found its ${stringIn(repair, 'part').replace('history', 'log')} corrupted on ${dateOf(repair)}: ${stringIn(repair, 'reason')}. Its disk may fail soon, so check it. ${howToClear}`,
+    );
   // `load` has the disk measurements, if the caller fetched them. Free space 0 means unknown.
   if (!load) return;
   const freeBytes = numberIn(load, 'diskFreeBytes');

@@ -62,6 +62,8 @@ export class DivergenceDetector {
   readonly confirmation: Confirmation;
   readonly provenance: Provenance;
   readonly poller: DigestPoller;
+  /** The index at which the service has found that replicas differ, while no majority has decided. */
+  contestedIndex: number | null = null;
   /** By slot, the oldest first. */
   private readonly comparisons = new Map<Slot, Comparison>();
   private readonly pollTicks: number;
@@ -94,6 +96,7 @@ export class DivergenceDetector {
 
   /** True once a comparison has covered the slot: a majority has this state, or a voter is down and the others have had time to contradict it. */
   hasCompared(slot: Slot): boolean {
+    if (this.contestedIndex !== null) return false;
     if (slot <= this.provenance.agreedThrough) return true;
     this.poller.request(slot);
     const { identity, neighbors } = this.deps;
@@ -142,6 +145,26 @@ export class DivergenceDetector {
     this.provenance.onStateReplaced();
     if (isAgreed) this.provenance.onAgreed(slot);
     if (hadDiverged) this.confirmation.onRepaired(node.chosenThrough);
+  }
+
+  onServiceContested(index: number | null): void {
+    const { tracer, ports } = this.deps;
+    if (index !== null && this.contestedIndex === null)
+      tracer.event('error', 'state-contested', { slot: ports.state.appliedThrough });
+    this.contestedIndex = index;
+  }
+
+  onServiceDiverged(index: number, isSplit: boolean): void {
+    const { ports, hasUsableState, onDiverged } = this.deps;
+    if (!hasUsableState()) return;
+    if (!isSplit) this.confirmation.onOverruled(false);
+    onDiverged({
+      isSplit,
+      isLogIntact: true,
+      slot: ports.state.appliedThrough,
+      index,
+      agreedIndex: index - 1,
+    });
   }
 
   onApplied(slot: Slot): void {

@@ -201,8 +201,14 @@ export class StateManager {
     return (
       this.divergedAt > 0 ||
       this.history.truncator.divergedThrough !== null ||
-      this.divergence.confirmation.contest !== null
+      this.divergence.confirmation.contest !== null ||
+      this.divergence.contestedIndex !== null
     );
+  }
+
+  get isHistoryConfirmed(): boolean {
+    const { divergedThrough } = this.history.truncator;
+    return this.divergence.confirmation.isConfirmed && this.divergedAt === 0 && divergedThrough === null;
   }
 
   /** Through this slot the replica has every chosen value on its disk. */
@@ -377,7 +383,13 @@ export class StateManager {
     this.trust.onDiverged(reason, from);
     this.onDistrusted(new Error(reason), divergence);
     // A restart may interrupt the repair, and would leave no trace of the divergence.
-    if (!isSplit) this.ports.listeners?.onRepair?.('state', reason);
+    if (isSplit) return;
+    const description = this.hasLogDiverged ? undefined : this.deps.service.describeDivergence?.(divergence);
+    this.isDistrustedForBug = description !== undefined;
+    this.ports.listeners?.onRepair?.(
+      description === undefined ? 'state' : 'divergence',
+      description ?? reason,
+    );
   }
 
   private onDistrusted(cause: Error, divergence?: Divergence): void {

@@ -182,9 +182,9 @@ function scrapedMetrics(sources: LogMetricSources, counts: Counts): Metric<LogSt
     ['kvd_data_bytes', 'Total size of the files in the data directory', () => diskSpace().dataBytes],
     [
       'kvd_damage_repaired part',
-      'Corrupted parts of the data directory that were quarantined, rebuilt or repaired; reported until the file `repairs` in that directory is deleted',
+      'Corrupted parts of the data directory that were quarantined, rebuilt or repaired, and as the part `divergence`, repairs of a machine that differed from the majority; reported until the file `repairs` in that directory is deleted',
       () =>
-        byName(STORES, (name) =>
+        byName([...STORES, 'divergence'], (name) =>
           countRepairs(
             diskSpace().repairs.filter(({ part }) => (part === 'history' ? 'log' : part) === name),
           ),
@@ -192,7 +192,7 @@ function scrapedMetrics(sources: LogMetricSources, counts: Counts): Metric<LogSt
     ],
     [
       'kvd_damage_unrepaired',
-      '1 while damaged slots of the log wait for a copy from another replica',
+      '1 while damaged slots of the log, or their index, wait for a copy from another replica',
       () => counts.hasUnrepairedDamage,
     ],
     [

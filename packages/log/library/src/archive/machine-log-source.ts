@@ -11,20 +11,8 @@ export class MachineLogSource implements LogSource {
 
   constructor(private readonly replica: MachineReplica) {}
 
-  /**
-   * Why this replica's log may not be archived now, or null.
-   *
-   * Rule: only a history that the other replicas have confirmed is archived (S12).
-   * Why: a replica that was restored from another cluster's files has chosen slots that are not this cluster's.
-   */
   get refusal(): string | null {
-    const { log, mode } = this.replica;
-    const { serving, state } = log.handle;
-    if (mode.type !== 'running')
-      return mode.type === 'witness' ? 'a witness keeps no state' : 'this replica is stopping';
-    if (!serving.isConfirmed || state.isDisputed)
-      return "the other replicas have not confirmed this replica's history";
-    return serving.refusal?.message ?? null;
+    return this.replica.whyNotArchivable;
   }
 
   origin(): ReturnType<LogSource['origin']> {
@@ -46,7 +34,7 @@ export class MachineLogSource implements LogSource {
     if (state === null || this.refusal !== null) return this.#checkpoint;
     const { loop, slots } = log.handle;
     const { appliedThrough: slot, commands, metadata } = state;
-    // A peer may still be asked which commands of the last slots were rejected.
+    // A peer may still be asked for the records of the last slots.
     if (this.replica.recordedThrough >= slot)
       this.#checkpoint = {
         slot,

@@ -1,6 +1,7 @@
 /** Describes a closed replica, an archive or a backup, and lists the commands of the first two. */
 import { NO_ADDRESS } from '@kvd/host';
 import {
+  checkUnknownOutcomes,
   inspectBackup,
   inspectReplica,
   inspectSource,
@@ -8,6 +9,8 @@ import {
   type LogInspection,
   readSourceEntries,
   readStoredEntries,
+  type UncertainLogEntry,
+  withKnownOutcome,
 } from '@kvd/machine';
 import { checkOptionNames, KvdError } from '@kvd/protocol';
 import { checkChunks, withBackupStream } from '../recovery/backup-stream.js';
@@ -97,26 +100,38 @@ async function inspectArchive(path: string): Promise<LogInspection> {
  *   If later commands are readable, the error's
  *   `nextIndex` is the `from` with which to continue.
  */
-export async function* storedEntries<Command = unknown>(
+export function storedEntries<Command = unknown>(
+  options: StoredEntriesOptions & { readonly unknownOutcomes?: false | undefined },
+): AsyncGenerator<LogEntry<Command>, void, undefined>;
+/** With `unknownOutcomes`, an entry may lack `rejected`. */
+export function storedEntries<Command = unknown>(
   options: StoredEntriesOptions,
-): AsyncGenerator<LogEntry<Command>, void, undefined> {
-  const { data, archive, from, scratch } = checkOptionNames('storedEntries()', options, [
+): AsyncGenerator<UncertainLogEntry<Command>, void, undefined>;
+export async function* storedEntries(
+  options: StoredEntriesOptions,
+): AsyncGenerator<UncertainLogEntry, void, undefined> {
+  const { data, archive, from, unknownOutcomes, scratch } = checkOptionNames('storedEntries()', options, [
     'data',
     'archive',
     'from',
+    'unknownOutcomes',
     'scratch',
   ]);
   if (data !== undefined && archive !== undefined)
     throw new KvdError('KVD_BAD_REQUEST', 'storedEntries() takes either data or archive');
   if (from !== undefined && (!Number.isSafeInteger(from) || from < 1))
     throw new KvdError('KVD_BAD_REQUEST', 'from must be the index of a command, an integer of at least 1');
+  checkUnknownOutcomes(unknownOutcomes);
   const sources = new Sources(scratch);
   try {
     const entries =
       archive === undefined
         ? readStoredEntries((await sources.openDirectory(data)).replica, from)
         : readSourceEntries(await ArchiveSource.open(archive), from);
-    yield* entries as AsyncIterable<LogEntry<Command>>;
+    for await (const entry of entries)
+      yield unknownOutcomes === true
+        ? entry
+        : withKnownOutcome(entry, 'this source has no outcome on which the replicas have agreed');
   } catch (error) {
     throw withCode('the log cannot be read', error);
   } finally {

@@ -21,6 +21,11 @@ export interface StoredEntriesOptions {
   readonly archive?: string | undefined;
   /** The index of the first command. Default: the oldest command that the source has. */
   readonly from?: number | undefined;
+  /**
+   * With true, an entry has no `rejected` if the source has no outcome on which the replicas have agreed. By default, the iteration
+   * fails there with KVD_OUTCOME_UNKNOWN, and the error has the entry's `index`.
+   */
+  readonly unknownOutcomes?: boolean | undefined;
   /** An existing directory for a temporary copy of the log's index. Default: `os.tmpdir()`. */
   readonly scratch?: string | undefined;
 }

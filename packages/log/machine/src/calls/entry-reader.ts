@@ -5,16 +5,21 @@
 import { decodeBatch, type LogHandle, UnrepairedError } from '@kvd/log-core';
 import type { Slot, SlotEntry } from '@kvd/paxos';
 import { checkOptionNames, decodeAs, KvdError, messageOf, PAGE_BYTES_MAX, withCause } from '@kvd/protocol';
-import type { EntriesOptions, LogEntry } from '../api.js';
+import type { EntriesOptions, LogEntry, UncertainLogEntry } from '../api.js';
 import type { ApplyContext } from '../machine.js';
 import { foreignPositionError } from '../state/index-gaps.js';
-import type { AppliedSlot } from '../state/index-records.js';
+import { type AppliedSlot, lackingIn, withOutcomesFrom } from '../state/index-records.js';
+import { ALL, type IndexRange, IndexSet } from '../state/index-set.js';
 import type { MachineState } from '../state/machine-state.js';
+import type { OutcomeAgreement } from '../state/outcome-agreement.js';
 import { OutcomeTable } from '../state/outcome-runs.js';
 import { decodeValue } from '../values.js';
 import { type EncodedCommand, entryCodec } from '../wire.js';
 import { Call, checkCallOptions } from './call.js';
 import type { Reader } from './reader.js';
+
+/** A reader waits this long for a connected peer that may know an outcome. */
+const LOOK_UP_MS = 5_000;
 
 interface Waiter {
   readonly call: Call<unknown>;
@@ -30,7 +35,7 @@ export class EntryReader {
     private readonly log: LogHandle,
     private readonly state: MachineState,
     private readonly indexRepairer: { isPendingBefore(slot: Slot): boolean },
-    private readonly outcomeRepairer: { readonly settledThrough: Slot },
+    private readonly agreement: Pick<OutcomeAgreement, 'lookUp'>,
     private readonly reader: Pick<Reader, 'read'>,
   ) {}
 
@@ -43,7 +48,7 @@ export class EntryReader {
   }
 
   /** @param checkOpen throws once the log is closed */
-  async *entries(options: EntriesOptions, checkOpen: () => void): AsyncGenerator<LogEntry> {
+  async *entries(options: EntriesOptions, checkOpen: () => void): AsyncGenerator<UncertainLogEntry> {
     this.state.commands.readers += 1;
     try {
       yield* this.read(options, checkOpen);
@@ -52,10 +57,10 @@ export class EntryReader {
     }
   }
 
-  private async *read(options: EntriesOptions, checkOpen: () => void): AsyncGenerator<LogEntry> {
+  private async *read(options: EntriesOptions, checkOpen: () => void): AsyncGenerator<UncertainLogEntry> {
     const { state, epoch } = this;
     const { commands } = state;
-    const { from, follow = true, signal } = checkOptions(options);
+    const { from, follow = true, unknownOutcomes = false, signal } = checkOptions(options);
     const lastIndex = follow ? Number.POSITIVE_INFINITY : state.machineIndex;
     const check = (): void => {
       checkOpen();
@@ -73,6 +78,8 @@ export class EntryReader {
       mustBeginAtFirst ? state.metadata.gaps.begin(index) : state.metadata.gaps.resume(index);
     if (from !== undefined) await this.refuseForeignPosition(from, follow, signal, waitFor);
     let next = afterGap(from ?? commands.firstIndex);
+    /** The peers have been asked for the outcomes before this index. */
+    let askedTo = 0;
     while (next <= lastIndex) {
       // A replica that has just joined learns of a gap with its first snapshot.
       await waitFor(
@@ -85,9 +92,22 @@ export class EntryReader {
       const batches = await this.readBatches(next, mustBeginAtFirst, waitFor).finally(check);
       if (mustBeginAtFirst && batches.length === 0) next = commands.firstIndex;
       else mustBeginAtFirst = false;
+      const lacking = batches
+        .flatMap(([slot]) => lackingIn(slot))
+        .filter(({ end }) => end > Math.max(next, askedTo));
+      if (lacking[0] !== undefined && lacking[0].first <= next) {
+        askedTo = lacking.at(-1)?.end ?? next;
+        await this.lookUp(lacking, waitFor);
+        continue;
+      }
+      const end = lacking[0]?.first ?? Number.POSITIVE_INFINITY;
       for (const [slot, batch] of batches) {
+        if (next >= end) break;
         for (const entry of entriesOf(slot, batch, next, new OutcomeTable(slot.outcomes))) {
-          yield entry;
+          if (entry.index >= end) break;
+          yield unknownOutcomes
+            ? entry
+            : withKnownOutcome(entry, 'neither this replica nor a connected one has its outcome');
           next = entry.index + 1;
           if (next > lastIndex) return;
           check();
@@ -152,6 +172,22 @@ export class EntryReader {
     }
   }
 
+  private async lookUp(
+    ranges: readonly IndexRange[],
+    waitFor: (isDone: () => boolean) => Promise<void>,
+  ): Promise<void> {
+    const merged = new IndexSet();
+    for (const range of ranges) merged.add(range);
+    let isDone = false;
+    void Promise.all(merged.rangesIn(ALL).map((range) => this.agreement.lookUp(range, LOOK_UP_MS))).then(
+      () => {
+        isDone = true;
+        this.pump();
+      },
+    );
+    await waitFor(() => isDone);
+  }
+
   /** True while commands before `firstIndex` may yet be indexed. */
   private get isBeginningPending(): boolean {
     return this.indexRepairer.isPendingBefore(this.state.commands.firstIndexedSlot);
@@ -178,26 +214,16 @@ export class EntryReader {
     };
     if (!(await isRetained()) || index > commands.lastIndex) return [];
     const { generation } = commands;
-    const { settledThrough } = this.outcomeRepairer;
     let slots: readonly AppliedSlot[] = [];
+    const { durableChosenThrough } = log;
     let cause: unknown;
     try {
       slots = await commands.slotsFrom(index);
       const isIndexed = slots[0] !== undefined && slots[0].firstIndex <= index;
-      const settled = slots.map(({ slot }) => slot).filter((slot) => slot <= settledThrough);
-      const [slot] = settled;
-      if (
-        isIndexed &&
-        slot !== undefined &&
-        slot > log.durableChosenThrough &&
-        !commands.recentBatches.has(slot)
-      ) {
-        // The slot was applied before this reader began.
-        log.persistChosenThrough();
-        this.log.loop.drainAtEndOfTurn();
-        return retryAfter(() => log.durableChosenThrough >= slot || generation !== commands.generation);
-      }
-      const batches = isIndexed ? await this.batchesOf(settled) : [];
+      // Like a caller of submit(), a reader gets this machine's outcome without waiting for the others.
+      const { agreed, votes } = this.state.outcomes;
+      slots = slots.map((applied) => withOutcomesFrom(withOutcomesFrom(applied, agreed), votes));
+      const batches = isIndexed ? await this.batchesOf(slots.map(({ slot }) => slot)) : [];
       if (batches.length > 0) return batches.map((batch, at) => [slots[at] as AppliedSlot, batch]);
     } catch (error) {
       cause = error;
@@ -215,8 +241,12 @@ export class EntryReader {
         "a peer's snapshot has skipped it at this replica, or its index is lost",
       );
     }
-    if (first.slot > settledThrough)
-      return retryAfter(() => this.outcomeRepairer.settledThrough >= first.slot);
+    if (cause === undefined && first.slot > durableChosenThrough) {
+      // The slot was applied before this reader began, so there is no copy of its batch.
+      log.persistChosenThrough();
+      this.log.loop.drainAtEndOfTurn();
+      return retryAfter(() => log.durableChosenThrough >= first.slot || generation !== commands.generation);
+    }
     if (log.holeThrough(first.slot) !== null)
       throw await this.holeAt(index, cause === undefined ? 'this replica has no copy' : messageOf(cause));
     if (cause === undefined) throw unreadable(index, new Error('the log lacks its slot'));
@@ -292,13 +322,33 @@ export function holeError(index: number, reason: string, nextIndex: number): Kvd
 
 /** @throws KvdError KVD_BAD_REQUEST */
 function checkOptions(options: EntriesOptions): EntriesOptions {
-  const { from, follow, signal } = checkOptionNames('entries()', options, ['from', 'follow', 'signal']);
+  const { from, follow, unknownOutcomes, signal } = checkOptionNames('entries()', options, [
+    'from',
+    'follow',
+    'unknownOutcomes',
+    'signal',
+  ]);
   if (from !== undefined && (!Number.isSafeInteger(from) || from < 1))
     throw new KvdError('KVD_BAD_REQUEST', 'from must be the index of a command, an integer of at least 1');
   if (follow !== undefined && typeof follow !== 'boolean')
     throw new KvdError('KVD_BAD_REQUEST', 'follow must be true or false');
+  checkUnknownOutcomes(unknownOutcomes);
   if (signal !== undefined) checkCallOptions('entries()', { signal });
   return options;
+}
+
+/** @throws KvdError KVD_BAD_REQUEST */
+export function checkUnknownOutcomes(value: unknown): void {
+  if (value !== undefined && typeof value !== 'boolean')
+    throw new KvdError('KVD_BAD_REQUEST', 'unknownOutcomes must be true or false');
+}
+
+/** @throws KvdError KVD_OUTCOME_UNKNOWN */
+export function withKnownOutcome(entry: UncertainLogEntry, reason: string): LogEntry {
+  const { index, rejected } = entry;
+  if (rejected !== undefined) return entry as LogEntry;
+  const message = `it is not known whether the command at index ${index} was rejected: ${reason}; read at another replica, or pass unknownOutcomes: true to get such entries without the field rejected`;
+  throw Object.assign(new KvdError('KVD_OUTCOME_UNKNOWN', message), { index });
 }
 
 /** The commands of a slot, from the index `from` on. @throws KvdError KVD_STORAGE */
@@ -307,7 +357,7 @@ export function* entriesOf(
   batch: Uint8Array,
   from: number,
   outcomes: Pick<OutcomeTable, 'get'>,
-): Generator<LogEntry> {
+): Generator<UncertainLogEntry> {
   const { firstIndex, timeMs, version } = applied;
   for (const [offset, command] of appliedCommandsOf(applied, batch).entries()) {
     const index = firstIndex + offset;
@@ -319,8 +369,8 @@ export function entryOf(
   { index, timeMs, version }: ApplyContext,
   { id, bytes }: EncodedCommand,
   rejected: boolean | undefined,
-): LogEntry {
-  const entry: { -readonly [Name in keyof LogEntry]: LogEntry[Name] } = {
+): UncertainLogEntry {
+  const entry: { -readonly [Name in keyof UncertainLogEntry]: UncertainLogEntry[Name] } = {
     index,
     timeMs,
     version,

@@ -7,14 +7,16 @@ import type { ReplicaId } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol';
 import { decodeOutcome, errorOf } from '../outcome.js';
 import type { MachineState } from '../state/machine-state.js';
+import { PeerInquiry } from '../state/peer-inquiry.js';
 import type { Message } from '../wire.js';
 import type { Call } from './call.js';
 
+const RETRY_MS = 100;
+
 interface Search {
-  readonly query: Message<'outcome-query'>;
+  readonly index: number;
   readonly call: Call<unknown>;
-  /** The members that lack the outcome too. */
-  readonly lacking: Set<ReplicaId>;
+  readonly inquiry: PeerInquiry;
 }
 
 export class OutcomeFinder {
@@ -35,24 +37,22 @@ export class OutcomeFinder {
       call.reject(
         lost('this replica got it in a snapshot, which has only the outcomes of commands with an id'),
       );
-    else
-      this.searches.push({
-        query: { type: 'outcome-query', id, index: record.index },
-        call,
-        lacking: new Set([this.log.identity.replicaId]),
-      });
+    else {
+      const { index } = record;
+      const query: Message = { type: 'outcome-query', id, index };
+      const inquiry = new PeerInquiry(this.log, { first: index, end: index + 1 }, () => query, RETRY_MS);
+      this.searches.push({ index, call, inquiry });
+    }
   }
 
   tick(nowMs: number): void {
     this.searches = this.searches.filter(({ call }) =>
       call.check(nowMs, 'KVD_UNAVAILABLE', 'a member that has the outcome of the command'),
     );
-    for (const { query, call, lacking } of this.searches) {
-      const { members } = this.log.cluster;
-      const others = members.filter(({ replicaId, role }) => role !== 'witness' && !lacking.has(replicaId));
-      if (others.length === 0)
-        call.reject(lost(`every member crashed before it had stored the outcome of index ${query.index}`));
-      for (const { replicaId } of others) this.log.peers.send(replicaId, query);
+    for (const { index, call, inquiry } of this.searches) {
+      if (inquiry.isExhausted)
+        call.reject(lost(`every member crashed before it had stored the outcome of index ${index}`));
+      inquiry.tick();
     }
   }
 
@@ -64,12 +64,12 @@ export class OutcomeFinder {
   }
 
   onReply(from: ReplicaId, reply: Message<'outcome-reply'>): void {
-    for (const { query, call, lacking } of this.searches) {
-      if (query.index !== reply.index) continue;
+    for (const { index, call, inquiry } of this.searches) {
+      if (index !== reply.index) continue;
       const outcome = decodeOutcome(reply.outcome);
       if (outcome.type === 'returned') call.resolve(outcome.value);
       else if (outcome.type === 'failed') call.reject(errorOf(outcome));
-      else lacking.add(from);
+      else inquiry.onAnswer(from, inquiry.range);
     }
   }
 }

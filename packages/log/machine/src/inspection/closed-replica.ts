@@ -7,6 +7,7 @@ import type { MachineFiles } from '../ports.js';
 import { type LogTail, tailOf } from '../recovery/log-tail.js';
 import { ApplyJournal, type JournalContents } from '../state/apply-journal.js';
 import { CommandIndex } from '../state/command-index.js';
+import { IndexSet } from '../state/index-set.js';
 import { EMPTY_HEAD, type Head, Metadata } from '../state/metadata.js';
 import { numberedFiles } from '../state/numbered-files.js';
 import { OutcomeTable } from '../state/outcome-runs.js';
@@ -119,11 +120,15 @@ export class ClosedReplica implements SlotSource {
       this.page = { first: firstIndex, last: slots.at(-1)?.lastIndex ?? Number.POSITIVE_INFINITY, outcomes };
     }
     const { outcomes } = this.page;
-    return { get: (index) => outcomes.get(index) ?? this.journal.outcomes.get(index) };
+    return { get: (index) => outcomes.get(index) ?? this.journal.agreed.get(index) };
   }
 
   private async readCommandIndex(): Promise<CommandIndex> {
-    const commands = new CommandIndex(this.files);
+    const commands = new CommandIndex(this.files, {
+      agreed: this.journal.agreed,
+      unfiled: new IndexSet(),
+      onFiled: () => undefined,
+    });
     await commands.open(this.committedThrough);
     const { slot, index } = commands.storedThrough;
     commands.continueFrom({

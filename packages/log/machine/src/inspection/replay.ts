@@ -11,6 +11,7 @@ import { writeFile } from '../recovery/new-cluster.js';
 import { createOfflineApplier } from '../recovery/offline-applier.js';
 import { inBlocks, MachineDriver } from '../state/machine-driver.js';
 import type { Metadata } from '../state/metadata.js';
+import { contradiction } from '../state/outcome-ledger.js';
 import { OutcomeTable } from '../state/outcome-runs.js';
 import { captureMetadata, encodeSnapshot, machineBytesIn } from '../state/snapshot-file.js';
 import type { EncodedCommand } from '../wire.js';
@@ -136,9 +137,13 @@ async function applySlots({
       if (driver.index === seenIndex) return;
       seenIndex = driver.index;
       const isRejected = outcome.type === 'failed';
-      if (isRejected && original.get(head.index)?.isRejected === false) newlyRejected.push(head.index);
+      if (original.get(head.index)?.isRejected === !isRejected) {
+        // Only a skipped command explains another outcome (O2).
+        if (head.index < skip.first) throw contradiction(head.index, { isRejected });
+        newlyRejected.push(head.index);
+      }
       if (onApplied !== null)
-        unreported.push(entryOf(head, group.commands[position] as EncodedCommand, isRejected));
+        unreported.push(entryOf(head, group.commands[position] as EncodedCommand, isRejected) as LogEntry);
     },
     shouldYield: () => isAtTarget() || unreported.length > 0,
   });

@@ -54,7 +54,7 @@ export class SkipList {
     if (this.firstUnknown <= lastIndex)
       throw new KvdError(
         'KVD_STORAGE',
-        `skip needs to know whether command ${this.firstUnknown} had been rejected, which this source has not recorded; nothing was replayed: use another replica's directory, or end before that command`,
+        `skip needs to know whether command ${this.firstUnknown} had been rejected, but this source has no outcome on which the replicas have agreed; nothing was replayed: use another replica's directory, or end before that command`,
       );
   }
 

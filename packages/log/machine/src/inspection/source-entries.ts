@@ -1,13 +1,16 @@
 /** Reads the committed commands of a source by numbering them from a base, as a replay would. */
 import { KvdError } from '@kvd/protocol';
-import type { LogEntry } from '../api.js';
+import type { UncertainLogEntry } from '../api.js';
 import { entriesOf, holeError } from '../calls/entry-reader.js';
 import type { AppliedSlot } from '../state/index-records.js';
 import { type Base, basesOf, metadataOf } from './bases.js';
 import { isGap, numberedSlots, outcomesIn, type SlotSource, type SourceSlot } from './source.js';
 
 /** @throws KvdError KVD_COMPACTED; KVD_STORAGE at the first command that the source lacks */
-export async function* readSourceEntries(source: SlotSource, from?: number): AsyncGenerator<LogEntry> {
+export async function* readSourceEntries(
+  source: SlotSource,
+  from?: number,
+): AsyncGenerator<UncertainLogEntry> {
   const { bases, problems } = await basesOf(source);
   const usable = bases.filter(({ head }) => head.slot >= source.truncatedThrough);
   const firstIndex = (usable[0]?.head.index ?? 0) + 1;
@@ -54,7 +57,7 @@ export async function entriesIn(
   found: SourceSlot,
   applied: AppliedSlot,
   from: number,
-): Promise<Iterable<LogEntry>> {
+): Promise<Iterable<UncertainLogEntry>> {
   if (found.value.type !== 'batch')
     throw new KvdError('KVD_STORAGE', `slot ${found.slot} of the log has no commands`);
   return entriesOf(applied, found.value.bytes, from, await outcomesIn(source, found, applied.firstIndex));

@@ -3,7 +3,7 @@ import type { Slot, Value } from '@kvd/paxos';
 import { decodeAs } from '@kvd/protocol';
 import { damaged } from '@kvd/storage';
 import { createNumberer } from '../recovery/offline-applier.js';
-import { type AppliedSlot, slotCodec } from '../state/index-records.js';
+import { type AppliedSlot, commandsOf, lackingIn, slotCodec } from '../state/index-records.js';
 import type { Metadata } from '../state/metadata.js';
 import { OutcomeTable } from '../state/outcome-runs.js';
 import type { StoredSnapshot } from './stored-snapshot.js';
@@ -57,7 +57,27 @@ export async function outcomesIn(
   const applied = decodeAs(slotCodec, record, 'record');
   if (applied.slot !== slot || applied.firstIndex !== firstIndex)
     throw damaged(`the record of slot ${slot} belongs to another history`);
-  return new OutcomeTable(applied.outcomes);
+  const outcomes = new OutcomeTable(applied.outcomes);
+  if (lackingIn(applied).length > 0)
+    outcomes.fillFrom(await lateOutcomesAfter(source, slot), commandsOf(applied));
+  return outcomes;
+}
+
+/** What the slots of a source after `slot` say of earlier ones. */
+const lateOutcomes = new WeakMap<SlotSource, { readonly slot: Slot; readonly outcomes: OutcomeTable }>();
+
+/** Finds the outcomes that were agreed after their commands had been archived (archive-records.ts). It reads the rest of the source, once. */
+async function lateOutcomesAfter(source: SlotSource, slot: Slot): Promise<OutcomeTable> {
+  const known = lateOutcomes.get(source);
+  if (known !== undefined && known.slot <= slot) return known.outcomes;
+  const outcomes = new OutcomeTable();
+  for await (const found of source.slots(slot + 1, source.committedThrough)) {
+    if (isGap(found) || found.record === undefined) continue;
+    const applied = decodeAs(slotCodec, found.record, 'record');
+    outcomes.add(applied.outcomes.filter(({ firstIndex }) => firstIndex < applied.firstIndex));
+  }
+  lateOutcomes.set(source, { slot, outcomes });
+  return outcomes;
 }
 
 export interface NumberedSlot extends SourceSlot {

@@ -4,7 +4,7 @@
  */
 import type { Slot, SlotEntry } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol';
-import type { LogEntry } from '../api.js';
+import type { UncertainLogEntry } from '../api.js';
 import { holeError } from '../calls/entry-reader.js';
 import type { CommandIndex } from '../state/command-index.js';
 import { IndexGaps } from '../state/index-gaps.js';
@@ -15,7 +15,10 @@ import { advance, type Gap, isGap, numberedSlots, type SourceSlot } from './sour
 import { entriesIn, unreadableFrom } from './source-entries.js';
 
 /** @throws KvdError KVD_COMPACTED; KVD_STORAGE at the first command that is damaged, or at the end if more may follow */
-export async function* readStoredEntries(replica: ClosedReplica, from?: number): AsyncGenerator<LogEntry> {
+export async function* readStoredEntries(
+  replica: ClosedReplica,
+  from?: number,
+): AsyncGenerator<UncertainLogEntry> {
   const commands = await replica.openCommandIndex();
   const firstIndex = replica.isUntruncated ? 1 : commands.firstIndex;
   const gaps = await gapsOf(replica);
@@ -62,7 +65,7 @@ class StoredEntryReader {
     this.next = gaps.resume(from);
   }
 
-  async *numbered(metadata: Metadata, throughSlot: Slot): AsyncGenerator<LogEntry> {
+  async *numbered(metadata: Metadata, throughSlot: Slot): AsyncGenerator<UncertainLogEntry> {
     for await (const found of numberedSlots(this.replica, metadata, throughSlot)) {
       if (isGap(found)) throw await this.unreadable(found.reason);
       if (found.applied !== null) yield* await this.take(found.applied, found);
@@ -70,7 +73,7 @@ class StoredEntryReader {
   }
 
   /** Ends before the first command that is unindexed. */
-  async *indexed(): AsyncGenerator<LogEntry> {
+  async *indexed(): AsyncGenerator<UncertainLogEntry> {
     for await (const { applied, found } of this.indexedSlots(this.next)) {
       if (applied.firstIndex > this.next) break;
       if (isGap(found)) throw await this.unreadable(found.reason);
@@ -108,7 +111,7 @@ class StoredEntryReader {
     }
   }
 
-  private async take(applied: AppliedSlot, found: SourceSlot): Promise<Iterable<LogEntry>> {
+  private async take(applied: AppliedSlot, found: SourceSlot): Promise<Iterable<UncertainLogEntry>> {
     const { next } = this;
     if (applied.lastIndex < next) return [];
     this.next = this.gaps.resume(applied.lastIndex + 1);

@@ -35,7 +35,7 @@ import { encodeAs, KvdError, PAGE_BYTES_MAX, supports, versionOf } from '@kvd/pr
 import { asPromise, type Block, damaged, type Hash64 } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
 import type { MachineFiles, ReadableFile } from '../ports.js';
-import { APPLIED_PREFIX, ApplyJournal, copyRuns } from '../state/apply-journal.js';
+import { APPLIED_PREFIX, ApplyJournal, copyOutcomes } from '../state/apply-journal.js';
 import { RESTORING } from '../state/machine-driver.js';
 import { type Head, Metadata } from '../state/metadata.js';
 import { numberedFiles } from '../state/numbered-files.js';
@@ -250,7 +250,7 @@ async function copyOtherFiles(files: MachineFiles, replica: NewReplica): Promise
   for (const name of await files.list())
     if (!name.startsWith(SNAPSHOT_PREFIX) && !name.startsWith(APPLIED_PREFIX))
       await withFile(files, name, (file) => writeFile(replica.files, name, chunksOf(file)));
-  await copyRuns(files, replica.files);
+  await copyOutcomes(files, replica.files);
 }
 
 async function writeSnapshot(

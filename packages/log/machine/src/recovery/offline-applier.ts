@@ -28,11 +28,10 @@ export function createOfflineApplier(
 ): SlotApplier {
   return new SlotApplier({
     commands: { add: () => undefined },
+    outcomes: { record: () => undefined, flush: () => false },
     sessionIdleMs: SESSION_IDLE_MS,
     journal: {
       appendIdOutcomes: () => undefined,
-      appendRuns: () => undefined,
-      flush: () => false,
       recovered: new JournalContents(),
     },
     earlierIds: [],

@@ -10,8 +10,8 @@
  * Why safe: its records follow from the chosen slots alone, and a file has only slots that the log on disk records as
  *   chosen. So any file is right, whichever state this replica has now, and so is a peer's record.
  *
- * Rule: a record has only outcomes that a machine has produced, here or at a peer. Those of a machine that has diverged are removed.
- * Why safe: the outcomes are the one part that does not follow from the log, and one that is left out reads as unknown.
+ * The outcomes are the one part that does not follow from the log. A record gets them from the ledger (outcome-ledger.ts) when it
+ * is read or written, and only those that are agreed (O1). One that is left out reads as unknown.
  *
  * Slots that no file or page covers are *unindexed*, as after a peer's snapshot or the loss of a file (index-repairer.ts).
  */
@@ -26,9 +26,11 @@ import {
   type Page,
   type StoredPage,
 } from './index-files.js';
-import { type AppliedSlot, hasAllOutcomes, PAGE_SLOTS, withoutOutcomesAfter } from './index-records.js';
+import { type AppliedSlot, PAGE_SLOTS, withOutcomesFrom, withoutOutcomesAfter } from './index-records.js';
+import { type IndexRange, through } from './index-set.js';
 import type { Head } from './metadata.js';
-import { rejectionBytesOf } from './outcome-runs.js';
+import type { OutcomeLedger } from './outcome-ledger.js';
+import { OutcomeTable } from './outcome-runs.js';
 
 /** A page ends when it has PAGE_SLOTS slots, or its commands or its rejections have this many bytes. */
 const PAGE_BYTES = 1024 * 1024;
@@ -71,12 +73,12 @@ export class PageList {
   private isOpen = false;
   private rejectionBytes = 0;
 
-  add(applied: AppliedSlot, commandBytes: number): void {
+  add(applied: AppliedSlot, commandBytes: number, rejectionBytes = 0): void {
     if (!this.isOpen) {
       this.pages.push({ slots: [], commandBytes: 0 });
       this.rejectionBytes = 0;
     }
-    this.rejectionBytes += rejectionBytesOf(applied.outcomes);
+    this.rejectionBytes += rejectionBytes;
     const page = this.pages.at(-1) as OpenPage;
     page.slots.push(applied);
     page.commandBytes += commandBytes;
@@ -106,23 +108,14 @@ function pagesIn(pages: readonly Page[], { previousSlot, slot }: SlotRange): Ope
   });
 }
 
-/** Returns null if `change` returns every record of the range as it is. */
-function amended(
-  pages: readonly Page[],
-  { previousSlot, slot }: SlotRange,
-  change: (applied: AppliedSlot) => AppliedSlot,
-): OpenPage[] | null {
-  let isChanged = false;
-  const result = pages.map(({ slots, commandBytes }) => ({
-    commandBytes,
-    slots: slots.map((applied) => {
-      const changed = applied.slot > previousSlot && applied.slot <= slot ? change(applied) : applied;
-      isChanged ||= changed !== applied;
-      return changed;
-    }),
-  }));
-  return isChanged ? result : null;
+function mapRecords(pages: readonly Page[], change: (applied: AppliedSlot) => AppliedSlot): readonly Page[] {
+  return pages.map(({ slots, commandBytes }) => ({ commandBytes, slots: slots.map(change) }));
 }
+
+const indexesOf = ({ firstIndex, lastIndex }: Extent): IndexRange => ({
+  first: firstIndex,
+  end: lastIndex + 1,
+});
 
 /** A read error may pass, and so gives up nothing. */
 const isLost = (error: unknown): boolean => isDamage(error) && !isUnreadable(error);
@@ -136,8 +129,6 @@ export class CommandIndex {
   lastIndex = 0;
   /** Changes whenever the slots that the files cover do, or the state is replaced. */
   generation = 0;
-  /** Slots with a record that lacks outcomes, which outcome-repairer.ts takes from here. */
-  readonly lackingOutcomes: SlotRange[] = [];
   private readonly files: IndexFiles;
   /** The files that have slots of the log, the oldest first, and the total size of their commands. */
   private chain: IndexedFile[] = [];
@@ -156,9 +147,8 @@ export class CommandIndex {
 
   constructor(
     files: MachineFiles,
+    private readonly ledger: Pick<OutcomeLedger, 'agreed' | 'unfiled' | 'onFiled'>,
     private readonly listener?: IndexListener,
-    /** Until it returns true, files are written without outcomes, so that the previous release can read them. */
-    private readonly recordsOutcomes: () => boolean = () => false,
   ) {
     this.files = new IndexFiles(files, (reason) => listener?.onRepaired(reason));
   }
@@ -211,13 +201,8 @@ export class CommandIndex {
   }
 
   /** A replay adds slots that the index has already. */
-  add(applied: AppliedSlot, commandBytes: number, batch: Uint8Array): void {
-    const { indexedThrough } = this;
-    if (applied.slot > indexedThrough) {
-      this.recent.add(applied, commandBytes);
-      if (!hasAllOutcomes(applied))
-        this.onLackingOutcomes({ previousSlot: indexedThrough, slot: applied.slot });
-    }
+  add(applied: AppliedSlot, commandBytes: number, rejectionBytes: number, batch: Uint8Array): void {
+    if (applied.slot > this.indexedThrough) this.recent.add(applied, commandBytes, rejectionBytes);
     if (this.readers > 0 && applied.slot > this.chosenThrough)
       this.recentBatches.set(applied.slot, Buffer.from(batch));
     this.lastIndex = applied.lastIndex;
@@ -285,17 +270,36 @@ export class CommandIndex {
    * unindexed, they begin with the next one that is not. @throws if the disk fails
    */
   async slotsFrom(index: number): Promise<readonly AppliedSlot[]> {
+    const slots = await this.pageFrom(index);
+    return slots.filter(({ lastIndex }) => lastIndex <= this.lastIndex).map(this.withOutcomes);
+  }
+
+  /** The agreed outcomes of a first part of the range, which ends before `end`. @throws if the disk fails */
+  async outcomesIn(range: IndexRange): Promise<{ readonly outcomes: OutcomeTable; readonly end: number }> {
+    const { agreed } = this.ledger;
+    const [gap] = agreed.known.gapsIn(range);
+    const slots =
+      gap === undefined || gap.first > this.storedThrough.index ? [] : await this.pageFrom(gap.first);
+    const outcomes = new OutcomeTable(slots.flatMap((applied) => applied.outcomes));
+    const end = Math.min(range.end, (slots.at(-1)?.lastIndex ?? range.end) + 1);
+    outcomes.fillFrom(agreed, { first: range.first, end });
+    return { outcomes, end };
+  }
+
+  private readonly withOutcomes = (applied: AppliedSlot): AppliedSlot =>
+    withOutcomesFrom(applied, this.ledger.agreed);
+
+  private async pageFrom(index: number): Promise<readonly AppliedSlot[]> {
     const hasCommand = ({ lastIndex }: Pick<Extent, 'lastIndex'>): boolean => lastIndex >= index;
-    const isWanted = (slot: AppliedSlot): boolean => hasCommand(slot) && slot.lastIndex <= this.lastIndex;
     for (;;) {
       const file = hasCommand({ lastIndex: this.storedThrough.index })
         ? this.chain.find(({ summary }) => hasCommand(summary))
         : undefined;
       if (file === undefined)
-        return this.recent.pages.find((page) => hasCommand(extentOf(page)))?.slots.filter(isWanted) ?? [];
+        return this.recent.pages.find((page) => hasCommand(extentOf(page)))?.slots.filter(hasCommand) ?? [];
       const page = (await this.contentsOf(file))?.find(hasCommand);
       const slots = page && (await this.readPage(file, page));
-      if (slots) return slots.filter(isWanted);
+      if (slots) return slots.filter(hasCommand);
       if (this.chain.includes(file)) return [];
     }
   }
@@ -315,35 +319,22 @@ export class CommandIndex {
 
   // Outcomes
 
-  /** Changes the records of these slots, also in their files. `change` must keep all but their outcomes. @throws if the disk fails */
-  amend(range: SlotRange, change: (applied: AppliedSlot) => AppliedSlot): Promise<void> {
+  /** Called if a machine has diverged after this command, and its outcomes were recorded without a vote. @throws if the disk fails */
+  forgetOutcomesAfter(index: number): Promise<void> {
     return this.change(async () => {
-      this.recent.pages = amended(this.recent.pages, range, change) ?? this.recent.pages;
-      const files = this.chain.filter(
-        ({ summary }) => summary.slot > range.previousSlot && summary.previousSlot < range.slot,
-      );
-      for (const file of files) {
-        const pages = amended(await this.pagesOf(file), range, change);
-        if (pages === null) continue;
-        const replacement = this.replace(file, pages);
-        file.replacement = replacement.catch(() => undefined);
-        await replacement;
-      }
+      for (const file of this.chain.filter(({ summary }) => summary.lastIndex > index))
+        await this.amend(file, (applied) => withoutOutcomesAfter(applied, index));
     });
   }
 
-  /** Called if the machine has diverged after this command. @throws if the disk fails */
-  async forgetOutcomesAfter(index: number): Promise<void> {
-    const first = this.chain.find(({ summary }) => summary.lastIndex > index)?.summary;
-    const range = { previousSlot: first?.previousSlot ?? this.recentAfter, slot: this.indexedThrough };
-    await this.amend(range, (applied) => withoutOutcomesAfter(applied, index));
-    this.onLackingOutcomes(range);
-  }
-
-  private onLackingOutcomes(range: SlotRange): void {
-    const isAdjacent = this.lackingOutcomes.at(-1)?.slot === range.previousSlot;
-    const { previousSlot } = (isAdjacent ? this.lackingOutcomes.pop() : undefined) ?? range;
-    this.lackingOutcomes.push({ previousSlot, slot: range.slot });
+  /** Rewrites the file, unless `change` returns each record as it is. It must keep all but the outcomes. */
+  private async amend(file: IndexedFile, change: (applied: AppliedSlot) => AppliedSlot): Promise<void> {
+    const old = await this.pagesOf(file);
+    const pages = mapRecords(old, change);
+    if (pages.every(({ slots }, at) => slots.every((applied, i) => applied === old[at]?.slots[i]))) return;
+    const replacement = this.replace(file, pages);
+    file.replacement = replacement.catch(() => undefined);
+    await replacement;
   }
 
   /** None if the file is lost. */
@@ -360,17 +351,12 @@ export class CommandIndex {
   private async replace(file: IndexedFile, pages: readonly Page[]): Promise<void> {
     const replacement: IndexedFile = { summary: file.summary, pages: null };
     try {
-      const contents = await this.files.rewrite(file.summary, this.storable(pages));
+      const contents = await this.files.rewrite(file.summary, pages);
       if (file.pages !== null) replacement.pages = contents.pages;
     } finally {
       this.chain = this.chain.map((each) => (each === file ? replacement : each));
       this.generation += 1;
     }
-  }
-
-  private storable(pages: readonly Page[]): readonly Page[] {
-    if (this.recordsOutcomes()) return pages;
-    return pages.map((page) => ({ ...page, slots: page.slots.map((each) => ({ ...each, outcomes: [] })) }));
   }
 
   // Unindexed slots
@@ -408,20 +394,25 @@ export class CommandIndex {
     const nextPageSlot = extents[first + pagesMax]?.firstSlot ?? Number.POSITIVE_INFINITY;
     const range = { previousSlot, slot: Math.min(wanted.slot, covered.slot, nextPageSlot - 1) };
     if (range.slot <= previousSlot) return null;
-    if (file === undefined) return { ...range, pages: pagesIn(this.recent.pages, range) };
+    if (file === undefined)
+      return { ...range, pages: mapRecords(pagesIn(this.recent.pages, range), this.withOutcomes) };
     const pages: Page[] = [];
     for (const page of stored.slice(first, first + pagesMax)) {
       const slots = await this.readPage(file, page);
       if (slots === null) return null;
       pages.push({ slots, commandBytes: page.commandBytes });
     }
-    return { ...range, pages: pagesIn(pages, range) };
+    return { ...range, pages: mapRecords(pagesIn(pages, range), this.withOutcomes) };
   }
 
-  /** The first part of an unindexed range that intact pages of a damaged file still cover, or null. @throws if the disk fails */
-  async salvage(wanted: SlotRange): Promise<IndexPart | null> {
+  /**
+   * The first part of an unindexed range that intact pages of a damaged file still cover, or null.
+   * @param isLastResort if set, a page that cannot be read now is an error, because the range would be given up
+   * @throws if the disk fails
+   */
+  async salvage(wanted: SlotRange, isLastResort: boolean): Promise<IndexPart | null> {
     const nullIfLost = (error: unknown): null => {
-      if (isLost(error)) return null;
+      if (isLastResort ? isLost(error) : isDamage(error)) return null;
       throw error;
     };
     const slots = [...(await this.files.list())].filter(
@@ -458,7 +449,7 @@ export class CommandIndex {
       // A damaged file may have had the same name, and other contents.
       await this.files.removeSummaries();
       await this.files.removeExcept((slot) => slot !== part.slot);
-      const { summary } = await this.files.write(part.slot, part.previousSlot, this.storable(part.pages));
+      const { summary } = await this.files.write(part.slot, part.previousSlot, part.pages);
       this.unsavedFiles = this.chain.length;
       this.addFile({ summary, pages: null });
     });
@@ -471,21 +462,36 @@ export class CommandIndex {
     this.recent.endPage();
   }
 
-  /** Writes the records through this slot, which is applied and which the log on disk has as chosen. */
+  /**
+   * Writes the records through this slot, which is applied and which the log on disk has as chosen. Earlier files get the
+   * outcomes that were agreed after they were written.
+   */
   flush(slot: Slot): Promise<void> {
     return this.change(async () => {
-      const previousSlot = this.recentAfter;
-      if (slot <= previousSlot) return;
-      const file = await this.files.write(
-        slot,
-        previousSlot,
-        this.storable(pagesIn(this.recent.pages, { previousSlot, slot })),
+      const { agreed, unfiled } = this.ledger;
+      const outcomes = new OutcomeTable(
+        unfiled.rangesIn(through(this.lastIndex)).flatMap((range) => agreed.runsIn(range)),
       );
-      this.dropRecentThrough(slot);
-      this.addFile({ ...file });
-      const older = this.chain.at(-1 - FILES_WITH_CONTENTS);
-      if (older !== undefined && older.summary.firstSlot > this.deletedThrough) older.pages = null;
+      const previousSlot = this.recentAfter;
+      const pages = mapRecords(pagesIn(this.recent.pages, { previousSlot, slot }), this.withOutcomes);
+      const earlier = this.chain.filter(
+        ({ summary }) => outcomes.known.rangesIn(indexesOf(summary)).length > 0,
+      );
+      if (slot > previousSlot) await this.write({ previousSlot, slot, pages });
+      const filed = through(this.storedThrough.index);
+      // An old file that cannot be read must not prevent snapshots. The next one tries again.
+      for (const file of earlier)
+        await this.amend(file, this.withOutcomes).catch(() => outcomes.delete(indexesOf(file.summary)));
+      for (const range of outcomes.known.rangesIn(filed)) this.ledger.onFiled(range);
     });
+  }
+
+  private async write({ previousSlot, slot, pages }: IndexPart): Promise<void> {
+    const file = await this.files.write(slot, previousSlot, pages);
+    this.dropRecentThrough(slot);
+    this.addFile({ ...file });
+    const older = this.chain.at(-1 - FILES_WITH_CONTENTS);
+    if (older !== undefined && older.summary.firstSlot > this.deletedThrough) older.pages = null;
   }
 
   /** Writes the records that no snapshot has caused to be written, because no replay may be able to create them again. */

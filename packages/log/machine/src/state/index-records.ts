@@ -1,13 +1,7 @@
 /** The records of the command index, as they are stored in its files and in archives, and sent to peers. */
 import { codec, type Decoded, fields, list, uint } from '@kvd/protocol';
-import {
-  type OutcomeRun,
-  OutcomeTable,
-  type RecordedOutcome,
-  RunBuilder,
-  runsCodec,
-  UNLIMITED,
-} from './outcome-runs.js';
+import { type IndexRange, IndexSet, through } from './index-set.js';
+import { type OutcomeRun, OutcomeTable, rangeOf, runsCodec, UNLIMITED } from './outcome-runs.js';
 
 export const PAGE_SLOTS = 256;
 
@@ -43,33 +37,31 @@ export const slotCodec = codec<AppliedSlot>(
 );
 export const pageCodec = list('slots', PAGE_SLOTS, slotCodec);
 
-export function hasAllOutcomes({ firstIndex, lastIndex, outcomes }: AppliedSlot): boolean {
-  return outcomes.reduce((sum, { count }) => sum + count, 0) === lastIndex - firstIndex + 1;
+export const commandsOf = ({ firstIndex, lastIndex }: AppliedSlot): IndexRange => ({
+  first: firstIndex,
+  end: lastIndex + 1,
+});
+
+/** The commands of the slot whose outcomes the record lacks. */
+export function lackingIn(applied: AppliedSlot): readonly IndexRange[] {
+  const known = new IndexSet();
+  for (const run of applied.outcomes) known.add(rangeOf(run));
+  return known.gapsIn(commandsOf(applied));
 }
 
 /** Fills in the outcomes that the record lacks. Returns the same record if `others` has none of them. */
 export function withOutcomesFrom(applied: AppliedSlot, others: OutcomeTable): AppliedSlot {
-  if (hasAllOutcomes(applied)) return applied;
+  const range = commandsOf(applied);
+  if (applied.outcomes.length === 0) {
+    const outcomes = others.runsIn(range);
+    return outcomes.length === 0 ? applied : { ...applied, outcomes };
+  }
   const own = new OutcomeTable(applied.outcomes);
-  const completed = withOutcomes(applied, (index) => own.get(index) ?? others.get(index));
-  return completed.outcomes.every((run) => own.has(run)) ? applied : completed;
+  return own.fillFrom(others, range).length === 0 ? applied : { ...applied, outcomes: own.runsIn(range) };
 }
 
 /** Returns the same record if it has no outcome of a later command. */
 export function withoutOutcomesAfter(applied: AppliedSlot, lastKept: number): AppliedSlot {
   if (applied.lastIndex <= lastKept || applied.outcomes.length === 0) return applied;
-  const own = new OutcomeTable(applied.outcomes);
-  return withOutcomes(applied, (index) => (index <= lastKept ? own.get(index) : undefined));
-}
-
-function withOutcomes(
-  applied: AppliedSlot,
-  outcomeOf: (index: number) => RecordedOutcome | undefined,
-): AppliedSlot {
-  const runs = new RunBuilder();
-  for (let index = applied.firstIndex; index <= applied.lastIndex; index += 1) {
-    const outcome = outcomeOf(index);
-    if (outcome !== undefined) runs.add(index, outcome);
-  }
-  return { ...applied, outcomes: runs.take() };
+  return { ...applied, outcomes: new OutcomeTable(applied.outcomes).runsIn(through(lastKept)) };
 }

@@ -1,14 +1,14 @@
 /**
  * Fills in the command index (command-index.ts) for slots that the log has, but that are unindexed: those that a peer's
- * snapshot has covered before this replica could apply them, and those of a lost file. It asks each member in turn for its
- * records, and answers such requests. If none has them, it uses the intact pages of a damaged file, or numbers the commands
- * anew if its log has all slots from the first.
+ * snapshot has covered before this replica could apply them, and those of a damaged file. It first keeps the intact pages of
+ * that file, and then asks the members for the rest. If none has the records, it numbers the commands anew if its log has all
+ * slots from the first. It also answers such requests.
  *
  * Rule: the commands of unindexed slots are a hole only once every member has said that it has no record of them. (L17)
  */
 import { type LogHandle, UnrepairedError } from '@kvd/log-core';
 import type { ReplicaId, Slot, SlotEntry } from '@kvd/paxos';
-import { messageOf, PAGE_BYTES_MAX, supports } from '@kvd/protocol';
+import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { asPromise, contiguousThrough, nextSlot } from '@kvd/storage';
 import { appliedCommandsOf } from '../calls/entry-reader.js';
 import { createNumberer } from '../recovery/offline-applier.js';
@@ -17,15 +17,20 @@ import { type IndexPart, PageList, type SlotRange } from './command-index.js';
 import type { MachineState } from './machine-state.js';
 import { Metadata } from './metadata.js';
 import { rejectionBytesOf } from './outcome-runs.js';
+import { PeerInquiry } from './peer-inquiry.js';
 
 const RETRY_MS = 1_000;
+/** A search that takes this long counts as unrepaired damage. */
+const REPORT_MS = 3_000;
 /** A reply that would have more rejections has only one page. */
 const REPLY_REJECTION_BYTES_MAX = 1024 * 1024;
+const SALVAGED = 'the intact pages of its file were kept';
 
 interface Search extends SlotRange {
-  /** The members that have no record of these slots. */
-  readonly lacking: Set<ReplicaId>;
-  waitTicks: number;
+  readonly inquiry: PeerInquiry;
+  /** A peer's records may replace a damaged file, so its intact pages are stored first. */
+  isSalvaged: boolean;
+  ageTicks: number;
 }
 
 export class IndexRepairer {
@@ -35,12 +40,15 @@ export class IndexRepairer {
   private readonly lost: SlotRange[] = [];
   private isWorking = false;
   private isClosed = false;
+  private isReported = false;
   /** The peers for which records are being read. */
   private readonly serving = new Set<ReplicaId>();
 
   constructor(
     private readonly log: LogHandle,
     private readonly state: MachineState,
+    /** Gets a message while a member that is down may have the only records, and then null. */
+    private readonly onUnrepaired: (message: string | null) => void,
   ) {}
 
   /** True while the commands of a slot before this one may yet be indexed. */
@@ -50,14 +58,7 @@ export class IndexRepairer {
 
   /** No connected member may still send the record of a slot through this one. */
   get settledThrough(): Slot {
-    const { cluster, peers } = this.log;
-    const mayAnswer = ({ previousSlot }: SlotRange): boolean =>
-      cluster.members.some(
-        ({ replicaId, role }) =>
-          role !== 'witness' &&
-          supports(peers.versionOf(replicaId) ?? 0, 'index-repair') &&
-          this.searches.get(previousSlot)?.lacking.has(replicaId) !== true,
-      );
+    const mayAnswer = (range: SlotRange): boolean => this.searchOf(range).inquiry.mayBeAnswered;
     return this.pending.find(mayAnswer)?.previousSlot ?? Number.POSITIVE_INFINITY;
   }
 
@@ -68,29 +69,39 @@ export class IndexRepairer {
   tick(): void {
     const { log } = this;
     if (this.isWorking) return;
-    const earlier = this.searches;
-    const searchOf = (range: SlotRange): Search => {
-      const search = earlier.get(range.previousSlot);
-      return search?.slot === range.slot
-        ? search
-        : { ...range, lacking: new Set([log.identity.replicaId]), waitTicks: 0 };
-    };
-    this.searches = new Map(this.pending.map((range) => [range.previousSlot, searchOf(range)]));
+    this.searches = new Map(this.pending.map((range) => [range.previousSlot, this.searchOf(range)]));
+    const searches = [...this.searches.values()];
+    for (const search of searches) search.ageTicks += 1;
+    this.report(
+      searches.find(({ inquiry, ageTicks }) => ageTicks > log.toTicks(REPORT_MS) && !inquiry.mayBeAnswered),
+    );
     if (log.state.isDisputed) return;
-    for (const search of this.searches.values()) {
-      search.waitTicks -= 1;
-      if (search.waitTicks > 0) continue;
-      search.waitTicks = log.toTicks(RETRY_MS);
-      const members = supports(log.cluster.version, 'index-repair') ? log.cluster.members : [];
-      const others = members.filter(
-        ({ replicaId, role }) => role !== 'witness' && !search.lacking.has(replicaId),
-      );
-      if (others.length === 0) return this.work(this.rebuild(search));
-      const { previousSlot, slot } = search;
-      for (const { replicaId } of others)
-        if (supports(log.peers.versionOf(replicaId) ?? 0, 'index-repair'))
-          log.peers.send<Message>(replicaId, { type: 'index-query', previousSlot, slot });
+    if (searches.some(({ isSalvaged }) => !isSalvaged)) return this.work(this.salvage(searches));
+    for (const search of searches) {
+      const { inquiry } = search;
+      inquiry.tick();
+      if (inquiry.isExhausted && search.ageTicks % log.toTicks(RETRY_MS) === 0)
+        return this.work(this.rebuild(search));
     }
+  }
+
+  private searchOf({ previousSlot, slot }: SlotRange): Search {
+    const search = this.searches.get(previousSlot);
+    if (search?.slot === slot) return search;
+    const query: Message = { type: 'index-query', previousSlot, slot };
+    const inquiry = new PeerInquiry(this.log, { first: previousSlot, end: slot }, () => query, RETRY_MS);
+    return { previousSlot, slot, inquiry, isSalvaged: false, ageTicks: 0 };
+  }
+
+  private report(stalled: Search | undefined): void {
+    const absent = stalled?.inquiry.unanswered ?? [];
+    if (this.isReported === absent.length > 0) return;
+    this.isReported = absent.length > 0;
+    this.onUnrepaired(
+      stalled === undefined || !this.isReported
+        ? null
+        : `the index of the commands in slots ${stalled.previousSlot + 1} to ${stalled.slot} is missing, and entries() waits for it; start replica ${absent.join(' or ')}, which may have it`,
+    );
   }
 
   onQuery(from: ReplicaId, query: Message<'index-query'>): void {
@@ -122,8 +133,8 @@ export class IndexRepairer {
 
   onReply(from: ReplicaId, reply: Message<'index-reply'>): void {
     const search = this.searches.get(reply.querySlot);
-    if (search === undefined || this.isWorking) return;
-    if (reply.slot === 0) search.lacking.add(from);
+    if (search === undefined || !search.isSalvaged || this.isWorking) return;
+    if (reply.slot === 0) search.inquiry.onAnswer(from, search.inquiry.range);
     else if (reply.previousSlot >= search.previousSlot && reply.slot <= search.slot)
       this.work(this.store(reply, 'it was copied from a peer'));
   }
@@ -171,9 +182,23 @@ export class IndexRepairer {
     this.state.ports.trace.event('warn', 'file-damaged', { reason });
   }
 
+  /** The file may reach beyond a search, which ends at a gap of the log. */
+  private async salvage(searches: readonly Search[]): Promise<void> {
+    const { commands } = this.state;
+    try {
+      for (let at = 0; at < commands.unindexed.length && !this.isClosed;) {
+        const part = await commands.salvage(commands.unindexed[at] as SlotRange, false);
+        if (part === null) at += 1;
+        else await this.store(part, SALVAGED);
+      }
+    } finally {
+      for (const search of searches) search.isSalvaged = true;
+    }
+  }
+
   private async rebuild(range: SlotRange): Promise<void> {
-    const part = await this.state.commands.salvage(range);
-    await (part === null ? this.renumber(range) : this.store(part, 'the intact pages of its file were kept'));
+    const part = await this.state.commands.salvage(range, true);
+    await (part === null ? this.renumber(range) : this.store(part, SALVAGED));
   }
 
   /** Numbers the commands from slot 1 on, as a replay would. Gives the range up if the log lacks a slot that this needs. */

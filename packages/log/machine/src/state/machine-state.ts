@@ -11,8 +11,8 @@ import type {
   SnapshotReader,
   StateMachine,
 } from '@kvd/log-core';
-import { type ConfigurationAt, clusterVersionOf, type Slot, type Value } from '@kvd/paxos';
-import { type ClusterMs, supports } from '@kvd/protocol';
+import type { ConfigurationAt, Slot, Value } from '@kvd/paxos';
+import type { ClusterMs } from '@kvd/protocol';
 import type { SentGroups } from '../calls/sent-groups.js';
 import type { Machine } from '../machine.js';
 import type { MachineOptions, MachinePorts } from '../ports.js';
@@ -20,9 +20,11 @@ import { ApplyJournal } from './apply-journal.js';
 import { CommandIndex } from './command-index.js';
 import { ContentHasher } from './content-hasher.js';
 import type { IdTable } from './id-table.js';
+import { from } from './index-set.js';
 import { InitialSnapshot } from './initial-snapshot.js';
 import { type EncodedTimer, MachineDriver, MachineError } from './machine-driver.js';
 import { Metadata } from './metadata.js';
+import { OutcomeLedger } from './outcome-ledger.js';
 import { ReplayGuard } from './replay-guard.js';
 import { SESSION_IDLE_MS } from './sessions.js';
 import { SlotApplier } from './slot-applier.js';
@@ -40,6 +42,7 @@ export class MachineState implements StateMachine, StateParts {
   readonly driver: MachineDriver;
   readonly commands: CommandIndex;
   readonly journal: ApplyJournal;
+  readonly outcomes: OutcomeLedger;
   readonly guard: ReplayGuard;
   readonly schedule: SnapshotSchedule;
   readonly snapshots: SnapshotStore;
@@ -53,6 +56,10 @@ export class MachineState implements StateMachine, StateParts {
   /** The tables that reloads have replaced, until the metadata has caught up with the machine. */
   private readonly earlierIds: IdTable[] = [];
   private unfinishedSlot: Generator<void, readonly boolean[]> | null = null;
+  /** The ledger has been given the outcomes that the index has of the commands before this one. */
+  private expectedTo = 0;
+  /** The last slot that the log had at the start. Null once a later one has been applied. */
+  private lastRecoveredSlot: Slot | null;
   /** How much longer applying may run before it yields, and when the current call reaches that limit. */
   private sliceLeftMs = 0;
   private sliceEndMs = 0;
@@ -63,24 +70,24 @@ export class MachineState implements StateMachine, StateParts {
     readonly ports: MachinePorts,
     private readonly sent: Pick<SentGroups, 'listenerOf' | 'holdingOutcomes'>,
     private readonly slots: () => Pick<LogSlots, 'durableChosenThrough'>,
+    readonly settleOutcomes: (index: number) => Promise<void>,
     private readonly onFailure: (error: MachineError) => void,
   ) {
     this.driver = new MachineDriver(machine, ports.files);
     this.schedule = new SnapshotSchedule(options.snapshotSlots, ports, () => this.rank);
-    this.commands = new CommandIndex(
-      ports.files,
-      {
-        onRepaired: (reason) => {
-          ports.trace.event('warn', 'file-damaged', { reason });
-          ports.listeners?.onRepair?.('history', reason);
-        },
-        onDamaged: (reason) => ports.trace.event('warn', 'file-damaged', { reason }),
+    this.journal = new ApplyJournal(ports.files);
+    this.outcomes = new OutcomeLedger(this.journal, this.driver.hasOwnStorage);
+    const { accepted, chosenThrough } = ports.log.recovered;
+    this.lastRecoveredSlot = accepted.reduce((last, { slot }) => Math.max(last, slot), chosenThrough);
+    this.commands = new CommandIndex(ports.files, this.outcomes, {
+      onRepaired: (reason) => {
+        ports.trace.event('warn', 'file-damaged', { reason });
+        ports.listeners?.onRepair?.('history', reason);
       },
-      () => this.recordsOutcomes,
-    );
+      onDamaged: (reason) => ports.trace.event('warn', 'file-damaged', { reason }),
+    });
     this.guard = new ReplayGuard(ports.log.recovered.identity, this.driver.version);
     this.sessionIdleMs = options.sessionIdleMs ?? SESSION_IDLE_MS;
-    this.journal = new ApplyJournal(ports.files, () => this.recordsOutcomes);
     this.queue = new SnapshotQueue(onFailure);
     this.snapshots = new SnapshotStore(ports, this.queue, this.schedule);
     this.writer = new SnapshotWriter(
@@ -100,7 +107,7 @@ export class MachineState implements StateMachine, StateParts {
   async open(): Promise<void> {
     await this.driver.recover();
     await this.commands.open(Number.POSITIVE_INFINITY);
-    await this.journal.recover();
+    await this.outcomes.recover();
     if (this.driver.hasOwnStorage) {
       // A machine need not store the index of a rejected command, and a start must not restore it for that.
       await this.loader.load('changedIndex');
@@ -119,7 +126,7 @@ export class MachineState implements StateMachine, StateParts {
     if (!queue.isClosed && (this.options.retainBytes ?? 0) > 0)
       commands.flushAll(this.appliedThrough).catch(() => undefined);
     queue.isClosed = true;
-    this.journal.flush();
+    this.outcomes.flush();
     this.writer.cancel();
     return queue.idle.then(async () => {
       this.journal.rotate();
@@ -210,13 +217,6 @@ export class MachineState implements StateMachine, StateParts {
     return this.isRestoring || !this.guard.mayApply(this.version);
   }
 
-  /** True once the upgrade to a release that reads recorded outcomes is final. */
-  private get recordsOutcomes(): boolean {
-    const allows = (list: readonly ConfigurationAt[]): boolean =>
-      supports(clusterVersionOf(list.at(-1)?.configuration), 'recorded-outcomes');
-    return allows(this.configurations) || allows(this.ports.log.recovered.configurations);
-  }
-
   private get isStoredBeforeJoining(): boolean {
     const { latest } = this.snapshots;
     return latest !== null && !this.guard.isMemberIn(latest.head.configurations);
@@ -254,10 +254,33 @@ export class MachineState implements StateMachine, StateParts {
 
   // Applying
 
+  /** A replay of slots that the index has needs their outcomes, to compare them with the machine's (O2). */
+  prepare(_value: Value, done: Done<void>): boolean {
+    const { commands, metadata } = this;
+    const first = Math.max(this.expectedTo, metadata.nextIndex);
+    if (first > metadata.nextIndex || !commands.isAhead(this.appliedThrough)) return true;
+    this.expectedTo = Number.POSITIVE_INFINITY;
+    const loading = commands.outcomesIn(from(first)).then(({ outcomes, end }) => {
+      this.outcomes.agreed.fillFrom(outcomes, { first, end });
+      if (metadata === this.metadata) this.expectedTo = end;
+    });
+    // An unreadable index must not stop the replay. The peers still compare its outcomes.
+    this.queue.complete(
+      loading.catch(() => undefined),
+      done,
+    );
+    return false;
+  }
+
   apply(slot: Slot, value: Value): readonly boolean[] | null {
     if (slot !== this.appliedThrough + 1)
       throw new Error(`S6: slot ${slot} applied after ${this.appliedThrough}`);
     this.guard.onApplying(slot, value);
+    // If the disk has lost the end of the log, the indexes that follow may now mean other commands.
+    if (this.lastRecoveredSlot !== null && slot > this.lastRecoveredSlot) {
+      this.lastRecoveredSlot = null;
+      this.outcomes.forgetAfter(this.machineIndex);
+    }
     if (this.unfinishedSlot === null && slot > this.slots().durableChosenThrough)
       this.journal.appendChosen(slot, value);
     this.unfinishedSlot ??= this.applier.apply(slot, value);
@@ -274,8 +297,6 @@ export class MachineState implements StateMachine, StateParts {
         cause instanceof MachineError ? cause : new MachineError(`slot ${slot} cannot be applied`, { cause }),
       );
       return null;
-    } finally {
-      this.applier.journalOutcomes();
     }
   }
 
@@ -289,11 +310,12 @@ export class MachineState implements StateMachine, StateParts {
   }
 
   private createApplier(): SlotApplier {
-    const { metadata, driver, commands, sessionIdleMs, journal, earlierIds } = this;
+    const { metadata, driver, commands, outcomes, sessionIdleMs, journal, earlierIds } = this;
     return new SlotApplier({
       metadata,
       driver,
       commands,
+      outcomes,
       sessionIdleMs,
       journal,
       earlierIds,
@@ -332,6 +354,9 @@ export class MachineState implements StateMachine, StateParts {
     this.earlierIds.push(this.metadata.ids);
     this.metadata = metadata;
     this.unfinishedSlot = null;
+    this.expectedTo = 0;
+    // The machine will get these commands again, and its program may have been corrected.
+    this.outcomes.votes.delete(from(this.machineIndex + 1));
     this.applier = this.createApplier();
   }
 }

@@ -4,13 +4,12 @@
  */
 import { bin, type Decoded, list, record, uint } from '@kvd/protocol';
 import { OUTCOME_BYTES_MAX } from '../outcome.js';
+import { type IndexRange, IndexSet, search } from './index-set.js';
 
 /** The lengths of lists and blocks are limited only by the size of their file. */
 export const UNLIMITED = 2 ** 32 - 1;
-/** A slot's record must fit into a message. Further commands are recorded as rejected, but without their Rejection. */
-const REJECTION_BYTES_PER_SLOT = 512 * 1024;
-/** The most that an offset takes when it is encoded. */
-const OFFSET_BYTES = 5;
+/** The most that the offset of a rejected command and the header of its Rejection take when they are encoded. */
+const OVERHEAD_BYTES = 16;
 
 const runCodec = record('run', {
   firstIndex: uint('index'),
@@ -33,94 +32,135 @@ export type RecordedOutcome =
 
 export const ACCEPTED: RecordedOutcome = { isRejected: false };
 
-/** About how many bytes the rejections add to a record. */
+export const rangeOf = ({ firstIndex, count }: OutcomeRun): IndexRange => ({
+  first: firstIndex,
+  end: firstIndex + count,
+});
+
+/** About how many bytes a rejected command adds to a run. */
+export const bytesOf = (rejection: Uint8Array | null): number => OVERHEAD_BYTES + (rejection?.length ?? 0);
+
 export function rejectionBytesOf(runs: readonly OutcomeRun[]): number {
   let bytes = 0;
   for (const { rejected, rejections } of runs) {
-    bytes += OFFSET_BYTES * rejected.length;
+    bytes += OVERHEAD_BYTES * rejected.length;
     for (const { outcome } of rejections) bytes += outcome.length;
   }
   return bytes;
 }
 
-interface OpenRun extends OutcomeRun {
-  count: number;
-  readonly rejected: number[];
-  readonly rejections: OutcomeRun['rejections'][number][];
+interface RejectedCommand {
+  readonly index: number;
+  readonly rejection: Uint8Array | null;
 }
 
-/** Turns the outcomes of one slot's commands, in ascending order, into runs. */
-export class RunBuilder {
-  private runs: OpenRun[] = [];
-  private bytesLeft = REJECTION_BYTES_PER_SLOT;
-
-  add(index: number, outcome: RecordedOutcome): void {
-    let run = this.runs.at(-1);
-    if (run === undefined || run.firstIndex + run.count !== index) {
-      run = { firstIndex: index, count: 0, rejected: [], rejections: [] };
-      this.runs.push(run);
-    }
-    const offset = run.count;
-    run.count += 1;
-    if (!outcome.isRejected) return;
-    run.rejected.push(offset);
-    const { rejection } = outcome;
-    if (rejection === null || rejection.length > this.bytesLeft) return;
-    this.bytesLeft -= rejection.length;
-    // A view would keep all of its buffer in memory.
-    run.rejections.push({ offset, outcome: new Uint8Array(rejection) });
-  }
-
-  /** The runs since the last call. */
-  take(): readonly OutcomeRun[] {
-    const { runs } = this;
-    this.runs = [];
-    return runs;
-  }
-}
-
-/** Finds outcomes by index. Where runs overlap, the one that was added last counts. */
+/** Finds outcomes by index. Its size and the cost of its methods grow with the rejected commands only. */
 export class OutcomeTable {
-  /** The commands from `first` to before `end`. Ascending, and not adjacent. */
-  private ranges: { readonly first: number; readonly end: number }[] = [];
-  private readonly rejected = new Map<number, Uint8Array | null>();
+  /** The commands that have an outcome here. Only this class changes it. */
+  readonly known = new IndexSet();
+  rejectionBytes = 0;
+  /** Ascending. */
+  private readonly rejected: RejectedCommand[] = [];
 
+  /** Where runs overlap, the later one counts. */
   constructor(runs: readonly OutcomeRun[] = []) {
-    for (const run of runs) this.add(run);
-  }
-
-  add({ firstIndex, count, rejected, rejections }: OutcomeRun): void {
-    const end = firstIndex + count;
-    if (firstIndex < (this.ranges.at(-1)?.end ?? 0))
-      for (let index = firstIndex; index < end; index += 1) this.rejected.delete(index);
-    for (const offset of rejected) this.rejected.set(firstIndex + offset, null);
-    for (const { offset, outcome } of rejections)
-      this.rejected.set(firstIndex + offset, new Uint8Array(outcome));
-    const before = this.ranges.filter((range) => range.end < firstIndex);
-    const after = this.ranges.filter((range) => range.first > end);
-    const touched = this.ranges.slice(before.length, this.ranges.length - after.length);
-    const merged = {
-      first: Math.min(firstIndex, touched[0]?.first ?? firstIndex),
-      end: Math.max(end, touched.at(-1)?.end ?? end),
-    };
-    this.ranges = [...before, merged, ...after];
+    this.add(runs);
   }
 
   /** Undefined if the outcome is unknown. */
   get(index: number): RecordedOutcome | undefined {
-    if (!this.ranges.some(({ first, end }) => first <= index && index < end)) return undefined;
-    const rejection = this.rejected.get(index);
-    return rejection === undefined ? ACCEPTED : { isRejected: true, rejection };
+    if (!this.known.has(index)) return undefined;
+    const found = this.rejected[this.positionOf(index)];
+    return found?.index === index ? { isRejected: true, rejection: found.rejection } : ACCEPTED;
   }
 
-  /** True if the same commands of the run are accepted and rejected here. */
-  has({ firstIndex, count, rejected }: OutcomeRun): boolean {
-    let next = 0;
-    for (let offset = 0; offset < count; offset += 1) {
-      const isRejected = rejected[next] === offset;
-      if (isRejected) next += 1;
-      if (this.get(firstIndex + offset)?.isRejected !== isRejected) return false;
+  /** Gives all commands of the range this outcome. */
+  set(range: IndexRange, outcome: RecordedOutcome): void {
+    const rejected: RejectedCommand[] = [];
+    if (outcome.isRejected)
+      for (let index = range.first; index < range.end; index += 1)
+        rejected.push({ index, rejection: outcome.rejection });
+    this.replace(range, rejected);
+  }
+
+  add(runs: readonly OutcomeRun[]): void {
+    for (const run of runs) {
+      // A view would keep all of its buffer in memory.
+      const rejections = new Map(
+        run.rejections.map(({ offset, outcome }) => [offset, new Uint8Array(outcome)]),
+      );
+      this.replace(
+        rangeOf(run),
+        run.rejected.map((offset) => ({
+          index: run.firstIndex + offset,
+          rejection: rejections.get(offset) ?? null,
+        })),
+      );
     }
-    return true;
+  }
+
+  /** Takes from the other table those outcomes of the range that this one lacks, and returns them. */
+  fillFrom(other: OutcomeTable, range: IndexRange): readonly OutcomeRun[] {
+    const runs = this.known.gapsIn(range).flatMap((gap) => other.runsIn(gap));
+    this.add(runs);
+    return runs;
+  }
+
+  delete(range: IndexRange): void {
+    this.known.delete(range);
+    const start = this.positionOf(range.first);
+    for (const { rejection } of this.rejected.splice(start, this.positionOf(range.end) - start))
+      this.rejectionBytes -= bytesOf(rejection);
+  }
+
+  runsIn(range: IndexRange): readonly OutcomeRun[] {
+    return this.known.rangesIn(range).map(({ first, end }) => {
+      const rejected = this.rejectedIn({ first, end });
+      return {
+        firstIndex: first,
+        count: end - first,
+        rejected: rejected.map(({ index }) => index - first),
+        rejections: rejected.flatMap(({ index, rejection }) =>
+          rejection === null ? [] : { offset: index - first, outcome: rejection },
+        ),
+      };
+    });
+  }
+
+  /** The indexes in the range at which an outcome may differ from the one before. */
+  boundsIn(range: IndexRange): readonly number[] {
+    return [
+      ...this.known.rangesIn(range).flatMap(({ first, end }) => [first, end]),
+      ...this.rejectedIn(range).flatMap(({ index }) => [index, index + 1]),
+    ];
+  }
+
+  /** Shortens the range, so that it ends with the rejection that reaches this many bytes. */
+  limit(range: IndexRange, bytesMax: number): IndexRange {
+    let bytes = 0;
+    for (let at = this.positionOf(range.first); at < this.rejected.length; at += 1) {
+      const { index, rejection } = this.rejected[at] as RejectedCommand;
+      if (index >= range.end) break;
+      bytes += bytesOf(rejection);
+      if (bytes >= bytesMax) return { first: range.first, end: index + 1 };
+    }
+    return range;
+  }
+
+  private replace(range: IndexRange, rejected: readonly RejectedCommand[]): void {
+    if (range.first < this.known.end) this.delete(range);
+    this.known.add(range);
+    if (rejected.length === 0) return;
+    const later = this.rejected.splice(this.positionOf(range.first));
+    for (const each of rejected) this.rejectionBytes += bytesOf(each.rejection);
+    for (const each of [...rejected, ...later]) this.rejected.push(each);
+  }
+
+  private rejectedIn({ first, end }: IndexRange): readonly RejectedCommand[] {
+    return this.rejected.slice(this.positionOf(first), this.positionOf(end));
+  }
+
+  private positionOf(index: number): number {
+    return search(this.rejected, (each) => each.index >= index);
   }
 }

@@ -13,7 +13,12 @@ import type { CommandIndex } from './command-index.js';
 import { fingerprintOf, type IdRecord, type IdTable, isSameCommand } from './id-table.js';
 import type { MachineDriver } from './machine-driver.js';
 import type { Metadata } from './metadata.js';
-import { ACCEPTED, type OutcomeRun, type RecordedOutcome, RunBuilder } from './outcome-runs.js';
+import type { OutcomeLedger } from './outcome-ledger.js';
+import { ACCEPTED, bytesOf, type OutcomeRun } from './outcome-runs.js';
+
+/** A slot's record must fit into a message. Further commands are recorded as rejected, but without their Rejection. */
+const REJECTION_BYTES_PER_SLOT = 512 * 1024;
+const NO_OUTCOMES: readonly OutcomeRun[] = [];
 
 /** Receives the outcome of the command at this position of a group, before the next command is applied. */
 export type OutcomeListener = (position: number, outcome: Outcome) => void;
@@ -22,9 +27,10 @@ export interface SlotApplierDependencies {
   readonly metadata: Metadata;
   readonly driver: MachineDriver;
   readonly commands: Pick<CommandIndex, 'add'>;
+  readonly outcomes: Pick<OutcomeLedger, 'record' | 'flush'>;
   readonly sessionIdleMs: number;
   /** Where the outcomes are of commands that the machine has, but the metadata does not. */
-  readonly journal: Pick<ApplyJournal, 'appendIdOutcomes' | 'appendRuns' | 'flush' | 'recovered'>;
+  readonly journal: Pick<ApplyJournal, 'appendIdOutcomes' | 'recovered'>;
   readonly earlierIds: IdTable[];
   /** Returns null unless this process waits for the group. */
   readonly listenerOf: (group: Group) => OutcomeListener | null;
@@ -41,13 +47,13 @@ export interface SlotApplierDependencies {
 type Interruption = 'pause' | 'begin-transaction' | 'end-transaction';
 
 export class SlotApplier {
-  /** What the command index needs to know of the current slot: how many commands it had so far, which were applied, and with what outcome. */
+  /** What the command index needs to know of the current slot: how many commands it had so far and which were applied. */
   private position = 0;
   private skipped: number[] = [];
   private appliedBytes = 0;
-  private outcomes: OutcomeRun[] = [];
+  private rejectionBytes = 0;
+  private rejectedCommands = 0;
   /** The outcomes that the journal does not have yet. */
-  private runs = new RunBuilder();
   private idOutcomes: IdOutcome[] = [];
   private isInTransaction = false;
 
@@ -61,8 +67,8 @@ export class SlotApplier {
     this.position = 0;
     this.skipped = [];
     this.appliedBytes = 0;
-    this.outcomes = [];
-    this.runs = new RunBuilder();
+    this.rejectionBytes = 0;
+    this.rejectedCommands = 0;
     const results: boolean[] = [];
     const batch = value.type === 'batch' ? decodeBatch(value.bytes) : null;
     // The batch of a superseded leader has no effect (S6).
@@ -71,7 +77,6 @@ export class SlotApplier {
       for (const step of steps)
         if ((step === 'begin-transaction' ? this.runTransaction(steps) : step) === 'pause') yield;
     }
-    this.journalOutcomes();
     if (value.type === 'configuration')
       head.configurations = addConfiguration(head.configurations, slot, value.configuration);
     head.configurations = trimConfigurations(head.configurations, slot);
@@ -80,18 +85,12 @@ export class SlotApplier {
     const { index: lastIndex, timeMs, version } = head;
     if (value.type === 'batch' && lastIndex >= firstIndex)
       commands.add(
-        { slot, firstIndex, lastIndex, timeMs, version, skipped: this.skipped, outcomes: this.outcomes },
+        { slot, firstIndex, lastIndex, timeMs, version, skipped: this.skipped, outcomes: NO_OUTCOMES },
         this.appliedBytes,
+        this.rejectionBytes + this.rejectedCommands * bytesOf(null),
         value.bytes,
       );
     return results;
-  }
-
-  /** Called at the end of a slot, and by the owner after a pause or a failure, before any caller learns an outcome. */
-  journalOutcomes(): void {
-    const runs = this.runs.take();
-    this.deps.journal.appendRuns(runs);
-    this.outcomes.push(...runs);
   }
 
   private *applyBatch(slot: Slot, batch: Batch, results: boolean[]): Generator<Interruption, undefined> {
@@ -136,8 +135,7 @@ export class SlotApplier {
     const applyCommands = (): void => {
       next = steps.next().value;
       this.journalIdOutcomes();
-      this.journalOutcomes();
-      if (driver.hasOwnStorage) this.deps.journal.flush();
+      if (driver.hasOwnStorage) this.deps.outcomes.flush();
     };
     this.isInTransaction = true;
     try {
@@ -145,7 +143,6 @@ export class SlotApplier {
       return next;
     } catch (error) {
       metadata.head.index = index;
-      this.runs = new RunBuilder();
       throw error;
     } finally {
       this.isInTransaction = false;
@@ -187,14 +184,20 @@ export class SlotApplier {
     return outcome;
   }
 
-  /** Notes the outcome of the last command. `encoded` is what a retry of its id gets. */
+  /**
+   * Notes the outcome of the last command. `encoded` is what a retry of its id gets. A command whose result could not be stored
+   * has failed for its caller, but was accepted.
+   */
   private record(outcome: Outcome, encoded: Uint8Array | null): void {
-    const { index } = this.deps.metadata.head;
-    const recorded =
-      outcome.type === 'missing'
-        ? this.deps.journal.recovered.outcomes.get(index)
-        : recordOf(outcome, encoded);
-    if (recorded !== undefined) this.runs.add(index, recorded);
+    const { outcomes, metadata } = this.deps;
+    const { index } = metadata.head;
+    if (outcome.type === 'missing') return outcomes.record(index, undefined);
+    if (outcome.type !== 'failed' || outcome.code !== 'KVD_REJECTED') return outcomes.record(index, ACCEPTED);
+    const fits = encoded !== null && this.rejectionBytes + encoded.length <= REJECTION_BYTES_PER_SLOT;
+    this.rejectedCommands += 1;
+    if (fits) this.rejectionBytes += encoded.length;
+    // A view would keep all of its buffer in memory.
+    outcomes.record(index, { isRejected: true, rejection: fits ? new Uint8Array(encoded) : null });
   }
 
   private execute({ bytes }: EncodedCommand): Outcome {
@@ -277,12 +280,6 @@ export class SlotApplier {
     this.deps.onVersion?.(entry.version);
     return true;
   }
-}
-
-/** A command whose result could not be stored has failed for its caller, but was accepted. */
-function recordOf(outcome: Outcome, encoded: Uint8Array | null): RecordedOutcome {
-  const isRejected = outcome.type === 'failed' && outcome.code === 'KVD_REJECTED';
-  return isRejected ? { isRejected, rejection: encoded } : ACCEPTED;
 }
 
 export function outcomeOfRetry({ id, bytes }: EncodedCommand, earlier: IdRecord): Outcome {

@@ -26,8 +26,8 @@ export class SnapshotLoader {
   hasDiverged = false;
   /** True if that snapshot also ends the history before it. */
   hasLogDiverged = false;
-  /** The last command after which the machine is known not to have diverged. */
-  agreedIndex = 0;
+  /** The recorded outcomes after this index may be those of the machine that has diverged. */
+  trustedThrough = 0;
 
   constructor(
     private readonly parts: StateParts,
@@ -122,10 +122,10 @@ export class SnapshotLoader {
   }
 
   private async commit(draft: DraftFile): Promise<void> {
-    const { driver, journal, commands, snapshots } = this.parts;
+    const { driver, outcomes, commands, snapshots } = this.parts;
     // After a crash, the peer's metadata must not seem to confirm a machine that has diverged.
-    if (this.hasDiverged) await Promise.all([driver.discard(), journal.clear()]);
-    if (this.hasDiverged && !this.hasLogDiverged) await commands.forgetOutcomesAfter(this.agreedIndex);
+    if (this.hasDiverged) await Promise.all([driver.discard(), outcomes.discard(this.trustedThrough)]);
+    if (this.hasDiverged && !this.hasLogDiverged) await commands.forgetOutcomesAfter(this.trustedThrough);
     await (this.hasLogDiverged ? commands.clear() : commands.flushAll(this.parts.appliedThrough));
     await snapshots.commit(draft);
   }

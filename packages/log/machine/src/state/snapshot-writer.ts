@@ -30,7 +30,7 @@ export class SnapshotWriter {
   ) {}
 
   capture(metadata: Metadata): void {
-    const { driver, commands, journal, schedule, snapshots, queue } = this.parts;
+    const { driver, commands, outcomes, schedule, snapshots, queue } = this.parts;
     const { index, version, preparedSlot } = metadata.head;
     schedule.restart(snapshots.slot < preparedSlot);
     commands.endPage();
@@ -44,7 +44,7 @@ export class SnapshotWriter {
         head: { ...metadata.head },
         blocks: queue.untilCanceled(encodeSnapshot(captureMetadata(metadata), machineBlocks), generation),
         machineBlocks,
-        journalPosition: journal.rotate(),
+        journalPosition: outcomes.rotate(index),
       };
     } catch (error) {
       this.onFailure(error);
@@ -75,6 +75,8 @@ export class SnapshotWriter {
   private async write(captured: CapturedSnapshot, generation: number): Promise<void> {
     const { commands, journal, guard, snapshots, queue } = this.parts;
     try {
+      // Otherwise nearly every file of the index would have to be written again, for its last outcomes.
+      await this.parts.settleOutcomes(captured.head.index);
       await commands.flush(captured.head.slot);
       const { name, bytes } = await snapshots.write(captured.blocks, () => queue.checkWanted(generation));
       snapshots.onStored(name, captured.head, bytes);

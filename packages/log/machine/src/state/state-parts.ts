@@ -4,6 +4,7 @@ import type { MachinePorts } from '../ports.js';
 import type { ApplyJournal } from './apply-journal.js';
 import type { CommandIndex } from './command-index.js';
 import type { MachineDriver } from './machine-driver.js';
+import type { OutcomeLedger } from './outcome-ledger.js';
 import type { ReplayGuard } from './replay-guard.js';
 import type { SnapshotQueue } from './snapshot-queue.js';
 import type { SnapshotSchedule } from './snapshot-schedule.js';
@@ -15,6 +16,9 @@ export interface StateParts {
   readonly driver: MachineDriver;
   readonly commands: CommandIndex;
   readonly journal: ApplyJournal;
+  readonly outcomes: OutcomeLedger;
+  /** Waits briefly for the outcomes through this index to be agreed. */
+  readonly settleOutcomes: (index: number) => Promise<void>;
   readonly guard: ReplayGuard;
   readonly schedule: SnapshotSchedule;
   readonly snapshots: SnapshotStore;

@@ -63,7 +63,7 @@ async function printEntries(
   from: number | undefined,
 ): Promise<KvdError | null> {
   try {
-    for await (const entry of storedEntries({ ...source, from }))
+    for await (const entry of storedEntries({ ...source, from, unknownOutcomes: true }))
       await out.write(`${out.format === 'json' ? jsonOf(entry) : entryText(entry)}\n`);
     return null;
   } catch (error) {

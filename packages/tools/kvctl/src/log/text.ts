@@ -1,6 +1,6 @@
 /** Formats what kvctl finds in the files of kvd/log. No I/O. */
 import { isUint8Array } from 'node:util/types';
-import type { LogEntry, LogInspection } from '@kvd/log-library';
+import type { LogInspection, UncertainLogEntry } from '@kvd/log-library';
 import { escapedJson, printable } from '../io/bytes.js';
 import { timeOf } from '../io/entries.js';
 import { fieldsTable } from '../io/fitted-table.js';
@@ -17,7 +17,7 @@ export function damageLines({ damage }: LogInspection): string[] {
   return damage.map((each) => `DAMAGED: ${each}`);
 }
 
-export function entryText({ index, timeMs, version, command, id, rejected }: LogEntry): string {
+export function entryText({ index, timeMs, version, command, id, rejected }: UncertainLogEntry): string {
   return [
     index,
     timeOf(timeMs),

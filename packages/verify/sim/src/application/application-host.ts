@@ -52,10 +52,26 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
       commands,
       hasHash: !this.hasHashOutage('absent') || !this.disk.memory.texts.has('state-contested'),
       isHashFailing: () => this.hasHashOutage('throws'),
+      acceptsWrongly: (index) => this.acceptsWrongly(index),
       guard: (run) => world.guard(run),
       perform: (work) => this.perform(processNumber, work),
     });
     return this.machine;
+  }
+
+  private acceptsWrongly(index: number): boolean {
+    const { plan, clock, commands } = this.world;
+    const fault = plan.wrongOutcome;
+    if (fault?.replica !== this.id || clock.nowMs < fault.fromMs || commands.wrongOutcome !== null)
+      return false;
+    // A replica replays its log before it is up.
+    if (clock.nowMs >= plan.faultsEndMs || fault.isInReplay === this.isUp) return false;
+    commands.wrongOutcome = { who: this.name, index };
+    return true;
+  }
+
+  protected override get mayLoseUnsynced(): boolean {
+    return this.world.plan.wrongOutcome === undefined;
   }
 
   private hasHashOutage(kind: HashOutage['kind']): boolean {
@@ -120,7 +136,7 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
   protected override onDiverged(isOverruled: boolean): void {
     const { plan, corruption } = this.world;
     if (isOverruled) corruption.onOverruled(this);
-    if (plan.faults.some(({ kind }) => kind === 'diverge')) return;
+    if (plan.faults.some(({ kind }) => kind === 'diverge') || this.machine?.hasWrongOutcome === true) return;
     throw safety(
       'false-alarm',
       `${this.name} reports a divergence, although all replicas have the same state`,
@@ -137,6 +153,8 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
       protocol: { chain },
     } = this.world;
     const { upgradesTo } = checks.application;
+    if (error.code === 'KVD_MACHINE_FAILED' && this.world.commands.mayBeWrong(this.name, error.index ?? 0))
+      return true;
     if (error.code !== 'KVD_MACHINE_FAILED' || upgradesTo === undefined) return false;
     // A new version waits for all members, but for no other replica. The first version of a cluster waits for none.
     const isMember = chain.members.some(({ incarnation }) => incarnation === this.identity?.incarnation);

@@ -9,6 +9,7 @@ import type { MembersRequest, Response } from '@kvd/store-protocol';
 import { asViolation, liveness } from '../checkers/violation.js';
 import { LogWorld, type RunOptions } from '../run/log-world.js';
 import { ApplicationHost } from './application-host.js';
+import { Archiver } from './archiver.js';
 import type { Checks } from './checked-machine.js';
 import { CommandChecker } from './command-checker.js';
 import { CorruptionChecker, isCopy } from './corruption-checker.js';
@@ -29,6 +30,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
   readonly history: HistoryChecker = new HistoryChecker(this);
   private readonly workload: Workload;
   private readonly readers: Readers;
+  private readonly archiver: Archiver;
   private readonly time: TimeChecker;
   private readonly pendingWork: (() => Promise<void>)[] = [];
   /** The replicas that have answered since the faults ended. */
@@ -48,6 +50,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     this.corruption = new CorruptionChecker(this, checks.reference);
     this.workload = new Workload(this);
     this.readers = new Readers(this, () => this.convergence.dataMembers);
+    this.archiver = new Archiver(this, () => this.convergence.dataMembers);
     this.time = new TimeChecker(this);
   }
 
@@ -59,6 +62,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     this.startHosts();
     this.workload.start();
     this.readers.start();
+    this.archiver.poll();
     this.time.start();
     this.startFaults();
     this.checkBounds();
@@ -79,6 +83,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     if (this.whyNotRecovered !== '' && !this.corruption.lacksMajority)
       this.violation ??= liveness('recovery', `long after the last fault, ${this.whyNotRecovered}`);
     for (const { machine } of this.convergence.dataMembers) this.guard(() => machine?.checked.checkState());
+    if (this.violation === null) this.betweenEvents(() => this.archiver.check());
     for (const { machine } of this.hosts) if (machine !== null) this.betweenEvents(() => machine.dispose());
     await this.finishWork();
   }
@@ -165,6 +170,8 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     const { reference } = this.checks;
     if (pendingChange !== '') return pendingChange;
     if (this.statesDiffer) return 'a replica goes on with a state whose hash differs';
+    if (dataMembers.some(({ machine }) => machine?.hasWrongOutcome === true))
+      return 'a replica goes on after a wrong outcome';
     for (const host of dataMembers) {
       if (!this.responsive.has(host) || this.workload.hasPendingCalls(host))
         return `${host.name} does not respond`;

@@ -37,6 +37,8 @@ export class CommandChecker {
   /** The highest index that a caller has seen. A read that begins now must see it too. */
   observedIndex = 0;
   readonly restores: Restore[] = [];
+  /** The command to which a fault has given a wrong outcome. That replica's callers and readers may get it. */
+  wrongOutcome: { readonly who: string; readonly index: number } | null = null;
   private readonly commands: TrackedCommand[] = [];
   /** The number of the last command that was applied, for each submitting process. */
   private readonly lastNumbers = new Map<string, number>();
@@ -46,6 +48,10 @@ export class CommandChecker {
 
   get appliedVersion(): number {
     return this.reference.commands.at(-1)?.context.version ?? 0;
+  }
+
+  mayBeWrong(who: string, index: number): boolean {
+    return this.wrongOutcome?.who === who && this.wrongOutcome.index === index;
   }
 
   /** Commands must be tracked in the order of their first submission. */
@@ -111,7 +117,11 @@ export class CommandChecker {
     if (index === null)
       throw safety('exactly-once', `${who} acknowledged command ${number}, which was not applied`);
     const expected = this.reference.at(index).outcome;
-    if (outcome !== null && !isDeepStrictEqual(asStored(outcome), asStored(expected)))
+    if (
+      outcome !== null &&
+      !this.mayBeWrong(who, index) &&
+      !isDeepStrictEqual(asStored(outcome), asStored(expected))
+    )
       throw safety(
         'answers',
         `${who} answered ${showOutcome(outcome)} for index ${index}, not ${showOutcome(expected)}`,

@@ -75,7 +75,8 @@ export class HistoryChecker {
     const { replica } = host;
     for (let next = 1; replica !== null;) {
       try {
-        for await (const { index } of replica.entries({ from: next, follow: false })) next = index + 1;
+        for await (const { index } of replica.entries({ from: next, follow: false, unknownOutcomes: true }))
+          next = index + 1;
         return;
       } catch (error) {
         if (!(error instanceof KvdError) || error.code === 'KVD_CLOSED') return;

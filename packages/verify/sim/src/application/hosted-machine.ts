@@ -30,6 +30,8 @@ export interface HostingProcess {
   /** False if this process's program lacks the application's hash(). */
   readonly hasHash: boolean;
   isHashFailing(): boolean;
+  /** True if the machine is to accept this command, which it has rejected. */
+  acceptsWrongly(index: number): boolean;
   guard(run: () => void): void;
   /** Runs `work` between two events, a little later. Never settles if the process ends first, or the work fails. */
   perform<T>(work: () => Promise<T>): Promise<T>;
@@ -43,6 +45,8 @@ export class HostedMachine implements Machine<NumberedCommand> {
   readonly upgrade?: (position: StatePosition) => void;
   readonly hash?: (position: StatePosition) => string | undefined;
   readonly nextTimer?: () => Timer<NumberedCommand> | undefined;
+  /** True from a wrong outcome until the next restore. */
+  hasWrongOutcome = false;
   private wasAskedForIndex = false;
   private readonly unreadSnapshots = new Set<() => Promise<Buffer>>();
 
@@ -117,8 +121,10 @@ export class HostedMachine implements Machine<NumberedCommand> {
       process.commands.onApply(process.name, command, context);
       outcome = this.checked.apply(context.index);
     });
-    if (outcome.type === 'rejected') throw new Rejection(outcome.message);
-    return outcome.value;
+    if (outcome.type === 'returned') return outcome.value;
+    if (!process.acceptsWrongly(context.index)) throw new Rejection(outcome.message);
+    this.hasWrongOutcome = true;
+    return undefined;
   }
 
   /** A machine with storage of its own need not store the index of a rejected command, and is not restored for that. */
@@ -173,6 +179,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
     });
     process.storage.delete(RESTORING);
     this.isCorrupt = snapshot[0] === 1;
+    this.hasWrongOutcome = false;
   }
 
   /** A simulated crash closes no real file. Reading a snapshot to its end does. */

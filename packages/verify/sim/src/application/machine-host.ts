@@ -34,6 +34,10 @@ export abstract class MachineHost<Context extends LogContext, Command> extends L
     return {};
   }
 
+  protected get mayLoseUnsynced(): boolean {
+    return true;
+  }
+
   protected onStarted(_replica: MachineReplica<Command>): void {}
 
   protected onApplying(_slot: Slot, _value: Value): void {}
@@ -151,7 +155,7 @@ export abstract class MachineHost<Context extends LogContext, Command> extends L
   }
 
   protected override onProcessEnded(): void {
-    if (this.random.chance(0.3)) this.files?.loseUnsynced();
+    if (this.random.chance(0.3) && this.mayLoseUnsynced) this.files?.loseUnsynced();
     this.replica = null;
     this.files = null;
     super.onProcessEnded();

@@ -20,6 +20,8 @@ const FAULTS_END_MS = 6_000;
 const RECOVERY_MS_MAX = 90_000;
 /** No run has this many bytes of commands. */
 export const RETAINS_ALL_BYTES = 1_000_000;
+/** The default of a replica. */
+export const SESSION_IDLE_MS = 7_200_000;
 const DAY_MS = 86_400_000;
 const DISK_DAMAGE: readonly Fault['kind'][] = [
   'flip-bit',
@@ -43,6 +45,11 @@ export interface ApplicationPlan extends Plan {
   readonly retainingReplica?: number;
   /** While a replica's hash() throws, or is missing from the program of a process that starts with a disputed state. */
   readonly hashOutages?: readonly HashOutage[];
+  /**
+   * After this time, the replica's machine once accepts a command that it should reject: a new one, or with `isInReplay`
+   * one that it has rejected before a restart. No disk loses anything in such a run.
+   */
+  readonly wrongOutcome?: { readonly replica: number; readonly fromMs: number; readonly isInReplay: boolean };
 }
 
 export interface HashOutage {
@@ -59,8 +66,15 @@ export function applicationPlan(
   const random = new Random(seed, 'plan');
   const hasRemovedMember = upgradesTo !== undefined && seed % 5 === 0;
   const hasContestedState = upgradesTo === undefined && seed % 10 === 9;
+  const hasWrongOutcome = upgradesTo === undefined && seed % 10 === 5;
+  const isInReplay = hasWrongOutcome && !usesStorage && seed % 40 === 15;
+  const size = isInReplay ? 1 : 3;
   const shape: PlanShape = {
-    ...drawShape(random, hasRemovedMember || hasContestedState ? 3 : random.pick(SIZES), random),
+    ...drawShape(
+      random,
+      hasRemovedMember || hasContestedState || hasWrongOutcome ? size : random.pick(SIZES),
+      random,
+    ),
     tickMs: 75,
     heartbeatMs: 150,
     electionTimeoutMs: random.pick([450, 600]),
@@ -75,6 +89,7 @@ export function applicationPlan(
   const faultRandom = new FaultRandom(seed, 'faults', shape);
   const base = { ...shape, seed, scenario: 'application', operations: [], ...drawSettings(seed) };
   if (hasRemovedMember) return withRemovedMember(base, faultRandom);
+  if (hasWrongOutcome) return withWrongOutcome(base, faultRandom, isInReplay);
   if (hasContestedState) return withContestedState(base, faultRandom);
   if (upgradesTo === undefined && seed % 10 === 7) return withBitRot(base, faultRandom);
   if (upgradesTo === undefined && seed % 10 === 3) return withMixedRetention(base, faultRandom);
@@ -100,7 +115,7 @@ function drawSettings(
   const random = new Random(seed, 'settings');
   return {
     suspendProbability: random.pick([0, 0, 0.2]),
-    sessionIdleMs: random.pick([300, 600, 7_200_000]),
+    sessionIdleMs: random.pick([300, 600, SESSION_IDLE_MS]),
     retainBytes: random.pick([0, 0, 300, RETAINS_ALL_BYTES]),
     scrubIntervalMs: random.pick([1000, DAY_MS]),
   };
@@ -183,6 +198,29 @@ function withContestedState(
     newProgramMs: [],
     hashOutages,
     faults: sortedByTime([...faults, ...restarts]),
+  };
+}
+
+/** One machine gives a wrong outcome. In a cluster, the replica that has to decide may be cut off at that moment. */
+function withWrongOutcome(
+  base: Omit<ApplicationPlan, 'faults' | 'newProgramMs'>,
+  random: FaultRandom,
+  isInReplay: boolean,
+): ApplicationPlan {
+  const fromMs = random.between(2000, 4000);
+  const replica = random.initialMember();
+  const absence = isolate((replica % 3) + 1, random.between(1000, 2500), fromMs - random.between(0, 500));
+  const restart: Fault = { kind: 'stop', replica, downMs: 1, atMs: fromMs };
+  const clusterFaults = random.chance(0.5) ? [absence] : [];
+  return {
+    ...base,
+    snapshotSlots: isInReplay || clusterFaults.length > 0 ? 10_000 : random.pick([4, 16, 10_000]),
+    retainBytes: RETAINS_ALL_BYTES,
+    sessionIdleMs: SESSION_IDLE_MS,
+    suspendProbability: 0,
+    newProgramMs: [],
+    wrongOutcome: { replica, fromMs, isInReplay },
+    faults: isInReplay ? [restart] : clusterFaults,
   };
 }
 

@@ -3,7 +3,7 @@
  * replica whenever it loses its own.
  */
 import { isDeepStrictEqual } from 'node:util';
-import { decodeValue, type LogEntry } from '@kvd/machine';
+import { decodeValue, type UncertainLogEntry } from '@kvd/machine';
 import { KvdError } from '@kvd/protocol';
 import { isDamage, StoreError } from '@kvd/storage';
 import { safety } from '../checkers/violation.js';
@@ -75,7 +75,9 @@ export class Readers {
     const { replica } = host;
     if (replica === null) return;
     try {
-      for await (const entry of replica.entries({ from: reader.next, signal })) {
+      // Only a fault of a disk or a process can lose an outcome.
+      const unknownOutcomes = this.world.plan.wrongOutcome === undefined;
+      for await (const entry of replica.entries({ from: reader.next, signal, unknownOutcomes })) {
         if (signal.aborted) return;
         this.world.guard(() => this.checkEntry(host.name, reader.next, entry));
         reader.next += 1;
@@ -90,7 +92,7 @@ export class Readers {
   private checkEntry(
     who: string,
     index: number,
-    { command, id: _id, rejected, ...context }: LogEntry<NumberedCommand>,
+    { command, id: _id, rejected, ...context }: UncertainLogEntry<NumberedCommand>,
   ): void {
     const expected = this.world.checks.reference.at(index);
     if (!isDeepStrictEqual([context, command[1]], [expected.context, decodeValue(expected.bytes)]))
@@ -98,6 +100,7 @@ export class Readers {
         'entries',
         `a reader at ${who} got ${show({ ...context, command })} in place of index ${index}`,
       );
+    if (this.world.commands.mayBeWrong(who, index)) return;
     if (rejected !== undefined && rejected !== (expected.outcome.type === 'rejected'))
       throw safety('entries', `a reader at ${who} got rejected: ${rejected} for index ${index}`);
   }

@@ -1,0 +1,82 @@
+/** A set of the indexes of commands, stored as ranges. */
+
+/** The indexes from `first` up to, but not including, `end`. */
+export interface IndexRange {
+  readonly first: number;
+  readonly end: number;
+}
+
+export const from = (first: number): IndexRange => ({ first, end: Number.POSITIVE_INFINITY });
+export const through = (last: number): IndexRange => ({ first: 0, end: last + 1 });
+export const ALL = from(0);
+
+/** The position of the first item for which `isLater` holds. It must hold for all that follow. */
+export function search<T>(items: readonly T[], isLater: (item: T) => boolean): number {
+  let [low, high] = [0, items.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (isLater(items[middle] as T)) high = middle;
+    else low = middle + 1;
+  }
+  return low;
+}
+
+export class IndexSet {
+  /** Ascending, and not adjacent. */
+  private readonly ranges: { readonly first: number; end: number }[] = [];
+
+  /** One more than the highest index, or 0. */
+  get end(): number {
+    return this.ranges.at(-1)?.end ?? 0;
+  }
+
+  has(index: number): boolean {
+    if (index >= this.end) return false;
+    return (this.ranges[search(this.ranges, ({ end }) => end > index)] as IndexRange).first <= index;
+  }
+
+  add({ first, end }: IndexRange): void {
+    const { ranges } = this;
+    const last = ranges.at(-1);
+    if (first >= end) return;
+    if (last?.end === first) return void (last.end = end);
+    const start = search(ranges, (range) => range.end >= first);
+    const touched = ranges.splice(start, search(ranges, (range) => range.first > end) - start);
+    ranges.splice(start, 0, {
+      first: Math.min(first, touched[0]?.first ?? first),
+      end: Math.max(end, touched.at(-1)?.end ?? end),
+    });
+  }
+
+  delete({ first, end }: IndexRange): void {
+    const { ranges } = this;
+    if (first >= end) return;
+    const start = search(ranges, (range) => range.end > first);
+    const touched = ranges.splice(start, search(ranges, (range) => range.first >= end) - start);
+    this.add({ first: touched[0]?.first ?? first, end: first });
+    this.add({ first: end, end: touched.at(-1)?.end ?? end });
+  }
+
+  /** The parts of the range that the set has. */
+  rangesIn({ first, end }: IndexRange): readonly IndexRange[] {
+    const { ranges } = this;
+    if (first >= end) return [];
+    return ranges
+      .slice(
+        search(ranges, (range) => range.end > first),
+        search(ranges, (range) => range.first >= end),
+      )
+      .map((range) => ({ first: Math.max(first, range.first), end: Math.min(end, range.end) }));
+  }
+
+  /** The parts of the range that the set lacks. */
+  gapsIn(range: IndexRange): readonly IndexRange[] {
+    const gaps: IndexRange[] = [];
+    let { first } = range;
+    for (const next of [...this.rangesIn(range), { first: range.end, end: range.end }]) {
+      if (first < next.first) gaps.push({ first, end: next.first });
+      first = next.end;
+    }
+    return gaps;
+  }
+}

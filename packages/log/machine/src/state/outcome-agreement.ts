@@ -1,0 +1,298 @@
+/**
+ * Compares this replica's outcomes with those of the voters, off the path of a command (MACHINE.md, "Outcomes").
+ *
+ * On every tick, a voter announces its new votes. That decides nearly all commands. For the others, and for commands of which
+ * this replica has no outcome, it asks its peers. A difference goes to the log as a divergence (S12).
+ *
+ * Below the capability `agreed-outcomes`, a replica's own vote decides, because the previous release does not vote.
+ */
+import type { LogHandle } from '@kvd/log-core';
+import { type Identity, majorityOf, type Member, type ReplicaId } from '@kvd/paxos';
+import { supports } from '@kvd/protocol';
+import type { Message } from '../wire.js';
+import { ALL, from, type IndexRange, IndexSet, through } from './index-set.js';
+import type { MachineState } from './machine-state.js';
+import { OutcomeTable } from './outcome-runs.js';
+import { tally, type Voter } from './outcome-voting.js';
+import { PeerInquiry } from './peer-inquiry.js';
+
+/** Snapshots, archivers and close() wait this long after a command for its outcome to be agreed. After half of it, the peers are asked. */
+const AGREEMENT_MS = 600;
+const RETRY_MS = 500;
+const RECOUNT_MS = 1_000;
+/** The most bytes of rejections in one list of a message. Beyond that size, votes on truncated commands are also dropped. */
+const REJECTION_BYTES_MAX = 512 * 1024;
+
+interface PeerVotes extends Voter {
+  readonly answered: IndexSet;
+  isCopy: boolean;
+}
+
+interface Search {
+  readonly inquiry: PeerInquiry;
+  /** True if a peer has an outcome that is not agreed yet, so that a later answer may have more. */
+  isUndecided: boolean;
+}
+
+interface Waiter {
+  readonly isDone: () => boolean;
+  readonly resolve: () => void;
+}
+
+export class OutcomeAgreement {
+  private readonly peers = new Map<ReplicaId, PeerVotes>();
+  private searches: Search[] = [];
+  private waiters: Waiter[] = [];
+  /** The last command at each of the ticks of the last AGREEMENT_MS, the oldest first. */
+  private readonly recentIndexes = [0];
+  private contestedIndex: number | null = null;
+  private ticks = 0;
+  private isClosed = false;
+
+  constructor(
+    private readonly log: LogHandle,
+    private readonly state: MachineState,
+  ) {}
+
+  /** True unless the outcome of this command, or of an earlier one, may be agreed in a moment. */
+  isSettled(index: number): boolean {
+    const { log, voters } = this;
+    const recent = { first: (this.recentIndexes[0] as number) + 1, end: index + 1 };
+    if (this.isClosed || this.state.outcomes.votes.known.rangesIn(recent).length === 0) return true;
+    const isUp = ({ replicaId: id }: Member): boolean =>
+      id === log.identity.replicaId || log.peers.versionOf(id) !== null;
+    return voters.filter(isUp).length < majorityOf(voters.length);
+  }
+
+  /** Resolves when isSettled() holds, which takes at most AGREEMENT_MS for a command that is applied. */
+  settle(index: number): Promise<void> {
+    return this.until(() => this.isSettled(index));
+  }
+
+  /** Asks the peers for outcomes that this replica lacks. Resolves when no connected one may have more, or after `waitMs`. */
+  lookUp(range: IndexRange, waitMs: number): Promise<void> {
+    const { agreed, votes, missing } = this.state.outcomes;
+    for (const gap of agreed.known.gapsIn(range))
+      for (const each of votes.known.gapsIn(gap)) missing.add(each);
+    if (this.decidesAlone) return Promise.resolve();
+    this.ask();
+    const deadline = this.ticks + this.log.toTicks(waitMs);
+    const mayBeAnswered = (): boolean =>
+      this.searchesIn(range).some(({ inquiry, isUndecided }) => inquiry.mayBeAnswered || isUndecided);
+    return this.until(
+      () => this.ticks >= deadline || missing.rangesIn(range).length === 0 || !mayBeAnswered(),
+    );
+  }
+
+  /** Called in each pass of the main loop. A replica that starts must not serve a state that was overruled. */
+  pump(): void {
+    if (this.decidesAlone || !this.log.serving.isConfirmed) this.count();
+    if (this.waiters.length === 0) return;
+    for (const waiter of this.waiters.splice(0)) {
+      if (this.isClosed || waiter.isDone()) waiter.resolve();
+      else this.waiters.push(waiter);
+    }
+  }
+
+  tick(): void {
+    const { recentIndexes, state } = this;
+    this.ticks += 1;
+    if (recentIndexes.push(state.index) > this.log.toTicks(AGREEMENT_MS) + 1) recentIndexes.shift();
+    if (state.outcomes.votes.rejectionBytes > REJECTION_BYTES_MAX)
+      state.outcomes.votes.delete(
+        through(Math.min(state.commands.firstIndex - 1, recentIndexes[0] as number)),
+      );
+    const { unannounced } = state.outcomes;
+    this.announce();
+    // Older votes may be many, and only a change of the members decides them without a message.
+    this.count(this.ticks % this.log.toTicks(RECOUNT_MS) === 0 ? 0 : unannounced);
+    this.ask();
+  }
+
+  /** The peers get the last votes, which they may need for their own directories. */
+  close(): void {
+    this.isClosed = true;
+    this.announce();
+    this.count();
+    this.pump();
+  }
+
+  onVotes(sender: Identity, { isCopy, votes }: Message<'votes'>): void {
+    // A replica that lags would only collect them.
+    const isEarly = (votes[0]?.firstIndex ?? 0) > this.state.index && this.log.serving.isFarBehind;
+    const peer = isEarly ? null : this.votesOf(sender, isCopy);
+    peer?.votes.add(votes);
+    this.count(votes[0]?.firstIndex);
+  }
+
+  onQuery(sender: Identity, query: Message<'votes-query'>): void {
+    const { log, state } = this;
+    const range = { first: query.first, end: Math.min(query.end, state.index + 1) };
+    if (!this.mayCompare || range.first >= range.end) return;
+    const reply = ({ outcomes, end: readTo }: { outcomes: OutcomeTable; end: number }): void => {
+      const { votes, agreed } = state.outcomes;
+      const read = { first: range.first, end: Math.min(readTo, state.index + 1) };
+      outcomes.fillFrom(agreed, read);
+      const answered = votes.limit(outcomes.limit(read, REJECTION_BYTES_MAX), REJECTION_BYTES_MAX);
+      if (this.isClosed || !this.mayCompare) return;
+      log.peers.send<Message>(sender.replicaId, {
+        type: 'votes-reply',
+        ...answered,
+        isCopy: log.state.isCopy,
+        agreed: outcomes.runsIn(answered),
+        votes: votes.runsIn(answered),
+      });
+    };
+    // After a failure, the peer asks again.
+    void state.commands.outcomesIn(range).then(reply, () => undefined);
+  }
+
+  onReply(sender: Identity, reply: Message<'votes-reply'>): void {
+    const { outcomes, index } = this.state;
+    if (!this.mayCompare) return;
+    const peer = this.votesOf(sender, reply.isCopy);
+    const [agreed, votes] = [new OutcomeTable(reply.agreed), new OutcomeTable(reply.votes)];
+    for (const search of this.searchesIn(reply)) {
+      const { first, end } = search.inquiry.range;
+      const range = { first: Math.max(first, reply.first), end: Math.min(end, reply.end, index + 1) };
+      outcomes.agree(agreed, range);
+      peer?.votes.delete(range);
+      peer?.votes.fillFrom(votes, range);
+      peer?.answered.add(range);
+      search.isUndecided ||= outcomes.missing
+        .rangesIn(range)
+        .some((each) => votes.known.rangesIn(each).length > 0);
+      search.inquiry.onAnswer(sender.replicaId, reply);
+    }
+    this.count(reply.first);
+  }
+
+  private get voters(): readonly Member[] {
+    return this.log.cluster.members.filter(({ role }) => role === 'voter');
+  }
+
+  private get decidesAlone(): boolean {
+    const { cluster, identity } = this.log;
+    if (cluster.members.length === 0) return false;
+    if (!supports(cluster.version, 'agreed-outcomes')) return true;
+    return cluster.members.every(
+      ({ role, incarnation }) => (role === 'voter') === (incarnation === identity.incarnation),
+    );
+  }
+
+  /** In another history, the same index means another command. */
+  private get mayCompare(): boolean {
+    const { state, cluster } = this.log;
+    return (
+      supports(cluster.version, 'agreed-outcomes') && state.isHistoryConfirmed && !this.state.isRestoring
+    );
+  }
+
+  private votesOf({ replicaId, incarnation }: Identity, isCopy: boolean): PeerVotes | null {
+    if (!this.mayCompare || !this.voters.some((voter) => voter.incarnation === incarnation)) return null;
+    const peer = this.peers.get(replicaId) ?? { votes: new OutcomeTable(), answered: new IndexSet(), isCopy };
+    this.peers.set(replicaId, peer);
+    return Object.assign(peer, { isCopy });
+  }
+
+  private announce(): void {
+    const { log } = this;
+    const { outcomes, index } = this.state;
+    if (!this.mayCompare) return;
+    const range = outcomes.votes.limit({ first: outcomes.unannounced, end: index + 1 }, REJECTION_BYTES_MAX);
+    const votes = outcomes.votes.runsIn(range);
+    outcomes.unannounced = range.end;
+    if (
+      votes.length === 0 ||
+      !this.voters.some(({ incarnation }) => incarnation === log.identity.incarnation)
+    )
+      return;
+    for (const { replicaId, role } of log.cluster.members)
+      if (role !== 'witness' && replicaId !== log.identity.replicaId)
+        log.peers.send<Message>(replicaId, { type: 'votes', isCopy: log.state.isCopy, votes });
+  }
+
+  /** Decides the votes from this index on. */
+  private count(first = 0): void {
+    const { log, state, decidesAlone } = this;
+    const { outcomes } = state;
+    if (outcomes.votes.known.end === 0 && this.contestedIndex === null) return;
+    if (state.isRestoring || log.state.isReceivingSnapshot || log.serving.refusal !== null) return;
+    const own: Voter = { votes: outcomes.votes, answered: null, isCopy: log.state.isCopy && !decidesAlone };
+    const absent: Voter = { votes: new OutcomeTable(), answered: new IndexSet(), isCopy: false };
+    const voters = this.voters.map(({ replicaId }) =>
+      replicaId === log.identity.replicaId ? own : (this.peers.get(replicaId) ?? absent),
+    );
+    // A vote is announced before it ends, because the peers need it too.
+    const end = Math.min(
+      state.index + 1,
+      decidesAlone || !this.mayCompare ? Number.POSITIVE_INFINITY : outcomes.unannounced,
+    );
+    const range = { first: this.contestedIndex === null ? first : 0, end };
+    const counted = decidesAlone ? [own] : voters.length === 0 ? [absent] : voters;
+    const { agreed, confirmed, difference } = tally(outcomes.votes, range, outcomes.agreed, counted);
+    outcomes.agree(agreed, range, confirmed);
+    for (const decided of outcomes.votes.known.gapsIn(through(state.index)))
+      for (const peer of this.peers.values()) {
+        peer.votes.delete(decided);
+        peer.answered.delete(decided);
+      }
+    if (this.isClosed) return;
+    this.contestedIndex = difference?.type === 'contested' ? difference.index : null;
+    log.state.onContested(this.contestedIndex);
+    if (difference !== null && difference.type !== 'contested')
+      log.state.onDiverged(difference.index, difference.type === 'split');
+  }
+
+  /** Keeps one inquiry going for each command that has no agreed outcome, unless announcements may still decide it. */
+  private ask(): void {
+    const { votes, missing } = this.state.outcomes;
+    if (this.decidesAlone && this.voters.length === 1) missing.delete(ALL);
+    const open = new IndexSet();
+    const staleThrough = this.recentIndexes.at(-1 - this.log.toTicks(AGREEMENT_MS / 2)) ?? 0;
+    for (const range of votes.known.rangesIn(through(staleThrough))) open.add(range);
+    for (const range of missing.rangesIn(through(this.state.index))) open.add(range);
+    this.searches = this.searches.filter((search) => this.continueSearch(search, open));
+    for (const { inquiry } of this.searches) open.delete(inquiry.range);
+    for (const range of open.rangesIn(from(1))) {
+      const previous = this.searches.find(({ inquiry }) => inquiry.range.end === range.first)?.inquiry;
+      if (previous !== undefined) previous.range = { first: previous.range.first, end: range.end };
+      else {
+        const inquiry = new PeerInquiry(
+          this.log,
+          range,
+          (asked) => ({ type: 'votes-query', ...asked }),
+          RETRY_MS,
+        );
+        this.searches.push({ inquiry, isUndecided: false });
+      }
+    }
+    if (this.mayCompare) for (const { inquiry } of this.searches) inquiry.tick();
+  }
+
+  /** Returns false when it has ended. */
+  private continueSearch(search: Search, open: IndexSet): boolean {
+    const { inquiry } = search;
+    const [left] = open.rangesIn(inquiry.range);
+    if (left === undefined) return false;
+    inquiry.range = { first: left.first, end: inquiry.range.end };
+    if (inquiry.mayBeAnswered) return true;
+    if (inquiry.isExhausted && !search.isUndecided)
+      for (const range of this.state.outcomes.missing.rangesIn(inquiry.range)) {
+        this.state.outcomes.missing.delete(range);
+        open.delete(range);
+      }
+    if (inquiry.isExhausted || search.isUndecided || this.contestedIndex !== null) inquiry.repeat();
+    search.isUndecided = false;
+    return true;
+  }
+
+  private searchesIn({ first, end }: IndexRange): readonly Search[] {
+    return this.searches.filter(({ inquiry: { range } }) => range.first < end && first < range.end);
+  }
+
+  private until(isDone: () => boolean): Promise<void> {
+    if (this.isClosed || isDone()) return Promise.resolve();
+    return new Promise((resolve) => this.waiters.push({ isDone, resolve }));
+  }
+}

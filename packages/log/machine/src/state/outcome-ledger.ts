@@ -1,0 +1,127 @@
+/**
+ * What this replica knows of the outcomes of commands, apart from the files of the command index. The outcome that its own
+ * machine has produced is its *vote*. It becomes *agreed* in outcome-agreement.ts.
+ *
+ * Rule O1: only agreed outcomes reach the command index, an archive or a tool.
+ * Why safe: a machine that is wrong about a command then changes nothing that a recovery trusts.
+ *
+ * Rule O2: a machine that contradicts an agreed outcome of this replica stops it.
+ * Why: the replica has applied that command before, so the program has changed. A repair would hide that until all have it.
+ *
+ * Persists: both tables, in the journal, which is not synced. A lost vote is an abstention, and a lost agreed outcome is
+ *   requested from the peers.
+ */
+import type { ApplyJournal } from './apply-journal.js';
+import { ALL, from, type IndexRange, IndexSet, through } from './index-set.js';
+import { MachineError } from './machine-driver.js';
+import { OutcomeTable, rangeOf, type RecordedOutcome } from './outcome-runs.js';
+
+/** Outcomes that are in the index stay here too, up to this size. A lagging peer may ask for them after the log is truncated. */
+const CACHED_BYTES = 1024 * 1024;
+
+export class OutcomeLedger {
+  /** Those that are not agreed yet, and those that an agreed outcome contradicts. */
+  readonly votes = new OutcomeTable();
+  readonly agreed = new OutcomeTable();
+  /** The agreed outcomes that no file of the index has yet. */
+  readonly unfiled = new IndexSet();
+  /** Applied commands without a vote or an agreed outcome, for which the peers are to be asked. */
+  readonly missing = new IndexSet();
+  /** The peers have been told of the votes before this index. */
+  unannounced = 0;
+  private unjournaled = 0;
+
+  constructor(
+    private readonly journal: ApplyJournal,
+    /** True if a restart does not apply the commands again, and so cannot compute their outcomes. */
+    private readonly hasOwnStorage: boolean,
+  ) {}
+
+  async recover(): Promise<void> {
+    const { agreed, votes } = await this.journal.recover();
+    this.agreed.add(agreed.runsIn(ALL));
+    this.votes.add(votes.runsIn(ALL));
+    for (const range of agreed.known.rangesIn(ALL)) this.unfiled.add(range);
+    this.unjournaled = votes.known.end;
+  }
+
+  /** `outcome` is undefined for a command that the machine already had. @throws MachineError */
+  record(index: number, outcome: RecordedOutcome | undefined): void {
+    const agreed = this.agreed.get(index);
+    const range = { first: index, end: index + 1 };
+    if (outcome === undefined) {
+      if (agreed === undefined && !this.votes.known.has(index)) this.missing.add(range);
+      return;
+    }
+    this.votes.set(range, outcome);
+    this.unannounced = Math.min(this.unannounced, index);
+    this.unjournaled = Math.min(this.unjournaled, index);
+    if (agreed !== undefined && agreed.isRejected !== outcome.isRejected) throw contradiction(index, outcome);
+  }
+
+  /** Takes those of the range's outcomes that are new here, and ends the votes that they confirm. */
+  agree(outcomes: OutcomeTable, range: IndexRange, confirmed: readonly IndexRange[] = []): void {
+    const runs = this.agreed.fillFrom(outcomes, range);
+    for (const run of runs) {
+      this.unfiled.add(rangeOf(run));
+      this.missing.delete(rangeOf(run));
+    }
+    for (const each of confirmed) this.votes.delete(each);
+    // In the journal, an agreed outcome cancels the votes before it, so those that it has not confirmed are written again.
+    this.journal.appendAgreed(this.hasOwnStorage ? outcomes.runsIn(range) : runs);
+    for (const { first, end } of outcomes.known.rangesIn(range))
+      this.journal.appendVotes(this.votes.runsIn({ first, end }));
+  }
+
+  /** Returns true if it has written, which takes one system call. The log on disk has the slots through `chosenThrough` as chosen. */
+  flush(chosenThrough = 0): boolean {
+    if (this.hasOwnStorage) this.journal.appendVotes(this.votes.runsIn(from(this.unjournaled)));
+    this.unjournaled = Number.POSITIVE_INFINITY;
+    return this.journal.flush(chosenThrough);
+  }
+
+  /** Begins a journal with all that the index will lack once it has the commands through this one. */
+  rotate(index: number): ReturnType<ApplyJournal['rotate']> {
+    const position = this.journal.rotate();
+    this.journal.appendAgreed(
+      this.unfiled.rangesIn(from(index + 1)).flatMap((range) => this.agreed.runsIn(range)),
+    );
+    this.journal.appendVotes(this.votes.runsIn(ALL));
+    this.journal.flush();
+    return position;
+  }
+
+  onFiled(range: IndexRange): void {
+    const { agreed, unfiled } = this;
+    unfiled.delete(range);
+    if (agreed.rejectionBytes <= CACHED_BYTES) return;
+    const oldest = agreed.limit(through(range.end - 1), agreed.rejectionBytes - CACHED_BYTES);
+    for (const filed of unfiled.gapsIn(oldest)) agreed.delete(filed);
+  }
+
+  /** Called for commands that the machine is about to get, in a history that may not be the one on record. */
+  forgetAfter(index: number): void {
+    for (const each of [this.votes, this.agreed, this.unfiled]) each.delete(from(index + 1));
+  }
+
+  /** Discards all votes of a machine that has diverged, and the agreed outcomes after this index. */
+  discard(trustedThrough: number): Promise<void> {
+    for (const range of this.votes.known.rangesIn(through(trustedThrough)))
+      for (const gap of this.agreed.known.gapsIn(range)) this.missing.add(gap);
+    this.votes.delete(ALL);
+    this.forgetAfter(trustedThrough);
+    this.journal.forgetRecovered();
+    return this.journal.removeBefore(this.rotate(0));
+  }
+}
+
+export function contradiction(
+  index: number,
+  { isRejected }: Pick<RecordedOutcome, 'isRejected'>,
+): MachineError {
+  const [now, before] = isRejected ? ['rejects', 'accepted'] : ['accepts', 'rejected'];
+  return new MachineError(
+    `apply() ${now} the command at index ${index}, which the log has recorded as ${before}. Either its rules have changed, or it is not deterministic. Keep the old rules for the commands of the current version, and give the new rules a new version`,
+    { index },
+  );
+}
