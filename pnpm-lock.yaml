@@ -265,9 +265,6 @@ importers:
       '@kvd/storage':
         specifier: workspace:*
         version: link:../storage
-      '@msgpack/msgpack':
-        specifier: ^3.1.5
-        version: 3.1.5
 
   packages/log/paxos: {}
 
@@ -323,6 +320,9 @@ importers:
 
   packages/sdk/client:
     dependencies:
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
       '@kvd/socket':
         specifier: workspace:*
         version: link:../../common/socket
@@ -626,6 +626,9 @@ importers:
       '@kvd/processes':
         specifier: workspace:*
         version: link:../../common/processes
+      '@kvd/protocol':
+        specifier: workspace:*
+        version: link:../../common/protocol
       '@kvd/recovery':
         specifier: workspace:*
         version: link:../../store/recovery

@@ -93,7 +93,7 @@ t.test(
       project,
     );
     archiver.program = path.join(project, 'node_modules/kvd/bin/kvctl');
-    const load = new ExampleLoad(cluster, '/entries', commandOf, WRITERS, true);
+    const load = new ExampleLoad(cluster, commandOf, WRITERS, true);
     for (const account of [...ACCOUNTS, 'savings']) await load.submit(`open-${account}`);
     archiver.start('--keep=30d');
     await archiver.until(1);
@@ -147,7 +147,7 @@ t.test(
     t.comment('the clients repeat every id');
     const ids = [...load.acknowledged.keys(), ...load.rejected];
     const retry = (id: string, at: number): Promise<Receipt | 'rejected'> =>
-      cluster.call<Receipt>(1 + (at % 3), '/entries', commandOf(id), id).catch((error: Error) => {
+      cluster.submit<Receipt>(1 + (at % 3), commandOf(id), id).catch((error: Error) => {
         if (REJECTED.test(error.message)) return 'rejected';
         throw error;
       });
@@ -163,7 +163,7 @@ t.test(
       ids.map((id) => [id, model.receipts.get(id) ?? 'rejected']),
     );
     for (const id of [1, 2, 3])
-      t.strictSame(await cluster.call(id, '/balances'), model.balances, `replica ${id}`);
+      t.strictSame(await cluster.query(id, 'balances'), model.balances, `replica ${id}`);
     t.strictSame(load.unexpectedErrors, []);
     t.equal(cluster.stderr, '');
   },

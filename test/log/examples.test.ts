@@ -82,21 +82,22 @@ t.test('the library changes nothing in its process, prints nothing, and lets it 
 
 t.test('the ledger survives crashes, a wiped disk and a replaced member', async (t) => {
   const cluster = await ExampleCluster.start(t, path.join(project, 'ledger.mjs'), FLAGS);
-  const load = new ExampleLoad(cluster, '/entries', (to) => ({ to, cents: 1 }), WRITERS);
-  await drill(t, cluster, load, (id) => cluster.call(id, '/balances'));
-  t.match(await cluster.call(4, '/entries', { to: 'c0', cents: 1 }, 'c0'), {
+  const load = new ExampleLoad(cluster, (to) => ({ to, cents: 1 }), WRITERS);
+  await drill(t, cluster, load, (id) => cluster.query(id, 'balances'));
+  t.match(await cluster.submit(4, { to: 'c0', cents: 1 }, 'c0'), {
     index: load.acknowledged.get('c0'),
     balance: 1,
   });
   const transfer = { from: 'c0', to: 'c1', cents: 1 };
-  t.match(await cluster.call(4, '/entries', transfer), { balance: 2 });
-  for (const entry of [transfer, null, { to: 'a', cents: 0.5 }])
-    await t.rejects(cluster.call(4, '/entries', entry), { name: 'Error', status: 409 });
+  t.match(await cluster.submit(4, transfer), { balance: 2 });
+  await t.rejects(cluster.submit(4, transfer), { name: 'Error', status: 409 });
+  for (const entry of [null, { to: 'a', cents: 0.5 }])
+    await t.rejects(cluster.submit(4, entry), { name: 'Error', status: 400 });
 });
 
 t.test('the SQLite database survives crashes, a wiped disk and a replaced member', async (t) => {
   const cluster = await ExampleCluster.start(t, path.join(project, 'sqlite.mjs'), FLAGS);
-  await cluster.call(1, '/execute', [['CREATE TABLE notes (name NOT NULL)']]);
+  await cluster.submit(1, [['CREATE TABLE notes (name NOT NULL)']]);
   const insert = (name: string | null) => ['INSERT INTO notes VALUES (?)', name];
   for (const failing of [
     insert(null),
@@ -105,7 +106,7 @@ t.test('the SQLite database survives crashes, a wiped disk and a replaced member
     ['INSERT INTO notes VALUES (9007199254740993) RETURNING name'],
     [...insert('a'), 'b'],
   ])
-    await t.rejects(cluster.call(2, '/execute', [insert('rolled back'), failing]), {
+    await t.rejects(cluster.submit(2, [insert('rolled back'), failing]), {
       name: 'Error',
       status: 409,
     });
@@ -116,22 +117,22 @@ t.test('the SQLite database survives crashes, a wiped disk and a replaced member
     'DROP TABLE _applied',
     5,
   ])
-    await t.rejects(cluster.call(2, '/execute', [[sql]]), { name: 'Error', status: 400 });
+    await t.rejects(cluster.submit(2, [[sql]]), { name: 'Error', status: 400 });
   await t.rejects(
-    cluster.call(3, '/query', ['WITH one AS (SELECT 1) INSERT INTO notes SELECT * FROM one']),
+    cluster.query(3, 'select', ['WITH one AS (SELECT 1) INSERT INTO notes SELECT * FROM one']),
     /readonly/,
   );
 
-  t.strictSame(await cluster.call(3, '/query', ['SELECT typeof(?) AS a, typeof(?) AS b', 1, 1.5]), [
+  t.strictSame(await cluster.query(3, 'select', ['SELECT typeof(?) AS a, typeof(?) AS b', 1, 1.5]), [
     { a: 'integer', b: 'real' },
   ]);
 
-  const load = new ExampleLoad(cluster, '/execute', (name) => [insert(name)], WRITERS);
+  const load = new ExampleLoad(cluster, (name) => [insert(name)], WRITERS);
   await drill(t, cluster, load, async (id) => {
-    t.strictSame(await cluster.call(id, '/query', ['SELECT * FROM pragma_integrity_check']), [
+    t.strictSame(await cluster.query(id, 'select', ['SELECT * FROM pragma_integrity_check']), [
       { integrity_check: 'ok' },
     ]);
-    const rows = await cluster.call<{ name: string; n: number }[]>(id, '/query', [
+    const rows = await cluster.query<{ name: string; n: number }[]>(id, 'select', [
       'SELECT name, count(*) AS n FROM notes GROUP BY name',
     ]);
     return Object.fromEntries(rows.map(({ name, n }) => [name, n]));
@@ -145,9 +146,9 @@ t.test(
     const program = path.join(project, 'sqlite-backup.mjs');
     cpSync(path.join(project, 'sqlite.mjs'), program);
     const cluster = await ExampleCluster.start(t, program, FLAGS);
-    await cluster.call(1, '/execute', [['CREATE TABLE notes (name NOT NULL)']]);
+    await cluster.submit(1, [['CREATE TABLE notes (name NOT NULL)']]);
     const insert = (name: string) => [['INSERT INTO notes VALUES (?)', name]];
-    const load = new ExampleLoad(cluster, '/execute', insert, WRITERS);
+    const load = new ExampleLoad(cluster, insert, WRITERS);
     await load.untilMore(200);
     const before = [...load.acknowledged.keys()];
     const file = path.join(project, 'sqlite.backup');
@@ -166,9 +167,9 @@ t.test(
     }
     const expected = [...load.acknowledged].filter(([, at]) => (at ?? 0) <= index).map(([name]) => name);
     t.ok(expected.length < load.acknowledged.size && before.every((name) => expected.includes(name)));
-    t.match(await cluster.call(2, '/execute', insert('c0'), 'c0'), { index: load.acknowledged.get('c0') });
+    t.match(await cluster.submit(2, insert('c0'), 'c0'), { index: load.acknowledged.get('c0') });
     for (const id of cluster.running) {
-      const rows = await cluster.call<{ name: string }[]>(id, '/query', [
+      const rows = await cluster.query<{ name: string }[]>(id, 'select', [
         'SELECT name FROM notes ORDER BY name',
       ]);
       t.strictSame(
@@ -177,7 +178,7 @@ t.test(
         `replica ${id} has the commands through ${index}`,
       );
     }
-    const next = await cluster.call<{ index: number }>(3, '/execute', insert('next'));
+    const next = await cluster.submit<{ index: number }>(3, insert('next'));
     t.ok(
       [...load.acknowledged.values()].every((at) => (at ?? 0) < next.index),
       'no index is used again',

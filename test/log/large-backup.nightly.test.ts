@@ -27,11 +27,11 @@ t.test(
       '--electionTimeoutMs=2000',
       '--snapshotSlots=1000000',
     ]);
-    const load = new ExampleLoad(cluster, '/count', (name) => name, 2);
+    const load = new ExampleLoad(cluster, (name) => name, 2);
     await load.untilMore(PADDED_FROM);
     const leader = await cluster.untilVoting();
     const reportAt = (id: number) =>
-      cluster.call<{ count: number; restoredBytes: number; peakMib: number }>(id, '/report');
+      cluster.query<{ count: number; restoredBytes: number; peakMib: number }>(id, 'report');
     /** Returns the number of commands that were acknowledged meanwhile. */
     async function beside(what: string, work: () => Promise<unknown>): Promise<number> {
       const startMs = performance.now();

@@ -14,7 +14,7 @@ t.test('a snapshot of 1 GiB reaches a new member while commands continue', async
     '--snapshotSlots=50',
     '--electionTimeoutMs=2000',
   ]);
-  const load = new ExampleLoad(cluster, '/count', (name) => name, 2);
+  const load = new ExampleLoad(cluster, (name) => name, 2);
   // Writing 3 GiB may take minutes on a busy machine, so only the file's time limit applies, as long as commands continue.
   for (const id of cluster.running)
     while (((await cluster.status(id))?.snapshotIndex ?? 0) < PADDED_FROM) await load.untilMore(20);
@@ -33,9 +33,9 @@ t.test('a snapshot of 1 GiB reaches a new member while commands continue', async
   await load.stop();
 
   for (const id of [1, 2, 3, 4]) {
-    const report = await cluster.call<{ count: number; restoredBytes: number; peakMib: number }>(
+    const report = await cluster.query<{ count: number; restoredBytes: number; peakMib: number }>(
       id,
-      '/report',
+      'report',
     );
     t.equal(report.count, load.acknowledged.size);
     t.ok(report.peakMib < PEAK_MIB_MAX, `replica ${id} used at most ${Math.round(report.peakMib)} MiB`);

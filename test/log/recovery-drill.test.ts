@@ -29,7 +29,7 @@ t.test('the ledger is rewound to just before a wrong command, and grows back to 
     FLAGS,
     createCertificates(project),
   );
-  const load = new ExampleLoad(cluster, '/entries', (to) => ({ to, cents: 1 }), WRITERS);
+  const load = new ExampleLoad(cluster, (to) => ({ to, cents: 1 }), WRITERS);
   await load.untilMore(100);
   const backup = path.join(project, 'nightly.backup');
   const [saved] = await cluster.kvctl(3, 'snapshot', 'save', backup);
@@ -37,7 +37,7 @@ t.test('the ledger is rewound to just before a wrong command, and grows back to 
   t.ok(backupIndex >= 100, 'the backup has what was acknowledged');
 
   await load.untilMore(100);
-  const submitted = await cluster.call<{ index: number }>(1, '/entries', WRONG, 'wrong');
+  const submitted = await cluster.submit<{ index: number }>(1, WRONG, 'wrong');
   await cluster.until(
     async () => ((await cluster.status(2))?.snapshotIndex ?? 0) > submitted.index,
     'a snapshot with the wrong command, so that the replay needs the backup',
@@ -64,7 +64,7 @@ t.test('the ledger is rewound to just before a wrong command, and grows back to 
   t.equal(kept.length, toIndex);
   t.ok(kept.length < load.acknowledged.size, 'good commands had followed the wrong one');
   const balances = Object.fromEntries(kept.map(([account]) => [account, 1]));
-  for (const id of [1, 2, 3]) t.strictSame(await cluster.call(id, '/balances'), balances, `replica ${id}`);
+  for (const id of [1, 2, 3]) t.strictSame(await cluster.query(id, 'balances'), balances, `replica ${id}`);
   const rows = await cluster.kvctl(1, 'status');
   t.match(
     rows,
@@ -76,8 +76,8 @@ t.test('the ledger is rewound to just before a wrong command, and grows back to 
   await cluster.kvctl(1, 'member', 'move-leader', '3');
   await cluster.kill(2);
   const [account = '', index] = kept.at(-1) ?? [];
-  t.match(await cluster.call(1, '/entries', { to: account, cents: 1 }, account), { index, balance: 1 });
-  const meant = await cluster.call<{ index: number }>(3, '/entries', { to: 'meant', cents: 1 }, 'wrong');
+  t.match(await cluster.submit(1, { to: account, cents: 1 }, account), { index, balance: 1 });
+  const meant = await cluster.submit<{ index: number }>(3, { to: 'meant', cents: 1 }, 'wrong');
   t.ok(
     meant.index > Math.max(...[...load.acknowledged].map(([, each]) => Number(each))),
     'no index is used again',

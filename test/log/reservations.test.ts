@@ -55,16 +55,16 @@ t.test('reservations survive killed leaders and the loss of two disks', async (t
   const readers = [1, 2, 3].map((id) => new EventReader<Command>(cluster, id));
   const seats = Array.from({ length: BOOKINGS }, (_, i) => `booked-c${i}`);
   for (const seat of seats)
-    await cluster.call(1, '/holds', { seat, customer: 'a', forMs: LONG_HOLD_MS }, seat);
+    await cluster.submit(1, { type: 'hold', seat, customer: 'a', forMs: LONG_HOLD_MS }, seat);
 
-  const holdOf = (seat: string) => ({ seat, customer: 'b', forMs: SHORT_HOLD_MS });
-  const holds = new ExampleLoad(cluster, '/holds', holdOf, 2);
+  const holdOf = (seat: string) => ({ type: 'hold', seat, customer: 'b', forMs: SHORT_HOLD_MS });
+  const holds = new ExampleLoad(cluster, holdOf, 2);
   const unbooked = [...seats];
   /** The next fault comes while the confirmations of these bookings are being sent. */
   async function bookMore(at: number): Promise<void> {
     await holds.untilMore(30);
-    const bookings = unbooked.splice(0, BOOKINGS / 5).map((seat) => ({ seat, customer: 'a' }));
-    await Promise.all(bookings.map((booking) => cluster.call(at, '/bookings', booking)));
+    const bookings = unbooked.splice(0, BOOKINGS / 5).map((seat) => ({ type: 'book', seat, customer: 'a' }));
+    await Promise.all(bookings.map((booking) => cluster.submit(at, booking)));
   }
 
   for (let round = 0; round < 3; round++) {
@@ -93,7 +93,7 @@ t.test('reservations survive killed leaders and the loss of two disks', async (t
   await holds.stop();
   t.strictSame(holds.unexpectedErrors, []);
 
-  const seatsAt = async (id: number) => Object.keys(await cluster.call<object>(id, '/seats')).sort();
+  const seatsAt = async (id: number) => Object.keys(await cluster.query<object>(id, 'seats')).sort();
   await cluster.until(async () => (await seatsAt(survivor)).length <= BOOKINGS, 'every hold to expire');
   for (const id of cluster.running) t.strictSame(await seatsAt(id), seats.toSorted(), `the seats at ${id}`);
   await cluster.until(() => new Set(receiver.seatsByKey.values()).size === BOOKINGS, 'every confirmation');

@@ -28,14 +28,16 @@ export class EventReader<Data> {
 
   async #read(replica: number): Promise<void> {
     const headers = { 'last-event-id': this.events.at(-1)?.id ?? 0 };
-    const request = get(this.cluster.urlOf(replica, '/events'), { headers });
+    const request = get(this.cluster.urlOf(replica, '/v1/log/entries'), { headers });
     const [response] = await once(request, 'response');
     request.on('error', () => undefined);
     let id = 0;
     for await (const line of createInterface(response)) {
       if (line.startsWith('id: ')) id = Number(line.slice('id: '.length));
+      if (line === 'event: ended') return;
       if (!line.startsWith('data: ')) continue;
-      this.events.push({ id, data: JSON.parse(line.slice('data: '.length)), receivedAtMs: Date.now() });
+      const { command, timeMs, rejected } = JSON.parse(line.slice('data: '.length));
+      this.events.push({ id, data: { timeMs, ...command, rejected }, receivedAtMs: Date.now() });
       this.replicas.add(replica);
     }
   }

@@ -2,13 +2,15 @@
 import { type ChildProcess, execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import http from 'node:http';
+import https from 'node:https';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import type { MachineStatus } from '@kvd/log-library';
 import { freePorts } from '@kvd/processes';
 import type { Test } from 'tap';
 import { jsonLines, kvctlBin, root, runProgram } from '../../support/cluster.js';
-import { http, peersOf, until } from '../../support/kvd-process.js';
+import { peersOf, until } from '../../support/kvd-process.js';
 import { call } from './admin.js';
 
 /** Returns a project that has kvd installed, with the examples and the programs of this folder. */
@@ -23,7 +25,7 @@ export function installProject(t: Test): string {
     stdio: 'pipe',
   });
   cpSync(path.join(project, 'node_modules/kvd/docs/examples'), project, { recursive: true });
-  for (const name of ['guest.mjs', 'large-machine.mjs'])
+  for (const name of ['guest.mjs', 'large-machine.mjs', 'paying-client.mjs'])
     cpSync(path.join(import.meta.dirname, name), path.join(project, name));
   return project;
 }
@@ -54,6 +56,10 @@ export class ExampleCluster {
   /** Everything that the replicas have printed there. */
   stderr = '';
   isClosed = false;
+  /** Further flags of single replicas, for their next start. */
+  readonly flagsOf = new Map<number, readonly string[]>();
+  /** A TLS handshake for each command would make a load slow. */
+  readonly #agent: http.Agent;
   readonly #children = new Map<number, ChildProcess>();
 
   private constructor(
@@ -61,7 +67,9 @@ export class ExampleCluster {
     private readonly flags: readonly string[],
     private readonly ports: readonly number[],
     private readonly tls: TlsFiles | undefined,
-  ) {}
+  ) {
+    this.#agent = new (tls === undefined ? http : https).Agent({ keepAlive: true });
+  }
 
   static async start(
     t: Test,
@@ -69,7 +77,7 @@ export class ExampleCluster {
     flags: readonly string[],
     tls?: TlsFiles,
   ): Promise<ExampleCluster> {
-    const cluster = new ExampleCluster(program, flags, await freePorts(2 * REPLICAS_MAX), tls);
+    const cluster = new ExampleCluster(program, flags, await freePorts(REPLICAS_MAX), tls);
     t.teardown(() => {
       cluster.isClosed = true;
       return cluster.kill(...cluster.running);
@@ -151,7 +159,7 @@ export class ExampleCluster {
   }
 
   urlOf(id: number, route: string): string {
-    return `http://127.0.0.1:${this.#httpPort(id)}${route}`;
+    return `http://${this.addressOf(id)}${route}`;
   }
 
   async kill(...ids: number[]): Promise<void> {
@@ -170,20 +178,46 @@ export class ExampleCluster {
     return existsSync(file) ? readFileSync(file, 'utf8') : '';
   }
 
-  /** A POST if there is a body. @throws Error with `status`, which is 0 without a response */
-  async call<T>(id: number, route: string, body?: unknown, key?: string): Promise<T> {
-    const { status, text } = await http(this.#httpPort(id), body === undefined ? 'GET' : 'POST', route, {
+  /** Returns the command's result. @throws Error with `status`, which is 0 without a response */
+  submit<T>(id: number, command: unknown, key?: string): Promise<T> {
+    return this.#post(id, 'commands', command, key === undefined ? {} : { 'idempotency-key': key });
+  }
+
+  query<T>(id: number, name: string, args?: unknown): Promise<T> {
+    return this.#post(id, `queries/${name}`, args, { 'kvd-timeout-ms': '60000' });
+  }
+
+  /** Sends the replica a signal that does not end it. */
+  signal(id: number, signal: 'SIGSTOP' | 'SIGCONT'): void {
+    this.#children.get(id)?.kill(signal);
+  }
+
+  async #post<T>(id: number, route: string, body: unknown, headers: Record<string, string>): Promise<T> {
+    const options = {
+      ...this.#pems,
+      agent: this.#agent,
+      method: 'POST',
       body: JSON.stringify(body),
-      headers: key === undefined ? {} : { 'idempotency-key': key },
-      signal: AbortSignal.timeout(300_000),
-    });
+      headers,
+    };
+    const { status, text } = await call(this.addressOf(id), `/v1/log/${route}`, options).catch(
+      (error: unknown) => ({
+        status: 0,
+        text: String(error),
+      }),
+    );
     if (status !== 200) throw Object.assign(new Error(text), { status });
-    return JSON.parse(text) as T;
+    return (JSON.parse(text) as { result: T }).result;
+  }
+
+  get #pems(): Record<string, Buffer> {
+    return Object.fromEntries(
+      Object.entries(this.tls ?? {}).map(([name, file]) => [name, readFileSync(file)]),
+    );
   }
 
   async status(id: number): Promise<ReplicaStatus | null> {
-    const pems = Object.entries(this.tls ?? {}).map(([name, file]) => [name, readFileSync(file)] as const);
-    const response = await call(this.addressOf(id), '/v1/status', Object.fromEntries(pems)).catch(() => null);
+    const response = await call(this.addressOf(id), '/v1/status', this.#pems).catch(() => null);
     return response?.status === 200 ? (JSON.parse(response.text) as ReplicaStatus) : null;
   }
 
@@ -209,28 +243,31 @@ export class ExampleCluster {
   #spawn(id: number, members: readonly string[]): void {
     const own = [
       `--id=${id}`,
-      `--http=${this.#httpPort(id)}`,
       `--data=${this.dataOf(id)}`,
       `--log=${this.dataOf(id)}.log`,
-      '--admin',
+      '--admin=true',
       ...(this.tls
         ? [`--tlsCa=${this.tls.ca}`, `--tlsCert=${this.tls.cert}`, `--tlsKey=${this.tls.key}`]
         : []),
     ];
-    const child = spawn(process.execPath, [this.program, ...own, ...members, ...this.flags]);
+    const options = optionsIn([...own, ...members, ...this.flags, ...(this.flagsOf.get(id) ?? [])]);
+    const child = spawn(process.execPath, [this.program, JSON.stringify(options)]);
     child.stderr.on('data', (chunk) => (this.stderr += chunk));
     child.once('close', () => this.#children.delete(id));
     this.#children.set(id, child);
   }
 
   #untilOpen(id: number): Promise<void> {
-    return this.until(
-      async () => (await http(this.#httpPort(id), 'GET', '/')).status !== 0,
-      `replica ${id} to open`,
-    );
+    return this.until(async () => (await this.status(id)) !== null, `replica ${id} to open`);
   }
+}
 
-  #httpPort(id: number): number {
-    return this.ports[REPLICAS_MAX + id - 1] ?? 0;
-  }
+/** Turns `--name=value` into the options of openLog(). */
+function optionsIn(flags: readonly string[]): object {
+  return Object.fromEntries(
+    flags.map((flag) => {
+      const [, name = '', value = ''] = /^--(\w+)=(.*)$/.exec(flag) ?? [];
+      return [name, /^(\d+|true)$/.test(value) ? JSON.parse(value) : value];
+    }),
+  );
 }

@@ -17,7 +17,6 @@ export class ExampleLoad {
 
   constructor(
     private readonly cluster: ExampleCluster,
-    private readonly route: string,
     private readonly commandOf: (name: string) => unknown,
     writers: number,
     private readonly expectsRejections = false,
@@ -44,12 +43,7 @@ export class ExampleLoad {
       const { running } = this.cluster;
       const id = running[this.#attempts++ % running.length] ?? 1;
       try {
-        const { index } = await this.cluster.call<{ index: number }>(
-          id,
-          this.route,
-          this.commandOf(name),
-          name,
-        );
+        const { index } = await this.cluster.submit<{ index: number }>(id, this.commandOf(name), name);
         this.acknowledged.set(name, index);
       } catch (error) {
         const { status, message } = error as Error & { status: number };

@@ -3,7 +3,6 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import { openLog } from 'kvd/log';
-import { readFlags, serve } from './serve.mjs';
 
 const NOISE = randomBytes(1024 * 1024);
 /** The CRC-32 of any bytes that are followed by their own CRC-32. */
@@ -41,10 +40,10 @@ const machine = {
   },
 };
 
-const { http, ...options } = readFlags();
-const log = await openLog({ ...options, machine, alpha: 8 });
-serve(log, http, {
-  'POST /count': (command, { id }) => log.submit(command, { id, timeoutMs: 250 }),
-  'GET /report': () =>
-    log.read(() => ({ count, restoredBytes, peakMib: process.resourceUsage().maxRSS / 1024 })),
+const report = () => ({ count, restoredBytes, peakMib: process.resourceUsage().maxRSS / 1024 });
+await openLog({
+  ...JSON.parse(process.argv[2]),
+  machine,
+  alpha: 8,
+  clients: { check() {}, queries: { report } },
 });

@@ -44,6 +44,8 @@ export const LOG_CAPABILITIES = {
   'agreed-outcomes': 13,
   /** A command or a result of `kvd/log` says which of its byte arrays are Buffers. */
   'buffer-values': 13,
+  /** The log of `kvd/log` has the sessions of remote clients. */
+  'client-sessions': 13,
   /** A snapshot of `kvd/log` records through which index a replay with `skip` has rewritten the history. */
   'rewritten-history': 13,
 } as const;

@@ -38,4 +38,5 @@ export * from './text/tls-errors.js';
 export * from './text/wrong-endpoint.js';
 export { fsErrorReason } from './text/fs-error-reason.js';
 export { parseTime } from './text/time-text.js';
+export * from './requests/handshake.js';
 export * from './requests/log-requests.js';

@@ -33,3 +33,10 @@ export const TIMEOUT_MS_MAX = 3_600_000;
 export const INITIAL_CLUSTER_BYTES_MAX = MEMBERS_MAX * (ADDRESS_BYTES_MAX + 20);
 /** Limit for the records in one chunk of a snapshot: a full page, plus the record that overflows the page. */
 export const SNAPSHOT_RECORDS_BYTES_MAX = PAGE_BYTES_MAX + REQUEST_BYTES_MAX;
+/**
+ * Limit for a WebSocket message between a client and a replica, which may contain many requests or responses. An event
+ * with the largest key, value and previous value always fits.
+ */
+export const CLIENT_FRAME_BYTES_MAX = 2560 * 1024;
+/** Limit for the name that a client gives when it connects. */
+export const CLIENT_NAME_BYTES_MAX = 256;

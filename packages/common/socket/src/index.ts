@@ -1,5 +1,5 @@
 /** WebSocket building blocks that clients and replicas share. */
-export type { WebSocket } from 'ws';
+export { type WebSocket, WebSocketServer } from 'ws';
 export { type TlsDialler, tlsDialer, type TlsOptions } from './client-tls.js';
 export * from './liveness.js';
 export * from './loopback.js';

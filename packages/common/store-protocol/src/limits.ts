@@ -12,11 +12,6 @@ export const KEY_BYTES_MAX = 4 * 1024;
  * Limit for the exclusive end of a range. The range of a single maximum-length key ends with that key plus a zero byte.
  */
 export const RANGE_END_BYTES_MAX = KEY_BYTES_MAX + 1;
-/**
- * Limit for a WebSocket message between a client and a replica, which may contain many requests or responses. An event
- * with the largest key, value and previous value always fits.
- */
-export const CLIENT_FRAME_BYTES_MAX = 2560 * 1024;
 /** Sessions that a cluster keeps in memory. Beyond it, the least recently used ones are paged out to disk. */
 export const SESSIONS_MAX = 20_000;
 /** In-flight commands of one session. */
@@ -29,8 +24,6 @@ export const STORED_RESPONSE_BYTES_MAX = 64 * 1024;
 export const STORED_RESULTS_BYTES_MAX = 4 * 1024 ** 3;
 /** Idempotency-Keys that a cluster without capability `stored-idempotency-keys` keeps at once. */
 export const IDEMPOTENCY_KEYS_MAX = 100_000;
-/** Limit for the name that a client gives when it connects. */
-export const CLIENT_NAME_BYTES_MAX = 256;
 /** A connection is closed if one WebSocket message contains more invalid requests than this. */
 export const INVALID_REQUESTS_PER_FRAME_MAX = 256;
 /** Conditions of a transaction, and operations of one branch. */

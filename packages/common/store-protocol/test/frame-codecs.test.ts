@@ -15,7 +15,7 @@ import {
   encodeWelcome,
 } from '../src/requests/frame-codec.js';
 import { eventBytes, noteCodec, type WatchMessage } from '../src/requests/history.js';
-import { CLIENT_FRAME_BYTES_MAX, KEY_BYTES_MAX } from '../src/limits.js';
+import { CLIENT_FRAME_BYTES_MAX, KEY_BYTES_MAX } from '../src/index.js';
 import { type Response, responseCodec } from '../src/requests/responses.js';
 import { clientItems, hex, holds, serverItems, unhex, utf8 } from './frames.js';
 import * as gen from './arbitraries.js';

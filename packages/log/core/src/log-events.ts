@@ -417,6 +417,13 @@ export type LogEvent =
    */
   | 'server-socket-failed'
   /**
+   * A replica of `kvd/log` disconnected a client that sent a malformed message, stopped responding or did not read its responses.
+   * `caller` is the name in its certificate, or its IP address.
+   * @levels warn
+   * @fields caller, reason
+   */
+  | 'log-client-cut'
+  /**
    * After a membership change, the layout of sites is risky. For example, the cluster would not survive the loss of one
    * site. See docs/guide/SIZING.md, "Multiple sites".
    * @levels warn

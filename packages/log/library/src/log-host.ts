@@ -20,6 +20,7 @@ import { clearTimeout, exactSteadyMs, performance, setImmediate, setTimeout, sle
 import { asStoreError, DURABILITY } from '@kvd/storage';
 import type { AdminPorts } from './admin/admin-api.js';
 import { LogShipping } from './archive/log-shipping.js';
+import { ClientPort } from './clients/client-port.js';
 import { asKvdError, hostError } from './errors.js';
 import type { EventOutput } from './event-output.js';
 import { LagTracker } from './lag-tracker.js';
@@ -55,6 +56,8 @@ export class LogHost<Command, Result> {
   readonly #context: HostContext;
   readonly #host: ReplicaHost;
   readonly #port: PeerPort;
+  /** Null without the option `clients`. */
+  readonly #clients: ClientPort | null;
   readonly #lag = new LagTracker(() => this.replica);
   #replica: MachineReplica<Command, Result> | null = null;
   /** Null without `admin: true`, and until the replica has been opened. */
@@ -80,12 +83,14 @@ export class LogHost<Command, Result> {
         if (directory.opened.mayBootstrap) this.#host.markers.yieldToCluster(cluster);
       },
     });
+    this.#clients = this.#createClientPort();
     this.#port = new PeerPort({
       mesh: this.#host.mesh,
       certificates: asker.certificates,
       protectedMode: context.protectedMode,
       trace,
       admin: options.admin ? this.#adminPorts() : null,
+      clients: this.#clients,
       cluster: () => this.#cluster(),
     });
     // As a promise reaction, the shutdown never runs inside the main loop, from which failures are reported.
@@ -116,6 +121,7 @@ export class LogHost<Command, Result> {
       this.#throwIfInterrupted();
       this.#host.startTicking(this.replica.log, [
         this.#lag,
+        ...(this.#clients === null ? [] : [this.#clients]),
         ...(this.#shipping === null ? [] : [this.#shipping]),
       ]);
       this.#host.mesh.start();
@@ -130,19 +136,21 @@ export class LogHost<Command, Result> {
 
   async metrics(): Promise<string> {
     if (this.#isClosing) throw new KvdError('KVD_CLOSED', 'the log is closed');
-    return metricsPage(this.#host, this.replica);
+    return metricsPage(this.#host, this.replica as MachineReplica, this.#clients);
   }
 
   /** Begins the shutdown. */
   close(): void {
     this.#isClosing = true;
     this.#beginShutdown();
+    this.#clients?.onChange();
     this.onChange();
   }
 
   async #listen(onWait: (reason: string) => void): Promise<void> {
     const { options, asker, trace } = this.#context;
     if (this.address === null && options.admin) throw badUsage('admin needs a port: set listen too');
+    if (this.address === null && options.clients) throw badUsage('clients needs a port: set listen too');
     if (this.address === null) return;
     await this.#port.listen(options.listen ?? parseAddress(this.address), { signal: asker.signal, onWait });
     this.#throwIfInterrupted();
@@ -257,6 +265,7 @@ export class LogHost<Command, Result> {
         onChange: () => {
           const { leadership } = this.replica.log.handle;
           this.#host.metrics.onLeader(leadership.leader, leadership.hasWonElection);
+          this.#clients?.onChange();
           this.onChange();
         },
         onUnrepairedDamage: (message) => {
@@ -288,6 +297,19 @@ export class LogHost<Command, Result> {
       metrics: () => this.metrics(),
       hostStatus: () => ({ ...this.#host.status(), release, tls: certificates?.report() ?? null }),
     };
+  }
+
+  #createClientPort(): ClientPort | null {
+    const { options, directory, protectedMode, trace } = this.#context;
+    if (options.clients === undefined) return null;
+    return new ClientPort({
+      clients: options.clients,
+      protectedMode,
+      ownHostNames: new Set(ownHostNames(directory.address, options.listen)),
+      trace,
+      replica: () =>
+        this.#host.mesh.isStarted && !this.#isClosing ? (this.replica as MachineReplica) : null,
+    });
   }
 
   #cluster(): DiscoveredCluster | null {

@@ -242,6 +242,11 @@ export class Log<Command = unknown, Result = unknown> extends EventEmitter<LogEv
     return this.#closed;
   }
 
+  /** Calls `close()`, for `await using`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
   #reportLeadership(): void {
     const { isLeader } = this;
     if (isLeader === this.#wasLeader) return;

@@ -2,6 +2,7 @@
 import { defineMetrics, renderMetrics, type ReplicaHost } from '@kvd/host';
 import { countRepairs } from '@kvd/log-directory';
 import type { MachineReplica, MachineStatus } from '@kvd/machine';
+import type { ClientPort } from './clients/client-port.js';
 
 /** `npm run docs:reference` copies them to docs/reference/METRICS.md. */
 export const MACHINE_METRICS = defineMetrics<
@@ -46,7 +47,8 @@ export const MACHINE_METRICS = defineMetrics<
 
 export async function metricsPage(
   host: ReplicaHost,
-  replica: Pick<MachineReplica, 'log' | 'status' | 'clock'>,
+  replica: MachineReplica,
+  clients: ClientPort | null,
 ): Promise<string> {
   await host.diskSpace.measure();
   const status = replica.status();
@@ -59,5 +61,6 @@ export async function metricsPage(
   );
   const divergences = countRepairs(host.diskSpace.read().repairs.filter(({ part }) => part === 'divergence'));
   const values = { ...status, timeAheadMs: replica.clock.aheadMs, divergences };
-  return `${logPage}\n${renderMetrics(MACHINE_METRICS, values, labels)}`;
+  const clientPages = clients === null ? [] : [clients.metricsPage(replica, labels)];
+  return [logPage, renderMetrics(MACHINE_METRICS, values, labels), ...clientPages].join('\n');
 }

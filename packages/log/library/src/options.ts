@@ -1,5 +1,6 @@
 /** Declares and documents the options of openLog(). read-options.ts validates them. */
 import type { Machine } from '@kvd/machine';
+import type { ClientsOptions } from './clients/options.js';
 
 /** The path of a PEM file, or what node:tls takes: PEM text, as a string or as bytes, or an array of them. */
 export type Pem = string | Uint8Array | readonly (string | Uint8Array)[];
@@ -40,6 +41,11 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
    * they are open to loopback, and with `insecure` to anyone. It needs a port. Default: false.
    */
   readonly admin?: boolean | undefined;
+  /**
+   * Makes the port also serve clients: `connectLog()`, HTTP and `kvctl log`. Beyond loopback, a client needs a certificate of the
+   * cluster's CA, which gives it none of a replica's rights. It needs a port, but not `admin`. Default: no clients are served.
+   */
+  readonly clients?: ClientsOptions | undefined;
   /** Overrides the addresses of other replicas, for example to go through a proxy or a tunnel. */
   readonly dial?: Readonly<Record<number, string>> | string | undefined;
   /**
@@ -65,7 +71,7 @@ export interface OpenLogOptions<Command = unknown, Result = unknown> {
    * the state. Default: false, with which `openLog()` fails with KVD_BAD_REQUEST for such a port.
    */
   readonly insecure?: boolean | undefined;
-  /** Whether reading `/metrics` from the port needs a certificate. Peers and `kvctl` always need one. Default: `required`. */
+  /** Whether reading `/metrics`, and a client on loopback, need a certificate. Peers and `kvctl` always need one. Default: `required`. */
   readonly tlsClients?: 'optional' | 'required' | undefined;
   /**
    * Run as a witness, which votes, but never calls its machine and never leads. Takes effect only when the directory is

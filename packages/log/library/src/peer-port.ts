@@ -1,6 +1,6 @@
 /**
  * The port of a log. It accepts the WebSockets of peers, and tells a joining replica the cluster and its members. With
- * `admin: true`, it also serves the routes of admin/admin-api.ts.
+ * `admin: true`, it also serves the routes of admin/admin-api.ts, and with `clients` those of clients/client-port.ts.
  */
 import {
   createServer,
@@ -28,9 +28,15 @@ import {
   withTimeout,
 } from '@kvd/host';
 import type { Trace } from '@kvd/log-core';
+import { ERRORS } from '@kvd/protocol';
+import { LOG_CLIENT_PATH } from '@kvd/protocol/machine';
 import { setTimeout } from '@kvd/socket';
 import type { PeerMesh } from '@kvd/transport';
 import { type AdminPorts, isAdminRequest, serveAdminRequest } from './admin/admin-api.js';
+import { CLIENT_SOCKETS_MAX } from './clients/admission.js';
+import type { ClientPort } from './clients/client-port.js';
+import { errorForClient } from './clients/client-service.js';
+import { isClientRequest } from './clients/http-routes.js';
 
 const PATHS = SERVICE_PATHS['kvd/log'];
 const HANDSHAKE_MS = 5_000;
@@ -50,6 +56,10 @@ const WITHOUT_ADMIN = {
   message:
     'this port serves only the replicas of a kvd/log cluster; for kvctl, open the log with admin: true',
 };
+const WITHOUT_CLIENTS = {
+  code: 'KVD_NOT_FOUND',
+  message: 'this replica of a kvd/log cluster serves no clients; open the log with the option clients',
+};
 
 const UNTRUSTED =
   "the list of members needs a certificate; a server's must name a member, or a host in tlsPeerNames";
@@ -61,6 +71,8 @@ interface PeerPortOptions {
   readonly trace: Trace;
   /** Null without `admin: true`. */
   readonly admin: AdminPorts | null;
+  /** Null without the option `clients`. */
+  readonly clients: ClientPort | null;
   /** Null until the replica has started. */
   cluster(): DiscoveredCluster | null;
 }
@@ -80,7 +92,7 @@ export class PeerPort {
       requestTimeout: HANDSHAKE_MS,
       connectionsCheckingInterval: HANDSHAKE_MS,
     });
-    this.#server.maxConnections = CONNECTIONS_MAX;
+    this.#server.maxConnections = CONNECTIONS_MAX + (options.clients === null ? 0 : CLIENT_SOCKETS_MAX);
     this.#server.on('request', (request, response) => this.#onRequest(request, response));
     this.#server.on('upgrade', (request, socket, head) => this.#onUpgrade(request, socket, head));
     this.#tls =
@@ -115,17 +127,20 @@ export class PeerPort {
   }
 
   async close(): Promise<void> {
+    this.#options.clients?.close();
     await withTimeout(CLOSE_MS, new Promise((resolve) => this.#server.close(resolve)));
     for (const socket of this.#sockets) socket.destroy();
   }
 
   #onRequest(request: IncomingMessage, response: ServerResponse): void {
-    const { admin } = this.#options;
+    const { admin, clients } = this.#options;
+    if (clients !== null && isClientRequest(request)) return void clients.serve(request, response, this.#tls);
     if (admin !== null && isAdminRequest(request))
       return void serveAdminRequest(admin, this.#tls, request, response);
     const { method, url, socket } = request;
     const refusal = this.#tls?.certificateRefusalOf(socket);
     if (refusal) return respond(socket, 401, { message: refusal.message });
+    if (isClientRequest(request)) return respond(socket, 404, WITHOUT_CLIENTS);
     if (isAdminRequest(request)) return respond(socket, 404, WITHOUT_ADMIN);
     if (method !== 'GET' || url !== PATHS.status) return respond(socket, 404, NOT_THE_STORE);
     if (!this.#options.protectedMode.trusts(request)) return respond(socket, 401, { message: UNTRUSTED });
@@ -136,12 +151,24 @@ export class PeerPort {
 
   #onUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     if (!offersWebSocket(request)) return reparseWithoutUpgrade(this.#server, request, socket, head);
+    if (request.url === LOG_CLIENT_PATH) return this.#upgradeClient(request, socket, head);
     // Only browsers send an origin. A web page must not reach a replica on the visitor's machine or network.
     if (request.url !== PATHS.peer || request.headers.origin !== undefined)
       return respond(socket, 404, NOT_THE_STORE);
     const refusal = this.#options.protectedMode.plaintextRefusalOf(request);
     if (refusal !== null) respond(socket, 401, { message: refusal });
     else this.#options.mesh.handleUpgrade(request, socket, head);
+  }
+
+  #upgradeClient(request: IncomingMessage, socket: Duplex, head: Buffer): void {
+    const { clients } = this.#options;
+    if (clients === null) return respond(socket, 404, WITHOUT_CLIENTS);
+    try {
+      clients.upgrade(request, socket, head, this.#tls);
+    } catch (error) {
+      const { code, message } = errorForClient(error);
+      respond(socket, ERRORS[code].httpStatus, { code, message });
+    }
   }
 }
 

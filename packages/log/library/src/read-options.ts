@@ -13,15 +13,17 @@ import {
   toHostOptions,
 } from '@kvd/host';
 import { checkMachine, untilAborted } from '@kvd/machine';
+import { checkClientsOptions } from './clients/options.js';
 import { LOG_SUBDIRECTORY } from './machine-directory.js';
 import type { OpenLogOptions } from './options.js';
 
-export type LibraryOptions = HostOptions & Pick<OpenLogOptions, 'admin' | 'retainBytes' | 'idRetentionMs'>;
+export type LibraryOptions = HostOptions &
+  Pick<OpenLogOptions, 'admin' | 'clients' | 'retainBytes' | 'idRetentionMs'>;
 
 const OPEN_LOG: OptionTaker = {
   name: 'openLog',
   table: HOST_OPTION_TABLE,
-  otherNames: ['machine', 'log', 'signal', 'admin', 'retainBytes', 'idRetentionMs'],
+  otherNames: ['machine', 'log', 'signal', 'admin', 'clients', 'retainBytes', 'idRetentionMs'],
   subdirectory: LOG_SUBDIRECTORY,
 };
 
@@ -31,8 +33,9 @@ export async function readOptions<Command, Result>(
 ): Promise<LibraryOptions> {
   if (typeof given !== 'object' || given === null)
     throw badUsage('openLog takes an object with the options data and machine');
-  const { machine, log, signal, admin, retainBytes, idRetentionMs, ...flags } = given;
+  const { machine, log, signal, admin, clients, retainBytes, idRetentionMs, ...flags } = given;
   if (admin !== undefined && typeof admin !== 'boolean') throw badUsage('admin must be true or false');
+  checkClientsOptions(clients);
   checkInteger('retainBytes', retainBytes, 0);
   checkInteger('idRetentionMs', idRetentionMs, 1);
   if (log !== undefined && typeof log !== 'function' && (typeof log !== 'string' || isPemText(log)))
@@ -40,7 +43,7 @@ export async function readOptions<Command, Result>(
   if (signal !== undefined && !(signal instanceof AbortSignal))
     throw badUsage('signal must be an AbortSignal');
   signal?.throwIfAborted();
-  // The port has no clients of the application, and every replica has a certificate.
+  // The log has no tokens, so a certificate is all that identifies a caller.
   if (flags.tlsCert !== undefined) flags.tlsClients ??= 'required';
   const sourceOf = await programOptionSources(OPEN_LOG, flags, { signal });
   checkMachine(machine);
@@ -50,7 +53,7 @@ export async function readOptions<Command, Result>(
   const options = toHostOptions(values, sourceOf, isLaterStart ? 'addresses' : 'members', asProperty);
   // The application may change its working directory later.
   const dataDirectory = resolve(options.dataDirectory);
-  return { ...options, foundsByDefault: true, admin, retainBytes, idRetentionMs, dataDirectory };
+  return { ...options, foundsByDefault: true, admin, clients, retainBytes, idRetentionMs, dataDirectory };
 }
 
 function checkInteger(name: string, value: number | undefined, min: number): void {

@@ -1,6 +1,7 @@
 /** Runs an application's own state machine on the replicated log, without I/O. Begin with machine-replica.ts. */
 export type * from './api.js';
 export { checkUnknownOutcomes, withKnownOutcome } from './calls/entry-reader.js';
+export { ClientSubmitter, type RemoteClient, type SessionRequest } from './clients/client-submitter.js';
 export { ClosedReplica } from './inspection/closed-replica.js';
 export { inspectBackup, inspectReplica, inspectSource } from './inspection/inspect.js';
 export { replay } from './inspection/replay.js';
@@ -28,9 +29,10 @@ export {
   runInTransaction,
   synchronous,
 } from './state/machine-driver.js';
+export { ClientSessions } from './state/client-sessions.js';
 export { isMirrorFile } from './state/index-files.js';
 export { MachineState } from './state/machine-state.js';
 export { headIn } from './state/snapshot-file.js';
-export { decodeValue, encodeValue } from './values.js';
+export { decodeValue, encodeValue } from '@kvd/protocol/machine';
 export { entryCodec, machinePeerCodec } from './wire.js';
 export { untilAborted } from './until-aborted.js';

@@ -37,6 +37,7 @@ import { LeaderTasks } from './calls/leader-tasks.js';
 import { MemberChanges } from './calls/member-changes.js';
 import { StopNotices } from './calls/stop-notices.js';
 import { SentGroups } from './calls/sent-groups.js';
+import type { RemoteClient, Respond, SessionRequest } from './clients/client-submitter.js';
 import { LogClock } from './log-clock.js';
 import type { Machine } from './machine.js';
 import { type WithoutMachine, withoutMachine } from './machine-mode.js';
@@ -296,6 +297,18 @@ export class MachineReplica<Command = unknown, Result = unknown> {
     yield* this.requireService().entries.entries(options, () => this.checkOpen()) as AsyncGenerator<
       UncertainLogEntry<Command>
     >;
+  }
+
+  /** Takes a request of a remote client. @throws KvdError, in which case `respond` is not called */
+  serveClient(client: RemoteClient, request: SessionRequest, respond: Respond): void {
+    this.checkOpen();
+    this.handle.loop.drainAtEndOfTurn();
+    this.requireService().clients.serve(client, request, respond);
+  }
+
+  /** True if a remote client should send its calls here. */
+  get servesClients(): boolean {
+    return this.stopping === null && this.mode.type === 'running' && isCaughtUp(this.handle);
   }
 
   /** @throws KvdError */

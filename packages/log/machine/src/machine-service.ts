@@ -7,6 +7,7 @@ import { OutcomeFinder } from './calls/outcome-finder.js';
 import { Reader } from './calls/reader.js';
 import type { SentGroups } from './calls/sent-groups.js';
 import { Submitter } from './calls/submitter.js';
+import { ClientSubmitter } from './clients/client-submitter.js';
 import { LeaderTerm } from './leader-term.js';
 import type { LogClock } from './log-clock.js';
 import type { MachineMode } from './machine-mode.js';
@@ -49,6 +50,7 @@ export function placeOf({ index, agreedIndex }: Divergence): string {
 export class MachineService implements MachineMode {
   readonly type = 'running';
   readonly submitter: Submitter;
+  readonly clients: ClientSubmitter;
   readonly reader: Reader;
   readonly entries: EntryReader;
   readonly backups: Backups;
@@ -75,6 +77,13 @@ export class MachineService implements MachineMode {
     this.leaderTerm = leaderTerm;
     this.finder = new OutcomeFinder(log, state);
     this.submitter = new Submitter(log, state, sent, ports, this.finder, whyNotReady);
+    this.clients = new ClientSubmitter({
+      log,
+      state,
+      steadyMs: ports.steadyMs,
+      whyNotReady,
+      checkId: (id) => this.submitter.checkId(id),
+    });
     this.reader = new Reader(log, state, ports.steadyMs, whyNotReady);
     this.indexRepairer = new IndexRepairer(log, state, deps.onUnrepairedIndex);
     this.agreement = new OutcomeAgreement(log, state);
@@ -94,7 +103,7 @@ export class MachineService implements MachineMode {
 
   /** Readers of entries are left out, because they wait for as long as the log is open. */
   get hasPendingCalls(): boolean {
-    return this.pendingCommands > 0 || this.reader.pendingReads > 0;
+    return this.pendingCommands > 0 || this.reader.pendingReads > 0 || this.clients.hasPendingCalls;
   }
 
   get awaitsSlots(): boolean {
@@ -130,6 +139,7 @@ export class MachineService implements MachineMode {
     // The leader's log does not show that its last slot is chosen, and a machine with its own storage applies no command again.
     if (log.leadership.isLeading || state.driver.hasOwnStorage) this.flushJournal();
     this.submitter.pump();
+    this.clients.pump();
     this.reader.pump();
     this.entries.pump();
     this.timers?.pump();
@@ -142,6 +152,7 @@ export class MachineService implements MachineMode {
     this.flushJournal();
     this.versions.tick();
     this.submitter.tick();
+    this.clients.tick();
     this.reader.tick();
     this.backups.tick();
     this.finder.tick(nowMs);
@@ -206,6 +217,7 @@ export class MachineService implements MachineMode {
     this.agreement.close();
     for (const { calls } of [this.submitter, this.reader, this.finder, this.entries])
       for (const call of calls) call.giveUp('KVD_CLOSED', reason, cause);
+    this.clients.close(reason);
     this.backups.close(new KvdError('KVD_CLOSED', `${reason}; the backup is incomplete`));
     this.indexRepairer.close();
     void this.scrubber.close();
@@ -215,6 +227,8 @@ export class MachineService implements MachineMode {
     if (message.type === 'version-report') this.versions.onReport(from, message);
     else if (message.type === 'outcome-query') this.finder.onQuery(from.replicaId, message);
     else if (message.type === 'outcome-reply') this.finder.onReply(from.replicaId, message);
+    else if (message.type === 'result-query') this.clients.onQuery(from.replicaId, message);
+    else if (message.type === 'result-reply') this.clients.onReply(from.replicaId, message);
     else if (message.type === 'index-query') this.indexRepairer.onQuery(from.replicaId, message);
     else if (message.type === 'index-reply') this.indexRepairer.onReply(from.replicaId, message);
     else if (message.type === 'votes') this.agreement.onVotes(from, message);

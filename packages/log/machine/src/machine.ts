@@ -1,5 +1,5 @@
 /** The contract between the log and an application's state machine. */
-import { recognizeAcrossCopies } from '@kvd/protocol';
+export { Rejection } from '@kvd/protocol/machine';
 
 /** What the log says about a command. It is the same on every replica, and in every replay. */
 export interface ApplyContext {
@@ -119,17 +119,4 @@ export interface Machine<Command = unknown, Result = unknown> {
    * One that is ahead of the log is refused, and left unchanged.
    */
   durableIndex?(): number | Promise<number>;
-}
-
-/**
- * Thrown by `apply()` to refuse a command. `submit()` then fails with KVD_REJECTED, the same message, and the Rejection as
- * its `cause`. A retry with the same `id` gets a copy: a Rejection with the same name, message, cause and fields, as far
- * as a result could hold them. So tell your subclasses apart by a field, and not with `instanceof`.
- */
-export class Rejection extends Error {
-  static {
-    recognizeAcrossCopies(this, 'Rejection');
-  }
-
-  override readonly name = 'Rejection';
 }

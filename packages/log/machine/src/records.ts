@@ -9,8 +9,14 @@
  */
 import { isUint8Array } from 'node:util/types';
 import { KvdError, MsgpackWriter } from '@kvd/protocol';
+import {
+  decodeValue,
+  type PreparedValue,
+  prepareValue,
+  type ValueLimits,
+  writeValue,
+} from '@kvd/protocol/machine';
 import type { SnapshotChunks } from './machine.js';
-import { decodeValue, type PreparedValue, prepareValue, type ValueLimits, writeValue } from './values.js';
 
 const KIB = 1024;
 /** A record often wraps a command's value, or collects many. Even with JSON's escapes, this many bytes fit into a string. */

@@ -15,7 +15,7 @@ import { proposeHere } from './requests.js';
 import type { EncodedTimer } from './state/machine-driver.js';
 import type { MachineState } from './state/machine-state.js';
 import { newSessionId } from './state/sessions.js';
-import { valueForCluster } from './values.js';
+import { valueForCluster } from '@kvd/protocol/machine';
 
 /** A timer that its command has not changed is repeated after this long, and then half as often each time. */
 const REPEAT_MS_MIN = 100;

@@ -23,7 +23,7 @@ import {
   Union,
   VALUE_BYTES_MAX,
 } from '@kvd/protocol';
-import { OUTCOME_BYTES_MAX } from './outcome.js';
+import { OUTCOME_BYTES_MAX, sessionFields } from '@kvd/protocol/machine';
 import { pageCodec } from './state/index-records.js';
 import { runsCodec } from './state/outcome-runs.js';
 
@@ -81,10 +81,29 @@ const ENTRIES = {
   'set-id-retention': [5, { retentionMs: uint('retention') }],
   /** A restore or a recovery writes it, alone in its slot (index-gaps.ts). Requires the capability `index-gaps`. */
   'skip-indexes': [6, { nextIndex: uint('index') }],
+  /** The sessions of remote clients (client-sessions.ts). They require the capability `client-sessions`. */
+  'open-client': [16, { key: sessionFields.key }],
+  'client-group': [
+    17,
+    {
+      ...sessionFields,
+      /** The call that must be applied first, or 0. */
+      after: uint('previous sequence'),
+      /** The results up to this call are no longer needed. */
+      acknowledged: uint('acknowledged sequence'),
+      /** No other call up to this one may be applied afterward. */
+      through: uint('last sequence'),
+      /** The number of each command, in ascending order. */
+      sequences: list('sequences', GROUP_COMMANDS_MAX, uint('sequence')),
+      commands,
+    },
+  ],
+  'close-client': [18, sessionFields],
 } as const;
 
 export type Entry = OneOf<typeof ENTRIES>;
 export type Group = OneOf<typeof ENTRIES, 'group' | 'stamped-group'>;
+export type ClientGroup = OneOf<typeof ENTRIES, 'client-group'>;
 export const entryCodec = new Union<Entry>('entry', ENTRIES);
 
 /** A list of commands that were encoded when they were submitted. */
@@ -157,6 +176,13 @@ const MESSAGES = {
   'votes-query': [70, indexRange],
   /** All that the sender knows of a first part of that range. */
   'votes-reply': [71, { ...indexRange, ...votes, agreed: runsCodec }],
+  /** Asks for the outcome of a client's call (client-submitter.ts). Requires the capability `client-sessions`. */
+  'result-query': [80, { ...sessionFields, sequence: uint('sequence') }],
+  /** The outcome is empty if the sender lacks it too. */
+  'result-reply': [
+    81,
+    { ...sessionFields, sequence: uint('sequence'), outcome: bin('outcome', OUTCOME_BYTES_MAX) },
+  ],
 } as const;
 
 export type Request = OneOf<typeof REQUESTS>;

@@ -1,6 +1,7 @@
 /** A slot is applied to a machine, and the callers of this process get the outcomes of their commands. */
 import { encodeBatch } from '@kvd/log-core';
 import { encodeAs } from '@kvd/protocol';
+import { prepareValue } from '@kvd/protocol/machine';
 import { test } from 'tap';
 import { GroupQueue } from '../src/calls/group-queue.js';
 import { SentGroups } from '../src/calls/sent-groups.js';
@@ -10,7 +11,6 @@ import { createOfflineApplier } from '../src/recovery/offline-applier.js';
 import { MachineDriver } from '../src/state/machine-driver.js';
 import { EMPTY_HEAD, Metadata } from '../src/state/metadata.js';
 import { SESSION_IDLE_MS } from '../src/state/sessions.js';
-import { prepareValue } from '../src/values.js';
 import { encodedGroupCodec } from '../src/wire.js';
 
 /** A replica whose machine is a list. It returns the list itself, and rejects 'bad'. */

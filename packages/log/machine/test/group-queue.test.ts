@@ -1,10 +1,10 @@
 /** Commands are encoded into their groups when they are submitted. The leader must read exactly the commands that still wait. */
 import { decodeBatch, encodeBatch } from '@kvd/log-core';
 import { decodeAs, encodeAs, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { decodeValue, encodeValue, prepareValue } from '@kvd/protocol/machine';
 import * as fc from 'fast-check';
 import { test } from 'tap';
 import { type EncodedGroup, GroupQueue, type Submission } from '../src/calls/group-queue.js';
-import { decodeValue, encodeValue, prepareValue } from '../src/values.js';
 import {
   encodedGroupCodec,
   entryCodec,

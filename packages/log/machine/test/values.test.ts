@@ -1,9 +1,9 @@
 /** The limits of a command or a result: its size and its nesting. And the types of its bytes. */
 import { isDeepStrictEqual } from 'node:util';
 import { VALUE_BYTES_MAX } from '@kvd/protocol';
+import { decodeValue, encodeValue, withoutBufferPrefix } from '@kvd/protocol/machine';
 import * as fc from 'fast-check';
 import { test } from 'tap';
-import { decodeValue, encodeValue, withoutBufferPrefix } from '../src/values.js';
 
 function nested(levels: number, leaf: unknown, wrap = (value: unknown): unknown => [value]): unknown {
   return levels === 0 ? leaf : wrap(nested(levels - 1, leaf, wrap));

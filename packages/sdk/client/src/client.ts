@@ -34,6 +34,7 @@ import { countJobs, listQueues, type QueueSummary } from './jobs/list-queues.js'
 import { jobQueryFor } from './jobs/operations.js';
 import { Queue, type TypedQueueOptions } from './jobs/queue.js';
 import { Leases } from './lease.js';
+import { HANDSHAKE_MS } from './connection/first-connection.js';
 import { type OpenSocket, openSocket as openClientSocket } from './connection/link.js';
 import { Locks } from './ownership/lock.js';
 import { Semaphore } from './ownership/semaphore.js';
@@ -96,9 +97,6 @@ export interface Retention {
   /** Age in ms, on the cluster's clock, up to which revisions are kept. 0: no bound of this kind. */
   readonly keepMs: number;
 }
-
-/** How long the handshake with a replica may take before the next replica is tried. */
-const HANDSHAKE_MS = 2_000;
 
 /**
  * A client of a kvd cluster. Create one with connect().
@@ -589,6 +587,11 @@ export class KvdClient {
       timeoutMs,
     );
     await this.caller.driver.close();
+  }
+
+  /** Calls `close()`, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
   }
 }
 

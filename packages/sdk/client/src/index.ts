@@ -106,6 +106,14 @@ export type { AppendOptions, Journal } from './journal/journal.js';
 export type { JournalEntry } from './journal/journal-entry.js';
 export type { JournalState } from './journal/list-journals.js';
 export type { JournalReadOptions } from './journal/read-journal.js';
+export { connectLog } from './log/log-client.js';
+export type {
+  ConnectLogOptions,
+  LogClient,
+  LogClientEntry,
+  LogEntriesOptions,
+  LogSubmitOptions,
+} from './log/log-client.js';
 export type { MirrorChange } from './mirror/latest-changes.js';
 export type { Mirror, MirrorOptions } from './mirror/mirror.js';
 export { CONNECT_OPTIONS, parseEndpoints, tlsFor } from './checks.js';

@@ -152,6 +152,17 @@ export class Lease {
     }
   }
 
+  /** Revokes the lease, unless it has ended already, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    // If the revocation fails, nobody is left to repeat it, so the lease must be able to expire.
+    this.stopKeepAlive();
+    try {
+      await this.revoke();
+    } catch (error) {
+      if (!(error instanceof KvdError && error.code === 'KVD_LEASE_NOT_FOUND')) throw error;
+    }
+  }
+
   /** Stops renewing the lease in the background. It expires at the end of its TTL. */
   stopKeepAlive(): void {
     checkNoOptions('stopKeepAlive', arguments[0]);

@@ -5,9 +5,12 @@
  */
 import {
   connect,
+  connectLog,
+  type ConnectLogOptions,
   type Consistency,
   type KvdClient,
   KvdError,
+  type LogClient,
   parseEndpoints,
   type TlsDialler,
   tlsFor,
@@ -236,18 +239,29 @@ export class Context {
     ]);
   }
 
-  async connect(): Promise<KvdClient> {
-    const { tls, timeoutMs, consistency, principal } = this;
-    const connectTimeoutOption = defined({ connectTimeoutMs: this.args.timeout });
+  connect(): Promise<KvdClient> {
+    const { consistency, principal } = this;
+    return this.connectWith((options) =>
+      connect({
+        ...options,
+        principal,
+        token: tokenSource(),
+        insecure: this.args.insecure === true,
+        tokenWaitMs: mayTokenChange() ? (this.args.timeout ?? TOKEN_WAIT_MS) : 0,
+        consistency,
+        ...defined({ maxStalenessMs: this.args.maxStaleness }),
+      }),
+    );
+  }
+
+  connectLog(): Promise<LogClient> {
+    return this.connectWith(connectLog);
+  }
+
+  private async connectWith<Client>(open: (options: ConnectLogOptions) => Promise<Client>): Promise<Client> {
+    const { tls, timeoutMs } = this;
     // Use the getters `endpoints` and `tls`, because their validation errors name the command-line flag.
     const target = { endpoints: this.endpoints, ...(tls !== null && { tls: this.tlsOptions.tls ?? {} }) };
-    const identity = {
-      principal,
-      name: `kvctl-${process.pid}`,
-      token: tokenSource(),
-      insecure: this.args.insecure === true,
-      tokenWaitMs: mayTokenChange() ? (this.args.timeout ?? TOKEN_WAIT_MS) : 0,
-    };
     // The client would keep retrying a refused connection. If it has not connected after a short delay, check whether
     // anything listens at the endpoints, and abort the attempt if nothing does.
     const noListener = new AbortController();
@@ -255,13 +269,11 @@ export class Context {
       void this.failIfNoListener().catch((error: unknown) => noListener.abort(error));
     const timer = setTimeout(checkListener, LISTENER_CHECK_DELAY_MS);
     try {
-      return await connect({
+      return await open({
         ...target,
-        ...identity,
+        name: `kvctl-${process.pid}`,
         timeoutMs,
-        consistency,
-        ...defined({ maxStalenessMs: this.args.maxStaleness }),
-        ...connectTimeoutOption,
+        ...defined({ connectTimeoutMs: this.args.timeout }),
         signal: noListener.signal,
       });
     } catch (error) {

@@ -186,6 +186,10 @@ const OWN: Readonly<Record<string, Effect | Elsewhere>> = {
   'log --prefix': { words: ['log'], option: ['--prefix', 'o/1'] },
   'log --from-revision': { words: ['log', 'o/1'], option: ['--from-revision', 'PAST'] },
   'log --since': 'test/keys/clocks.nightly.test.ts',
+  'log submit --id': 'test/log/client-port.test.ts',
+  'log entries --from': 'test/log/client-port.test.ts',
+  'log entries --to-end': 'test/log/client-port.test.ts',
+  'log entries --unknown-outcomes': 'test/log/client-port.test.ts',
   'log --limit': { words: ['log', 'o/1'], option: ['--limit', '1'] },
   'log --last': { words: ['log', 'o/1'], option: ['--last', '1'] },
   'blame --all': { words: ['blame', 'o/1'], option: ['--all'] },
@@ -614,6 +618,8 @@ t.test(
 
 /** The operands that each command requires. */
 const NEEDED: Readonly<Record<string, readonly string[]>> = {
+  'log submit': ['1'],
+  'log query': ['name'],
   erase: ['none'],
   'queue erase': ['q', 'none'],
   'queue clear': ['q'],

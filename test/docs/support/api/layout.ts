@@ -34,13 +34,19 @@ export const PAGES: readonly Page[] = [
   {
     file: 'log.md',
     title: 'Log API',
-    topic: 'the replicated log, and simulation testing of a state machine',
-    guides: ['STATE-MACHINE', 'LOG-IN-PRODUCTION', 'LOG-INSPECTION'],
+    topic: 'the replicated log, its client, and simulation testing of a state machine',
+    guides: ['STATE-MACHINE', 'LOG-CLIENTS', 'LOG-IN-PRODUCTION', 'LOG-INSPECTION'],
     sections: [
       {
         title: 'The replicated log',
         module: 'kvd/log',
         first: ['openLog', 'Machine', 'Log', 'OpenLogOptions'],
+      },
+      {
+        title: 'The client of a log',
+        module: 'kvd',
+        pattern: /\/log-client\./,
+        first: ['connectLog', 'LogClient'],
       },
       { title: 'Simulation testing', module: 'kvd/log/test', first: ['simulate'] },
     ],

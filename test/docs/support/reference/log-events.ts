@@ -26,6 +26,7 @@ const PACKAGES = [
   'log/host',
   'log/core',
   'log/machine',
+  'log/library',
   'store/service',
   'log/transport',
   'store/etcd',

@@ -4,11 +4,17 @@ import { metricsText } from '../../../../packages/tools/kvctl/src/archive/metric
 import { Metrics, type MetricSources } from '../../../../packages/store/daemon/src/metrics/metrics.js';
 import { RequestMeter } from '../../../../packages/store/daemon/src/metrics/request-meter.js';
 import { FakeReplica } from '../../../../packages/store/daemon/test/fake-replica.js';
+import { ClientMetrics } from '../../../../packages/log/library/src/clients/client-metrics.js';
 import { MACHINE_METRICS } from '../../../../packages/log/library/src/machine-metrics.js';
 import { type Reference, row, sentenceOf, table } from './markdown.js';
 
 export function metricsReference(): Reference {
-  const metrics = [...replicaMetrics(), ...MACHINE_METRICS, ...archiveMetrics()];
+  const metrics = [
+    ...replicaMetrics(),
+    ...MACHINE_METRICS,
+    ...new ClientMetrics().metrics,
+    ...archiveMetrics(),
+  ];
   return {
     entries: new Map(metrics.map((metric) => [metric.name, metricRow(metric)])),
     join: (rows) => table(['metric', 'type', 'labels', 'meaning'], rows),

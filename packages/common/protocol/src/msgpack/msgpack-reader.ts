@@ -134,11 +134,11 @@ export class MsgpackReader {
    * Skips one value of any kind, without recursion: an array of n values adds n to the count still to skip. Each value
    * takes at least one byte, so a count above the number of remaining bytes is rejected immediately.
    */
-  skipValue(what: string): void {
+  skipValue(what: string, { allowsExtensions = false } = {}): void {
     let values = 1;
     while (values > 0) {
       if (values > this.remaining) this.refuse(`${what}: the bytes end in the middle`, this.at);
-      values += this.skipOne(what) - 1;
+      values += this.skipOne(what, allowsExtensions) - 1;
     }
   }
 
@@ -237,13 +237,18 @@ export class MsgpackReader {
   }
 
   /** Skips a scalar, or the header of an array or map. Returns how many values inside it remain to be skipped. */
-  private skipOne(what: string): number {
+  private skipOne(what: string, allowsExtensions: boolean): number {
     const first = this.byte(what);
     // The one-byte headers, in order: fixint, fixmap, fixarray, fixstr.
     if (first < 0x80 || first >= 0xe0) return 0;
     if (first < 0x90) return 2 * (first & 0x0f);
     if (first < 0xa0) return first & 0x0f;
     if (first < 0xc0) return this.skipBytes(first & 0x1f, what);
+    // An extension has a byte for its type. fixext 1 to 16, then ext 8, 16 and 32.
+    if (allowsExtensions && first >= 0xd4 && first <= 0xd8)
+      return this.skipBytes(1 + 2 ** (first - 0xd4), what);
+    if (allowsExtensions && first >= 0xc7 && first <= 0xc9)
+      return this.skipBytes(1 + this.readBigEndian(2 ** (first - 0xc7), what), what);
     switch (first) {
       case 0xc0: // nil
       case 0xc2: // false

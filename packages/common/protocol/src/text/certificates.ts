@@ -6,6 +6,8 @@ const PEM = /-----BEGIN CERTIFICATE-----[\s\S]+?-----END CERTIFICATE-----/g;
 /** Extended key usages (RFC 5280, 4.2.1.12). */
 const SERVER_AUTH = '1.3.6.1.5.5.7.3.1';
 const CLIENT_AUTH = '1.3.6.1.5.5.7.3.2';
+/** `kvctl cert` writes the name of a client after this URI prefix. */
+const CLIENT_URI = 'urn:kvd:client:';
 
 /** The PEM of each certificate in a text, which may have keys and other lines around them. */
 export function certificatesIn(text: string): readonly string[] {
@@ -45,6 +47,12 @@ export function isClusterAuthority({ subject, publicKey }: X509Certificate): boo
 /** The common name in a distinguished name; null: there is none. Node.js writes lines of FIELD=value. */
 export function commonNameIn(distinguishedName = ''): string | null {
   return /^CN=(.+)$/m.exec(distinguishedName)?.[1] ?? null;
+}
+
+/** The name that a certificate gives its holder: its CLIENT_URI alternative name, or else its common name. */
+export function certifiedNameOf({ subjectAltName, subject }: X509Certificate): string | null {
+  const clientUri = parseAltNames(subjectAltName).find((name) => name.startsWith(CLIENT_URI));
+  return clientUri?.slice(CLIENT_URI.length) ?? commonNameIn(subject);
 }
 
 /**

@@ -23,31 +23,21 @@
  * (KVD_PROTOCOL_VERSION).
  */
 import {
-  ADDRESS_BYTES_MAX,
-  bool,
-  type ClusterId,
+  type ClientHello,
+  clientHelloFields,
   codec,
   type Codec,
   fields,
-  ID_OR_NONE,
   KvdError,
-  list,
-  type MemberReport,
-  MEMBERS_MAX,
   MsgpackReader,
   MsgpackWriter,
   optional,
-  packed,
   readHello,
-  record,
-  REPLICA_ID_MAX,
-  type ReplicaId,
-  SITE_BYTES_MAX,
-  str,
-  stringEnum,
   uint,
+  type Welcome,
+  welcomeFields,
 } from '@kvd/protocol';
-import { CLIENT_NAME_BYTES_MAX, INVALID_REQUESTS_PER_FRAME_MAX } from '../limits.js';
+import { INVALID_REQUESTS_PER_FRAME_MAX } from '../limits.js';
 import {
   watchFields,
   type WatchMessage,
@@ -78,74 +68,6 @@ const ITEM_LENGTH_MAX = 15;
 /** An estimate of an item's size without its keys and values, used only to size the buffer. */
 const OVERHEAD_BYTES = 64;
 
-/** The first item that a client sends on a connection. */
-export interface ClientHello {
-  readonly type: 'client-hello';
-  readonly protocolVersion: number;
-  /** The cluster that the replica must belong to. Empty: any. */
-  readonly clusterId: ClusterId;
-  /** The client's name in the replica's logs. */
-  readonly name: string;
-}
-
-/** The replica's view of the cluster. Sent again whenever the leader or the membership changes. */
-export interface Welcome {
-  readonly type: 'welcome';
-  readonly protocolVersion: number;
-  readonly clusterId: ClusterId;
-  readonly replicaId: ReplicaId;
-  /** 0: the leader is not known. */
-  readonly leaderId: ReplicaId;
-  readonly members: readonly WelcomeMember[];
-  /** True if the replica's state is far behind the leader's. */
-  readonly isCatchingUp?: boolean;
-}
-
-export interface WelcomeMember {
-  readonly id: ReplicaId;
-  readonly address: string;
-  readonly role?: MemberReport['role'];
-  /** Empty if the member has no site. */
-  readonly site?: string;
-}
-
-/**
- * The fields of a hello and of a welcome after the protocol version. The last argument of packed() is a schema written
- * as an example: a number is the maximum allowed, and '' stands for text.
- */
-const clientHello = packed('client-hello', CLIENT_NAME_BYTES_MAX, { clusterId: ID_OR_NONE, name: '' });
-const welcomeHead = packed('welcome', 0, {
-  clusterId: ID_OR_NONE,
-  replicaId: REPLICA_ID_MAX,
-  leaderId: REPLICA_ID_MAX,
-});
-const welcomeTail = fields({
-  members: list(
-    'members',
-    MEMBERS_MAX,
-    record('member', {
-      id: uint('replica id', REPLICA_ID_MAX),
-      address: str('address', ADDRESS_BYTES_MAX),
-      role: stringEnum<MemberReport['role']>('role', ['voter', 'learner', 'witness']),
-      site: str('site', SITE_BYTES_MAX),
-    }),
-  ),
-  isCatchingUp: bool('catching up'),
-});
-const welcomeFields: Codec<Omit<Welcome, 'type' | 'protocolVersion'>> = codec(
-  (out, welcome) => {
-    welcomeHead.write(out, welcome);
-    const members = welcome.members.map(({ id, address, role = 'voter', site = '' }) => ({
-      id,
-      address,
-      role,
-      site,
-    }));
-    welcomeTail.write(out, { members, isCatchingUp: welcome.isCatchingUp ?? false });
-  },
-  (reader) => ({ ...welcomeHead.read(reader), ...welcomeTail.read(reader) }),
-  welcomeHead.width + welcomeTail.width,
-);
 const readBounds = fields<ReadBounds>({
   minRevision: uint('lowest revision'),
   maxStalenessMs: optional(uint('staleness in ms')),
@@ -192,7 +114,7 @@ export interface ServerFrameHandler {
 const clientWriter = new MsgpackWriter(true);
 
 export function encodeClientHello(hello: ClientHello): Uint8Array {
-  return encodeItem(HELLO, hello.protocolVersion, clientHello, hello);
+  return encodeItem(HELLO, hello.protocolVersion, clientHelloFields, hello);
 }
 
 export function encodeRequest(requestId: number, request: Request): Uint8Array {
@@ -266,7 +188,10 @@ export function decodeClientFrame(bytes: Uint8Array, handler: ClientFrameHandler
       } else handler.onWatch(watchId, request);
     } else if (type === UNWATCH && length === 2) handler.onUnwatch(readId(reader, 'watch id'));
     else if (type === HELLO)
-      handler.onHello({ type: 'client-hello', ...readHello(reader, length, clientHello, 'client-hello') });
+      handler.onHello({
+        type: 'client-hello',
+        ...readHello(reader, length, clientHelloFields, 'client-hello'),
+      });
     else reader.refuse(`unexpected item from a client: type ${type} with ${length} fields`);
     if (invalidCount > INVALID_REQUESTS_PER_FRAME_MAX)
       reader.refuse('too many invalid requests in one message');

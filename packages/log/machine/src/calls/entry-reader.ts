@@ -5,6 +5,7 @@
 import { decodeBatch, type LogHandle, UnrepairedError } from '@kvd/log-core';
 import type { Slot, SlotEntry } from '@kvd/paxos';
 import { checkOptionNames, decodeAs, KvdError, messageOf, PAGE_BYTES_MAX, withCause } from '@kvd/protocol';
+import { decodeValue } from '@kvd/protocol/machine';
 import type { EntriesOptions, LogEntry, UncertainLogEntry } from '../api.js';
 import type { ApplyContext } from '../machine.js';
 import { foreignPositionError } from '../state/index-gaps.js';
@@ -13,7 +14,6 @@ import { ALL, type IndexRange, IndexSet } from '../state/index-set.js';
 import type { MachineState } from '../state/machine-state.js';
 import type { OutcomeAgreement } from '../state/outcome-agreement.js';
 import { OutcomeTable } from '../state/outcome-runs.js';
-import { decodeValue } from '../values.js';
 import { type EncodedCommand, entryCodec } from '../wire.js';
 import { Call, checkCallOptions } from './call.js';
 import type { Reader } from './reader.js';

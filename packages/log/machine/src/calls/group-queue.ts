@@ -4,7 +4,7 @@
  * with others in a batch.
  */
 import { Fifo, HEADROOM_BYTES, MsgpackWriter, payloadOf, TAILROOM_BYTES } from '@kvd/protocol';
-import { type PreparedValue, writeValue } from '../values.js';
+import { type PreparedValue, writeValue } from '@kvd/protocol/machine';
 import { GROUP_COMMANDS_MAX, writeCommandHeader } from '../wire.js';
 import { Call } from './call.js';
 

@@ -5,7 +5,7 @@
 import type { LogHandle } from '@kvd/log-core';
 import type { ReplicaId } from '@kvd/paxos';
 import { KvdError } from '@kvd/protocol';
-import { decodeOutcome, errorOf } from '../outcome.js';
+import { decodeOutcome, errorOf } from '@kvd/protocol/machine';
 import type { MachineState } from '../state/machine-state.js';
 import { PeerInquiry } from '../state/peer-inquiry.js';
 import type { Message } from '../wire.js';

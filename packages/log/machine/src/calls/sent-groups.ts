@@ -3,7 +3,7 @@
  * of their commands. So results never cross the network, and a caller finds its command in the local state.
  */
 import { decodeAs } from '@kvd/protocol';
-import { detached, errorOf, MISSING, type Outcome } from '../outcome.js';
+import { detached, errorOf, MISSING, type Outcome } from '@kvd/protocol/machine';
 import type { Metadata } from '../state/metadata.js';
 import { type OutcomeListener, outcomeOfRetry } from '../state/slot-applier.js';
 import { commandCodec, type Group } from '../wire.js';

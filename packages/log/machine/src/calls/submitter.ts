@@ -12,11 +12,11 @@ import {
   KvdError,
   supports,
 } from '@kvd/protocol';
+import { prepareValue, withoutBufferPrefix } from '@kvd/protocol/machine';
 import type { SubmitOptions } from '../api.js';
 import type { MachinePorts } from '../ports.js';
 import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
 import type { MachineState } from '../state/machine-state.js';
-import { prepareValue, withoutBufferPrefix } from '../values.js';
 import { commandCodec, encodedGroupCodec } from '../wire.js';
 import { type Call, checkCallOptions, DEFAULT_TIMEOUT_MS, obstacleOf } from './call.js';
 import { type EncodedGroup, GroupQueue, type Submission } from './group-queue.js';
@@ -75,7 +75,8 @@ export class Submitter {
     return promise;
   }
 
-  private checkId(id: string): void {
+  /** @throws KvdError KVD_BAD_REQUEST, KVD_OVERLOADED */
+  checkId(id: string): void {
     if (
       typeof id !== 'string' ||
       id === '' ||

@@ -13,8 +13,8 @@
 import { checksumOfValue, valueCodec } from '@kvd/log-core';
 import type { Slot, Value } from '@kvd/paxos';
 import { bin, type Decoded, decodeAs, encodeAs, PAGE_BYTES_MAX, record, uint } from '@kvd/protocol';
+import { OUTCOME_BYTES_MAX } from '@kvd/protocol/machine';
 import type { BlockContent } from '@kvd/storage';
-import { OUTCOME_BYTES_MAX } from '../outcome.js';
 import type { MachineFiles } from '../ports.js';
 import { JournalFiles } from './journal-files.js';
 import { ALL } from './index-set.js';

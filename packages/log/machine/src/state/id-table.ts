@@ -7,7 +7,7 @@
 import { hash } from 'node:crypto';
 import { crc32 } from 'node:zlib';
 import { type ClusterMs, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_TTL_MS, supports } from '@kvd/protocol';
-import { withoutBufferPrefix } from '../values.js';
+import { withoutBufferPrefix } from '@kvd/protocol/machine';
 import { hashOf, IdIndex } from './id-index.js';
 
 const SEGMENT_BYTES = 256 * 1024;

@@ -3,6 +3,7 @@ import { hash } from 'node:crypto';
 import { Readable } from 'node:stream';
 import { isPromise, isUint8Array } from 'node:util/types';
 import { KvdError, messageOf } from '@kvd/protocol';
+import { encodeValue, type Outcome } from '@kvd/protocol/machine';
 import {
   type ApplyContext,
   type Machine,
@@ -12,10 +13,8 @@ import {
   type StatePosition,
   type Timer,
 } from '../machine.js';
-import type { Outcome } from '../outcome.js';
 import type { MachineFiles } from '../ports.js';
 import { untilAborted } from '../until-aborted.js';
-import { encodeValue } from '../values.js';
 import type { Head } from './metadata.js';
 
 /** Exists while a machine with storage of its own is being restored. */

@@ -17,6 +17,7 @@ import type { SentGroups } from '../calls/sent-groups.js';
 import type { Machine } from '../machine.js';
 import type { MachineOptions, MachinePorts } from '../ports.js';
 import { ApplyJournal } from './apply-journal.js';
+import type { ClientSessions } from './client-sessions.js';
 import { CommandIndex } from './command-index.js';
 import { ContentHasher } from './content-hasher.js';
 import type { IdTable } from './id-table.js';
@@ -55,6 +56,7 @@ export class MachineState implements StateMachine, StateParts {
   private applier: SlotApplier;
   /** The tables that reloads have replaced, until the metadata has caught up with the machine. */
   private readonly earlierIds: IdTable[] = [];
+  private readonly earlierClients: ClientSessions[] = [];
   private unfinishedSlot: Generator<void, readonly boolean[]> | null = null;
   /** The ledger has been given the outcomes that the index has of the commands before this one. */
   private expectedTo = 0;
@@ -306,6 +308,7 @@ export class MachineState implements StateMachine, StateParts {
     const isReplaying = this.appliedThrough < this.ports.log.recovered.chosenThrough;
     if (this.earlierIds.length === 0 || this.index < this.driver.index || isReplaying) return;
     this.earlierIds.length = 0;
+    this.earlierClients.length = 0;
     this.journal.forgetRecovered();
   }
 
@@ -319,6 +322,7 @@ export class MachineState implements StateMachine, StateParts {
       sessionIdleMs,
       journal,
       earlierIds,
+      earlierClients: this.earlierClients,
       listenerOf: (group) => this.sent.listenerOf(group),
       holdingOutcomes: (transaction) => this.sent.holdingOutcomes(transaction),
       onVersion: (version) => this.initial.capture(version),
@@ -352,6 +356,7 @@ export class MachineState implements StateMachine, StateParts {
 
   private onLoaded(metadata: Metadata): void {
     this.earlierIds.push(this.metadata.ids);
+    this.earlierClients.push(this.metadata.clients);
     this.metadata = metadata;
     this.unfinishedSlot = null;
     this.expectedTo = 0;

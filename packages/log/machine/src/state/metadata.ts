@@ -10,6 +10,7 @@ import {
 import type { Slot, Value } from '@kvd/paxos';
 import { type Decoded, record, supports, uint } from '@kvd/protocol';
 import { Hash64 } from '@kvd/storage';
+import { ClientSessions } from './client-sessions.js';
 import { IdTable } from './id-table.js';
 import { IndexGaps } from './index-gaps.js';
 import { Sessions } from './sessions.js';
@@ -49,6 +50,7 @@ export const EMPTY_HEAD: Head = {
 export class Metadata {
   readonly head: { -readonly [Name in keyof Head]: Head[Name] };
   readonly sessions = new Sessions();
+  readonly clients = new ClientSessions();
   readonly ids = new IdTable();
   readonly gaps = new IndexGaps();
   /** The hash chain over the slots (S12). Null before the capability `confirmed-history`, because no snapshot has it. */

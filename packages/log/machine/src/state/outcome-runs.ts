@@ -3,7 +3,7 @@
  * command in no run has an unknown outcome, and never counts as accepted.
  */
 import { bin, type Decoded, list, record, uint } from '@kvd/protocol';
-import { OUTCOME_BYTES_MAX } from '../outcome.js';
+import { OUTCOME_BYTES_MAX } from '@kvd/protocol/machine';
 import { type IndexRange, IndexSet, search } from './index-set.js';
 
 /** The lengths of lists and blocks are limited only by the size of their file. */

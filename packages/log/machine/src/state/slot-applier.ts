@@ -5,10 +5,10 @@
 import { addConfiguration, type Batch, compareLeaders, decodeBatch, trimConfigurations } from '@kvd/log-core';
 import { clusterVersionOf, type Slot, type Value } from '@kvd/paxos';
 import { decodeAs } from '@kvd/protocol';
-import { decodeOutcome, encodeOutcome, MISSING, type Outcome } from '../outcome.js';
-import { decodeValue } from '../values.js';
-import { type EncodedCommand, type Entry, entryCodec, type Group } from '../wire.js';
+import { decodeOutcome, decodeValue, encodeOutcome, MISSING, type Outcome } from '@kvd/protocol/machine';
+import { type ClientGroup, type EncodedCommand, type Entry, entryCodec, type Group } from '../wire.js';
 import type { ApplyJournal, IdOutcome } from './apply-journal.js';
+import type { ClientSessions } from './client-sessions.js';
 import type { CommandIndex } from './command-index.js';
 import { fingerprintOf, type IdRecord, type IdTable, isSameCommand } from './id-table.js';
 import type { MachineDriver } from './machine-driver.js';
@@ -32,6 +32,7 @@ export interface SlotApplierDependencies {
   /** Where the outcomes are of commands that the machine has, but the metadata does not. */
   readonly journal: Pick<ApplyJournal, 'appendIdOutcomes' | 'recovered'>;
   readonly earlierIds: IdTable[];
+  readonly earlierClients?: readonly ClientSessions[];
   /** Returns null unless this process waits for the group. */
   readonly listenerOf: (group: Group) => OutcomeListener | null;
   /** Runs a transaction of the machine, and withholds the outcomes from the callers unless that returns. */
@@ -100,12 +101,17 @@ export class SlotApplier {
     head.clusterMs = Math.max(head.clusterMs, batch.clusterMs);
     head.timeMs = Math.max(head.timeMs, batch.wallMs);
     ids.expire(head.clusterMs);
+    metadata.clients.expire(head.clusterMs, sessionIdleMs);
     for (const bytes of batch.commands) {
       const entry = decodeAs(entryCodec, bytes, 'entry');
       if (!('commands' in entry)) {
         // A change of version may call upgrade() and snapshot().
         if (this.isInTransaction) yield 'end-transaction';
         results.push(this.changeSettings(entry, slot));
+        continue;
+      }
+      if (entry.type === 'client-group') {
+        results.push(yield* this.applyClientGroup(entry));
         continue;
       }
       const admission = sessions.admit(entry, head.clusterMs, sessionIdleMs);
@@ -119,6 +125,49 @@ export class SlotApplier {
       for (let step; (step = this.applyCommands(entry, start, listener)) !== null;) yield step;
     }
     if (this.isInTransaction) yield 'end-transaction';
+  }
+
+  /** Applies the calls that the session has not passed yet, and keeps their outcomes there. Returns false if it must apply none. */
+  private *applyClientGroup(group: ClientGroup): Generator<Interruption, boolean> {
+    const { head, clients } = this.deps.metadata;
+    const start = this.position;
+    const session = clients.admit(group, head.clusterMs);
+    for (const sequence of group.sequences)
+      if (session === null || sequence <= session.last) this.skipped.push(this.position++);
+    if (session === null) return false;
+    const listener: OutcomeListener = (position, outcome) =>
+      clients.addResult(
+        session,
+        group.sequences[position] as number,
+        this.encodeForClient(group, position, outcome),
+      );
+    for (let step; (step = this.applyCommands(group, start, listener)) !== null;) yield step;
+    clients.finish(session, group);
+    return true;
+  }
+
+  /** As for a command with an id, the journal keeps the outcome if a start would not apply the command again. */
+  private encodeForClient(group: ClientGroup, position: number, outcome: Outcome): Uint8Array {
+    const {
+      driver,
+      journal,
+      earlierClients = [],
+      metadata: { head },
+    } = this.deps;
+    const hasId = group.commands[position]?.id !== '';
+    const encoded = encodeOutcome(outcome, clusterVersionOf(head.configurations[0]?.configuration));
+    if (outcome.type === 'missing' && !hasId) {
+      const sequence = group.sequences[position] as number;
+      const earlier = earlierClients.map((clients) => clients.get(group)?.resultOf(sequence)?.outcome);
+      return (
+        earlier.find((bytes) => bytes?.length) ?? journal.recovered.idOutcomes.get(head.index) ?? encoded
+      );
+    }
+    if (driver.hasOwnStorage && !hasId) {
+      this.idOutcomes.push({ index: head.index, outcome: encoded });
+      if (!this.isInTransaction) this.journalIdOutcomes();
+    }
+    return encoded;
   }
 
   /**
@@ -151,7 +200,7 @@ export class SlotApplier {
 
   /** Continues with a group whose first command has the position `start` in the batch. Returns null at its end. */
   private applyCommands(
-    { commands }: Group,
+    { commands }: Group | ClientGroup,
     start: number,
     listener: OutcomeListener | null,
   ): Interruption | null {
@@ -256,8 +305,13 @@ export class SlotApplier {
   }
 
   /** version-manager.ts has the rule for versions. The first needs no preparation, because no command precedes it. */
-  private changeSettings(entry: Exclude<Entry, Group>, slot: Slot): boolean {
-    const { head, ids, gaps } = this.deps.metadata;
+  private changeSettings(entry: Exclude<Entry, Group | ClientGroup>, slot: Slot): boolean {
+    const { head, ids, gaps, clients } = this.deps.metadata;
+    if (entry.type === 'open-client' || entry.type === 'close-client') {
+      if (entry.type === 'open-client') clients.open(entry.key, head.clusterMs);
+      else clients.close(entry);
+      return true;
+    }
     if (entry.type === 'skip-indexes') {
       gaps.add(head.index, entry.nextIndex);
       return true;

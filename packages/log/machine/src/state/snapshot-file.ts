@@ -1,7 +1,7 @@
 /**
  * The format of a snapshot, on disk and between replicas: a sequence of checksummed blocks (blocks.ts in @kvd/storage).
  *
- *     head | sessions… | ids… | gaps | skips | rewritten | extension | the machine's bytes… | end
+ *     head | sessions… | clients… | ids… | gaps | skips | rewritten | extension | the machine's bytes… | end
  *
  * The gaps exist only after a restore or a recovery (index-gaps.ts), the skips and the last rewritten index only after a replay with `skip`,
  * and the extension from the capability `confirmed-history` on.
@@ -34,6 +34,7 @@ const KIND = {
   gaps: 7,
   skips: 8,
   rewritten: 9,
+  clients: 16,
 } as const;
 const BLOCK_BYTES_MAX = 2 * 1024 * 1024;
 const SESSIONS_PER_BLOCK = 4096;
@@ -58,6 +59,7 @@ const endCodec = uint('checksum');
 export function captureMetadata({
   head,
   sessions,
+  clients,
   ids,
   gaps,
   history,
@@ -67,6 +69,7 @@ export function captureMetadata({
   const { all } = sessions;
   while (all.length > 0)
     blocks.push({ kind: KIND.sessions, body: encodeAs(sessionsCodec, all.splice(0, SESSIONS_PER_BLOCK)) });
+  for (const body of clients.capture()) blocks.push({ kind: KIND.clients, body });
   for (const body of ids.capture()) blocks.push({ kind: KIND.ids, body });
   if (gaps.all.length > 0) blocks.push({ kind: KIND.gaps, body: encodeAs(gapsCodec, gaps.all) });
   if (skipChecksum !== 0) blocks.push({ kind: KIND.skips, body: encodeAs(skipsCodec, skipChecksum) });
@@ -191,6 +194,7 @@ async function metadataIn<B extends Block>(
     const { kind, body } = block;
     last = block;
     if (kind === KIND.head) metadata = new Metadata(decodeAs(headCodec, body, 'head'));
+    else if (kind === KIND.clients) metadata.clients.load(body);
     else if (kind === KIND.ids) metadata.ids.load(body);
     else if (kind === KIND.gaps) metadata.gaps.all = decodeAs(gapsCodec, body, 'gaps');
     else if (kind === KIND.skips) metadata.skipChecksum = decodeAs(skipsCodec, body, 'skips');

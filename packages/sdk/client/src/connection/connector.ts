@@ -1,5 +1,5 @@
 /**
- * Connection management and failover. Opens links (a link is a connection to one replica; see link.ts), selects the
+ * Connection management and failover. Opens links (a link is a connection to one replica; see replica-link.ts), selects the
  * active one (the leader's, if it is reachable), and replaces a link whose replica is down, unresponsive or making no
  * progress.
  *
@@ -11,45 +11,44 @@
  * one also stays open, as a standby: if the leader's site is lost, its welcome announces the new leader at once.
  *
  * There is at most one link per address. A replaced link stays open until its last response has arrived. This class has
- * no timers: its owner calls tick() periodically. The Sender (core/sender.ts) decides which requests to send or retry
- * on the links.
+ * no timers: its owner calls tick() periodically. It knows no requests, so it serves the clients of both the store and
+ * a log. Their senders (core/) decide what to send or retry on the links.
  */
 import {
   type Consistency,
   type ErrorCode,
   errorMessage,
   KvdError,
-  type Response,
-  type WatchMessage,
   type Welcome,
   withCause,
 } from '@kvd/store-protocol';
 import type { Operation } from '../core/operation.js';
-import type { SenderHost } from '../core/sender.js';
 import { isNearer, LOCAL_MS } from './distance.js';
-import { Link, type LinkPurpose, NO_PROGRESS_MS, type OpenSocket } from './link.js';
 import { NearestReplica } from './nearest-replica.js';
 import { EndpointList } from './endpoint-list.js';
+import { type LinkArguments, type LinkPurpose, NO_PROGRESS_MS, type ReplicaLink } from './replica-link.js';
+import type { SocketEvents, SocketOptions } from './replica-socket.js';
 
 /** The callbacks through which the connector reports to its owner. */
-export interface ConnectorHost {
+export interface ConnectorHost<Link> {
+  createLink(...link: LinkArguments): Link;
+  /** Attaches a new socket to the link. The owner receives its messages, except for `events`. */
+  dial(link: Link, options: SocketOptions, events: SocketEvents): void;
   /**
    * Called when `link` becomes the active link. `resendOutstanding`: also resend on it the requests that are
    * outstanding on other links.
    */
   linkReady(link: Link, resendOutstanding: boolean): void;
   /** As linkReady(), when `link` becomes the link for stale reads. */
-  nearestReady(link: Link, resendOutstanding: boolean): void;
+  nearestReady?(link: Link, resendOutstanding: boolean): void;
   /** Called when tick() must be called until the connector is idle again. */
   wake(): void;
   /** Called when the link broke. Its outstanding requests will not be answered. */
   linkLost(link: Link): void;
-  onResponse(link: Link, requestId: number, response: Response): void;
-  onWatchMessage(link: Link, watchId: number, message: WatchMessage): void;
   /** Called when a different cluster now answers at this cluster's addresses, as after a restore from a backup. */
   onClusterReplaced(error: KvdError): void;
   /** Called when `tokenWaitMs` has passed without a new token. */
-  onTokenNotReplaced(): void;
+  onTokenNotReplaced?(): void;
 }
 
 export interface ConnectorOptions {
@@ -64,7 +63,6 @@ export interface ConnectorOptions {
   /** The site that the application has named, or an empty string. */
   readonly site: string;
   readonly handshakeTimeoutMs: number;
-  readonly openSocket: OpenSocket;
   readonly random: () => number;
 }
 
@@ -83,13 +81,13 @@ const AVOID_MS = 1_000;
 /** A longer gap between ticks means that this process was stalled. */
 export const PROCESS_STALL_MS = 250;
 
-export class Connector implements SenderHost<Link> {
+export class Connector<Link extends ReplicaLink = ReplicaLink> {
   /** The active link. */
   current: Link | null = null;
   /** The id of the cluster that answered first. Empty until then. */
   clusterId = '';
   readonly endpointList: EndpointList;
-  readonly nearestReplica: NearestReplica;
+  readonly nearestReplica: NearestReplica<Link>;
   private readonly links = new Map<string, Link>();
   /** False until a client that reads stale by default sends a request that the nearest replica cannot serve. */
   private needsLeader: boolean;
@@ -99,15 +97,15 @@ export class Connector implements SenderHost<Link> {
   /** The number of failovers since the last useful response. */
   private failovers = 0;
   private lastTickMs = 0;
-  /** The latest token with which a request has succeeded. */
-  private acceptedToken: string | undefined;
+  /** The latest token with which a request has succeeded. The owner sets it. */
+  acceptedToken: string | undefined;
   /** A token that has stopped working, and until when the client waits for another. */
   private outdated: { readonly token: string; readonly untilMs: number } | undefined;
   private closed = false;
 
   constructor(
     readonly options: ConnectorOptions,
-    private readonly host: ConnectorHost,
+    private readonly host: ConnectorHost<Link>,
     private readonly now: () => number,
   ) {
     this.endpointList = new EndpointList(options.endpoints, options.random);
@@ -118,7 +116,7 @@ export class Connector implements SenderHost<Link> {
         endpointList: this.endpointList,
         activeLink: () => this.current,
         probe: (address, nowMs) => this.open(address, 'probe', nowMs),
-        onChosen: (link, resendOutstanding) => host.nearestReady(link, resendOutstanding),
+        onChosen: (link, resendOutstanding) => host.nearestReady?.(link, resendOutstanding),
       },
       options.site,
     );
@@ -127,6 +125,15 @@ export class Connector implements SenderHost<Link> {
   /** The link for stale reads, or null while they must wait. */
   get nearest(): Link | null {
     return this.nearestReplica.link;
+  }
+
+  /** Says why the client has no connection, for the error of a call that times out without one. */
+  get whyNotConnected(): string {
+    const { endpointList, current } = this;
+    const failures = current === null ? [...endpointList.errors().values()] : [];
+    const errors = endpointList.wrongClusterError === null ? failures : [endpointList.wrongClusterError];
+    const messages = errors.flatMap((error) => error?.message ?? []);
+    return messages.length === 0 ? 'not connected' : `not connected (${messages.join('; ')})`;
   }
 
   /** Called before an operation is first sent, so that the link that it should use is opened. */
@@ -188,7 +195,7 @@ export class Connector implements SenderHost<Link> {
 
   private isNeeded(link: Link, nowMs: number): boolean {
     const { current } = this;
-    if (current === null || link === current || link.outstanding.size > 0) return true;
+    if (current === null || link === current || link.isInUse) return true;
     if (link === this.standby() || this.nearestReplica.needs(link, nowMs)) return true;
     if (current.isSuspect && !link.isSuspect) return true;
     return link.welcome === null && link.purpose !== 'probe';
@@ -288,6 +295,23 @@ export class Connector implements SenderHost<Link> {
     );
   }
 
+  /** The link to this address. If there is none, one is opened. Null while the address is in backoff. */
+  linkTo(address: string): Link | null {
+    const nowMs = this.now();
+    if (!this.links.has(address) && this.endpointList.mayTry(address, nowMs))
+      this.open(address, 'requested', nowMs);
+    return this.links.get(address) ?? null;
+  }
+
+  /** Opens a link that serves only to get a welcome from any cluster. The caller closes it. */
+  openForHandshake(address: string, token: string, onAnswer: (answer: Welcome | KvdError) => void): Link {
+    const { name, handshakeTimeoutMs } = this.options;
+    const link = this.host.createLink(address, 'requested', this.now(), token);
+    const events = { onWelcome: onAnswer, onClosed: onAnswer, onTransferProgress: () => undefined };
+    this.host.dial(link, { name, handshakeTimeoutMs, token }, events);
+    return link;
+  }
+
   /** Resolves when no socket is left. */
   async close(): Promise<void> {
     this.closed = true;
@@ -349,14 +373,14 @@ export class Connector implements SenderHost<Link> {
 
   private open(address: string, purpose: LinkPurpose, nowMs: number): void {
     if (this.closed) return;
-    const { name, handshakeTimeoutMs, openSocket } = this.options;
+    const { name, handshakeTimeoutMs } = this.options;
     const token = this.currentToken();
     if (token instanceof KvdError) return this.onFailed(address, token);
     if (token === this.outdated?.token) {
-      if (nowMs >= this.outdated.untilMs) return this.host.onTokenNotReplaced();
+      if (nowMs >= this.outdated.untilMs) return this.host.onTokenNotReplaced?.();
       return this.onFailed(address, new KvdError('KVD_UNAVAILABLE', 'waiting for a new token'));
     }
-    const link: Link = new Link(address, purpose, nowMs, token, {
+    const link: Link = this.host.createLink(address, purpose, nowMs, token, {
       now: this.now,
       onMeasured: () => this.onMeasured(link),
     });
@@ -367,21 +391,11 @@ export class Connector implements SenderHost<Link> {
       handshakeTimeoutMs,
       token,
     };
-    link.attach(
-      openSocket(address, socketOptions, {
-        onWelcome: (welcome) => this.onWelcome(link, welcome),
-        onResponse: (requestId, response) => {
-          if (response.type !== 'error') this.acceptedToken = token;
-          this.host.onResponse(link, requestId, response);
-        },
-        onWatchMessage: (watchId, message) => {
-          if (message.type === 'created') this.acceptedToken = token;
-          this.host.onWatchMessage(link, watchId, message);
-        },
-        onTransferProgress: () => link.onTransferProgress(this.now()),
-        onClosed: (error) => this.drop(link, error, 'failed'),
-      }),
-    );
+    this.host.dial(link, socketOptions, {
+      onWelcome: (welcome) => this.onWelcome(link, welcome),
+      onTransferProgress: () => link.onTransferProgress(this.now()),
+      onClosed: (error) => this.drop(link, error, 'failed'),
+    });
     this.host.wake();
   }
 

@@ -30,7 +30,8 @@ interface EndpointHealth {
 }
 
 export class EndpointList {
-  private members: readonly WelcomeMember[] = [];
+  /** As the latest welcome lists them. */
+  members: readonly WelcomeMember[] = [];
   private readonly distances = new Map<string, Distance & { readonly atMs: number }>();
   private silentSite = { name: '', untilMs: 0 };
   private leaderId = 0;

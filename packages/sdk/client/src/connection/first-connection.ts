@@ -3,6 +3,8 @@ import { type ErrorCode, KvdError, withCause } from '@kvd/store-protocol';
 import { setTimeout } from '@kvd/socket';
 import { type Connector, PROCESS_STALL_MS } from './connector.js';
 
+/** How long the handshake with a replica may take before the next replica is tried. */
+export const HANDSHAKE_MS = 2_000;
 const POLL_INTERVAL_MS = 5;
 /** Error codes with which a replica rejects a client permanently. */
 const PERMANENT_REJECTIONS: readonly (ErrorCode | undefined)[] = [
@@ -11,6 +13,8 @@ const PERMANENT_REJECTIONS: readonly (ErrorCode | undefined)[] = [
   'KVD_UNAUTHENTICATED',
   // The port requires TLS, or the token does.
   'KVD_BAD_REQUEST',
+  // A log was opened without the option `clients`.
+  'KVD_NOT_FOUND',
 ];
 
 export function isPermanentRejection(code: ErrorCode | undefined): boolean {

@@ -8,9 +8,9 @@
  */
 import { isNearer, LOCAL_MS } from './distance.js';
 import type { EndpointList } from './endpoint-list.js';
-import { type Link, NO_PROGRESS_MS } from './link.js';
+import { NO_PROGRESS_MS, type ReplicaLink } from './replica-link.js';
 
-export interface NearestReplicaHost {
+export interface NearestReplicaHost<Link> {
   readonly links: ReadonlyMap<string, Link>;
   readonly endpointList: EndpointList;
   activeLink(): Link | null;
@@ -34,7 +34,7 @@ const NEAR_PROBE_MS_MAX = 4_000;
 const PROBE_MS_MAX = 60_000;
 const PROBES_MAX = 8;
 
-export class NearestReplica {
+export class NearestReplica<Link extends ReplicaLink> {
   /** Null until the first stale read, and while no link is open. */
   private chosen: Link | null = null;
   private chosenMs = 0;
@@ -47,7 +47,7 @@ export class NearestReplica {
   private readonly probeSchedule = new Map<string, { readonly count: number; readonly nextMs: number }>();
 
   constructor(
-    private readonly host: NearestReplicaHost,
+    private readonly host: NearestReplicaHost<Link>,
     private readonly hintedSite: string,
   ) {}
 
@@ -131,7 +131,7 @@ export class NearestReplica {
   private isStuck(link: Link, nowMs: number): boolean {
     const overdueMs = nowMs - NO_PROGRESS_MS;
     if (Math.max(link.lastProgressMs, this.chosenMs) > overdueMs) return false;
-    return [...link.outstanding.values()].some((read) => read.usesNearest && read.startedMs <= overdueMs);
+    return link.hasStaleReadSince(overdueMs);
   }
 
   /** Whether no other replica can be better. */

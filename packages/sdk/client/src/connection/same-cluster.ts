@@ -10,7 +10,7 @@ import { KvdError, type Welcome } from '@kvd/store-protocol';
 import { clearTimeout, setTimeout } from '@kvd/socket';
 import type { Connector } from './connector.js';
 import { isPermanentRejection } from './first-connection.js';
-import type { OpenSocket } from './link.js';
+import type { ReplicaLink } from './replica-link.js';
 
 /** How long start() waits for the other endpoints, so that an unresponsive one does not delay the application. */
 const START_TIMEOUT_MS = 300;
@@ -20,7 +20,7 @@ const BACK_OFF_MS_MAX = 5_000;
 export class SameClusterCheck {
   /** The latest welcome from each address, beginning with the client's first replica. */
   private readonly answers = new Map<string, Welcome>();
-  private readonly sockets = new Set<ReturnType<OpenSocket>>();
+  private readonly links = new Set<ReplicaLink>();
   private readonly timers = new Set<NodeJS.Timeout>();
   private token = '';
   private mismatch: KvdError | null = null;
@@ -29,7 +29,7 @@ export class SameClusterCheck {
 
   /** `onLateMismatch` is called at most once, for a mismatch that is found after start() has resolved. */
   constructor(
-    private readonly connector: Pick<Connector, 'current' | 'options'>,
+    private readonly connector: Pick<Connector, 'current' | 'options' | 'openForHandshake'>,
     private readonly onLateMismatch: (error: KvdError) => void,
   ) {}
 
@@ -55,8 +55,7 @@ export class SameClusterCheck {
   async close(): Promise<void> {
     this.closed = true;
     for (const timer of this.timers) clearTimeout(timer);
-    for (const socket of this.sockets) socket.close();
-    await Promise.all([...this.sockets].map((socket) => socket.whenClosed));
+    await Promise.all([...this.links].map((link) => link.close()));
   }
 
   /** Asks the endpoint once, and schedules another attempt if the question remains open. */
@@ -105,26 +104,12 @@ export class SameClusterCheck {
 
   /** Resolves with the endpoint's welcome message, or with the reason why none has arrived. */
   private ask(endpoint: string): Promise<Welcome | KvdError> {
-    const { openSocket, name, handshakeTimeoutMs } = this.connector.options;
     return new Promise((resolve) => {
-      const end = (answer: Welcome | KvdError): void => {
-        socket.close();
-        void socket.whenClosed.then(() => this.sockets.delete(socket));
+      const link = this.connector.openForHandshake(endpoint, this.token, (answer) => {
+        void link.close().then(() => this.links.delete(link));
         resolve(answer);
-      };
-      const ignore = (): void => undefined;
-      const socket = openSocket(
-        endpoint,
-        { name, handshakeTimeoutMs, token: this.token },
-        {
-          onWelcome: end,
-          onClosed: end,
-          onResponse: ignore,
-          onWatchMessage: ignore,
-          onTransferProgress: ignore,
-        },
-      );
-      this.sockets.add(socket);
+      });
+      this.links.add(link);
     });
   }
 }

@@ -90,6 +90,11 @@ export class Membership {
     await this.revokeLeases(options);
   }
 
+  /** Calls `leave()`, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.leave();
+  }
+
   /** Grants a lease and writes the key, in one round trip. Resolves with the revision of the write. */
   private async joinOnce(options: MutationOptions): Promise<number> {
     const { key, value, ttlMs, extraOperations = [] } = this.spec;

@@ -238,6 +238,11 @@ export class Worker<Data = unknown> {
     await this.shutDown(deadlineMs, callingTask);
   }
 
+  /** Calls `close()`, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
+  }
+
   /**
    * Waits for the tasks to end, and stops the jobs that still run at `deadlineMs`. `callingTask` is the task whose
    * handler or `onFailed` called close(), if any; it is neither awaited nor stopped.

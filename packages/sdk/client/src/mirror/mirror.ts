@@ -202,6 +202,11 @@ export class Mirror {
     this.end();
   }
 
+  /** Calls `close()`, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.close();
+  }
+
   /**
    * Reads from the history the events that the watch has not delivered yet. The watch may lag, for example when it is
    * served by a partitioned replica.

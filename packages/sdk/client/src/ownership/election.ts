@@ -54,6 +54,11 @@ export class Leadership extends Fenced {
   async resign(options?: MutationOptions): Promise<void> {
     await this.ownership.release(options);
   }
+
+  /** Calls `resign()`, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.resign();
+  }
 }
 
 /** `kv.election(name)`: one named leader election. */

@@ -45,6 +45,11 @@ export class Lock extends Fenced {
   async release(options?: MutationOptions): Promise<void> {
     await this.ownership.release(options);
   }
+
+  /** Calls `release()`, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.release();
+  }
 }
 
 /** `kv.lock`: acquires locks. */

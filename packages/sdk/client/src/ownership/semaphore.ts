@@ -40,6 +40,11 @@ export class Permit extends Fenced {
   async release(options?: MutationOptions): Promise<void> {
     await this.ownership.release(options);
   }
+
+  /** Calls `release()`, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.release();
+  }
 }
 
 /** `kv.semaphore(name, n)`: a semaphore with at most n concurrent holders. */

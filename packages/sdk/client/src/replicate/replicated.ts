@@ -285,6 +285,11 @@ export class Replicated<State extends object, Command, Result> {
     );
   }
 
+  /** Calls `close()`, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
+  }
+
   private get description(): string {
     return `object '${this.name}'`;
   }

@@ -11,11 +11,13 @@ import { clearInterval, exactSteadyMs, setImmediate, setInterval } from '@kvd/so
 import { onAbort } from '../abort.js';
 import { Connector, type ConnectorOptions } from '../connection/connector.js';
 import { waitForFirstConnection, type FirstConnectionOptions } from '../connection/first-connection.js';
-import type { Link } from '../connection/link.js';
+import { Link, type OpenSocket } from '../connection/link.js';
+import type { SocketEvents, SocketOptions } from '../connection/replica-socket.js';
 import { SameClusterCheck } from '../connection/same-cluster.js';
 import { WatchManager } from '../watch/watch-manager.js';
 
-export type SenderDriverOptions = ConnectorOptions & Omit<SenderOptions, 'controlTimeoutMs' | 'wakeAt'>;
+export type SenderDriverOptions = ConnectorOptions &
+  Omit<SenderOptions, 'controlTimeoutMs' | 'wakeAt'> & { readonly openSocket: OpenSocket };
 
 /** The interval of the timer (the sweeper) that drives timeouts, retries and reconnection. It stops while idle. */
 const SWEEP_MS = 25;
@@ -28,7 +30,7 @@ const CONTROL_TIMEOUT_MS = 1_500;
 const SESSION_CLOSE_TIMEOUT_MS = 250;
 
 export class SenderDriver {
-  readonly connector: Connector;
+  readonly connector: Connector<Link>;
   readonly watches: WatchManager;
   private readonly sender: Sender<Link>;
   private readonly sameCluster: SameClusterCheck;
@@ -45,9 +47,11 @@ export class SenderDriver {
     readonly now: () => number = exactSteadyMs,
   ) {
     const watchesUseNearest = options.consistency === 'stale';
-    this.connector = new Connector(
+    this.connector = new Connector<Link>(
       options,
       {
+        createLink: (...link) => new Link(...link),
+        dial: (link, socketOptions, events) => this.dial(link, options.openSocket, socketOptions, events),
         linkReady: (link, resendOutstanding) => {
           this.sender.onLinkReady(link, resendOutstanding, now());
           this.watches.linkReady();
@@ -60,15 +64,6 @@ export class SenderDriver {
         linkLost: (link) => {
           this.watches.linkLost(link);
           this.sender.onLinkLost(link, now());
-        },
-        onResponse: (link, requestId, response) => {
-          const nowMs = now();
-          link.recordActivity(nowMs);
-          this.sender.onResponse(link, requestId, response, nowMs);
-        },
-        onWatchMessage: (link, watchId, message) => {
-          if (message.type === 'events') this.sender.floor.raise(message.revision);
-          this.watches.onMessage(link, watchId, message);
         },
         onClusterReplaced: (error) => this.onClusterReplaced(error),
         onTokenNotReplaced: () => this.onTokenNotReplaced(),
@@ -150,6 +145,26 @@ export class SenderDriver {
     return this.closedController.signal;
   }
 
+  private dial(link: Link, openSocket: OpenSocket, options: SocketOptions, events: SocketEvents): void {
+    const { connector, sender, watches, now } = this;
+    link.attach(
+      openSocket(link.address, options, {
+        ...events,
+        onResponse: (requestId, response) => {
+          if (response.type !== 'error') connector.acceptedToken = link.token;
+          const nowMs = now();
+          link.recordActivity(nowMs);
+          sender.onResponse(link, requestId, response, nowMs);
+        },
+        onWatchMessage: (watchId, message) => {
+          if (message.type === 'created') connector.acceptedToken = link.token;
+          if (message.type === 'events') sender.floor.raise(message.revision);
+          watches.onMessage(link, watchId, message);
+        },
+      }),
+    );
+  }
+
   private async shutDown(): Promise<void> {
     this.failAll('KVD_CLOSED', 'the client was closed');
     await new Promise<void>((resolve) =>
@@ -227,15 +242,6 @@ export class SenderDriver {
 
   private wake(nowMs: number): void {
     this.nextWakeMs = Number.POSITIVE_INFINITY;
-    this.sender.wake(nowMs, this.notConnectedReason());
-  }
-
-  /** Builds the error message for an operation that times out without a connection. */
-  private notConnectedReason(): string {
-    const { endpointList, current } = this.connector;
-    const failures = current === null ? [...endpointList.errors().values()] : [];
-    const errors = endpointList.wrongClusterError === null ? failures : [endpointList.wrongClusterError];
-    const messages = errors.flatMap((error) => error?.message ?? []);
-    return messages.length === 0 ? 'not connected' : `not connected (${messages.join('; ')})`;
+    this.sender.wake(nowMs, this.connector.whyNotConnected);
   }
 }

@@ -130,6 +130,11 @@ export class Watch implements AsyncIterable<WatchEvent> {
     this.end(null);
   }
 
+  /** Calls `close()`, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.close();
+  }
+
   /** @internal Is the buffer full? */
   get isFull(): boolean {
     return this.bufferedEventCount >= this.bounds.events || this.bufferedBytes >= this.bounds.bytes;

@@ -2,24 +2,19 @@
  * Authentication: identifies the sender of a request by the token in its header, or by the client certificate of its
  * connection. Either is mapped to a TokenId, under which the permissions are looked up; NO_TOKEN means anonymous.
  */
-import type { X509Certificate } from 'node:crypto';
 import type { IncomingMessage } from 'node:http';
 import type { Socket } from 'node:net';
 import { TLSSocket } from 'node:tls';
 import {
   bearerOf,
-  commonNameIn,
+  certifiedNameOf,
   datedCertificateIdOf,
   isForServers,
   NO_TOKEN,
-  parseAltNames,
   type TokenId,
 } from '@kvd/store-protocol';
 import { type Certificates, isLocal } from '@kvd/host';
 import { peerCertificateOf } from '@kvd/socket';
-
-/** `kvctl cert` writes the name of a client after this URI prefix. */
-const CLIENT_URI = 'urn:kvd:client:';
 
 const certificateTokens = new WeakMap<TLSSocket, TokenId>();
 
@@ -50,17 +45,7 @@ export function certificateTokenOf(socket: Socket): TokenId {
 function readToken(socket: TLSSocket): TokenId {
   const certificate = socket.authorized ? peerCertificateOf(socket) : undefined;
   if (certificate === undefined) return NO_TOKEN;
-  const client = clientNameOf(certificate);
+  const client = isForServers(certificate) ? null : certifiedNameOf(certificate);
   // The id includes the start of validity, so that a certificate older than a revocation of its name is rejected.
   return client === null ? NO_TOKEN : datedCertificateIdOf(client, Date.parse(certificate.validFrom));
-}
-
-/**
- * Returns the client name in a certificate: from its CLIENT_URI alternative name, or else its common name. Null if it
- * names none or is also a server certificate.
- */
-function clientNameOf(certificate: X509Certificate): string | null {
-  if (isForServers(certificate)) return null;
-  const clientUri = parseAltNames(certificate.subjectAltName).find((name) => name.startsWith(CLIENT_URI));
-  return clientUri?.slice(CLIENT_URI.length) ?? commonNameIn(certificate.subject);
 }

@@ -19,6 +19,7 @@ import { KEY_COMMANDS } from '../commands/kv.js';
 import { LOAD_COMMANDS } from '../commands/load.js';
 import { LEASE_COMMANDS } from '../commands/lease.js';
 import { LOCK_COMMANDS } from '../commands/lock.js';
+import { LOG_CLIENT_COMMANDS } from '../commands/log-client.js';
 import { RECOVER_COMMANDS } from '../commands/recover.js';
 import { SCRIPT_COMMANDS } from '../commands/run.js';
 import { SNAPSHOT_COMMANDS } from '../commands/snapshot.js';
@@ -41,6 +42,7 @@ export const COMMANDS: CommandRows = {
   ...LEASE_COMMANDS,
   ...LOCK_COMMANDS,
   ...HISTORY_COMMANDS,
+  ...LOG_CLIENT_COMMANDS,
   ...ERASE_COMMANDS,
   ...JOURNAL_COMMANDS,
   ...JOURNAL_ERASE_COMMANDS,
@@ -109,6 +111,18 @@ export const GROUPS: Readonly<Record<string, string>> = {
   drill: 'inject faults into a test cluster and check it',
   recover: 'rebuild a cluster that lost its majority',
 };
+
+/**
+ * The commands and groups that a parser needs for the command with these words. `log` is both a command of the store and the
+ * first word of those of kvd/log, and yargs can have only one of them.
+ */
+export function tablesFor(words: readonly string[]): [CommandRows, typeof GROUPS] {
+  const isLogClient = words[0] === 'log' && words.length > 1;
+  const rows = Object.entries(COMMANDS).filter(
+    ([usage]) => !usage.startsWith('log ') || usage in LOG_CLIENT_COMMANDS === isLogClient,
+  );
+  return [Object.fromEntries(rows), isLogClient ? { ...GROUPS, log: 'call a kvd/log cluster' } : GROUPS];
+}
 
 /**
  * Usage string (`words`) and row by command name. A default command is also listed under its group's name, because

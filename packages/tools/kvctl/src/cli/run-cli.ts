@@ -9,7 +9,7 @@ import yargs, { type Arguments, type Argv } from 'yargs';
 import { Context, type GlobalArgs, withHint } from '../context.js';
 import { EXIT, type ExitCode, usage } from '../errors.js';
 import { readVersion } from '../paths.js';
-import { COMMANDS, GROUPS } from './commands.js';
+import { tablesFor } from './commands.js';
 import { completeKeys, completeSites, isBeforeKey } from './completion.js';
 import { defineGlobals, GLOBAL_OPTIONS } from './define/globals.js';
 import {
@@ -181,7 +181,7 @@ function makeCli(argv: readonly string[], run: RunRow): Argv<GlobalArgs> {
             ),
       );
     });
-  defineRows(cli, COMMANDS, GROUPS, run);
+  defineRows(cli, ...tablesFor(positionalWords), run);
   return cli;
 }
 

@@ -87,7 +87,7 @@ export function helpAmongOperandsError(words: readonly string[]): string | null 
 
 /** The number of words that name the command: 2 with a subcommand, else 1. */
 export function commandLength(words: readonly string[]): number {
-  return (words[0] ?? '') in GROUPS ? 2 : 1;
+  return (words[0] ?? '') in GROUPS || COMMAND_NAMES.includes(`${words[0]} ${words[1]}`) ? 2 : 1;
 }
 
 /** Rewrites the yargs error `message`, recognized by its English text. `words` are the command and its operands. */

@@ -73,7 +73,8 @@ export const HISTORY_COMMANDS: CommandRows = {
       limit: number('print at most this many revisions, the oldest ones [all]'),
       last: number('print only this many revisions, the newest ones [all]', 1, LAST_MAX),
     },
-    epilogue: 'The oldest revision comes first.',
+    epilogue:
+      'The oldest revision comes first.\n\nkvctl log submit, kvctl log query and kvctl log entries call a kvd/log cluster. For a key with one of these names, write kvctl log -- KEY.',
     run: async (context, { key, prefix, fromRevision, since, limit, last }) => {
       if (key !== undefined && prefix !== undefined) throw usage('log takes KEY or --prefix P, not both');
       if (limit !== undefined && last !== undefined) throw usage('--limit and --last are mutually exclusive');

@@ -16,8 +16,9 @@ interface Payment {
 
 const ACCOUNTS = 10_000;
 
+let balances = new Map<string, number>();
+
 function inMemory(): Machine<Payment, number> {
-  let balances = new Map<string, number>();
   return {
     apply({ account, cents }) {
       const balance = (balances.get(account) ?? 0) + cents;
@@ -72,7 +73,20 @@ function inSqlite(sharesTransactions: boolean): Machine<Payment, number> {
 
 const [kind, id, peers = '', controlPort] = process.argv.slice(2);
 const machine = kind === 'sqlite' || kind === 'batched' ? inSqlite(kind === 'batched') : inMemory();
-const log = await openLog({ id: Number(id), peers, data: 'data', machine });
+const log = await openLog({
+  id: Number(id),
+  peers,
+  data: 'data',
+  machine,
+  retainBytes: kind === 'retained' ? 2 ** 30 : 0,
+  clients: {
+    check({ account, cents }: Payment) {
+      if (typeof account !== 'string' || !Number.isSafeInteger(cents)) throw new Error('this is no payment');
+    },
+    queries: { balance: (account: string) => balances.get(account) ?? 0 },
+    entries: () => true,
+  },
+});
 let count = 0;
 
 serveLoad(
@@ -87,7 +101,9 @@ serveLoad(
         cents: count % 500,
         reference: `invoice ${count} of this year`,
       };
-      return kind === 'json' ? log.submit(payment) : log.submit(payment, { id: randomUUID() });
+      return kind === 'json' || kind === 'retained'
+        ? log.submit(payment)
+        : log.submit(payment, { id: randomUUID() });
     },
   },
   Number(controlPort),

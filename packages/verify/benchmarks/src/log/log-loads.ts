@@ -1,45 +1,129 @@
 /** `kvd/log` under the loads of a service that follows the guide (BENCHMARKS.md, "The loads of a service"). */
-import { defineBenchmark, integerOption, numberOption } from '../benchmark.js';
+import { fileURLToPath } from 'node:url';
+import { defineBenchmark, integerOption, listOption, numberOption } from '../benchmark.js';
 import { describeMachine, formatMachine } from '../harness/machine.js';
+import { fetchJson } from '../harness/probes.js';
 import { Sandbox } from '../harness/sandbox.js';
 import { formatSpread, markdownTable } from '../harness/table.js';
-import { bankMember, runLoad, startCounter } from './counter-cluster.js';
+import { waitFor } from '../harness/wait.js';
+import {
+  bankMember,
+  type CounterLeader,
+  type CounterMember,
+  runLoad,
+  startCounter,
+} from './counter-cluster.js';
+
+interface Kind {
+  readonly title: string;
+  /** The kind of bank-member.ts. Default: the load's own name. */
+  readonly member?: string;
+  /** The kind of bank-client.ts. Default: a member makes the calls. */
+  readonly client?: string;
+  /** Default: 64. */
+  readonly inFlight?: number;
+}
+
+const KINDS = {
+  json: { title: 'a small object' },
+  ids: { title: 'the same with a UUID as its id' },
+  follower: { title: 'the same at a follower' },
+  sqlite: { title: 'ids at the leader, on SQLite, with a transaction for each command' },
+  batched: { title: 'the same with aroundApply' },
+  client: {
+    title: 'a small object from connectLog(), in a process of its own',
+    member: 'json',
+    client: 'submit',
+  },
+  'json-one': { title: 'a small object at the leader, 1 in flight', member: 'json', inFlight: 1 },
+  'client-one': { title: 'the same from connectLog()', member: 'json', client: 'submit', inFlight: 1 },
+  queries: { title: 'queries from connectLog()', member: 'json', client: 'query' },
+  entries: {
+    title: 'entries that one reader of connectLog() gets from disk',
+    member: 'retained',
+    client: 'entries',
+    inFlight: 1,
+  },
+  http: { title: 'a small object over HTTP, on 64 connections', member: 'json', client: 'http' },
+} satisfies Record<string, Kind>;
+type Name = keyof typeof KINDS;
 
 const LOAD = { inFlight: 64, bytes: 0 };
-const KINDS = {
-  json: 'a small object',
-  ids: 'the same with a UUID as its id',
-  follower: 'the same at a follower',
-  sqlite: 'ids at the leader, on SQLite, with a transaction for each command',
-  batched: 'the same with aroundApply',
-};
+const SOAK_SAMPLE_SECONDS = 30;
+const MIB = 1024 * 1024;
 
 export const benchmark = defineBenchmark({
   options: {
     rounds: integerOption('rounds, each with new clusters', 3),
     seconds: numberOption('the duration of each rate, and of its warm-up', 3, 0.1),
+    loads: listOption('measure only these loads', Object.keys(KINDS)),
+    minutes: numberOption(
+      'in place of the rounds, hold the load `client` for this long, and sample its rate and memory',
+      0,
+      0,
+    ),
   },
 
-  async run({ rounds, seconds }, sandbox) {
+  async run({ rounds, seconds, loads: names, minutes }, sandbox) {
     console.log(`${formatMachine(describeMachine(sandbox.root))}\n`);
-    const loads = Object.entries(KINDS).map(([kind, name]) => ({ kind, name, rates: [] as number[] }));
+    if (minutes > 0) return soak(minutes, sandbox);
+    const loads = ((names.length > 0 ? names : Object.keys(KINDS)) as Name[]).map((name) => ({
+      name,
+      rates: [] as number[],
+    }));
     for (let round = 1; round <= rounds; round += 1)
-      for (const { kind, rates } of loads) rates.push(await measure(kind, seconds));
-    const rows = loads.map(({ name, rates }) => [name, formatSpread(rates)]);
-    console.log(markdownTable([`${LOAD.inFlight} in flight`, 'commands per second'], rows));
+      for (const { name, rates } of loads) rates.push(await measure(name, seconds));
+    const rows = loads.map(({ name, rates }) => [KINDS[name].title, formatSpread(rates)]);
+    console.log(markdownTable([`${LOAD.inFlight} in flight`, 'calls per second'], rows));
   },
 });
 
-async function measure(kind: string, seconds: number): Promise<number> {
+async function measure(name: Name, seconds: number): Promise<number> {
+  const { member = name, client, inFlight = LOAD.inFlight }: Kind = KINDS[name];
   const sandbox = new Sandbox();
   try {
-    const leader = await startCounter(bankMember(kind), sandbox);
+    const leader = await startCounter(bankMember(member), sandbox);
     const follower = leader.members.find(({ url }) => url !== leader.url) ?? leader;
-    const caller = kind === 'follower' ? follower : leader;
-    await runLoad(caller, LOAD, seconds);
-    const result = await runLoad(caller, LOAD, seconds);
+    if (name === 'entries') await runLoad(leader, LOAD, seconds);
+    const local = name === 'follower' ? follower : leader;
+    const caller = client === undefined ? local : await startClient(client, leader, sandbox);
+    await runLoad(caller, { ...LOAD, inFlight }, seconds);
+    const result = await runLoad(caller, { ...LOAD, inFlight }, seconds);
     return result.commands / result.seconds;
   } finally {
     await sandbox.close();
   }
+}
+
+async function soak(minutes: number, sandbox: Sandbox): Promise<void> {
+  const leader = await startCounter(bankMember('json'), sandbox);
+  const client = await startClient('submit', leader, sandbox);
+  const liveMib = async ({ url }: CounterMember): Promise<string> =>
+    ((await fetchJson<{ live: number }>(`${url}/memory`)).live / MIB).toFixed(1);
+  const sampleSeconds = Math.min(SOAK_SAMPLE_SECONDS, 60 * minutes);
+  const rows: string[][] = [];
+  for (let elapsed = sampleSeconds; elapsed <= 60 * minutes; elapsed += sampleSeconds) {
+    const { commands, seconds } = await runLoad(client, LOAD, sampleSeconds);
+    rows.push([
+      String(elapsed),
+      (commands / seconds).toFixed(0),
+      await liveMib(leader),
+      await liveMib(client),
+    ]);
+  }
+  console.log(
+    markdownTable(['seconds', 'commands per second', "the leader's live MiB", "the client's live MiB"], rows),
+  );
+}
+
+async function startClient(kind: string, leader: CounterLeader, sandbox: Sandbox): Promise<CounterMember> {
+  const port = await sandbox.freePort();
+  const directory = sandbox.makeDirectory('client');
+  const program = fileURLToPath(new URL('./bank-client.js', import.meta.url));
+  sandbox.spawnServer(
+    { command: process.execPath, args: [program, kind, leader.address, String(port)] },
+    directory,
+  );
+  const url = `http://127.0.0.1:${port}`;
+  return waitFor('the client', () => fetchJson(`${url}/leads`).then(() => ({ url, address: '', directory })));
 }

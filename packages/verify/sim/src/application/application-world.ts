@@ -16,6 +16,7 @@ import { CorruptionChecker, isCopy } from './corruption-checker.js';
 import { HistoryChecker } from './history-checker.js';
 import type { ApplicationPlan } from './plan.js';
 import { Readers } from './readers.js';
+import { RemoteClients } from './remote-clients.js';
 import { TimeChecker } from './time-checker.js';
 import { Workload } from './workload.js';
 
@@ -31,6 +32,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
   private readonly workload: Workload;
   private readonly readers: Readers;
   private readonly archiver: Archiver;
+  private readonly remoteClients: RemoteClients | null;
   private readonly time: TimeChecker;
   private readonly pendingWork: (() => Promise<void>)[] = [];
   /** The replicas that have answered since the faults ended. */
@@ -51,6 +53,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     this.workload = new Workload(this);
     this.readers = new Readers(this, () => this.convergence.dataMembers);
     this.archiver = new Archiver(this, () => this.convergence.dataMembers);
+    this.remoteClients = checks.application.hasRemoteClients === true ? new RemoteClients(this) : null;
     this.time = new TimeChecker(this);
   }
 
@@ -63,6 +66,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     this.workload.start();
     this.readers.start();
     this.archiver.poll();
+    this.remoteClients?.start();
     this.time.start();
     this.startFaults();
     this.checkBounds();
@@ -177,6 +181,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
         return `${host.name} does not respond`;
     }
     if (this.awaitsUpgrade) return 'the new version is not in effect';
+    if (this.remoteClients?.hasPendingCalls === true) return 'a remote client waits';
     this.finalIndex ??= reference.commands.length;
     const { finalIndex, readers } = this;
     for (const host of dataMembers) {

@@ -17,6 +17,8 @@ export interface Application<M extends Machine = Machine> {
   invariant?(machine: M): unknown;
   state?(machine: M): unknown;
   dispose?(machine: M): unknown;
+  /** Adds clients that call the replicas over a network. */
+  readonly hasRemoteClients?: boolean;
   /** True if machine() makes use of `storage`. */
   readonly usesStorage?: boolean;
   /** If set, the run has a rolling upgrade, after which this version must take effect. */

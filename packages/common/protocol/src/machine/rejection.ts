@@ -1,7 +1,21 @@
-/** Copies a Rejection to bytes and back, so that the retry of a command gets the same one as the first attempt. */
-import { isError, messageOf } from '@kvd/protocol';
-import { Rejection } from './machine.js';
+/** How `apply()` refuses a command. A Rejection is copied to bytes and back, so that the retry of a command gets the same one as the first attempt. */
+import { recognizeAcrossCopies } from '../copies.js';
+import { isError, messageOf } from '../text/error-text.js';
 import { decodeValue, encodeValue } from './values.js';
+
+/**
+ * Thrown by `apply()` to refuse a command. `submit()` then fails with KVD_REJECTED, the same message, and the Rejection as
+ * its `cause`. A retry with the same `id` gets a copy: a Rejection with the same name, message, cause and fields, as far
+ * as a result could hold them. So tell your subclasses apart by a field, and not with `instanceof`.
+ */
+export class Rejection extends Error {
+  static {
+    recognizeAcrossCopies(this, 'Rejection');
+  }
+
+  /** Always `Rejection`. */
+  override readonly name = 'Rejection';
+}
 
 /** It also ends a cycle of causes. */
 const CAUSES_MAX = 8;
@@ -25,6 +39,12 @@ export function encodeRejection(rejection: Error): Uint8Array | null {
 
 export function decodeRejection(bytes: Uint8Array): Error {
   return fromStored(decodeValue(bytes) as StoredError, Rejection);
+}
+
+/** The Rejection as a retry gets it, with only the fields that a result could hold. It never throws. */
+export function storableCopyOf(rejection: Error): Error {
+  const bytes = encodeRejection(rejection);
+  return bytes === null ? new Rejection() : decodeRejection(bytes);
 }
 
 function toStored(error: Error, depth: number): StoredError {

@@ -13,8 +13,14 @@
  * the capability `buffer-values` expects, and its Buffers arrive as Uint8Arrays.
  */
 import { isDate, isUint8Array } from 'node:util/types';
-import { hiddenFieldsOf, KvdError, MsgpackWriter, supports, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { Decoder, Encoder, ExtData } from '@msgpack/msgpack';
+import { supports } from '../cluster-version.js';
+import { KvdError } from '../errors.js';
+import { hiddenFieldsOf } from '../hidden-fields.js';
+import { VALUE_BYTES_MAX } from '../limits.js';
+import { MsgpackReader } from '../msgpack/msgpack-reader.js';
+import { MsgpackWriter } from '../msgpack/msgpack-writer.js';
+import { errorMessage } from '../text/error-text.js';
 
 export interface ValueLimits {
   readonly bytesMax: number;
@@ -191,6 +197,27 @@ export function decodeValue(bytes: Uint8Array): unknown {
     return copyOf(bytes.subarray(start + headerBytesOf(format)), start > 0);
   const decoded = decoder.decode(start === 0 ? bytes : bytes.subarray(start));
   return fromDecoded(decoded, { bytes, prefixBytes: start, byteArrays: 0 });
+}
+
+/**
+ * Like decodeValue(), for bytes from a client. It accepts only a value that prepareValue() accepts.
+ * @throws KvdError KVD_BAD_REQUEST, KVD_TOO_LARGE
+ */
+export function decodeUntrustedValue(bytes: Uint8Array, what: string): unknown {
+  let value: unknown;
+  try {
+    // The decoder allocates as much as a header announces.
+    if (!((bytes[0] as number) < 0x80)) {
+      const reader = new MsgpackReader(withoutBufferPrefix(bytes));
+      reader.skipValue(what, { allowsExtensions: true });
+      reader.end(what);
+    }
+    value = decodeValue(bytes);
+  } catch (error) {
+    throw new KvdError('KVD_BAD_REQUEST', `${what} cannot be decoded: ${errorMessage(error)}`);
+  }
+  prepareValue(value, what);
+  return value;
 }
 
 function copyOf(bytes: Uint8Array, isBuffer: boolean): Uint8Array {

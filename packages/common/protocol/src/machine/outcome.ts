@@ -1,22 +1,12 @@
-/** What became of a command, and how that is stored for a retry with the same id. */
-import {
-  bin,
-  CLUSTER_VERSION,
-  decodeAs,
-  encodeAs,
-  type ErrorCode,
-  errorCode,
-  KvdError,
-  messageOf,
-  messageText,
-  MsgpackWriter,
-  type OneOf,
-  supports,
-  Union,
-  VALUE_BYTES_MAX,
-} from '@kvd/protocol';
-import { Rejection } from './machine.js';
-import { decodeRejection, encodeRejection } from './stored-rejection.js';
+/** What became of a command, and how that is encoded for a retry with the same id, and for a client. */
+import { CLUSTER_VERSION, supports } from '../cluster-version.js';
+import { type ErrorCode, KvdError } from '../errors.js';
+import { VALUE_BYTES_MAX } from '../limits.js';
+import { bin, decodeAs, encodeAs, type OneOf, Union } from '../msgpack/codec.js';
+import { MsgpackWriter } from '../msgpack/msgpack-writer.js';
+import { errorCode, messageText } from '../requests/log-requests.js';
+import { errorMessage, isError, messageOf } from '../text/error-text.js';
+import { decodeRejection, encodeRejection, Rejection } from './rejection.js';
 import {
   decodeValue,
   encodeValue,
@@ -70,6 +60,24 @@ export function encodeOutcome(outcome: Outcome, clusterVersion = 0): Uint8Array 
     const message = `the command was applied, but ${messageOf(error)}`;
     return encodeAs(storedCodec, { type: 'failed', code: 'KVD_RESULT_LOST', message });
   }
+}
+
+/** The outcome of a call that has returned this value. @throws KvdError as prepareValue() does */
+export function encodeReturned(value: unknown, what: string): Uint8Array {
+  return value === undefined
+    ? encodeAs(storedCodec, { type: 'undefined' })
+    : encodeResult(prepareValue(value, what));
+}
+
+/** What a client is told if the application's check or query has thrown this. It never throws. */
+export function refusalOf(thrown: unknown): { readonly code: ErrorCode; readonly message: string } {
+  try {
+    if (thrown instanceof KvdError) return { code: thrown.code, message: thrown.message };
+    if (isError(thrown)) return { code: 'KVD_BAD_REQUEST', message: String(thrown.message) };
+  } catch {
+    // A getter or a proxy has thrown.
+  }
+  return { code: 'KVD_BAD_REQUEST', message: errorMessage(thrown) };
 }
 
 /** Writes the same bytes as storedCodec, without encoding the value by itself first. */

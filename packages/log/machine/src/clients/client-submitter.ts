@@ -1,0 +1,331 @@
+/**
+ * Serves the sessions of remote clients (docs/internals/LOG-CLIENTS.md). It checks the calls of a request, and proposes them as
+ * one entry. Once this replica has applied that, it answers from the session (client-sessions.ts), so a first attempt, a retry and
+ * a call that a snapshot has covered all take the same path. It repeats nothing: after an error, the client sends the calls again.
+ *
+ * Rule C3: an error says "nothing was done" only if this attempt can have had no effect. An outcome says what became of all attempts.
+ */
+import type { LogHandle } from '@kvd/log-core';
+import type { ReplicaId } from '@kvd/paxos';
+import { encodeAs, type ErrorCode, KvdError, PAGE_BYTES_MAX, supports } from '@kvd/protocol';
+import {
+  type ClientRequest,
+  type ClientResponse,
+  decodeUntrustedValue,
+  encodeOutcome,
+  errorResponseOf,
+  type NumberedCall,
+  refusalOf,
+} from '@kvd/protocol/machine';
+import { isCaughtUp, REQUEST_TIMEOUT_MS, sendRequest } from '../requests.js';
+import type { ClientSession, ClientSessions } from '../state/client-sessions.js';
+import type { MachineState } from '../state/machine-state.js';
+import { type Entry, entryCodec, type Message } from '../wire.js';
+
+/** How long a request may wait for this replica's state, for a peer's result or for its client to read. */
+const ANSWER_MS = 10_000;
+
+const failure = (code: ErrorCode, message: string): Uint8Array =>
+  new Uint8Array(encodeOutcome({ type: 'failed', code, message }));
+const PASSED_OVER = failure('KVD_UNAVAILABLE', 'another replica has refused the command; nothing was done');
+const FORGOTTEN = failure(
+  'KVD_OUTCOME_UNKNOWN',
+  'the results that this client had not received took too much memory, and were dropped; the command has probably been applied',
+);
+const LOST = failure(
+  'KVD_RESULT_LOST',
+  'apply() has run once for the command, but every member crashed before it had stored the outcome',
+);
+
+export type SessionRequest = ClientRequest<'open-session' | 'submit' | 'close-session'>;
+
+/** One connection of a client. */
+export interface RemoteClient {
+  /** The application's check of a command. It refuses by throwing. */
+  check(command: unknown): void;
+  /** While it is true, outcomes stay in the session. */
+  readonly isBacklogged: boolean;
+  readonly isClosed: boolean;
+}
+
+/** Every request gets exactly one response that `isLast`, also if its client has gone. */
+export type Respond = (response: ClientResponse, isLast: boolean) => void;
+
+/** A request whose entry was proposed. */
+export interface Batch {
+  readonly client: RemoteClient;
+  readonly request: Pick<ClientRequest<'submit'>, 'key' | 'number'>;
+  readonly respond: Respond;
+  readonly sequences: readonly number[];
+  readonly through: number;
+  /** The outcomes of the calls that this replica has refused. */
+  readonly refusals: ReadonlyMap<number, Uint8Array> | null;
+  readonly deadlineMs: number;
+  /** `refused`: the leader has applied the entry without effect. */
+  phase: 'proposed' | 'chosen' | 'refused';
+  /** The session as it was found last, and where. */
+  found: { readonly session: ClientSession; readonly table: ClientSessions } | null;
+  /** How many calls have their outcome. */
+  answered: number;
+  /** While the peers are asked for the next call's outcome: the members that lack it too. */
+  lacking: Set<ReplicaId> | null;
+}
+
+export interface ClientSubmitterDependencies {
+  readonly log: LogHandle;
+  readonly state: MachineState;
+  readonly steadyMs: () => number;
+  readonly whyNotReady: () => string;
+  /** @throws KvdError if a command cannot have this id now */
+  readonly checkId: (id: string) => void;
+}
+
+export class ClientSubmitter {
+  private readonly batches = new Set<Batch>();
+  /** Those that the leader has answered. */
+  private readonly decided = new Set<Batch>();
+  /** A client's last request, if all its calls were refused. The next one follows whatever that one would have followed. */
+  private readonly omitted = new WeakMap<
+    RemoteClient,
+    { readonly through: number; readonly after: number }
+  >();
+
+  constructor(private readonly deps: ClientSubmitterDependencies) {}
+
+  get hasPendingCalls(): boolean {
+    return this.batches.size > 0;
+  }
+
+  /** It keeps no view of the request's bytes. */
+  serve(client: RemoteClient, request: SessionRequest, respond: Respond): void {
+    const refusal = this.refusal;
+    if (refusal !== null) return respond(errorResponseOf(refusal), true);
+    this.deps.log.loop.wake();
+    if (request.type === 'submit') this.submit(client, request, respond);
+    else if (request.type === 'open-session') this.open(request.key, respond);
+    else
+      this.propose({ type: 'close-client', key: request.key, number: request.number }, respond, () =>
+        respond({ type: 'outcomes', outcomes: [] }, true),
+      );
+  }
+
+  pump(): void {
+    if (this.decided.size > 0) for (const batch of this.decided) this.answer(batch);
+  }
+
+  tick(): void {
+    const nowMs = this.deps.steadyMs();
+    for (const batch of this.decided) {
+      if (batch.client.isClosed || nowMs >= batch.deadlineMs)
+        this.fail(batch, 'this replica did not get the outcome of the command in time');
+      else if (batch.lacking !== null) this.askPeers(batch, batch.lacking);
+    }
+  }
+
+  /** From now on it answers nothing, because the state may be half changed. */
+  close(reason: string): void {
+    for (const batch of this.batches) this.fail(batch, reason);
+  }
+
+  onQuery(from: ReplicaId, query: Message<'result-query'>): void {
+    const { log, state } = this.deps;
+    const { clients } = state.metadata;
+    const session = clients.get(query);
+    const isBehind = session === undefined ? !clients.hasEnded(query) : session.last < query.sequence;
+    if (isBehind || log.serving.refusal !== null) return;
+    const outcome = session?.resultOf(query.sequence)?.outcome ?? new Uint8Array(0);
+    log.peers.send<Message>(from, { ...query, type: 'result-reply', outcome });
+  }
+
+  onReply(from: ReplicaId, { key, number, sequence, outcome }: Message<'result-reply'>): void {
+    for (const { request, sequences, answered, found, lacking } of this.decided) {
+      if (request.key !== key || request.number !== number || sequences[answered] !== sequence) continue;
+      if (outcome.length === 0) lacking?.add(from);
+      else found?.table.repairResult(found.session, sequence, outcome);
+    }
+    this.pump();
+  }
+
+  private get refusal(): KvdError | null {
+    const { log, whyNotReady } = this.deps;
+    const { refusal } = log.serving;
+    if (refusal !== null) return new KvdError(refusal.code, refusal.message);
+    if (!isCaughtUp(log))
+      return new KvdError(
+        'KVD_UNAVAILABLE',
+        `this replica is not ready: ${whyNotReady() || 'it is catching up'}`,
+      );
+    if (supports(log.cluster.version, 'client-sessions')) return null;
+    return new KvdError(
+      'KVD_LEVEL_TOO_LOW',
+      'a client can submit commands only once every member runs release 0.11.0 or later, and the upgrade is final; nothing was done',
+    );
+  }
+
+  private open(key: string, respond: Respond): void {
+    this.propose({ type: 'open-client', key }, respond, () => {
+      const session = this.deps.state.metadata.clients.withKey(key);
+      if (session !== undefined) respond({ type: 'session', number: session.number }, true);
+      else respond(errorResponseOf(new KvdError('KVD_UNAVAILABLE', 'this replica is catching up')), true);
+    });
+  }
+
+  private submit(client: RemoteClient, request: ClientRequest<'submit'>, respond: Respond): void {
+    const { key, number, acknowledged, calls } = request;
+    const table = this.deps.state.metadata.clients;
+    if (table.hasEnded(request)) return respond(sessionEnded('not-done'), true);
+    const omitted = this.omitted.get(client);
+    const after = omitted?.through === request.after ? omitted.after : request.after;
+    const through = calls.at(-1)?.sequence ?? acknowledged;
+    const refusals = this.refusalsOf(client, calls);
+    // After an earlier attempt, only the log can tell whether nothing was done. Its entry then ends that attempt too.
+    if (refusals?.size === calls.length && !request.isRetry) {
+      this.omitted.set(client, { through, after });
+      return respond({ type: 'outcomes', outcomes: [...refusals.values()] }, true);
+    }
+    const sequences = calls.map(sequenceOf);
+    const commands = refusals === null ? calls : calls.filter(({ sequence }) => !refusals.has(sequence));
+    const session = table.get(request);
+    const batch: Batch = {
+      client,
+      request: { key, number },
+      respond,
+      sequences,
+      through,
+      refusals,
+      deadlineMs: this.deps.steadyMs() + ANSWER_MS,
+      phase: 'proposed',
+      found: session === undefined ? null : { session, table },
+      answered: 0,
+      lacking: null,
+    };
+    this.batches.add(batch);
+    const entry: Entry = {
+      type: 'client-group',
+      key,
+      number,
+      after,
+      acknowledged,
+      through,
+      sequences: refusals === null ? sequences : commands.map(sequenceOf),
+      commands,
+    };
+    this.propose(
+      entry,
+      (error) => this.end(batch, error),
+      (hasTakenEffect) => {
+        if (!this.batches.has(batch)) return;
+        batch.phase = hasTakenEffect ? 'chosen' : 'refused';
+        this.decided.add(batch);
+        this.answer(batch);
+      },
+    );
+  }
+
+  /** Rule C4: only bytes that every replica can decode enter the log, because a command that cannot be applied stops them all. */
+  private refusalsOf(client: RemoteClient, calls: readonly NumberedCall[]): Map<number, Uint8Array> | null {
+    let refusals: Map<number, Uint8Array> | null = null;
+    for (const { sequence, id, bytes } of calls) {
+      try {
+        client.check(decodeUntrustedValue(bytes, 'the command'));
+        if (id !== '') this.deps.checkId(id);
+      } catch (error) {
+        const { code, message } = refusalOf(error);
+        (refusals ??= new Map()).set(sequence, failure(code, message));
+      }
+    }
+    return refusals;
+  }
+
+  private propose(entry: Entry, onError: Respond, onApplied: (hasTakenEffect: boolean) => void): void {
+    const command = encodeAs(entryCodec, entry);
+    const request = { type: 'mutate' as const, timeoutMs: REQUEST_TIMEOUT_MS, command };
+    sendRequest(this.deps.log, request, (response) => {
+      // The log keeps an answered request for some ticks.
+      request.command = new Uint8Array(0);
+      if (response.type === 'error') onError(errorResponseOf({ ...response, code: 'KVD_UNAVAILABLE' }), true);
+      else onApplied(response.type === 'result' && response.result);
+    });
+  }
+
+  /** Sends what can be said of the batch by now. */
+  private answer(batch: Batch): void {
+    const { refusal } = this.deps.log.serving;
+    if (refusal !== null) return this.fail(batch, refusal.message, refusal.code);
+    const session = this.sessionOf(batch);
+    if (session === null) {
+      if (this.deps.state.metadata.clients.hasEnded(batch.request)) this.end(batch, sessionEnded('unknown'));
+    } else if (session.last >= batch.through) this.sendOutcomes(batch, session);
+    else if (session.hasEnded)
+      this.end(batch, sessionEnded(session.last < (batch.sequences[0] ?? 0) ? 'not-done' : 'unknown'));
+    else if (batch.phase === 'refused')
+      this.fail(batch, 'the command has reached the log before an earlier one');
+  }
+
+  /** An ended session is still good for an answer, unless a snapshot has replaced the state in which it was found. */
+  private sessionOf(batch: Batch): ClientSession | null {
+    const table = this.deps.state.metadata.clients;
+    if (batch.found?.table !== table) {
+      const session = table.get(batch.request);
+      batch.found = session === undefined ? null : { session, table };
+    }
+    return batch.found?.session ?? null;
+  }
+
+  private sendOutcomes(batch: Batch, session: ClientSession): void {
+    const { sequences } = batch;
+    while (!batch.client.isBacklogged) {
+      const outcomes: Uint8Array[] = [];
+      for (let bytes = 0; batch.answered < sequences.length && bytes < PAGE_BYTES_MAX; batch.answered += 1) {
+        const outcome = this.outcomeOf(batch, session, sequences[batch.answered] as number);
+        if (outcome === null) break;
+        batch.lacking = null;
+        outcomes.push(outcome);
+        bytes += outcome.length;
+      }
+      if (batch.answered === sequences.length) return this.end(batch, { type: 'outcomes', outcomes });
+      if (outcomes.length === 0) return;
+      batch.respond({ type: 'outcomes', outcomes }, false);
+    }
+  }
+
+  /** Null while the peers are asked for it. */
+  private outcomeOf(batch: Batch, session: ClientSession, sequence: number): Uint8Array | null {
+    if (sequence <= session.forgottenThrough) return FORGOTTEN;
+    const result = session.resultOf(sequence);
+    if (result === undefined) return batch.refusals?.get(sequence) ?? PASSED_OVER;
+    if (result.outcome.length > 0) return result.outcome;
+    if (batch.lacking === null) {
+      batch.lacking = new Set([this.deps.log.identity.replicaId]);
+      this.askPeers(batch, batch.lacking);
+    }
+    return this.membersOutside(batch.lacking).length === 0 ? LOST : null;
+  }
+
+  private askPeers({ request, sequences, answered }: Batch, lacking: ReadonlySet<ReplicaId>): void {
+    const query = { type: 'result-query', ...request, sequence: sequences[answered] as number } as const;
+    for (const replicaId of this.membersOutside(lacking)) this.deps.log.peers.send<Message>(replicaId, query);
+  }
+
+  private membersOutside(ids: ReadonlySet<ReplicaId>): ReplicaId[] {
+    const { members } = this.deps.log.cluster;
+    return members.flatMap(({ replicaId, role }) =>
+      role === 'witness' || ids.has(replicaId) ? [] : replicaId,
+    );
+  }
+
+  private fail(batch: Batch, reason: string, code: ErrorCode = 'KVD_UNAVAILABLE'): void {
+    this.end(batch, errorResponseOf({ code, message: reason, outcome: 'unknown' }));
+  }
+
+  private end(batch: Batch, response: ClientResponse): void {
+    this.decided.delete(batch);
+    if (this.batches.delete(batch)) batch.respond(response, true);
+  }
+}
+
+const sequenceOf = ({ sequence }: NumberedCall): number => sequence;
+
+function sessionEnded(outcome: KvdError['outcome']): ClientResponse {
+  return errorResponseOf({ code: 'KVD_SESSION_EXPIRED', message: "the client's session has ended", outcome });
+}

@@ -1,0 +1,139 @@
+/**
+ * Sends the queries of a log's client. A query changes nothing, so it may be sent any number of times, and the first outcome
+ * counts. It has no I/O, clock or timer.
+ */
+import { type ErrorCode, Fifo } from '@kvd/protocol';
+import type { ClientResponse } from '@kvd/protocol/machine';
+import { type LogCall, type LogChannel, type LogSenderHost, retryDelayMs } from './log-call.js';
+
+/** With the commands, that is less than a replica takes from one connection. */
+const IN_FLIGHT_MAX = 1_024;
+const IN_FLIGHT_BYTES_MAX = 1024 * 1024;
+
+interface Query<Link> {
+  readonly call: LogCall;
+  /** How to abandon its attempt on each link. One at a replica that the client has left may only be slow. */
+  readonly attempts: Map<Link, () => void>;
+  failures: number;
+  retryAtMs: number;
+}
+
+export class QuerySender<Link extends LogChannel> {
+  /** The calls that were never sent, and their size. */
+  queuedCalls = 0;
+  queuedBytes = 0;
+  private readonly queued = new Fifo<LogCall>();
+  private readonly sent = new Map<LogCall, Query<Link>>();
+  private sentBytes = 0;
+  /** Those that must be sent again. */
+  private readonly unsent = new Set<Query<Link>>();
+  private nextDeadlineMs = Number.POSITIVE_INFINITY;
+
+  constructor(
+    private readonly host: LogSenderHost<Link>,
+    private readonly options: { readonly inFlightMax: number; readonly inFlightBytesMax: number },
+  ) {}
+
+  get hasCalls(): boolean {
+    return this.queuedCalls > 0 || this.sent.size > 0;
+  }
+
+  begin(call: LogCall): void {
+    call.onSettled = this.onSettled;
+    this.queued.push(call);
+    this.queuedCalls += 1;
+    this.queuedBytes += call.size;
+    this.nextDeadlineMs = Math.min(this.nextDeadlineMs, call.deadlineMs);
+    this.host.wake();
+  }
+
+  pump(nowMs: number): void {
+    const link = this.host.current;
+    if (link?.isReady !== true) return;
+    for (const query of this.unsent) if (nowMs >= query.retryAtMs) this.send(link, query, nowMs);
+    for (let call; (call = this.queued.peek()) !== undefined && this.hasRoomFor(call); this.queued.shift()) {
+      if (call.isSettled) continue;
+      const query: Query<Link> = { call, attempts: new Map(), failures: 0, retryAtMs: 0 };
+      this.queuedCalls -= 1;
+      this.queuedBytes -= call.size;
+      this.sent.set(call, query);
+      this.sentBytes += call.size;
+      this.send(link, query, nowMs);
+    }
+  }
+
+  /** Ends the calls whose time is over, and retries. `obstacle` says what calls wait for. */
+  tick(nowMs: number, obstacle: () => string): void {
+    if (nowMs >= this.nextDeadlineMs) {
+      this.nextDeadlineMs = Number.POSITIVE_INFINITY;
+      for (const call of [...this.sent.keys(), ...this.queued]) {
+        if (nowMs >= call.deadlineMs) call.giveUp('KVD_TIMEOUT', `timed out: ${call.refusal || obstacle()}`);
+        else if (!call.isSettled) this.nextDeadlineMs = Math.min(this.nextDeadlineMs, call.deadlineMs);
+      }
+    }
+    if (this.queued.length > 2 * this.queuedCalls) this.queued.filter(({ isSettled }) => !isSettled);
+    this.pump(nowMs);
+  }
+
+  /** Sends the queries in flight on the active link too. */
+  resendAll(): void {
+    for (const query of this.sent.values()) {
+      query.retryAtMs = 0;
+      this.unsent.add(query);
+    }
+    this.host.wake();
+  }
+
+  close(code: ErrorCode, reason: string): void {
+    for (const call of [...this.sent.keys(), ...this.queued]) call.giveUp(code, reason);
+  }
+
+  private hasRoomFor({ size }: LogCall): boolean {
+    const { inFlightMax, inFlightBytesMax } = this.options;
+    return (
+      this.sent.size === 0 ||
+      (this.sent.size < Math.min(inFlightMax, IN_FLIGHT_MAX) &&
+        this.sentBytes + size <= Math.min(inFlightBytesMax, IN_FLIGHT_BYTES_MAX))
+    );
+  }
+
+  private readonly onSettled = (call: LogCall): void => {
+    const query = this.sent.get(call);
+    if (query === undefined) {
+      this.queuedCalls -= 1;
+      this.queuedBytes -= call.size;
+      return;
+    }
+    this.sent.delete(call);
+    this.unsent.delete(query);
+    this.sentBytes -= call.size;
+    for (const abandon of query.attempts.values()) abandon();
+    if (this.queuedCalls > 0) this.host.wake();
+  };
+
+  private send(link: Link, query: Query<Link>, nowMs: number): void {
+    const { call, attempts } = query;
+    this.unsent.delete(query);
+    if (attempts.has(link)) return;
+    const onResponse = (response: ClientResponse, atMs: number): boolean => {
+      if (response.type === 'outcomes') {
+        this.host.onProgress(link, atMs);
+        call.complete(response.outcomes[0] ?? new Uint8Array(0));
+      } else if (response.type === 'error') {
+        call.refusal = response.message;
+        onLost(atMs + retryDelayMs(query.failures++, this.host.random()));
+        this.host.onRefused(link, response.code);
+      }
+      return true;
+    };
+    const onLost = (retryAtMs: number): void => {
+      attempts.delete(link);
+      query.retryAtMs = retryAtMs;
+      this.unsent.add(query);
+    };
+    attempts.set(
+      link,
+      link.request({ type: 'query', name: call.id, args: call.bytes }, { onResponse, onLost }, nowMs),
+    );
+  }
+}

@@ -1,0 +1,146 @@
+/**
+ * Reads the entries of a log page by page, for `entries()` of a client. Each request names its first index, so the reader can
+ * continue at any replica. It stays at one for as long as that serves it, and otherwise tries each member in turn.
+ */
+import { type ErrorCode, KvdError } from '@kvd/protocol';
+import { type ClientRequest, type ClientResponse, errorInResponse } from '@kvd/protocol/machine';
+import { sleep } from '@kvd/socket';
+import { onAbort } from '../abort.js';
+import { retryDelayMs } from '../core/log-call.js';
+import type { LogDriver } from './log-driver.js';
+import type { LogLink } from './log-link.js';
+
+const HANDSHAKE_POLL_MS = 5;
+/** These say that one replica lacks a command or its outcome. Another may have it. */
+const LACKING: ReadonlySet<ErrorCode> = new Set(['KVD_COMPACTED', 'KVD_STORAGE', 'KVD_OUTCOME_UNKNOWN']);
+/** These say that one replica cannot serve now. Any other error ends the reader. */
+const TEMPORARY: ReadonlySet<ErrorCode> = new Set([
+  'KVD_UNAVAILABLE',
+  'KVD_OVERLOADED',
+  'KVD_STATE_DIVERGED',
+]);
+
+export type Page = ClientResponse<'entries'>;
+type PageRequest = ClientRequest<'read-entries'>;
+
+export class EntryFollower {
+  /** The link that has served the last page, or is being tried. */
+  private link: LogLink | null = null;
+  private isClosed = false;
+
+  /** @param timeoutMs how long it may go without a page. A replica with a quorum sends one each second, even an empty one */
+  constructor(
+    private readonly driver: LogDriver,
+    private readonly options: Omit<PageRequest, 'type' | 'from'>,
+    private readonly timeoutMs: number,
+    private readonly signal: AbortSignal | undefined,
+  ) {}
+
+  /** @throws KvdError */
+  nextPage(from: number): Promise<Page> {
+    return this.driver.whileConnecting(() => this.findPage({ type: 'read-entries', ...this.options, from }));
+  }
+
+  close(): void {
+    this.isClosed = true;
+    this.moveTo(null);
+  }
+
+  private async findPage(request: PageRequest): Promise<Page> {
+    const { driver } = this;
+    const startMs = driver.now();
+    /** By replica id. */
+    const lacking = new Map<number, KvdError>();
+    let reason = '';
+    for (let round = 0; ; round += 1) {
+      const tried = new Set(lacking.keys());
+      for (let next; (next = this.nextReplica(tried)) !== null;) {
+        tried.add(next.id);
+        const answer = await this.ask(next.link, request);
+        if (!(answer instanceof KvdError)) return answer;
+        this.moveTo(null);
+        if (LACKING.has(answer.code)) lacking.set(next.id, answer);
+        else if (TEMPORARY.has(answer.code)) reason = answer.message;
+        else throw answer;
+      }
+      const waitedMs = driver.now() - startMs;
+      // The error that skips the fewest commands comes first.
+      const [lack] = [...lacking.values()].sort(
+        (a, b) => (a.nextIndex ?? 2 ** 53) - (b.nextIndex ?? 2 ** 53),
+      );
+      const { members } = this;
+      const haveAllAnswered = members.length > 0 && members.every(({ id }) => lacking.has(id));
+      if (lack !== undefined && haveAllAnswered) throw lack;
+      if (lack !== undefined && waitedMs >= Math.min(this.timeoutMs, driver.settings.timeoutMs))
+        throw Object.assign(lack, { message: `${lack.message} (not every member could be asked)` });
+      if (waitedMs >= this.timeoutMs)
+        throw new KvdError(
+          'KVD_UNAVAILABLE',
+          `no replica with a quorum has answered for ${this.timeoutMs} ms: ${reason || driver.connector.whyNotConnected}`,
+        );
+      await sleep(retryDelayMs(round, driver.random()));
+    }
+  }
+
+  /** The members that have a machine. */
+  private get members(): readonly { readonly id: number; readonly address: string }[] {
+    return this.driver.connector.endpointList.members.filter(({ role }) => role !== 'witness');
+  }
+
+  /** It prefers the reader's own link, and then the client's active one. */
+  private nextReplica(tried: ReadonlySet<number>): { readonly id: number; readonly link: LogLink } | null {
+    this.checkOpen();
+    for (const link of [this.link, this.driver.current]) {
+      const id = link?.welcome?.replicaId;
+      if (link?.isLost === false && id !== undefined && !tried.has(id)) return { id, link };
+    }
+    for (const { id, address } of this.members) {
+      const link = tried.has(id) ? null : this.driver.connector.linkTo(address);
+      if (link !== null) return { id, link };
+    }
+    return null;
+  }
+
+  private async ask(link: LogLink, request: PageRequest): Promise<Page | KvdError> {
+    const { driver, signal } = this;
+    this.moveTo(link);
+    while (link.welcome === null && !link.isLost) {
+      await sleep(HANDSHAKE_POLL_MS);
+      this.checkOpen();
+    }
+    const { promise, resolve } = Promise.withResolvers<ClientResponse | null>();
+    if (link.isLost) resolve(null);
+    else
+      link.request(
+        request,
+        { onResponse: (response) => (resolve(response), true), onLost: () => resolve(null) },
+        driver.now(),
+      );
+    const stopWatching = signal && onAbort(signal, () => resolve(null));
+    const response = await promise;
+    stopWatching?.();
+    this.checkOpen();
+    if (response?.type === 'error') return errorInResponse(response);
+    if (response?.type !== 'entries')
+      return new KvdError('KVD_UNAVAILABLE', `the connection to ${link.address} has ended`);
+    driver.onProgress(link, driver.now());
+    return response;
+  }
+
+  private moveTo(link: LogLink | null): void {
+    const { link: former, driver } = this;
+    if (link === former) return;
+    this.link = link;
+    if (link !== null) link.readers += 1;
+    if (former === null) return;
+    former.readers -= 1;
+    const request = { type: 'close-reader', reader: this.options.reader } as const;
+    if (former.welcome !== null && !former.isLost)
+      former.request(request, { onResponse: () => true, onLost: () => undefined }, driver.now());
+  }
+
+  private checkOpen(): void {
+    this.driver.checkOpen(this.signal);
+    if (this.isClosed) throw new KvdError('KVD_CLOSED', 'the reader was closed');
+  }
+}

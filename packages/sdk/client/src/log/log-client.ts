@@ -1,0 +1,263 @@
+/** The client of a `kvd/log` cluster: connectLog(), and the object that it returns. */
+import { checkOptionNames } from '@kvd/protocol';
+import { decodeValue, type EncodedEntry, encodeValue, QUERY_NAME_BYTES_MAX } from '@kvd/protocol/machine';
+import { requireRealTimers } from '@kvd/socket';
+import {
+  badRequest,
+  checkFields,
+  checkFlag,
+  checkId,
+  checkSignal,
+  checkTimeout,
+  toSettings,
+} from '../checks.js';
+import { HANDSHAKE_MS } from '../connection/first-connection.js';
+import { LogCall } from '../core/log-call.js';
+import type { ConnectOptions, OperationOptions } from '../options.js';
+import { EntryFollower, type Page } from './entry-follower.js';
+import { LogDriver } from './log-driver.js';
+
+const OPTION_NAMES = [
+  'endpoints',
+  'tls',
+  'timeoutMs',
+  'connectTimeoutMs',
+  'failFast',
+  'name',
+  'inFlightMax',
+  'inFlightBytesMax',
+  'queueMax',
+  'queueBytesMax',
+  'signal',
+] as const;
+
+/** The options of {@link connectLog}, which mean what they do for `connect()`. At most 4,096 commands with 4 MiB are in flight. */
+export type ConnectLogOptions = Pick<
+  ConnectOptions,
+  | 'endpoints'
+  | 'tls'
+  | 'timeoutMs'
+  | 'connectTimeoutMs'
+  | 'failFast'
+  | 'name'
+  | 'inFlightMax'
+  | 'inFlightBytesMax'
+  | 'queueMax'
+  | 'queueBytesMax'
+  | 'signal'
+>;
+
+/** The options of a log client's `submit()`. */
+export interface LogSubmitOptions extends OperationOptions {
+  /**
+   * An idempotency key of at most 256 bytes, as for `log.submit()`. The client's own retries need none. Give one if another
+   * call may repeat the command, as after KVD_OUTCOME_UNKNOWN or a restart of this process.
+   */
+  readonly id?: string | undefined;
+}
+
+/** The options of a log client's `entries()`. */
+export interface LogEntriesOptions {
+  /** The index of the first command. It may lie in the future. Default: the oldest command of the replica that answers. */
+  readonly from?: number | undefined;
+  /** With false, the iteration ends once it has every command that was acknowledged before it began. Default: true, which waits for more. */
+  readonly follow?: boolean | undefined;
+  /** Also yields the commands whose outcome the replica does not know, without `rejected`. Default: false. */
+  readonly unknownOutcomes?: boolean | undefined;
+  /**
+   * The iteration fails with KVD_UNAVAILABLE once no replica with a quorum has answered for this many ms. An idle log does not
+   * count. Default: no limit, or the client's `timeoutMs` with `follow: false`.
+   */
+  readonly timeoutMs?: number | undefined;
+  /** Ends the iteration, which then fails with KVD_CLOSED. */
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** A command of a log, as `log.entries()` yields it. */
+export interface LogClientEntry<Command = unknown> {
+  /** The `index` that `apply()` has received. */
+  readonly index: number;
+  /** When the leader proposed the command, in ms since 1970. */
+  readonly timeMs: number;
+  /** The version of `apply()` whose rules the command follows. */
+  readonly version: number;
+  /** A copy of the command. */
+  readonly command: Command;
+  /** The `id` that was given to `submit()`, if any. */
+  readonly id?: string;
+  /** True if `apply()` has thrown a Rejection. It is absent only with the option `unknownOutcomes`. */
+  readonly rejected?: boolean;
+}
+
+/**
+ * Connects to a `kvd/log` cluster whose replicas were opened with the option `clients`. One endpoint is enough: the client
+ * learns the members from it, prefers the leader, and fails over by itself. It keeps the process alive until it is closed.
+ *
+ * @example
+ * await using client = await connectLog({ endpoints: '127.0.0.1:17001' });
+ * await client.submit({ to: 'a', cents: 500 });
+ *
+ * @throws KvdError KVD_BAD_REQUEST: an option is invalid. KVD_UNAVAILABLE: no endpoint responded. KVD_NOT_FOUND: the replicas
+ *   serve no clients. KVD_UNAUTHENTICATED: a certificate was not accepted. KVD_WRONG_CLUSTER: the endpoints are not those of one log.
+ */
+export async function connectLog<Command = unknown, Result = unknown>(
+  options: ConnectLogOptions,
+): Promise<LogClient<Command, Result>> {
+  requireRealTimers();
+  if (typeof options !== 'object' || options === null)
+    throw badRequest('connectLog() needs { endpoints }, HOST:PORT of one or more replicas');
+  checkFields('connectLog() has no option', options, OPTION_NAMES);
+  const settings = toSettings(options);
+  const firstConnection = {
+    timeoutMs: settings.connectTimeoutMs,
+    countsLookups: options.connectTimeoutMs !== undefined,
+    failsFast: checkFlag('failFast', options.failFast),
+    signal: checkSignal(options.signal),
+  };
+  const driver = new LogDriver(settings, Math.min(HANDSHAKE_MS, settings.connectTimeoutMs));
+  try {
+    await driver.connect(firstConnection);
+  } catch (error) {
+    await driver.close();
+    throw error;
+  }
+  return new LogClient(driver);
+}
+
+/** A connection to a `kvd/log` cluster, as returned by {@link connectLog}. Share one within a process. */
+export class LogClient<Command = unknown, Result = unknown> {
+  readonly #driver: LogDriver;
+  #lastReader = 0;
+
+  /** @internal */
+  constructor(driver: LogDriver) {
+    this.#driver = driver;
+  }
+
+  /**
+   * Appends a command to the log, and resolves with the result of `apply()`. Each call is applied at most once, through any
+   * number of failovers, and the calls of one client are applied in their order. Commands and results are the values that
+   * `log.submit()` takes.
+   *
+   * @throws KvdError KVD_REJECTED: `apply()` threw the Rejection that is its `cause`. KVD_OUTCOME_UNKNOWN: the call timed out,
+   *   or was aborted, after it had been sent. It may have been applied, but will not be after a later call. KVD_RESULT_LOST: it
+   *   was applied, but its result is too large. Nothing was done after KVD_BAD_REQUEST or another code of the replica's `check`,
+   *   KVD_UNAVAILABLE (no leader), KVD_OVERLOADED (too many waiting calls), KVD_TOO_LARGE, KVD_IDEMPOTENCY_CONFLICT, KVD_CLOSED, or
+   *   KVD_LEVEL_TOO_LOW (an upgrade to release 0.11.0 is not final yet).
+   */
+  submit(command: Command, options?: LogSubmitOptions): Promise<Result> {
+    try {
+      if (options !== undefined)
+        checkId(checkOptionNames('submit()', options, ['id', 'timeoutMs', 'signal']).id);
+      return this.#call('commands', options?.id ?? '', encodeValue(command), options);
+    } catch (error) {
+      return Promise.reject(error as Error);
+    }
+  }
+
+  /**
+   * Runs one of the replicas' `queries`. It is linearizable: it sees every command that was acknowledged before the call.
+   *
+   * @throws KvdError KVD_NOT_FOUND: there is no such query. KVD_TIMEOUT: no replica with a quorum answered in time. If the
+   *   query throws, the code is that of a KvdError, KVD_REJECTED for a Rejection, and otherwise KVD_BAD_REQUEST.
+   */
+  async query<T = unknown>(name: string, args?: unknown, options?: OperationOptions): Promise<T> {
+    if (typeof name !== 'string' || name === '' || Buffer.byteLength(name) > QUERY_NAME_BYTES_MAX)
+      throw badRequest(`the name of a query must be a string of 1 to ${QUERY_NAME_BYTES_MAX} bytes`);
+    if (options !== undefined) checkOptionNames('query()', options, ['timeoutMs', 'signal']);
+    const bytes = args === undefined ? new Uint8Array(0) : encodeValue(args, 'the argument');
+    return this.#call('queries', name, bytes, options);
+  }
+
+  /**
+   * Yields what `log.entries()` does. It continues at another replica if its own fails or has lost its quorum, without a gap or
+   * a repetition. A slow reader holds two pages of about 1 MiB, and delays nothing.
+   *
+   * @throws KvdError KVD_FORBIDDEN: the replica's option `clients.entries` does not allow this caller. KVD_COMPACTED: no replica
+   *   that can be reached has the next command. KVD_STORAGE and KVD_OUTCOME_UNKNOWN likewise. KVD_UNAVAILABLE: see `timeoutMs`.
+   *   KVD_CLOSED: the signal has fired, or the client is closed.
+   */
+  async *entries(options: LogEntriesOptions = {}): AsyncGenerator<LogClientEntry<Command>> {
+    const driver = this.#driver;
+    checkOptionNames('entries()', options, ['from', 'follow', 'unknownOutcomes', 'timeoutMs', 'signal']);
+    if (options.from !== undefined && !(Number.isSafeInteger(options.from) && options.from >= 1))
+      throw badRequest('from must be the index of a command, an integer of at least 1');
+    const follow = checkFlag('follow', options.follow ?? true);
+    const unknownOutcomes = checkFlag('unknownOutcomes', options.unknownOutcomes);
+    const signal = checkSignal(options.signal);
+    const defaultMs = follow ? Number.POSITIVE_INFINITY : driver.settings.timeoutMs;
+    const timeoutMs =
+      options.timeoutMs === undefined ? defaultMs : checkTimeout('timeoutMs', options.timeoutMs);
+    const follower = new EntryFollower(
+      driver,
+      { reader: ++this.#lastReader, follow, unknownOutcomes },
+      timeoutMs,
+      signal,
+    );
+    let from = options.from ?? 0;
+    try {
+      for (let next: Promise<Page> | null = follower.nextPage(from); next !== null;) {
+        const { entries, isLast }: Page = await next;
+        from = (entries.at(-1)?.index ?? from - 1) + 1;
+        // The next page travels while the application works on this one.
+        next = isLast ? null : follower.nextPage(from);
+        next?.catch(() => undefined);
+        for (const entry of entries) {
+          driver.checkOpen(signal);
+          yield decodeEntry(entry);
+        }
+      }
+    } finally {
+      follower.close();
+    }
+  }
+
+  /**
+   * Waits up to a second for the outcomes of commands, and disconnects. Calls that still wait then fail with KVD_CLOSED, or with
+   * KVD_OUTCOME_UNKNOWN if they may have been applied. It never rejects.
+   */
+  close(): Promise<void> {
+    return this.#driver.close();
+  }
+
+  /** Calls `close()`, for `await using`. */
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  #call<T>(
+    sender: 'commands' | 'queries',
+    id: string,
+    bytes: Uint8Array,
+    options: OperationOptions | undefined,
+  ): Promise<T> {
+    const driver = this.#driver;
+    const timeoutMs =
+      options?.timeoutMs === undefined
+        ? driver.settings.timeoutMs
+        : checkTimeout('timeoutMs', options.timeoutMs);
+    const { promise, resolve, reject } = Promise.withResolvers<unknown>();
+    const call = new LogCall(id, bytes, driver.now() + timeoutMs, resolve, reject);
+    driver.begin(driver[sender], call, checkSignal(options?.signal));
+    return promise as Promise<T>;
+  }
+}
+
+function decodeEntry<Command>({
+  index,
+  timeMs,
+  version,
+  command,
+  id,
+  rejected,
+}: EncodedEntry): LogClientEntry<Command> {
+  const entry: { -readonly [Name in keyof LogClientEntry]: LogClientEntry<Command>[Name] } = {
+    index,
+    timeMs,
+    version,
+    command: decodeValue(command) as Command,
+  };
+  if (id !== '') entry.id = id;
+  if (rejected !== null) entry.rejected = rejected;
+  return entry;
+}

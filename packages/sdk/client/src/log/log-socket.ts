@@ -1,0 +1,56 @@
+/** A connection to one replica of a log: sends requests, and receives their responses. */
+import { KvdError } from '@kvd/protocol';
+import {
+  type ClientRequest,
+  type ClientResponse,
+  decodeClientResponses,
+  encodeClientRequest,
+  LOG_CLIENT_PATH,
+  type ResponseHandler,
+} from '@kvd/protocol/machine';
+import {
+  type Refusal,
+  ReplicaSocket,
+  type SocketEvents,
+  type SocketOptions,
+} from '../connection/replica-socket.js';
+
+export interface LogSocketEvents extends SocketEvents, ResponseHandler {}
+
+export class LogSocket extends ReplicaSocket<LogSocketEvents> implements ResponseHandler {
+  constructor(address: string, options: SocketOptions, events: LogSocketEvents) {
+    super(address, LOG_CLIENT_PATH, options, events);
+  }
+
+  send(requestId: number, request: ClientRequest): void {
+    this.push(encodeClientRequest(requestId, request));
+  }
+
+  onResponse(requestId: number, response: ClientResponse): void {
+    if (this.closed) return;
+    // Request id 0 marks an error that concerns the whole connection.
+    if (requestId !== 0) this.events.onResponse(requestId, response);
+    else if (response.type === 'error')
+      this.fail(new KvdError(response.code, `${this.address}: ${response.message}`));
+  }
+
+  protected decode(bytes: Uint8Array): void {
+    decodeClientResponses(bytes, this);
+  }
+
+  protected override errorOfRefusal(refusal: Refusal): KvdError {
+    const { code, isFromLog } = refusal;
+    if (!isFromLog && code === 'KVD_NOT_FOUND')
+      return new KvdError(
+        'KVD_WRONG_CLUSTER',
+        `${this.address}: this is the key-value store, not a kvd/log cluster: use connect()`,
+      );
+    // Release 0.10.0 answers every unknown path in this way. The client must not take it for another cluster.
+    if (isFromLog && code === 'KVD_WRONG_CLUSTER')
+      return new KvdError(
+        'KVD_NOT_FOUND',
+        `${this.address}: this replica serves no clients: upgrade it to release 0.11.0`,
+      );
+    return super.errorOfRefusal(refusal);
+  }
+}

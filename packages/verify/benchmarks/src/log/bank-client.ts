@@ -1,0 +1,49 @@
+/** A remote client of bank-member.ts, in a process of its own: `bank-client.js KIND ADDRESS CONTROL_PORT`. log-loads.ts describes the kinds. */
+import { Agent, request } from 'node:http';
+import { connectLog } from '@kvd/client';
+import { serveLoad } from './load-server.js';
+
+const ACCOUNTS = 10_000;
+
+const [kind = '', address = '', controlPort] = process.argv.slice(2);
+const client = await connectLog({ endpoints: address, timeoutMs: 60_000 });
+const agent = new Agent({ keepAlive: true });
+let count = 0;
+let entries = client.entries({ follow: false });
+
+function nextPayment(): object {
+  count += 1;
+  return {
+    account: `account ${count % ACCOUNTS}`,
+    cents: count % 500,
+    reference: `invoice ${count} of this year`,
+  };
+}
+
+function post(): Promise<void> {
+  return new Promise((resolve, reject) => {
+    request(`http://${address}/v1/log/commands`, { method: 'POST', agent }, (response) => {
+      if (response.statusCode !== 200)
+        reject(new Error(`the replica has responded with ${response.statusCode}`));
+      response.on('end', resolve).resume();
+    })
+      .on('error', reject)
+      .end(JSON.stringify(nextPayment()));
+  });
+}
+
+/** It begins again at the end of the log. */
+async function readEntry(): Promise<void> {
+  if ((await entries.next()).done === true) entries = client.entries({ follow: false });
+}
+
+const CALLS: Readonly<Record<string, () => Promise<unknown>>> = {
+  submit: () => client.submit(nextPayment()),
+  query: () => client.query('balance', `account ${count++ % ACCOUNTS}`),
+  entries: readEntry,
+  http: post,
+};
+const submit = CALLS[kind];
+if (submit === undefined) throw new Error(`unknown kind ${kind}`);
+
+serveLoad({ isLeader: false, submit }, Number(controlPort));
