@@ -16,6 +16,7 @@ interface Account {
 /** A program that charges a fee for withdrawals from version `feeFrom` on. */
 const program = (version: number, feeFrom: number) => ({
   version,
+  oldestVersion: 1,
   initial: (): Account => ({ cents: 100 }),
   apply(state: Account, cents: number, context: { readonly version: number }): void {
     state.cents -= cents + (context.version < feeFrom ? 0 : 1);
@@ -69,7 +70,7 @@ t.test('a program without the rules in effect is refused while older ones run', 
   await t.rejects(centsOf('early', declaredNewRules), { code: 'KVD_LEVEL_TOO_LOW' });
   await old.close();
   t.equal(await centsOf('early', declaredNewRules), 100);
-  for (const oldestVersion of [0, 1.5, 3])
+  for (const oldestVersion of [0, 1.5, 3, undefined as never])
     await t.rejects(kv.replicate('early', { ...newRules, oldestVersion }), { code: 'KVD_BAD_REQUEST' });
 });
 

@@ -144,7 +144,7 @@ t.test('a higher version takes effect at one log position, once all processes su
   await cluster.waitFor('bob', () => judge.last.get('bob'));
   const kv = await cluster.connect();
   t.teardown(() => kv.close());
-  const copy = await kv.replicate('counted', { ...counted, version: 3 });
+  const copy = await kv.replicate('counted', { ...counted, version: 3, oldestVersion: 1 });
   await copy.sync();
   t.match(copy, { version: 1, state: { newer: 0 } }, 'ann knows only version 1');
   // Ann's process is paused while the others raise the version, and detects the change when it resumes.

@@ -41,7 +41,12 @@ test('status shows every member with its index, its lag and the version of its m
   const logs = new Counters(t);
   const peers = peersOf(await freePorts(3));
   const open = (id: number, version: number) =>
-    logs.open(`${id}`, { id, peers, machine: Object.assign(new Counter(), { version }), ...ADMIN });
+    logs.open(`${id}`, {
+      id,
+      peers,
+      machine: Object.assign(new Counter(), { version, oldestVersion: 1 }),
+      ...ADMIN,
+    });
   const [first, second, old] = await Promise.all([open(1, 1), open(2, 1), open(3, 1)]);
   await first.submit(1, PATIENT);
   await old.close();

@@ -87,7 +87,7 @@ test('later starts use only the addresses in peers, through additions and remova
 test('a program that is too old is refused with the reason, and leaves no learner behind', async (t) => {
   const logs = new Counters(t);
   const listen = await freeAddress();
-  const upgraded = () => ({ machine: Object.assign(new Counter(), { version: 2 }) });
+  const upgraded = () => ({ machine: Object.assign(new Counter(), { version: 2, oldestVersion: 1 }) });
   const founder = await logs.open('1', { listen, ...upgraded() });
   await founder.submit(1, PATIENT);
   const waiting = await logs.open('3', { id: 3, listen: await freeAddress(), join: listen, ...upgraded() });
@@ -103,7 +103,7 @@ test('a program that is too old is refused with the reason, and leaves no learne
     id: 2,
     listen: await freeAddress(),
     join: [listen],
-    machine: Object.assign(new Counter(), { version: 2 }),
+    machine: Object.assign(new Counter(), { version: 2, oldestVersion: 1 }),
   });
   await first.addMember(2, PATIENT);
 });

@@ -144,7 +144,7 @@ test('a learner is recovered, with the version in effect', async (t) => {
   const logs = new Counters(t);
   const listen = await freeAddress();
   await (await logs.open('voter', { listen })).close();
-  const secondVersion = () => Object.assign(new Counter(), { version: 2 });
+  const secondVersion = () => Object.assign(new Counter(), { version: 2, oldestVersion: 1 });
   const founder = await logs.open('voter', { listen, machine: secondVersion() });
   const learner = await logs.open('learner', {
     id: 7,

@@ -69,6 +69,7 @@ type Event =
     };
 
 class Bank implements Machine<Command, number> {
+  readonly oldestVersion = 1;
   account = EMPTY;
 
   constructor(

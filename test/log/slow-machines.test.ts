@@ -97,7 +97,7 @@ test('addMember() of a learner waits for its state', async (t) => {
 
 test('status() names the member that a new version waits for', async (t) => {
   const { open, openThree } = await logCluster(t, 3);
-  const upgraded = () => Object.assign(new HeldCounter(), { version: 2 });
+  const upgraded = () => Object.assign(new HeldCounter(), { version: 2, oldestVersion: 1 });
   const [first, second, third] = await openThree((id) => (id === 3 ? new Counter() : upgraded()));
   const untilAllSay = async (reason: RegExp): Promise<void> => {
     for (const log of [first, second]) await until(async () => reason.test((await log.status()).reason));

@@ -60,7 +60,7 @@ test('commands share a transaction, which every replica and a replay open only f
   const indexes = amounts.map((_, at) => at + 1);
   for (const [at, log] of logs.entries()) {
     const { committed, calls } = await log.read(() => banks[at] as Bank, PATIENT);
-    t.strictSame([committed, calls.flat()], [{ index: 100, total: outcomes[98] }, indexes]);
+    t.strictSame([committed, calls.flat()], [{ index: 100, total: outcomes[98] }, ['snapshot', ...indexes]]);
     t.ok(calls.length < 50 && calls.every(({ length }) => length > 0));
   }
   await closeAll();
@@ -75,7 +75,7 @@ test('a migration and its snapshot are outside every transaction', async (t) => 
   await (await open(bank)).submit(1, PATIENT);
   await closeAll();
   const upgrade = () => void bank.snapshot();
-  const log = await open(Object.assign(bank, { version: 2, upgrade }));
+  const log = await open(Object.assign(bank, { version: 2, oldestVersion: 1, upgrade }));
   while ((await log.status()).version < 2) await log.submit(1, PATIENT);
   await log.submit(1, PATIENT);
   t.strictSame(new Set(bank.calls.filter((call) => typeof call === 'string')), new Set(['snapshot']));

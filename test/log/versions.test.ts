@@ -10,6 +10,7 @@ import { Counter, logCluster, PATIENT, until } from './support/counter-logs.js';
 /** Version 2 counts every amount a hundredfold. */
 class BothRules extends Counter {
   version = 2;
+  oldestVersion = 1;
 
   override apply(amount: number, context: ApplyContext): number {
     return super.apply(context.version === 1 ? amount : 100 * amount, context);
@@ -18,6 +19,7 @@ class BothRules extends Counter {
 
 class NewRulesOnly extends Counter {
   version = 2;
+  oldestVersion = 2;
 
   override apply(amount: number, context: ApplyContext): number {
     return super.apply(100 * amount, context);
@@ -46,24 +48,30 @@ test('a version takes effect when the last member has it, and the old rules are 
     t.equal(await log.read(() => machines[at]?.state.total, PATIENT), 102);
 });
 
-test('a program that drops the old rules too early is refused, if it says so', async (t) => {
+test('a program that drops the old rules too early is refused', async (t) => {
   const { open, closeAll } = await logCluster(t, 1);
   await (await open(new Counter())).submit(1);
   await closeAll();
-  const declared = () => Object.assign(new NewRulesOnly(), { oldestVersion: 2 });
-  await t.rejects(open(declared()), { code: 'KVD_MACHINE_FAILED', index: 1, message: /needs version 1/ });
+  const undeclared = Object.assign(new NewRulesOnly(), { oldestVersion: undefined });
+  await t.rejects(open(undeclared), { code: 'KVD_BAD_REQUEST', message: /oldestVersion must say/ });
+  await t.rejects(open(new NewRulesOnly()), {
+    code: 'KVD_MACHINE_FAILED',
+    index: 1,
+    message: /needs version 1/,
+  });
   t.equal(
     await (await open(new BothRules())).submit(1, PATIENT),
     101,
     'the only member has the version at once',
   );
   await closeAll();
-  t.equal(await (await open(declared())).submit(1, PATIENT), 201);
+  t.equal(await (await open(new NewRulesOnly())).submit(1, PATIENT), 201);
 });
 
 /** Version 2 counts in cents. */
 class Migrating extends Counter {
   version = 2;
+  oldestVersion = 1;
   readonly calls: string[] = [];
 
   upgrade({ version, index }: StatePosition): void {

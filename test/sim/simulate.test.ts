@@ -279,8 +279,45 @@ test('it runs a timer that is a day away', async (t) => {
   t.ok(fired > 0);
 });
 
+const REJECTION =
+  /is rejected at index .*\n(.*\n)*Likely cause: apply\(\) changes the state before it throws/;
+finds(
+  'a Rejection that has changed a field',
+  [REJECTION, /has changed machine\.balances/],
+  ledger({
+    apply({ account, cents }) {
+      this.balances.set(account, (this.balances.get(account) ?? 0) + 1000);
+      if (cents <= 0) throw new Rejection('not a deposit');
+    },
+  }),
+);
+finds(
+  'a Rejection that has changed a private state',
+  [REJECTION, /has changed the snapshot/],
+  closure((accounts) => ({
+    apply({ account, cents }) {
+      accounts.set(account, { cents });
+      if (cents <= 0) throw new Rejection('not a deposit');
+    },
+  })),
+);
+passes('a machine that records the index of a rejected command', {
+  machine: () =>
+    new (class extends Ledger {
+      index = 0;
+      override apply(command: Deposit, context: ApplyContext): unknown {
+        this.index = context.index;
+        return super.apply(command, context);
+      }
+      override restore(chunks: Chunks, context: RestoreContext): Promise<void> {
+        this.index = context.index;
+        return super.restore(chunks, context);
+      }
+    })(),
+});
+
 passes('timers, a hash and a migration', {
-  machine: () => Object.assign(new HoldingLedger(), { version: 2 }),
+  machine: () => Object.assign(new HoldingLedger(), { version: 2, oldestVersion: 1 }),
 });
 passes(
   'a closure',
@@ -306,9 +343,9 @@ passes(
     },
   }),
 );
-passes(
-  'a machine that rejects everything, and expects every index',
-  closure(() => {
+passes('a machine that rejects everything, and expects every index', {
+  state: () => null,
+  ...closure(() => {
     let last = 0;
     return {
       apply(_command, { index }) {
@@ -322,7 +359,7 @@ passes(
       },
     };
   }),
-);
+});
 
 test('real I/O does not change a run, and every machine is disposed of', async (t) => {
   const parent = t.testdir();
@@ -371,6 +408,7 @@ test('invalid options are refused', async (t) => {
   for (const invalid of [
     { machine: new Ledger() },
     { command: undefined },
+    { previous: new Ledger() },
     { seeds: 0 },
     { seed: '1' },
     { invariants: [] },

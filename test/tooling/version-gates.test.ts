@@ -33,10 +33,13 @@ const NOT_GATES = [
   'store/etcd/src/services/watch-replay.ts: version > 1',
   // The version of an application's state machine, a file format or the wire protocol.
   'sdk/client/src/replicate/options.ts: version < 1',
+  'sdk/client/src/replicate/options.ts: version > 1',
   'tools/kvctl/src/cluster/layout.ts: version === 1',
   'log/machine/src/state/machine-driver.ts: oldestVersion < 1',
   'log/machine/src/state/machine-driver.ts: version < 1',
   'log/machine/src/state/machine-driver.ts: version === FIRST_VERSION',
+  'log/machine/src/state/machine-driver.ts: version > FIRST_VERSION',
+  'log/machine/src/state/machine-driver.ts: version > FIRST_VERSION',
   'log/machine/src/state/machine-driver.ts: version > FIRST_VERSION',
   'common/protocol/src/requests/log-requests.ts: protocolVersion !== PROTOCOL_VERSION',
   'verify/sim/src/application/reference.ts: version > 1',

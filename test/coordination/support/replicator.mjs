@@ -14,6 +14,7 @@ let copy;
 try {
   copy = await kv.replicate('counted', {
     version: Number(version),
+    oldestVersion: 1,
     initial,
     apply,
     ttlMs: 1_000,

@@ -15,6 +15,8 @@ export class Digest implements Machine<string, number> {
   /** The digest after each command that this object has applied. */
   readonly digests = new Map<number, string>();
 
+  readonly oldestVersion = 1;
+
   constructor(readonly version = 1) {}
 
   apply(command: string, context: ApplyContext): number {

@@ -54,7 +54,7 @@ const peers = Object.fromEntries(ports.map((port, i) => [i + 1, `127.0.0.1:${por
 const newMachine = () => ({
   apply: (command) => command.length,
   snapshot: () => [Buffer.of(1)],
-  restore() {},
+  restore: (chunks) => Array.fromAsync(chunks),
 });
 const open = (id, options) =>
   openLog({

@@ -3,8 +3,9 @@ import { openLog } from '@kvd/log-library';
 
 const machine = {
   version: 2,
+  oldestVersion: 1,
   apply() {},
-  restore() {},
+  restore: (chunks) => Array.fromAsync(chunks),
   snapshot() {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3000);
     return [];

@@ -103,11 +103,11 @@ export class HoldingLedger implements Machine<HoldCommand> {
     return Object.keys(holds).length;
   }
 
-  upgrade({ version }: StatePosition): void {
-    const { balances, schema } = this.state;
-    if (schema === version) return;
+  upgrade({ version, index }: StatePosition): void {
+    const { balances } = this.state;
     for (const [account, cents] of Object.entries(balances)) balances[account] = cents - 1;
     this.state.schema = version;
+    if (index % 8 < 5) this.store(index);
   }
 
   nextTimer(): Timer<HoldCommand> | undefined {

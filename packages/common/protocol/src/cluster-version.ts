@@ -48,6 +48,8 @@ export const LOG_CAPABILITIES = {
   'client-sessions': 13,
   /** A snapshot of `kvd/log` records through which index a replay with `skip` has rewritten the history. */
   'rewritten-history': 13,
+  /** A replica of `kvd/log` sends its snapshot of index 0 to a new member. */
+  'initial-snapshot-transfer': 13,
 } as const;
 
 export type Capability = keyof typeof LOG_CAPABILITIES;

@@ -43,7 +43,15 @@ export function createHandle(deps: HandleDependencies): LogHandle {
   };
 }
 
-function leadershipOf({ node, term, membership, steps, clock, ports }: HandleDependencies): LogLeadership {
+function leadershipOf({
+  tracer,
+  node,
+  term,
+  membership,
+  steps,
+  clock,
+  ports,
+}: HandleDependencies): LogLeadership {
   return {
     get leader() {
       return node.leader;
@@ -62,6 +70,13 @@ function leadershipOf({ node, term, membership, steps, clock, ports }: HandleDep
     },
     get hasWonElection() {
       return steps.hasWonElection;
+    },
+    handOver: (by) => {
+      const to = membership.progress.successor;
+      if (to === null) return false;
+      tracer.event('info', 'leader-hand-over', { to, by });
+      node.step({ type: 'transfer', to });
+      return true;
     },
     clusterMs: () => {
       const { clusterMs } = ports.state;

@@ -77,6 +77,8 @@ export interface LogLeadership {
   readonly isNew: boolean;
   /** True if this replica leads, and not because of a leadership transfer. */
   readonly hasWonElection: boolean;
+  /** On the leader: transfers leadership to the best successor. Returns false if there is none. `by` says why, for the event. */
+  handOver(by: string): boolean;
   /** On the leader: the cluster time that the next batch carries (cluster-clock.ts). */
   clusterMs(): ClusterMs;
 }

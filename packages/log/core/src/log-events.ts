@@ -141,7 +141,7 @@ export type LogEvent =
    */
   | 'leader-task-failed'
   /**
-   * The leader transfers leadership on request. If `to` is 0, it picks the successor itself.
+   * The leader transfers leadership on request, or before a slow snapshot of `kvd/log`. If `to` is 0, it picks the successor itself.
    * @levels info
    * @fields to, by
    */
@@ -464,8 +464,8 @@ export type LogEvent =
    */
   | 'snapshot-wanted'
   /**
-   * `kvd/log` could not store a snapshot, because `snapshot()` failed or the disk is full. It tries again in 5 s, and
-   * keeps its log until then.
+   * `kvd/log` could not store a snapshot, because `snapshot()` failed or the disk is full. It tries again after 5 s,
+   * and then less and less often. It keeps its log until then.
    * @levels error
    * @fields error
    */

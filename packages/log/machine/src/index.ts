@@ -26,6 +26,7 @@ export {
   checkMachine,
   digestOfHash,
   encodeTimer,
+  MachineDriver,
   runInTransaction,
   synchronous,
 } from './state/machine-driver.js';

@@ -15,8 +15,10 @@ import type { MachineOptions, MachinePorts, StateObserver } from './ports.js';
 import { ArchiveRecords } from './recovery/archive-records.js';
 import { Backups } from './recovery/backups.js';
 import { proposeHere, sendRequest } from './requests.js';
+import { SnapshotHandOver } from './snapshot-hand-over.js';
 import { FileScrubber } from './state/file-scrubber.js';
 import { IndexRepairer } from './state/index-repairer.js';
+import { InitialSnapshotTransfer } from './state/initial-snapshot-transfer.js';
 import type { MachineState } from './state/machine-state.js';
 import { OutcomeAgreement } from './state/outcome-agreement.js';
 import { TimerScheduler } from './timer-scheduler.js';
@@ -57,9 +59,11 @@ export class MachineService implements MachineMode {
   readonly leaderTerm: LeaderTerm;
   readonly agreement: OutcomeAgreement;
   readonly archive: ArchiveRecords;
+  readonly initialTransfer: InitialSnapshotTransfer;
   private readonly scrubber: FileScrubber;
   private readonly indexRepairer: IndexRepairer;
   private readonly versions: VersionManager;
+  private readonly handOver: SnapshotHandOver;
   /** Null unless the machine has nextTimer(). */
   private readonly timers: TimerScheduler | null;
   private readonly finder: OutcomeFinder;
@@ -92,6 +96,8 @@ export class MachineService implements MachineMode {
     this.backups = new Backups(log, state, this.reader, ports.steadyMs);
     this.scrubber = new FileScrubber(state);
     this.versions = new VersionManager(log, state);
+    this.handOver = new SnapshotHandOver(log, state);
+    this.initialTransfer = new InitialSnapshotTransfer(log, state);
     this.timers = state.driver.hasTimers
       ? new TimerScheduler({ log, state, ports, clock, leaderTerm })
       : null;
@@ -160,6 +166,8 @@ export class MachineService implements MachineMode {
     this.entries.tick(nowMs);
     this.proposeIdRetention();
     this.requestReadIndex();
+    this.initialTransfer.tick();
+    this.handOver.tick();
   }
 
   onApplied(): void {
@@ -215,6 +223,7 @@ export class MachineService implements MachineMode {
   close(reason: string, cause: Error | undefined): void {
     this.isClosed = true;
     this.agreement.close();
+    this.initialTransfer.close();
     for (const { calls } of [this.submitter, this.reader, this.finder, this.entries])
       for (const call of calls) call.giveUp('KVD_CLOSED', reason, cause);
     this.clients.close(reason);
@@ -225,6 +234,8 @@ export class MachineService implements MachineMode {
 
   onPeerMessage(from: Identity, message: Message): void {
     if (message.type === 'version-report') this.versions.onReport(from, message);
+    else if (message.type === 'initial-snapshot-query') this.initialTransfer.onQuery(from.replicaId, message);
+    else if (message.type === 'initial-snapshot-block') this.initialTransfer.onBlock(from.replicaId, message);
     else if (message.type === 'outcome-query') this.finder.onQuery(from.replicaId, message);
     else if (message.type === 'outcome-reply') this.finder.onReply(from.replicaId, message);
     else if (message.type === 'result-query') this.clients.onQuery(from.replicaId, message);

@@ -40,8 +40,8 @@ export interface Timer<Command = unknown> {
 export type SnapshotChunks = Iterable<Uint8Array> | AsyncIterable<Uint8Array>;
 
 /**
- * An application's state machine. Its initial state, at index 0, must be the same on every replica: import existing data
- * through commands. It must be in that state when a directory is first opened. Later starts restore it from a snapshot, unless
+ * An application's state machine. Its initial state, at index 0, must be the same on all initial members: import existing data
+ * through commands. A later member is restored from their snapshot of it. It must be in that state when a directory is first opened. Later starts restore it from a snapshot, unless
  * it has `durableIndex()`. One machine serves one open log.
  */
 export interface Machine<Command = unknown, Result = unknown> {
@@ -64,16 +64,19 @@ export interface Machine<Command = unknown, Result = unknown> {
   aroundApply?(run: () => number): void;
   /**
    * Captures the state at the call. The chunks are read later, while `apply()` goes on, and must not reflect later
-   * commands. A generator function is refused, because its body does not run at the call. Unless the machine has
-   * `durableIndex()`, the first snapshot is that of index 0. The next is taken only when the log has stopped reading this one.
+   * commands. A generator function is refused, because its body does not run at the call. For a state in memory, return
+   * the result of `writeRecords()`. The first snapshot is that of index 0. The next is taken only when the log has stopped
+   * reading this one. A leader whose last call has blocked for a third of the election timeout first transfers leadership.
    *
    * `position` is what `restore()` will be told. Write a format that every program of that version can read. If this fails,
-   * the replica goes on, reports the error in `status()`, and tries again in 5 s.
+   * the replica goes on, reports the error in `status()`, and tries again after 5 s, and then half as often each time, down to
+   * once in 5 minutes.
    */
   snapshot(position: StatePosition): SnapshotChunks;
   /**
    * Replaces the whole state. It receives the bytes of a snapshot, perhaps in other chunks, after their checksums were
-   * verified. Until it has finished, the log calls no other method, and runs no read.
+   * verified. Until it has finished, the log calls no other method, and runs no read. The replica stops if it finishes before
+   * it has read all bytes, or if `hash()` then differs from what it was for the snapshot.
    */
   restore(chunks: AsyncIterable<Uint8Array>, context: RestoreContext): void | Promise<void>;
   /**
@@ -83,14 +86,16 @@ export interface Machine<Command = unknown, Result = unknown> {
   readonly version?: number;
   /**
    * The oldest version whose rules this program still has. The replica stops instead of applying a command of an older
-   * one, as would happen if the rules were dropped before the next version had taken effect. Default: 1.
+   * one, as would happen if the rules were dropped before the next version had taken effect. It is required if `version` is
+   * above 1.
    */
   readonly oldestVersion?: number;
   /**
    * Migrates the state where a version above 1 takes effect, before any command or read of that version. It must be
    * synchronous and deterministic, and an exception stops this replica. It is called once if a deployment skips versions,
    * and with index 0 if a cluster begins with a later version. Keep a migration for as long as `restore()` reads the
-   * snapshots from before it. For a machine with `durableIndex()`, it may be called again after a restart.
+   * snapshots from before it. It runs once on each state: a machine with `durableIndex()` that has no later command is
+   * restored at a start, before it is migrated again.
    */
   upgrade?(position: StatePosition): void;
   /**
@@ -105,7 +110,8 @@ export interface Machine<Command = unknown, Result = unknown> {
   /**
    * Returns a value that is equal for equal states, also after `restore()`. While commands arrive, replicas call it about
    * once a second at the same index, and compare the results. One that differs from the majority stops serving, and is
-   * restored from a peer. If no result has a majority, all stop with KVD_STATE_DIVERGED.
+   * restored from a peer. If no result has a majority, all stop with KVD_STATE_DIVERGED. A snapshot stores the result too,
+   * which is compared after `restore()`.
    *
    * Any deployment may add or remove this method. To change what it returns takes a new `version`. With undefined, this
    * replica takes no part in that comparison. An exception has the same effect, and causes a process warning.
@@ -115,7 +121,8 @@ export interface Machine<Command = unknown, Result = unknown> {
    * For a machine with storage of its own: the index of the last command that it has on disk, or 0. Store the index
    * atomically with the command's changes. It is called once, when the log is opened, and only later commands are applied.
    *
-   * A machine that is behind the log's latest snapshot is restored from it, as is one whose `restore()` was interrupted.
+   * A machine that is behind the log's latest snapshot is restored from it, as is one whose `restore()` was interrupted,
+   * and one whose index has not advanced since the last start although it has accepted commands, which also causes a process warning.
    * One that is ahead of the log is refused, and left unchanged.
    */
   durableIndex?(): number | Promise<number>;

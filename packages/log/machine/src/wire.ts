@@ -26,6 +26,7 @@ import {
 import { OUTCOME_BYTES_MAX, sessionFields } from '@kvd/protocol/machine';
 import { pageCodec } from './state/index-records.js';
 import { runsCodec } from './state/outcome-runs.js';
+import { BLOCK_BYTES_MAX } from './state/snapshot-file.js';
 
 export const GROUP_COMMANDS_MAX = 512;
 
@@ -183,6 +184,10 @@ const MESSAGES = {
     81,
     { ...sessionFields, sequence: uint('sequence'), outcome: bin('outcome', OUTCOME_BYTES_MAX) },
   ],
+  /** Asks for a block of the snapshot of index 0 (initial-snapshot-transfer.ts). Requires the capability `initial-snapshot-transfer`. */
+  'initial-snapshot-query': [90, { offset: uint('offset') }],
+  /** The block is empty if the sender has none. */
+  'initial-snapshot-block': [91, { offset: uint('offset'), block: bin('block', BLOCK_BYTES_MAX) }],
 } as const;
 
 export type Request = OneOf<typeof REQUESTS>;

@@ -27,3 +27,18 @@ test('a snapshot is due after 16 MiB, but a fast log may grow for a second, up t
 test('a large state waits until the log has grown by a quarter of its size', async (t) => {
   t.equal(mibUntilDue(1_000, 1_000 * MIB), 250);
 });
+
+test('failed snapshots back off, until one succeeds', async (t) => {
+  let nowMs = 0;
+  const ports = { steadyMs: () => nowMs, random: () => 0 };
+  const schedule = new SnapshotSchedule(10_000, ports, () => ({ rank: 0, members: 1 }));
+  const secondsUntilRetry = (): number => {
+    const startMs = nowMs;
+    schedule.onFailure();
+    while (!schedule.isDue(true)) nowMs += 1_000;
+    return (nowMs - startMs) / 1_000;
+  };
+  t.strictSame(Array.from({ length: 8 }, secondsUntilRetry), [5, 10, 20, 40, 80, 160, 300, 300]);
+  schedule.onStored(0);
+  t.equal(secondsUntilRetry(), 5);
+});

@@ -21,7 +21,7 @@ export { runRestoredDirectories } from './application/restored-directories.js';
 export { runApplication } from './application/run-application.js';
 export { withRules } from './bugs/broken-cores.js';
 export type { Bug } from './bugs/bug.js';
-export { wrap } from './bugs/patch.js';
+export { overrideProperty, wrap } from './bugs/patch.js';
 export { findExposingSeed, PLANTED_BUGS } from './bugs/index.js';
 export { REGRESSION_BUGS } from './bugs/regression-bugs.js';
 export { isAcceptedBy, type QuorumSizes, quorumsOf } from './checkers/configurations.js';

@@ -18,7 +18,11 @@ export type DeepReadonly<T> = T extends Date | Uint8Array
   : { readonly [Key in keyof T]: DeepReadonly<T[Key]> };
 
 /** The options of {@link simulate}. */
-export interface SimulateOptions<M extends Machine<never> = Machine, Command = CommandOf<M>> {
+export interface SimulateOptions<
+  M extends Machine<never> = Machine,
+  Command = CommandOf<M>,
+  Previous extends Machine<never> = never,
+> {
   /**
    * Creates a machine in its initial state, which shares no state with any other. It is called for every start of a
    * simulated replica. A machine with `durableIndex()` needs new, empty storage each time, such as a temporary
@@ -27,11 +31,18 @@ export interface SimulateOptions<M extends Machine<never> = Machine, Command = C
    */
   readonly machine: () => M;
   /**
+   * Creates a machine of the program that `machine` replaces, to test a deployment and its migration. The cluster begins
+   * with it, and is upgraded one replica at a time, under faults. Both programs must give the same results until the new
+   * version takes effect, and get the same commands. `invariant` and `state` see only machines of the new program, once they
+   * have been migrated.
+   */
+  readonly previous?: () => Previous;
+  /**
    * Creates a command. `random()` returns a number from 0 up to 1, and must be its only source of variation. A seed
    * applies about 50 commands, so draw from a few keys, and include commands that delete or are rejected.
    */
   readonly command: (random: () => number) => Command;
-  /** Called on every replica after each command and each restore. It fails by throwing or returning false, synchronously. */
+  /** Called on every replica after each command, restore and migration. It fails by throwing or returning false, synchronously. */
   readonly invariant?: (machine: M) => unknown;
   /**
    * Returns the state on which replicas must agree, synchronously: primitives, arrays, objects, Maps, Sets, Dates and
@@ -46,7 +57,7 @@ export interface SimulateOptions<M extends Machine<never> = Machine, Command = C
    */
   readonly state?: (machine: M) => unknown;
   /** Called once for each machine that is no longer used, to close and remove its files. It may be asynchronous. */
-  readonly dispose?: (machine: M) => unknown;
+  readonly dispose?: (machine: M | Previous) => unknown;
   /** The number of runs, with consecutive seeds. Default: 100, or 1 if `seed` is given. */
   readonly seeds?: number;
   /** The seed of the first run. Pass that of a {@link SimulationError} to repeat its run. Default: 1. */
@@ -84,6 +95,7 @@ export class SimulationError extends Error {
  * jumps, suspended machines, failing, damaged and wiped disks, and changes of members. A run checks that:
  *
  * - all replicas have the same results and the same state, and the invariant holds;
+ * - a rejected command changes nothing, except a field that records its index;
  * - each acknowledged command was applied once, those of one replica in order, and reads are linearizable;
  * - `entries()` yields what `apply()` got, and `hash()` and `nextTimer()` are equal for equal states;
  * - timers fire, never early, and their commands clear them. The clocks jump ahead to reach distant timers;
@@ -109,10 +121,16 @@ export async function simulate<
   M extends Machine<never>,
   // Without `const`, TypeScript widens the tag of `{ op: 'add' }` to a string before it knows the machine.
   const Command extends CommandOf<M> | DeepReadonly<CommandOf<M>> = CommandOf<M>,
->(options: SimulateOptions<M, Command>): Promise<SimulationSummary> {
+  Previous extends Machine<never> = never,
+>(options: SimulateOptions<M, Command, Previous>): Promise<SimulationSummary> {
   checkOptions(options);
   const { seed: firstSeed = 1, seeds = options.seed === undefined ? DEFAULT_SEEDS : 1 } = options;
-  const application: Application<M> = { ...options, machine: () => options.machine() };
+  const { previous, ...others } = options;
+  const application: Application<M> = {
+    ...others,
+    machine: () => options.machine(),
+    ...(previous && { previous: () => previous() }),
+  };
   const summary = { seeds, commands: 0, restores: 0 };
   for (let run = 0; run < seeds; run++) {
     const seed = firstSeed + run;
@@ -128,9 +146,12 @@ export async function simulate<
   return summary;
 }
 
-function checkOptions<M extends Machine<never>>(options: SimulateOptions<M, unknown>): void {
+function checkOptions<M extends Machine<never>, Previous extends Machine<never>>(
+  options: SimulateOptions<M, unknown, Previous>,
+): void {
   checkOptionNames('simulate()', options, [
     'machine',
+    'previous',
     'command',
     'invariant',
     'state',
@@ -143,7 +164,7 @@ function checkOptions<M extends Machine<never>>(options: SimulateOptions<M, unkn
   };
   for (const name of ['machine', 'command'] as const)
     check(typeof options[name] === 'function', `${name} must be a function that creates a ${name}`);
-  for (const name of ['invariant', 'state', 'dispose'] as const)
+  for (const name of ['previous', 'invariant', 'state', 'dispose'] as const)
     check(['undefined', 'function'].includes(typeof options[name]), `${name} must be a function`);
   const { seed = 1, seeds = 1 } = options;
   check(Number.isSafeInteger(seed) && seed >= 0, 'seed must be an integer of at least 0');
@@ -155,7 +176,7 @@ function errorOf(seed: number, violation: Violation, likelyCause: string): Simul
   if (likelyCause !== '') lines.push(`Likely cause: ${likelyCause}`);
   if (!(violation instanceof Mistake))
     lines.push(`This is a check of the log itself (${violation.rule}). Please report it as a bug in kvd.`);
-  else if (['state', 'snapshot'].includes(violation.rule))
+  else if (['state', 'snapshot', 'rejection'].includes(violation.rule))
     lines.push('If replicas may differ in this, say what to compare with the option `state`.');
   lines.push(`To repeat this run, pass { seed: ${seed} }.`);
   return new SimulationError(seed, lines.join('\n'), 'cause' in violation ? { cause: violation.cause } : {});

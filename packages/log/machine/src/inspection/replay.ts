@@ -13,7 +13,7 @@ import { inBlocks, MachineDriver } from '../state/machine-driver.js';
 import type { Metadata } from '../state/metadata.js';
 import { contradiction } from '../state/outcome-ledger.js';
 import { OutcomeTable } from '../state/outcome-runs.js';
-import { captureMetadata, encodeSnapshot, machineBytesIn } from '../state/snapshot-file.js';
+import { captureMetadata, encodeSnapshot, findHash, machineBytesIn } from '../state/snapshot-file.js';
 import type { EncodedCommand } from '../wire.js';
 import { type Base, type Bases, basesOf, bySlot, checkSameHistory, intactMetadataOf } from './bases.js';
 import { planReplay, type ReplayPlan, type ReplayTarget } from './replay-plan.js';
@@ -89,11 +89,12 @@ async function restore(driver: MachineDriver, base: Base): Promise<Metadata> {
   const metadata = await intactMetadataOf(base);
   if (base.snapshot === null) driver.requireUnused();
   else {
+    const hash = await findHash(base.snapshot.blocks());
     const chunks = machineBytesIn(base.snapshot.blocks());
     try {
-      await driver.restore(chunks, { index, version });
+      await driver.restore({ chunks, hash }, { index, version });
     } finally {
-      // The machine need not read to the end, which would close the file.
+      // A restore that fails may not have read to the end, which would close the file.
       await chunks.return(undefined);
     }
   }
@@ -167,10 +168,11 @@ function backupOf(driver: MachineDriver, metadata: Metadata): Readable {
       'KVD_STORAGE',
       'there is no state to back up: the cluster had not begun to accept commands',
     );
-  const machineBlocks = inBlocks(driver.snapshot({ index, version }), PAGE_BYTES_MAX);
+  const snapshot = driver.snapshot({ index, version });
+  const machineBlocks = inBlocks(snapshot.chunks, PAGE_BYTES_MAX);
   async function* chunks(): AsyncGenerator<Buffer> {
     yield Buffer.from(BACKUP_MAGIC);
-    yield* encodeSnapshot(captureMetadata(metadata), machineBlocks);
+    yield* encodeSnapshot(captureMetadata(metadata), machineBlocks, snapshot.hash);
   }
   return Readable.from(chunks(), { objectMode: false });
 }

@@ -1,29 +1,41 @@
 /**
- * The snapshot of index 0, which lets every start begin with a restore, also before the first regular snapshot. A program
- * that opens its log again may still have the state of the last time in its variables, and a replay on top of that would
- * apply every command twice.
+ * The snapshot of index 0, from which the state is rebuilt until there is a regular snapshot.
  *
- * The file has the format of a snapshot, and only the version of its head is used. It is local: no peer gets it, and the log
- * is not truncated for it. A machine with storage of its own needs none, because it knows its index.
+ * - A machine in memory is restored from it at every start. A program that opens its log again may still have the state of
+ *   the last time in its variables, and a replay on top of that would apply every command twice.
+ * - A machine with storage of its own is restored from it if its index is in doubt.
+ * - Only an initial member captures it. Any other replica gets it from a peer (initial-snapshot-transfer.ts), because its
+ *   own machine may begin with another state.
+ *
+ * The file has the format of a snapshot, and only the version of its head is used. The log is not truncated for it.
  */
 import { messageOf, PAGE_BYTES_MAX } from '@kvd/protocol';
 import { isDamage } from '@kvd/storage';
 import type { SnapshotChunks } from '../machine.js';
+import type { DraftFile } from '../ports.js';
 import { writeFile } from '../recovery/new-cluster.js';
 import { iterateUntilAborted } from '../until-aborted.js';
-import { inBlocks } from './machine-driver.js';
+import { FIRST_VERSION, inBlocks } from './machine-driver.js';
 import { EMPTY_HEAD, Metadata } from './metadata.js';
 import { captureMetadata, encodeSnapshot, readMetadata } from './snapshot-file.js';
 import type { SnapshotLoader } from './snapshot-loader.js';
 import { release } from './snapshot-writer.js';
 import type { StateParts } from './state-parts.js';
 
-const NAME = 'initial-snapshot';
+export const INITIAL_SNAPSHOT = 'initial-snapshot';
+/** The state before the migration with which a new cluster begins, until the initial snapshot has the one after it. */
+const UNMIGRATED_SNAPSHOT = 'unmigrated-snapshot';
+/** Marks a directory that was created under the rule above. In an older one, a replica continues from its own initial state. */
+const SHARES_INITIAL_STATE = 'shares-initial-state';
 
 export class InitialSnapshot {
   /** True until the machine's chunks have been read. Its next snapshot may reuse their source, such as a file. */
   isWriting = false;
+  /** True once it is clear that no peer has the file, so that only a regular snapshot can help. */
+  isUnavailable = false;
+  /** True while the machine is in its own initial state, of which there is no snapshot. */
   private isWanted = false;
+  private sharesInitialState = false;
 
   constructor(
     private readonly parts: StateParts,
@@ -33,19 +45,68 @@ export class InitialSnapshot {
   ) {}
 
   /**
-   * Called at a start without a regular snapshot. Restores the file, or else takes the machine to be in its initial state.
+   * Called at a start without a regular snapshot. Restores the file if necessary, or else takes the machine to be in its
+   * initial state. `isStuck`: durableIndex() has not advanced. `mayRebuild`: the log can replace a machine's own storage.
    * @throws MachineError, KvdError KVD_BAD_REQUEST
    */
-  async restore(): Promise<void> {
+  async open({ isStuck, mayRebuild }: { isStuck: boolean; mayRebuild: boolean }): Promise<void> {
     const { ports, driver } = this.parts;
-    if ((await ports.files.list()).includes(NAME) && (await this.restoreFile())) return;
+    const names = await ports.files.list();
+    const isNew = ports.log.recovered.chosenThrough === 0;
+    if (isNew && !names.includes(SHARES_INITIAL_STATE))
+      await writeFile(ports.files, SHARES_INITIAL_STATE, []);
+    this.sharesInitialState = isNew || names.includes(SHARES_INITIAL_STATE);
+
+    const isInDoubt = isStuck || driver.isRestoring || driver.mayMigrateFirstState;
+    const needsRestore = !driver.hasOwnStorage || (isInDoubt && mayRebuild);
+    if (names.includes(INITIAL_SNAPSHOT) && (!needsRestore || (await this.restoreFile(INITIAL_SNAPSHOT))))
+      return;
     driver.requireUnused();
     this.isWanted = true;
+    if (!driver.hasOwnStorage) return;
+    // Such a machine gets only slots that are on disk, so it has not been migrated while the log is new.
+    if (isNew && driver.mayMigrateFirstState) await this.saveUnmigrated();
+    else if (!isNew && needsRestore && names.includes(UNMIGRATED_SNAPSHOT))
+      await this.restoreFile(UNMIGRATED_SNAPSHOT);
   }
 
-  private async restoreFile(): Promise<boolean> {
+  /** True while this replica must apply nothing, because it lacks the cluster's initial state. */
+  get isAwaited(): boolean {
+    if (!this.isWanted || !this.sharesInitialState) return false;
+    const { driver, guard, appliedThrough, version } = this.parts;
+    return driver.index === 0 && version === 0 && appliedThrough > 0 && !guard.isInitialMember;
+  }
+
+  /** True if the file is about to exist. */
+  get isExpected(): boolean {
+    return this.isWriting || (this.isWanted && this.parts.version === 0 && this.parts.guard.isInitialMember);
+  }
+
+  /** Stores and restores a peer's file, which has been verified. @throws MachineError, StoreError */
+  install(draft: DraftFile): Promise<void> {
+    return this.parts.queue.run(async () => {
+      if (!this.isAwaited) return;
+      await draft.commit(INITIAL_SNAPSHOT);
+      if (this.isAwaited && (await this.restoreFile(INITIAL_SNAPSHOT))) this.isWanted = false;
+    });
+  }
+
+  /** A snapshot() that needs the migrated shape fails here, which stops nothing. */
+  private async saveUnmigrated(): Promise<void> {
+    const { driver } = this.parts;
+    try {
+      const chunks = driver.snapshotChunks({ index: 0, version: FIRST_VERSION });
+      const machineBlocks = iterateUntilAborted(inBlocks(chunks, PAGE_BYTES_MAX), driver.abandoned.signal);
+      await this.write(UNMIGRATED_SNAPSHOT, FIRST_VERSION, machineBlocks, null);
+    } catch (error) {
+      driver.abandoned.signal.throwIfAborted();
+      this.onFailure(error);
+    }
+  }
+
+  private async restoreFile(name: string): Promise<boolean> {
     const { ports, driver, guard } = this.parts;
-    const file = await ports.files.open(NAME);
+    const file = await ports.files.open(name);
     try {
       const { metadata, end } = await readMetadata(file);
       const { head } = metadata;
@@ -56,7 +117,7 @@ export class InitialSnapshot {
       return true;
     } catch (error) {
       if (!isDamage(error)) throw error;
-      ports.trace.event('warn', 'file-damaged', { reason: `the file ${NAME} is damaged: ${error.message}` });
+      ports.trace.event('warn', 'file-damaged', { reason: `the file ${name} is damaged: ${error.message}` });
       return false;
     } finally {
       await file.close();
@@ -69,10 +130,8 @@ export class InitialSnapshot {
     const isDue = this.isWanted && driver.index === 0;
     this.isWanted = false;
     if (!isDue) return;
-    const onFailure = (error: unknown): void =>
-      ports.trace.event('error', 'snapshot-write-failed', { error: messageOf(error) });
     try {
-      const chunks = driver.snapshot({ index: 0, version });
+      const { chunks, hash } = driver.snapshot({ index: 0, version });
       const machineBlocks = iterateUntilAborted(
         inBlocks(chunks, PAGE_BYTES_MAX, this.chunkCheckOf(chunks)),
         this.abandoned,
@@ -80,16 +139,20 @@ export class InitialSnapshot {
       this.isWriting = true;
       void queue.run(async () => {
         try {
-          await this.write(version, machineBlocks);
+          await this.write(INITIAL_SNAPSHOT, version, machineBlocks, hash);
+          if (driver.hasOwnStorage && driver.hasMigrations) await ports.files.remove(UNMIGRATED_SNAPSHOT);
         } catch (error) {
-          onFailure(error);
-          await release({ machineBlocks });
+          this.onFailure(error);
         }
         this.isWriting = false;
       });
     } catch (error) {
-      onFailure(error);
+      this.onFailure(error);
     }
+  }
+
+  private onFailure(error: unknown): void {
+    this.parts.ports.trace.event('error', 'snapshot-write-failed', { error: messageOf(error) });
   }
 
   /**
@@ -106,8 +169,18 @@ export class InitialSnapshot {
     };
   }
 
-  private async write(version: number, machineBlocks: AsyncIterable<Uint8Array>): Promise<void> {
+  private async write(
+    name: string,
+    version: number,
+    machineBlocks: AsyncIterableIterator<Uint8Array>,
+    hash: string | null,
+  ): Promise<void> {
     const metadata = captureMetadata(new Metadata({ ...EMPTY_HEAD, version }));
-    await writeFile(this.parts.ports.files, NAME, encodeSnapshot(metadata, machineBlocks));
+    try {
+      await writeFile(this.parts.ports.files, name, encodeSnapshot(metadata, machineBlocks, hash));
+    } catch (error) {
+      await release({ machineBlocks });
+      throw error;
+    }
   }
 }

@@ -16,13 +16,14 @@ import {
 import type { MachineFiles } from '../ports.js';
 import { untilAborted } from '../until-aborted.js';
 import type { Head } from './metadata.js';
+import { RestoreFeed } from './restore-feed.js';
 
 /** Exists while a machine with storage of its own is being restored. */
 export const RESTORING = 'restoring';
 /** The index of a machine whose restore has not finished. Every snapshot is ahead of it. */
 const UNKNOWN_INDEX = -1;
 /** No state precedes it, so there is nothing to migrate. */
-const FIRST_VERSION = 1;
+export const FIRST_VERSION = 1;
 
 /** The machines that this process may have changed. */
 const usedMachines = new WeakSet<object>();
@@ -32,6 +33,13 @@ export type DriverFiles = Pick<MachineFiles, 'list' | 'createDraft' | 'remove'>;
 export interface EncodedTimer {
   readonly atMs: number;
   readonly bytes: Uint8Array;
+}
+
+/** The machine's part of a snapshot. */
+export interface MachineSnapshot<Chunks> {
+  readonly chunks: Chunks;
+  /** What hash() has returned for that state, or null. */
+  readonly hash: string | null;
 }
 
 /** A failure of the application's machine, as opposed to one of the disk. It stops the replica. */
@@ -61,6 +69,10 @@ export function checkMachine(machine: Machine<never>): void {
       refuse(`machine.${name} must be a function`);
   const { version = 1, oldestVersion = 1 } = machine;
   if (!Number.isSafeInteger(version) || version < 1) refuse('machine.version must be a positive integer');
+  if (version > FIRST_VERSION && machine.oldestVersion === undefined)
+    refuse(
+      `machine.version is ${version}, so machine.oldestVersion must say which is the oldest version whose rules apply() still has. Without those rules, a replay would change the past. While you deploy a new version, keep the rules of the one in effect`,
+    );
   if (!Number.isSafeInteger(oldestVersion) || oldestVersion < 1 || oldestVersion > version)
     refuse('machine.oldestVersion must be an integer from 1 to machine.version');
 }
@@ -68,6 +80,8 @@ export function checkMachine(machine: Machine<never>): void {
 export class MachineDriver {
   /** The last command that the machine has. It is ahead of the metadata while that is being rebuilt from the log. */
   index = 0;
+  /** The index that the machine has last reported, or was last restored to. */
+  baseIndex = 0;
   /** The version whose shape this process has given the state. It is ahead of the metadata in the same way. */
   migratedVersion = 0;
   readonly version: number;
@@ -104,6 +118,7 @@ export class MachineDriver {
     // The machine may open its storage in that call. After half a restore, neither its answer nor its failure counts.
     if (wasInterrupted) await this.readDurableIndex().catch(() => undefined);
     this.index = wasInterrupted ? UNKNOWN_INDEX : await this.readDurableIndex();
+    this.baseIndex = this.index;
   }
 
   private async readDurableIndex(): Promise<number> {
@@ -187,7 +202,24 @@ export class MachineDriver {
     }
   }
 
-  /** True if a migration may follow the last command. The machine's index then does not say whether it has that state. */
+  /**
+   * True if the machine must be restored from this snapshot, because its index does not say whether it has been migrated.
+   *
+   * Rule: upgrade() runs only on a state that this process has restored or built with commands.
+   * Why it holds: a migration has no index of its own, and directly follows a snapshot that every member has
+   *   (version-manager.ts). A machine without a later command may have done all, a part or nothing of it.
+   */
+  isMigrationInDoubt(head: Head): boolean {
+    const isPrepared = this.hasMigrations && head.preparedVersion !== 0;
+    return this.index <= head.index && (isPrepared || this.mayJustHaveMigrated(head));
+  }
+
+  /** True if the machine has no command, and a cluster that begins with this program's version migrates it. */
+  get mayMigrateFirstState(): boolean {
+    return this.index === 0 && this.hasMigrations && this.version > FIRST_VERSION;
+  }
+
+  /** True if a migration may have followed the last command. */
   mayJustHaveMigrated({ index, version, preparedVersion }: Head): boolean {
     return this.hasMigrations && version > FIRST_VERSION && (index === 0 || preparedVersion !== 0);
   }
@@ -212,7 +244,21 @@ export class MachineDriver {
   }
 
   /** @throws MachineError */
-  snapshot(position: StatePosition): SnapshotChunks {
+  snapshot(position: StatePosition): MachineSnapshot<SnapshotChunks> {
+    return { hash: this.hashIfAvailable(position), chunks: this.snapshotChunks(position) };
+  }
+
+  /** A program need not hash the states of versions that it has dropped. A failure is reported by the next comparison. */
+  private hashIfAvailable(position: StatePosition): string | null {
+    try {
+      return position.version < this.oldestVersion ? null : this.hash(position);
+    } catch {
+      return null;
+    }
+  }
+
+  /** @throws MachineError */
+  snapshotChunks(position: StatePosition): SnapshotChunks {
     try {
       const chunks = this.machine.snapshot(position);
       // A stream may fail before it is read, which would end the process. Its iterator reports the error later.
@@ -231,32 +277,36 @@ export class MachineDriver {
     if (this.hasOwnStorage) await (await this.files.createDraft()).commit(RESTORING);
   }
 
-  /** @throws MachineError, or the error with which `chunks` has failed */
-  async restore(chunks: AsyncIterable<Uint8Array>, context: RestoreContext): Promise<void> {
+  /** @throws MachineError, or the error with which the chunks have failed */
+  async restore(
+    snapshot: MachineSnapshot<AsyncIterable<Uint8Array>>,
+    context: RestoreContext,
+  ): Promise<void> {
     await this.discard();
     usedMachines.add(this.machine);
-    // The first error decides whether the disk or the machine has failed, whatever the machine does with it.
-    const errors: unknown[] = [];
-    async function* observed(): AsyncGenerator<Uint8Array> {
-      const iterator = chunks[Symbol.asyncIterator]();
-      for (;;) {
-        const next = await iterator.next().catch((error: unknown) => {
-          errors.push(error);
-          throw error;
-        });
-        if (next.done === true) return;
-        yield next.value;
-      }
-    }
+    const feed = new RestoreFeed(snapshot.chunks);
     try {
-      await untilAborted(this.machine.restore(observed(), context), this.abandoned.signal);
+      await untilAborted(this.machine.restore(feed.chunks, context), this.abandoned.signal);
+      await feed.finish();
     } catch (cause) {
-      errors.push(new MachineError(`restore() failed for the snapshot at index ${context.index}`, { cause }));
+      feed.close();
+      feed.throwIfFailed();
+      throw new MachineError(`restore() failed for the snapshot at index ${context.index}`, { cause });
     }
-    if (errors.length > 0) throw errors[0];
+    this.checkRestored(snapshot.hash, context);
     if (this.hasOwnStorage) await this.files.remove(RESTORING);
     this.index = context.index;
+    this.baseIndex = context.index;
     this.migratedVersion = context.version;
+  }
+
+  /** Replicas that all restore a snapshot wrongly agree with each other, so only the stored hash can tell. @throws MachineError */
+  private checkRestored(expected: string | null, position: StatePosition): void {
+    const actual = expected === null ? null : this.hashIfAvailable(position);
+    if (actual !== null && actual !== expected)
+      throw new MachineError(
+        `restore() has not brought back the state of the snapshot at index ${position.index}: hash() differs from what it returned then. Correct restore(). If snapshot() has left something out, correct that, and rebuild the state with replayLog(). If only hash() has changed, remove it until every replica has taken a new snapshot`,
+      );
   }
 }
 

@@ -35,6 +35,7 @@ import { type MemberRank, SnapshotSchedule } from './snapshot-schedule.js';
 import { SnapshotStore } from './snapshot-store.js';
 import { SnapshotWriter } from './snapshot-writer.js';
 import type { StateParts } from './state-parts.js';
+import { StuckIndexDetector } from './stuck-index-detector.js';
 
 const APPLY_SLICE_MS = 10;
 
@@ -53,6 +54,7 @@ export class MachineState implements StateMachine, StateParts {
   readonly initial: InitialSnapshot;
   readonly sessionIdleMs: number;
   private readonly hasher: ContentHasher;
+  private readonly stuckIndex: StuckIndexDetector;
   private applier: SlotApplier;
   /** The tables that reloads have replaced, until the metadata has caught up with the machine. */
   private readonly earlierIds: IdTable[] = [];
@@ -103,6 +105,7 @@ export class MachineState implements StateMachine, StateParts {
     this.loader = new SnapshotLoader(this, this.writer, (metadata) => this.onLoaded(metadata));
     this.initial = new InitialSnapshot(this, this.loader, this.writer.abandoned.signal);
     this.hasher = new ContentHasher(this.driver, ports);
+    this.stuckIndex = new StuckIndexDetector(this.driver, ports);
     this.applier = this.createApplier();
   }
 
@@ -110,14 +113,11 @@ export class MachineState implements StateMachine, StateParts {
     await this.driver.recover();
     await this.commands.open(Number.POSITIVE_INFINITY);
     await this.outcomes.recover();
-    if (this.driver.hasOwnStorage) {
-      // A machine need not store the index of a rejected command, and a start must not restore it for that.
-      await this.loader.load('changedIndex');
-    } else {
-      // Nothing tells which state such a machine is in.
-      await this.loader.load('always');
-      if (this.snapshots.latest === null) await this.initial.restore();
-    }
+    const isStuck = await this.stuckIndex.check();
+    // Nothing tells which state a machine in memory is in. One with storage need not store the index of a rejected command.
+    await this.loader.load(this.driver.hasOwnStorage && !isStuck ? 'changedIndex' : 'always');
+    const mayRebuild = this.ports.log.recovered.truncatedThrough === 0 && this.options.hasLostLog !== true;
+    if (this.snapshots.latest === null) await this.initial.open({ isStuck, mayRebuild });
     if (this.isStoredBeforeJoining) this.guard.base = 'snapshot-before-joining';
   }
 
@@ -216,7 +216,7 @@ export class MachineState implements StateMachine, StateParts {
   }
 
   get needsPeerSnapshot(): boolean {
-    return this.isRestoring || !this.guard.mayApply(this.version);
+    return this.isRestoring || this.initial.isAwaited || !this.guard.mayApply(this.version);
   }
 
   private get isStoredBeforeJoining(): boolean {
@@ -242,6 +242,10 @@ export class MachineState implements StateMachine, StateParts {
   }
 
   get isSnapshotDue(): boolean {
+    return !this.schedule.isPostponed && this.needsSnapshot;
+  }
+
+  get needsSnapshot(): boolean {
     const { head } = this.metadata;
     if (!this.isAtSlotBoundary || !this.mayCapture || this.initial.isWriting) return false;
     // Release 0.9.0 finds the index only through a file of the snapshot's own slot.
@@ -305,6 +309,7 @@ export class MachineState implements StateMachine, StateParts {
   private onSlotFinished(value: Value): void {
     this.unfinishedSlot = null;
     this.schedule.onApplied(value);
+    this.stuckIndex.onApplied(this.metadata.head.changedIndex);
     const isReplaying = this.appliedThrough < this.ports.log.recovered.chosenThrough;
     if (this.earlierIds.length === 0 || this.index < this.driver.index || isReplaying) return;
     this.earlierIds.length = 0;

@@ -18,7 +18,8 @@ export class ReplayGuard {
   base: ReplayBase = 'nothing';
   /** Is obtained only once a snapshot depends on it. */
   readIndex: Slot | 'unneeded' | 'wanted' | 'requested' = 'unneeded';
-  private isInitialMember = false;
+  /** Is known once the first slot has been applied. */
+  isInitialMember = false;
 
   constructor(
     private readonly identity: Identity,

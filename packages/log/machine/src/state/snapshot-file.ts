@@ -1,10 +1,12 @@
 /**
  * The format of a snapshot, on disk and between replicas: a sequence of checksummed blocks (blocks.ts in @kvd/storage).
  *
- *     head | sessions… | clients… | ids… | gaps | skips | rewritten | extension | the machine's bytes… | end
+ *     head | sessions… | clients… | ids… | gaps | skips | rewritten | extension | hash | the machine's bytes… | end
  *
  * The gaps exist only after a restore or a recovery (index-gaps.ts), the skips and the last rewritten index only after a replay with `skip`,
  * and the extension from the capability `confirmed-history` on.
+ * The hash is the digest of the machine's hash(), if it has one. It needs no capability, because every release takes the
+ * first block that it does not know for the beginning of the machine's bytes, and passes over other kinds among those.
  * The end block has a checksum of the other blocks' checksums, so that none can be missing or out of order.
  */
 import { crc32 } from 'node:zlib';
@@ -35,8 +37,9 @@ const KIND = {
   skips: 8,
   rewritten: 9,
   clients: 16,
+  hash: 17,
 } as const;
-const BLOCK_BYTES_MAX = 2 * 1024 * 1024;
+export const BLOCK_BYTES_MAX = 2 * 1024 * 1024;
 const SESSIONS_PER_BLOCK = 4096;
 /** Each write waits for a turn of the event loop. With one block at a time, a busy replica would never finish. */
 const ID_BLOCKS_PER_WRITE = 16;
@@ -84,6 +87,7 @@ export function captureMetadata({
 export async function* encodeSnapshot(
   metadata: readonly BlockContent[],
   machineBlocks: AsyncIterable<Uint8Array>,
+  hash: string | null,
 ): AsyncGenerator<Buffer> {
   let checksum = 0;
   const encode = (blocks: readonly BlockContent[]): Buffer => {
@@ -101,6 +105,7 @@ export async function* encodeSnapshot(
     const continues = block.kind === KIND.ids && metadata[i + 1]?.kind === KIND.ids;
     if (!continues || pending.length === ID_BLOCKS_PER_WRITE) yield encode(pending.splice(0));
   }
+  if (hash !== null) yield encode([{ kind: KIND.hash, body: Buffer.from(hash, 'hex') }]);
   for await (const body of machineBlocks) yield encode([{ kind: KIND.machine, body }]);
   yield encode([{ kind: KIND.end, body: encodeAs(endCodec, checksum) }]);
 }
@@ -215,6 +220,18 @@ async function metadataIn<B extends Block>(
 /** Null for any block but the first. */
 export function headIn({ kind, body }: Block): Head | null {
   return kind === KIND.head ? decodeAs(headCodec, body, 'head') : null;
+}
+
+/** The digest of the machine's hash() in this block, or null if it is of another kind. */
+export function hashIn({ kind, body }: Block): string | null {
+  return kind === KIND.hash ? Buffer.from(body).toString('hex') : null;
+}
+
+/** Reads no further than the machine's first block. */
+export async function findHash(blocks: AsyncIterable<Block>): Promise<string | null> {
+  for await (const block of blocks)
+    if (block.kind === KIND.hash || block.kind === KIND.machine) return hashIn(block);
+  return null;
 }
 
 export async function* machineBytesIn(blocks: AsyncIterable<Block>): AsyncGenerator<Uint8Array> {

@@ -3,7 +3,7 @@
  *
  * Loading always replaces the metadata, but restores the machine only if that is behind. Replay then passes over the
  * commands that the machine has. So a machine with storage of its own is neither restored nor replayed at a start, and only
- * a machine that has diverged goes back.
+ * a machine that has diverged or is in doubt goes back.
  */
 import { type Done, type SnapshotInstaller, SnapshotRefusedError } from '@kvd/log-core';
 import { asBuffer, damaged, isDamage } from '@kvd/storage';
@@ -12,6 +12,7 @@ import { type Head, Metadata } from './metadata.js';
 import type { ReplayBase } from './replay-guard.js';
 import {
   type BlockPosition,
+  hashIn,
   headIn,
   readBlocks,
   machineBytesIn,
@@ -58,8 +59,7 @@ export class SnapshotLoader {
       const { head } = metadata;
       driver.requireVersion(head.version);
       const isBehind = required === 'always' || driver.index < head[required];
-      if (isBehind || (driver.index <= head.index && driver.mayJustHaveMigrated(head)))
-        await this.restore(file, end, head);
+      if (isBehind || driver.isMigrationInDoubt(head)) await this.restore(file, end, head);
       this.adopt(metadata, 'snapshot');
       snapshots.onStored(name, { ...head }, file.size);
     } catch (error) {
@@ -76,9 +76,10 @@ export class SnapshotLoader {
   async restore(file: ReadableFile, from: BlockPosition, { index, version }: Head): Promise<void> {
     const { driver, queue } = this.parts;
     // The first pass only verifies, so that a damaged snapshot leaves the machine as it is.
-    const blocks = queue.untilCanceled(readBlocks(file, from));
-    while ((await blocks.next()).done !== true);
-    await driver.restore(queue.untilCanceled(machineBytesIn(readBlocks(file, from))), { index, version });
+    let hash: string | null = null;
+    for await (const block of queue.untilCanceled(readBlocks(file, from))) hash ??= hashIn(block);
+    const chunks = queue.untilCanceled(machineBytesIn(readBlocks(file, from)));
+    await driver.restore({ chunks, hash }, { index, version });
   }
 
   private adopt(metadata: Metadata, base: ReplayBase): void {
@@ -104,9 +105,12 @@ export class SnapshotLoader {
     };
     const finish = async (onStored: () => void): Promise<void> => {
       if (draft === undefined || !verifier.isComplete) throw damaged('the snapshot is incomplete');
+      const complete = draft;
       this.writer.cancel();
       // Only the restore waits for the machine, whose snapshot() may still be running.
-      const storing = this.commit(draft).then(onStored);
+      const storing = this.replaceUnusedMachine()
+        .then(() => this.commit(complete))
+        .then(onStored);
       storing.catch(() => undefined);
       await queue.run(() => storing.then(() => this.install()));
     };
@@ -119,6 +123,11 @@ export class SnapshotLoader {
       finish: (_slot, done, onStored = () => undefined) => run(finish(onStored), done),
       abort: () => void lastStep.then(() => draft?.discard()),
     };
+  }
+
+  /** A machine without a command may not have the cluster's initial state, so even a snapshot of index 0 replaces it. */
+  private async replaceUnusedMachine(): Promise<void> {
+    if (this.parts.driver.index === 0) await this.parts.driver.discard();
   }
 
   private async commit(draft: DraftFile): Promise<void> {

@@ -14,7 +14,9 @@ const BURST_LOG_BYTES_MIN = 64 * 1024 * 1024;
 const SNAPSHOT_FRACTION = 1 / 4;
 /** What a slot costs in the log besides its commands. */
 const SLOT_OVERHEAD_BYTES = 256;
-const RETRY_MS = 5_000;
+/** A failed attempt may have blocked the event loop for seconds, so the delay doubles with each one in a row. */
+const RETRY_MS_MIN = 5_000;
+const RETRY_MS_MAX = 300_000;
 
 /** This replica's position among the members that run the machine, from 0. */
 export interface MemberRank {
@@ -26,10 +28,13 @@ export class SnapshotSchedule {
   /** True if a snapshot is needed although the log has not grown. */
   isWanted = false;
   hasFailed = false;
+  /** True while a snapshot that is due waits for another leader (snapshot-hand-over.ts). */
+  isPostponed = false;
   private slots = 0;
   private logBytes = 0;
   private snapshotBytes = 0;
   private retryAtMs = 0;
+  private retryDelayMs = RETRY_MS_MIN;
   private burstEndMs = 0;
   /** From 0 up to 1 while the next interval is shortened. It keeps a restarted replica from landing on another's slot. */
   private jitter: number | null = null;
@@ -74,6 +79,7 @@ export class SnapshotSchedule {
   onStored(bytes: number): void {
     this.snapshotBytes = bytes;
     this.hasFailed = false;
+    this.retryDelayMs = RETRY_MS_MIN;
   }
 
   /** Makes a snapshot due, even if the last one has only just failed. */
@@ -84,6 +90,7 @@ export class SnapshotSchedule {
 
   onFailure(): void {
     this.hasFailed = true;
-    this.retryAtMs = this.ports.steadyMs() + RETRY_MS;
+    this.retryAtMs = this.ports.steadyMs() + this.retryDelayMs;
+    this.retryDelayMs = Math.min(RETRY_MS_MAX, 2 * this.retryDelayMs);
   }
 }

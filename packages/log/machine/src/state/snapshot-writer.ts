@@ -19,6 +19,8 @@ interface CapturedSnapshot {
 export class SnapshotWriter {
   /** Why the last snapshot could not be written, or ''. */
   error = '';
+  /** For how long the last capture has blocked the event loop. */
+  blockedMs = 0;
   /** Ends the wait for the machine's chunks. */
   readonly abandoned = new AbortController();
   private captured: CapturedSnapshot | null = null;
@@ -30,25 +32,31 @@ export class SnapshotWriter {
   ) {}
 
   capture(metadata: Metadata): void {
-    const { driver, commands, outcomes, schedule, snapshots, queue } = this.parts;
+    const { driver, commands, outcomes, schedule, snapshots, queue, ports } = this.parts;
     const { index, version, preparedSlot } = metadata.head;
     schedule.restart(snapshots.slot < preparedSlot);
     commands.endPage();
     const { generation } = queue;
+    const startMs = ports.monotonicMs();
     try {
+      const { chunks, hash } = driver.snapshot({ index, version });
       const machineBlocks = iterateUntilAborted(
-        inBlocks(driver.snapshot({ index, version }), this.blockBytes, () => queue.checkWanted(generation)),
+        inBlocks(chunks, this.blockBytes, () => queue.checkWanted(generation)),
         this.abandoned.signal,
       );
       this.captured = {
         head: { ...metadata.head },
-        blocks: queue.untilCanceled(encodeSnapshot(captureMetadata(metadata), machineBlocks), generation),
+        blocks: queue.untilCanceled(
+          encodeSnapshot(captureMetadata(metadata), machineBlocks, hash),
+          generation,
+        ),
         machineBlocks,
         journalPosition: outcomes.rotate(index),
       };
     } catch (error) {
       this.onFailure(error);
     }
+    this.blockedMs = ports.monotonicMs() - startMs;
   }
 
   persist(done: Done<void>): void {

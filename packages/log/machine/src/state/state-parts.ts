@@ -12,6 +12,8 @@ import type { SnapshotStore } from './snapshot-store.js';
 
 export interface StateParts {
   readonly appliedThrough: Slot;
+  /** The version in effect. */
+  readonly version: number;
   readonly ports: MachinePorts;
   readonly driver: MachineDriver;
   readonly commands: CommandIndex;

@@ -16,8 +16,8 @@ export interface ReplicateOptions<State extends object, Command, Result> extends
    */
   readonly version: number;
   /**
-   * The oldest version whose rules apply() still has. Set it when you remove old rules: the program then fails with
-   * KVD_LEVEL_TOO_LOW instead of applying a command that needs them. Default: 1.
+   * The oldest version whose rules apply() still has. The program fails with KVD_LEVEL_TOO_LOW instead of applying a
+   * command that needs older ones. It is required if `version` is above 1.
    */
   readonly oldestVersion?: number;
   /** Returns the initial state of a new object. */
@@ -54,6 +54,10 @@ export function checkReplicateOptions<State extends object, Command, Result>(
   const { version, oldestVersion = 1, signal } = checkObject('options', options);
   if (!Number.isSafeInteger(version) || version < 1)
     throw badRequest(`version: ${version} is not a positive integer`);
+  if (version > 1 && options.oldestVersion === undefined)
+    throw badRequest(
+      `oldestVersion: version is ${version}, so say which is the oldest version whose rules apply() still has. Without those rules, a replay would change the past`,
+    );
   if (!Number.isSafeInteger(oldestVersion) || oldestVersion <= 0 || oldestVersion > version)
     throw badRequest(`oldestVersion: ${oldestVersion} is not an integer from 1 to version ${version}`);
   if (typeof options.initial !== 'function' || typeof options.apply !== 'function')

@@ -491,8 +491,8 @@ export class Replicated<State extends object, Command, Result> {
       } catch (error) {
         return this.fail(error as KvdError);
       }
-      // A program that does not state its oldest version may have dropped rules that it is about to need.
-      if (logEntry.type === 'version' && logEntry.before && this.options.oldestVersion === undefined)
+      // A program may have dropped, or changed, rules that it is about to need.
+      if (logEntry.type === 'version' && logEntry.before)
         this.expectedHashes.set(logEntry.before.through, logEntry.before.hash);
       this.backlog.push({ logIndex, logEntry, bytes: entry.value.length });
       this.backlogBytes += entry.value.length;

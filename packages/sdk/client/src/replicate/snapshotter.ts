@@ -19,7 +19,7 @@
  *
  * Old rules. A version entry is followed by a snapshot, so that later programs need not replay what precedes it. If the
  *   writer dies first, the next oldest instance takes that snapshot. Until then, `oldestVersion` stops a program that has
- *   dropped the old rules. A program without that option must reproduce the state hash in the version entry.
+ *   dropped the old rules. Any other program must reproduce the state hash in the version entry.
  *
  * Snapshots. Rule: the manifest points to a complete snapshot, and every entry after it is in the log.
  * Why it holds: the manifest is written after the snapshot's parts, and only replaces an older manifest that already

@@ -43,7 +43,7 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
     const { checks, commands } = world;
     const storage = this.storages.get(incarnation) ?? new Map<string, unknown>();
     if (checks.application.usesStorage === true) this.storages.set(incarnation, storage);
-    const isUpgraded = world.clock.nowMs >= (world.plan.newProgramMs[this.id - 1] ?? 0);
+    const isUpgraded = this.hasNewProgram;
     const opened = await checks.pool.open({ storage, isUpgraded, appliedVersion: commands.appliedVersion });
     this.machine = new HostedMachine(new CheckedMachine(name, opened, checks), {
       name,
@@ -53,6 +53,7 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
       hasHash: !this.hasHashOutage('absent') || !this.disk.memory.texts.has('state-contested'),
       isHashFailing: () => this.hasHashOutage('throws'),
       acceptsWrongly: (index) => this.acceptsWrongly(index),
+      hasStarted: () => this.replica !== null,
       guard: (run) => world.guard(run),
       perform: (work) => this.perform(processNumber, work),
     });
@@ -72,6 +73,13 @@ export class ApplicationHost extends MachineHost<ApplicationContext, NumberedCom
 
   protected override get mayLoseUnsynced(): boolean {
     return this.world.plan.wrongOutcome === undefined;
+  }
+
+  /** True if the next process runs the new program. The previous one must first have left some state. */
+  get hasNewProgram(): boolean {
+    const { clock, plan, checks } = this.world;
+    if (checks.application.previous !== undefined && checks.reference.commands.length === 0) return false;
+    return clock.nowMs >= (plan.newProgramMs[this.id - 1] ?? 0);
   }
 
   private hasHashOutage(kind: HashOutage['kind']): boolean {

@@ -143,6 +143,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
   private pollRecovery(): void {
     const { workload, responsive } = this;
     this.whyNotRecovered = this.checkRecovery();
+    this.outdatedHost?.crash('all');
     for (const host of this.convergence.dataMembers)
       if (
         host.isUp &&
@@ -164,6 +165,13 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
     return this.checks.application.upgradesTo !== undefined && !this.hasUpgraded && !isPrevented;
   }
 
+  /** A replica that still runs the previous program, because a fault has made it miss its restart. */
+  private get outdatedHost(): ApplicationHost | undefined {
+    return this.hosts.find(
+      (host) => host.isUp && host.machine?.checked.isPrevious === true && host.hasNewProgram,
+    );
+  }
+
   private get statesDiffer(): boolean {
     return new Set(this.convergence.dataMembers.map((host) => this.corruption.isCorrupt(host))).size > 1;
   }
@@ -180,6 +188,7 @@ export class ApplicationWorld extends LogWorld<ApplicationHost> {
       if (!this.responsive.has(host) || this.workload.hasPendingCalls(host))
         return `${host.name} does not respond`;
     }
+    if (this.outdatedHost !== undefined) return `${this.outdatedHost.name} runs the previous program`;
     if (this.awaitsUpgrade) return 'the new version is not in effect';
     if (this.remoteClients?.hasPendingCalls === true) return 'a remote client waits';
     this.finalIndex ??= reference.commands.length;

@@ -13,6 +13,8 @@ export interface ProcessStart {
 
 export interface Application<M extends Machine = Machine> {
   machine(start: ProcessStart): M;
+  /** If present, the cluster begins with this program, and has a rolling upgrade to machine(). */
+  previous?(start: ProcessStart): Machine<never>;
   command(random: () => number): unknown;
   invariant?(machine: M): unknown;
   state?(machine: M): unknown;

@@ -29,6 +29,9 @@ import { excerptOf, inRandomChunks, isEqualApartFromOrder, readAll } from './sna
 const SMALL_STATE_FIELDS = 40;
 const LARGE_STATE_EVERY = 16;
 
+const CHANGED_RULES =
+  '\nThe new program must follow the previous rules for commands of the previous version. A change of the rules takes a new `version`.';
+
 export const REFERENCE_NAME = 'a replica that applied every command';
 
 /** What the machines of a run share. */
@@ -39,13 +42,21 @@ export interface Checks {
   readonly random: Random;
   /** The first snapshot of each origin and index. */
   readonly snapshots: Map<string, { readonly who: string; readonly bytes: Buffer }>;
+  /** What hash() returned for each snapshot, by its position and checksum. */
+  readonly snapshotHashes: Map<string, string | null>;
 }
+
+const keyOf = ({ index, version }: StatePosition, bytes: Buffer): string =>
+  `${index} ${version} ${crc32(bytes)}`;
 
 export class CheckedMachine {
   readonly machine: Machine;
   index: number;
   /** The version of its state. It is ahead of that of its last command after a migration. */
   version: number;
+  /** The previous program's state may have another shape, so only its results and hashes are compared. */
+  readonly isPrevious: boolean;
+  private readonly name: string;
   private who: string;
   /**
    * Identifies the snapshot that it last restored. Only snapshots of the same origin are compared, because a restore may
@@ -55,14 +66,16 @@ export class CheckedMachine {
   private isInTransaction = false;
 
   constructor(
-    private readonly name: string,
-    { machine, index }: OpenedMachine,
+    name: string,
+    { machine, index, firstVersion = 0, isPrevious = false }: OpenedMachine,
     private readonly checks: Checks,
   ) {
     this.machine = machine;
     this.index = index;
-    this.version = checks.reference.versionAt(index);
-    this.who = name;
+    this.version = Math.max(firstVersion, checks.reference.versionAt(index));
+    this.isPrevious = isPrevious;
+    this.name = isPrevious ? `${name} (with the previous program)` : name;
+    this.who = this.name;
   }
 
   /** Applies a command that the reference has applied. A machine with aroundApply() must be inside aroundApply(). */
@@ -74,7 +87,7 @@ export class CheckedMachine {
     if (!isDeepStrictEqual(outcome, expected))
       throw new Mistake(
         'result',
-        `the result of apply(${show(decodeValue(bytes))}) differs at index ${index}\n  ${this.who}: ${showOutcome(outcome)}\n  ${REFERENCE_NAME}: ${showOutcome(expected)}`,
+        `the result of apply(${show(decodeValue(bytes))}) differs at index ${index}\n  ${this.who}: ${showOutcome(outcome)}\n  ${REFERENCE_NAME}: ${showOutcome(expected)}${this.isPrevious ? CHANGED_RULES : ''}`,
       );
     if (!this.isInTransaction) this.checkAfterCommand();
     return outcome;
@@ -97,8 +110,7 @@ export class CheckedMachine {
 
   applyThrough(index: number): void {
     while (this.index < index) {
-      const version = this.checks.reference.versionAt(this.index + 1);
-      if (version > this.version) this.upgrade({ index: this.index, version });
+      this.upgradeForNext();
       this.aroundApply(() => {
         this.apply(this.index + 1);
         return this.index;
@@ -107,15 +119,25 @@ export class CheckedMachine {
     this.checkState();
   }
 
+  /** Migrates the state if the next command has a later version. */
+  upgradeForNext(): void {
+    const version = this.checks.reference.versionAt(this.index + 1);
+    if (version > this.version) this.upgrade({ index: this.index, version });
+  }
+
   upgrade(position: StatePosition): void {
     upgrade(this.machine, position, this.who);
     this.version = position.version;
+    if (position.index === 0) return;
+    this.who = `${this.who}, after upgrade() to version ${position.version}`;
+    this.checkInvariant();
   }
 
   /** Calls snapshot() now, and returns the function that reads its chunks. */
   snapshot(position: StatePosition = { index: this.index, version: this.version }): () => Promise<Buffer> {
     const { index, who } = this;
-    const origin = `${this.origin} ${position.version}`;
+    const origin = `${this.origin} ${position.version} ${this.isPrevious}`;
+    const hash = this.hashIfKnown(position);
     const fail = (cause: unknown): never => {
       throw failedCall(`snapshot() failed at index ${index} on ${who}`, cause);
     };
@@ -123,6 +145,7 @@ export class CheckedMachine {
       const chunks = synchronous(this.machine.snapshot(position));
       return async () => {
         const bytes = await readAll(chunks).catch(fail);
+        this.checks.snapshotHashes.set(keyOf(position, bytes), hash);
         this.checkSnapshot(
           origin,
           index,
@@ -150,6 +173,19 @@ export class CheckedMachine {
     this.origin = `${index} ${crc32(bytes)}`;
     this.checkState();
     this.checkInvariant();
+    const hashes = [this.checks.snapshotHashes.get(keyOf(context, bytes)) ?? null, this.hashIfKnown(context)];
+    if (!hashes.includes(null) && hashes[0] !== hashes[1])
+      throw new Mistake(
+        'hash',
+        `hash() differs at index ${index} on ${this.who} from what it was for that snapshot, so the replica would stop`,
+      );
+  }
+
+  /** A program need not hash the states of versions that it has dropped. */
+  hashIfKnown(position: StatePosition): string | null {
+    return position.version < (this.machine.oldestVersion ?? 1)
+      ? null
+      : hashOf(this.machine, position, this.who);
   }
 
   checkState(): void {
@@ -160,7 +196,7 @@ export class CheckedMachine {
     if (index === 0 || this.version !== reference.versionAt(index)) return;
     // A machine that keeps its last index gets that of a rejected command from restore(), but not from apply().
     const isRejected = reference.at(index).outcome.type === 'rejected';
-    const difference = isRejected ? null : reference.differenceOf(this.machine, index);
+    const difference = isRejected || this.isPrevious ? null : reference.differenceOf(this.machine, index);
     if (difference === null) return this.checkHashAndTimer();
     const { path, actual, expected } = difference;
     throw new Mistake(
@@ -172,13 +208,15 @@ export class CheckedMachine {
   private checkHashAndTimer(): void {
     const { machine, index, who } = this;
     const expected = this.checks.reference.at(index);
-    if (hashOf(machine, expected.context, who) !== expected.hash)
+    const hash = hashOf(machine, expected.context, who);
+    // A deployment may add or remove hash() and nextTimer().
+    if (hash !== expected.hash && !(this.isPrevious && (hash === null || expected.hash === null)))
       throw new Mistake(
         'hash',
         `hash() differs at index ${index} between ${who} and ${REFERENCE_NAME}, so the cluster would report a divergence`,
       );
     const timer = timerOf(machine, index, who);
-    if (!isDeepStrictEqual(timer, expected.timer))
+    if (!this.isPrevious && !isDeepStrictEqual(timer, expected.timer))
       throw new Mistake(
         'timer',
         `nextTimer() differs at index ${index}\n  ${who}: ${show(timer)}\n  ${REFERENCE_NAME}: ${show(expected.timer)}`,
@@ -186,6 +224,7 @@ export class CheckedMachine {
   }
 
   private checkInvariant(): void {
+    if (this.isPrevious || !this.checks.reference.isExaminable(this.version)) return;
     try {
       if (synchronous(this.checks.application.invariant?.(this.machine)) === false)
         throw new Error('it returned false');

@@ -3,8 +3,11 @@
  * the cluster. Each test relies only on the clauses before it, so the first that fails names the cause. They also find
  * mistakes that the run's faults happened not to expose.
  */
+import { decodeValue } from '@kvd/machine';
 import { CheckedMachine, type Checks, REFERENCE_NAME } from './checked-machine.js';
+import { differingPaths, type Fields, show } from './fields.js';
 import { Mistake } from './mistake.js';
+import { excerptOf, isEqualApartFromOrder } from './snapshot-bytes.js';
 
 /** A machine at index `from` restores the snapshot of index `to`. */
 export interface Restore {
@@ -27,10 +30,20 @@ const CAUSES = {
   isolation:
     'the snapshot sees later commands. snapshot() must capture the state when it is called, because its chunks are read while apply() goes on. The body of a generator function runs too late, and a shallow copy shares its objects.',
   replacement: 'restore() keeps old state. It must replace the whole state, not add to it.',
+  rejection:
+    'apply() changes the state before it throws a Rejection. Its caller is told that the command was refused, so make every check before the first change.',
 } as const;
 
 const HASH_CAUSE =
   'hash() depends on more than the state, such as the order of insertion, or a field that restore() does not bring back.';
+
+/** All that can be seen of a state. */
+interface Observation {
+  readonly fields: Fields;
+  readonly hash: string | null;
+  /** Null if snapshots may rightly differ. */
+  readonly snapshot: Buffer | null;
+}
 
 export class ContractTest {
   private readonly checks: Checks;
@@ -59,6 +72,7 @@ export class ContractTest {
       await this.testDeterminism();
       for (const restore of [...suspects, { from: lastIndex, to }])
         if (restore.to > 0) await this.testSnapshot(restore);
+      await this.testRejections();
       return null;
     } catch (mistake) {
       if (!(mistake instanceof Mistake)) throw mistake;
@@ -106,6 +120,61 @@ export class ContractTest {
     await this.restoreAndContinue(from === source.index ? source : await this.replicaAt(from), bytes, to);
   }
 
+  private async testRejections(): Promise<void> {
+    const rejected = this.checks.reference.commands.filter(({ outcome }) => outcome.type === 'rejected');
+    if (rejected.length === 0) return;
+    this.clause = 'rejection';
+    const replica = await this.replicaAt(0);
+    for (const { bytes, context } of rejected) {
+      const { index } = context;
+      replica.applyThrough(index - 1);
+      replica.upgradeForNext();
+      const before = await this.observe(replica, index - 1);
+      replica.applyThrough(index);
+      const change = this.changeOf(replica, before, await this.observe(replica, index - 1));
+      if (change !== null)
+        throw new Mistake(
+          'rejection',
+          `apply(${show(decodeValue(bytes))}) is rejected at index ${index} on replica ${this.lastReplicaId}, but has changed ${change}`,
+        );
+    }
+  }
+
+  private async observe(replica: CheckedMachine, index: number): Promise<Observation> {
+    const { application, reference } = this.checks;
+    const { machine, version } = replica;
+    // A machine's own storage may have the index of a rejected command.
+    const isComparable = application.state === undefined && machine.durableIndex === undefined;
+    return {
+      fields: reference.fieldsOf(machine, version),
+      hash: replica.hashIfKnown({ index, version }),
+      snapshot: isComparable ? await replica.snapshot({ index, version })() : null,
+    };
+  }
+
+  /** Describes what a rejected command has changed, or returns null. A field may record the command's index. */
+  private changeOf(
+    { machine, index }: CheckedMachine,
+    before: Observation,
+    after: Observation,
+  ): string | null {
+    const paths = differingPaths(before.fields, after.fields).filter(
+      (path) => !this.checks.reference.isShared(machine, path),
+    );
+    const path = paths.find((each) => after.fields.get(each) !== index);
+    if (path !== undefined)
+      return `${path} from ${show(before.fields.get(path))} to ${show(after.fields.get(path))}`;
+    if (paths.length > 0) return null;
+    if (before.hash !== after.hash) return 'the result of hash()';
+    if (
+      before.snapshot === null ||
+      after.snapshot === null ||
+      isEqualApartFromOrder(before.snapshot, after.snapshot)
+    )
+      return null;
+    return `the snapshot\n  before: ${excerptOf(before.snapshot, after.snapshot)}\n  after: ${excerptOf(after.snapshot, before.snapshot)}`;
+  }
+
   private async restoreAndContinue(replica: CheckedMachine, bytes: Buffer, index: number): Promise<void> {
     await replica.restore(bytes, { index, version: this.checks.reference.at(index).context.version });
     await replica.snapshot()();
@@ -116,7 +185,7 @@ export class ContractTest {
     this.lastReplicaId += 1;
     const replica = new CheckedMachine(
       `replica ${this.lastReplicaId}`,
-      await this.checks.pool.open(),
+      await this.checks.pool.openEmpty(),
       this.checks,
     );
     replica.applyThrough(index);

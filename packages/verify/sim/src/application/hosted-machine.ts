@@ -21,6 +21,8 @@ import { readAll } from './snapshot-bytes.js';
 const RESTORING = 'half restored';
 /** The key in a machine's storage that exists while its state is corrupt. */
 const CORRUPT = 'corrupt';
+/** The key in a machine's storage with the last version to which its state was migrated, in whole or in part. */
+const MIGRATED = 'migrated to';
 
 export interface HostingProcess {
   readonly name: string;
@@ -32,6 +34,8 @@ export interface HostingProcess {
   isHashFailing(): boolean;
   /** True if the machine is to accept this command, which it has rejected. */
   acceptsWrongly(index: number): boolean;
+  /** False while the log is being opened and replayed. */
+  hasStarted(): boolean;
   guard(run: () => void): void;
   /** Runs `work` between two events, a little later. Never settles if the process ends first, or the work fails. */
   perform<T>(work: () => Promise<T>): Promise<T>;
@@ -65,7 +69,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
     if (machine.aroundApply !== undefined)
       this.aroundApply = (run) => process.guard(() => checked.aroundApply(run));
     if (typeof machine.upgrade === 'function')
-      this.upgrade = (position) => process.guard(() => checked.upgrade(position));
+      this.upgrade = (position) => process.guard(() => this.migrate(position));
     if (typeof machine.hash === 'function' && process.hasHash)
       this.hash = (position) => {
         if (process.isHashFailing()) throw new Error('the database is busy');
@@ -90,6 +94,14 @@ export class HostedMachine implements Machine<NumberedCommand> {
   set isCorrupt(isCorrupt: boolean) {
     if (isCorrupt) this.process.storage.set(CORRUPT, true);
     else this.process.storage.delete(CORRUPT);
+  }
+
+  private migrate(position: StatePosition): void {
+    const { storage, name } = this.process;
+    if (Number(storage.get(MIGRATED) ?? 0) >= position.version)
+      throw safety('upgrade', `${name} migrates one state to version ${position.version} twice`);
+    storage.set(MIGRATED, position.version);
+    this.checked.upgrade(position);
   }
 
   private call<T>(method: () => T): T | undefined {
@@ -140,6 +152,17 @@ export class HostedMachine implements Machine<NumberedCommand> {
   }
 
   snapshot(position: StatePosition): SnapshotChunks {
+    // The log does without this one, as it does if the machine needs the migrated shape. Here no half migration can survive.
+    const isUnmigrated =
+      this.upgrade !== undefined && this.checked.version === 0 && position.version < this.version;
+    if (
+      isUnmigrated &&
+      this.durableIndex !== undefined &&
+      position.index === 0 &&
+      !this.process.hasStarted() &&
+      this.process.checks.application.usesStorage !== true
+    )
+      throw new Error('the storage is new at each start');
     let chunks: SnapshotChunks = [];
     this.process.guard(() => {
       if (this.unreadSnapshots.size > 0)
@@ -178,6 +201,7 @@ export class HostedMachine implements Machine<NumberedCommand> {
       return checked.restore(bytes, context);
     });
     process.storage.delete(RESTORING);
+    process.storage.set(MIGRATED, context.version);
     this.isCorrupt = snapshot[0] === 1;
     this.hasWrongOutcome = false;
   }

@@ -120,8 +120,10 @@ export class Reference {
   constructor(
     private readonly application: Application,
     readonly machine: Machine,
+    /** The version of the machine's state, if that was restored from the previous program's. */
+    private readonly firstVersion: number,
   ) {
-    this.fields = this.fieldsOf(machine);
+    this.fields = this.fieldsOf(machine, firstVersion);
   }
 
   at(index: number): AppliedCommand {
@@ -146,13 +148,14 @@ export class Reference {
     const { index, version } = context;
     const earlierTimer = this.timer;
     this.hasFailed = true;
-    if (version > this.versionAt(index - 1)) upgrade(this.machine, { index: index - 1, version }, who);
+    if (version > Math.max(this.firstVersion, this.versionAt(index - 1)))
+      upgrade(this.machine, { index: index - 1, version }, who);
     let outcome = returned(undefined);
     inTransaction(this.machine, who, () => {
       outcome = applyTo(this.machine, bytes, context, who);
       return index;
     });
-    const fields = this.fieldsOf(this.machine);
+    const fields = this.fieldsOf(this.machine, version);
     for (const path of differingPaths(fields, this.fields)) this.changedPaths.add(path);
     this.fields = fields;
     const timer = timerOf(this.machine, index, who);
@@ -174,7 +177,7 @@ export class Reference {
 
   /** The first difference between the machine's state and the one expected at `index`, if any. */
   differenceOf(machine: Machine, index: number): { path: string; actual: unknown; expected: unknown } | null {
-    const actual = this.fieldsOf(machine);
+    const actual = this.fieldsOf(machine, this.versionAt(index));
     const expected = this.at(index).fields;
     const path = differingPaths(actual, expected).find(
       (each) =>
@@ -185,7 +188,7 @@ export class Reference {
   }
 
   /** True if the path leads into an object that all machines were given, such as a test's counters. */
-  private isShared(machine: Machine, path: string): boolean {
+  isShared(machine: Machine, path: string): boolean {
     return Object.entries(publicFieldsOf(machine)).some(
       ([name, value]) =>
         ['.', '['].some((next) => path.startsWith(`machine.${name}${next}`)) &&
@@ -195,11 +198,17 @@ export class Reference {
     );
   }
 
-  private fieldsOf(machine: Machine): Fields {
+  /** False for the states before the upgrade from a previous program, whose shape state() and invariant() need not know. */
+  isExaminable(version: number): boolean {
+    return this.application.previous === undefined || version >= (this.machine.version ?? 1);
+  }
+
+  fieldsOf(machine: Machine, version: number): Fields {
     const { application } = this;
     // The fields of a machine with storage of its own are buffers and caches of that storage.
     if (application.state === undefined)
       return flatten('machine', machine.durableIndex === undefined ? publicFieldsOf(machine) : {});
+    if (!this.isExaminable(version)) return new Map();
     try {
       return flatten('state', synchronous(application.state(machine)));
     } catch (cause) {

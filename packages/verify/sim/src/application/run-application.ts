@@ -25,19 +25,22 @@ export interface ApplicationOutcome {
 
 /** @throws Mistake if the application's machines cannot be created or disposed of */
 export async function runApplication(
-  application: Application,
+  given: Application,
   seed: number,
   options: RunOptions = {},
 ): Promise<ApplicationOutcome> {
-  const pool = new MachinePool(application);
+  const pool = new MachinePool(given);
   try {
-    const reference = new Reference(application, (await pool.open()).machine);
+    const { machine, firstVersion = 0 } = await pool.openEmpty();
+    const application = given.previous === undefined ? given : { ...given, upgradesTo: machine.version ?? 1 };
+    const reference = new Reference(application, machine, firstVersion);
     const checks: Checks = {
       application,
       pool,
       reference,
       random: new Random(seed, 'checks'),
       snapshots: new Map(),
+      snapshotHashes: new Map(),
     };
     const world = new ApplicationWorld(applicationPlan(seed, application), checks, options);
     await world.run();
