@@ -1,6 +1,6 @@
 /** Drills of docs/examples on the installed package. Every acknowledged command must be applied exactly once. */
 import { spawnSync } from 'node:child_process';
-import { cpSync } from 'node:fs';
+import { cpSync, statSync } from 'node:fs';
 import path from 'node:path';
 import { freePorts } from '@kvd/processes';
 import t, { type Test } from 'tap';
@@ -95,48 +95,63 @@ t.test('the ledger survives crashes, a wiped disk and a replaced member', async 
     await t.rejects(cluster.submit(4, entry), { name: 'Error', status: 400 });
 });
 
+const receive = (sku: string, units = 1) => ({ type: 'receive', sku, units });
+
+async function stockAt(cluster: ExampleCluster, id: number): Promise<Counts> {
+  const stock: Counts = {};
+  for (let after: string | undefined = ''; after !== undefined;) {
+    const rows: { sku: string; units: number }[] = await cluster.query(id, 'stock', { after });
+    for (const { sku, units } of rows) if (units > 0) stock[sku] = units;
+    after = rows.at(-1)?.sku;
+  }
+  return stock;
+}
+
+t.test('the migration of the SQLite database passes the simulator', async (t) => {
+  const { status, stderr } = spawnSync(process.execPath, ['simulate-inventory.mjs'], {
+    cwd: project,
+    encoding: 'utf8',
+  });
+  t.strictSame({ status, stderr }, { status: 0, stderr: '' });
+});
+
 t.test('the SQLite database survives crashes, a wiped disk and a replaced member', async (t) => {
   const cluster = await ExampleCluster.start(t, path.join(project, 'sqlite.mjs'), FLAGS);
-  await cluster.submit(1, [['CREATE TABLE notes (name NOT NULL)']]);
-  const insert = (name: string | null) => ['INSERT INTO notes VALUES (?)', name];
-  for (const failing of [
-    insert(null),
-    ['INSERT OR FAIL INTO notes VALUES (1), (NULL)'],
-    ['INSERT nonsense'],
-    ['INSERT INTO notes VALUES (9007199254740993) RETURNING name'],
-    [...insert('a'), 'b'],
-  ])
-    await t.rejects(cluster.submit(2, [insert('rolled back'), failing]), {
-      name: 'Error',
-      status: 409,
-    });
-  for (const sql of [
-    'COMMIT',
-    'INSERT INTO notes VALUES (random())',
-    'INSERT OR ROLLBACK INTO notes VALUES (NULL)',
-    'DROP TABLE _applied',
-    5,
-  ])
-    await t.rejects(cluster.submit(2, [[sql]]), { name: 'Error', status: 400 });
-  await t.rejects(
-    cluster.query(3, 'select', ['WITH one AS (SELECT 1) INSERT INTO notes SELECT * FROM one']),
-    /readonly/,
-  );
-
-  t.strictSame(await cluster.query(3, 'select', ['SELECT typeof(?) AS a, typeof(?) AS b', 1, 1.5]), [
-    { a: 'integer', b: 'real' },
-  ]);
-
-  const load = new ExampleLoad(cluster, (name) => [insert(name)], WRITERS);
-  await drill(t, cluster, load, async (id) => {
-    t.strictSame(await cluster.query(id, 'select', ['SELECT * FROM pragma_integrity_check']), [
-      { integrity_check: 'ok' },
-    ]);
-    const rows = await cluster.query<{ name: string; n: number }[]>(id, 'select', [
-      'SELECT name, count(*) AS n FROM notes GROUP BY name',
-    ]);
-    return Object.fromEntries(rows.map(({ name, n }) => [name, n]));
+  const ship = (...units: number[]) => ({
+    type: 'ship',
+    items: units.map((each) => ({ sku: 'bolt', units: each })),
   });
+  const reserve = (units: number) => ({ type: 'setReserve', sku: 'bolt', units });
+  await cluster.submit(1, receive('bolt', 10));
+  await cluster.submit(1, reserve(2));
+  for (const rejected of [
+    ship(5, 4),
+    receive('bolt', Number.MAX_SAFE_INTEGER),
+    { ...reserve(1), sku: 'nut' },
+  ])
+    await t.rejects(cluster.submit(2, rejected), { name: 'Error', status: 409 });
+  for (const invalid of [
+    null,
+    [['DROP TABLE stock']],
+    receive("'; --"),
+    receive('a', 0.5),
+    ship(-1),
+    { type: 'ship' },
+  ])
+    await t.rejects(cluster.submit(2, invalid), { name: 'Error', status: 400 });
+  t.strictSame(await stockAt(cluster, 3), { bolt: 10 }, 'a rejected shipment takes none of its items');
+  await cluster.submit(1, reserve(0));
+  await cluster.submit(1, ship(5, 5));
+
+  await drill(t, cluster, new ExampleLoad(cluster, receive, WRITERS), (id) => stockAt(cluster, id));
+  for (const id of cluster.running) {
+    t.notMatch(cluster.events(id), 'state-diverged');
+    for (const name of ['inventory.sqlite', 'inventory.sqlite-wal'])
+      t.equal(
+        statSync(path.join(cluster.dataOf(id), name), { throwIfNoEntry: false })?.mode ?? 0o100600,
+        0o100600,
+      );
+  }
 });
 
 t.test(
@@ -146,9 +161,7 @@ t.test(
     const program = path.join(project, 'sqlite-backup.mjs');
     cpSync(path.join(project, 'sqlite.mjs'), program);
     const cluster = await ExampleCluster.start(t, program, FLAGS);
-    await cluster.submit(1, [['CREATE TABLE notes (name NOT NULL)']]);
-    const insert = (name: string) => [['INSERT INTO notes VALUES (?)', name]];
-    const load = new ExampleLoad(cluster, insert, WRITERS);
+    const load = new ExampleLoad(cluster, receive, WRITERS);
     await load.untilMore(200);
     const before = [...load.acknowledged.keys()];
     const file = path.join(project, 'sqlite.backup');
@@ -167,18 +180,15 @@ t.test(
     }
     const expected = [...load.acknowledged].filter(([, at]) => (at ?? 0) <= index).map(([name]) => name);
     t.ok(expected.length < load.acknowledged.size && before.every((name) => expected.includes(name)));
-    t.match(await cluster.submit(2, insert('c0'), 'c0'), { index: load.acknowledged.get('c0') });
+    t.match(await cluster.submit(2, receive('c0'), 'c0'), { index: load.acknowledged.get('c0') });
     for (const id of cluster.running) {
-      const rows = await cluster.query<{ name: string }[]>(id, 'select', [
-        'SELECT name FROM notes ORDER BY name',
-      ]);
       t.strictSame(
-        rows.map(({ name }) => name),
+        Object.keys(await stockAt(cluster, id)),
         expected.sort(),
         `replica ${id} has the commands through ${index}`,
       );
     }
-    const next = await cluster.submit<{ index: number }>(3, insert('next'));
+    const next = await cluster.submit<{ index: number }>(3, receive('next'));
     t.ok(
       [...load.acknowledged.values()].every((at) => (at ?? 0) < next.index),
       'no index is used again',

@@ -25,7 +25,7 @@ export function installProject(t: Test): string {
     stdio: 'pipe',
   });
   cpSync(path.join(project, 'node_modules/kvd/docs/examples'), project, { recursive: true });
-  for (const name of ['guest.mjs', 'large-machine.mjs', 'paying-client.mjs'])
+  for (const name of ['guest.mjs', 'large-machine.mjs', 'simulate-inventory.mjs', 'paying-client.mjs'])
     cpSync(path.join(import.meta.dirname, name), path.join(project, name));
   return project;
 }
