@@ -47,6 +47,7 @@ const calls = {
       PATIENT,
     ),
 };
-process.on('message', async ([name, argument]) => process.send((await calls[name](argument)) ?? null));
+const answer = async ([name, argument]) => process.send((await calls[name](argument)) ?? null);
+process.on('message', (message) => void answer(message));
 process.on('disconnect', () => process.exit());
 process.send('open');
