@@ -559,7 +559,11 @@ function assemble(
     markStateCorrupt: (reason) => disk.writeText('state-condemned', reason),
     markLogCorrupt: (reason) => disk.writeText('log-condemned', reason),
     recordRemoval: (message) => disk.writeText('removed', message),
-    setReserve: (held) => disk.setReserve(held && context.options.reserve !== false),
+    setReserve(held) {
+      // Spare segments are a reserve too.
+      log.setRecycling(held);
+      disk.setReserve(held && context.options.reserve !== false);
+    },
     hasReserve: () => context.options.reserve === false || disk.hasReserve(),
     close: () => closeStore(log),
   };

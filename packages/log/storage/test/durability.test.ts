@@ -96,7 +96,12 @@ test('the WAL relies on O_DSYNC only in Node.js on Linux', async (t) => {
     const drive = new ObservedDrive(runtime, () => readFileSync(path).indexOf(VOTE) === SECTOR_BYTES);
     const file = new DiskWalFiles(folder, false, drive.durability);
     await call<void>((done) => file.writeEnd(1, 0, Buffer.alloc(SECTOR_BYTES), done));
-    await call<void>((done) => file.write(1, SECTOR_BYTES, [Buffer.alloc(SECTOR_BYTES, VOTE)], done));
+    await call<void>((done) =>
+      file.write(
+        { segment: 1, offset: SECTOR_BYTES, chunks: [Buffer.alloc(SECTOR_BYTES, VOTE)], isDirect: false },
+        done,
+      ),
+    );
     t.same(drive.events, runtime === LINUX ? [] : IN_ORDER, JSON.stringify(runtime));
     if (runtime !== LINUX) t.equal(drive.flushedInode, statSync(path).ino);
     else if (process.platform === 'linux') t.ok(openFlagsOf(path) & constants.O_DSYNC);

@@ -86,6 +86,7 @@ export class OrderedLogStore implements LogStore, LogHistory {
   /** Size of the log after its last compaction; 0 before the first one of this process. */
   private compactedBytes = 0;
   private deletions = 0;
+  private isRecycling = true;
 
   constructor(dependencies: LogStoreDependencies, loaded: LoadedLog) {
     this.dependencies = dependencies;
@@ -254,6 +255,12 @@ export class OrderedLogStore implements LogStore, LogHistory {
     );
   }
 
+  /** While this is off, the WAL keeps no spare segments. */
+  setRecycling(isEnabled: boolean): void {
+    this.isRecycling = isEnabled;
+    this.wal.setRecycling(isEnabled);
+  }
+
   defer(task: () => void): void {
     this.dependencies.store.defer(task);
   }
@@ -289,6 +296,7 @@ export class OrderedLogStore implements LogStore, LogHistory {
 
   private resetTo(loaded: LoadedLog): void {
     this.wal = this.createWal(loaded);
+    this.wal.setRecycling(this.isRecycling);
     this.recovered = loaded.recovered;
     this.durable = loaded.recovered;
     this.truncationFloor = loaded.head.truncatedThrough;

@@ -1,7 +1,7 @@
 /** The segments of the write-ahead log on a real disk: the files `NUMBER.wal`. The methods are documented in wal-files.ts. */
 import { randomBytes } from 'node:crypto';
-import { closeSync, constants, fstatSync, openSync, readdirSync, rmSync, writev } from 'node:fs';
-import { type FileHandle, open, readdir, rm } from 'node:fs/promises';
+import { constants, fstatSync, readdirSync, rmSync } from 'node:fs';
+import { type FileHandle, open, readdir, rename, rm } from 'node:fs/promises';
 import { join } from 'node:path';
 import type { Done, ReadSource } from '@kvd/log-core';
 import { nextTick } from '@kvd/socket/timers';
@@ -10,14 +10,15 @@ import { asStoreError, damaged, diskErrorMessage, isUnreadable, StoreError } fro
 import { FileReader } from '../file-reader.js';
 import { readBytes, readFully, RETRY_DELAYS_MS, withFile, withReadRetries } from '../read-retry.js';
 import { syncDirectory, syncDirectoryAsync, syncFile, syncFileData } from '../synced-files.js';
+import { SegmentWriter } from './segment-writer.js';
 import {
   type ByteRange,
   MissingSegmentError,
   type SegmentNumber,
+  type SegmentWrite,
   type WalFiles,
   type WalLimits,
 } from './wal-files.js';
-import { WriterThread } from './writer-thread.js';
 
 const KIB = 1024;
 const MIB = 1024 * KIB;
@@ -25,6 +26,9 @@ export const DISK_WAL_LIMITS: WalLimits = {
   segmentBytes: 16 * MIB,
   segmentSlots: 8192,
   preallocateBytes: 256 * KIB,
+  spareSegments: 8,
+  blockBytes: 4 * KIB,
+  directBytesMin: 32 * KIB,
   checkpointBytes: 8 * MIB,
   checkpointWrites: 512,
 };
@@ -35,16 +39,18 @@ export const segmentFileName = (segment: SegmentNumber): string => `${String(seg
 export class DiskWalFiles implements WalFiles {
   readonly limits = DISK_WAL_LIMITS;
   readonly retryDelaysMs = RETRY_DELAYS_MS;
-  private writer: { readonly segment: SegmentNumber; readonly fd: number } | null = null;
-  /** Undefined until the first write. */
-  private thread: WriterThread | null | undefined;
+  private readonly writer: SegmentWriter;
+  /** The segment that the writer has open. */
+  private written: SegmentNumber | null = null;
 
   /** With `hasOwnThread`, writes do not use the thread pool. That takes about 10 MiB of memory. */
   constructor(
     private readonly directory: string,
-    private readonly hasOwnThread = false,
-    private readonly durability: Durability = DURABILITY,
-  ) {}
+    hasOwnThread = false,
+    durability: Durability = DURABILITY,
+  ) {
+    this.writer = new SegmentWriter(hasOwnThread, durability);
+  }
 
   list(): readonly SegmentNumber[] {
     return segmentsAmong(withReadRetries('the directory of the log', () => readdirSync(this.directory)));
@@ -92,25 +98,30 @@ export class DiskWalFiles implements WalFiles {
     complete(offset > 0 ? writing : writing.then(() => syncDirectoryAsync(this.directory)), done);
   }
 
-  /** Waits for the disk in another thread, so that a replica whose disk hangs can still report that and transfer leadership. */
-  write(segment: SegmentNumber, offset: number, chunks: readonly Uint8Array[], done: Done<void>): void {
-    const { isDsyncEnough, flush } = this.durability;
-    if (this.writer?.segment !== segment) {
-      this.closeWriter();
-      const flags = isDsyncEnough ? constants.O_WRONLY | constants.O_DSYNC : 'r+';
-      this.writer = { segment, fd: openSync(this.pathOf(segment), flags) };
-    }
-    const { fd } = this.writer;
-    const length = chunks.reduce((sum, chunk) => sum + chunk.length, 0);
-    const onWritten = (error: Error | null, written: number): void => {
-      if (error !== null || written < length) done(error ?? shortWrite(segment), undefined);
-      else if (isDsyncEnough) done(null, undefined);
-      else flush(fd, (failure) => done(failure, undefined));
+  recycle(from: SegmentNumber, to: SegmentNumber, header: Buffer, done: Done<number>): void {
+    const recycle = async (): Promise<number> => {
+      const { size } = await withHandle(this.pathOf(from), 'r+', async (file) => {
+        if ((await file.write(header, 0, header.length, 0)).bytesWritten < header.length)
+          throw shortWrite(from);
+        await syncFileData(file);
+        return file.stat();
+      }).catch((error: unknown) => Promise.reject(asReadError(from, error)));
+      await rename(this.pathOf(from), this.pathOf(to));
+      await syncDirectoryAsync(this.directory);
+      return size;
     };
-    if (this.thread === undefined)
-      this.thread = this.hasOwnThread && isDsyncEnough ? WriterThread.start() : null;
-    if (this.thread?.isReady === true) this.thread.write(fd, chunks, offset, onWritten);
-    else writev(fd, chunks, offset, onWritten);
+    complete(recycle(), done);
+  }
+
+  write({ segment, offset, chunks, isDirect }: SegmentWrite, done: Done<void>): void {
+    if (this.written !== segment) {
+      this.written = null;
+      this.writer.open(this.pathOf(segment));
+      this.written = segment;
+    }
+    this.writer.write(offset, chunks, isDirect, (error, isWhole) =>
+      done(error ?? (isWhole ? null : shortWrite(segment)), undefined),
+    );
   }
 
   clear(segment: SegmentNumber, ranges: readonly ByteRange[], done: Done<void>): void {
@@ -132,13 +143,20 @@ export class DiskWalFiles implements WalFiles {
     );
   }
 
+  remove(segments: readonly SegmentNumber[], done: Done<void>): void {
+    complete(this.removeFiles(segments), done);
+  }
+
   removeExcept(segments: ReadonlySet<SegmentNumber>, done: Done<void>): void {
-    const remove = async (): Promise<void> => {
-      for (const segment of segmentsAmong(await readdir(this.directory)))
-        if (!segments.has(segment)) await rm(this.pathOf(segment), { force: true, recursive: true });
-      await syncDirectoryAsync(this.directory);
-    };
-    complete(remove(), done);
+    const removing = readdir(this.directory).then((names) =>
+      this.removeFiles(segmentsAmong(names).filter((segment) => !segments.has(segment))),
+    );
+    complete(removing, done);
+  }
+
+  private async removeFiles(segments: readonly SegmentNumber[]): Promise<void> {
+    for (const segment of segments) await rm(this.pathOf(segment), { force: true, recursive: true });
+    await syncDirectoryAsync(this.directory);
   }
 
   readAheadFile(): Buffer | null {
@@ -157,15 +175,8 @@ export class DiskWalFiles implements WalFiles {
   }
 
   close(): void {
-    this.thread?.stop();
-    this.thread = undefined;
-    this.closeWriter();
-  }
-
-  private closeWriter(): void {
-    const { writer } = this;
-    this.writer = null;
-    if (writer !== null) closeSync(writer.fd);
+    this.written = null;
+    this.writer.close();
   }
 
   private pathOf(segment: SegmentNumber): string {

@@ -9,7 +9,7 @@ import { checkedEntryAt } from './segment-format.js';
 import { type ByteRange, MissingSegmentError, type WalFiles } from './wal-files.js';
 
 /** Entries that are no further apart than this share one read, of at most RUN_BYTES_MAX. */
-const GAP_BYTES_MAX = 4096;
+const GAP_BYTES_MAX = 8192;
 const RUN_BYTES_MAX = 4 * 1024 * 1024;
 
 /** Entries that follow each other in one segment. */

@@ -14,6 +14,7 @@ import {
   type ByteRange,
   MissingSegmentError,
   type SegmentNumber,
+  type SegmentWrite,
   type WalFiles,
   type WalLimits,
 } from './wal-files.js';
@@ -23,6 +24,9 @@ const LIMITS: WalLimits = {
   segmentBytes: 24 * SECTOR_BYTES,
   segmentSlots: 12,
   preallocateBytes: 8 * SECTOR_BYTES,
+  spareSegments: 2,
+  blockBytes: 2 * SECTOR_BYTES,
+  directBytesMin: SECTOR_BYTES,
   checkpointBytes: 16 * SECTOR_BYTES,
   checkpointWrites: 8,
 };
@@ -60,7 +64,7 @@ export class MemoryWalFiles implements WalFiles {
     readonly limits: WalLimits = LIMITS,
   ) {}
 
-  /** Of a write in flight, all bytes reach the disk, but those in one sector are garbled. */
+  /** Of a write in flight, all bytes reach the disk, but those in one sector are garbled, or keep their old contents. */
   crash(): void {
     if (this.inFlight === null) return;
     const { segment, offset, bytes } = this.inFlight;
@@ -70,7 +74,19 @@ export class MemoryWalFiles implements WalFiles {
     const start = Math.min(sector * SECTOR_BYTES + TORN_OFFSET, usedBytes - 1);
     const end = (sector + 1) * SECTOR_BYTES;
     const torn = Buffer.from(bytes.map((byte, i) => (i < start || i >= end ? byte : ~byte)));
-    this.medium.content()?.apply(this.sectorOps(segment, offset, torn));
+    const garbled = this.sectorOps(segment, offset, torn);
+    const isOld = ({ key }: Sector): boolean =>
+      this.medium
+        .content()
+        ?.peek(key)
+        ?.some((byte) => byte !== 0) === true;
+    // In a recycled segment, the last sector that a frame fills may instead keep the frames of the file's earlier use.
+    const lastFilled = garbled[Math.floor(((offset % SECTOR_BYTES) + usedBytes) / SECTOR_BYTES) - 1];
+    const keepsOld = lastFilled !== undefined && lastFilled !== garbled[0] && isOld(lastFilled);
+    const written = this.sectorOps(segment, offset, bytes);
+    this.medium
+      .content()
+      ?.apply(keepsOld ? written.filter(({ key }) => !key.equals(lastFilled.key)) : garbled);
   }
 
   list(): readonly SegmentNumber[] {
@@ -115,7 +131,22 @@ export class MemoryWalFiles implements WalFiles {
     this.store.batch([...deletions, ...this.sectorOps(segment, offset, padded)], done);
   }
 
-  write(segment: SegmentNumber, offset: number, chunks: readonly Uint8Array[], done: Done<void>): void {
+  recycle(from: SegmentNumber, to: SegmentNumber, header: Buffer, done: Done<number>): void {
+    if (!this.list().includes(from)) return this.store.defer(() => done(new MissingSegmentError(from), 0));
+    this.batch(
+      () => this.sectorOps(from, 0, header),
+      (error) => (error === null ? this.rename(from, to, done) : done(error, 0)),
+    );
+  }
+
+  rename(from: SegmentNumber, to: SegmentNumber, done: Done<number>): void {
+    const moved = this.sectorsOf(from).map(([key, value]) => ({ key: keyOf(to, offsetOf(key)), value }));
+    const size = Math.max(0, ...moved.map(({ key }) => offsetOf(key) + SECTOR_BYTES));
+    const deletions = this.deletions((segment) => segment === from || segment === to);
+    this.store.batch([...deletions, ...moved], (error) => done(error, size));
+  }
+
+  write({ segment, offset, chunks }: SegmentWrite, done: Done<void>): void {
     const bytes = Buffer.concat(chunks);
     this.inFlight = { segment, offset, bytes };
     this.batch(
@@ -143,6 +174,13 @@ export class MemoryWalFiles implements WalFiles {
           ?.keys()
           .filter((key) => segmentOf(key) === segment)
           .flatMap(cleared) ?? [],
+      done,
+    );
+  }
+
+  remove(segments: readonly SegmentNumber[], done: Done<void>): void {
+    this.store.batch(
+      this.deletions((segment) => segments.includes(segment)),
       done,
     );
   }

@@ -1,7 +1,7 @@
 /**
  * The format of a segment of the write-ahead log. No I/O. Numbers are big-endian.
  *
- *     segment    header | frame | frame | … | zeros
+ *     segment    header | frame | frame | … | zeros, or what a recycled file had before
  *     header     salt (8) | CRC-32 (4) | segment number (8)                              padded to a sector
  *     frame      salt (8) | CRC-32 (4) | write number (8) | entry count (4) | length of the changes (4)
  *                | length (4) and CRC-32 (4) of each entry | changes | entries
@@ -11,10 +11,10 @@
  * A frame is one write of the log. Its CRC covers everything before the entries, so each byte is checksummed once, and an
  * entry can be read and checked alone.
  *
- * Below cluster version 11, frames are padded to whole sectors. A sealed segment ends with an index (sealed-index.ts).
+ * There may be zeros between frames, to align them. A sealed segment ends with an index (sealed-index.ts).
  *
  * The salt is random, and different in each segment. So a reader can search for the frames that follow a damaged one: no
- * user's value, and no leftover of a deleted file, looks like a frame.
+ * user's value, and no leftover of a deleted or recycled file, looks like a frame.
  */
 import { ballotCodec, checksumOfValue, configurationsCodec, slotEntryCodec } from '@kvd/log-core';
 import type { SlotEntry, WriteNumber, Persist } from '@kvd/paxos';

@@ -14,6 +14,12 @@ export interface WalLimits {
   readonly segmentSlots: number;
   /** A small write that makes its segment grow also appends this many zeros, as room for the next ones. */
   readonly preallocateBytes: number;
+  /** At most this many unused segments are kept for recycling. */
+  readonly spareSegments: number;
+  /** A write to a recycled segment ends at a multiple of this, so that the operating system need not read the old block. */
+  readonly blockBytes: number;
+  /** A frame of this size also begins at such a multiple there, and bypasses the page cache. */
+  readonly directBytesMin: number;
   /** A checkpoint begins when the writes since the last one reach either of these, or half of `segmentSlots`. */
   readonly checkpointBytes: number;
   readonly checkpointWrites: number;
@@ -23,6 +29,14 @@ export interface WalLimits {
 export interface ByteRange {
   readonly start: number;
   readonly end: number;
+}
+
+export interface SegmentWrite {
+  readonly segment: SegmentNumber;
+  readonly offset: number;
+  readonly chunks: readonly Uint8Array[];
+  /** True if it overwrites whole blocks, and should bypass the page cache where the file system can. */
+  readonly isDirect: boolean;
 }
 
 /** Unlike an unreadable sector, this fails every read of the segment. */
@@ -47,10 +61,13 @@ export interface WalFiles {
   randomBytes(length: number): Buffer;
   /** Makes the file end with `bytes`, at `offset`. It is created if necessary. */
   writeEnd(segment: SegmentNumber, offset: number, bytes: Buffer, done: Done<void>): void;
+  /** Overwrites the beginning of a segment with `header`, syncs that, and only then renames the file. Completes with its size. */
+  recycle(from: SegmentNumber, to: SegmentNumber, header: Buffer, done: Done<number>): void;
   /** Only one may be in flight, and the chunks must not change meanwhile. */
-  write(segment: SegmentNumber, offset: number, chunks: readonly Uint8Array[], done: Done<void>): void;
+  write(write: SegmentWrite, done: Done<void>): void;
   /** Overwrites the ranges with zeros. The file keeps its size, and may be missing. */
   clear(segment: SegmentNumber, ranges: readonly ByteRange[], done: Done<void>): void;
+  remove(segments: readonly SegmentNumber[], done: Done<void>): void;
   removeExcept(segments: ReadonlySet<SegmentNumber>, done: Done<void>): void;
   /** The WAL of releases up to 0.7.0 (ahead-file.ts), or null. @throws StoreError damaged */
   readAheadFile(): Buffer | null;

@@ -1,6 +1,6 @@
 /**
  * The write-ahead log (WAL), which makes the writes of the Paxos log durable and stores its entries (WAL.md has the
- * design and the rules L1 to L19). Each write is one frame that is appended to a segment file. A *checkpoint* gives the log's
+ * design and the rules L1 to L23). Each write is one frame that is appended to a segment file. A *checkpoint* gives the log's
  * database all writes since the last one, with pointers in place of the entries. It runs in the background, and so
  * does the *sealing* of a full segment, which moves those pointers into the file.
  *
@@ -10,9 +10,9 @@
  */
 import type { Done } from '@kvd/log-core';
 import type { SlotEntry, WriteNumber, Persist, Slot } from '@kvd/paxos';
-import { type Coroutine, run, runInSerialQueue, wait } from '../coroutines.js';
+import { type Coroutine, failureOf, run, runInSerialQueue, wait } from '../coroutines.js';
 import { SerialQueue } from '../database/serial-queue.js';
-import { asStoreError, StoreError } from '../errors.js';
+import { asStoreError, isDamage, StoreError } from '../errors.js';
 import { isInGap } from '../log/gaps.js';
 import type { LogDatabase } from '../log/log-database.js';
 import {
@@ -22,29 +22,17 @@ import {
   type StoredEntry,
   type WalPosition,
 } from '../log/log-records.js';
+import { OpenSegment } from './open-segment.js';
 import { purgeSegment } from './purge.js';
 import { rewriteSegment, sealSegment } from './sealing.js';
-import { encodeFrame, encodeSegmentHeader, FIRST_FRAME_OFFSET, SALT_BYTES } from './segment-format.js';
+import { encodeSegmentHeader, FIRST_FRAME_OFFSET, SALT_BYTES } from './segment-format.js';
 import { SegmentTable } from './segment-table.js';
+import { SpareSegments } from './spare-segments.js';
 import type { SegmentNumber, WalFiles } from './wal-files.js';
 import { WalTail } from './wal-tail.js';
 
 /** Writes wait when this many checkpoints are overdue. That limits the work of a replay. */
 const OVERDUE_CHECKPOINTS_MAX = 8;
-/** A frame that is larger than this fraction of the preallocation gains too little from it to be written twice. */
-const PREALLOCATED_FRACTION_MAX = 1 / 8;
-/** The preallocation doubles from this size on, so that a replica that restarts often leaves only small segments. */
-const FIRST_PREALLOCATION_BYTES = 4096;
-
-/** A segment that this process has created. `offset` is where the next frame goes. */
-interface OpenSegment extends WalPosition {
-  readonly salt: Buffer;
-  offset: number;
-  fileBytes: number;
-  entries: number;
-  /** The lowest slot that it has. */
-  firstSlot: Slot;
-}
 
 export class WriteAheadLog {
   lastWrite: WriteNumber;
@@ -60,8 +48,9 @@ export class WriteAheadLog {
   /** Null until the first write. */
   active: OpenSegment | null = null;
   /** The next segment, once the database lists it. */
-  private spare: OpenSegment | null = null;
+  private next: OpenSegment | null = null;
   readonly segments: SegmentTable;
+  readonly spares: SpareSegments;
   /** Checkpoints, and everything else that changes the database or the set of files. */
   private readonly queue = new SerialQueue();
   private isCheckpointQueued = false;
@@ -70,6 +59,9 @@ export class WriteAheadLog {
   private retired: SegmentNumber | null = null;
   private historyThrough: Slot = 0;
   private isStopped = false;
+  private isAppending = false;
+  /** Set while a purge needs the active segment for itself. It is called when the frame in flight has been written. */
+  private onAppended: (() => void) | null = null;
 
   constructor(
     readonly database: LogDatabase,
@@ -77,6 +69,7 @@ export class WriteAheadLog {
   ) {
     this.lastWrite = database.lastWrite;
     this.segments = new SegmentTable(database.head.wal);
+    this.spares = new SpareSegments(files.limits.spareSegments);
   }
 
   /** Looks up the entries that the database may not have yet. A later checkpoint does not affect the result. (L1) */
@@ -89,7 +82,8 @@ export class WriteAheadLog {
   write(batch: Persist, done: Done<void>): void {
     if (this.active === null) this.enqueue(this.begin(batch), done);
     else if (batch.gaps !== undefined) this.enqueue(this.writeWithGaps(batch, this.active), done);
-    else if (this.isTailAbove(OVERDUE_CHECKPOINTS_MAX)) this.whenIdle(() => this.append(batch, done));
+    else if (this.onAppended !== null || this.isTailAbove(OVERDUE_CHECKPOINTS_MAX))
+      this.whenIdle(() => this.append(batch, done));
     else this.append(batch, done);
   }
 
@@ -114,6 +108,7 @@ export class WriteAheadLog {
 
   /** Ends the active segment if it may have this slot. If its file is gone, the frames that follow would be lost with it. */
   onDamage(slot: Slot): void {
+    this.spares.excludeBefore(this.unusedNumber);
     if (this.active === null || slot < this.active.firstSlot) return;
     this.retired = this.active.segment;
     this.queueCheckpoint();
@@ -122,6 +117,12 @@ export class WriteAheadLog {
   /** Removes the bytes of truncated and overwritten entries from the segments, and their pointers from the database. */
   purge(done: Done<void>): void {
     run(this.database.store, this.purgeInSteps(), done);
+  }
+
+  /** While this is off, there are no spare segments. (L23) */
+  setRecycling(isEnabled: boolean): void {
+    this.spares.isEnabled = isEnabled;
+    if (!isEnabled) this.deleteSpares(() => undefined);
   }
 
   /** No write may follow. After a failure, the next start replays the segment as usual. */
@@ -133,7 +134,20 @@ export class WriteAheadLog {
   stop(done: () => void): void {
     this.whenIdle(() => {
       this.isStopped = true;
-      done();
+    });
+    this.deleteSpares(done);
+  }
+
+  /** This also works after a failure, when the disk may be full. What it cannot delete is left to the next start. */
+  private deleteSpares(done: () => void): void {
+    this.queue.run((release) => {
+      const spares = this.spares.takeAll();
+      const finish = (): void => {
+        done();
+        release();
+      };
+      if (spares.length === 0) finish();
+      else this.files.remove(spares, finish);
     });
   }
 
@@ -152,6 +166,9 @@ export class WriteAheadLog {
    */
   private *begin(batch: Persist): Coroutine {
     try {
+      // After a crash, these are the spares of the last process. The disk may have no other space.
+      const { leftoverFiles } = this;
+      if (leftoverFiles.length > 0) yield* failureOf((done) => this.files.remove(leftoverFiles, done));
       const first = yield* this.createSegment();
       yield* this.commit({ ...batch, ...this.saltsOf(first) }, this.lastWrite + 1, first);
       this.lastWrite += 1;
@@ -196,37 +213,29 @@ export class WriteAheadLog {
   }
 
   private append(batch: Persist, done: Done<void>): void {
-    const { files } = this;
-    const { preallocateBytes } = files.limits;
     try {
       if (this.failure !== null) throw this.failure;
-      if (this.spare !== null && this.fullnessOf(this.active as OpenSegment) >= 1) {
-        this.active = this.spare;
-        this.spare = null;
+      if (this.next !== null && this.fullnessOf(this.active as OpenSegment) >= 1) {
+        this.active = this.next;
+        this.next = null;
       }
       const active = this.active as OpenSegment;
-      const frame = encodeFrame(this.lastWrite + 1, batch, active, active.salt, !this.maySeal);
-      // When a file grows, its sync also has to write the new size, which doubles the time of a small write.
-      const preallocates =
-        active.offset + frame.length > active.fileBytes &&
-        frame.length <= preallocateBytes * PREALLOCATED_FRACTION_MAX;
-      const zeroBytes = preallocates
-        ? Math.min(preallocateBytes, Math.max(FIRST_PREALLOCATION_BYTES, active.offset))
-        : 0;
-      const chunks = preallocates ? [...frame.chunks, new Uint8Array(zeroBytes)] : frame.chunks;
-      files.write(active.segment, active.offset, chunks, (error) => {
+      const write = active.nextWrite(this.lastWrite + 1, batch, !this.maySeal);
+      this.files.write(write, (error) => {
+        this.isAppending = false;
         // A checkpoint may have failed meanwhile.
-        if (error !== null || this.failure !== null) return done(this.fail(error), undefined);
-        active.fileBytes = Math.max(active.fileBytes, active.offset + frame.length + zeroBytes);
-        active.offset += frame.length;
-        active.entries += frame.pointers.length;
-        for (const { slot } of frame.pointers) active.firstSlot = Math.min(active.firstSlot, slot);
-        this.lastWrite += 1;
-        this.segments.add(active.segment, frame.pointers);
-        this.tail.add(batch, frame.pointers, frame.length);
-        done(null, undefined);
-        if (this.isCheckpointDue(batch, active.segment)) this.queueCheckpoint();
+        const failure = error === null ? this.failure : this.fail(error);
+        if (failure === null) {
+          this.lastWrite += 1;
+          this.segments.add(active.segment, write.pointers);
+          this.tail.add(batch, write.pointers, write.nextOffset - active.offset);
+          active.onWritten(write);
+        }
+        this.onAppended?.();
+        done(failure, undefined);
+        if (failure === null && this.isCheckpointDue(batch, active.segment)) this.queueCheckpoint();
       });
+      this.isAppending = true;
     } catch (error) {
       this.database.store.defer(() => done(this.fail(error), undefined));
     }
@@ -278,12 +287,12 @@ export class WriteAheadLog {
   private *checkpoint(): Coroutine {
     this.isCheckpointQueued = false;
     if (this.active === null) return yield* this.recordHistoryBeforeFirstWrite();
-    const needsSpare = this.spare === null && this.fullnessOf(this.active) >= 1 / 2;
-    if (this.tail.writes === 0 && !this.hasUnrecordedHistory && !needsSpare) return;
+    const needsNext = this.next === null && this.fullnessOf(this.active) >= 1 / 2;
+    if (this.tail.writes === 0 && !this.hasUnrecordedHistory && !needsNext) return;
     try {
       // The writes that complete while the segment is created are part of this checkpoint, and need no other.
       this.isCheckpointQueued = true;
-      const spare = needsSpare ? yield* this.createSegment() : null;
+      const next = needsNext ? yield* this.createSegment() : null;
       const { tail, active } = this;
       this.isCheckpointQueued = false;
       this.checkpointed = tail;
@@ -291,11 +300,11 @@ export class WriteAheadLog {
       // A replay reads only the frames after this checkpoint, so it needs no byte of history. (L9)
       const history = this.maySeal && {
         historyThrough: this.historyThrough,
-        ...this.saltsOf(active, this.spare ?? spare),
+        ...this.saltsOf(active, this.next ?? next),
       };
       yield* this.commit({ ...tail.toUpdate(), ...history }, this.lastWrite, active);
       this.checkpointed = null;
-      this.spare ??= spare;
+      this.next ??= next;
     } catch (error) {
       throw this.fail(error);
     }
@@ -313,7 +322,7 @@ export class WriteAheadLog {
       : {};
   }
 
-  /** Writes a checkpoint, and has the files deleted that it no longer lists. */
+  /** Writes a checkpoint, and has the files recycled or deleted that it no longer lists. */
   *commit(update: DatabaseUpdate, lastWrite: WriteNumber, { segment, offset }: WalPosition): Coroutine {
     const { database, segments } = this;
     const { head, sealed } = database;
@@ -322,15 +331,18 @@ export class WriteAheadLog {
       segment,
       Math.max(recordsAfter(head), truncatedThrough, update.sealed?.lastSlot ?? 0),
     );
-    const freesFiles =
-      obsolete.some((each) => each !== update.sealed?.segment) ||
-      sealed.through(truncatedThrough).length > 0 ||
-      (update.sealed !== undefined && update.sealed.lastSlot <= head.sealedThrough);
+    const freed = [...sealed.through(truncatedThrough).map((each) => each.segment), ...obsolete].filter(
+      (each) => each !== update.sealed?.segment,
+    );
+    const replacesFile = update.sealed !== undefined && update.sealed.lastSlot <= head.sealedThrough;
     segments.drop(obsolete);
     const checkpoint = { lastWrite, segment, offset, segments: segments.toRecord() };
     yield* wait((done) => database.write(update, checkpoint, done));
+    // A replay looks for frames in any file from the checkpoint's on, which a repair may have written.
+    const recycled = freed.filter((each) => each < segment && this.spares.offer(each));
     // A failure does no harm, and the next deletion tries again.
-    if (freesFiles) this.enqueue(this.removeUnlistedFiles(), () => undefined);
+    if (replacesFile || recycled.length < freed.length)
+      this.enqueue(this.removeUnlistedFiles(), () => undefined);
   }
 
   /** Changes the database, and leaves the checkpoint where it is. */
@@ -404,6 +416,13 @@ export class WriteAheadLog {
     return new Set([...this.database.sealed.all.map(({ segment }) => segment), ...this.segments.numbers]);
   }
 
+  private get leftoverFiles(): SegmentNumber[] {
+    const { listedNumbers, database } = this;
+    return this.files
+      .list()
+      .filter((each) => each < (database.head.wal?.segment ?? 0) && !listedNumbers.has(each));
+  }
+
   private get unusedNumber(): SegmentNumber {
     const { database, segments } = this;
     // After a close, the checkpoint names a segment that does not exist yet. Files before it may still have old frames.
@@ -415,30 +434,77 @@ export class WriteAheadLog {
     const { files, segments } = this;
     const segment = this.unusedNumber;
     const salt = files.randomBytes(SALT_BYTES);
-    yield* wait((done) => files.writeEnd(segment, 0, encodeSegmentHeader(segment, salt), done));
+    const header = encodeSegmentHeader(segment, salt);
+    const recycledBytes = yield* this.recycleSpare(segment, header);
+    if (recycledBytes === 0) yield* wait((done) => files.writeEnd(segment, 0, header, done));
     segments.add(segment);
-    return {
-      segment,
-      salt,
-      offset: FIRST_FRAME_OFFSET,
-      fileBytes: FIRST_FRAME_OFFSET,
-      entries: 0,
-      firstSlot: Number.POSITIVE_INFINITY,
-    };
+    return new OpenSegment(segment, salt, files.limits, recycledBytes);
   }
 
-  /** Rule: a segment is deleted only after a checkpoint that does not list it. (L6) */
+  /**
+   * Returns the size of the file, or 0 if there was no spare to recycle.
+   *
+   * Rule: a spare gets its new header, and loses its first frame, before it gets its new name. (L20)
+   * Why safe: a replay or a salvage takes the salt from one of these two, so it never finds an old frame under the new name.
+   */
+  *recycleSpare(segment: SegmentNumber, header: Buffer): Coroutine<number> {
+    const { files } = this;
+    const spare = this.spares.take();
+    if (spare === undefined) return 0;
+    try {
+      const firstBlock = Buffer.concat([header], files.limits.blockBytes);
+      return yield* wait<number>((done) => files.recycle(spare, segment, firstBlock, done));
+    } catch (error) {
+      if (isDamage(error)) return 0;
+      throw error;
+    }
+  }
+
+  /** Rule: a segment is deleted or recycled only after a checkpoint that does not list it. (L6) */
   private *removeUnlistedFiles(): Coroutine {
-    yield* wait((done) => this.files.removeExcept(this.listedNumbers, done));
+    const kept = new Set([...this.listedNumbers, ...this.spares.numbers]);
+    yield* wait((done) => this.files.removeExcept(kept, done));
   }
 
   /** Checkpoints can run between the steps, so a long purge delays no write. */
   private *purgeInSteps(): Coroutine {
-    yield* wait((done) => this.enqueue(this.checkpoint(), done));
+    const segments = yield* wait<ReadonlySet<SegmentNumber>>((done) => this.enqueue(this.beginPurge(), done));
     // A repair or a sealing may meanwhile copy entries into a new file, but only those that are in use.
-    for (const segment of this.listedNumbers)
-      yield* wait((done) => this.enqueue(this.purgeStep(segment), done));
+    for (const segment of segments) yield* wait((done) => this.enqueue(this.purgeStep(segment), done));
     yield* wait((done) => this.enqueue(this.removeUnlistedFiles(), done));
+  }
+
+  /**
+   * Returns the segments to purge.
+   *
+   * Rule: a purge gives up the spares, recycles no file that exists when it begins, and truncates the open segments that were recycled. (L22)
+   * Why safe: what is left of a file's earlier use then lies before the checkpoint, where it is cleared like all unused bytes. (L7)
+   */
+  private *beginPurge(): Coroutine<ReadonlySet<SegmentNumber>> {
+    this.spares.excludeBefore(this.unusedNumber);
+    yield* this.truncateOpenSegments();
+    yield* this.checkpoint();
+    return this.listedNumbers;
+  }
+
+  /** No frame is written meanwhile. */
+  *truncateOpenSegments(): Coroutine {
+    if (this.active?.hasOldBytes !== true && this.next?.hasOldBytes !== true) return;
+    try {
+      yield* wait((done) => {
+        this.onAppended = () => done(null, undefined);
+        if (!this.isAppending) this.onAppended();
+      });
+      for (const open of [this.active, this.next]) {
+        if (open?.hasOldBytes !== true) continue;
+        yield* wait((done) => this.files.writeEnd(open.segment, open.offset, Buffer.alloc(0), done));
+        open.onTruncated();
+      }
+    } catch (error) {
+      throw this.fail(error);
+    } finally {
+      this.onAppended = null;
+    }
   }
 
   private *purgeStep(segment: SegmentNumber): Coroutine {

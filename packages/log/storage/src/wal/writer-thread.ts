@@ -14,13 +14,6 @@ const OFFSET_LOW = 4;
 const FIELDS = 5;
 const OFFSET_BASE = 2 ** 30;
 /**
- * The size of the one shared buffer, of which only the pages in use take memory. Larger writes are made in parts. It is
- * never replaced, because the thread allocates too little ever to collect an old one.
- */
-const BUFFER_BYTES = 4 * 1024 * 1024;
-/** set() copies into shared memory word by word. For longer chunks, the call of fill() is worth its cost. */
-const SHORT_CHUNK_BYTES_MAX = 256;
-/**
  * Node.js delivers up to 1,000 messages in a row. If each began the next write, timers and other I/O would starve on a fast
  * disk. So one write in this many ends in a later turn of the event loop.
  */
@@ -43,28 +36,27 @@ for (let count = 0; ; count = (count + 1) | 0) {
 
 /** An Error would lose its `errno` on the way between threads. */
 type SystemError = Pick<NodeJS.ErrnoException, 'message' | 'code' | 'errno'>;
-type Written = (error: Error | null, bytesWritten: number) => void;
+export type Written = (error: Error | null, bytesWritten: number) => void;
 
 export class WriterThread {
   /** False while the thread starts, and for good if it cannot run. */
   isReady = false;
   private readonly fields = new Int32Array(new SharedArrayBuffer(FIELDS * Int32Array.BYTES_PER_ELEMENT));
   private readonly worker: Worker;
-  private readonly buffer = Buffer.from(new SharedArrayBuffer(BUFFER_BYTES));
   private done: Written | null = null;
 
-  /** Returns null if this process may not start threads. */
-  static start(): WriterThread | null {
+  /** Returns null if this process may not start threads. `bytes` is the shared memory from which the thread writes. */
+  static start(bytes: Buffer): WriterThread | null {
     try {
-      return new WriterThread();
+      return new WriterThread(bytes);
     } catch {
       return null;
     }
   }
 
-  private constructor() {
+  private constructor(bytes: Buffer) {
     // The application's flags and preloaded modules are not meant for this thread.
-    const workerData = { fields: this.fields, bytes: this.buffer };
+    const workerData = { fields: this.fields, bytes };
     this.worker = new Worker(PROGRAM, { eval: true, workerData, execArgv: [], env: {} });
     this.worker.on('message', (result: number | SystemError | null) => {
       if (result === null) this.isReady = true;
@@ -79,38 +71,13 @@ export class WriterThread {
     this.worker.unref();
   }
 
-  /** Like `fs.writev()`. Only one may be in flight. */
-  write(fd: number, chunks: readonly Uint8Array[], offset: number, done: Written): void {
-    let length = 0;
-    for (const [index, chunk] of chunks.entries()) {
-      if (length + chunk.length <= BUFFER_BYTES) {
-        length = this.copyIn(chunk, length);
-        continue;
-      }
-      const rest = [chunk.subarray(BUFFER_BYTES - length), ...chunks.slice(index + 1)];
-      this.copyIn(chunk.subarray(0, BUFFER_BYTES - length), length);
-      return this.request(fd, BUFFER_BYTES, offset, (error, written) => {
-        if (error !== null || written < BUFFER_BYTES) return done(error, written);
-        this.write(fd, rest, offset + written, (failure, more) => done(failure, written + more));
-      });
-    }
-    this.request(fd, length, offset, done);
-  }
-
   /** No write may be in flight. */
   stop(): void {
     void this.worker.terminate();
   }
 
-  /** Returns where the chunk ends in the shared buffer. */
-  private copyIn(chunk: Uint8Array, start: number): number {
-    const end = start + chunk.length;
-    if (chunk.length <= SHORT_CHUNK_BYTES_MAX) this.buffer.set(chunk, start);
-    else this.buffer.fill(chunk, start, end);
-    return end;
-  }
-
-  private request(fd: number, length: number, offset: number, done: Written): void {
+  /** Writes the first `length` bytes of the shared memory. Only one write may be in flight. */
+  write(fd: number, length: number, offset: number, done: Written): void {
     const { fields } = this;
     this.done = done;
     fields[FD] = fd;

@@ -1,17 +1,15 @@
 /** The write-ahead log on a simulated disk that completes its operations in any order, fails, and loses power. */
 import { isDeepStrictEqual } from 'node:util';
 import { test } from 'tap';
-import { MemoryDisk, type OpenedDirectory, openMemoryDirectory } from '@kvd/data-directory';
+import { MemoryDisk, openMemoryDirectory } from '@kvd/data-directory';
 import { versionOf } from '@kvd/protocol';
 import { seededRandom, testSeeds } from '../../../../../test/support/random.js';
 import { ALL_KEYS } from '../../src/database/ordered-store.js';
 import { StoreError } from '../../src/errors.js';
-import { call, entry, INCARNATION, persist } from '../../../../store/state/test/helpers.js';
+import { call, entry, persist } from '../../../../store/state/test/helpers.js';
 import type { ScannedPage } from '@kvd/log-core';
 import type { Persist } from '@kvd/paxos';
-import { contents, initialMembers, read, readAll, REQUEST, write } from './helpers.js';
-
-const OPTIONS = { ...REQUEST, newIncarnation: () => INCARNATION };
+import { contents, inAnyOrder, initialMembers, OPTIONS, read, readAll, write } from './helpers.js';
 
 test('once the database has run out of disk space, no write is accepted until space is available', async (t) => {
   const disk = new MemoryDisk();
@@ -58,31 +56,6 @@ test('a checkpoint that hangs delays no write, until the replay would become too
   for (const resume of held) resume();
   await writing;
 });
-
-/** Completes the operations of the disk in any order. */
-function inAnyOrder(disk: MemoryDisk, below: (n: number) => number) {
-  const tasks: (() => void)[] = [];
-  /** Returns false if `work` is unfinished after `steps`. */
-  const runUntil = async (work: Promise<unknown>, steps = Number.POSITIVE_INFINITY): Promise<boolean> => {
-    let isDone = false;
-    const watched = work.finally(() => (isDone = true));
-    watched.catch(() => undefined);
-    for (let step = 0; step < steps; step += 1) {
-      await new Promise(setImmediate);
-      if (isDone) return watched.then(() => true);
-      tasks.splice(below(tasks.length), 1)[0]?.();
-    }
-    return false;
-  };
-  const finish = async <T>(work: Promise<T>): Promise<T> => runUntil(work).then(() => work);
-  const open = (): Promise<OpenedDirectory> =>
-    finish(openMemoryDirectory(disk, OPTIONS, (task) => tasks.push(task)));
-  const crash = (): void => {
-    disk.crash();
-    tasks.length = 0;
-  };
-  return { runUntil, finish, open, crash };
-}
 
 test('what was acknowledged can be read, and what was purged is gone, wherever the power fails', async (t) => {
   const seeds = testSeeds(20);

@@ -1,11 +1,26 @@
 /** Writes and reads the log of an open data directory. */
 import { readFileSync, writeFileSync } from 'node:fs';
-import { type OpenedDirectory, openDirectory } from '@kvd/data-directory';
+import {
+  type MemoryDisk,
+  type OpenedDirectory,
+  openDirectory,
+  openMemoryDirectory,
+} from '@kvd/data-directory';
 import type { SlotEntry, Persist } from '@kvd/paxos';
 import { versionOf } from '@kvd/protocol';
-import { BALLOT, batch, call, entry, persist, put, text } from '../../../../store/state/test/helpers.js';
+import {
+  BALLOT,
+  batch,
+  call,
+  entry,
+  INCARNATION,
+  persist,
+  put,
+  text,
+} from '../../../../store/state/test/helpers.js';
 
 export const REQUEST = { replicaId: 1, initialCluster: '1=127.0.0.1:1', reserve: false };
+export const OPTIONS = { ...REQUEST, newIncarnation: () => INCARNATION };
 export const CLUSTER = 'cd'.repeat(16);
 
 export const write = ({ log }: OpenedDirectory, update: Persist): Promise<number> =>
@@ -51,4 +66,29 @@ export async function start(path: string): Promise<{ slots: number[]; setAside: 
     slots: opened.log.recovered.accepted.map(({ slot }) => slot),
     setAside: opened.repairNotices.join(),
   };
+}
+
+/** Completes the operations of the disk in any order. */
+export function inAnyOrder(disk: MemoryDisk, below: (n: number) => number) {
+  const tasks: (() => void)[] = [];
+  /** Returns false if `work` is unfinished after `steps`. */
+  const runUntil = async (work: Promise<unknown>, steps = Number.POSITIVE_INFINITY): Promise<boolean> => {
+    let isDone = false;
+    const watched = work.finally(() => (isDone = true));
+    watched.catch(() => undefined);
+    for (let step = 0; step < steps; step += 1) {
+      await new Promise(setImmediate);
+      if (isDone) return watched.then(() => true);
+      tasks.splice(below(tasks.length), 1)[0]?.();
+    }
+    return false;
+  };
+  const finish = async <T>(work: Promise<T>): Promise<T> => runUntil(work).then(() => work);
+  const open = (): Promise<OpenedDirectory> =>
+    finish(openMemoryDirectory(disk, OPTIONS, (task) => tasks.push(task)));
+  const crash = (): void => {
+    disk.crash();
+    tasks.length = 0;
+  };
+  return { runUntil, finish, open, crash };
 }

@@ -74,6 +74,7 @@ function used(owner: Test): string {
 test('sealed slots have no records, are read like the others, and go with their segment', async (t) => {
   const path = used(t);
   const opened = await openDirectory(path, REQUEST);
+  opened.log.setRecycling(false);
   t.ok(opened.log.wal.database.slotCount <= 40);
   t.ok(opened.log.wal.database.head.sealedThrough > HISTORY_THROUGH + 10, 'some votes are sealed too');
   t.same(await readTexts(opened), textsOf(2, LAST_SLOT));

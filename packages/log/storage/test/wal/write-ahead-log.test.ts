@@ -160,6 +160,7 @@ test('each entry is stored once, and a truncation deletes whole segments', async
   verifyInProcess(t);
   const path = scratch(t);
   const opened = await openDirectory(path, REQUEST);
+  opened.log.setRecycling(false);
   await write(opened, initialMembers(opened));
   const valueOf = (slot: number): string => String(slot).padEnd(MIB, '.');
   for (let slot = 2; slot <= 60; slot += 1) {
