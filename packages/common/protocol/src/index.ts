@@ -14,7 +14,7 @@ export * from './cluster-version.js';
 export * from './capacity-reserve.js';
 export * from './fifo.js';
 export * from './msgpack/codec.js';
-export { HEADROOM_BYTES, payloadOf, TAILROOM_BYTES } from './msgpack/headroom.js';
+export { BufferPool, isPooled, release, retain } from './msgpack/buffer-pool.js';
 export { identifier } from './msgpack/identifier-codec.js';
 export { MsgpackReader, type ReaderPurpose } from './msgpack/msgpack-reader.js';
 export { MsgpackWriter } from './msgpack/msgpack-writer.js';

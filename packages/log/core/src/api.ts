@@ -15,7 +15,7 @@ import type {
   ReplicaId,
   Slot,
 } from '@kvd/paxos';
-import type { SiteLayout } from '@kvd/protocol';
+import type { BufferPool, SiteLayout } from '@kvd/protocol';
 import type { ApplyFailure } from './state/apply-failure.js';
 import type {
   LogStore,
@@ -113,6 +113,13 @@ export interface LogPorts {
   /** If absent, the scrubber begins anew at each start. */
   readonly scrubPosition?: ScrubPosition;
   readonly transport: Transport;
+  /**
+   * The pool for batches and large messages (BUFFERS.md). If it is given, the service must copy or retain what it keeps of a
+   * slot that it has applied. If absent, no memory is reused.
+   */
+  readonly buffers?: BufferPool;
+  /** Called with the size of buffers that could not be reused, and are left to the garbage collector. */
+  readonly onGarbage?: (bytes: number) => void;
   readonly trace: Trace;
   /** Records the replica's protocol steps for live tracing. If absent, they are never recorded. */
   readonly recorder?: Recorder;

@@ -20,6 +20,7 @@ import { DiskProber } from './log/disk-prober.js';
 import { HistoryRepairer } from './log/history-repairer.js';
 import { LogDriver } from './log/log-driver.js';
 import { Scrubber } from './log/scrubber.js';
+import { LogBuffers } from './log-buffers.js';
 import { MainLoop } from './loop.js';
 import { ClusterVersionManager } from './membership/cluster-version-manager.js';
 import { MembershipManager } from './membership/membership.js';
@@ -100,10 +101,12 @@ function createContext(owner: ComponentOwner, built: Built): ReplicaContext {
       built().loop.onPersisted(writeNumber, deferredMessages, persist),
     onLogFailure: (error) => built().loop.onLogFailure(error),
   });
+  const buffers = new LogBuffers(ports);
   const traffic = new PeerTraffic(
     service.codec,
     logDriver,
     ports.transport,
+    buffers,
     () => ({ ballot: node.leadingBallot ?? ZERO_BALLOT, appliedThrough: ports.state.appliedThrough }),
     (peer, type) => node.mayDelay(peer, type),
   );
@@ -111,6 +114,7 @@ function createContext(owner: ComponentOwner, built: Built): ReplicaContext {
     ...base,
     node,
     logDriver,
+    buffers,
     traffic,
     tracer: new Tracer(ports.trace, identity.replicaId),
     steps: new StepTracer(identity.replicaId, ports.recorder),

@@ -48,6 +48,7 @@ export interface MainLoopDependencies
     | 'term'
     | 'logDriver'
     | 'traffic'
+    | 'buffers'
     | 'killedRoles'
     | 'isStopped'
     | 'membership'
@@ -73,7 +74,7 @@ export class MainLoop {
 
   /** A pass proposes, persists and sends, applies, serves reads, and then lets the service queue more. */
   private run(policy: ApplyPolicy): void {
-    const { requests, node, stateManager, notifier, service, term } = this.deps;
+    const { requests, node, stateManager, notifier, service, term, buffers, ports, logDriver } = this.deps;
     do {
       term.update();
       requests.submit();
@@ -88,6 +89,7 @@ export class MainLoop {
       notifier.check();
       this.notifyChosen();
     } while (node.hasReady || requests.hasWork);
+    buffers.releaseThrough(Math.min(ports.state.appliedThrough, logDriver.chosenThrough, node.chosenThrough));
   }
 
   /**
@@ -113,13 +115,15 @@ export class MainLoop {
 
   /** Executes the core's effects. */
   private execute(ready: Ready): void {
-    const { steps, node, traffic, membership, logDriver, stateManager, catchUp, requests } = this.deps;
+    const { steps, node, traffic, membership, logDriver, stateManager, catchUp, requests, ports } = this.deps;
     steps.onReady(ready, node.isLeading);
     // The callback tells the core of a `fetch` (a request for missing log entries) that could not be sent.
     traffic.transmit(ready.send, (peer, type) => {
       if (type === 'fetch') node.step({ type: 'unsent', peer });
     });
     if (ready.send.some(({ message }) => message.type === 'heartbeat')) membership.onHeartbeat();
+    // The path through the followers is longer than that through the leader's own disk, so it begins first.
+    if (ready.persist && node.isLeading) ports.transport.flush?.();
     if (ready.persist) logDriver.write(ready.persist, ready.sendAfterPersist);
     else traffic.transmit(ready.sendAfterPersist);
     stateManager.applier.push(ready.chosen);
@@ -144,7 +148,8 @@ export class MainLoop {
 
   /** The state manager has applied a slot. */
   onApplied(entry: ChosenEntry, results: readonly unknown[]): void {
-    const { service, requests, notifier, membership } = this.deps;
+    const { service, requests, notifier, membership, buffers } = this.deps;
+    buffers.onApplied(entry.value);
     service.onApplied(entry);
     requests.onApplied(entry, results);
     if (entry.value.type === 'configuration') notifier.checkConfiguration();

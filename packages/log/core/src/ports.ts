@@ -226,7 +226,8 @@ export interface PeerAddresses {
 export interface Transport {
   /**
    * Sends one or more encoded peer messages (peer-codec). Returns false if they were definitely not sent, because there
-   * is no connection or too much is queued. True does not mean that they arrive.
+   * is no connection or too much is queued. True does not mean that they arrive. If `bytes` are pooled, the
+   * transport retains them until it has written them, or copies them (BUFFERS.md).
    */
   send(to: ReplicaId, bytes: Uint8Array): boolean;
   /**

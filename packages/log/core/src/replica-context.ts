@@ -10,6 +10,7 @@ import type { Identity, PaxosNode } from '@kvd/paxos';
 import type { PaxosRole, LogOptions, LogPorts } from './api.js';
 import type { ClusterClock } from './leadership/cluster-clock.js';
 import type { Term } from './leadership/term.js';
+import type { LogBuffers } from './log-buffers.js';
 import type { LogDriver } from './log/log-driver.js';
 import type { ClusterVersionManager } from './membership/cluster-version-manager.js';
 import type { Neighbors } from './peers/neighbors.js';
@@ -30,6 +31,7 @@ export interface ReplicaContext {
   /** The Paxos core. */
   readonly node: PaxosNode;
   readonly logDriver: LogDriver;
+  readonly buffers: LogBuffers;
   /** The connected peers. */
   readonly neighbors: Neighbors;
   readonly versions: ClusterVersionManager;

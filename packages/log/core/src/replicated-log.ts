@@ -156,7 +156,8 @@ export class ReplicatedLog implements LogApi, TransportHandler {
 
   onPeerFrame(from: Identity, bytes: Uint8Array): number {
     if (this.stopped) return 0;
-    const { service, inbox, loop } = this.internals;
+    const { service, inbox, loop, buffers } = this.internals;
+    buffers.onReceived(bytes);
     let messages = 0;
     let hasOnlyAccepts = true;
     service.codec.decodeFrame(bytes, ({ writeNumber, message }) => {

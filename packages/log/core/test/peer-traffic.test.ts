@@ -3,6 +3,7 @@ import type { Message } from '@kvd/paxos';
 import { requestBytesHint, requestCodec, responseBytesHint, responseCodec } from '@kvd/store-protocol';
 import type { LogRequest, LogResponse } from '@kvd/protocol';
 import type { LogDriver } from '../src/log/log-driver.js';
+import { LogBuffers } from '../src/log-buffers.js';
 import { PeerTraffic } from '../src/peers/peer-traffic.js';
 import type { Transport } from '../src/ports.js';
 import { PeerCodec } from '../src/wire/peer-codec.js';
@@ -48,6 +49,7 @@ function startTraffic(isLate: boolean) {
       codec,
       driver,
       transport as Transport,
+      new LogBuffers({}),
       () => ({ ballot: { counter: 0, replicaId: 0, incarnation: '' }, appliedThrough: 0 }),
       () => false,
     ),

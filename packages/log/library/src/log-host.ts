@@ -15,7 +15,7 @@ import {
 } from '@kvd/host';
 import { WitnessState } from '@kvd/log-core';
 import { type Machine, type MachinePorts, MachineReplica, untilAborted } from '@kvd/machine';
-import { KvdError } from '@kvd/protocol';
+import { BufferPool, KvdError } from '@kvd/protocol';
 import { clearTimeout, exactSteadyMs, performance, setImmediate, setTimeout, sleep } from '@kvd/socket';
 import { asStoreError, DURABILITY } from '@kvd/storage';
 import type { AdminPorts } from './admin/admin-api.js';
@@ -28,6 +28,7 @@ import { hasLostLog, type MachineDirectory } from './machine-directory.js';
 import { metricsPage } from './machine-metrics.js';
 import { PeerPort } from './peer-port.js';
 import type { LibraryOptions } from './read-options.js';
+import { ScavengePacer } from './scavenge-pacer.js';
 
 /** How long a sole voter may need to elect itself, in addition to ten election timeouts. */
 const SOLE_ELECTION_MS = 30_000;
@@ -242,6 +243,7 @@ export class LogHost<Command, Result> {
       directory: { opened },
       trace,
     } = this.#context;
+    const pacer = new ScavengePacer();
     return {
       log: this.#host.observe(opened.log),
       files: opened.files,
@@ -249,6 +251,8 @@ export class LogHost<Command, Result> {
       scrubPosition: opened.scrubPosition,
       ...(opened.isWitness && { witnessState: new WitnessState(opened.log) }),
       transport: this.#host.mesh,
+      buffers: new BufferPool(),
+      onGarbage: (bytes) => pacer.onGarbage(bytes),
       trace,
       // Session ids must be unique even if the application has seeded or mocked Math.random().
       random: () => randomInt(2 ** 32) / 2 ** 32,

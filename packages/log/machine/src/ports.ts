@@ -1,7 +1,7 @@
 /** What a replica of an application's machine needs from its host, which is `openLog()` or the simulator. */
 import type { LogOptions, LogPorts, ReadSource, WitnessState } from '@kvd/log-core';
 import type { ChosenEntry } from '@kvd/paxos';
-import type { KvdError } from '@kvd/protocol';
+import type { BufferPool, KvdError } from '@kvd/protocol';
 
 /** A directory for snapshots and a few small files. Its methods reject if the disk fails. */
 export interface MachineFiles {
@@ -56,7 +56,8 @@ export interface MachineOptions extends Omit<LogOptions, 'snapshotIntervalMs' | 
   readonly applySliceMs?: number;
 }
 
-export interface MachinePorts extends Omit<LogPorts, 'state' | 'steadyMs'> {
+export interface MachinePorts extends Omit<LogPorts, 'state' | 'steadyMs' | 'buffers'> {
+  readonly buffers: BufferPool;
   readonly files: MachineFiles;
   /** Given on a witness, which never calls its machine. */
   readonly witnessState?: WitnessState;

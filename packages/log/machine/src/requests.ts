@@ -1,14 +1,23 @@
 /** Passes this service's requests to the log, which brings them to the leader. */
 import { PendingRequest, type LogHandle, type ResponseSink, STOPPING_REFUSAL } from '@kvd/log-core';
-import { encodeAs, errorResponse } from '@kvd/protocol';
+import { encodeAs, errorResponse, release } from '@kvd/protocol';
 import { type Entry, entryCodec, type Request, type Response } from './wire.js';
 
 /** The timeout of one request. A call that waits for longer sends another. */
 export const REQUEST_TIMEOUT_MS = 5_000;
 
+const NO_BYTES = new Uint8Array(0);
+
 export class MachineRequest extends PendingRequest<Request, Response> {
   /** True for the library's own entries, which are not held back like commands during a change of version. */
   changesSettings = false;
+
+  /** The log keeps an answered request for some ticks. Its bytes would then be freed only by a full garbage collection. */
+  override onFinished(): void {
+    if (this.request.type !== 'mutate') return;
+    release(this.request.command);
+    (this.request as { command: Uint8Array }).command = NO_BYTES;
+  }
 
   /** Every entry has an effect at most once. */
   protected isDeduplicated(): boolean {

@@ -1,6 +1,6 @@
 /** A slot is applied to a machine, and the callers of this process get the outcomes of their commands. */
 import { encodeBatch } from '@kvd/log-core';
-import { encodeAs } from '@kvd/protocol';
+import { encodeAs, MsgpackWriter } from '@kvd/protocol';
 import { prepareValue } from '@kvd/protocol/machine';
 import { test } from 'tap';
 import { GroupQueue } from '../src/calls/group-queue.js';
@@ -33,7 +33,7 @@ function replica(session = 'a', shouldYield = () => false) {
 
   /** A command that is an array has an id first. */
   function submit(commands: readonly (string | [string, string])[], after = 0) {
-    const queue = new GroupQueue();
+    const queue = new GroupQueue(new MsgpackWriter());
     const promises = commands.map((each) => {
       const [id, command] = typeof each === 'string' ? ['', each] : each;
       return queue.add(id, prepareValue(command), 0, undefined).promise.catch(({ code }) => code);

@@ -1,17 +1,10 @@
 /** Commands are encoded into their groups when they are submitted. The leader must read exactly the commands that still wait. */
-import { decodeBatch, encodeBatch } from '@kvd/log-core';
-import { decodeAs, encodeAs, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
+import { BufferPool, decodeAs, encodeAs, REQUEST_BYTES_MAX, VALUE_BYTES_MAX } from '@kvd/protocol';
 import { decodeValue, encodeValue, prepareValue } from '@kvd/protocol/machine';
 import * as fc from 'fast-check';
 import { test } from 'tap';
 import { type EncodedGroup, GroupQueue, type Submission } from '../src/calls/group-queue.js';
-import {
-  encodedGroupCodec,
-  entryCodec,
-  type Group,
-  GROUP_COMMANDS_MAX,
-  machinePeerCodec,
-} from '../src/wire.js';
+import { encodedGroupCodec, entryCodec, type Group, GROUP_COMMANDS_MAX } from '../src/wire.js';
 
 const HEADER = {
   type: 'stamped-group' as const,
@@ -20,7 +13,16 @@ const HEADER = {
   after: 2 ** 39,
   seenMs: 2 ** 41,
 };
-const BALLOT = { counter: 2 ** 33, replicaId: 3, incarnation: 'b'.repeat(32) };
+
+/** Its pool overwrites the bytes that are released. */
+const newQueue = () =>
+  new GroupQueue(
+    new BufferPool({
+      chunkBytes: 2 ** 19,
+      freeChunksMax: 2,
+      onReleased: (bytes) => bytes.fill(0xc1),
+    }).createWriter(),
+  );
 
 const add = (queue: GroupQueue, command: unknown, id = '') =>
   queue.add(id, prepareValue(command), 0, undefined);
@@ -40,30 +42,14 @@ const commandsIn = (entries: readonly Uint8Array[]) =>
 test('a group has the bytes that the codec of entries writes', async (t) => {
   const values = [{ a: 'é' }, Uint8Array.of(1, 2), new Date(5), new Uint8Array(70_000), 0];
   const commands = values.map((value, at) => ({ id: 'ü'.repeat(at * 20), bytes: encodeValue(value) }));
-  const queue = new GroupQueue();
+  const queue = newQueue();
   for (const [at, value] of values.entries()) add(queue, value, commands[at]?.id);
   const entry = entryOf(queue.shift(() => true));
   t.ok(Buffer.from(entry).equals(encodeAs(entryCodec, { ...HEADER, commands })));
 });
 
-test('a large group is not copied on its way into an accept message', async (t) => {
-  const queue = new GroupQueue();
-  for (let count = 0; count < 15; count++) add(queue, new Uint8Array(16_384).fill(count));
-  const group = queue.shift(() => true);
-  const bytes = encodeBatch({
-    ballot: BALLOT,
-    clusterMs: 2 ** 41,
-    wallMs: 2 ** 41,
-    commands: [entryOf(group)],
-  });
-  const value = { type: 'batch', bytes } as const;
-  const accept = { type: 'accept', ballot: BALLOT, slot: 2 ** 40, value, chosenThrough: 2 ** 40 } as const;
-  t.equal(machinePeerCodec.encode(2 ** 40, accept).buffer, group.bytes.buffer);
-  t.equal(commandsIn(decodeBatch(bytes).commands).length, 15);
-});
-
 test('the caller may change a command after it has submitted it', async (t) => {
-  const queue = new GroupQueue();
+  const queue = newQueue();
   const command = new Uint8Array(100_000).fill(1);
   add(queue, command);
   command.fill(2);
@@ -73,7 +59,7 @@ test('the caller may change a command after it has submitted it', async (t) => {
 });
 
 test('a command whose bytes cannot be read leaves nothing in its group', async (t) => {
-  const queue = new GroupQueue();
+  const queue = newQueue();
   const detached = new Uint8Array(8);
   structuredClone(detached.buffer, { transfer: [detached.buffer] });
   add(queue, 1);
@@ -86,7 +72,7 @@ test('a command whose bytes cannot be read leaves nothing in its group', async (
 });
 
 test('groups stay within the limits of a request', async (t) => {
-  const queue = new GroupQueue();
+  const queue = newQueue();
   const id = 'i'.repeat(256);
   for (const length of [1, 2_000, 400_000, VALUE_BYTES_MAX - 5, 1]) {
     const count = length < 10_000 ? 2 * GROUP_COMMANDS_MAX + 1 : 3;
@@ -98,7 +84,7 @@ test('groups stay within the limits of a request', async (t) => {
 });
 
 test('a group of several commands has at most 256 KiB', async (t) => {
-  const queue = new GroupQueue();
+  const queue = newQueue();
   for (let count = 0; count < 1_000; count++) add(queue, new Uint8Array(3_000 + count), 'i'.repeat(256));
   const longest = Math.max(...drain(queue).map(({ length }) => length));
   t.ok(longest <= 256 * 1024 && longest > 250 * 1024, `the longest has ${longest} bytes`);
@@ -112,7 +98,7 @@ test('commands that were given up are left out, and the others keep their order 
   });
   await fc.assert(
     fc.property(fc.array(command, { maxLength: 12 }), (commands) => {
-      const queue = new GroupQueue();
+      const queue = newQueue();
       const fateOf = ({ id }: Submission) => commands[Number(id)]?.fate;
       for (const [at, { length, isFollowedByTick }] of commands.entries()) {
         add(queue, new Uint8Array(length).fill(at), String(at));

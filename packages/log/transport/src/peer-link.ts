@@ -13,7 +13,14 @@
  */
 import type { Duplex } from 'node:stream';
 import type { Identity } from '@kvd/paxos';
-import { errorMessage, PEER_FRAME_BYTES_MAX, describeTlsError } from '@kvd/protocol';
+import {
+  errorMessage,
+  PEER_FRAME_BYTES_MAX,
+  describeTlsError,
+  isPooled,
+  release,
+  retain,
+} from '@kvd/protocol';
 import {
   decodePeerHello,
   DIALED_HEADER,
@@ -157,7 +164,11 @@ export class PeerLink {
       return false;
     }
     this.counts.messagesSent += 1;
-    this.coalescer.push(bytes, delayMs);
+    if (isPooled(bytes)) {
+      // The coalescer would keep the bytes without retaining them.
+      this.coalescer.flush();
+      this.sendFrame(bytes);
+    } else this.coalescer.push(bytes, delayMs);
     return true;
   }
 
@@ -444,7 +455,9 @@ export class PeerLink {
     if (this.state.phase !== 'up' || this.state.ws.readyState !== WebSocket.OPEN) return;
     this.counts.framesSent += 1;
     this.counts.bytesSent += frame.length;
-    this.state.ws.send(frame);
+    retain(frame);
+    // After an error, the operating system may still be reading the bytes, so their memory is not reused.
+    this.state.ws.send(frame, isPooled(frame) ? (error) => void (error ?? release(frame)) : undefined);
     const { flow } = this;
     flow.sent += frame.length;
     if (flow.sent - flow.pinged < BACKLOG_BYTES) return;

@@ -2,13 +2,11 @@
  * A streaming MessagePack encoder that builds no intermediate arrays or objects: callers write headers and values in
  * order. Consecutive messages are written into one shared buffer, the slab, and finish() returns a view of it. Each
  * byte is thus copied once, and a message allocates nothing but its view. Bytes that were returned are never
- * overwritten. A large payload is not copied at all, if the message fits around it (headroom.ts). Hex constants are
- * MessagePack's format bytes.
+ * overwritten, except by the writer of a pool (buffer-pool.ts). Hex constants are MessagePack's format bytes.
  *
  * A writer has one unfinished message at a time. After an error, the next begin() starts over.
  */
 import { KvdError } from '../errors.js';
-import { isPayload, wrap } from './headroom.js';
 
 /** Size of the slab that small messages share. A message that does not fit gets a buffer of its own. */
 const SLAB_BYTES = 64 * 1024;
@@ -17,17 +15,17 @@ const TWO_TO_32 = 2 ** 32;
 const HEADER_BYTES_MAX = 9;
 
 export class MsgpackWriter {
-  private slab = Buffer.allocUnsafeSlow(SLAB_BYTES);
   /** Where the current message begins. */
-  private start = 0;
+  protected start = 0;
   /** The offset in the slab of the next byte to write. */
   private at = 0;
   private bytesHint = 0;
-  /** The payloads of the current message, which are not in the slab, and how many of its bytes there precede each. */
-  private payloads: { readonly offset: number; readonly bytes: Uint8Array }[] | null = null;
 
   /** @param isForClients tells codecs to omit the fields that only replicas exchange */
-  constructor(readonly isForClients = false) {}
+  constructor(
+    readonly isForClients = false,
+    private slab = Buffer.allocUnsafeSlow(SLAB_BYTES),
+  ) {}
 
   /**
    * Begins a message. `bytesHint`: about how many bytes it will take, so that a long one is not copied while
@@ -36,31 +34,18 @@ export class MsgpackWriter {
   begin(bytesHint = 0): void {
     this.at = this.start;
     this.bytesHint = bytesHint;
-    this.payloads = null;
   }
 
-  /** Bytes written since begin, without payloads. */
+  /** Bytes written since begin. */
   get length(): number {
     return this.at - this.start;
   }
 
   /** The message written since begin. */
   finish(): Uint8Array {
-    const message = new Uint8Array(this.slab.buffer, this.slab.byteOffset + this.start, this.at - this.start);
-    const { payloads } = this;
-    if (payloads === null) {
-      this.start = this.at;
-      return message;
-    }
-    this.payloads = null;
-    const chunks: Uint8Array[] = [];
-    let from = 0;
-    for (const { offset, bytes } of payloads) {
-      chunks.push(message.subarray(from, offset), bytes);
-      from = offset;
-    }
-    chunks.push(message.subarray(from));
-    return wrap(chunks);
+    const message = this.view(this.start, this.at - this.start);
+    this.start = this.at;
+    return message;
   }
 
   /** Writes the header of an array. The caller then writes its `length` values. */
@@ -136,10 +121,6 @@ export class MsgpackWriter {
 
   /** Writes a value that is encoded already. */
   raw(bytes: Uint8Array): void {
-    if (isPayload(bytes)) {
-      (this.payloads ??= []).push({ offset: this.length, bytes });
-      return;
-    }
     this.reserve(bytes.length);
     this.slab.set(bytes, this.at);
     this.at += bytes.length;
@@ -149,12 +130,6 @@ export class MsgpackWriter {
   rawText(text: string, length: number): void {
     this.reserve(length);
     this.at += this.slab.write(text, this.at, length, 'utf8');
-  }
-
-  /** Leaves `length` bytes as they are, which may be anything. The caller must not let them leave the process. */
-  skip(length: number): void {
-    this.reserve(length);
-    this.at += length;
   }
 
   private longUint(value: number): void {
@@ -194,14 +169,24 @@ export class MsgpackWriter {
 
   /** Moves the unfinished message to a new slab with room for `bytes` more. Earlier views keep the old slab. */
   private grow(bytes: number): void {
-    const written = this.at - this.start;
-    const needed = written + bytes;
+    const needed = this.length + bytes;
     // Without a sufficient hint, the size doubles, so that a growing message is not copied again and again.
-    const size = needed <= this.bytesHint ? this.bytesHint + HEADER_BYTES_MAX : 2 * needed;
-    const next = Buffer.allocUnsafeSlow(Math.max(SLAB_BYTES, size));
-    this.slab.copy(next, 0, this.start, this.at);
+    this.moveToSlab(needed <= this.bytesHint ? this.bytesHint + HEADER_BYTES_MAX : 2 * needed);
+  }
+
+  protected view(offset: number, length: number): Uint8Array {
+    return new Uint8Array(this.slab.buffer, offset, length);
+  }
+
+  /** Continues in a slab of at least this size. */
+  protected moveToSlab(bytes: number): void {
+    this.continueIn(Buffer.allocUnsafeSlow(Math.max(SLAB_BYTES, bytes)));
+  }
+
+  /** `next` must begin at the beginning of its ArrayBuffer. */
+  protected continueIn(next: Buffer<ArrayBuffer>): void {
+    this.at = this.slab.copy(next, 0, this.start, this.at);
     this.slab = next;
     this.start = 0;
-    this.at = written;
   }
 }

@@ -16,6 +16,7 @@ export interface PeerInboxDependencies
     | 'steps'
     | 'node'
     | 'traffic'
+    | 'buffers'
     | 'membership'
     | 'stateManager'
     | 'requests'
@@ -93,6 +94,8 @@ export class PeerInbox {
       case 'catch-up-progress':
         service.onPeerMessage(from, message);
         return;
+      case 'accept':
+        return this.stepCore(from, writeNumber, this.deps.buffers.withHeldValue(message));
       default:
         this.stepCore(from, writeNumber, message);
     }

@@ -8,6 +8,8 @@
  * from the leader for seconds, and elections would slow the link down even more.
  */
 import type { Envelope, Message, ReplicaId } from '@kvd/paxos';
+import { isPooled, release } from '@kvd/protocol';
+import type { LogBuffers } from '../log-buffers.js';
 import type { MessageOf, PeerMessage } from '../wire/peer-messages.js';
 import type { LogDriver } from '../log/log-driver.js';
 import type { Transport } from '../ports.js';
@@ -24,6 +26,7 @@ export class PeerTraffic {
     private readonly codec: PeerCodec,
     private readonly driver: LogDriver,
     private readonly transport: Transport,
+    private readonly buffers: LogBuffers,
     /** Returns this replica's progress, to include in a response to a peer. */
     private readonly progress: () => Pick<MessageOf<'forward-answer'>, 'ballot' | 'appliedThrough'>,
     private readonly mayDelay: (peer: ReplicaId, type: Message['type']) => boolean,
@@ -34,13 +37,23 @@ export class PeerTraffic {
     for (const { to, message } of envelopes) {
       let bytes: Uint8Array | null = null;
       for (const id of to) {
-        bytes ??= this.codec.encode(this.driver.writeNumber, message);
+        bytes ??= this.encode(message);
         this.sendPriorityHeartbeat(id, message);
         const mayDelay = this.mayDelay(id, message.type);
         const wasSent = mayDelay ? this.transport.sendDelayed(id, bytes) : this.transport.send(id, bytes);
         if (!wasSent) onUnsent?.(id, message.type);
       }
+      if (bytes !== null) release(bytes);
     }
+  }
+
+  /** The caller must release the result. */
+  private encode(message: PeerMessage): Uint8Array {
+    const bytes = this.codec.encode(this.driver.writeNumber, message, this.buffers.writer);
+    // What is sent in any other large message has been read from the disk into a new buffer.
+    const isReused = isPooled(bytes) && (message.type === 'accept' || message.type === 'forward');
+    if (!isReused) this.buffers.onSent(bytes);
+    return bytes;
   }
 
   /**
@@ -58,7 +71,10 @@ export class PeerTraffic {
   /** Returns false if the message was definitely not sent. */
   send(to: ReplicaId, message: PeerMessage): boolean {
     this.sendPriorityHeartbeat(to, message);
-    return this.transport.send(to, this.codec.encode(this.driver.writeNumber, message));
+    const bytes = this.encode(message);
+    const wasSent = this.transport.send(to, bytes);
+    release(bytes);
+    return wasSent;
   }
 
   /** Like send(), for one of the service's own messages. */

@@ -6,7 +6,7 @@
  * Batches take the commands in the order of their arrival, unless the service has a scheduler.
  */
 import type { ChosenEntry, Slot, Value } from '@kvd/paxos';
-import { Fifo, hasCapacityFor } from '@kvd/protocol';
+import { Fifo, hasCapacityFor, type MsgpackWriter } from '@kvd/protocol';
 import { compareLeaders, encodeBatch, type LeaderBallot, peekBatchBallot } from '../wire/batch.js';
 import type { ClusterClock } from '../leadership/cluster-clock.js';
 import type { PendingRequest } from './pending-request.js';
@@ -46,6 +46,8 @@ export class Batcher {
     private readonly limits: BatcherLimits,
     private readonly clock: ClusterClock,
     private readonly scheduler?: WriteScheduler,
+    /** Encodes the batches. */
+    private readonly writer?: MsgpackWriter,
   ) {
     this.queue = scheduler ?? new ArrivalQueue();
   }
@@ -111,7 +113,8 @@ export class Batcher {
       bytes += command.length;
     }
     if (commands.length === 0) return null;
-    const encoded = encodeBatch({ ballot, clusterMs: this.clock.read(stateClusterMs), wallMs, commands });
+    const clusterMs = this.clock.read(stateClusterMs);
+    const encoded = encodeBatch({ ballot, clusterMs, wallMs, commands }, this.writer);
     return { value: { type: 'batch', bytes: encoded }, requests };
   }
 

@@ -26,7 +26,7 @@ const SWEEP_TICKS = 5;
 
 export interface RequestRouterDependencies
   extends ForwardingDependencies,
-    Pick<ReplicaContext, 'ports' | 'node' | 'clock' | 'versions'> {
+    Pick<ReplicaContext, 'ports' | 'node' | 'clock' | 'versions' | 'buffers'> {
   readonly sites: SiteTracker;
   readonly membership: Pick<MembershipManager, 'wantsProposalPause'>;
   readonly serving: ServingStatus;
@@ -64,7 +64,7 @@ export class RequestRouter {
     this.state = deps.ports.state;
     this.tickMs = tickMs;
     const limits = { batchBytes, batchCommands, queueBytesMax: QUEUE_BYTES_MAX };
-    this.batcher = new Batcher(limits, deps.clock, deps.service.scheduler?.writes);
+    this.batcher = new Batcher(limits, deps.clock, deps.service.scheduler?.writes, deps.buffers.writer);
     this.forwarder = new RequestForwarder(deps, firstForwardId);
     this.deferredResponses = new DeferredResponses((slot) => deps.serving.isApplied(slot));
   }
@@ -177,7 +177,7 @@ export class RequestRouter {
 
   /** Commands that accumulated while the disk was busy go into one slot. A full batch does not wait for the disk. */
   private proposeBatches(): void {
-    const { clock, steps, service } = this.deps;
+    const { clock, steps, service, buffers } = this.deps;
     while (this.wantsToPropose) {
       const wallMs = service.batchTimeMs();
       if (wallMs === null) return;
@@ -187,6 +187,7 @@ export class RequestRouter {
       const batch = this.batcher.takeBatch(ballot, clusterMs, wallMs);
       if (!batch) return;
       const slot = this.node.propose(batch.value);
+      buffers.hold(slot, batch.value);
       steps.onBatch(slot, batch.requests);
       const earlier = this.batcher.onProposed(slot, ballot, batch.requests);
       this.retryAll(earlier, 'another value was proposed in its slot');

@@ -51,13 +51,13 @@ const COUNTER_BASE = 2 ** 48;
 export const BATCH_ENCODED_BYTES_MAX =
   BATCH_BYTES_MAX + BATCH_COMMANDS_MAX * COMMAND_HEADER_BYTES_MAX + HEADER_BYTES_MAX;
 
-const writer = new MsgpackWriter();
+const sharedWriter = new MsgpackWriter();
 
 /**
  * @throws KvdError KVD_INTERNAL: the batch exceeds BATCH_COMMANDS_MAX or BATCH_BYTES_MAX, which the proposer must
  *   respect
  */
-export function encodeBatch(batch: Batch): Uint8Array {
+export function encodeBatch(batch: Batch, writer = sharedWriter): Uint8Array {
   const { ballot, clusterMs, wallMs, commands } = batch;
   let commandBytes = 0;
   for (const command of commands) commandBytes += command.length;

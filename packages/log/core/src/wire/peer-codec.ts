@@ -16,6 +16,8 @@ import { valueBytesHint } from './log-codec.js';
 
 /** An estimate of the size of a message without its payload, for sizing buffers. */
 const OVERHEAD_BYTES = 160;
+/** A message of this size gains nothing from sharing a frame with others. */
+const LARGE_MESSAGE_BYTES_MIN = 64 * 1024;
 /** Every message has one value between its type number and its fields: the write number. */
 const WRITE_NUMBER_VALUE_COUNT = 1;
 
@@ -42,7 +44,7 @@ export interface PeerEnvelope<Message> {
   readonly message: Message;
 }
 
-const writer = new MsgpackWriter();
+const sharedWriter = new MsgpackWriter();
 
 export class PeerCodec<
   Request extends LogRequest = LogRequest,
@@ -67,9 +69,15 @@ export class PeerCodec<
     return !this.ownTypes.has(message.type);
   }
 
-  /** Encodes one message. A frame is the concatenation of several. */
-  encode(writeNumber: number, message: PeerMessage<Request, Response> | Own): Uint8Array {
-    writer.begin(this.isLogMessage(message) ? bytesHint(message, this.protocol) : OVERHEAD_BYTES);
+  /** Encodes one message, with `largeWriter` if it is large. A frame is the concatenation of several. */
+  encode(
+    writeNumber: number,
+    message: PeerMessage<Request, Response> | Own,
+    largeWriter = sharedWriter,
+  ): Uint8Array {
+    const bytes = this.isLogMessage(message) ? bytesHint(message, this.protocol) : OVERHEAD_BYTES;
+    const writer = bytes >= LARGE_MESSAGE_BYTES_MIN ? largeWriter : sharedWriter;
+    writer.begin(bytes);
     const fieldsCodec = this.messages.begin(writer, message);
     writer.uint(writeNumber);
     fieldsCodec.write(writer, message);

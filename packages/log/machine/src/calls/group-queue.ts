@@ -1,9 +1,8 @@
 /**
- * The commands that have been submitted and not yet sent, in groups. Each is encoded straight into its group, in a chunk of
- * memory that many groups share. The later layers wrap a large group in place (headroom.ts), and copy it only to join it
- * with others in a batch.
+ * The commands that have been submitted and not yet sent, in groups. Each is encoded straight into its group, in the memory of
+ * the log's pool (BUFFERS.md).
  */
-import { Fifo, HEADROOM_BYTES, MsgpackWriter, payloadOf, TAILROOM_BYTES } from '@kvd/protocol';
+import { Fifo, type MsgpackWriter, release } from '@kvd/protocol';
 import { type PreparedValue, writeValue } from '@kvd/protocol/machine';
 import { GROUP_COMMANDS_MAX, writeCommandHeader } from '../wire.js';
 import { Call } from './call.js';
@@ -11,7 +10,7 @@ import { Call } from './call.js';
 const KIB = 1024;
 /** A group ends before the command that would take it above this. A single command may be larger. */
 const GROUP_BYTES = 256 * KIB;
-/** More than the id and headers of one command, and the room after the group. */
+/** More than the id and headers of one command. */
 const OVERHEAD_BYTES = KIB;
 
 /** A call of submit(). */
@@ -38,10 +37,12 @@ export interface EncodedGroup {
 }
 
 export class GroupQueue {
-  private readonly writer = new MsgpackWriter();
   private closed = new Fifo<EncodedGroup>();
   /** The last group, whose bytes are still in the writer. */
   private open: Submission[] = [];
+
+  /** @param writer is used by nothing else, because the open group stays in it */
+  constructor(private readonly writer: MsgpackWriter) {}
 
   get isEmpty(): boolean {
     return this.open.length === 0 && this.closed.length === 0;
@@ -56,21 +57,21 @@ export class GroupQueue {
     const { writer } = this;
     const isFull = writer.length + value.length + OVERHEAD_BYTES > GROUP_BYTES;
     if (isFull || this.open.length === GROUP_COMMANDS_MAX) this.close();
-    if (this.open.length === 0) {
-      writer.begin(Math.max(GROUP_BYTES, value.length + OVERHEAD_BYTES));
-      writer.skip(HEADROOM_BYTES);
-    }
-    const start = writer.length - HEADROOM_BYTES;
+    if (this.open.length === 0) writer.begin(Math.max(GROUP_BYTES, value.length + OVERHEAD_BYTES));
+    const start = writer.length;
     writeCommandHeader(writer, id, value.length);
     writeValue(writer, value);
     const submission = new Submission(id, value.length, deadlineMs, signal);
     submission.start = start;
-    submission.end = writer.length - HEADROOM_BYTES;
+    submission.end = writer.length;
     this.open.push(submission);
     return submission;
   }
 
-  /** Removes the first group, and returns those of its commands that are to be kept. The queue must not be empty. */
+  /**
+   * Removes the first group, and returns those of its commands that are to be kept. The queue must not be empty. The caller
+   * must release the bytes.
+   */
   shift(keep: (submission: Submission) => boolean): EncodedGroup {
     if (this.closed.length === 0) this.close();
     return filtered(this.closed.shift() as EncodedGroup, keep);
@@ -87,8 +88,7 @@ export class GroupQueue {
 
   private close(): void {
     if (this.open.length === 0) return;
-    this.writer.skip(TAILROOM_BYTES);
-    this.closed.push({ submissions: this.open, bytes: payloadOf(this.writer.finish()) });
+    this.closed.push({ submissions: this.open, bytes: this.writer.finish() });
     this.open = [];
   }
 }
@@ -107,5 +107,6 @@ function filtered(group: EncodedGroup, keep: (submission: Submission) => boolean
     offset += command.length;
     submission.end = offset;
   }
+  release(group.bytes);
   return { submissions, bytes };
 }

@@ -2,7 +2,7 @@
  * The groups that this process has sent, until they are applied here or given up. The state passes it the outcome of each
  * of their commands. So results never cross the network, and a caller finds its command in the local state.
  */
-import { decodeAs } from '@kvd/protocol';
+import { decodeAs, release } from '@kvd/protocol';
 import { detached, errorOf, MISSING, type Outcome } from '@kvd/protocol/machine';
 import type { Metadata } from '../state/metadata.js';
 import { type OutcomeListener, outcomeOfRetry } from '../state/slot-applier.js';
@@ -56,6 +56,7 @@ export class SentGroups {
     if (!this.bySequence.delete(group.sequence)) return;
     this.commands -= group.encoded.submissions.length;
     this.valueBytes -= group.valueBytes;
+    release(group.encoded.bytes);
     // The group stays reachable for a while, which would promote all its commands to the heap's old generation.
     group.encoded = EMPTY_GROUP;
   }

@@ -10,6 +10,7 @@ import {
   encodeAs,
   IDEMPOTENCY_KEY_BYTES_MAX,
   KvdError,
+  type MsgpackWriter,
   supports,
 } from '@kvd/protocol';
 import { prepareValue, withoutBufferPrefix } from '@kvd/protocol/machine';
@@ -29,10 +30,14 @@ const PENDING_BYTES_MAX = 64 * MIB;
 const ID_BYTES_MAX = 1024 * MIB;
 /** Further commands wait in the queue, where a timeout still means that nothing was done. */
 const SENT_GROUPS_MAX = 16;
+/** More than the fields of a group before its commands. */
+const GROUP_HEADER_BYTES = 256;
 const EARLIER_COMMANDS = 'this replica to apply earlier commands';
 
 export class Submitter {
-  private readonly queue = new GroupQueue();
+  private readonly queue: GroupQueue;
+  /** Encodes the requests. */
+  private readonly writer: MsgpackWriter;
   private queuedCommands = 0;
   private queuedBytes = 0;
   /** The cluster time up to which this replica has seen that its pending groups were not applied (sessions.ts). */
@@ -49,6 +54,8 @@ export class Submitter {
     private readonly whyNotReady: () => string,
   ) {
     this.seenMs = state.clusterMs;
+    this.queue = new GroupQueue(ports.buffers.createWriter());
+    this.writer = ports.buffers.createWriter();
   }
 
   get pendingCommands(): number {
@@ -139,14 +146,10 @@ export class Submitter {
     const { session } = this.sent;
     const entry = { type: 'stamped-group', session, sequence, after, commands, seenMs } as const;
     group.phase = 'sent';
-    const request = {
-      type: 'mutate' as const,
-      timeoutMs: REQUEST_TIMEOUT_MS,
-      command: encodeAs(encodedGroupCodec, entry),
-    };
+    this.writer.begin(GROUP_HEADER_BYTES + encoded.bytes.length);
+    encodedGroupCodec.write(this.writer, entry);
+    const request = { type: 'mutate', timeoutMs: REQUEST_TIMEOUT_MS, command: this.writer.finish() } as const;
     sendRequest(this.log, request, (response) => {
-      // The log keeps an answered request for some ticks. Its bytes would then be freed only by a full collection.
-      request.command = EMPTY_GROUP.bytes;
       group.phase = response.type === 'result' && response.result ? 'chosen' : 'unsent';
     });
   }

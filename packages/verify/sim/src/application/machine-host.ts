@@ -4,7 +4,7 @@ import { WitnessState } from '@kvd/log-core';
 import type { LogDirectory } from '@kvd/log-directory';
 import { type Machine, type MachineOptions, MachineReplica } from '@kvd/machine';
 import type { Slot, Value } from '@kvd/paxos';
-import type { KvdError } from '@kvd/protocol';
+import { BufferPool, type KvdError } from '@kvd/protocol';
 import { MemoryContent } from '@kvd/storage';
 import { type DirectoryAccess, LogHost } from '../host/log-host.js';
 import type { LogContext } from '../host/machine-context.js';
@@ -13,6 +13,12 @@ import { wallClockMsAt } from '../run/clock.js';
 import { VirtualFiles } from './virtual-files.js';
 
 const SNAPSHOT_BLOCK_BYTES = 64 * 1024;
+/** Overwrites all bytes that are released with one that MessagePack never uses, so that a later use of them fails the run. */
+const POISONING_POOL = {
+  chunkBytes: 4096,
+  freeChunksMax: 4,
+  onReleased: (bytes: Uint8Array): void => void bytes.fill(0xc1),
+};
 
 export abstract class MachineHost<Context extends LogContext, Command> extends LogHost<Context> {
   /** Null unless the process is up. */
@@ -114,6 +120,7 @@ export abstract class MachineHost<Context extends LogContext, Command> extends L
       {
         ...ports,
         files,
+        buffers: new BufferPool(POISONING_POOL),
         ...(directory.isWitness && { witnessState: new WitnessState(directory.log) }),
         steadyMs: this.createSteadyClock(),
         monotonicMs: () => world.clock.nowMs,

@@ -12,6 +12,7 @@
  * A `NetworkNode` is a machine. `node.deliver(task)` hands an event to the machine's process, and `processNumber`
  * changes when that process restarts.
  */
+import { isPooled } from '@kvd/protocol';
 import type { Identity, ReplicaId } from '@kvd/paxos';
 import { SEND_DELAY_MS } from '@kvd/log-core';
 import type { NetworkNode } from './network-node.js';
@@ -119,11 +120,12 @@ export class Network {
   /**
    * Returns false if the frame is rejected because there is no connection or it is full. An accepted frame may be lost.
    */
-  send(from: NetworkNode, to: NetworkNode, bytes: Uint8Array, urgency: Urgency = 'normal'): boolean {
+  send(from: NetworkNode, to: NetworkNode, sent: Uint8Array, urgency: Urgency = 'normal'): boolean {
     const link = this.byPair.get(pairKey(from.number, to.number));
     if (link === undefined || !from.dials(to)) return false;
     const [end] = endsOf(link, from);
     if (!end.open || end.bytesInFlight > QUEUE_BYTES_MAX) return false;
+    const bytes = isPooled(sent) ? sent.slice() : sent;
     end.bytesInFlight += bytes.length;
     if (urgency === 'urgent') {
       this.transmit(link, from, bytes, 'lastUrgentArrivalMs');
