@@ -104,7 +104,7 @@ test('a correct migration passes, and meets a state in every run', async (t) => 
 test('a deployment without a new version passes if it keeps the rules, and fails if it changes them', async (t) => {
   const options = { previous: () => new Dollars(), command: order, seeds: 3 };
   await t.resolves(simulate({ ...options, machine: () => new Dollars() }));
-  const machine = () => Object.assign(new Dollars(), { apply: () => 0 });
+  const machine = () => Object.assign(new Dollars(), { apply: (_command: number) => 0 });
   await t.rejects(simulate({ ...options, machine }), /previous program.*takes a new `version`/s);
 });
 

@@ -15,7 +15,7 @@ test('a message keeps its bytes for as long as it is held', async (t) => {
     action: fc.constantFrom('write', 'retain', 'release', 'release'),
     n: fc.nat(150),
   });
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step, { maxLength: 200, size: 'max' }), (steps) => {
       const pool = new BufferPool({ chunkBytes: 100, freeChunksMax: 2 });
       const writers = [pool.createWriter(), pool.createWriter()];

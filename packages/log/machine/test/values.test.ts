@@ -62,7 +62,7 @@ test('each byte array of a value keeps its type, and the prefix is all that tell
     const [b, two, ...rest] = kinds.map((isBuffer, at) => (isBuffer ? Buffer.of(at) : Uint8Array.of(at)));
     return { b: b ?? null, half: '\ud800', 2: { two: two ?? null, at: new Date(1) }, rest };
   };
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.boolean(), { maxLength: 40, size: 'max' }), (kinds) => {
       const encoded = encodeValue(valueOf(kinds));
       const plain = encodeValue(valueOf(kinds.map(() => false)));

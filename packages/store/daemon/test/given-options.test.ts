@@ -11,6 +11,7 @@ const TEXTS: Readonly<Record<string, unknown>> = {
   dial: { 2: '127.0.0.1:25000' },
   tls: 'accept',
   site: 'berlin',
+  'tls-peer-names': ['backup.example'],
   'tls-clients': 'required',
   readmit: 'manual',
   'log-level': 'warn',
