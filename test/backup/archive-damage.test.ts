@@ -173,7 +173,7 @@ for (const service of ['log', 'store'] as const) {
     const archive = copyOf(subject, pristine);
     const running = await startArchiver(t, subject, archive);
     for (const name of filesIn(archive)) FAULTS.deleted(path.join(archive, name));
-    await t.rejects(lockArchive(archive), { kind: 'locked' } as object, 'the lock outlasts its files');
+    await t.rejects(lockArchive(archive), { kind: 'locked', message: /./ }, 'the lock outlasts its files');
     await untilHealed(subject, running, archive, revision);
     await running.stop();
   });

@@ -55,7 +55,7 @@ for (const byMs of [600_000, -600_000])
     await running.until(async () => (await restoreAt(atMs).catch(() => 0)) === revision, 'that time');
     await running.stop();
     correct();
-    await t.rejects(restoreAt(Date.now() + 1_000), { kind: 'out-of-range' } as object);
+    await t.rejects(restoreAt(Date.now() + 1_000), { kind: 'out-of-range', message: /./ });
   });
 
 test("kvctl status and a metric show that the log's time is ahead of a corrected clock", async (t) => {

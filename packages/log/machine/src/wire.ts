@@ -26,9 +26,9 @@ import {
 import { OUTCOME_BYTES_MAX, sessionFields } from '@kvd/protocol/machine';
 import { pageCodec } from './state/index-records.js';
 import { runsCodec } from './state/outcome-runs.js';
-import { BLOCK_BYTES_MAX } from './state/snapshot-file.js';
 
 export const GROUP_COMMANDS_MAX = 512;
+export const SNAPSHOT_BLOCK_BYTES_MAX = 2 * 1024 * 1024;
 
 /** An application's command. */
 export interface EncodedCommand {
@@ -187,7 +187,7 @@ const MESSAGES = {
   /** Asks for a block of the snapshot of index 0 (initial-snapshot-transfer.ts). Requires the capability `initial-snapshot-transfer`. */
   'initial-snapshot-query': [90, { offset: uint('offset') }],
   /** The block is empty if the sender has none. */
-  'initial-snapshot-block': [91, { offset: uint('offset'), block: bin('block', BLOCK_BYTES_MAX) }],
+  'initial-snapshot-block': [91, { offset: uint('offset'), block: bin('block', SNAPSHOT_BLOCK_BYTES_MAX) }],
 } as const;
 
 export type Request = OneOf<typeof REQUESTS>;

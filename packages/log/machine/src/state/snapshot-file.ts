@@ -23,6 +23,7 @@ import {
   blockLengthOf,
 } from '@kvd/storage';
 import type { ReadableFile } from '../ports.js';
+import { SNAPSHOT_BLOCK_BYTES_MAX } from '../wire.js';
 import { gapsCodec } from './index-gaps.js';
 import { type Head, headCodec, Metadata } from './metadata.js';
 
@@ -39,7 +40,6 @@ const KIND = {
   clients: 16,
   hash: 17,
 } as const;
-export const BLOCK_BYTES_MAX = 2 * 1024 * 1024;
 const SESSIONS_PER_BLOCK = 4096;
 /** Each write waits for a turn of the event loop. With one block at a time, a busy replica would never finish. */
 const ID_BLOCKS_PER_WRITE = 16;
@@ -157,7 +157,7 @@ export async function* readBlocks(
 export async function readBlockAt(
   file: ReadableFile,
   position: number,
-  bytesMax = BLOCK_BYTES_MAX,
+  bytesMax = SNAPSHOT_BLOCK_BYTES_MAX,
 ): Promise<Buffer> {
   const header = await file.read(position, BLOCK_HEADER_BYTES);
   if (header.length < BLOCK_HEADER_BYTES) throw damaged('the file ends early');
