@@ -158,7 +158,7 @@ t.test('the log benchmarks report rates, memory and disk space', async (t) => {
   t.equal(peers.code, 0, peers.stderr);
   t.match(peers.stdout, 'hashicorp/raft and Dragonboat are skipped');
   for (const name of ['kvd/log', 'the floor'])
-    t.match(peers.stdout, new RegExp(`^\\| ${name}( \\| [1-9][\\d,.]*){4} \\| [\\d,.]+ \\|$`, 'm'));
+    t.match(peers.stdout, new RegExp(`^\\| ${name}( \\| [1-9][\\d,.]*){5} \\| [\\d,.]+ \\|$`, 'm'));
   const loads = await run(t, ['log-loads', '--rounds', '2', '--seconds', '0.1'], directory);
   t.equal(loads.code, 0, loads.stderr);
   t.match(loads.stdout, /^\| the same at a follower \| [\d,.]+ \([\d,.]+ to [\d,.]+\) \|$/m);

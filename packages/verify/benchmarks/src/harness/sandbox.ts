@@ -14,6 +14,8 @@ const LOG_TAIL_CHARS = 600;
 export interface CommandLine {
   readonly command: string;
   readonly args: readonly string[];
+  /** Further variables for a server. */
+  readonly env?: Readonly<Record<string, string>>;
 }
 
 export class Sandbox {
@@ -41,8 +43,8 @@ export class Sandbox {
    * Starts a server, with its output in a file in `directory`. It does not inherit our environment, so that variables
    * such as ETCD_… and KVD_… cannot change its settings.
    */
-  spawnServer({ command, args }: CommandLine, directory: string): ChildProcess {
-    const env = { PATH: process.env['PATH'], HOME: directory };
+  spawnServer({ command, args, env: given }: CommandLine, directory: string): ChildProcess {
+    const env = { PATH: process.env['PATH'], HOME: directory, ...given };
     const logFile = path.join(directory, LOG_FILE);
     return this.track(spawnWithLog(command, args, logFile, { cwd: directory, env }));
   }

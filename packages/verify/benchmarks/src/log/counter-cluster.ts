@@ -25,7 +25,7 @@ export interface CounterLeader extends CounterMember {
   readonly members: readonly CounterMember[];
 }
 
-export async function startCounter({ command, args }: CommandLine, sandbox: Sandbox): Promise<CounterLeader> {
+export async function startCounter(member: CommandLine, sandbox: Sandbox): Promise<CounterLeader> {
   const ids = ['1', '2', '3'];
   const addresses = new Map<string, string>();
   for (const id of ids) addresses.set(id, `127.0.0.1:${await sandbox.freePort()}`);
@@ -34,7 +34,7 @@ export async function startCounter({ command, args }: CommandLine, sandbox: Sand
   for (const [id, address] of addresses) {
     const port = await sandbox.freePort();
     const directory = sandbox.makeDirectory(id);
-    sandbox.spawnServer({ command, args: [...args, id, peers.join(), String(port)] }, directory);
+    sandbox.spawnServer({ ...member, args: [...member.args, id, peers.join(), String(port)] }, directory);
     members.push({ url: `http://127.0.0.1:${port}`, address, directory });
   }
   return waitFor('a leader', async () => {

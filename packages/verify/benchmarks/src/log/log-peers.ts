@@ -12,6 +12,7 @@ const LOADS: readonly (Load & { readonly name: string })[] = [
   { name: '100 B, 1 in flight', inFlight: 1, bytes: 100 },
   { name: '64 in flight', inFlight: 64, bytes: 100 },
   { name: '1,024 in flight', inFlight: 1024, bytes: 100 },
+  { name: '2 KiB, 64 in flight', inFlight: 64, bytes: 2 * 1024 },
   { name: '16 KiB, 64 in flight', inFlight: 64, bytes: 16 * 1024 },
 ];
 const COLUMNS = [...LOADS.map(({ name }) => name), 'p99 in ms: 100 B, 64 in flight'];
@@ -29,9 +30,15 @@ export const benchmark = defineBenchmark({
   options: {
     rounds: integerOption('rounds, each with new clusters', 3),
     seconds: numberOption('the duration of each rate, and of its warm-up', 3, 0.1),
+    objects: integerOption(
+      'small objects on the heap of each process, except those of the floor',
+      2_000_000,
+      0,
+    ),
   },
 
-  async run({ rounds, seconds }, sandbox) {
+  async run({ rounds, seconds, objects }, sandbox) {
+    const env = { HEAP_OBJECTS: String(objects) };
     console.log(`${formatMachine(describeMachine(sandbox.root))}\n`);
     const systems = [
       { name: 'kvd/log', program: KVD_LOG, rates: [] as number[][] },
@@ -45,7 +52,7 @@ export const benchmark = defineBenchmark({
     } else console.log(`hashicorp/raft and Dragonboat are skipped: ${problem}\n`);
     for (let round = 1; round <= rounds; round += 1)
       for (const { name, program, rates } of systems) {
-        rates.push(await measure(program, seconds));
+        rates.push(await measure({ ...program, env }, seconds));
         console.error(`round ${round}, ${name}: ${rates.at(-1)?.map(formatNumber).join('  ')}`);
       }
     const rows = systems.map(({ name, rates }) => [
@@ -67,7 +74,7 @@ async function measure(program: CommandLine, seconds: number): Promise<number[]>
   try {
     const leader = await startCounter(program, sandbox);
     // Large commands get no warm-up, because the work that they leave behind would slow the other loads down.
-    for (const load of LOADS.slice(0, -1).reverse()) await runLoad(leader, load, seconds);
+    for (const load of LOADS.slice(0, -2).reverse()) await runLoad(leader, load, seconds);
     const results = [];
     for (const load of LOADS) results.push(await runLoad(leader, load, seconds));
     return [

@@ -8,6 +8,11 @@ import { serveLoad } from './load-server.js';
 
 const [id, peers = '', controlPort] = process.argv.slice(2);
 
+/** The state of a service, which every full garbage collection has to traverse. */
+export const heap = new Map<string, object>();
+for (let n = 0; n < Number(process.env['HEAP_OBJECTS'] ?? 0); n += 1)
+  heap.set(`account-${n}`, { cents: n, name: `n${n}` });
+
 const log = await openLog({ id: Number(id), peers, data: 'data', admin: true, machine: new Counter() });
 
 serveLoad(log, Number(controlPort));
