@@ -33,9 +33,8 @@ export class SpareSegments {
     return this.spares.splice(0);
   }
 
-  /** No segment before this one will be recycled. The spares are left to the next deletion. */
+  /** No segment before this one becomes a spare. */
   excludeBefore(segment: SegmentNumber): void {
     this.firstRecyclable = segment;
-    this.spares = [];
   }
 }

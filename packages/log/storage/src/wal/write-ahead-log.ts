@@ -108,6 +108,7 @@ export class WriteAheadLog {
 
   /** Ends the active segment if it may have this slot. If its file is gone, the frames that follow would be lost with it. */
   onDamage(slot: Slot): void {
+    this.deleteSpares(() => undefined);
     this.spares.excludeBefore(this.unusedNumber);
     if (this.active === null || slot < this.active.firstSlot) return;
     this.retired = this.active.segment;
@@ -288,7 +289,9 @@ export class WriteAheadLog {
     this.isCheckpointQueued = false;
     if (this.active === null) return yield* this.recordHistoryBeforeFirstWrite();
     const needsNext = this.next === null && this.fullnessOf(this.active) >= 1 / 2;
-    if (this.tail.writes === 0 && !this.hasUnrecordedHistory && !needsNext) return;
+    // A purge clears the end of a segment only once the checkpoint has left that segment. (L22)
+    const hasMoved = this.database.head.wal?.segment !== this.active.segment;
+    if (this.tail.writes === 0 && !this.hasUnrecordedHistory && !needsNext && !hasMoved) return;
     try {
       // The writes that complete while the segment is created are part of this checkpoint, and need no other.
       this.isCheckpointQueued = true;
@@ -482,6 +485,7 @@ export class WriteAheadLog {
    */
   private *beginPurge(): Coroutine<ReadonlySet<SegmentNumber>> {
     this.spares.excludeBefore(this.unusedNumber);
+    this.spares.takeAll();
     yield* this.truncateOpenSegments();
     yield* this.checkpoint();
     return this.listedNumbers;

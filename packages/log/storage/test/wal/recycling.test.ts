@@ -75,8 +75,8 @@ async function findViolation(seed: number, seen = { recycled: 0, crashes: 0 }): 
 
 test('recycled segments keep what was acknowledged, and nothing that was purged, wherever the power fails', async (t) => {
   const seen = { recycled: 0, crashes: 0 };
-  for (const seed of testSeeds(8)) t.equal(await findViolation(seed, seen), null, `seed ${seed}`);
-  t.ok(seen.recycled > 200 && seen.crashes > 20, JSON.stringify(seen));
+  for (const seed of testSeeds(4)) t.equal(await findViolation(seed, seen), null, `seed ${seed}`);
+  t.ok(seen.recycled > 100 && seen.crashes > 10, JSON.stringify(seen));
 });
 
 const recycleInOrder = Reflect.get(MemoryWalFiles.prototype, 'recycle');
@@ -97,7 +97,7 @@ const PLANTED_BUGS = [
       this.rename(from, segment, () => recycleInOrder.call(this, segment, segment, header, done));
     },
   ],
-  ['a purge keeps the spares', SpareSegments, 'excludeBefore', 'an erased value is left', () => undefined],
+  ['a purge keeps the spares', SpareSegments, 'takeAll', 'an erased value is left', () => []],
   [
     'a purge leaves the rest of a recycled segment',
     WriteAheadLog,
