@@ -67,7 +67,11 @@ test('a signal cancels a replay', async (t) => {
     Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1);
     applied += 1;
   };
-  const slow = { apply, snapshot: () => [], restore() {} };
+  const slow = {
+    apply,
+    snapshot: () => [],
+    restore: (chunks: AsyncIterable<Uint8Array>) => Array.fromAsync(chunks).then(() => undefined),
+  };
   await t.rejects(openLog({ data: dataOf(1), machine: slow, signal: controller.signal }), {
     code: 'KVD_CLOSED',
   });

@@ -9,7 +9,7 @@ import { Counter, logCluster, PATIENT } from './support/counter-logs.js';
 const stateless = <Command, Result>(apply: (command: Command) => Result) => ({
   apply,
   snapshot: () => [],
-  restore() {},
+  restore: (chunks: AsyncIterable<Uint8Array>) => Array.fromAsync(chunks).then(() => undefined),
 });
 
 test('commands are applied once and in order, wherever they are submitted', async (t) => {
