@@ -1,9 +1,9 @@
 /** connectLog() against replicas on real ports: values, errors, order, failover and readers. */
 import { connect, connectLog, type KvdError } from '@kvd/client';
-import { Rejection } from '@kvd/log-library';
+import { Rejection, replayLog } from '@kvd/log-library';
 import { test } from 'tap';
 import { until } from '../support/kvd-process.js';
-import { ClientLogs, metricOf, PATIENT } from './support/client-logs.js';
+import { ClientLogs, metricOf, PATIENT, Recorder } from './support/client-logs.js';
 
 const range = (length: number, first = 1): number[] => Array.from({ length }, (_, i) => first + i);
 const failureOf = (call: Promise<unknown>): Promise<KvdError> =>
@@ -58,6 +58,20 @@ test('a client gets the values, results and errors of log.submit()', async (t) =
   await client[Symbol.asyncDispose]();
   t.equal(await last, 'last');
   await t.rejects(client.submit(1), { code: 'KVD_CLOSED' });
+});
+
+test("a replay reports a client's commands like a replica's", async (t) => {
+  const logs = new ClientLogs(t);
+  const data = t.testdir();
+  const log = await logs.openOne({ data, retainBytes: 1e9 });
+  const client = await logs.connect(log);
+  await client.submit('remote');
+  await log.submit('local');
+  await client.close();
+  await log.close();
+  const commands: unknown[] = [];
+  await replayLog({ data, machine: new Recorder(), onApplied: ({ command }) => commands.push(command) });
+  t.strictSame(commands, ['remote', 'local']);
 });
 
 test('refused commands among thousands in flight leave the others in order', async (t) => {

@@ -14,7 +14,6 @@ import type { Metadata } from '../state/metadata.js';
 import { contradiction } from '../state/outcome-ledger.js';
 import { OutcomeTable } from '../state/outcome-runs.js';
 import { captureMetadata, encodeSnapshot, findHash, machineBytesIn } from '../state/snapshot-file.js';
-import type { EncodedCommand } from '../wire.js';
 import { type Base, type Bases, basesOf, bySlot, checkSameHistory, intactMetadataOf } from './bases.js';
 import { planReplay, type ReplayPlan, type ReplayTarget } from './replay-plan.js';
 import type { Replay } from './results.js';
@@ -133,7 +132,7 @@ async function applySlots({
     metadata,
     driver,
     withhold: (index) => skip.withhold(index, original),
-    listenerOf: (group) => (position, outcome) => {
+    onOutcome: (command, outcome) => {
       // The machine gets neither a command that is withheld, nor the retry of an id.
       if (driver.index === seenIndex) return;
       seenIndex = driver.index;
@@ -143,8 +142,7 @@ async function applySlots({
         if (head.index < skip.first) throw contradiction(head.index, { isRejected });
         newlyRejected.push(head.index);
       }
-      if (onApplied !== null)
-        unreported.push(entryOf(head, group.commands[position] as EncodedCommand, isRejected) as LogEntry);
+      if (onApplied !== null) unreported.push(entryOf(head, command, isRejected) as LogEntry);
     },
     shouldYield: () => isAtTarget() || unreported.length > 0,
   });

@@ -35,6 +35,8 @@ export interface SlotApplierDependencies {
   readonly earlierClients?: readonly ClientSessions[];
   /** Returns null unless this process waits for the group. */
   readonly listenerOf: (group: Group) => OutcomeListener | null;
+  /** Called after each command of a replica or a client, also if the machine did not get it. */
+  readonly onOutcome?: (command: EncodedCommand, outcome: Outcome) => void;
   /** Runs a transaction of the machine, and withholds the outcomes from the callers unless that returns. */
   readonly holdingOutcomes: (transaction: () => void) => void;
   /** Called where a version has taken effect, after its migration. */
@@ -211,6 +213,7 @@ export class SlotApplier {
       const outcome = command.id === '' ? this.executeWithoutId(command) : this.executeOnce(command);
       this.position += 1;
       listener?.(position, outcome);
+      this.deps.onOutcome?.(command, outcome);
       if (this.deps.shouldYield()) return 'pause';
     }
     return null;
