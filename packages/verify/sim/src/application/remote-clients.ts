@@ -61,6 +61,7 @@ class Client implements LogSenderHost<Connection> {
   readonly dice: Random;
   private lastProgressMs = 0;
   private isPumpScheduled = false;
+  private readonly usedReplicas = new Set<string>();
 
   constructor(
     readonly world: World,
@@ -105,6 +106,12 @@ class Client implements LogSenderHost<Connection> {
     });
   }
 
+  /** A client that has used the replica with the wrong outcome counts as that replica's caller, for that one command. */
+  private callerOf({ index }: { readonly index: number | null }): string {
+    const wrong = this.world.commands.wrongOutcome;
+    return wrong?.index === index && this.usedReplicas.has(wrong.who) ? wrong.who : this.name;
+  }
+
   private tick(): void {
     const { clock, hosts } = this.world;
     const { commands, queries, current, dice } = this;
@@ -113,7 +120,9 @@ class Client implements LogSenderHost<Connection> {
     if (current?.isAlive === false) current.break();
     const isStuck = clock.nowMs - this.lastProgressMs > STUCK_MS;
     if (this.current === null || isStuck || (this.hasFaults && dice.chance(0.03))) {
-      this.current = new Connection(this, dice.pick(hosts));
+      const host = dice.pick(hosts);
+      this.usedReplicas.add(host.name);
+      this.current = new Connection(this, host);
       this.lastProgressMs = clock.nowMs;
       // Otherwise the batches in flight end on their connection, as when the client moves to the leader.
       if (isStuck || dice.chance(0.5)) {
@@ -150,7 +159,7 @@ class Client implements LogSenderHost<Connection> {
     this.commands.begin(call);
     this.waitFor(
       promise,
-      (value) => commands.onAcknowledged(name, command, returned(value)),
+      (value) => commands.onAcknowledged(this.callerOf(command), command, returned(value)),
       ({ code, message }) => {
         if (code === 'KVD_REJECTED') commands.onAcknowledged(name, command, { type: 'rejected', message });
         else if (code === 'KVD_RESULT_LOST' && checks.application.usesStorage === true)
