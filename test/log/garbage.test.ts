@@ -23,7 +23,7 @@ test('commands provoke no full collection, and few system calls', {
     // A busy machine must not cause an election. V8's memory reducer collects by the clock.
     const options = { id, peers, data: path.join(data, `${id}`), electionTimeoutMs: 3_000, slowLeaderMs: 0 };
     const child = fork(path.join(root, 'test/log/support/large-heap.mjs'), [JSON.stringify(options)], {
-      execArgv: ['--expose-gc', '--no-memory-reducer'],
+      execArgv: ['--no-memory-reducer'],
     });
     const exited = once(child, 'exit');
     const answer = (): Promise<unknown[]> =>

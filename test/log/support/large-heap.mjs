@@ -5,7 +5,7 @@ import { GCProfiler } from 'node:v8';
 import { openLog } from '@kvd/log-library';
 
 const heap = new Map();
-for (let n = 0; n < 1_000_000; n++) heap.set(`account-${n}`, { cents: n, name: `n${n}` });
+for (let n = 0; n < 2_000_000; n++) heap.set(`account-${n}`, { cents: n, name: `n${n}` });
 
 const machine = { apply: () => heap.size, snapshot: () => [], restore: () => undefined };
 const log = await openLog({ ...JSON.parse(process.argv[2]), machine });
@@ -28,9 +28,7 @@ const calls = {
     };
     await Promise.all(Array.from({ length: inFlight }, caller));
   },
-  /** Garbage from the start is collected first, so that only the log can cause the next collection. */
   begin() {
-    globalThis.gc();
     profiler.start();
     writesBefore = writeCalls();
   },
