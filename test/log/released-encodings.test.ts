@@ -18,7 +18,7 @@ async function encodingsOf(machinePackage: string): Promise<Encodings> {
   return { ...(await load('values')), ...(await load('outcome')), ...(await load('machine')) };
 }
 
-const current = await encodingsOf(path.join(root, 'packages/log/machine'));
+const current: Encodings = await import(path.join(root, 'packages/common/protocol/dist/machine.js'));
 const released = await encodingsOf(path.resolve(releasedProgram('0.7.0').kvd, '../../packages/machine'));
 
 test('0.7.0 decodes every value as it was sent', async (t) => {
