@@ -140,7 +140,11 @@ export class MemoryWalFiles implements WalFiles {
   }
 
   rename(from: SegmentNumber, to: SegmentNumber, done: Done<number>): void {
-    const moved = this.sectorsOf(from).map(([key, value]) => ({ key: keyOf(to, offsetOf(key)), value }));
+    // A rename reads nothing, so it does not fail on a disk that cannot be read.
+    const content = this.medium.content();
+    const moved = (content?.keys() ?? [])
+      .filter((key) => segmentOf(key) === from)
+      .map((key) => ({ key: keyOf(to, offsetOf(key)), value: content?.peek(key) as Buffer }));
     const size = Math.max(0, ...moved.map(({ key }) => offsetOf(key) + SECTOR_BYTES));
     const deletions = this.deletions((segment) => segment === from || segment === to);
     this.store.batch([...deletions, ...moved], (error) => done(error, size));
