@@ -61,6 +61,9 @@ export class InitialSnapshot {
     const needsRestore = !driver.hasOwnStorage || (isInDoubt && mayRebuild);
     if (names.includes(INITIAL_SNAPSHOT) && (!needsRestore || (await this.restoreFile(INITIAL_SNAPSHOT))))
       return;
+    // The damaged file was written after the migration, which must not run on this storage again. A peer's snapshot replaces it.
+    if (names.includes(INITIAL_SNAPSHOT) && driver.hasOwnStorage && driver.mayMigrateFirstState)
+      return driver.discard();
     driver.requireUnused();
     this.isWanted = true;
     if (!driver.hasOwnStorage) return;
