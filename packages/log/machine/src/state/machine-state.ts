@@ -90,7 +90,11 @@ export class MachineState implements StateMachine, StateParts {
       },
       onDamaged: (reason) => ports.trace.event('warn', 'file-damaged', { reason }),
     });
-    this.guard = new ReplayGuard(ports.log.recovered.identity, this.driver.version);
+    this.guard = new ReplayGuard(
+      ports.log.recovered.identity,
+      this.driver.version,
+      this.driver.oldestVersion,
+    );
     this.sessionIdleMs = options.sessionIdleMs ?? SESSION_IDLE_MS;
     this.queue = new SnapshotQueue(onFailure);
     this.snapshots = new SnapshotStore(ports, this.queue, this.schedule);

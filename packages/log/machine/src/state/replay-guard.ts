@@ -20,10 +20,13 @@ export class ReplayGuard {
   readIndex: Slot | 'unneeded' | 'wanted' | 'requested' = 'unneeded';
   /** Is known once the first slot has been applied. */
   isInitialMember = false;
+  /** True once the log has listed this replica as a member while there was no leader. No peer may have a state then. */
+  isMemberWithoutLeader = false;
 
   constructor(
     private readonly identity: Identity,
     private readonly programVersion: number,
+    private readonly oldestVersion = programVersion,
   ) {}
 
   get isBaseSafe(): boolean {
@@ -40,7 +43,18 @@ export class ReplayGuard {
       this.isInitialMember = memberOf(value.configuration, this.identity) !== undefined;
   }
 
+  /**
+   * As a last resort, a member continues from the snapshot that it stored before it joined, if its program declares the rules.
+   * That is safe because no version ends without it from the slot of its admission on, and any snapshot before that slot
+   * counts as unsafe again at the next start.
+   */
   mayApply(version: number): boolean {
+    if (
+      this.base === 'snapshot-before-joining' &&
+      this.isMemberWithoutLeader &&
+      version >= this.oldestVersion
+    )
+      return true;
     return this.isBaseSafe || version === 0 || version >= this.programVersion;
   }
 
