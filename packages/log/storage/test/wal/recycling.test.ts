@@ -9,8 +9,10 @@ import { test } from 'tap';
 import { seededRandom, testSeeds } from '../../../../../test/support/random.js';
 import { call, entry, persist } from '../../../../store/state/test/helpers.js';
 import { ALL_KEYS } from '../../src/database/ordered-store.js';
+import type { WalPosition } from '../../src/log/log-records.js';
 import { segmentFileName } from '../../src/wal/disk-wal-files.js';
 import { MemoryWalFiles } from '../../src/wal/memory-wal-files.js';
+import type { OpenSegment } from '../../src/wal/open-segment.js';
 import { salvageFrames } from '../../src/wal/replay.js';
 import { FIRST_FRAME_OFFSET } from '../../src/wal/segment-format.js';
 import { SpareSegments } from '../../src/wal/spare-segments.js';
@@ -151,6 +153,43 @@ test('a reader that has opened a segment before it was recycled finds its slots 
     await append(20);
   readFile(names.get(segment) as number, ...rest);
   t.same(await result, []);
+});
+
+test('a purge clears a recycled segment that the write in flight has just left', async (t) => {
+  const disk = new MemoryDisk();
+  const opened = await openMemoryDirectory(disk, OPTIONS);
+  await write(opened, initialMembers(opened, CLUSTER_VERSION));
+  const { wal } = opened.log;
+  const files = filesOf(opened);
+  let value = 'secret'.repeat(300);
+  const append = appender(opened, () => value);
+  while (wal.spares.numbers.length === 0) await append();
+  value = 'small';
+  // Small entries fill the segment by their number, long before they reach the end of its old values.
+  const hasSecret = () =>
+    Buffer.concat(disk.wal?.slice(ALL_KEYS).map(([, bytes]) => bytes) ?? []).includes('secret');
+  const endsInSecret = ({ segment, offset }: WalPosition) =>
+    files.readSync(segment, { start: offset, end: Number.POSITIVE_INFINITY }).includes('secret');
+  const active = () => wal.active as OpenSegment;
+  while (!endsInSecret(active())) await append();
+  opened.log.setRecycling(false);
+  while (active().entries < files.limits.segmentSlots) await append();
+  opened.log.markHistory(Number.MAX_SAFE_INTEGER);
+  await idle(opened);
+  const full = active();
+  t.ok(endsInSecret(full) && wal.tail.writes === 0);
+
+  const writeFile = files.write.bind(files);
+  const held = new Promise<Parameters<typeof writeFile>>(
+    (resolve) => (files.write = (...call) => resolve(call)),
+  );
+  const appending = append();
+  const frame = await held;
+  t.not(active(), full);
+  await call((done) => opened.log.purge(done));
+  writeFile(...frame);
+  await appending;
+  t.notOk(hasSecret());
 });
 
 test('the spares are bounded, and are deleted when the disk is short of space', async (t) => {
