@@ -6,7 +6,7 @@
  * It sends from setImmediate, after all readable sockets have been served. Sending from a microtask, after each socket,
  * produces eight times as many messages under load, and is no faster for a single request.
  */
-import { clearTimeout, setImmediate, setTimeout } from './timers.js';
+import { clearImmediate, clearTimeout, setImmediate, setTimeout } from './timers.js';
 
 /** Larger pieces are sent alone: copying them costs more than a message of their own. */
 const UNCOALESCED_BYTES_MIN = 64 * 1024;
@@ -14,7 +14,8 @@ const UNCOALESCED_BYTES_MIN = 64 * 1024;
 export class FrameCoalescer {
   private chunks: Uint8Array[] = [];
   private bytes = 0;
-  private scheduled = false;
+  /** Sends the buffered bytes at the end of this turn. Null if all of them may be delayed. */
+  private scheduled: NodeJS.Immediate | null = null;
   /** Sends the buffered bytes if all of them may be delayed. Null otherwise. */
   private delayTimer: NodeJS.Timeout | null = null;
 
@@ -41,13 +42,12 @@ export class FrameCoalescer {
     if (this.bytes + bytes.length > this.frameBytesMax) this.flush();
     this.chunks.push(bytes);
     this.bytes += bytes.length;
-    if (this.scheduled) return;
+    if (this.scheduled !== null) return;
     if (delayMs > 0 && this.bytes < UNCOALESCED_BYTES_MIN) {
       this.delayTimer ??= setTimeout(this.endTurn, delayMs);
       return;
     }
-    this.scheduled = true;
-    setImmediate(this.endTurn);
+    this.scheduled = setImmediate(this.endTurn);
   }
 
   /** Sends the buffered bytes immediately. */
@@ -60,7 +60,10 @@ export class FrameCoalescer {
 
   /** Like flush(), unless all of them may be delayed. */
   flushDue(): void {
-    if (this.scheduled) this.flush();
+    if (this.scheduled === null) return;
+    // The event loop would otherwise poll once more before it sleeps.
+    clearImmediate(this.scheduled);
+    this.endTurn();
   }
 
   /** Drops the buffered bytes. */
@@ -73,7 +76,7 @@ export class FrameCoalescer {
   }
 
   private readonly endTurn = (): void => {
-    this.scheduled = false;
+    this.scheduled = null;
     this.flush();
   };
 

@@ -18,6 +18,7 @@ export let clearTimeout: typeof globalThis.clearTimeout;
 export let setInterval: typeof globalThis.setInterval;
 export let clearInterval: typeof globalThis.clearInterval;
 export let setImmediate: typeof globalThis.setImmediate;
+export let clearImmediate: typeof globalThis.clearImmediate;
 captureTimers();
 export const queueMicrotask: (task: () => void) => void = originalOf(globalThis, 'queueMicrotask');
 export const nextTick: (task: () => void) => void = originalOf(process, 'nextTick');
@@ -57,6 +58,7 @@ function captureTimers(): void {
   setInterval = originalOf(timers, 'setInterval');
   clearInterval = originalOf(timers, 'clearInterval');
   setImmediate = originalOf(timers, 'setImmediate');
+  clearImmediate = originalOf(timers, 'clearImmediate');
 }
 
 /** A function of @sinonjs/fake-timers, which Jest and Vitest use, has a `clock` that holds the original as `_NAME`. */

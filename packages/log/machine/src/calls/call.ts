@@ -41,7 +41,7 @@ export class Call<Result> {
   private rejectPromise!: (error: unknown) => void;
 
   constructor(
-    readonly deadlineMs: number,
+    public deadlineMs: number,
     private readonly signal: AbortSignal | undefined,
   ) {
     this.promise = new Promise((resolve, reject) => {

@@ -13,7 +13,7 @@ const GROUP_BYTES = 256 * KIB;
 /** More than the id and headers of one command. */
 const OVERHEAD_BYTES = KIB;
 
-/** A call of submit(). */
+/** A call of submit(). The submitter sets its deadline. */
 export class Submission extends Call<unknown> {
   /** Where the command is in the bytes of its group. */
   start = 0;
@@ -23,10 +23,10 @@ export class Submission extends Call<unknown> {
   constructor(
     readonly id: string,
     readonly valueBytes: number,
-    deadlineMs: number,
+    readonly timeoutMs: number,
     signal: AbortSignal | undefined,
   ) {
-    super(deadlineMs, signal);
+    super(Number.POSITIVE_INFINITY, signal);
   }
 }
 
@@ -53,7 +53,7 @@ export class GroupQueue {
   }
 
   /** If this throws, nothing is queued. */
-  add(id: string, value: PreparedValue, deadlineMs: number, signal: AbortSignal | undefined): Submission {
+  add(id: string, value: PreparedValue, timeoutMs: number, signal: AbortSignal | undefined): Submission {
     const { writer } = this;
     const isFull = writer.length + value.length + OVERHEAD_BYTES > GROUP_BYTES;
     if (isFull || this.open.length === GROUP_COMMANDS_MAX) this.close();
@@ -61,7 +61,7 @@ export class GroupQueue {
     const start = writer.length;
     writeCommandHeader(writer, id, value.length);
     writeValue(writer, value);
-    const submission = new Submission(id, value.length, deadlineMs, signal);
+    const submission = new Submission(id, value.length, timeoutMs, signal);
     submission.start = start;
     submission.end = writer.length;
     this.open.push(submission);

@@ -38,6 +38,8 @@ export class Submitter {
   private readonly queue: GroupQueue;
   /** Encodes the requests. */
   private readonly writer: MsgpackWriter;
+  /** The commands that have no deadline yet. */
+  private untimed: Submission[] = [];
   private queuedCommands = 0;
   private queuedBytes = 0;
   /** The cluster time up to which this replica has seen that its pending groups were not applied (sessions.ts). */
@@ -68,7 +70,6 @@ export class Submitter {
     if (options?.id !== undefined) this.checkId(options.id);
     const id = options?.id ?? '';
     const signal = options?.signal;
-    const deadlineMs = this.ports.steadyMs() + (options?.timeoutMs ?? DEFAULT_TIMEOUT_MS);
     const value = prepareValue(command);
     const pendingBytes = this.queuedBytes + this.sent.valueBytes;
     if (this.pendingCommands >= PENDING_COMMANDS_MAX || pendingBytes + value.length > PENDING_BYTES_MAX)
@@ -76,10 +77,19 @@ export class Submitter {
         'KVD_OVERLOADED',
         `${this.pendingCommands} commands with ${pendingBytes} bytes are pending; nothing was done, try again when some have ended`,
       );
-    const { promise } = this.queue.add(id, value, deadlineMs, signal);
+    const submission = this.queue.add(id, value, options?.timeoutMs ?? DEFAULT_TIMEOUT_MS, signal);
+    this.untimed.push(submission);
     this.queuedCommands += 1;
     this.queuedBytes += value.length;
-    return promise;
+    return submission.promise;
+  }
+
+  /** The timeouts of one turn begin together at its end, which saves a reading of two clocks for each command. */
+  private startTimeouts(): void {
+    if (this.untimed.length === 0) return;
+    const nowMs = this.ports.steadyMs();
+    for (const submission of this.untimed) submission.deadlineMs = nowMs + submission.timeoutMs;
+    this.untimed = [];
   }
 
   /** @throws KvdError KVD_BAD_REQUEST, KVD_OVERLOADED */
@@ -106,6 +116,7 @@ export class Submitter {
    */
   pump(): void {
     const { queue, sent } = this;
+    this.startTimeouts();
     if (sent.withoutOutcome.length > 0)
       for (const submission of sent.withoutOutcome.splice(0)) this.finder.find(submission.id, submission);
     while (!queue.isEmpty && sent.size < SENT_GROUPS_MAX && isCaughtUp(this.log)) {
