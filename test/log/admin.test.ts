@@ -85,7 +85,7 @@ test('kvctl grows a cluster, moves its leader, and removes the replica that it c
   const join = async (id: number) =>
     logs.open(`${id}`, { id, listen: await freeAddress(), join: first.address ?? '', ...ADMIN });
   const [second, third] = [await join(2), await join(3)];
-  first = await logs.open('1', { ...(await closeToGrow(first, second)), ...ADMIN });
+  first = await logs.open('1', { ...(await closeToGrow(first)), ...ADMIN });
   const list = async (at = first) => jsonLines(await kvctl(at, 'member', 'list', '-o', 'json'));
   await until(async () => (await list()).filter(({ waiting }) => waiting).length === 2, 'both to connect');
 

@@ -51,11 +51,9 @@ test('over 600 MiB of state go through a snapshot, a restart and a new member', 
   const { size, checksum } = await first.call<Report>('report');
   t.equal(size, COMMANDS * RECORDS_PER_COMMAND + 1);
 
-  // A cluster of one may name another replica in `join` only if that is waiting to be added.
-  const secondAddress = await freeAddress();
-  const second = await start(2, { listen: secondAddress, join: listen });
+  const second = await start(2, { listen: await freeAddress(), join: listen });
   await first.kill();
-  const restarted = await start(1, { listen, advertise: listen, join: secondAddress });
+  const restarted = await start(1, { listen, advertise: listen, join: listen });
   const wasRestored = (report: Report): void => {
     t.match(report, { size, checksum });
     t.ok(report.restoredIndex >= COMMANDS, 'all large commands came from a snapshot');

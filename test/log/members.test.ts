@@ -34,13 +34,7 @@ test('a cluster of one without a port grows', async (t) => {
     machine: new Counter(),
   });
   t.teardown(() => second.close());
-  const grown = await openLog({
-    ...(await closeToGrow(first, second)),
-    data: dataOf(1),
-    machine: new Counter(),
-  });
-  t.teardown(() => grown.close());
-  await grown.addMember(2);
+  await first.addMember(2);
   t.equal(await second.submit(1, PATIENT), 2);
 });
 
@@ -90,8 +84,7 @@ test('a program that is too old is refused with the reason, and leaves no learne
   const upgraded = () => ({ machine: Object.assign(new Counter(), { version: 2, oldestVersion: 1 }) });
   const founder = await logs.open('1', { listen, ...upgraded() });
   await founder.submit(1, PATIENT);
-  const waiting = await logs.open('3', { id: 3, listen: await freeAddress(), join: listen, ...upgraded() });
-  const first = await logs.open('1', { ...(await closeToGrow(founder, waiting)), ...upgraded() });
+  const first = await logs.open('1', { ...(await closeToGrow(founder)), ...upgraded() });
   const refusal = { code: 'KVD_MEMBERS_REFUSED', message: /has stopped: .*this program has only version 1/ };
   (await logs.open('2', { id: 2, listen: await freeAddress(), join: [listen] })).on('error', () => undefined);
   await t.rejects(first.addMember(2), refusal);

@@ -31,7 +31,7 @@ test('a learner serves calls, survives restarts and a lost disk, and is promoted
   await voter.submit(1);
   const machine = new Counter();
   let learner = await logs.open('learner', { ...learnerOptions, machine });
-  voter = await logs.open('voter', { ...voterOptions, ...(await closeToGrow(voter, learner)) });
+  voter = await logs.open('voter', { ...voterOptions, ...(await closeToGrow(voter)) });
   await voter.addMember(2, { learner: true });
   t.strictSame(await rolesAt(learner), ['voter', 'learner'], 'it knows that it is a member');
   await learner.addMember(2, { learner: true });

@@ -153,7 +153,7 @@ test('a learner is recovered, with the version in effect', async (t) => {
     machine: secondVersion(),
   });
   const voter = await logs.open('voter', {
-    ...(await closeToGrow(founder, learner)),
+    ...(await closeToGrow(founder)),
     machine: secondVersion(),
   });
   await voter.addMember(7, { learner: true });

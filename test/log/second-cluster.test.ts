@@ -1,6 +1,5 @@
 /** Options that would lead to two clusters are refused, and a new replica stays out of a cluster that had its address. */
 import { once } from 'node:events';
-import { cpSync } from 'node:fs';
 import { restoreLog } from '@kvd/log-library';
 import { test } from 'tap';
 import { until } from '../support/kvd-process.js';
@@ -11,20 +10,24 @@ const code = 'KVD_BAD_REQUEST';
 test('a sole founder needs join, or the others in peers, to add a member and ever after', async (t) => {
   const counters = new Counters(t);
   const [one, two] = [await freeAddress(), await freeAddress()];
-  const remedy = new RegExp(`second cluster.* join: '${two}', advertise: '${one}'$`);
+  const remedy = (join: string) => new RegExp(`second cluster.* join: '${join}', advertise: '${one}'$`);
   const founder = await counters.open('1', { listen: one });
-  const second = await counters.open('2', { id: 2, listen: two, join: one });
+  await counters.open('2', { id: 2, listen: two, join: one });
   await t.rejects(founder.addMember(2, { learner: true, ...PATIENT }), {
     code: 'KVD_MEMBERS_REFUSED',
-    message: remedy,
+    message: remedy(one),
   });
-  const first = await counters.open('1', await closeToGrow(founder, second));
+  const first = await counters.open('1', await closeToGrow(founder));
   await first.addMember(2, PATIENT);
   await first.submit(5, PATIENT);
   await first.close();
   for (const options of [{}, { listen: one }, { peers: { 1: one } }])
-    await t.rejects(counters.open('1', options), { code, message: remedy });
-  for (const options of [{ join: two, advertise: one }, { peers: { 1: one, 2: two } }]) {
+    await t.rejects(counters.open('1', options), { code, message: remedy(two) });
+  for (const options of [
+    { join: one, listen: one },
+    { join: two, advertise: one },
+    { peers: { 1: one, 2: two } },
+  ]) {
     const log = await counters.open('1', options);
     t.equal(await log.submit(0, PATIENT), 5);
     await log.close();
@@ -47,16 +50,33 @@ test('a cluster of one refuses options that name other replicas', async (t) => {
   }
 });
 
-test('a copy of a cluster of one does not start with join while the original runs', async (t) => {
+test('a restored founder with its own address in join grows, and founds nothing after the loss of its disk', async (t) => {
   const counters = new Counters(t);
   const [one, two] = [await freeAddress(), await freeAddress()];
-  await (await counters.open('original', { listen: one })).close();
-  cpSync(counters.path('original'), counters.path('copy'), { recursive: true });
-  await counters.open('original', { listen: one });
-  await t.rejects(counters.open('copy', { listen: two, join: one }), {
-    code,
-    message: /is a cluster of one/,
-  });
+  const source = await counters.open('source');
+  await source.submit(5);
+  await restoreLog({ from: await source.backup(PATIENT), data: counters.path('1') });
+  const founding = await counters.open('1', { peers: { 1: one } });
+  const second = await counters.open('2', { id: 2, listen: two, join: one });
+  await t.rejects(founding.addMember(2, PATIENT), { code: 'KVD_MEMBERS_REFUSED', message: /second cluster/ });
+  const options = { id: 1, ...(await closeToGrow(founding)) };
+  const first = await counters.open('1', options);
+  await first.addMember(2, PATIENT);
+  t.equal(await second.submit(1, PATIENT), 6);
+  await first.close();
+  await second.close();
+  await t.rejects(counters.open('emptied', options), { code, message: /lists only this replica itself/ });
+});
+
+test('a cluster of one that began without a port grows at once, and then needs join', async (t) => {
+  const counters = new Counters(t);
+  const [one, two] = [await freeAddress(), await freeAddress()];
+  await (await counters.open('1')).close();
+  const first = await counters.open('1', { listen: one });
+  await counters.open('2', { id: 2, listen: two, join: one });
+  await first.addMember(2, PATIENT);
+  await first.close();
+  await t.rejects(counters.open('1', { listen: one }), { code, message: /second cluster/ });
 });
 
 /** Runs a cluster whose total is 1,000, and closes its member 1. The others keep dialing `address`. */

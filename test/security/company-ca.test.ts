@@ -36,7 +36,7 @@ test('a log admits a new host through tlsPeerNames, and from then on as a member
   await first.close();
   first = await logs.open('1', { ...firstOptions, tlsPeerNames: ['localhost'] });
   const second = await joining;
-  first = await logs.open('1', { ...firstOptions, ...(await closeToGrow(first, second)) });
+  first = await logs.open('1', { ...firstOptions, ...(await closeToGrow(first)) });
   await first.addMember(2, PATIENT);
   await first.close();
   first = await logs.open('1', { ...firstOptions, join: await freeAddress() });

@@ -77,16 +77,13 @@ export class Counters {
   }
 }
 
-/** Closes the founder of a cluster of one, once `joiner` knows it, and returns the options with which it may add members. */
+/** Closes the founder of a cluster of one, and returns the options with which it may add members. */
 export async function closeToGrow(
   founder: Pick<Log, 'address' | 'close'>,
-  joiner: Pick<Log, 'address' | 'status'>,
 ): Promise<{ readonly join: string; readonly listen: string }> {
-  const isFounderConnected = async () => (await joiner.status()).members[0]?.connected;
-  await until(async () => (await isFounderConnected()) === true, 'the new replica to know the founder');
+  const listen = founder.address ?? '';
   await founder.close();
-  await until(async () => (await isFounderConnected()) === false, 'the new replica to miss the founder');
-  return { join: joiner.address ?? '', listen: founder.address ?? '' };
+  return { join: listen, listen };
 }
 
 export async function freeAddress(): Promise<string> {

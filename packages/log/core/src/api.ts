@@ -70,8 +70,8 @@ export interface LogOptions {
   readonly newClusterId: ClusterId;
   /** Whether this replica may take part in bootstrapping a cluster. False once its damaged data was moved aside. */
   readonly mayBootstrap: boolean;
-  /** If set, this replica adds no member while it leads. The function returns the reason, given the new one's address. */
-  readonly growthRefusal?: ((address: string) => string) | null;
+  /** If set, this replica adds no member while it leads, and gives this reason. */
+  readonly growthRefusal?: string | null;
   /** HOST:PORT where peers reach this replica. */
   readonly address: string;
   /** The number of slots after which a new configuration takes effect. Used only when the cluster is bootstrapped. */

@@ -111,7 +111,8 @@ async function openContext<Command, Result>(
   await untilAborted(protectedMode.checkAddress(givenListenAddressOf(options)), signal);
   await certificates?.loadRevocations();
   const asker: Asker = { service: 'kvd/log', certificates, signal };
-  const namesOthers = options.join !== null || options.peerAddresses.some(({ id }) => id !== options.id);
+  const namesOthers =
+    (options.join ?? []).length > 0 || options.peerAddresses.some(({ id }) => id !== options.id);
   const alone = namesOthers ? {} : { remedyIfAlone: REMEDY_IF_ALONE };
   const trace = new EventOutput(given.log, options);
   try {

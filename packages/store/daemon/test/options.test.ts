@@ -340,7 +340,6 @@ test('a joining replica needs a reachable address, and rejects founding options'
     [joins('--listen', '[::]:4'), /specify --advertise too/],
     [joins('--listen', 'd:4', '--peers', PEERS), /only one of them can be given/],
     [joins('--listen', 'd:4', '--accept-quorum', '2'), /takes effect only when a cluster is founded/],
-    [['--id', '4', '--data', 'd', '--join', 'd:4', '--listen', 'd:4'], /lists only this replica itself/],
     [
       ['--id', '4', '--data', 'd', '--join', 'd', '--listen', 'd:4'],
       /"d" is not HOST:PORT: the port is missing/,

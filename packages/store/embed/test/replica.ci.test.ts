@@ -108,15 +108,11 @@ test('a standalone replica grows into a cluster of three, and stays leader while
   await alone.stop();
 
   const [one, two, three] = (await freePorts(3)).map((port) => `127.0.0.1:${port}`);
-  const founder = await start(t, { id: 1, listen: one ?? '', data: data(1) });
+  const first = await start(t, { id: 1, listen: one ?? '', join: one ?? '', data: data(1) });
   const others = [
     await start(t, { id: 2, listen: two ?? '', join: one ?? '', data: data(2) }),
     await start(t, { id: 3, listen: three ?? '', join: [one ?? '', two ?? ''], data: data(3) }),
   ];
-  await until(async () => (await others[0]?.status())?.members[0]?.connected === true, 'it to be known');
-  await founder.stop();
-  const first = await start(t, { id: 1, listen: one ?? '', join: two ?? '', data: data(1) });
-  await until(async () => (await others[1]?.status())?.members[0]?.connected === true, 'its return');
   for (const id of ['2', '3'])
     await promisify(execFile)(process.execPath, [kvctlBin, '-e', one ?? '', 'member', 'add', id]);
   const kv = await others[0]?.connect();
@@ -193,7 +189,7 @@ test('a sole founder needs join to add a member, and ever after', async (t) => {
   await until(async () => (await second.status()).members[0]?.connected === true, 'it to be known');
   await t.rejects(add(), { message: /restart replica 1 before you add a member/ });
   await alone.stop();
-  const first = await start(t, { ...founder, join: two });
+  const first = await start(t, { ...founder, join: one });
   await add();
   await first.stop();
   for (const options of [founder, { ...founder, peers: { 1: one } }])

@@ -403,10 +403,10 @@ export class MembershipManager {
     const plan = planChange(change, progress, deps.service.hints);
     const { growthRefusal } = deps.options;
     if (!growthRefusal || plan.type !== 'steps') return plan;
-    const newMember = plan.steps
-      .flatMap(({ configuration }) => configuration.members)
-      .find(({ replicaId }) => replicaId !== deps.identity.replicaId);
-    return newMember === undefined ? plan : { type: 'refused', message: growthRefusal(newMember.address) };
+    const addsMember = plan.steps.some(({ configuration }) =>
+      configuration.members.some(({ replicaId }) => replicaId !== deps.identity.replicaId),
+    );
+    return addsMember ? { type: 'refused', message: growthRefusal } : plan;
   }
 
   /**

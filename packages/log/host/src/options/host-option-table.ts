@@ -74,7 +74,7 @@ export const HOST_OPTION_TABLE = {
     reachable(parsePeers, addressesOfAll),
   ),
   join: parsedOption(
-    'join the cluster of these replicas, HOST:PORT,…, and wait to be added as a member',
+    'join the cluster of these replicas, HOST:PORT,…, and wait to be added as a member; a cluster of one that is to grow gives its own address',
     'a list HOST:PORT,…',
     reachable(parseAddresses, (addresses) => addresses),
   ),

@@ -12,7 +12,6 @@ export function logOptionsOf<Options extends HostOptions>(
   directory: ReplicaDirectory,
 ): Options & LogOptions {
   const { address, initialMembers, seedPeers, opened } = directory;
-  const isRestored = !opened.mayBootstrap && initialMembers?.length === 1;
   return {
     ...options,
     // The initial members of the cluster, and other known replicas to connect to.
@@ -23,7 +22,7 @@ export function logOptionsOf<Options extends HostOptions>(
     // Used only if this replica bootstraps a cluster.
     newClusterId: randomBytes(16).toString('hex'),
     mayBootstrap: opened.mayBootstrap,
-    growthRefusal: growthRefusalOf(options, directory, isRestored),
+    growthRefusal: growthRefusalOf(options, directory, opened),
     address,
   };
 }

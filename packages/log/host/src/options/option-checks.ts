@@ -21,7 +21,7 @@ export function checkCombinations(options: HostOptions): void {
     `${nameOf('in-flight-slots')} (${inFlightSlots}) must not be above ${nameOf('alpha')} (${alpha})`,
   );
   if (options.peers !== null) checkBootstrap(options, options.peers);
-  if (options.join !== null) checkJoining(options, options.join);
+  if (options.join !== null) checkJoining(options);
 }
 
 function checkUsage(condition: boolean, message: string): void {
@@ -58,11 +58,7 @@ function checkBootstrap(
 }
 
 /** Checks the options of a replica that joins a cluster. An `acceptQuorum` of 0 means that the flag was not given. */
-function checkJoining({ address, listen, acceptQuorum, nameOf }: HostOptions, join: readonly string[]): void {
-  checkUsage(
-    join.length > 0,
-    `${nameOf('join')} lists only this replica itself: specify another replica of the cluster`,
-  );
+function checkJoining({ address, listen, acceptQuorum, nameOf }: HostOptions): void {
   checkUsage(
     address !== null,
     listen === null

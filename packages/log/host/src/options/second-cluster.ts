@@ -3,20 +3,18 @@
  * both acknowledge writes.
  *
  * 1. Options that found a cluster of one would found an empty one after the loss of the disk, and that cannot be told from
- *    a first start. So a replica with such options adds no member, and does not start once it has others.
+ *    a first start. So a replica with such options adds no member, and does not start once it has others. With its own
+ *    address in `join`, it founds nothing.
  * 2. A replica began as a cluster of one and still is, but its options name other replicas. It would lead by itself, and so
- *    might each of those, as when one backup was restored on every machine. It starts only if one of them waits to be added
- *    to its cluster, which is how a cluster of one grows.
+ *    might each of those, as when one backup was restored on every machine.
  */
-import { type Asker, queryAll } from '../network/discovery.js';
+import type { LogDirectory } from '@kvd/log-directory';
 import { badUsage } from '../start-error.js';
-import type { PeerAddress } from './addresses.js';
+import { NO_ADDRESS, type PeerAddress } from './addresses.js';
 import type { HostOptions } from './host-options.js';
 import { formatOptions } from './option-names.js';
 
 export interface StoredMembership {
-  /** Empty if the replica belongs to no cluster yet. */
-  readonly clusterId: string;
   /** This replica's advertised address. */
   readonly address: string;
   /** Those of the bootstrap, the restore or the recovery. Null if the replica has joined. */
@@ -26,67 +24,56 @@ export interface StoredMembership {
 }
 
 /** @throws StartError */
-export async function refuseSecondCluster(
+export function refuseSecondCluster(
   options: HostOptions,
-  { clusterId, address, initialMembers, members }: StoredMembership,
-  asker: Asker,
-): Promise<void> {
+  { address, initialMembers, members }: StoredMembership,
+): void {
   const { id, join, dataDirectory, nameOf } = options;
   const others = members.filter((member) => member.id !== id).map((member) => member.address);
   if (others.length > 0 && foundsAlone(options, initialMembers))
     throw badUsage(`the cluster has other members, but ${dangerAndRemedy(options, others, address)}`);
   const isAlone = members.length === 1 && others.length === 0 && initialMembers?.length === 1;
-  if (!isAlone || !namesOthers(options) || (await isAwaited(options, clusterId, asker))) return;
+  if (!isAlone || !namesOthers(options)) return;
   const option = nameOf(join === null ? 'peers' : 'join');
   throw badUsage(
-    `${dataDirectory} is a cluster of one, as after a restore or a recovery, so it would lead by itself although ${option} names other replicas, and none of them is waiting to be added to it. To grow it, first start it with ${nameOf('listen')} and without ${option}, and start the others on empty directories with ${nameOf('join')}. To make it a member of another cluster instead, give it an empty directory`,
+    `${dataDirectory} is a cluster of one, as after a restore or a recovery, so it would lead by itself although ${option} names other replicas. To grow it, start it with only its own address in ${nameOf('join')}, start the others on empty directories with the same ${nameOf('join')}, and add them. To make it a member of another cluster instead, give it an empty directory`,
   );
 }
 
-/** Returns why the replica must not add the one at an address to its cluster, or null if it may add members. */
+/** Returns why the replica must not add members, or null if it may. */
 export function growthRefusalOf(
   options: HostOptions,
   { address, initialMembers }: Pick<StoredMembership, 'address' | 'initialMembers'>,
-  isRestored: boolean,
-): ((newAddress: string) => string) | null {
-  // After a disaster, a second copy of the data is more urgent than a restart. The next start demands the options.
-  if (isRestored || !foundsAlone(options, initialMembers)) return null;
-  return (newAddress) =>
-    `restart replica ${options.id} before you add a member. In its options, ${dangerAndRemedy(options, [newAddress], address)}`;
+  opened: Pick<LogDirectory, 'mayBootstrap' | 'initialCluster'>,
+): string | null {
+  if (!foundsAlone(options, initialMembers)) return null;
+  // Such a cluster was not founded by these options, but was given its port in order to grow. Its next start demands `join`.
+  const isRestored = !opened.mayBootstrap && initialMembers?.length === 1;
+  const beganWithoutPort = opened.initialCluster.endsWith(`=${NO_ADDRESS}`);
+  if ((isRestored || beganWithoutPort) && options.peerAddresses.length === 0) return null;
+  return `restart replica ${options.id} before you add a member. In its options, ${dangerAndRemedy(options, [address], address)}`;
 }
 
 /** Whether these are the options with which a founder has made, or would make, a cluster of one. */
 function foundsAlone(options: HostOptions, initialMembers: StoredMembership['initialMembers']): boolean {
-  if (namesOthers(options)) return false;
+  if (options.join !== null || namesOthers(options)) return false;
   return options.peerAddresses.length > 0 || (options.foundsByDefault && initialMembers?.length === 1);
 }
 
+/** `join` lacks this replica's own address. */
 function namesOthers({ id, join, peerAddresses }: HostOptions): boolean {
-  return join !== null || peerAddresses.some((peer) => peer.id !== id);
+  return (join ?? []).length > 0 || peerAddresses.some((peer) => peer.id !== id);
 }
 
 function dangerAndRemedy(
-  { peerAddresses, nameOf }: HostOptions,
-  others: readonly string[],
+  { foundsByDefault, nameOf }: HostOptions,
+  join: readonly string[],
   address: string,
 ): string {
-  const hasPeers = peerAddresses.length > 0;
-  const problem = hasPeers
-    ? `${nameOf('peers')} lists only this replica`
-    : `neither ${nameOf('peers')} nor ${nameOf('join')} is given`;
-  const remedy = hasPeers ? `replace ${nameOf('peers')} with` : 'add';
-  return `${problem}, so it would found a second cluster if it lost its disk: ${remedy} ${formatOptions(nameOf, { join: others.join(), advertise: address })}`;
-}
-
-/** Whether the replicas that the options name are of this cluster, and miss this replica. A copy of it would not. */
-async function isAwaited(
-  { id, join, peerAddresses }: HostOptions,
-  clusterId: string,
-  asker: Asker,
-): Promise<boolean> {
-  const addresses = join ?? peerAddresses.filter((peer) => peer.id !== id).map((peer) => peer.address);
-  const cluster = await queryAll(addresses, () => undefined, asker);
-  return (
-    cluster?.clusterId === clusterId && cluster.members.some((each) => each.id === id && !each.connected)
-  );
+  // A program that has given neither option gets `peers` by default.
+  const problem = foundsByDefault
+    ? `there is no ${nameOf('join')}, and no other replica in ${nameOf('peers')}`
+    : `${nameOf('peers')} lists only this replica`;
+  const remedy = foundsByDefault ? `omit ${nameOf('peers')}, and give` : `replace ${nameOf('peers')} with`;
+  return `${problem}, so it would found a second cluster if it lost its disk: ${remedy} ${formatOptions(nameOf, { join: join.join(), advertise: address })}`;
 }

@@ -76,8 +76,8 @@ export async function openReplicaDirectory<Opened extends LogDirectory>(
 ): Promise<ReplicaDirectory<Opened>> {
   const { trace, asker, onJoinWait } = ports;
   const { id: replicaId, peers, join, witness } = options;
-  // The initial members of the directory: a list with --peers, '' with --join, and null if neither is given.
-  const textWithoutPeers = join !== null ? '' : null;
+  // The initial members of the directory: a list with --peers, '' if --join names others, and otherwise null.
+  const textWithoutPeers = (join ?? []).length > 0 ? '' : null;
   const initialMembersText = peers !== null ? formatPeers(peers) : textWithoutPeers;
   const open = (initialCluster: string | null): Promise<Opened> =>
     ports.open({ replicaId, initialCluster, ...(witness !== null && { witness }) });
@@ -130,12 +130,7 @@ async function resolveMembership<Opened extends LogDirectory>(
   const initialMembers =
     storedInitialMembers?.map((each) => ({ ...each, address: currentAddress(each) })) ?? null;
   warnAboutIgnoredOptions(options, configuration, trace);
-  const { clusterId } = opened;
-  await refuseSecondCluster(
-    options,
-    { clusterId, address, initialMembers: storedInitialMembers, members: membersInLog },
-    asker,
-  );
+  refuseSecondCluster(options, { address, initialMembers: storedInitialMembers, members: membersInLog });
   warnAboutOldAddress(options, address, trace);
   // An incarnation identifies one data directory. If the log lists this one as a member, no discovery is needed.
   const isMember = ownMember?.incarnation === identity.incarnation;
@@ -254,9 +249,9 @@ async function clusterToJoin(
   asker: Asker,
   onWait: JoinWaitListener | undefined,
 ): Promise<DiscoveredCluster | null> {
-  if (join === null) {
+  if (join === null || join.length === 0) {
     if (knowsPeers) return null;
-    const message = `${dataDirectory} joined a cluster and knows none of its members yet: ${nameOf('join')} must be given again`;
+    const message = `${dataDirectory} joined a cluster and knows none of its members yet: ${nameOf('join')} must name one of them`;
     throw new StartError('badUsage', message);
   }
   trace.event('info', 'joining', { asked: join });
@@ -266,12 +261,17 @@ async function clusterToJoin(
   return queryAll(join, onProblem, asker);
 }
 
-function startError(error: unknown, { dataDirectory, nameOf }: HostOptions): StartError {
+function startError(error: unknown, { dataDirectory, join, nameOf }: HostOptions): StartError {
   if (error instanceof StartError) return error;
   const reason = messageOf(error);
   if (!(error instanceof DirectoryError)) {
     return new StartError('storage', `the data directory cannot be used: ${reason}`, { cause: error });
   }
+  if (error.kind === 'founding-missing' && join !== null)
+    return new StartError(
+      'badUsage',
+      `${dataDirectory} belongs to no cluster, and ${nameOf('join')} lists only this replica itself: specify another replica of the cluster`,
+    );
   const hint =
     error.kind === 'founding-missing'
       ? ` (${nameOf('peers')}; or ${nameOf('join')}, for a cluster that others founded; the directory is ${dataDirectory})`

@@ -179,7 +179,7 @@ class RunningDaemon implements Daemon {
   get restartOptions(): KvdOptions {
     const { options } = this.#context;
     // Without --peers or --join, a replica that has to resync from scratch would not find its cluster.
-    if (options.peers !== null || options.join !== null) return options;
+    if (options.peers !== null || (options.join ?? []).length > 0) return options;
     const { id, members } = this.status();
     return { ...options, join: members.filter((each) => each.id !== id).map(({ address }) => address) };
   }

@@ -125,7 +125,7 @@ export async function memberChange(
   }
 }
 
-/** A restored cluster of one may grow before its founder has another command line (OPERATIONS, "Growing a cluster of one"). */
+/** Some clusters of one may grow before its founder has another command line (OPERATIONS, "Growing a cluster of one"). */
 function remindSoleFounder({ out }: Context, change: MemberChange, { members }: MembersReport): void {
   if (change.type !== 'add' || change.replaces !== 0) return;
   const [founder, ...others] = members.filter(({ id }) => id !== change.replicaId);
