@@ -69,6 +69,8 @@ async function checkPromises(t: Test, subject: Subject, archive: string, what: s
   if (exitCode === 0)
     t.equal(await subject.replay(archive).catch(String), revision, `${what}: reaches the end`);
   else t.ok(revision === null || gaps.length + damages.length > 0, `${what}: says why not`);
+  if (gaps.at(-1)?.beforeRevision === null)
+    await t.rejects(subject.replay(archive), `${what}: a replay without a target does not end early`);
   return status;
 }
 
@@ -129,14 +131,12 @@ for (const service of ['log', 'store'] as const) {
         }
         const status = await checkPromises(t, subject, archive, what);
         if (!hasData(name)) t.equal(status.revision, revision, `${what}: nothing is lost`);
-        else if (fault !== 'deleted') t.match(status, { exitCode: 1, damages: [{ name }] }, what);
+        else if (fault !== 'deleted' || !name.endsWith('.part'))
+          t.match(status, { exitCode: 1, damages: [{ name }] }, what);
         if (fault !== 'deleted' && fault !== 'flipped in the middle') continue;
         const running = await startArchiver(t, subject, archive);
-        // Nothing records which base backups and redacted files a stopped archive had.
         const isCounted =
-          fault === 'deleted'
-            ? name.endsWith('.part') && status.exitCode === 1
-            : !name.startsWith('progress');
+          fault === 'deleted' ? hasData(name) && status.exitCode === 1 : !name.startsWith('progress');
         if (isCounted)
           await running.until(() => running.archiver.metrics.damages > 0, `the count of ${what}`);
         await untilHealed(subject, running, archive, revision);

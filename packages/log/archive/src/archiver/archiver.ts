@@ -132,7 +132,7 @@ export class Archiver {
     const service = await directory.service();
     archiver.#clusterId = await readClusterId(directory, null);
     archiver.#name = (await directory.identity())?.name ?? newArchiveName();
-    // Release 0.9.0 has left empty archives that name the store as the service of a kvd/log cluster.
+    // An archive without data takes its service from the replicas.
     if (service !== null && (await directory.hasData())) await archiver.#bind(service);
     return archiver;
   }
@@ -155,7 +155,7 @@ export class Archiver {
     await healer.open();
     const { reachedSlot, segments, bases, damagedFiles } = await healer.read();
     const { logWindows, windows } = await healer.inspect(Math.max(reachedSlot, maxOf(segments, 'last')));
-    if (segments.length > 0 && bases.length + damagedFiles.length === 0)
+    if (healer.findings === 0 && segments.length > 0 && bases.length + damagedFiles.length === 0)
       await healer.onMissing({}, 'the archived log has no base snapshot');
     const lastWindow = logWindows.at(-1) ?? null;
     const purgedThroughSlot = service.purges?.purgedThroughSlot ?? 0;
@@ -460,7 +460,7 @@ export class Archiver {
           Date.now(),
           clusterNowMs,
           isIntact,
-        ).finally(() => healer.expectPresentFiles());
+        );
         if (healer.findings > findings) await this.#heal(healer);
       },
       () => healer.tidy(),
@@ -523,7 +523,7 @@ export class Archiver {
   }
 
   /** Takes a new base snapshot while log streaming continues. */
-  async #takeBase({ service, healer }: Binding, { address }: Source, baseReason: string): Promise<void> {
+  async #takeBase({ service }: Binding, { address }: Source, baseReason: string): Promise<void> {
     const { client, report } = this.#options;
     const { signal } = this.#end;
     const log = this.#log;
@@ -546,7 +546,8 @@ export class Archiver {
         return await file.discard();
       const name = baseName(slot);
       await file.commit(name);
-      healer.expectFile(name);
+      // If that fails, the next maintenance lists the file.
+      await this.#directory.expectFiles([name]).catch(() => undefined);
       this.#base = await readBase(this.#directory, service.backups, { name, slot });
       // The size of the log is counted from the latest base snapshot.
       log.bytes = 0;

@@ -48,8 +48,8 @@ export class Healer {
   #damaged: RecordedFile[] = [];
   /** The first slots of the holes that have been counted, here or as gaps. */
   #holes = new Set<Slot>();
-  /** The files that must exist. The loss of an original segment shows as a hole instead. */
-  #expected = new Set<string>();
+  /** The missing files that have been counted. tidy() stops expecting them. */
+  #missing = new Set<string>();
   /** The files that the scrubber's current pass has yet to read. */
   #unscrubbed: FileCheck[] = [];
   /** Negative after a file that was larger than the allowance. */
@@ -64,7 +64,8 @@ export class Healer {
     const { files, holes } = await readDamageRecord(this.directory);
     this.#damaged = [...files];
     this.#holes = new Set(holes);
-    await this.expectPresentFiles();
+    // A full disk must not keep the archiver from starting, since only its retention makes room.
+    await this.expectPresentFiles().catch(() => undefined);
   }
 
   /** Describes the archive without its damaged files. */
@@ -73,14 +74,11 @@ export class Healer {
     return this.ports.service.read(this.directory, this.#damaged);
   }
 
-  /** Called after files were deleted on purpose. */
+  /** Records the files that must exist from now on. The loss of an original segment shows as a hole instead. */
   async expectPresentFiles(): Promise<void> {
-    const originals = new Set((await this.directory.list()).segments.map(({ name }) => name));
-    this.#expected = new Set((await this.directory.dataFiles()).filter((name) => !originals.has(name)));
-  }
-
-  expectFile(name: string): void {
-    this.#expected.add(name);
+    const { directory } = this;
+    const isOriginalSegment = (name: string): boolean => name.endsWith('.part');
+    await directory.expectFiles((await directory.dataFiles()).filter((name) => !isOriginalSegment(name)));
   }
 
   /** The replicas have truncated this slot before it was archived, so its hole is no damage. */
@@ -130,12 +128,10 @@ export class Healer {
     const { directory } = this;
     for (const { name } of (await this.read()).damagedFiles)
       if (!this.#isKnown(name)) await this.isIntact(name);
-    const expected = [...this.#expected];
-    const present = new Set(await directory.dataFiles());
-    for (const name of expected.filter((each) => !present.has(each))) {
-      this.#expected.delete(name);
+    const missing = await directory.missingFiles();
+    for (const name of missing.filter((each) => !this.#missing.has(each)))
       await this.onMissing({ name }, `${name} is missing`);
-    }
+    this.#missing = new Set(missing);
     const report = await this.read();
     const { segments } = await directory.list();
     const holes = this.#holesIn(report, throughSlot);
@@ -167,7 +163,7 @@ export class Healer {
     return this.read();
   }
 
-  /** Deletes the damaged files that nothing needs any more, and records the others. */
+  /** Deletes the damaged files that nothing needs any more, and records the others, and the files that must exist. */
   async tidy(): Promise<void> {
     const { directory } = this;
     const { logWindows } = await this.read();
@@ -187,9 +183,10 @@ export class Healer {
     ];
     for (const { name } of superseded) {
       if (await directory.isDanglingLink(name)) continue;
-      this.#expected.delete(name);
       await directory.remove([name]);
     }
+    await directory.forgetFiles([...this.#missing]);
+    await this.expectPresentFiles();
     const record = { files: await stillPresent(directory, this.#damaged), holes: [...this.#holes] };
     // A program that copies the archive fails on a file that changes.
     if (JSON.stringify(record) !== JSON.stringify(await readDamageRecord(directory)) || superseded.length > 0)

@@ -58,7 +58,7 @@ export class SourceSelector {
     const reports = await this.poll(clusterId);
     const reachable = reports.filter((report) => report.reachable);
     if (reachable.length > 0) this.#members = reports.map(({ address }) => address);
-    const withState = reachable.filter((report) => hasState(report) && shipsLog(report));
+    const withState = reachable.filter(hasState);
     const sameCluster = withState.filter(
       (report) => clusterId === '' || textOf(report, 'clusterId') === clusterId,
     );
@@ -128,23 +128,14 @@ function hasState(report: StatusReport): boolean {
   return !ROLES_WITHOUT_STATE.has(textOf(report, 'role')) && textOf(report, 'clusterId') !== '';
 }
 
-/** A replica of kvd/log of release 0.9.0 has no GET /v1/log, and no `logKeptFrom` in its status. */
-function shipsLog({ status }: StatusReport): boolean {
-  return status['service'] !== 'kvd/log' || 'logKeptFrom' in status;
-}
-
 function areAllRefusing(reports: readonly StatusReport[]): boolean {
   const candidates = reports.filter((report) => textOf(report, 'role') !== 'witness');
-  return (
-    candidates.length > 0 && candidates.every((report) => report.isRefusedByLog === true || !shipsLog(report))
-  );
+  return candidates.length > 0 && candidates.every((report) => report.isRefusedByLog === true);
 }
 
 function reasonOf(reports: readonly StatusReport[]): string {
   const reasonFor = (report: StatusReport): string =>
-    shipsLog(report)
-      ? report.error || textOf(report, 'reason') || textOf(report, 'role')
-      : `kvd/log ${textOf(report, 'version')} cannot be archived: upgrade it`;
+    report.error || textOf(report, 'reason') || textOf(report, 'role');
   return (
     reports.map((report) => `${report.address}: ${reasonFor(report)}`).join('; ') || 'no replica responds'
   );

@@ -4,7 +4,7 @@
  * file is written under a temporary name (`*.unfinished`), synced, and then renamed. So other programs can copy the
  * directory at any time.
  *
- *     archive.json                 the cluster id, its service, and a unique name for this archive
+ *     archive.json                 the cluster id, its service, a unique name for this archive, and the files that it must have
  *     base-SLOT.backup             base backup: the state after this slot, in the service's format of a backup
  *     log-FIRST-LAST.part          log segment: the values chosen in these slots (log-format.ts)
  *     progress-TIME-SLOT-REVISION  empty and optional: the archive is complete up to this time if it has this slot
@@ -116,6 +116,8 @@ const progressName = ({ completeMs, slot, revision }: ArchiveProgress): string =
   `progress-${padded(completeMs)}-${padded(slot)}-${padded(revision)}`;
 
 export class ArchiveDirectory {
+  #lastChange: Promise<void> = Promise.resolve();
+
   /** @param signal aborts the reading of files */
   constructor(
     readonly path: string,
@@ -161,6 +163,45 @@ export class ArchiveDirectory {
 
   initialize({ clusterId, service }: ArchiveIdentity, name = newArchiveName()): Promise<void> {
     return this.writeJson(IDENTITY_FILE, { format: FORMATS[service], clusterId, name });
+  }
+
+  /**
+   * The data files whose loss would leave no hole in the log, so that only this list reveals it.
+   *
+   * Rule: a file is listed after it is on disk, and is taken off the list before it is deleted.
+   * Why safe: so a listed file that is absent was lost, also after a crash.
+   */
+  async expectedFiles(): Promise<readonly string[]> {
+    return filesIn(await this.readJson(IDENTITY_FILE));
+  }
+
+  expectFiles(names: readonly string[]): Promise<void> {
+    return this.#changeExpected((files) => [...new Set([...files, ...names])].sort());
+  }
+
+  forgetFiles(names: readonly string[]): Promise<void> {
+    return this.#changeExpected((files) => files.filter((name) => !names.includes(name)));
+  }
+
+  /** The expected files that are absent. The archiver may be running. */
+  async missingFiles(): Promise<readonly string[]> {
+    const expected = await this.expectedFiles();
+    const present = new Set(await this.dataFiles());
+    const stillExpected = new Set(await this.expectedFiles());
+    return expected.filter((name) => !present.has(name) && stillExpected.has(name));
+  }
+
+  /** One change at a time, because a base backup may be finished during the maintenance. */
+  #changeExpected(change: (files: readonly string[]) => readonly string[]): Promise<void> {
+    const changed = this.#lastChange.then(async () => {
+      const fields = await this.readJson(IDENTITY_FILE);
+      const files = change(filesIn(fields));
+      // A damaged identity file is rebuilt first.
+      if ('clusterId' in fields && files.length !== filesIn(fields).length)
+        await this.writeJson(IDENTITY_FILE, { ...fields, files });
+    });
+    this.#lastChange = changed.catch(() => undefined);
+    return changed;
   }
 
   /** The names of the base backups and segments of all kinds. */
@@ -271,8 +312,15 @@ export class ArchiveDirectory {
   }
 
   async remove(names: readonly string[]): Promise<void> {
+    // On a full disk, only this deletion makes room for the list. A crash before its update then raises a false alert.
+    const forget = (): Promise<void> => this.forgetFiles(names);
+    const isForgotten = await forget().then(
+      () => true,
+      () => false,
+    );
     for (const name of names) await rm(join(this.path, name), { force: true });
     await syncDirectoryAsync(this.path);
+    if (!isForgotten) await forget();
   }
 
   /** Removes the unfinished files that a killed process left behind. The caller must hold the lock. */
@@ -345,6 +393,10 @@ export class PendingArchiveFile {
     await this.file.close().catch(() => undefined);
     await rm(join(this.directory, this.temporaryName), { force: true });
   }
+}
+
+function filesIn({ files }: Readonly<Record<string, unknown>>): readonly string[] {
+  return Array.isArray(files) ? files.map(String) : [];
 }
 
 function padded(number: number): string {

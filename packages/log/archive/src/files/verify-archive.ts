@@ -55,7 +55,9 @@ export async function verifyArchive<Report extends ArchiveReport>(
     }
     onFile?.(i + 1, checks.length);
   }
-  return { ...(await reader.read(directory, damage)), unreadFiles };
+  const report = await reader.read(directory, damage);
+  const missing = (await directory.missingFiles()).map((name) => ({ name, reason: 'it is missing' }));
+  return { ...report, damagedFiles: [...report.damagedFiles, ...missing], unreadFiles };
 }
 
 /** A check for each base backup and segment, the newest first. */
