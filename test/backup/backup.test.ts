@@ -13,8 +13,6 @@ import { shellScriptOf } from '../docs/support/manual.js';
 import { kvctlBin, root, startCluster, type TestCluster } from '../support/cluster.js';
 import { http, KvdProcess, until } from '../support/kvd-process.js';
 
-const REVISION_STEP = 1_000_000_000;
-
 interface Ran {
   readonly code: number | null;
   readonly stdout: string;
@@ -121,11 +119,17 @@ test('a backup taken under load restores every write up to its revision, and no 
   t.match(status, { ...saved, ms: undefined }, 'status reports the same as save');
 
   const restored = path.join(cluster.dir, 'restored');
+  const restoredFromMs = Date.now();
   const said = json(
     t,
     await kvctl([], 'snapshot', 'restore', file, '--data', restored, '--peers', peersOf(cluster)),
   );
-  t.match(said, { revision: revision + REVISION_STEP, compactRevision: revision + REVISION_STEP });
+  const firstRevision = Number(said['revision']);
+  t.equal(said['compactRevision'], firstRevision);
+  t.ok(firstRevision > restoredFromMs * 1_000 && firstRevision <= (Date.now() + 1) * 1_000, 'it is the time');
+  const again = ['--data', path.join(cluster.dir, 'again'), '--peers', peersOf(cluster)];
+  const second = json(t, await kvctl([], 'snapshot', 'restore', file, ...again));
+  t.ok(Number(second['revision']) > firstRevision + 1_000, 'a later restore continues higher');
   t.equal(said['contentHash'], saved['contentHash'], 'the hash is that of the backup');
   t.not(said['clusterId'], saved['clusterId']);
 
@@ -136,7 +140,7 @@ test('a backup taken under load restores every write up to its revision, and no 
   await cluster.waitReady();
   await cluster.waitSameState();
   for (const each of await cluster.statuses())
-    t.match(each, { clusterId: said['clusterId'], reason: '', compactRevision: revision + REVISION_STEP });
+    t.match(each, { clusterId: said['clusterId'], reason: '', compactRevision: firstRevision });
 
   const kv = await cluster.connect();
   t.teardown(() => kv.close());
@@ -170,7 +174,7 @@ test('a backup taken under load restores every write up to its revision, and no 
   });
 
   await t.test('revisions keep increasing, and leases and idempotency keys are preserved', async (t) => {
-    t.ok((await kv.put('new', '1')).revision > revision + REVISION_STEP);
+    t.ok((await kv.put('new', '1')).revision > firstRevision);
     t.match(json(t, await kvctl(cluster.endpoints, 'lease', 'show', String(lease))), { lease });
     t.equal((await kv.get('leased'))?.text(), 'still here');
     const again = await http(portOf(cluster, 3), 'PUT', '/v1/kv/ordered', {

@@ -86,6 +86,25 @@ test('no two restores use the same index, whether of the same backup or of each 
   }
 });
 
+test('restores whose clocks show the same time continue at different indexes', async (t) => {
+  const backup = await oldBackup(t);
+  const { now } = Date;
+  const frozenMs = now();
+  Date.now = () => frozenMs;
+  const directories = await Promise.all([1, 2, 3].map(() => restored(t, backup))).finally(
+    () => (Date.now = now),
+  );
+  const indexes = new Set<number>();
+  for (const data of directories) {
+    const log = await openIn(t, data);
+    await submitRange(log, 1, 1);
+    indexes.add((await log.status()).index);
+  }
+  // Two may draw the same microsecond by chance, but hardly all three.
+  t.ok(indexes.size > 1);
+  t.ok(Math.max(...indexes) <= (now() + 1) * 1_000, 'a later restore continues higher');
+});
+
 test('read() gives the position after which a reader of that state continues', async (t) => {
   const log = await openIn(t, await restored(t, await oldBackup(t)));
   const position = () => log.read(({ index }) => index, PATIENT);

@@ -1,4 +1,5 @@
 /** @kvd/log-directory: opens, formats and verifies the directory of a replica's log. It knows nothing about keys. */
+export * from './creation-time.js';
 export * from './directory-disk.js';
 export * from './directory-lock.js';
 export * from './directory.js';

@@ -1,5 +1,6 @@
 /** @kvd/data-directory: a data directory of kvd. It extends @kvd/log-directory with the key-value state. */
 export {
+  awaitCreationTime,
   type ClusterSettings,
   createLog,
   decodeIdentity,

@@ -49,6 +49,6 @@ export {
   type BootstrapMember,
   type BootstrapRequest,
 } from './bootstrap/bootstrap-cluster.js';
-export { DEFAULT_REVISION_STEP, SLOT_STEP } from './bootstrap/convert-snapshot.js';
+export { SLOT_STEP } from './bootstrap/convert-snapshot.js';
 export { entriesOfState } from './backup/state-entries.js';
 export { BackupError } from './errors.js';

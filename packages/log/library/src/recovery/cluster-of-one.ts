@@ -2,6 +2,7 @@
 import { join, resolve } from 'node:path';
 import { expandHome, NO_ADDRESS, requireReplicaPlatform } from '@kvd/host';
 import {
+  awaitCreationTime,
   createLog,
   firstConfiguration,
   type LogFileDisk,
@@ -11,6 +12,7 @@ import {
 } from '@kvd/log-directory';
 import type { NewCluster, NewReplica } from '@kvd/machine';
 import { KvdError, messageOf, withCause } from '@kvd/protocol';
+import { sleep } from '@kvd/socket';
 import { DiskFiles } from '../disk-files.js';
 import { Replacement } from './replacement.js';
 
@@ -40,7 +42,7 @@ export async function stageClusterOfOne(
     const { index, configuration } = await create({
       identity,
       files: await DiskFiles.open(join(staged.name, 'snapshots')),
-      nowMs: Date.now(),
+      nowMs: await awaitCreationTime(sleep),
       configure: ({ alpha, replaces, level: clusterVersion = 0 }) => ({
         ...firstConfiguration({ clusterId, alpha, acceptQuorum: 0, clusterVersion }, members),
         replaces,

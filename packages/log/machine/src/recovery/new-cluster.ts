@@ -14,6 +14,7 @@ import { crc32 } from 'node:zlib';
 import {
   addConfiguration,
   encodeBatch,
+  firstPositionAfter,
   type InspectedLog,
   type LeaderBallot,
   type LogHistory,
@@ -52,7 +53,7 @@ const FIRST_SNAPSHOT = `${SNAPSHOT_PREFIX}1`;
 export interface NewReplica {
   readonly identity: Identity;
   readonly files: MachineFiles;
-  /** The time in ms since 1970. */
+  /** The time of the creation, in ms since 1970. The cluster must not start before it. */
   readonly nowMs: number;
   /** The configuration of the new cluster that takes the place of an old one. */
   configure(old: Configuration): Configuration;
@@ -187,7 +188,12 @@ function withIndexGaps(
 /** A batch that begins a gap in the indexes, and changes neither the leader nor the time. */
 function gapAfter({ head, gaps }: Metadata, { nowMs, identity }: NewReplica): Value {
   // Each new cluster's member has a random incarnation.
-  const nextIndex = gaps.chooseNext(head, nowMs, crc32(identity.incarnation) / 2 ** 32);
+  const random = crc32(identity.incarnation) / 2 ** 32;
+  const nextIndex = firstPositionAfter(
+    { position: gaps.after(head.index), timeMs: head.timeMs },
+    nowMs,
+    random,
+  );
   const commands = [encodeAs(entryCodec, { type: 'skip-indexes', nextIndex })];
   const { leader: ballot, clusterMs, timeMs: wallMs } = head;
   return { type: 'batch', bytes: encodeBatch({ ballot, clusterMs, wallMs, commands }) };

@@ -22,7 +22,13 @@ import type { Erasure, ExportedErasure, Revision } from '@kvd/store-protocol';
 import type { SnapshotReader } from '@kvd/log-core';
 import { asPromise } from '@kvd/storage';
 import { isRedacted } from './redaction/redacted-files.js';
-import { inRestoreOrder, planRestore, type RecoveryTarget, type RestorePlan } from './restore-plan.js';
+import {
+  inRestoreOrder,
+  planRestore,
+  type RecoveryTarget,
+  refuseLostEnd,
+  type RestorePlan,
+} from './restore-plan.js';
 import { BackupError } from '../errors.js';
 import { ambiguousTimeMessage, type ClockStamp } from '@kvd/state';
 import { type BackupProgress, inheritedSettingsOf } from '../backup/backup-source.js';
@@ -31,7 +37,8 @@ import {
   type BootstrappedCluster,
   type BootstrapMember,
 } from '../bootstrap/bootstrap-cluster.js';
-import { DEFAULT_REVISION_STEP, SLOT_STEP } from '../bootstrap/convert-snapshot.js';
+import { SLOT_STEP } from '../bootstrap/convert-snapshot.js';
+import { chooseRevisionStep } from '../bootstrap/revision-step.js';
 import { restorePointOf } from '../erasure/reapply-erasures.js';
 import { ifDamaged, isDamage } from './damage.js';
 import { loadPurgeRecord } from './archive-purger.js';
@@ -59,7 +66,7 @@ interface RequestedTarget {
 interface RestoredState extends Omit<ArchiveReplayResult, 'revisionStamp'> {
   readonly clusterId: ClusterId;
   /** The end of the archive. The old cluster has used all slots and revisions up to this point. */
-  readonly newest: { readonly slot: Slot; readonly revision: Revision };
+  readonly newest: { readonly slot: Slot; readonly revision: Revision; readonly timeMs: number };
   /** When the state's revision was created. Null if that was before the base backup that was used. */
   readonly changedMs: number | null;
   /** No key of the state was written after this time. */
@@ -189,6 +196,7 @@ async function restoreToTarget(
     const newest = {
       slot: maxOf(windows, 'lastSlot'),
       revision: maxOf(windows, 'revision'),
+      timeMs: windows.at(-1)?.completeMs ?? 0,
     };
     const changedMs = revisionStamp === undefined ? null : timeOf(revisionStamp);
     return {
@@ -220,6 +228,7 @@ async function replayToTarget(
   for (;;) {
     const report = await readStoreArchive(directory);
     const plan = planRestore(inRestoreOrder(report.logWindows, report.redactedWindows), target);
+    if (target.revision === undefined && target.slot === undefined) refuseLostEnd(report, plan.window);
     const attemptPath = mkdtempSync(join(scratchPath, 'attempt-'));
     try {
       const replay = async (from: RestorePlan, path: string) => ({
@@ -283,17 +292,18 @@ async function replayFrom(
 /**
  * Creates a new cluster from the restored state, as `restoreBackup` does from a backup. Its revisions and slots start
  * far above the old cluster's, so that none is used twice.
- * @param revisionStep added to the state's revision. By default, the new cluster starts DEFAULT_REVISION_STEP
- *   revisions above the last revision in the archive
+ * @param revisionStep added to the state's revision. Default: see chooseRevisionStep()
  * @throws BackupError, StoreError
  */
 export async function bootstrapFromRestoredState(
   { state, newest }: RestoredState,
   directory: string,
   members: readonly BootstrapMember[],
-  revisionStep = DEFAULT_REVISION_STEP + Math.max(0, newest.revision - state.revision),
+  revisionStep?: number,
 ): Promise<BootstrappedCluster> {
   const settings = inheritedSettingsOf(state.configurations, 'archive');
+  const former = { position: Math.max(state.revision, newest.revision), timeMs: newest.timeMs };
+  const step = revisionStep ?? (await chooseRevisionStep(state.revision, former));
   // 'present': only the current records, without the history.
   const snapshot = await asPromise<SnapshotReader>((done) => state.openFlushed('present', done));
   return bootstrapCluster(directory, {
@@ -301,7 +311,7 @@ export async function bootstrapFromRestoredState(
     members,
     slot: Math.max(state.appliedThrough, newest.slot) + SLOT_STEP,
     snapshot,
-    revisionStep,
+    revisionStep: step,
     ...settings,
   });
 }

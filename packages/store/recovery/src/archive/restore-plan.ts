@@ -1,5 +1,11 @@
 /** Chooses the recovery window and the base backup for a restore, among the log and the files of purges. No I/O. */
-import { ArchiveError, type BaseBackup, type RecoveryWindow } from '@kvd/archive';
+import {
+  ArchiveError,
+  type ArchiveReport,
+  type BaseBackup,
+  lastSlotOf,
+  type RecoveryWindow,
+} from '@kvd/archive';
 import type { Slot } from '@kvd/paxos';
 import { timeText } from '@kvd/state';
 import type { Revision } from '@kvd/store-protocol';
@@ -65,6 +71,25 @@ export function planRestore(windows: readonly RecoveryWindow[], target: Recovery
   // Start from the latest backup strictly before the target, or else from the window's first backup.
   const base = window.bases.findLast((each) => isBefore(each, target)) ?? (window.bases[0] as BaseBackup);
   return { window, base };
+}
+
+/**
+ * The latest point was asked for, so an earlier one is restored only if the operator names it.
+ * @throws ArchiveError damaged: the archive has had slots after its last recovery window
+ */
+export function refuseLostEnd(
+  { reachedSlot, segments, damagedFiles }: ArchiveReport,
+  last: RecoveryWindow,
+): void {
+  const endSlot = [...segments, ...damagedFiles].reduce(
+    (slot, { name }) => Math.max(slot, lastSlotOf(name) ?? 0),
+    reachedSlot,
+  );
+  if (endSlot <= last.lastSlot) return;
+  throw new ArchiveError(
+    'damaged',
+    `the latest changes cannot be restored: the archiver had reached slot ${endSlot}, but the log is damaged or missing after slot ${last.lastSlot}. kvctl archive check lists the files. To do without those changes, specify --revision ${last.revision}, which is the state of ${timeText(last.completeMs)}`,
+  );
 }
 
 function startsAtOrBefore(

@@ -18,6 +18,7 @@ import {
   type BootstrapRequest,
 } from '../bootstrap/bootstrap-cluster.js';
 import { SLOT_STEP } from '../bootstrap/convert-snapshot.js';
+import { chooseRevisionStep } from '../bootstrap/revision-step.js';
 import { BackupDecoder, type CheckedBackup } from './backup-decoder.js';
 import type { BackupHeader } from './backup-format.js';
 
@@ -64,7 +65,8 @@ export interface RestoreBackupOptions {
   /** Must be a new cluster id. */
   readonly clusterId: ClusterId;
   readonly members: readonly BootstrapMember[];
-  readonly revisionStep: number;
+  /** Default: see chooseRevisionStep(). */
+  readonly revisionStep?: number | undefined;
   readonly onProgress?: BackupProgress;
 }
 
@@ -90,11 +92,12 @@ export async function restoreBackup(
     // The new cluster's settings come from the header, which the decoder has once the first chunk has been produced.
     const firstChunk = snapshotChunks.next();
     await firstChunk;
-    const { configurations, appliedThrough } = (decoder.header as BackupHeader).head;
+    const { head, wallMs: timeMs } = decoder.header as BackupHeader;
+    const { configurations, appliedThrough, revision } = head;
     const cluster = await bootstrapCluster(directory, {
       clusterId,
       members,
-      revisionStep,
+      revisionStep: revisionStep ?? (await chooseRevisionStep(revision, { timeMs })),
       slot: appliedThrough + SLOT_STEP,
       ...inheritedSettingsOf(configurations, 'backup'),
       snapshot: snapshotReaderOf(firstChunk, snapshotChunks),

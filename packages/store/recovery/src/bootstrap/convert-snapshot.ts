@@ -27,8 +27,6 @@ import {
   type StateHead,
 } from '@kvd/state';
 
-/** How far the revisions of a new cluster are above those of the old state. */
-export const DEFAULT_REVISION_STEP = 1_000_000_000;
 /** How far the slots of a new cluster are above those of the old state. */
 export const SLOT_STEP = 1_000_000_000;
 /**

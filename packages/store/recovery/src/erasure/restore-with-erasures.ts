@@ -17,6 +17,7 @@ import {
 } from '../backup/backup-source.js';
 import { bootstrapCluster, checkIsEmpty } from '../bootstrap/bootstrap-cluster.js';
 import { SLOT_STEP } from '../bootstrap/convert-snapshot.js';
+import { chooseRevisionStep } from '../bootstrap/revision-step.js';
 import { createState } from '../recover/open-copy.js';
 import { type ReappliedErasures, reapplyErasures, restorePointOf } from './reapply-erasures.js';
 
@@ -44,7 +45,8 @@ export async function restoreBackupWithErasures(
     const cluster = await bootstrapCluster(directory, {
       clusterId,
       members,
-      revisionStep,
+      revisionStep:
+        revisionStep ?? (await chooseRevisionStep(restored.revision, { timeMs: backup.header.wallMs })),
       slot: restored.appliedThrough + SLOT_STEP,
       ...inheritedSettingsOf(restored.configurations, 'backup'),
       snapshot: await asPromise<SnapshotReader>((done) => restored.openFlushed('present', done)),

@@ -21,6 +21,7 @@ import {
   bootstrapCluster,
 } from '../bootstrap/bootstrap-cluster.js';
 import { SLOT_STEP } from '../bootstrap/convert-snapshot.js';
+import { chooseRevisionStep } from '../bootstrap/revision-step.js';
 import { type ReappliedErasures, reapplyErasures, restorePointOf } from '../erasure/reapply-erasures.js';
 import { salvageBestState, withoutDamagedHistory } from './damaged-states.js';
 import { deleteKeys } from './delete-keys.js';
@@ -47,8 +48,8 @@ export interface NewCluster {
   /** An empty or new directory, in which the members' data directories are created. */
   readonly directory: string;
   readonly members: readonly BootstrapMember[];
-  /** Added to the recovered revision, so that the new cluster does not reuse revisions of the old one. */
-  readonly revisionStep: number;
+  /** Added to the recovered revision, so that no revision is used twice. Default: see chooseRevisionStep(). */
+  readonly revisionStep?: number | undefined;
   /** Keys to delete from the recovered state before the new cluster is created. Default: none. */
   readonly deleteKeys?: readonly Uint8Array[];
   /** Erasures to apply again if the recovered state does not contain them. Default: none. */
@@ -232,6 +233,7 @@ async function bootstrap(
   await deleteKeys(state, keys);
   const reapplied = erasures && (await reapplyErasures(state, point, erasures));
   if (plan.skipped.length > 0) await dryRunLeaderCommands(state);
+  const step = revisionStep ?? (await chooseRevisionStep(state.revision, { timeMs: replayed.wallMs ?? 0 }));
   // 'present': only the current records, without the history.
   const snapshot = await asPromise<Parameters<typeof bootstrapCluster>[1]['snapshot']>((done) =>
     state.openFlushed('present', done),
@@ -243,7 +245,7 @@ async function bootstrap(
     // slots, so the new log starts far above them.
     slot: Math.max(state.appliedThrough, plan.knownThrough) + SLOT_STEP,
     snapshot,
-    revisionStep,
+    revisionStep: step,
     alpha: plan.alpha,
     // 0 means a majority.
     acceptQuorum: 0,

@@ -48,7 +48,7 @@ import { isQueuePrefix, NameLimits } from './name-limits.js';
 import { lastAllocatedBy, withTimeMark } from './time-marks.js';
 
 /**
- * The offset of a restored cluster's sequence numbers above the old ones. Its slots and revisions have the same offset.
+ * The offset of a restored cluster's sequence numbers above the old ones. Its slots have the same offset.
  */
 export const RESTORE_STEP = 1_000_000_000;
 /**

@@ -20,8 +20,8 @@ export const SNAPSHOT_STATUS_HELP = [
 export const SNAPSHOT_RESTORE_HELP = [
   'A restore never overwrites anything. If it is interrupted, delete the directories that it created, ' +
     'and run it again. It prints the content hash, and in JSON also the stateHash that all new replicas ' +
-    'report at first. --revision-step must exceed the number of changes that the old cluster made after ' +
-    'the backup.',
+    'report at first. A --revision-step must exceed the number of changes that were made after the ' +
+    'backup, in the old cluster or in an earlier restore.',
   'With --erasures, the restore applies every listed erasure that the backup lacks, and prints the time ' +
     'of the last one in the list. Each keeps its time, author and reason, but may get another number. ' +
     'Values that were written after an erasure are kept. The data passes through --scratch, which needs ' +
@@ -82,6 +82,8 @@ export const ARCHIVE_RESTORE_HELP = [
     'contain erased values. The JSON output says so in archive.omitted. While a purge is outstanding, the ' +
     'restore omits the erased values by itself. It asks for --erasures if the log between the point and ' +
     'the erasure is damaged, and warns if that log is missing.',
+  'Without --at and --revision, the restore fails if the end of the archive is damaged or missing, and ' +
+    'names the last revision that it can restore.',
   'If the archive contains a command that cannot be applied, the restore stops with ' +
     'KVCTL_ARCHIVE_APPLY_FAILED. It names the last revision before the failing slot, which you can pass ' +
     'to --revision.',

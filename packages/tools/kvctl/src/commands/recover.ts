@@ -88,7 +88,7 @@ export const RECOVER_COMMANDS: CommandRows = {
         for (const directory of args.directories) checkDataDirectory(directory);
       }, 'RECOVER');
       const members = requirePeers(args.peers);
-      return withRecovery(context, args, async (recovery, { DEFAULT_REVISION_STEP }) => {
+      return withRecovery(context, args, async (recovery) => {
         const { nothingLost, skipped } = recovery.plan;
         const deleteKeys = args.deleteKey.map((key) => parseBytes(key, context.encoding));
         const lossLines = (await importPlanFormatter()).possibleLossText(recovery.plan);
@@ -96,9 +96,7 @@ export const RECOVER_COMMANDS: CommandRows = {
         // (`isRequested` is false), go on to bootstrap(), which throws a more useful error.
         if (!nothingLost && !args.acceptLoss && skipped.every(({ isRequested }) => isRequested))
           throw refused(`${lossLines.join(' ')} Review the plan; use --accept-loss to proceed anyway.`);
-        // The new cluster's revision starts `revisionStep` above the old one's, so that no revision number is used
-        // twice.
-        const { data: directory, revisionStep = DEFAULT_REVISION_STEP } = args;
+        const { data: directory, revisionStep } = args;
         const {
           clusterId,
           directories: createdDirectories,

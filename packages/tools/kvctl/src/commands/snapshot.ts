@@ -132,8 +132,7 @@ export const SNAPSHOT_COMMANDS: CommandRows = {
           const options = {
             clusterId: randomBytes(16).toString('hex'),
             members,
-            // The new cluster's revision starts this far above the backup's, so that no revision number is used twice.
-            revisionStep: args.revisionStep ?? recovery.DEFAULT_REVISION_STEP,
+            revisionStep: args.revisionStep,
             onProgress,
           };
           if (erasures === undefined)
